@@ -150,7 +150,7 @@ impl Backend {
                     api::ZonePhase::Rebuilding { reason: reason.clone(), rows: *rows }
                 }
                 supervisor::ZonePhase::Voting => api::ZonePhase::Voting,
-                supervisor::ZonePhase::Away(reason) => api::ZonePhase::Away { reason: reason.clone() },
+                supervisor::ZonePhase::Offline(reason) => api::ZonePhase::Away { reason: reason.clone() },
                 supervisor::ZonePhase::Refused(reason) => api::ZonePhase::Refused { reason: reason.clone() },
             },
             Mode::Clusters { states, .. } => states[zone.get()].phase(),

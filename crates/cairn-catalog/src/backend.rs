@@ -107,7 +107,7 @@ macro_rules! queries {
 
 /// The state machine always responds with the variant of the request's name, so this reports a bug.
 fn wrong_variant(method: &str) -> CatalogError {
-    CatalogError::Damaged(format!("the response to {method} has the wrong type"))
+    CatalogError::Corrupt(format!("the response to {method} has the wrong type"))
 }
 
 impl<Machine: Backend> BackendCatalog<Machine> {

@@ -123,11 +123,11 @@ pub enum CatalogError {
     OutOfSpace(String),
     /// A row is corrupt or inconsistent with other rows.
     #[error("the catalog is corrupt: {0}")]
-    Damaged(String),
+    Corrupt(String),
 }
 
 impl From<DecodeError> for CatalogError {
     fn from(error: DecodeError) -> Self {
-        Self::Damaged(error.to_string())
+        Self::Corrupt(error.to_string())
     }
 }

@@ -54,7 +54,7 @@ pub type CatalogFuture<'a, T> = BoxFuture<'a, CatalogResult<T>>;
 ///
 /// | a method that | may return |
 /// |---|---|
-/// | does anything | `Busy`, `Unavailable`, `OutcomeUnknown`, `OutOfSpace`, `Damaged`, `Refused` (an invalid request) |
+/// | does anything | `Busy`, `Unavailable`, `OutcomeUnknown`, `OutOfSpace`, `Corrupt`, `Refused` (an invalid request) |
 /// | takes a bucket | `NoSuchBucket` |
 /// | adds data to a bucket | `QuotaExceeded` |
 /// | takes a session | `SessionClosed` |

@@ -37,7 +37,6 @@ pub use data_path::write::{BlobWriter, FinishedWrite, WriteError};
 pub use jobs::corruption_queue::CorruptionReport;
 pub use jobs::session::SessionSupervisor;
 pub use jobs::{audit, collector, compact, repair, scrub, session, transfer};
-pub use jobs::{deletion as condemned, leases as works, quarantine as suspects};
 pub use replicator::{Replicator, ReplicatorConfig};
 pub use writer_session::WriterSession;
 pub use zones::{Zones, ZonesConfig};

@@ -216,12 +216,12 @@ impl Running<'_> {
                 ZoneError::NotFound
                 | ZoneError::Mismatch(_)
                 | ZoneError::Refused(_)
-                | ZoneError::Damaged(_)
+                | ZoneError::Corrupt(_)
                 | ZoneError::VolumeUnavailable(_),
             ) => {
                 operations.breaker.succeeded();
             }
-            Some(ZoneError::Away(_)) => operations.breaker.failed(now),
+            Some(ZoneError::Offline(_)) => operations.breaker.failed(now),
             Some(ZoneError::Full(_)) => {
                 operations.refused_bytes = operations.refused_bytes.max(Some(self.bytes));
                 operations.breaker.failed(now);
@@ -506,7 +506,7 @@ impl Zones {
         match deadline(self.config.batch_deadline, responses).await {
             Ok(mut responses) => {
                 // Chunks without a result are not confirmed as deleted.
-                responses.resize(chunks.len(), Err(ZoneError::Away("no result for this chunk".into())));
+                responses.resize(chunks.len(), Err(ZoneError::Offline("no result for this chunk".into())));
                 responses
             }
             Err(error) => vec![Err(error); chunks.len()],
@@ -550,7 +550,7 @@ impl Zones {
 async fn deadline<T>(limit: Duration, work: impl Future<Output = Result<T, ZoneError>>) -> Result<T, ZoneError> {
     match tokio::time::timeout(limit, work).await {
         Ok(result) => result,
-        Err(_) => Err(ZoneError::Away(format!("no response within {} ms", limit.as_millis()))),
+        Err(_) => Err(ZoneError::Offline(format!("no response within {} ms", limit.as_millis()))),
     }
 }
 

@@ -326,7 +326,7 @@ impl From<StoreError> for S3Error {
             StoreError::Unavailable(why) => {
                 return Self::with_message(&code::SERVICE_UNAVAILABLE, format!("{} {why}", code::SERVICE_UNAVAILABLE.message));
             }
-            StoreError::Body(_) | StoreError::OutcomeUnknown(_) | StoreError::Damaged(_) | StoreError::Internal(_) => {
+            StoreError::Body(_) | StoreError::OutcomeUnknown(_) | StoreError::Corrupt(_) | StoreError::Internal(_) => {
                 &code::INTERNAL_ERROR
             }
         };

@@ -780,7 +780,7 @@ pub enum StoreError {
     OutcomeUnknown(String),
     /// No zone has an intact copy of the data.
     #[error("corrupt data: {0}")]
-    Damaged(String),
+    Corrupt(String),
     /// A bug or an inconsistency in the store. The text is for the log.
     #[error("internal error: {0}")]
     Internal(String),

@@ -253,7 +253,7 @@ impl AuditRun {
             Ok(found) => found,
             // The version was deleted or replaced meanwhile.
             Err(CatalogError::NoSuchKey | CatalogError::NoSuchVersion | CatalogError::IsDeleteMarker { .. }) => return Ok(()),
-            Err(CatalogError::Damaged(why)) => {
+            Err(CatalogError::Corrupt(why)) => {
                 self.broken(format!("object {name}/{}: its record cannot be read: {why}", listed.key));
                 return Ok(());
             }
@@ -268,7 +268,7 @@ impl AuditRun {
                 Ok(stored_bytes) => stored_bytes,
                 // The manifest's last version was deleted meanwhile.
                 Err(CatalogError::NoSuchVersion) => return Ok(()),
-                Err(CatalogError::Damaged(why)) => Err(why),
+                Err(CatalogError::Corrupt(why)) => Err(why),
                 Err(error) => return Err(error),
             },
         };

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use cairn_replica::collector::CollectorConfig;
 use cairn_replica::compact::CompactionConfig;
-use cairn_replica::condemned::DeletionConfig;
+use cairn_replica::jobs::deletion::DeletionConfig;
+use cairn_replica::jobs::quarantine::QuarantineConfig;
 use cairn_replica::repair::RepairConfig;
 use cairn_replica::replicator::ReplicatorConfig;
 use cairn_replica::scrub::ScrubConfig;
 use cairn_replica::session::SessionConfig;
-use cairn_replica::suspects::QuarantineConfig;
 use cairn_replica::zones::ZonesConfig;
 
 /// The configuration of a store.

@@ -30,7 +30,7 @@ pub(crate) fn store_error(error: CatalogError) -> StoreError {
         CatalogError::Busy(why) => StoreError::Busy(why),
         CatalogError::Unavailable(why) => StoreError::Unavailable(why),
         CatalogError::OutcomeUnknown(why) => StoreError::OutcomeUnknown(why),
-        CatalogError::Damaged(why) => StoreError::Damaged(why),
+        CatalogError::Corrupt(why) => StoreError::Corrupt(why),
         // The client must send the data again, for a new session or new zone incarnations.
         CatalogError::SessionClosed | CatalogError::QuorumLost(_) => StoreError::Unavailable(error.to_string()),
         // Callers validate these beforehand, against the same revisions, or handle them where they occur.
@@ -57,7 +57,7 @@ pub(crate) fn read_error(error: ReadError) -> StoreError {
     match error {
         ReadError::Unavailable => StoreError::Unavailable(error.to_string()),
         ReadError::Gone => StoreError::NoSuchVersion,
-        ReadError::Lost(_) => StoreError::Damaged(error.to_string()),
+        ReadError::Lost(_) => StoreError::Corrupt(error.to_string()),
         ReadError::Range | ReadError::Record(_) => StoreError::Internal(error.to_string()),
     }
 }

@@ -614,7 +614,7 @@ pub enum MigrationState {
     /// The store is the target of an unfinished migration.
     Filling,
     /// The store has been migrated away.
-    Away,
+    Migrated,
     /// The store's cutover is in progress.
     Ending,
 }
@@ -637,7 +637,7 @@ pub async fn moved(catalog: &dyn Catalog) -> Result<MigrationState, CatalogError
             let is_alive = cutover_session.is_some_and(|(_, record)| now.since(record.heartbeat) < CUTOVER_SESSION_TIMEOUT);
             if is_alive { MigrationState::Ending } else { MigrationState::No }
         }
-        None if text == NOTE_MIGRATED => MigrationState::Away,
+        None if text == NOTE_MIGRATED => MigrationState::Migrated,
         None => MigrationState::Filling,
     })
 }

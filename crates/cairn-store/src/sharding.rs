@@ -267,7 +267,7 @@ async fn delete_name(first: Arc<Store>, id: BucketId) -> StoreResult<()> {
 
 /// All bucket records in a catalog, with or without a name.
 pub(crate) async fn buckets_of(store: &Store) -> StoreResult<BTreeMap<BucketId, BucketRecord>> {
-    let damaged = |error: CatalogError| StoreError::Damaged(error.to_string());
+    let damaged = |error: CatalogError| StoreError::Corrupt(error.to_string());
     let mut found = BTreeMap::new();
     let mut after = None;
     loop {
@@ -275,7 +275,7 @@ pub(crate) async fn buckets_of(store: &Store) -> StoreResult<BTreeMap<BucketId, 
         let page = store.core.query(|catalog| catalog.rows(request.clone())).await?;
         for (key, value) in &page.rows {
             let id = BucketId(tables::read_number(key).map_err(damaged)?);
-            found.insert(id, BucketRecord::decode(value).map_err(|error| StoreError::Damaged(error.to_string()))?);
+            found.insert(id, BucketRecord::decode(value).map_err(|error| StoreError::Corrupt(error.to_string()))?);
         }
         after = page.rows.last().map(|(key, _)| key.clone());
         if !page.is_truncated {

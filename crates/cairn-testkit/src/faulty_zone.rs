@@ -211,7 +211,7 @@ impl FaultyZone {
         self.released.send_modify(|count| *count += 1);
     }
 
-    /// Takes the zone offline until [`FaultyZone::go_online`]. It has no incarnation, and every call returns [`ZoneError::Away`].
+    /// Takes the zone offline until [`FaultyZone::go_online`]. It has no incarnation, and every call returns [`ZoneError::Offline`].
     /// That includes calls in progress, whose outcome is unknown.
     pub fn go_offline(&self, reason: &str) {
         self.state.lock().away = Some(reason.to_owned());
@@ -242,7 +242,7 @@ impl FaultyZone {
 
     fn away(&self) -> Result<(), ZoneError> {
         match &self.state.lock().away {
-            Some(reason) => Err(ZoneError::Away(reason.clone())),
+            Some(reason) => Err(ZoneError::Offline(reason.clone())),
             None => Ok(()),
         }
     }

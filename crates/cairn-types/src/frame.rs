@@ -124,7 +124,7 @@ pub enum FrameError {
     },
     /// A frame's tag does not match its data, position or chunk.
     #[error("frame {index} is corrupt")]
-    Damaged {
+    Corrupt {
         /// The frame's index within its chunk.
         index: u32,
     },
@@ -235,7 +235,7 @@ impl ChunkShape {
             let wanted = span.data.start.saturating_sub(frame_start)..span.data.end.saturating_sub(frame_start);
             let (mut at, mut checksum) = (0, 0);
             while at < length {
-                let run = runs.next(length - at).ok_or(FrameError::Damaged { index })?;
+                let run = runs.next(length - at).ok_or(FrameError::Corrupt { index })?;
                 checksum = crc32c::crc32c_append(checksum, &run);
                 let within = |end: u64| usize::try_from(end).unwrap_or(usize::MAX).clamp(at, at + run.len()) - at;
                 let (from, to) = (within(wanted.start), within(wanted.end));
@@ -246,11 +246,11 @@ impl ChunkShape {
             }
             let mut tag = [0; CRC_TAG_LENGTH];
             for byte in &mut tag {
-                *byte = runs.next(1).and_then(|run| run.first().copied()).ok_or(FrameError::Damaged { index })?;
+                *byte = runs.next(1).and_then(|run| run.first().copied()).ok_or(FrameError::Corrupt { index })?;
             }
             let last = index + 1 == self.frame_count();
             if length == 0 || tag != crc_tag(checksum, self.kind, id, index, length as u32, last) {
-                return Err(FrameError::Damaged { index });
+                return Err(FrameError::Corrupt { index });
             }
         }
         Ok(slices)

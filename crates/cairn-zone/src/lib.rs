@@ -78,7 +78,7 @@ pub struct Usage {
 pub enum ZoneError {
     /// The zone is unreachable, hung, missing its directory or not yet initialised.
     #[error("the zone is unavailable: {0}")]
-    Away(String),
+    Offline(String),
     /// The zone is online, but the server or disk that holds this chunk is not. This implies nothing about other chunks, or about
     /// whether this chunk still exists. Only reads and deletions return it, because a write moves on to another server.
     #[error("the server or volume that holds the chunk is unavailable: {0}")]
@@ -94,7 +94,7 @@ pub enum ZoneError {
     Mismatch(String),
     /// The zone's record of this chunk is corrupt.
     #[error("corrupt: {0}")]
-    Damaged(String),
+    Corrupt(String),
     /// The request is invalid, for example a chunk over the size limit.
     #[error("refused: {0}")]
     Refused(String),

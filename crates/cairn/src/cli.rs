@@ -12,7 +12,7 @@ use cairn_catalog::embedded::keyvalue::lsm_tree::LsmTreeOptions;
 use cairn_config::value::{boolean, choice, count_in, duration, duration_in, format_duration, format_size};
 use cairn_config::value::{listen_address, rate_in, size, size_in};
 use cairn_replica::compact::CompactionConfig;
-use cairn_replica::condemned::DeletionConfig;
+use cairn_replica::jobs::deletion::DeletionConfig;
 use cairn_replica::scrub::ScrubConfig;
 use cairn_s3::observe::{AccessLogConfig, AccessLogFilter, AccessLogFormat};
 use cairn_types::ZoneName;

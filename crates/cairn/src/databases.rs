@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_admin_server::Database;
 use cairn_disk::Environment;
-use cairn_replica::works::Work;
+use cairn_replica::jobs::leases::Work;
 use cairn_store::api::ObjectStore;
 use cairn_store::secrets::KeyRing;
 use cairn_store::sharding::{Reconciled, Shard, ShardedStore};

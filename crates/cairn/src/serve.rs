@@ -181,7 +181,7 @@ async fn check_migration_state(catalog: &dyn Catalog, is_forced: bool) -> Result
         // A migration that was cancelled in its final step may have left its marker behind.
         MigrationState::No | MigrationState::Ending => return migration::clear_migration_state(catalog).await.map_err(unknown),
         _ if is_forced => return migration::clear_migration_state(catalog).await.map_err(unknown),
-        MigrationState::Away => {
+        MigrationState::Migrated => {
             "this store was migrated with `cairn admin migrate`. Start Cairn with the target's configuration. The old data is \
              still here: `--serve-migrated` serves it, without anything that was written to the target since."
         }

@@ -98,7 +98,7 @@ async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> ap
 async fn chunks(open: &Database, zone: ZoneIndex) -> Result<api::Chunks, String> {
     match tokio::time::timeout(USAGE_TIMEOUT, open.below.slots[zone.get()].usage()).await {
         Ok(Ok(usage)) => Ok(api::Chunks { count: usage.chunks, bytes: usage.bytes, free_bytes: usage.free_bytes }),
-        Ok(Err(cairn_zone::ZoneError::Away(reason))) => Err(reason),
+        Ok(Err(cairn_zone::ZoneError::Offline(reason))) => Err(reason),
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err("timed out".to_owned()),
     }

@@ -12,7 +12,7 @@ impl From<KeyValueError> for CatalogError {
     fn from(error: KeyValueError) -> Self {
         match error {
             // The files' names stay in the log: this text reaches clients.
-            KeyValueError::Damaged { detail, .. } => Self::Damaged(detail),
+            KeyValueError::Corrupt { detail, .. } => Self::Corrupt(detail),
             KeyValueError::Io { source, .. } => Self::Unavailable(format!("the catalog's files: {source}")),
             KeyValueError::Stalled { detail } => Self::Busy(detail),
             KeyValueError::TooLong { .. } => Self::Refused(error.to_string()),

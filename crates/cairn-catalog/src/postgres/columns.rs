@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use cairn_types::codec::{Field, Problem, Record};
 use cairn_types::records::{
-    BlobRecord, Body, Condemned, Extent, InlineId, ManifestId, MarkerRecord, UsageRecord, VersionDetails, VersionRecord,
+    BlobRecord, Body, Extent, InlineId, ManifestId, MarkerRecord, PendingDeletion, UsageRecord, VersionDetails, VersionRecord,
     VersionRow, VersionSummary, ZoneSet,
 };
 use cairn_types::{BucketId, CatalogTime, VersionId, WallTime};
@@ -36,7 +36,7 @@ pub(super) fn unsigned(number: i64) -> u64 {
 }
 
 fn corrupt(what: &str) -> CatalogError {
-    CatalogError::Damaged(format!("{what} cannot be decoded"))
+    CatalogError::Corrupt(format!("{what} cannot be decoded"))
 }
 
 pub(super) fn encode(field: &impl Field) -> Vec<u8> {
@@ -206,7 +206,7 @@ impl VersionColumns {
             }
             Ok((Field::read(&mut rest)?, Field::read(&mut rest)?))
         };
-        let (metadata, tags) = read().map_err(|problem| CatalogError::Damaged(format!("a version's attributes: {problem}")))?;
+        let (metadata, tags) = read().map_err(|problem| CatalogError::Corrupt(format!("a version's attributes: {problem}")))?;
         let lock = self.object_lock.as_deref().map(|bytes| decode(bytes, "a lock")).transpose()?;
         Ok(VersionRow::Version(VersionRecord { summary, details: VersionDetails { body, metadata, tags, lock } }))
     }
@@ -236,7 +236,7 @@ pub(super) fn blob_record(row: &Row, first: usize) -> CatalogResult<BlobRecord> 
     let due: Option<i64> = row.get(first + 2);
     let remaining: Option<i16> = row.get(first + 3);
     let condemned = match (due, remaining) {
-        (Some(due), Some(remaining)) => Some(Condemned { due: CatalogTime(unsigned(due)), remaining: zones(remaining)? }),
+        (Some(due), Some(remaining)) => Some(PendingDeletion { due: CatalogTime(unsigned(due)), remaining: zones(remaining)? }),
         _ => None,
     };
     Ok(BlobRecord {

@@ -80,7 +80,7 @@ impl Failure {
             }
             code if *code == SqlState::DISK_FULL => Self::Rejected(CatalogError::OutOfSpace(text)),
             code if *code == SqlState::DATA_CORRUPTED || *code == SqlState::INDEX_CORRUPTED => {
-                Self::Rejected(CatalogError::Damaged(text))
+                Self::Rejected(CatalogError::Corrupt(text))
             }
             code if is_unreachable(code) => Self::Unreachable(text),
             code => {

@@ -339,7 +339,7 @@ async fn run(connection: &PooledConnection, call: &FastPathCall, locks: &Locks, 
         4 => Ok(StatementResult::Refused(CatalogError::PreconditionFailed)),
         5 => Ok(StatementResult::Refused(CatalogError::NoSuchKey)),
         6 => Ok(StatementResult::Refused(CatalogError::SourceChanged)),
-        _ => Err(CatalogError::Damaged("a write returned an unknown status".to_owned()).into()),
+        _ => Err(CatalogError::Corrupt("a write returned an unknown status".to_owned()).into()),
     }
 }
 
@@ -347,7 +347,7 @@ async fn run(connection: &PooledConnection, call: &FastPathCall, locks: &Locks, 
 const FALLBACK_SQLSTATE: &str = "CN003";
 
 fn missing_result() -> CatalogError {
-    CatalogError::Damaged("a lane has no result for its last commit".to_owned())
+    CatalogError::Corrupt("a lane has no result for its last commit".to_owned())
 }
 
 fn recorded_result(resolved: &ResolvedCommit) -> CatalogResult<Done> {
@@ -365,7 +365,7 @@ fn answer(command: &Command, done: Done) -> CatalogResult<Outcome> {
         0 => Versioning::Unversioned,
         1 => Versioning::Enabled,
         2 => Versioning::Suspended,
-        _ => return Err(CatalogError::Damaged("invalid versioning state".to_owned())),
+        _ => return Err(CatalogError::Corrupt("invalid versioning state".to_owned())),
     };
     let id = |bucket, key: &[u8], sequence| {
         if versioning == Versioning::Enabled { version_id(bucket, key, sequence) } else { VersionId::Null }
@@ -399,6 +399,6 @@ fn answer(command: &Command, done: Done) -> CatalogResult<Outcome> {
             checksum: request.checksum,
             last_modified,
         })),
-        _ => Err(CatalogError::Damaged("a fast path result for a command without a fast path".to_owned())),
+        _ => Err(CatalogError::Corrupt("a fast path result for a command without a fast path".to_owned())),
     }
 }

@@ -513,7 +513,7 @@ impl Inner {
             commit(&prepared, connection).await?;
             return Ok(Transacted::Done(outcome));
         }
-        Err(CatalogError::Damaged("a command needs too many rounds of reads".to_owned()).into())
+        Err(CatalogError::Corrupt("a command needs too many rounds of reads".to_owned()).into())
     }
 
     /// Determines whether a commit happened, and prevents it from happening later (P2). Fencing its lane waits for a transaction
@@ -549,7 +549,7 @@ impl Inner {
         let view = self.clone().run_query(Query::Sessions(())).await?;
         let now = self.clone().run_query(Query::Time(())).await?;
         let (QueryResult::Sessions(SessionView { open: view, .. }), QueryResult::Time(now)) = (view, now) else {
-            return Err(CatalogError::Damaged("a query returned the wrong type".to_owned()));
+            return Err(CatalogError::Corrupt("a query returned the wrong type".to_owned()));
         };
         let is_silent = |record: &SessionRecord| now.since(record.heartbeat) >= request.silent_for;
         Ok(view.into_iter().filter(|(_, record)| is_silent(record)).map(|(session, _)| session).collect())
@@ -633,7 +633,7 @@ impl Inner {
             }
         }
         drop(cache);
-        Err(CatalogError::Damaged("a query needs too many rounds of reads".to_owned()).into())
+        Err(CatalogError::Corrupt("a query needs too many rounds of reads".to_owned()).into())
     }
 }
 
@@ -686,7 +686,7 @@ async fn begin(
     ];
     let begin = if locks.are_zones_exclusive() { BEGIN_EXCLUSIVE } else { BEGIN_COMMIT };
     let rows = send(connection, begin, Some((named, parameters)), fetches, None, cache).await?;
-    let row = rows.first().ok_or_else(|| CatalogError::Damaged("begin_commit returned no row".to_owned()))?;
+    let row = rows.first().ok_or_else(|| CatalogError::Corrupt("begin_commit returned no row".to_owned()))?;
     let now = Now { catalog: CatalogTime(unsigned(row.get(0))), wall: WallTime(unsigned(row.get(1))) };
     Ok((now, Duration::from_millis(unsigned(row.get::<_, i64>(2).max(0)))))
 }

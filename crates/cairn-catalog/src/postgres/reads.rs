@@ -71,14 +71,14 @@ async fn get_current(connection: &PooledConnection, request: &GetVersion) -> Res
         return if settings.versioning == Versioning::Unversioned { Err(CatalogError::NoSuchKey.into()) } else { Ok(None) };
     }
     let VersionRow::Version(version) = VersionColumns::read(&row, 0).row(request.bucket, request.key.as_bytes())? else {
-        return Err(CatalogError::Damaged("the table of current versions holds a delete marker".to_owned()).into());
+        return Err(CatalogError::Corrupt("the table of current versions holds a delete marker".to_owned()).into());
     };
     let content = match (&version.details.body, request.with_content) {
         (_, false) => None,
         (Body::Empty, true) => Some(FoundContent::Inline(Bytes::new())),
         (Body::Inline(id), true) => {
             let bytes: Option<&[u8]> = row.get(17);
-            let bytes = bytes.ok_or_else(|| CatalogError::Damaged(format!("inline body {} is referenced but missing", id.0)))?;
+            let bytes = bytes.ok_or_else(|| CatalogError::Corrupt(format!("inline body {} is referenced but missing", id.0)))?;
             Some(FoundContent::Inline(Bytes::copy_from_slice(bytes)))
         }
         (Body::Manifest { id, .. }, true) => Some(FoundContent::Manifest(*id)),
@@ -151,7 +151,7 @@ async fn list_objects(
         };
         let version = columns
             .summary(bucket, key)?
-            .ok_or_else(|| CatalogError::Damaged("the table of current versions holds a delete marker".to_owned()))?;
+            .ok_or_else(|| CatalogError::Corrupt("the table of current versions holds a delete marker".to_owned()))?;
         entries.push(ListEntry::Item(ListedObject { key: object_key(key)?, version }));
     }
     Ok(Page { entries, is_truncated: rows.len() > limit && limit > 0 })

@@ -92,7 +92,7 @@ fn read(layout: Layout, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
             whole.extend_from_slice(row.get(1));
             (Bytes::from(whole), Bytes::new())
         }
-        Layout::Condemned => {
+        Layout::PendingDeletion => {
             let mut whole = zones_byte(row.get(0))?;
             whole.extend_from_slice(&row.get::<_, i64>(1).to_be_bytes());
             whole.extend_from_slice(row.get(2));
@@ -102,7 +102,7 @@ fn read(layout: Layout, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
 }
 
 fn zones_byte(bits: i16) -> CatalogResult<Vec<u8>> {
-    u8::try_from(bits).map(|bits| vec![bits]).map_err(|_| CatalogError::Damaged("invalid set of zones".to_owned()))
+    u8::try_from(bits).map(|bits| vec![bits]).map_err(|_| CatalogError::Corrupt("invalid set of zones".to_owned()))
 }
 
 /// The SQL columns and table of a layout.
@@ -119,7 +119,7 @@ pub(super) fn source(layout: Layout) -> (String, &'static str) {
         Layout::Versions(name) => (VERSION.to_owned(), name),
         Layout::Blobs => (BLOB.to_owned(), "blobs"),
         Layout::Incomplete => ("missing, key".to_owned(), "blobs"),
-        Layout::Condemned => ("remaining, due_ms, key".to_owned(), "blobs"),
+        Layout::PendingDeletion => ("remaining, due_ms, key".to_owned(), "blobs"),
         Layout::Usage => (format!("key, {}", usage_sums()), "usage_deltas"),
     }
 }
@@ -302,7 +302,7 @@ fn range(missing: MissingRange, purpose: Purpose) -> CatalogResult<Fetch> {
     let (columns, name) = source(layout);
     let (from, to, limit) = (&missing.from, &missing.span.to, missing.limit);
     let (text, parameters): (String, Parameters) = match layout {
-        Layout::Incomplete | Layout::Condemned => {
+        Layout::Incomplete | Layout::PendingDeletion => {
             let (zones, rest) = index_position(from);
             // The range covers one zone set or all of them. With a row comparison as the upper bound, PostgreSQL would also scan
             // the whole next set.

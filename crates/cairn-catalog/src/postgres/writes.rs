@@ -42,11 +42,11 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ch
         match write {
             Write::Delete { table, key } => match layout(table)? {
                 // These are indexes on `blobs`.
-                Layout::Incomplete | Layout::Condemned => {}
+                Layout::Incomplete | Layout::PendingDeletion => {}
                 layout => deletes.entry(source(layout).1).or_default().push(key.to_vec()),
             },
             Write::Put { table, key, value } => match layout(table)? {
-                Layout::Incomplete | Layout::Condemned => {}
+                Layout::Incomplete | Layout::PendingDeletion => {}
                 Layout::Plain(name) => {
                     let rows = puts.entry(name).or_default();
                     rows.0.push(key.to_vec());

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::records::{BlobRecord, Condemned, Extent, InlineId, Replica, ZoneRecord, ZoneSet};
+use cairn_types::records::{BlobRecord, Extent, InlineId, PendingDeletion, Replica, ZoneRecord, ZoneSet};
 use cairn_types::{BlobId, Incarnation, SessionId, ZoneIndex};
 
 use super::reader::{StateReader, record};
@@ -50,7 +50,7 @@ pub(super) fn blob(reader: &(impl StateReader + ?Sized), id: BlobId) -> CatalogR
 }
 
 fn missing_blob(id: BlobId) -> CatalogError {
-    CatalogError::Damaged(format!("blob {id:?} is referenced but missing"))
+    CatalogError::Corrupt(format!("blob {id:?} is referenced but missing"))
 }
 
 /// Writes or removes a blob's record and updates the indexes.
@@ -63,7 +63,7 @@ pub(super) fn write_blob(
     let indexed = |blob: &BlobRecord| match blob.condemned {
         None => (!blob.indexed_missing.is_empty())
             .then(|| (INCOMPLETE, incomplete_key(IncompletePosition { missing: blob.indexed_missing, blob: id }))),
-        Some(Condemned { due, remaining }) => {
+        Some(PendingDeletion { due, remaining }) => {
             Some((CONDEMNED, condemned_key(PendingDeletionPosition { remaining, due, blob: id })))
         }
     };
@@ -188,7 +188,7 @@ fn put_inline(transaction: &mut Transaction<'_>, bytes: Bytes) -> CatalogResult<
 pub(super) fn inline(reader: &(impl StateReader + ?Sized), id: InlineId) -> CatalogResult<Bytes> {
     reader
         .get(INLINE, &inline_key(id))?
-        .ok_or_else(|| CatalogError::Damaged(format!("inline body {} is referenced but missing", id.0)))
+        .ok_or_else(|| CatalogError::Corrupt(format!("inline body {} is referenced but missing", id.0)))
 }
 
 /// Counts the references to each blob.
@@ -208,7 +208,7 @@ pub(super) fn share(transaction: &mut Transaction<'_>, extents: Vec<Extent>) -> 
     for (id, count) in count_blobs(&extents) {
         let before = blob(transaction, id)?.ok_or_else(|| missing_blob(id))?;
         if before.condemned.is_some() {
-            return Err(CatalogError::Damaged(format!("blob {id:?} is referenced but pending deletion")));
+            return Err(CatalogError::Corrupt(format!("blob {id:?} is referenced but pending deletion")));
         }
         chunks += before.content.chunks.len();
         if chunks > transaction.limits().content_chunks_max {
@@ -263,7 +263,7 @@ pub(super) fn share_sections(transaction: &mut Transaction<'_>, sections: Vec<Se
                     .zip(usize::try_from(within.end).ok())
                     .filter(|(_, to)| *to <= bytes.len())
                     .map(|(from, to)| bytes.slice(from..to))
-                    .ok_or_else(|| CatalogError::Damaged(format!("inline body {} is too short", id.0)))?;
+                    .ok_or_else(|| CatalogError::Corrupt(format!("inline body {} is too short", id.0)))?;
                 cut.push(Extent::Inline { id: put_inline(transaction, slice)?, length });
             }
             Extent::Blob { id, offset, .. } => {
@@ -313,10 +313,10 @@ pub(super) fn release_now(transaction: &mut Transaction<'_>, extents: &[Extent])
         after.references = before
             .references
             .checked_sub(count)
-            .ok_or_else(|| CatalogError::Damaged(format!("the reference count of blob {id:?} is too low")))?;
+            .ok_or_else(|| CatalogError::Corrupt(format!("the reference count of blob {id:?} is too low")))?;
         if after.references == 0 {
             let due = transaction.now().catalog.after(transaction.limits().garbage_grace);
-            after.condemned = Some(Condemned { due, remaining: ZoneSet::ALL });
+            after.condemned = Some(PendingDeletion { due, remaining: ZoneSet::ALL });
         }
         write_blob(transaction, id, Some(&before), Some(after))?;
     }
@@ -465,7 +465,7 @@ pub(super) fn confirm_deletions(transaction: &mut Transaction<'_>, request: Conf
         };
         let remaining = condemned.remaining.difference(zones);
         let after = (!remaining.is_empty())
-            .then(|| BlobRecord { condemned: Some(Condemned { remaining, ..condemned }), ..before.clone() });
+            .then(|| BlobRecord { condemned: Some(PendingDeletion { remaining, ..condemned }), ..before.clone() });
         write_blob(transaction, id, Some(&before), after)?;
     }
     Ok(())

@@ -174,7 +174,7 @@ pub(super) fn list_accounts(
     request: &ListAfter<AccountId>,
 ) -> CatalogResult<Page<FoundAccount>> {
     page(reader, ACCOUNTS, &[], request.after.map(account_key).as_deref(), request.limit, |key, value| {
-        let id = <[u8; 32]>::try_from(key.as_ref()).map_err(|_| CatalogError::Damaged("invalid account id".to_owned()))?;
+        let id = <[u8; 32]>::try_from(key.as_ref()).map_err(|_| CatalogError::Corrupt("invalid account id".to_owned()))?;
         Ok(Some(FoundAccount { id: AccountId(id), record: AccountRecord::decode(&value)? }))
     })
 }
@@ -232,7 +232,7 @@ pub(super) fn list_access_keys(
     let after = request.after.as_ref().map(|after| Key::of(&prefix).then(after.as_bytes()).bytes());
     page(reader, table, &prefix, after.as_deref(), request.limit, |key, _| {
         let id = key.get(prefix.len()..).and_then(|id| std::str::from_utf8(id).ok());
-        access_key(reader, id.ok_or_else(|| CatalogError::Damaged("invalid access key id".to_owned()))?)
+        access_key(reader, id.ok_or_else(|| CatalogError::Corrupt("invalid access key id".to_owned()))?)
     })
 }
 
@@ -336,7 +336,7 @@ pub(super) fn list_buckets(reader: &(impl StateReader + ?Sized), request: &ListB
     let after = request.after.as_ref().map(|after| bucket_name_key(request.tenant, after.as_bytes()));
     let ids = page(reader, BUCKET_NAMES, &prefix, after.as_deref(), request.limit, |_, value| read_number(&value).map(Some))?;
     let read =
-        |id| bucket(reader, BucketId(id))?.ok_or_else(|| CatalogError::Damaged(format!("bucket {id} has a name and no record")));
+        |id| bucket(reader, BucketId(id))?.ok_or_else(|| CatalogError::Corrupt(format!("bucket {id} has a name and no record")));
     // Every bucket is read before an error is returned, so that the round trips to PostgreSQL do not grow with the page.
     let entries: Vec<_> = ids.entries.into_iter().map(read).collect();
     Ok(Page { entries: entries.into_iter().collect::<CatalogResult<_>>()?, is_truncated: ids.is_truncated })

@@ -78,7 +78,7 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn invalid_key(table: &str) -> CatalogError {
-    CatalogError::Damaged(format!("invalid key in the table of {table}"))
+    CatalogError::Corrupt(format!("invalid key in the table of {table}"))
 }
 
 /// Parses a key from the front.
@@ -338,7 +338,7 @@ pub fn account_key(account: AccountId) -> Bytes {
 
 /// Decodes a key or value that is one 8-byte number.
 pub fn read_number(row: &[u8]) -> CatalogResult<u64> {
-    row.try_into().map(u64::from_be_bytes).map_err(|_| CatalogError::Damaged("invalid number".to_owned()))
+    row.try_into().map(u64::from_be_bytes).map_err(|_| CatalogError::Corrupt("invalid number".to_owned()))
 }
 
 /// The inverse of [`read_number`].

@@ -31,11 +31,11 @@ pub(crate) fn object_key(key: &[u8]) -> CatalogResult<ObjectKey> {
     std::str::from_utf8(key)
         .ok()
         .and_then(|text| text.parse().ok())
-        .ok_or_else(|| CatalogError::Damaged("invalid object key".to_owned()))
+        .ok_or_else(|| CatalogError::Corrupt("invalid object key".to_owned()))
 }
 
 pub(crate) fn text(bytes: &[u8]) -> CatalogResult<String> {
-    std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| CatalogError::Damaged("a prefix is not UTF-8".to_owned()))
+    std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| CatalogError::Corrupt("a prefix is not UTF-8".to_owned()))
 }
 
 /// The common prefix of `key`: everything through the first delimiter after the listing's prefix.
@@ -122,7 +122,7 @@ pub(super) fn objects(reader: &(impl StateReader + ?Sized), limit_max: u32, requ
     let first = first_key(scope, request.after.as_ref()).map(|from| rows(&from));
     page(scope, limit_max, first, rows, |key, row| match VersionRow::decode_summary(&row)? {
         VersionRow::Version(version) => Ok(ListedObject { key: object_key(key)?, version }),
-        VersionRow::Marker(_) => Err(CatalogError::Damaged("the table of current versions holds a delete marker".to_owned())),
+        VersionRow::Marker(_) => Err(CatalogError::Corrupt("the table of current versions holds a delete marker".to_owned())),
     })
 }
 

@@ -10,7 +10,7 @@ use crate::{CatalogError, CatalogResult, FoundNote, NOTE_LENGTH_MAX, NOTE_NAME_L
 /// See [`crate::SessionCatalog::note`].
 pub(super) fn find(reader: &(impl StateReader + ?Sized), name: &str) -> CatalogResult<Option<FoundNote>> {
     let Some(row) = reader.get(NOTES, name.as_bytes())? else { return Ok(None) };
-    let revision = row.get(..8).ok_or_else(|| CatalogError::Damaged("a note has no revision".to_owned()))?;
+    let revision = row.get(..8).ok_or_else(|| CatalogError::Corrupt("a note has no revision".to_owned()))?;
     Ok(Some(FoundNote { revision: read_number(revision)?, text: row.slice(8..) }))
 }
 

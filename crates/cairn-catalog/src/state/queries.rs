@@ -79,7 +79,7 @@ fn find_part(reader: &(impl StateReader + ?Sized), version: &VersionRecord, numb
             Err(CatalogError::NoSuchPart)
         };
     };
-    let manifest = manifest(reader, id)?.ok_or_else(|| CatalogError::Damaged(format!("manifest {} is missing", id.0)))?;
+    let manifest = manifest(reader, id)?.ok_or_else(|| CatalogError::Corrupt(format!("manifest {} is missing", id.0)))?;
     let span = manifest.spans_from_ordinal(ordinal).next().ok_or(CatalogError::NoSuchPart)?;
     let checksum = part(reader, id, span.number)?.checksum;
     Ok(FoundPart { span, part_count, checksum })
@@ -124,7 +124,7 @@ fn referenced_blobs<'a>(
     ids.into_iter()
         .map(|id| {
             let record =
-                blob(reader, id)?.ok_or_else(|| CatalogError::Damaged(format!("blob {id:?} is referenced but missing")))?;
+                blob(reader, id)?.ok_or_else(|| CatalogError::Corrupt(format!("blob {id:?} is referenced but missing")))?;
             Ok((id, record))
         })
         .collect()
@@ -146,7 +146,7 @@ pub(super) fn manifest_parts(
     for span in spans.by_ref().take(limit) {
         let part = match part(reader, request.manifest, span.number) {
             // The grace period is over and the parts are being released.
-            Err(CatalogError::Damaged(_)) if manifest.references == 0 => return Err(CatalogError::NoSuchVersion),
+            Err(CatalogError::Corrupt(_)) if manifest.references == 0 => return Err(CatalogError::NoSuchVersion),
             part => part?,
         };
         let content = if request.with_content { extents(reader, part.extents)? } else { FoundExtents::default() };
@@ -249,7 +249,7 @@ fn indexed_blobs<Position>(
                 page.next = Some(position);
                 return Ok(page);
             }
-            let record = blob(reader, id)?.ok_or_else(|| CatalogError::Damaged(format!("blob {id:?} is indexed but missing")))?;
+            let record = blob(reader, id)?.ok_or_else(|| CatalogError::Corrupt(format!("blob {id:?} is indexed but missing")))?;
             page.blobs.push((id, record));
         }
     }

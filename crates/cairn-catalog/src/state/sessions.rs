@@ -103,7 +103,7 @@ pub(super) fn leases(reader: &(impl StateReader + ?Sized)) -> CatalogResult<Vec<
         .map(|row| {
             let (key, value) = row?;
             let name = String::from_utf8(key.to_vec());
-            let name = name.map_err(|_| CatalogError::Damaged("a lease's name is not UTF-8".to_owned()))?;
+            let name = name.map_err(|_| CatalogError::Corrupt("a lease's name is not UTF-8".to_owned()))?;
             Ok((name, LeaseRecord::decode(&value)?))
         })
         .collect()

@@ -192,7 +192,7 @@ fn extents_within(
 /// Reads a part that must exist.
 pub(super) fn part(reader: &(impl StateReader + ?Sized), owner: ManifestId, number: u32) -> CatalogResult<PartRecord> {
     record(reader, PARTS, &part_key(owner, number))?
-        .ok_or_else(|| CatalogError::Damaged(format!("part {number} of manifest {} is missing", owner.0)))
+        .ok_or_else(|| CatalogError::Corrupt(format!("part {number} of manifest {} is missing", owner.0)))
 }
 
 /// All parts of an upload or manifest.

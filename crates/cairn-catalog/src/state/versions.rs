@@ -69,7 +69,7 @@ pub(super) enum Located {
 }
 
 fn wrong_kind() -> CatalogError {
-    CatalogError::Damaged("the table of current versions holds a delete marker".to_owned())
+    CatalogError::Corrupt("the table of current versions holds a delete marker".to_owned())
 }
 
 /// The key's current version.
@@ -219,7 +219,7 @@ pub(super) fn copy(transaction: &mut Transaction<'_>, request: CopyVersion) -> C
 pub(super) fn manifest(reader: &(impl StateReader + ?Sized), id: ManifestId) -> CatalogResult<ManifestRecord> {
     record::<ManifestRecord>(reader, MANIFESTS, &owner_key(id))?
         .filter(|manifest| manifest.references > 0)
-        .ok_or_else(|| CatalogError::Damaged(format!("manifest {} is referenced but missing", id.0)))
+        .ok_or_else(|| CatalogError::Corrupt(format!("manifest {} is referenced but missing", id.0)))
 }
 
 /// A key whose write precondition has been checked.
@@ -300,7 +300,7 @@ fn replace_null(
         && let Some(sequence) = null_pointer(transaction, bucket, key)?
     {
         let row = record(transaction, NONCURRENT, &noncurrent_key(bucket, key, sequence))?
-            .ok_or_else(|| CatalogError::Damaged("a null version is referenced but missing".to_owned()))?;
+            .ok_or_else(|| CatalogError::Corrupt("a null version is referenced but missing".to_owned()))?;
         remove_noncurrent(transaction, bucket, key, row, false)?;
     }
     Ok(())

@@ -197,7 +197,7 @@ impl<Store> Corruptible<Store> {
     fn check(&self, table: Table) -> Result<(), KeyValueError> {
         let is_here = |zone: &&str| self.directory.iter().any(|part| part == *zone);
         if table == CURRENT && self.corrupt_zones.lock().iter().any(is_here) {
-            return Err(KeyValueError::Damaged { file: self.directory.clone(), detail: "a block fails its checksum".to_owned() });
+            return Err(KeyValueError::Corrupt { file: self.directory.clone(), detail: "a block fails its checksum".to_owned() });
         }
         let fails = |name: &&str| name.strip_suffix(" fails").is_some_and(|zone| is_here(&zone));
         if table == CURRENT && self.corrupt_zones.lock().iter().any(fails) {
@@ -291,7 +291,7 @@ async fn a_state_that_cannot_be_read_is_read_from_another_zone() {
     corrupt_zones.lock().extend(["geneva", "gland", "lucerne"]);
     let scope = world.scope("", None, 10);
     let listed = world.catalog.list_objects(ListObjects { scope, after: None }).await;
-    assert!(matches!(listed, Err(CatalogError::Damaged(_) | CatalogError::Unavailable(_))), "{listed:?}");
+    assert!(matches!(listed, Err(CatalogError::Corrupt(_) | CatalogError::Unavailable(_))), "{listed:?}");
 }
 
 /// A corrupt store is replaced by a copy instead of being reopened. A transient disk failure causes no copy.

@@ -80,7 +80,7 @@ pub struct Faults {
 struct FaultyStore(Arc<dyn KeyValue>, Arc<Faults>, u64);
 
 fn corruption() -> KeyValueError {
-    KeyValueError::Damaged { file: "table".into(), detail: "a bit".to_owned() }
+    KeyValueError::Corrupt { file: "table".into(), detail: "a bit".to_owned() }
 }
 
 fn wait_while(switch: &AtomicBool) {

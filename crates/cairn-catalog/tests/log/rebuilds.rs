@@ -174,7 +174,7 @@ fn a_corrupt_zone_keeps_voting_after_a_failed_copy() {
         }
         own.found_corruption.store(true, Ordering::Release);
         let mut status = store.zones()[0].clone();
-        let fails = status.wait_for(|status| matches!(&status.phase, ZonePhase::Away(why) if why.contains("cannot be read")));
+        let fails = status.wait_for(|status| matches!(&status.phase, ZonePhase::Offline(why) if why.contains("cannot be read")));
         assert!(tokio::time::timeout(Duration::from_secs(60), fails).await.is_ok(), "the copy does not end");
         status.wait_for(|status| status.phase == ZonePhase::Voting).await.unwrap();
         assert_eq!(identity_of(&world, 0).catalog, 0);

@@ -150,7 +150,7 @@ struct BrokenIn(SimEngine, PathBuf);
 impl KeyValueEngine for BrokenIn {
     fn open(&self, directory: &Path) -> Result<Arc<dyn KeyValue>, KeyValueError> {
         if directory == self.1 {
-            return Err(KeyValueError::Damaged { file: directory.to_owned(), detail: "a bit".to_owned() });
+            return Err(KeyValueError::Corrupt { file: directory.to_owned(), detail: "a bit".to_owned() });
         }
         self.0.open(directory)
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use cairn_catalog::postgres::PostgresCatalog;
 use cairn_catalog::prelude::*;
 use cairn_disk::Environment;
-use cairn_replica::works::Work;
+use cairn_replica::jobs::leases::Work;
 use cairn_store::Store;
 use cairn_types::{Incarnation, StoreId, ZoneIndex, ZoneName};
 use cairn_zone::ZoneError;

@@ -44,7 +44,7 @@ impl ZoneSlot {
     }
 
     fn get(&self) -> Result<Arc<dyn Zone>, ZoneError> {
-        self.state.read().clone().map_err(ZoneError::Away)
+        self.state.read().clone().map_err(ZoneError::Offline)
     }
 }
 

@@ -242,7 +242,7 @@ async fn check(zone: &EmbeddedZone, edited: &Edited, deleted: &[ChunkId]) {
             }
             Ok(_) => panic!("{:?} was deleted", chunk.id),
             // If a file is unreadable, the zone cannot know that the chunk was deleted.
-            Err(ZoneError::NotFound | ZoneError::Damaged(_)) if chunk.is_deleted || deleted.contains(&chunk.id) => {}
+            Err(ZoneError::NotFound | ZoneError::Corrupt(_)) if chunk.is_deleted || deleted.contains(&chunk.id) => {}
             Err(error) => assert!(is_touched, "{:?} in an intact file: {error}", chunk.id),
         }
     }

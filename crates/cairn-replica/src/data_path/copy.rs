@@ -29,8 +29,8 @@ pub enum CopyError {
 /// the copy is truncated.
 pub(crate) fn indicates_bad_copy(error: &ZoneError) -> bool {
     match error {
-        ZoneError::NotFound | ZoneError::Mismatch(_) | ZoneError::Damaged(_) | ZoneError::Refused(_) => true,
-        ZoneError::Away(_) | ZoneError::VolumeUnavailable(_) | ZoneError::Full(_) => false,
+        ZoneError::NotFound | ZoneError::Mismatch(_) | ZoneError::Corrupt(_) | ZoneError::Refused(_) => true,
+        ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_) | ZoneError::Full(_) => false,
     }
 }
 

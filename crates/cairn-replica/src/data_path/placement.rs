@@ -58,7 +58,7 @@ impl From<&ZoneError> for Response {
         match error {
             ZoneError::Full(_) => Self::Full,
             ZoneError::Refused(_) | ZoneError::Mismatch(_) => Self::Refused,
-            ZoneError::Away(_) | ZoneError::VolumeUnavailable(_) | ZoneError::NotFound | ZoneError::Damaged(_) => Self::Failed,
+            ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_) | ZoneError::NotFound | ZoneError::Corrupt(_) => Self::Failed,
         }
     }
 }

@@ -390,7 +390,7 @@ async fn fetch_round(
                     continue;
                 };
                 // A zone with unreadable files cannot distinguish a missing copy from an unreadable one.
-                let is_gone = matches!(result, Err(ZoneError::NotFound | ZoneError::Mismatch(_) | ZoneError::Damaged(_)));
+                let is_gone = matches!(result, Err(ZoneError::NotFound | ZoneError::Mismatch(_) | ZoneError::Corrupt(_)));
                 let is_corrupt = match result {
                     Ok(stored) => match shape.verify_pieces(id, &span, &stored) {
                         Ok(slices) => {

@@ -242,7 +242,7 @@ impl Collector {
             Ok(_) => return Ok(PageOutcome::More),
             Err(error) => {
                 tracing::debug!(%zone, %error, "cannot list the zone for garbage collection");
-                return Ok(if matches!(error, ZoneError::Away(_) | ZoneError::VolumeUnavailable(_)) {
+                return Ok(if matches!(error, ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_)) {
                     PageOutcome::Later
                 } else {
                     PageOutcome::Abandoned

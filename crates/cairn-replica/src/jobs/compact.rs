@@ -481,7 +481,7 @@ impl CompactionWorker {
             }
             // Retry an offline or full zone indefinitely. A zone that cannot determine what it holds may never recover.
             old.refused +=
-                u32::from(!matches!(response, Err(ZoneError::Away(_) | ZoneError::VolumeUnavailable(_) | ZoneError::Full(_))));
+                u32::from(!matches!(response, Err(ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_) | ZoneError::Full(_))));
             if old.refused < REFUSED_MAX {
                 later.push(old);
             }

@@ -135,7 +135,7 @@ impl DeletionWorker {
     async fn tick_zone(&self, zone: ZoneIndex) -> PortResult<bool> {
         let Some(scan) = self.walks.get(zone.get()) else { return Ok(false) };
         let mut scan = scan.lock().await;
-        if !self.replicator.does(Work::Condemned(zone)).await? {
+        if !self.replicator.does(Work::PendingDeletion(zone)).await? {
             self.note_overdue(zone, Duration::ZERO);
             return Ok(false);
         }

@@ -33,7 +33,7 @@ pub enum Work {
     /// Empties the trash.
     Trash,
     /// Deletes a zone's copies of blobs that are pending deletion.
-    Condemned(ZoneIndex),
+    PendingDeletion(ZoneIndex),
     /// Compacts a zone.
     Compact(ZoneIndex),
     /// Renews the seals of a zone's SeaweedFS volumes (L7).
@@ -51,7 +51,7 @@ impl Work {
             Self::Collect => "collect".to_owned(),
             Self::Scrub => "scrub".to_owned(),
             Self::Trash => "trash".to_owned(),
-            Self::Condemned(zone) => format!("condemned {zone}"),
+            Self::PendingDeletion(zone) => format!("condemned {zone}"),
             Self::Compact(zone) => format!("compact {zone}"),
             Self::Seal(zone) => format!("seal {zone}"),
             Self::Suspects(zone) => format!("suspects {zone}"),
@@ -60,7 +60,7 @@ impl Work {
 
     fn zone(self) -> Option<ZoneIndex> {
         match self {
-            Self::Condemned(zone) | Self::Compact(zone) | Self::Seal(zone) | Self::Suspects(zone) => Some(zone),
+            Self::PendingDeletion(zone) | Self::Compact(zone) | Self::Seal(zone) | Self::Suspects(zone) => Some(zone),
             Self::Repair | Self::Collect | Self::Scrub | Self::Trash => None,
         }
     }

@@ -86,7 +86,7 @@ async fn missing_corrupt_and_unreadable_copies_are_reported_per_zone() {
     assert_eq!([of(first), of(second), of(third)], [(0, chunks, 0), (0, 0, chunks), (chunks, 0, 0)]);
     assert_eq!((found.without_copy, found.zones[second.get()].replaced), (0, 0));
     // The third zone goes offline, so no good copy is reachable.
-    fixture.zones[third.get()].set_health(Health::Away);
+    fixture.zones[third.get()].set_health(Health::Offline);
     let found = run(&fixture, &audit(&fixture, AuditConfig { attempts: 2, ..AuditConfig::default() })).await;
     assert_eq!((found.zones[third.get()].good, found.zones[third.get()].unread + found.zones[third.get()].absent), (0, chunks));
     assert_eq!((found.without_copy, found.zones[third.get()].listed), (chunks, None));

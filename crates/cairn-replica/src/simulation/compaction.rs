@@ -125,7 +125,7 @@ async fn compaction_is_rate_limited_and_skips_garbage_and_offline_zones() {
     // These copies are orphans and must never be registered.
     drop(fixture.store(99, 1_900).await.unwrap());
     fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    fixture.zones[2].set_health(Health::Away);
+    fixture.zones[2].set_health(Health::Offline);
     let began = Instant::now();
     let config = CompactionConfig { bytes_per_second: 10_000, moved_bytes_max: 2_000, ..CompactionConfig::default() };
     let worker = worker(&fixture, config);
@@ -148,7 +148,7 @@ async fn compaction_idles_while_there_is_nothing_to_move() {
     // These copies are orphans, which compaction ignores.
     for object in 0..30 {
         if object == 20 {
-            fixture.zones[0].set_health(Health::Away);
+            fixture.zones[0].set_health(Health::Offline);
         }
         drop(fixture.store(object, 1_900).await.unwrap());
     }
@@ -240,7 +240,7 @@ async fn copies_do_not_pile_up_while_moves_fail() {
 /// A hung zone, or an offline zone with a full queue of old copies, does not delay the other zones.
 #[tokio::test(start_paused = true)]
 async fn a_hung_zone_does_not_delay_the_others() {
-    for health in [Health::Hung, Health::Away] {
+    for health in [Health::Hung, Health::Offline] {
         let fixture = Fixture::new(configuration()).await;
         for object in 0..400 {
             fixture.put(object, 1_900).await.unwrap();

@@ -135,7 +135,7 @@ async fn b4_a_late_copy_of_a_deleted_blob_is_deleted() {
 /// Whatever one zone does, 64 uploads run at the speed of the other two.
 #[tokio::test(start_paused = true)]
 async fn an_unhealthy_zone_slows_no_upload_and_pins_no_memory() {
-    for health in [Health::Hung, Health::Away, Health::Slow, Health::Full] {
+    for health in [Health::Hung, Health::Offline, Health::Slow, Health::Full] {
         let fixture = Arc::new(Fixture::new(configuration()).await);
         fixture.zones[0].set_health(health);
         let began = Instant::now();
@@ -293,7 +293,7 @@ async fn without_two_zones_a_write_fails_and_cleans_up() {
     let began = Instant::now();
     assert_eq!(fixture.put(1, 9_000).await, Err(WriteError::NoSpace));
     assert!(began.elapsed() < Duration::from_secs(1));
-    fixture.zones[0].set_health(Health::Away);
+    fixture.zones[0].set_health(Health::Offline);
     fixture.zones[2].set_health(Health::Hung);
     assert_eq!(fixture.put(1, 9_000).await, Err(WriteError::Unavailable));
     fixture.zones[2].set_health(Health::Healthy);
@@ -436,7 +436,7 @@ async fn scrub_waits_for_zones_that_are_being_opened() {
     let fixture = Fixture::new(configuration()).await;
     fixture.put(1, 7_000).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    fixture.zones[1].set_health(Health::Away);
+    fixture.zones[1].set_health(Health::Offline);
     let (scrub, _stop) = start_scrub(&fixture);
     tokio::time::sleep(Duration::from_secs(50)).await;
     assert_eq!((scrub.progress().walks, scrub.progress().blobs), (0, 0), "a zone is still being opened");
@@ -488,7 +488,7 @@ async fn skipped_copies_are_scrubbed_when_their_zone_returns() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     fixture.corrupt_copies(ZoneIndex::ALL[1]);
     let copies = fixture.stored()[1] as u64;
-    fixture.zones[1].set_health(Health::Away);
+    fixture.zones[1].set_health(Health::Offline);
     let (scrub, _stop) = start_scrub(&fixture);
     tokio::time::sleep(Duration::from_secs(3_600)).await;
     let without = scrub.progress();
@@ -542,7 +542,7 @@ async fn b5_a_pending_deletion_waits_for_an_offline_zone() {
     let worker = DeletionWorker::new(Arc::clone(&fixture.replicator), DeletionConfig::default());
     worker.tick().await.unwrap();
     assert_eq!(fixture.stored(), [2, 2, 2], "the grace is not over");
-    fixture.zones[2].set_health(Health::Away);
+    fixture.zones[2].set_health(Health::Offline);
     tokio::time::sleep(super::catalog::GRACE).await;
     for _ in 0..5 {
         worker.tick().await.unwrap();
@@ -695,7 +695,7 @@ async fn s2_an_unfinished_sweep_is_repeated() {
     let collector = collector(&fixture);
     drop(fixture.store(1, 3_000).await.unwrap());
     fixture.replace_session().await;
-    fixture.zones[0].set_health(Health::Away);
+    fixture.zones[0].set_health(Health::Offline);
     collect(&fixture, &collector, 20).await;
     assert_eq!((fixture.stored(), collector.progress().sweeps), ([2, 0, 0], [0, 1, 1]));
     fixture.zones[0].set_health(Health::Healthy);

@@ -91,7 +91,7 @@ async fn a_zones_job_runs_on_a_local_gateway() {
     fixture.catalog.0.has_gateways.store(true, Ordering::Relaxed);
     let (home, far) = (ZoneIndex::ALL[1], ZoneIndex::ALL[2]);
     let (near, other) = (another(&fixture, home).await, another(&fixture, far).await);
-    let work = Work::Condemned(home);
+    let work = Work::PendingDeletion(home);
     assert!(!other.does(work).await.unwrap(), "a remote gateway waits for a local one");
     pass(&fixture, 20, &[id(&near), id(&other)]).await;
     assert!(!other.does(work).await.unwrap());

@@ -231,7 +231,7 @@ async fn l7_a_volume_is_released_only_after_a_complete_read() {
 #[tokio::test(start_paused = true)]
 async fn an_interrupted_scan_resumes() {
     for page in 0..9 {
-        for health in [None, Some(Health::Away), Some(Health::Hung)] {
+        for health in [None, Some(Health::Offline), Some(Health::Hung)] {
             let store = QuarantineFixture::new(30).await;
             let zone = &store.fixture.zones[ZONE.get()];
             assert!(zone.roll_back(0, 30) > 0);

@@ -211,7 +211,7 @@ impl World {
         match self.random.random_range(0..270) {
             // Usually only one zone is unhealthy. Sometimes two are, which stops writes but must lose no data.
             0..8 if others_well(self) || self.random.random_bool(0.05) => {
-                let health = [Health::Away, Health::Hung, Health::Slow, Health::Full][self.random.random_range(0..4)];
+                let health = [Health::Offline, Health::Hung, Health::Slow, Health::Full][self.random.random_range(0..4)];
                 self.zones[zone.get()].set_health(health);
             }
             8..26 => self.zones[zone.get()].set_health(Health::Healthy),
@@ -328,7 +328,7 @@ impl World {
             ledger.objects.iter().filter(|(_, (_, _, expected))| *expected == Expected::There).map(|(id, _)| *id).collect()
         };
         for gone in ZoneIndex::ALL {
-            self.zones[gone.get()].set_health(Health::Away);
+            self.zones[gone.get()].set_health(Health::Offline);
             let (client, _) = self.client();
             for object in &acknowledged {
                 if let Err(error) = client.read(*object, Duration::ZERO).await {

@@ -21,7 +21,7 @@ pub(super) const VOLUMES: u32 = 4;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Health {
     Healthy,
-    Away,
+    Offline,
     Hung,
     Slow,
     Full,
@@ -94,7 +94,7 @@ pub(super) fn volume_of(serial: u64) -> u32 {
 }
 
 fn has_unreadable_file() -> ZoneError {
-    ZoneError::Damaged("it may be in what cannot be read".into())
+    ZoneError::Corrupt("it may be in what cannot be read".into())
 }
 
 pub(super) fn locator(incarnation: u64, serial: u64) -> Locator {
@@ -217,13 +217,16 @@ impl SimZone {
             let result = {
                 let mut state = zone.state.lock();
                 match (&fault, state.health) {
-                    (_, Health::Away) => Err(ZoneError::Away("away".into())),
-                    (Fault::Error, _) => Err(ZoneError::Away("an error".into())),
+                    (_, Health::Offline) => Err(ZoneError::Offline("away".into())),
+                    (Fault::Error, _) => Err(ZoneError::Offline("an error".into())),
                     _ => work(&mut state),
                 }
             };
-            let result =
-                if matches!(fault, Fault::ResponseLost) { Err(ZoneError::Away("the response was lost".into())) } else { result };
+            let result = if matches!(fault, Fault::ResponseLost) {
+                Err(ZoneError::Offline("the response was lost".into()))
+            } else {
+                result
+            };
             if late {
                 // The caller never gets a response.
                 std::mem::forget(response);
@@ -231,7 +234,7 @@ impl SimZone {
                 let _ = response.send(result);
             }
         });
-        receiver.await.unwrap_or(Err(ZoneError::Away("no response".into())))
+        receiver.await.unwrap_or(Err(ZoneError::Offline("no response".into())))
     }
 }
 
@@ -249,7 +252,7 @@ impl Zone for SimZone {
 
     fn incarnation(&self) -> Option<Incarnation> {
         let state = self.state.lock();
-        (state.health != Health::Away).then_some(Incarnation(state.incarnation))
+        (state.health != Health::Offline).then_some(Incarnation(state.incarnation))
     }
 
     fn write(&self, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> BoxFuture<'_, Result<Placed, ZoneError>> {
@@ -260,7 +263,7 @@ impl Zone for SimZone {
                 if state.health == Health::Full {
                     return Err(ZoneError::Full("full".into()));
                 }
-                let serial = state.serial().ok_or_else(|| ZoneError::Away("all volumes are quarantined".into()))?;
+                let serial = state.serial().ok_or_else(|| ZoneError::Offline("all volumes are quarantined".into()))?;
                 state.chunks.insert(serial, Stored { session, id, bytes, corrupt: false });
                 state.promised.insert(serial);
                 Ok(Placed { locator: locator(state.incarnation, serial), incarnation: Incarnation(state.incarnation) })
@@ -368,14 +371,14 @@ impl Zone for SimZone {
     fn suspects(&self) -> BTreeSet<u32> {
         // Like a real zone, it reports no quarantine while it is offline.
         let state = self.state.lock();
-        if state.health == Health::Away { BTreeSet::new() } else { state.suspects.clone() }
+        if state.health == Health::Offline { BTreeSet::new() } else { state.suspects.clone() }
     }
 
     fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
         let (incarnation, serial) = parse(locator);
         let state = self.state.lock();
         let place = Some(volume_of(serial)).filter(|place| incarnation == state.incarnation && state.suspects.contains(place));
-        place.filter(|_| state.health != Health::Away)
+        place.filter(|_| state.health != Health::Offline)
     }
 
     fn release_quarantine(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {

@@ -43,7 +43,7 @@ impl Zone for Failing {
 #[tokio::test]
 async fn an_offline_volume_does_not_trip_the_zones_breaker() {
     let failing = |error| Arc::new(Failing(MemoryZone::new(Incarnation(1)), error)) as Arc<dyn Zone>;
-    let zones = [failing(ZoneError::VolumeUnavailable), failing(ZoneError::Away), failing(|_| ZoneError::NotFound)];
+    let zones = [failing(ZoneError::VolumeUnavailable), failing(ZoneError::Offline), failing(|_| ZoneError::NotFound)];
     let zones = Zones::new(zones, ZonesConfig::default());
     let id = ChunkId { blob: BlobId { session: SessionId(1), counter: 1 }, ordinal: 0 };
     for zone in ZoneIndex::ALL {

@@ -1,7 +1,7 @@
 //! Tests the check of extents against their blobs.
 
 use bytes::Bytes;
-use cairn_types::records::{BlobContent, ChunkRecord, Condemned, InlineId, Layout, ZoneSet};
+use cairn_types::records::{BlobContent, ChunkRecord, InlineId, Layout, PendingDeletion, ZoneSet};
 use cairn_types::{CatalogTime, SessionId};
 
 use super::*;
@@ -28,7 +28,7 @@ fn extents_need_live_blobs_that_are_long_enough() {
     );
     assert!(stored_bytes(&run(u64::MAX, 7), &[(ID, blob(10))]).is_err());
     assert_eq!(stored_bytes(&run(0, 10), &[]), Err("blob 3.1 is missing".to_owned()));
-    let condemned = Condemned { due: CatalogTime(0), remaining: ZoneSet::ALL };
+    let condemned = PendingDeletion { due: CatalogTime(0), remaining: ZoneSet::ALL };
     let condemned = BlobRecord { condemned: Some(condemned), ..blob(10) };
     assert_eq!(stored_bytes(&run(0, 10), &[(ID, condemned)]), Err("blob 3.1 is pending deletion".to_owned()));
 }

@@ -202,7 +202,7 @@ impl Reading {
                 Ok(Some(bytes))
             }
             None if current.range.is_empty() => Ok(None),
-            None => Err(StoreError::Damaged("a blob is shorter than its record says".to_owned())),
+            None => Err(StoreError::Corrupt("a blob is shorter than its record says".to_owned())),
             Some(Err(error @ ReadError::Unavailable)) => {
                 let retries = current.retries.get_or_insert_with(|| self.core.retry_budget());
                 if !retries.pause().await {
@@ -225,7 +225,7 @@ impl Reading {
     /// Fetches the next page of parts, from the current position.
     async fn load_page(&mut self) -> StoreResult<()> {
         let Some(manifest) = self.manifest else {
-            return Err(StoreError::Damaged("a version's extents are shorter than the version".to_owned()));
+            return Err(StoreError::Corrupt("a version's extents are shorter than the version".to_owned()));
         };
         let limit = self.core.config.manifest_page.max(1);
         let request = ManifestParts { manifest, from: ManifestPosition::Offset(self.position), limit, with_content: true };
@@ -239,7 +239,7 @@ impl Reading {
             self.queue(&part.content.extents, &blobs, part.content.inline, part.span.offset)?;
         }
         if self.segments.is_empty() {
-            return Err(StoreError::Damaged("a version's parts are shorter than the version".to_owned()));
+            return Err(StoreError::Corrupt("a version's parts are shorter than the version".to_owned()));
         }
         Ok(())
     }
@@ -285,5 +285,5 @@ impl Reading {
 }
 
 fn damaged(what: &str) -> StoreError {
-    StoreError::Damaged(what.to_owned())
+    StoreError::Corrupt(what.to_owned())
 }

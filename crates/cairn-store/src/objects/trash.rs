@@ -11,7 +11,7 @@ use cairn_catalog::{
     ListScope, ListUploads, ListVersions, VersionPosition, WriteCondition,
 };
 use cairn_replica::Replicator;
-use cairn_replica::works::Work;
+use cairn_replica::jobs::leases::Work;
 use cairn_types::{BucketId, TenantId};
 use tokio::sync::watch;
 

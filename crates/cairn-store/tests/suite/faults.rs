@@ -10,7 +10,7 @@ use cairn_zone::ZoneError;
 use futures::StreamExt;
 
 fn away() -> Fault {
-    Fault::Error(ZoneError::Away("test".to_owned()))
+    Fault::Error(ZoneError::Offline("test".to_owned()))
 }
 
 #[tokio::test(start_paused = true)]
@@ -67,7 +67,7 @@ async fn flipped_bits_never_reach_a_client() {
     }
     let opened = world.open("key").await.unwrap();
     let error = read(opened.content, 0..bytes.len() as u64).await.unwrap_err();
-    assert!(matches!(error, StoreError::Damaged(_)), "{error:?}");
+    assert!(matches!(error, StoreError::Corrupt(_)), "{error:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -282,7 +282,7 @@ async fn a_straggler_is_folded_in() {
 async fn lost_responses_and_refused_commits_together_leave_nothing() {
     let world = World::new().await;
     for zone in &world.zones {
-        zone.inject(Rule::on(Operation::Write, Fault::ErrorAfter(ZoneError::Away("lost".to_owned()))).chance(0.2));
+        zone.inject(Rule::on(Operation::Write, Fault::ErrorAfter(ZoneError::Offline("lost".to_owned()))).chance(0.2));
         zone.inject(Rule::on(Operation::Write, away()).chance(0.1));
     }
     for round in 0..60 {

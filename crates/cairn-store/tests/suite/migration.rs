@@ -120,7 +120,7 @@ async fn everything_is_migrated_under_load_and_the_source_stays_frozen() {
     moving.end();
     assert!(running.await.unwrap());
     assert_eq!(moving.report().step, MigrationPhase::Done);
-    assert_eq!(moved(&*world.catalog).await.unwrap(), MigrationState::Away);
+    assert_eq!(moved(&*world.catalog).await.unwrap(), MigrationState::Migrated);
     assert_eq!(moved(&*other.catalog).await.unwrap(), MigrationState::No);
 
     // The source rejects writes and still serves reads.
@@ -166,7 +166,7 @@ async fn an_interrupted_migration_resumes() {
     let world = World::new().await;
     fill(&world).await;
     let other = Other::new(&world).await;
-    other.zones[1].inject(Rule::on(Operation::Write, Fault::Error(ZoneError::Away("test".to_owned()))));
+    other.zones[1].inject(Rule::on(Operation::Write, Fault::Error(ZoneError::Offline("test".to_owned()))));
     let mut copied = 0;
     for seconds in [0.0002, 0.05, 0.4] {
         let target = other.start(false);
@@ -213,7 +213,7 @@ async fn a_lost_response_at_the_cutover_keeps_the_source_frozen() {
         world.faults.on_commands(fault, 3, is_last);
         moving.end();
         assert!(moving.run(never()).await);
-        assert_eq!(moved(&*world.catalog).await.unwrap(), MigrationState::Away);
+        assert_eq!(moved(&*world.catalog).await.unwrap(), MigrationState::Migrated);
         drop(moving);
         assert!(world.put("late", &sample(10, 1)).await.is_err(), "writes stay frozen");
         let session = world.catalog.open_session(OpenSession { gateway: "another".to_owned() }).await;

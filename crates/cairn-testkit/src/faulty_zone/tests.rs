@@ -33,7 +33,7 @@ async fn conformance_detects_loss_bit_flips_and_lost_responses() {
     let faults = [
         Rule::on(Operation::Write, Fault::LoseAfterAnswer).after(40).times(1),
         Rule::on(Operation::Read, Fault::FlipBit).after(9).times(1),
-        Rule::on(Operation::Delete, Fault::ErrorAfter(ZoneError::Away("lost".into()))).after(3),
+        Rule::on(Operation::Delete, Fault::ErrorAfter(ZoneError::Offline("lost".into()))).after(3),
     ];
     for rule in faults {
         let run = tokio::spawn(async move {
@@ -91,8 +91,8 @@ async fn offline_zone_has_no_incarnation_and_fails_calls() {
     zone.go_offline("the fibre is cut");
     assert_eq!(zone.incarnation(), None);
     let result = zone.write(WRITER, chunk_id(2), vec![bytes.clone()]).await;
-    assert!(matches!(&result, Err(ZoneError::Away(reason)) if reason == "the fibre is cut"), "{result:?}");
-    assert!(matches!(delete(&zone, &locator, chunk_id(1)).await, Err(ZoneError::Away(_))));
+    assert!(matches!(&result, Err(ZoneError::Offline(reason)) if reason == "the fibre is cut"), "{result:?}");
+    assert!(matches!(delete(&zone, &locator, chunk_id(1)).await, Err(ZoneError::Offline(_))));
     zone.go_online();
     expect(&zone, &locator, chunk_id(1), &bytes).await;
     assert_eq!(walk(&zone, 10).await.len(), 1);

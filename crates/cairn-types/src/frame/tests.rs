@@ -113,16 +113,16 @@ fn frames_out_of_place_do_not_verify() {
     let one = ChunkShape::new(FrameKind::Crc32c, FRAME_DATA_LENGTH as u64).unwrap();
     assert_eq!(
         one.verify(id, &one.whole(), &stored.slice(..frame)),
-        Err(FrameError::Damaged { index: 0 }),
+        Err(FrameError::Corrupt { index: 0 }),
         "cut at a frame's end"
     );
     let swapped: Bytes = [stored.slice(frame..), stored.slice(..frame)].concat().into();
-    assert_eq!(shape.verify(id, &shape.whole(), &swapped), Err(FrameError::Damaged { index: 0 }), "swapped frames of equal data");
+    assert_eq!(shape.verify(id, &shape.whole(), &swapped), Err(FrameError::Corrupt { index: 0 }), "swapped frames of equal data");
     for other in [chunk_id(1, 1), chunk_id(2, 0)] {
-        assert_eq!(shape.verify(other, &shape.whole(), &stored), Err(FrameError::Damaged { index: 0 }), "another chunk's frames");
+        assert_eq!(shape.verify(other, &shape.whole(), &stored), Err(FrameError::Corrupt { index: 0 }), "another chunk's frames");
     }
     let zeros = Bytes::from(vec![0; stored.len()]);
-    assert_eq!(shape.verify(id, &shape.whole(), &zeros), Err(FrameError::Damaged { index: 0 }));
+    assert_eq!(shape.verify(id, &shape.whole(), &zeros), Err(FrameError::Corrupt { index: 0 }));
     assert!(matches!(shape.verify(id, &shape.whole(), &stored.slice(1..)), Err(FrameError::StoredLength { .. })));
 }
 
@@ -162,8 +162,8 @@ proptest! {
         let index = (place / (FRAME_DATA_LENGTH + 4)) as u32;
         let cut = stored.len() / 3;
         let pieces = [Bytes::copy_from_slice(&stored[..cut]), Bytes::copy_from_slice(&stored[cut..])];
-        prop_assert_eq!(chunk.shape.verify_pieces(chunk.id, &chunk.shape.whole(), &pieces), Err(FrameError::Damaged { index }));
-        prop_assert_eq!(chunk.shape.verify(chunk.id, &chunk.shape.whole(), &stored.into()), Err(FrameError::Damaged { index }));
+        prop_assert_eq!(chunk.shape.verify_pieces(chunk.id, &chunk.shape.whole(), &pieces), Err(FrameError::Corrupt { index }));
+        prop_assert_eq!(chunk.shape.verify(chunk.id, &chunk.shape.whole(), &stored.into()), Err(FrameError::Corrupt { index }));
     }
 
     #[test]

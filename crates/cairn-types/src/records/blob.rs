@@ -196,7 +196,7 @@ impl ChunkRecord {
 
 /// The state of an unreferenced blob that is pending deletion (B5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Condemned {
+pub struct PendingDeletion {
     /// The time from which its chunks may be deleted.
     pub due: CatalogTime,
     /// The zones that have not confirmed the deletion. The record stays until all have.
@@ -209,7 +209,7 @@ pub struct BlobRecord {
     /// The number of extents of versions and parts that reference it. At zero it is pending deletion.
     pub references: u64,
     /// Set permanently when the last reference is dropped (B5).
-    pub condemned: Option<Condemned>,
+    pub condemned: Option<PendingDeletion>,
     /// The zones that lacked a chunk when this record was last written, which is its key in the index of under-replicated blobs.
     /// A zone may have lost data since; [`BlobContent::missing`] gives the current state.
     pub indexed_missing: ZoneSet,
@@ -327,7 +327,7 @@ impl Field for [Option<Replica>; ZONE_COUNT] {
 fields!(Replica { incarnation, locator });
 fields!(ChunkRecord { data_length, replicas });
 fields!(BlobContent { layout, frame_kind, encryption_key, chunks });
-fields!(Condemned { due, remaining });
+fields!(PendingDeletion { due, remaining });
 fields!(BlobRecord { references, condemned, indexed_missing, content });
 fields!(RebuildCursor { next, since });
 fields!(ZoneRecord { incarnation, rebuild });

@@ -105,7 +105,7 @@ fn condemned() -> BlobRecord {
     let mut blob = blob();
     blob.references = 0;
     blob.content.encryption_key = Some(bytes("key-1"));
-    blob.condemned = Some(Condemned { due: CatalogTime(1), remaining: ZoneSet::ALL.without(ZoneIndex(0)) });
+    blob.condemned = Some(PendingDeletion { due: CatalogTime(1), remaining: ZoneSet::ALL.without(ZoneIndex(0)) });
     blob
 }
 

@@ -58,7 +58,7 @@ pub(super) async fn enumerate(
 pub(super) async fn sparse(shared: Arc<Shared>, from: Option<Bytes>, count_max: usize) -> Result<Page, ZoneError> {
     let settings = &shared.settings;
     let free = shared.environment.disk.free_bytes(&shared.directory).await;
-    let free = free.map_err(|error| ZoneError::Away(format!("cannot read the free disk space: {error}")))?;
+    let free = free.map_err(|error| ZoneError::Offline(format!("cannot read the free disk space: {error}")))?;
     let available = free.saturating_sub(settings.keep_free_bytes);
     // Without space for a whole segment, new segments are only as large as their first record, and so are sparse themselves. In
     // that case, offer only segments that free more than they need, and only as many as fit.
@@ -129,7 +129,7 @@ async fn page(
             return Ok(page);
         }
         let entries = match live_entries(shared, segment, since, after).await {
-            Err(error @ ZoneError::Damaged(_)) if on_corruption == OnCorruption::Skip => {
+            Err(error @ ZoneError::Corrupt(_)) if on_corruption == OnCorruption::Skip => {
                 tracing::debug!(%error, segment = segment.generation, "skipping a corrupt segment");
                 continue;
             }

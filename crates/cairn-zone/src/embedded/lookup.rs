@@ -122,7 +122,7 @@ pub(super) async fn read_failed(shared: &Shared, segment: &Segment, error: io::E
         return ZoneError::NotFound;
     }
     match shared.check_present().await {
-        Ok(()) => ZoneError::Damaged(format!("reading segment {} failed: {error}", segment.generation)),
-        Err(gone) => ZoneError::Away(gone.to_string()),
+        Ok(()) => ZoneError::Corrupt(format!("reading segment {} failed: {error}", segment.generation)),
+        Err(gone) => ZoneError::Offline(gone.to_string()),
     }
 }

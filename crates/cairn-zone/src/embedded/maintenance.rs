@@ -368,7 +368,7 @@ impl Maintenance {
             }
             match mark(shared, &segment, &*file, &entries, *place, *id, &mut marks).await {
                 Ok(()) => {}
-                Err(error @ ZoneError::Away(_)) => return Err(error),
+                Err(error @ ZoneError::Offline(_)) => return Err(error),
                 Err(error) => response(*call, *at, Err(error)),
             }
         }

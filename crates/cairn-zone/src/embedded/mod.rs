@@ -311,7 +311,7 @@ impl Drop for EmbeddedZone {
 }
 
 fn closed() -> ZoneError {
-    ZoneError::Away("the zone is closed".to_owned())
+    ZoneError::Offline("the zone is closed".to_owned())
 }
 
 fn foreign() -> ZoneError {
@@ -380,7 +380,7 @@ impl Zone for EmbeddedZone {
             let free = async move { shared.environment.disk.free_bytes(&shared.directory).await };
             let free_bytes = match self.shared.blocking(free).await? {
                 Ok(free) => Some(free.saturating_sub(self.shared.settings.keep_free_bytes)),
-                Err(error) => return Err(ZoneError::Away(format!("cannot read the free disk space: {error}"))),
+                Err(error) => return Err(ZoneError::Offline(format!("cannot read the free disk space: {error}"))),
             };
             Ok(Usage {
                 chunks: self.shared.chunks.load(Ordering::Relaxed),

@@ -109,7 +109,7 @@ async fn read_verified(
         None => file.read_at(place.offset.saturating_add(start), length).await?,
     };
     if bytes.len() < length {
-        return Ok(Err(ZoneError::Damaged(format!("segment {} ends within the chunk", segment.generation))));
+        return Ok(Err(ZoneError::Corrupt(format!("segment {} ends within the chunk", segment.generation))));
     }
     Ok(Ok(bytes))
 }

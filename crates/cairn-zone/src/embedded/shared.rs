@@ -155,12 +155,12 @@ impl Shared {
         if offline_reason.is_none() {
             tracing::error!(directory = %self.directory.display(), %reason, "the zone's segments are offline until they are reopened");
         }
-        ZoneError::Away(offline_reason.get_or_insert(reason).clone())
+        ZoneError::Offline(offline_reason.get_or_insert(reason).clone())
     }
 
     pub(super) fn check_online(&self) -> Result<(), ZoneError> {
         match &*self.offline_reason.read() {
-            Some(reason) => Err(ZoneError::Away(reason.clone())),
+            Some(reason) => Err(ZoneError::Offline(reason.clone())),
             None => Ok(()),
         }
     }
@@ -295,7 +295,7 @@ impl Shared {
         let table = self.table.read();
         match table.unreadable.first() {
             Some(name) if generation <= table.unreadable_generation_max => {
-                ZoneError::Damaged(format!("it may be in {name}, which cannot be read"))
+                ZoneError::Corrupt(format!("it may be in {name}, which cannot be read"))
             }
             _ => ZoneError::NotFound,
         }
@@ -306,7 +306,7 @@ impl Shared {
         self: &Arc<Self>,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, ZoneError> {
-        let stopping = || ZoneError::Away("the runtime is shutting down".into());
+        let stopping = || ZoneError::Offline("the runtime is shutting down".into());
         let permit = self.blocking_permits.clone().acquire_owned().await.map_err(|_| stopping())?;
         let work = async move {
             let done = work.await;
@@ -321,7 +321,7 @@ impl Shared {
         self: &Arc<Self>,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, ZoneError> {
-        let stopping = || ZoneError::Away("the runtime is shutting down".into());
+        let stopping = || ZoneError::Offline("the runtime is shutting down".into());
         let permit = self.listing_permits.clone().acquire_owned().await.map_err(|_| stopping())?;
         let work = async move {
             let done = work.await;

@@ -225,7 +225,7 @@ impl Writer {
         let disk = &shared.environment.disk;
         let free = match disk.free_bytes(&shared.directory).await {
             Ok(free) => free,
-            Err(error) => return Err(ZoneError::Away(format!("cannot read the free disk space: {error}"))),
+            Err(error) => return Err(ZoneError::Offline(format!("cannot read the free disk space: {error}"))),
         };
         let available = free.saturating_sub(shared.settings.keep_free_bytes);
         let mut capacity = shared.settings.segment_bytes;

@@ -148,7 +148,7 @@ impl Core {
 
     /// Acquires a request permit.
     pub async fn permit(&self) -> Result<SemaphorePermit<'_>, ZoneError> {
-        self.permits.acquire().await.map_err(|_| ZoneError::Away("the zone is closed".to_owned()))
+        self.permits.acquire().await.map_err(|_| ZoneError::Offline("the zone is closed".to_owned()))
     }
 
     /// Calls a volume server.
@@ -176,13 +176,13 @@ impl Core {
 
     /// Narrows a zone-wide error to these servers if another server of the zone has responded recently.
     pub fn place_or_zone(&self, error: ZoneError, servers: &[Server]) -> ZoneError {
-        let ZoneError::Away(why) = error else { return error };
+        let ZoneError::Offline(why) = error else { return error };
         let mut last_response = self.last_response.lock();
         last_response.retain(|_, since| since.elapsed() < RECENT_RESPONSE);
         if last_response.keys().any(|other| servers.iter().all(|server| server.http != *other)) {
             ZoneError::VolumeUnavailable(why)
         } else {
-            ZoneError::Away(why)
+            ZoneError::Offline(why)
         }
     }
 
@@ -274,5 +274,5 @@ pub fn store_of(prefix: &str, name: &str) -> Option<StoreId> {
 
 /// Reports a failed call as an unavailable zone.
 pub fn away(error: &CallError) -> ZoneError {
-    ZoneError::Away(error.to_string())
+    ZoneError::Offline(error.to_string())
 }

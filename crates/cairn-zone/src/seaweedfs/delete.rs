@@ -83,13 +83,13 @@ impl Core {
                 // Each shard records deletions separately and never syncs them.
                 Ok(_) if self.volumes.is_erasure_coded(volume) => {
                     let why = format!("volume {volume} is erasure-coded (ec.encode), so deletions in it cannot be made durable");
-                    vec![Err(ZoneError::Away(why)); fids.len()]
+                    vec![Err(ZoneError::Offline(why)); fids.len()]
                 }
                 Ok(servers) => match self.volumes.copies(volume).await {
                     Err(error) => vec![Err(error); fids.len()],
                     Ok(copies) if servers.len() < copies => {
                         let why = format!("only {} of {copies} replicas of volume {volume} are online", servers.len());
-                        vec![Err(ZoneError::Away(why)); fids.len()]
+                        vec![Err(ZoneError::Offline(why)); fids.len()]
                     }
                     Ok(_) => self.remove_everywhere(volume, &servers, fids).await,
                 },
@@ -111,7 +111,7 @@ impl Core {
             }
         }
         if servers.is_empty() {
-            results.fill(Err(ZoneError::Away(format!("no server has volume {volume}"))));
+            results.fill(Err(ZoneError::Offline(format!("no server has volume {volume}"))));
         }
         // Sync even if the needle was already gone: that deletion may exist only in memory.
         if results.iter().any(Result::is_ok)
@@ -147,8 +147,8 @@ impl Core {
         for (fid, reported) in fids.iter().zip(reported) {
             results.push(match reported {
                 Removed::Now | Removed::Gone => Ok(()),
-                Removed::Damaged(why) => self.remove_corrupt(server, *fid, &why).await,
-                Removed::Not(why) => Err(ZoneError::Away(why)),
+                Removed::Corrupt(why) => self.remove_corrupt(server, *fid, &why).await,
+                Removed::Not(why) => Err(ZoneError::Offline(why)),
             });
         }
         results
@@ -168,7 +168,7 @@ impl Core {
     /// Deletes a corrupt needle. SeaweedFS reads a needle to compare its cookie, so it never deletes an unreadable one. This
     /// compares the cookie at the needle's offset instead (B7) and then skips SeaweedFS's check.
     async fn remove_corrupt(&self, server: &Server, fid: Fid, why: &str) -> Result<(), ZoneError> {
-        let not = |more: &str| Err(ZoneError::Away(format!("{}: {fid} was not deleted: {why}; {more}", server.http)));
+        let not = |more: &str| Err(ZoneError::Offline(format!("{}: {fid} was not deleted: {why}; {more}", server.http)));
         let mut replay = Replay::new(fid.key, 1);
         if let Err(error) = self.fetch_index(fid.volume, server, &mut replay).await {
             return not(&error.to_string());
@@ -183,7 +183,7 @@ impl Core {
         }
         match self.ask_to_remove(server, &[fid], true).await.pop() {
             Some(Removed::Now | Removed::Gone) => Ok(()),
-            Some(Removed::Damaged(more) | Removed::Not(more)) => not(&more),
+            Some(Removed::Corrupt(more) | Removed::Not(more)) => not(&more),
             None => no_result(),
         }
     }
@@ -197,7 +197,7 @@ enum Removed {
     /// The needle does not exist, or the volume is not open.
     Gone,
     /// The server cannot read the needle.
-    Damaged(String),
+    Corrupt(String),
     /// The deletion failed.
     Not(String),
 }
@@ -212,7 +212,7 @@ fn classify_deletion(server: &Server, reported: &DeleteResult) -> Removed {
         // The key belongs to another needle, which was left alone, so the chunk is gone (B7).
         400 if error.contains("Cookie") => Removed::Gone,
         // A missing volume is also a 404. Only the message differs.
-        404 if !error.starts_with("volume") => Removed::Damaged(message()),
+        404 if !error.starts_with("volume") => Removed::Corrupt(message()),
         _ => Removed::Not(message()),
     }
 }
@@ -222,11 +222,11 @@ fn foreign() -> ZoneError {
 }
 
 fn not_synced(volume: u32, error: &CallError) -> ZoneError {
-    ZoneError::Away(format!("deletions in volume {volume} were not synced: {error}"))
+    ZoneError::Offline(format!("deletions in volume {volume} were not synced: {error}"))
 }
 
 fn no_result() -> Result<(), ZoneError> {
-    Err(ZoneError::Away("the deletion got no response".to_owned()))
+    Err(ZoneError::Offline("the deletion got no response".to_owned()))
 }
 
 #[cfg(test)]
@@ -247,7 +247,7 @@ mod tests {
             assert_eq!(reported(status, error), Removed::Gone);
         }
         assert!(matches!(reported(404, "volume 3 not found"), Removed::Not(_)), "the volume may have moved");
-        assert!(matches!(reported(404, "invalid CRC for needle 7"), Removed::Damaged(_)));
+        assert!(matches!(reported(404, "invalid CRC for needle 7"), Removed::Corrupt(_)));
         for (status, error) in [(400, "parse error"), (500, "volume 3 is read only"), (406, "")] {
             assert!(matches!(reported(status, error), Removed::Not(_)));
         }

@@ -62,7 +62,7 @@ pub enum NotListed {
     /// Its offset holds another needle or unreadable data.
     Unreadable(String),
     /// Its server did not respond.
-    Away(ZoneError),
+    Offline(ZoneError),
 }
 
 /// A scan in progress.
@@ -110,7 +110,7 @@ impl Core {
             let listing = self.volumes.list(&recorded).await?;
             if let Some((volume, _)) = listing.volumes.iter().find(|(_, found)| found.erasure_coded) {
                 let why = format!("volume {volume} is erasure-coded (ec.encode): its chunks can be read but not listed");
-                return Err(ZoneError::Away(why));
+                return Err(ZoneError::Offline(why));
             }
             Scan { number: cursor.walk, volumes: listing.volumes.into_keys().collect(), window: None }
         };
@@ -144,7 +144,7 @@ impl Core {
         count_max: usize,
         found: &mut Vec<Found>,
     ) -> Result<Option<u64>, ZoneError> {
-        let mut failed = ZoneError::Away(format!("volume {volume} changes faster than it can be listed"));
+        let mut failed = ZoneError::Offline(format!("volume {volume} changes faster than it can be listed"));
         let Some(behind) = after.checked_add(1) else { return Ok(None) };
         let from = behind.max(first_key(since));
         // The revisions of the last index whose offsets were wrong.
@@ -178,9 +178,9 @@ impl Core {
                     failed = match error {
                         NotListed::Unreadable(why) => {
                             stale_revisions = Some(window.revisions.clone());
-                            ZoneError::Away(why)
+                            ZoneError::Offline(why)
                         }
-                        NotListed::Away(error) => error,
+                        NotListed::Offline(error) => error,
                     };
                     tracing::debug!(error = %failed, volume, "fetching the volume's index again");
                     walk.window = None;
@@ -233,7 +233,7 @@ impl Core {
         let response = match self.call(server, &request).await {
             Ok(response) => response.needle_blob,
             Err(CallError::Status { message, .. }) if !message.contains("not found volume") => return Err(unreadable(&message)),
-            Err(error) => return Err(NotListed::Away(away(&error))),
+            Err(error) => return Err(NotListed::Offline(away(&error))),
         };
         match Opening::decode(&response).filter(|(opening, _)| opening.key == needle.key) {
             Some((opening, rest)) => Ok(Some((opening, response.slice_ref(rest)))),
@@ -250,7 +250,7 @@ impl Core {
         for turn in 0..ATTEMPTS {
             let servers = if turn == 0 { servers.clone() } else { self.volumes.look_up(volume).await? };
             if servers.is_empty() {
-                return Err(ZoneError::Away(format!("no server has volume {volume}")));
+                return Err(ZoneError::Offline(format!("no server has volume {volume}")));
             }
             replay = Replay { awaited: birth, ..Replay::new(from, self.settings.walk_keys_max.max(1)) };
             let mut failed = None;
@@ -263,7 +263,7 @@ impl Core {
             }
             match failed {
                 None if replay.awaited.is_some() => {
-                    return Err(ZoneError::Away(format!("volume {volume} is not the recorded volume")));
+                    return Err(ZoneError::Offline(format!("volume {volume} is not the recorded volume")));
                 }
                 None => return Ok(replay.window(volume, servers)),
                 Some(error) if turn + 1 == ATTEMPTS => return Err(away(&error)),

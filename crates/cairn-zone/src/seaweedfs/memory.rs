@@ -237,7 +237,7 @@ impl RecordCache {
     /// Reloads the record.
     ///
     /// # Errors
-    /// [`ZoneError::Away`] if the record is unavailable; [`ZoneError::Refused`] if this version cannot read it.
+    /// [`ZoneError::Offline`] if the record is unavailable; [`ZoneError::Refused`] if this version cannot read it.
     pub async fn load(&self) -> Result<Arc<VersionedRecord>, ZoneError> {
         let _busy = self.busy.lock().await;
         self.fetch().await
@@ -290,7 +290,7 @@ impl RecordCache {
                 return Ok(made);
             }
         }
-        Err(ZoneError::Away("cannot update the cluster record: too many concurrent updates".to_owned()))
+        Err(ZoneError::Offline("cannot update the cluster record: too many concurrent updates".to_owned()))
     }
 
     async fn timed<T>(&self, asked: BoxFuture<'_, Result<T, String>>) -> Result<T, ZoneError> {
@@ -299,7 +299,7 @@ impl RecordCache {
             Ok(Err(why)) => why,
             Err(_) => format!("no response within {:?}", self.timeout),
         };
-        Err(ZoneError::Away(format!("the cluster record is unavailable: {why}")))
+        Err(ZoneError::Offline(format!("the cluster record is unavailable: {why}")))
     }
 }
 

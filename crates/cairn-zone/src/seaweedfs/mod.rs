@@ -77,7 +77,7 @@ pub struct Opening {
 /// The stores that have collections in a cluster. Changes nothing.
 ///
 /// # Errors
-/// [`ZoneError::Away`] if no master responds.
+/// [`ZoneError::Offline`] if no master responds.
 pub async fn stores(environment: Environment, cluster: &Cluster) -> Result<BTreeSet<StoreId>, ZoneError> {
     let no_owner = (StoreId(0), ZoneIndex(0), Incarnation(0));
     let core = Core::new(environment, cluster, Settings::default(), Arc::new(memory::NoRecordStore), no_owner);
@@ -95,7 +95,7 @@ impl SeaweedZone {
     /// Opens a zone. It serves reads at once, and writes after the first [`SeaweedZone::probe`].
     ///
     /// # Errors
-    /// [`ZoneError::Away`] if no master responds, a volume has a TTL, or the cluster record is unavailable.
+    /// [`ZoneError::Offline`] if no master responds, a volume has a TTL, or the cluster record is unavailable.
     /// [`ZoneError::Refused`] for invalid settings or a record that this version cannot read.
     pub async fn open(opening: Opening) -> Result<Self, ZoneError> {
         let Opening { environment, cluster, store, zone, incarnation, memory, settings } = opening;
@@ -112,7 +112,7 @@ impl SeaweedZone {
         core.record_cache.load().await?;
         let listing = core.volumes.list_cluster().await?;
         if let Some((volume, _)) = listing.volumes.iter().find(|(_, volume)| volume.expires) {
-            return Err(ZoneError::Away(format!("volume {volume} has a TTL, so SeaweedFS would expire the chunks in it")));
+            return Err(ZoneError::Offline(format!("volume {volume} has a TTL, so SeaweedFS would expire the chunks in it")));
         }
         Ok(Self { core: Arc::new(core) })
     }
@@ -120,7 +120,7 @@ impl SeaweedZone {
     /// Reports for each volume server whether it can still vacuum once it is full. Changes nothing.
     ///
     /// # Errors
-    /// [`ZoneError::Away`] if no master responds, or a volume server does not.
+    /// [`ZoneError::Offline`] if no master responds, or a volume server does not.
     pub async fn vacuum_reserves(&self) -> Result<Vec<VacuumReserve>, ZoneError> {
         self.core.vacuum_reserves().await
     }

@@ -67,7 +67,7 @@ impl SeaweedZone {
     /// enough to probe with `sealing`. The others record only data loss.
     ///
     /// # Errors
-    /// [`ZoneError::Away`] if no master responds or the record is unavailable. Nothing changes then, and writes stop after
+    /// [`ZoneError::Offline`] if no master responds or the record is unavailable. Nothing changes then, and writes stop after
     /// [`super::Settings::probe_age_max`]. [`ZoneError::Full`] if a new incarnation finds no free volume slot.
     pub async fn probe(&self, sealing: bool) -> Result<ProbeResult, ZoneError> {
         self.core.probe(sealing).await
@@ -96,7 +96,7 @@ impl SeaweedZone {
     /// The zones and incarnations of this store that have volumes in the cluster.
     ///
     /// # Errors
-    /// [`ZoneError::Away`] if no master responds.
+    /// [`ZoneError::Offline`] if no master responds.
     pub async fn lives(&self) -> Result<BTreeSet<(ZoneIndex, Incarnation)>, ZoneError> {
         let listing = self.core.volumes.list_cluster().await?;
         Ok(self.core.lives(&listing))
@@ -105,7 +105,7 @@ impl SeaweedZone {
     /// Deletes the collection of an earlier incarnation. Volumes on offline servers remain.
     ///
     /// # Errors
-    /// [`ZoneError::Refused`] for the current or a later incarnation; [`ZoneError::Away`] if the deletion was incomplete.
+    /// [`ZoneError::Refused`] for the current or a later incarnation; [`ZoneError::Offline`] if the deletion was incomplete.
     pub async fn drop_incarnation(&self, incarnation: Incarnation) -> Result<(), ZoneError> {
         let core = &self.core;
         if incarnation >= core.incarnation {
@@ -117,7 +117,7 @@ impl SeaweedZone {
     /// Deletes the collection of the current incarnation. For callers that only tested the cluster.
     ///
     /// # Errors
-    /// [`ZoneError::Away`] if the deletion was incomplete.
+    /// [`ZoneError::Offline`] if the deletion was incomplete.
     pub async fn remove_incarnation(self) -> Result<(), ZoneError> {
         self.core.volumes.delete_collection(self.core.collection.clone()).await
     }
@@ -136,7 +136,7 @@ impl SeaweedZone {
     /// checked. The volume need not be in the cluster record.
     ///
     /// # Errors
-    /// [`ZoneError::Away`] if the record cannot be updated.
+    /// [`ZoneError::Offline`] if the record cannot be updated.
     pub async fn give_up(&self, volume: u32) -> Result<(), ZoneError> {
         let given_up = |memory: &mut Memory| {
             if let Some(known) = memory.volumes.get_mut(&volume) {
@@ -153,7 +153,7 @@ impl SeaweedZone {
     /// Quarantines volumes for a reason that the caller found. Skips volumes that are not in the cluster record.
     ///
     /// # Errors
-    /// [`ZoneError::Away`] if the record cannot be updated.
+    /// [`ZoneError::Offline`] if the record cannot be updated.
     pub async fn suspect(&self, volumes: &BTreeSet<u32>, why: &str) -> Result<(), ZoneError> {
         let suspect = |memory: &mut Memory| {
             for volume in volumes {
@@ -169,7 +169,7 @@ impl SeaweedZone {
     /// is either present or no longer referenced.
     ///
     /// # Errors
-    /// [`ZoneError::Refused`] if the volume is not quarantined; [`ZoneError::Away`] if it cannot be sealed or recorded.
+    /// [`ZoneError::Refused`] if the volume is not quarantined; [`ZoneError::Offline`] if it cannot be sealed or recorded.
     pub async fn release_quarantine(&self, volume: u32) -> Result<(), ZoneError> {
         let core = &self.core;
         let recorded = core.record_cache.load().await?;
@@ -182,14 +182,14 @@ impl SeaweedZone {
         }
         let servers = core.volumes.look_up(volume).await?;
         if servers.len() < known.copies {
-            return Err(ZoneError::Away(format!(
+            return Err(ZoneError::Offline(format!(
                 "only {} of {} replicas of volume {volume} are online",
                 servers.len(),
                 known.copies
             )));
         }
         if core.sealed(volume, &servers, &known.birth).await != Sealed::Everywhere {
-            return Err(ZoneError::Away(format!("not all replicas of volume {volume} have its first seal")));
+            return Err(ZoneError::Offline(format!("not all replicas of volume {volume} have its first seal")));
         }
         let mut marks = Vec::new();
         for server in servers.iter() {
@@ -210,7 +210,7 @@ impl SeaweedZone {
             .await?;
         if acquitted.is_none() {
             let _ = core.remove(&[seal.fid(volume)]).await;
-            return Err(ZoneError::Away(format!("the record of volume {volume} changed concurrently")));
+            return Err(ZoneError::Offline(format!("the record of volume {volume} changed concurrently")));
         }
         core.trust.forget(&fresh);
         Ok(())
@@ -302,7 +302,7 @@ impl Core {
     async fn begin(&self) -> Result<Result<Listing, String>, ZoneError> {
         let assigned = self.assignments.take(1).await.map_err(|error| match error {
             AssignError::Full(why) => ZoneError::Full(why),
-            AssignError::Later(why) | AssignError::NoMaster(why) => ZoneError::Away(why),
+            AssignError::Later(why) | AssignError::NoMaster(why) => ZoneError::Offline(why),
         })?;
         let listing = self.volumes.list_cluster().await?;
         if let Some(why) = self.whose(&listing, true) {

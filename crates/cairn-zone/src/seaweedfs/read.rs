@@ -18,9 +18,9 @@ enum ReadOutcome {
     /// A failure without a cause: a bad checksum, a disk error, no file descriptors, or a volume that is being closed.
     Failed(String),
     /// The needle exists but is corrupt.
-    Damaged(String),
+    Corrupt(String),
     /// The server is unavailable.
-    Away(String),
+    Offline(String),
 }
 
 impl Core {
@@ -63,8 +63,8 @@ impl Core {
             for server in servers.iter() {
                 match self.read_verified(server, place, offset, length).await {
                     ReadOutcome::Bytes(bytes) => return Ok(bytes),
-                    ReadOutcome::Damaged(why) => failed = ZoneError::Damaged(why),
-                    ReadOutcome::Failed(why) | ReadOutcome::Away(why) => failed = worse(failed, ZoneError::Away(why)),
+                    ReadOutcome::Corrupt(why) => failed = ZoneError::Corrupt(why),
+                    ReadOutcome::Failed(why) | ReadOutcome::Offline(why) => failed = worse(failed, ZoneError::Offline(why)),
                     ReadOutcome::Nothing => {}
                 }
             }
@@ -74,9 +74,9 @@ impl Core {
                 if servers.len() >= copies {
                     break;
                 }
-                failed = ZoneError::Away(format!("only {} of {copies} replicas of volume {volume} are online", servers.len()));
+                failed = ZoneError::Offline(format!("only {} of {copies} replicas of volume {volume} are online", servers.len()));
             }
-            if matches!(failed, ZoneError::Damaged(_)) {
+            if matches!(failed, ZoneError::Corrupt(_)) {
                 break;
             }
             if turn == 0 {
@@ -94,13 +94,13 @@ impl Core {
             return first;
         }
         if let Err(why) = self.holds(server, place.fid.volume).await {
-            return ReadOutcome::Away(why);
+            return ReadOutcome::Offline(why);
         }
         match (first, self.read_from(server, place, offset, length).await) {
             (ReadOutcome::Nothing, ReadOutcome::Nothing) => ReadOutcome::Nothing,
-            (ReadOutcome::Failed(why), ReadOutcome::Failed(_)) => ReadOutcome::Damaged(why),
+            (ReadOutcome::Failed(why), ReadOutcome::Failed(_)) => ReadOutcome::Corrupt(why),
             (_, ReadOutcome::Nothing | ReadOutcome::Failed(_)) => {
-                ReadOutcome::Away(format!("{}: inconsistent responses for {}", server.http, place.fid))
+                ReadOutcome::Offline(format!("{}: inconsistent responses for {}", server.http, place.fid))
             }
             (_, second) => second,
         }
@@ -113,7 +113,7 @@ impl Core {
         let first = offset + HEAD_BYTES as u64;
         if length > 0 {
             let range = format!("bytes={first}-{}", first + length as u64 - 1);
-            let Ok(range) = HeaderValue::from_str(&range) else { return ReadOutcome::Away(range) };
+            let Ok(range) = HeaderValue::from_str(&range) else { return ReadOutcome::Offline(range) };
             headers.insert(header::RANGE, range);
         }
         let asked = HttpRequest {
@@ -124,14 +124,14 @@ impl Core {
             body: Pieces::default(),
             response_bytes_max: length.max(OTHER_BYTES_MAX),
         };
-        let Ok(permit) = self.permit().await else { return ReadOutcome::Away("the zone is closed".to_owned()) };
+        let Ok(permit) = self.permit().await else { return ReadOutcome::Offline("the zone is closed".to_owned()) };
         let response = self.http.ask(asked).await;
         drop(permit);
         let response = match response {
             Ok(response) => response,
             Err(error) => {
                 self.record_failure(server);
-                return ReadOutcome::Away(error);
+                return ReadOutcome::Offline(error);
             }
         };
         self.record_response(server);
@@ -143,25 +143,25 @@ impl Core {
                 if response.header(header::CONTENT_RANGE) == Some(range.as_str()) && read == length && plain(&response) {
                     return ReadOutcome::Bytes(response.pieces);
                 }
-                ReadOutcome::Damaged(format!("{}: {} has the wrong length", server.http, place.fid))
+                ReadOutcome::Corrupt(format!("{}: {} has the wrong length", server.http, place.fid))
             }
             StatusCode::OK if length == 0 => {
                 let length = response.header(header::CONTENT_LENGTH).and_then(|length| length.parse().ok());
                 if length == Some(whole) && plain(&response) {
                     return ReadOutcome::Bytes(Vec::new());
                 }
-                ReadOutcome::Damaged(format!("{}: {} has the wrong length", server.http, place.fid))
+                ReadOutcome::Corrupt(format!("{}: {} has the wrong length", server.http, place.fid))
             }
             // A redirect means that this server does not hold the volume.
             StatusCode::NOT_FOUND | StatusCode::MOVED_PERMANENTLY => ReadOutcome::Nothing,
-            StatusCode::RANGE_NOT_SATISFIABLE => ReadOutcome::Damaged(format!("{}: {} is truncated", server.http, place.fid)),
+            StatusCode::RANGE_NOT_SATISFIABLE => ReadOutcome::Corrupt(format!("{}: {} is truncated", server.http, place.fid)),
             StatusCode::INTERNAL_SERVER_ERROR => {
                 ReadOutcome::Failed(format!("{}: {}: {}", server.http, place.fid, response.error()))
             }
             StatusCode::UNAUTHORIZED => {
-                ReadOutcome::Away(format!("{} rejects the gateway's token: {}", server.http, response.error()))
+                ReadOutcome::Offline(format!("{} rejects the gateway's token: {}", server.http, response.error()))
             }
-            other => ReadOutcome::Away(format!("{}: {other}: {}", server.http, response.error())),
+            other => ReadOutcome::Offline(format!("{}: {other}: {}", server.http, response.error())),
         }
     }
 }
@@ -173,5 +173,5 @@ fn plain(response: &HttpResponse) -> bool {
 
 /// Chooses the failure to report. Corruption outranks an unavailable server, which outranks `NotFound`.
 fn worse(known: ZoneError, new: ZoneError) -> ZoneError {
-    if matches!(known, ZoneError::Damaged(_)) { known } else { new }
+    if matches!(known, ZoneError::Corrupt(_)) { known } else { new }
 }

@@ -201,7 +201,7 @@ async fn a_failed_sync_acknowledges_nothing() {
     assert_eq!(fake.logged("put ").len(), 2, "retried under another file ID");
     fake.fail_syncs(2);
     let response = zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0);
-    assert!(matches!(response, Err(ZoneError::Away(_))), "{response:?}");
+    assert!(matches!(response, Err(ZoneError::Offline(_))), "{response:?}");
     assert!(zone.delete(&[(placed.locator, id(1))]).await.remove(0).is_ok(), "and can be repeated");
 }
 
@@ -275,13 +275,13 @@ async fn not_found_is_trusted_only_from_a_server_with_the_volume() {
     assert!(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0).is_ok());
     fake.change(|volume| volume.lost = true);
     let response = zone.read(&placed.locator, id(1), 0, 4).await;
-    assert!(matches!(response, Err(ZoneError::Away(_))), "{response:?}");
+    assert!(matches!(response, Err(ZoneError::Offline(_))), "{response:?}");
     let response = zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0);
-    assert!(matches!(response, Err(ZoneError::Away(_))), "{response:?}");
+    assert!(matches!(response, Err(ZoneError::Offline(_))), "{response:?}");
     fake.restore(whole);
     fake.deletions(404, "volume 3 not found");
     let response = zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0);
-    assert!(matches!(response, Err(ZoneError::Away(_))), "{response:?}");
+    assert!(matches!(response, Err(ZoneError::Offline(_))), "{response:?}");
     fake.deletions(404, "already deleted");
     assert!(zone.delete(&[(placed.locator, id(1))]).await.remove(0).is_ok());
 }
@@ -294,7 +294,7 @@ async fn a_missing_volume_fails_the_listing() {
     write(&zone, 1).await.expect("writing");
     fake.change(|volume| volume.unlisted = true);
     let response = zone.enumerate(SessionId(0), None, 10).await;
-    assert!(matches!(response, Err(ZoneError::Away(_))), "{response:?}");
+    assert!(matches!(response, Err(ZoneError::Offline(_))), "{response:?}");
     assert!(zone.usage().await.is_err());
 }
 
@@ -308,11 +308,11 @@ async fn corruption_needs_two_failures_on_a_working_server() {
     assert_eq!(zone.read(&placed.locator, id(1), 0, 4).await.expect("the second time"), Bytes::from_static(b"some"));
     fake.fail_reads(2);
     let response = zone.read(&placed.locator, id(1), 0, 4).await;
-    assert!(matches!(response, Err(ZoneError::Damaged(_))), "{response:?}");
+    assert!(matches!(response, Err(ZoneError::Corrupt(_))), "{response:?}");
     fake.fail_reads(100);
     fake.change(|volume| volume.closed = true);
     let response = zone.read(&placed.locator, id(1), 0, 4).await;
-    assert!(matches!(response, Err(ZoneError::Away(_))), "no file handles, or a volume that is being closed: {response:?}");
+    assert!(matches!(response, Err(ZoneError::Offline(_))), "no file handles, or a volume that is being closed: {response:?}");
 }
 
 fn needle(counter: u64, offset: u64) -> Needle {

@@ -61,7 +61,7 @@ impl Core {
     /// Writes a seal and returns once it is durable in all replicas. A failure may leave an unrecorded needle.
     pub async fn put_seal(&self, volume: u32, servers: &[Server]) -> Result<Seal, ZoneError> {
         let Some(server) = servers.first() else {
-            return Err(ZoneError::Away(format!("volume {volume} has no server")));
+            return Err(ZoneError::Offline(format!("volume {volume} has no server")));
         };
         let random = &self.environment.random;
         let (high, low) = (random.next_u64(), random.next_u64());
@@ -86,12 +86,12 @@ impl Core {
         };
         let response = self.http.ask(asked).await.map_err(|error| {
             self.record_failure(server);
-            ZoneError::Away(error)
+            ZoneError::Offline(error)
         })?;
         self.record_response(server);
         let stored = response.header(header::ETAG).map(|tag| tag.trim_matches('"').to_owned());
         if response.status != StatusCode::CREATED || stored != Some(format!("{:08x}", crc32c::crc32c(&data))) {
-            return Err(ZoneError::Away(format!(
+            return Err(ZoneError::Offline(format!(
                 "{}: cannot write a seal to volume {volume}: {}",
                 server.http,
                 response.error()
@@ -182,15 +182,15 @@ impl Core {
     /// The write position of a server's replica. Fails if the server has not loaded this volume in this collection.
     pub async fn mark(&self, volume: u32, server: &Server) -> Result<Mark, ZoneError> {
         let status = self.call(server, &ReadVolumeFileStatusRequest { volume_id: volume }).await;
-        let status = status.map_err(|error| ZoneError::Away(format!("{}: volume {volume}: {error}", server.http)))?;
+        let status = status.map_err(|error| ZoneError::Offline(format!("{}: volume {volume}: {error}", server.http)))?;
         if status.collection != self.collection {
-            return Err(ZoneError::Away(format!(
+            return Err(ZoneError::Offline(format!(
                 "{}: volume {volume} belongs to the collection {:?}",
                 server.http, status.collection
             )));
         }
         if status.dat_file_size < LOADED_BYTES_MIN {
-            return Err(ZoneError::Away(format!("{}: volume {volume} is not loaded", server.http)));
+            return Err(ZoneError::Offline(format!("{}: volume {volume} is not loaded", server.http)));
         }
         Ok(Mark { revision: status.compaction_revision, bytes: status.dat_file_size })
     }
@@ -217,7 +217,7 @@ impl Core {
         }
         let recorded = self.record_cache.load().await?;
         let known = recorded.memory.volumes.get(&volume).cloned();
-        known.ok_or_else(|| ZoneError::Away(format!("volume {volume} is not in the cluster record")))
+        known.ok_or_else(|| ZoneError::Offline(format!("volume {volume} is not in the cluster record")))
     }
 
     /// The numbers of all seals in a volume, found through its index.

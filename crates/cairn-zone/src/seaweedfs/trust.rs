@@ -142,7 +142,7 @@ impl Core {
     /// Checks that a volume may be written to, verifying it first if needed. Returns its servers' failure counts.
     ///
     /// # Errors
-    /// [`ZoneError::Away`] if another volume may work; [`ZoneError::Refused`] if none will.
+    /// [`ZoneError::Offline`] if another volume may work; [`ZoneError::Refused`] if none will.
     pub async fn may_write(&self, assigned: &Assigned) -> Result<Epochs, ZoneError> {
         self.may_write_anywhere()?;
         if let Some(epochs) = self.trusted(assigned) {
@@ -156,7 +156,7 @@ impl Core {
         let volume = assigned.volume;
         let recorded = self.record_cache.seen();
         if recorded.memory.given_up.contains(&volume) {
-            return Err(ZoneError::Away(format!("volume {volume} was declared lost")));
+            return Err(ZoneError::Offline(format!("volume {volume} was declared lost")));
         }
         let known = match recorded.memory.volumes.get(&volume) {
             Some(known) => known.clone(),
@@ -199,11 +199,11 @@ impl Core {
         let no = |why: String| {
             self.trust.distrust(volume);
             self.probe_requested.notify_one();
-            Err(ZoneError::Away(why))
+            Err(ZoneError::Offline(why))
         };
         if let Some(why) = &known.suspect {
             self.trust.distrust(volume);
-            return Err(ZoneError::Away(format!("volume {volume} is quarantined: {why}")));
+            return Err(ZoneError::Offline(format!("volume {volume} is quarantined: {why}")));
         }
         if servers.len() < known.copies {
             return no(format!("only {} of {} replicas of volume {volume} are online", servers.len(), known.copies));
@@ -261,7 +261,9 @@ impl Core {
         let listing = self.volumes.list_cluster().await?;
         let listed = listing.volumes.get(&volume).filter(|found| names(&found.servers) == names(servers));
         if listed.is_none() {
-            return Err(ZoneError::Away(format!("the master assigned volume {volume} but does not list it on the same servers")));
+            return Err(ZoneError::Offline(format!(
+                "the master assigned volume {volume} but does not list it on the same servers"
+            )));
         }
         let recorded = self.record_cache.seen();
         let mut proofs = 0;
@@ -276,7 +278,7 @@ impl Core {
             }
         }
         self.probe_requested.notify_one();
-        Err(ZoneError::Away(format!("volume {volume} is in a cluster that cannot be verified as this zone's")))
+        Err(ZoneError::Offline(format!("volume {volume} is in a cluster that cannot be verified as this zone's")))
     }
 
     /// Writes a volume's first seal and records it. With `begins`, only if the incarnation has no recorded volume yet.
@@ -287,14 +289,14 @@ impl Core {
         let seal = self.put_seal(volume, servers).await?;
         match self.sealed(volume, servers, &seal).await {
             Sealed::Everywhere => {}
-            Sealed::Nowhere => return Err(ZoneError::Away(format!("volume {volume} lost its first seal"))),
-            Sealed::Partly(_, why) => return Err(ZoneError::Away(why)),
+            Sealed::Nowhere => return Err(ZoneError::Offline(format!("volume {volume} lost its first seal"))),
+            Sealed::Partly(_, why) => return Err(ZoneError::Offline(why)),
         }
         let mut marks = Vec::new();
         for server in servers {
             marks.push(self.mark(volume, server).await?);
         }
-        let mark = marks.into_iter().min().ok_or_else(|| ZoneError::Away(format!("volume {volume} has no server")))?;
+        let mark = marks.into_iter().min().ok_or_else(|| ZoneError::Offline(format!("volume {volume} has no server")))?;
         let born = Known::born(seal, mark, names(servers));
         // A failed update may still have been saved, so the seal stays.
         let known = self
@@ -311,7 +313,7 @@ impl Core {
             let _ = self.remove(&[seal.fid(volume)]).await;
         }
         known.ok_or_else(|| {
-            ZoneError::Away(format!("volume {volume} was not adopted: another gateway changed the cluster record"))
+            ZoneError::Offline(format!("volume {volume} was not adopted: another gateway changed the cluster record"))
         })
     }
 }

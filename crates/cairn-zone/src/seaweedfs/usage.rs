@@ -90,11 +90,12 @@ impl Core {
             body: Pieces::default(),
             response_bytes_max: OTHER_BYTES_MAX,
         };
-        let response = self.http.ask(asked).await.map_err(ZoneError::Away)?;
+        let response = self.http.ask(asked).await.map_err(ZoneError::Offline)?;
         if response.status != StatusCode::OK {
-            return Err(ZoneError::Away(format!("{}: {}", server.http, response.error())));
+            return Err(ZoneError::Offline(format!("{}: {}", server.http, response.error())));
         }
-        decoded(&response.body()).map_err(|error| ZoneError::Away(format!("{}: invalid status response: {error}", server.http)))
+        decoded(&response.body())
+            .map_err(|error| ZoneError::Offline(format!("{}: invalid status response: {error}", server.http)))
     }
 }
 

@@ -68,7 +68,7 @@ impl Volumes {
 
     /// Asks the master which servers hold this volume or its shards.
     pub async fn look_up(&self, volume: u32) -> Result<Arc<[Server]>, ZoneError> {
-        let failed = |error| ZoneError::Away(format!("cannot look up volume {volume}: {error}"));
+        let failed = |error| ZoneError::Offline(format!("cannot look up volume {volume}: {error}"));
         let mut servers = self.masters.look_up(volume).await.map_err(failed)?;
         if servers.is_empty() {
             self.locations.lock().remove(&volume);
@@ -109,7 +109,8 @@ impl Volumes {
     }
 
     async fn listed(&self) -> Result<Listing, ZoneError> {
-        let listing = self.masters.list().await.map_err(|error| ZoneError::Away(format!("cannot list the volumes: {error}")))?;
+        let listing =
+            self.masters.list().await.map_err(|error| ZoneError::Offline(format!("cannot list the volumes: {error}")))?;
         self.learn(&listing);
         Ok(listing)
     }
@@ -117,14 +118,14 @@ impl Volumes {
     /// Lists the collection's online volumes and the names of all collections.
     pub async fn list_cluster(&self) -> Result<Listing, ZoneError> {
         let listing = self.masters.list_cluster().await;
-        let listing = listing.map_err(|error| ZoneError::Away(format!("cannot list the volumes: {error}")))?;
+        let listing = listing.map_err(|error| ZoneError::Offline(format!("cannot list the volumes: {error}")))?;
         self.learn(&listing);
         Ok(listing)
     }
 
     /// Deletes a collection.
     pub async fn delete_collection(&self, name: String) -> Result<(), ZoneError> {
-        self.masters.delete_collection(name).await.map_err(|error| ZoneError::Away(error.to_string()))
+        self.masters.delete_collection(name).await.map_err(|error| ZoneError::Offline(error.to_string()))
     }
 
     fn learn(&self, listing: &Listing) {
@@ -145,7 +146,7 @@ impl Volumes {
         let memory = &recorded.memory;
         listing.volumes.retain(|volume, _| !memory.given_up.contains(volume));
         if let Some((volume, _)) = memory.expected().find(|(volume, _)| !listing.volumes.contains_key(volume)) {
-            return Err(ZoneError::Away(format!("volume {volume} holds chunks but is on no online server")));
+            return Err(ZoneError::Offline(format!("volume {volume} holds chunks but is on no online server")));
         }
         for (volume, found) in listing.volumes.iter().filter(|(_, found)| !found.servers.is_empty()) {
             self.locations.lock().insert(*volume, (found.servers.clone().into(), Instant::now()));

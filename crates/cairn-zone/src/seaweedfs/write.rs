@@ -34,7 +34,7 @@ enum Failed {
 }
 
 fn away(error: ZoneError) -> ZoneError {
-    if let ZoneError::Refused(why) = error { ZoneError::Away(why) } else { error }
+    if let ZoneError::Refused(why) = error { ZoneError::Offline(why) } else { error }
 }
 
 fn again(why: impl Into<String>, pause: Duration) -> Failed {
@@ -73,7 +73,7 @@ impl Core {
             };
             tracing::debug!(%why, "retrying a chunk write");
             if deadline.saturating_duration_since(Instant::now()) <= pause {
-                return Err(ZoneError::Away(why));
+                return Err(ZoneError::Offline(why));
             }
             tokio::time::sleep(pause).await;
         }
@@ -157,14 +157,18 @@ impl Core {
         match response.status {
             StatusCode::CREATED => {}
             StatusCode::UNAUTHORIZED => {
-                return Err(Failed::Finally(ZoneError::Away(format!(
+                return Err(Failed::Finally(ZoneError::Offline(format!(
                     "{} rejects the gateway's token: {}",
                     server.http,
                     response.error()
                 ))));
             }
             StatusCode::BAD_REQUEST => {
-                return Err(Failed::Finally(ZoneError::Away(format!("{} rejects the chunk: {}", server.http, response.error()))));
+                return Err(Failed::Finally(ZoneError::Offline(format!(
+                    "{} rejects the chunk: {}",
+                    server.http,
+                    response.error()
+                ))));
             }
             // The volume is read-only, moved, full or missing a replica, or the key is taken. Retry with another volume or key.
             _ => {

@@ -63,12 +63,12 @@ fn a_failed_sync_takes_the_zone_offline_until_it_is_reopened() {
             } else {
                 zone.write(WRITER, chunk_id(2), vec![bytes.clone()]).await.map(|_| ())
             };
-            assert!(matches!(&result, Err(ZoneError::Away(message)) if message.starts_with("syncing a ")), "{result:?}");
+            assert!(matches!(&result, Err(ZoneError::Offline(message)) if message.starts_with("syncing a ")), "{result:?}");
             machine.disk.lift(fault);
             let operations = machine.disk.operations();
-            assert!(matches!(zone.write(WRITER, chunk_id(3), vec![bytes.clone()]).await, Err(ZoneError::Away(_))));
-            assert!(matches!(zone.read(&first, chunk_id(1), 0, 10).await, Err(ZoneError::Away(_))));
-            assert!(matches!(delete(&zone, &first, chunk_id(1)).await, Err(ZoneError::Away(_))));
+            assert!(matches!(zone.write(WRITER, chunk_id(3), vec![bytes.clone()]).await, Err(ZoneError::Offline(_))));
+            assert!(matches!(zone.read(&first, chunk_id(1), 0, 10).await, Err(ZoneError::Offline(_))));
+            assert!(matches!(delete(&zone, &first, chunk_id(1)).await, Err(ZoneError::Offline(_))));
             assert_eq!(zone.incarnation(), None);
             zone.close().await;
             assert_eq!(machine.disk.operations(), operations, "nothing is written or synced again, not even at closing");
@@ -98,7 +98,7 @@ fn pages_left_by_a_failed_sync_are_rewritten() {
             }
             let fault = machine.disk.fail_sync_and_forget(Path::new(DIRECTORY), 1);
             let result = zone.write(WRITER, chunk_id(60), vec![payload(60, 5000)]).await;
-            assert!(matches!(result, Err(ZoneError::Away(_))), "{result:?}");
+            assert!(matches!(result, Err(ZoneError::Offline(_))), "{result:?}");
             machine.disk.lift(fault);
             zone.close().await;
             machine.disk = machine.disk.kill();
@@ -213,8 +213,8 @@ fn writes_are_acknowledged_only_while_the_directory_is_present() {
         let locator = put(&zone, chunk_id(1), &payload(1, 10)).await;
         here.0.store(true, Ordering::SeqCst);
         let result = zone.write(WRITER, chunk_id(2), vec![payload(2, 10)]).await;
-        assert!(matches!(&result, Err(ZoneError::Away(message)) if message.contains("gone")), "{result:?}");
-        assert!(matches!(zone.read(&locator, chunk_id(1), 0, 1).await, Err(ZoneError::Away(_))), "and it stays offline");
+        assert!(matches!(&result, Err(ZoneError::Offline(message)) if message.contains("gone")), "{result:?}");
+        assert!(matches!(zone.read(&locator, chunk_id(1), 0, 1).await, Err(ZoneError::Offline(_))), "and it stays offline");
         zone.close().await;
 
         // An administrator empties or removes the directory. A sync of the removed file still succeeds (L6).
@@ -233,7 +233,7 @@ fn writes_are_acknowledged_only_while_the_directory_is_present() {
             }
             let result = zone.write(WRITER, chunk_id(2), vec![payload(2, 10)]).await;
             let expected_message = if only_files { "file was removed" } else { "segments was removed" };
-            assert!(matches!(&result, Err(ZoneError::Away(message)) if message.contains(expected_message)), "{result:?}");
+            assert!(matches!(&result, Err(ZoneError::Offline(message)) if message.contains(expected_message)), "{result:?}");
             zone.close().await;
         }
     });
@@ -391,9 +391,9 @@ fn a_closed_zone_is_unavailable() {
         let locator = put(&zone, chunk_id(1), &payload(1, 10)).await;
         zone.close().await;
         zone.close().await;
-        assert!(matches!(zone.write(WRITER, chunk_id(1), Vec::new()).await, Err(ZoneError::Away(_))));
-        assert!(matches!(zone.read(&locator, chunk_id(1), 0, 1).await, Err(ZoneError::Away(_))));
-        assert!(matches!(delete(&zone, &locator, chunk_id(1)).await, Err(ZoneError::Away(_))));
+        assert!(matches!(zone.write(WRITER, chunk_id(1), Vec::new()).await, Err(ZoneError::Offline(_))));
+        assert!(matches!(zone.read(&locator, chunk_id(1), 0, 1).await, Err(ZoneError::Offline(_))));
+        assert!(matches!(delete(&zone, &locator, chunk_id(1)).await, Err(ZoneError::Offline(_))));
         assert!(zone.enumerate(WRITER, None, 1).await.is_err() && zone.usage().await.is_err());
         assert_eq!(zone.incarnation(), None);
     });
@@ -417,7 +417,7 @@ fn closing_completes_all_queued_requests() {
         for write in writes {
             match write.await.expect("an answer") {
                 Ok(_) => confirmed += 1,
-                Err(ZoneError::Away(_)) => {}
+                Err(ZoneError::Offline(_)) => {}
                 Err(other) => panic!("{other}"),
             }
         }

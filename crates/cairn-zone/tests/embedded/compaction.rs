@@ -314,7 +314,7 @@ fn an_unreadable_segment_does_not_block_compaction() {
         let some = listed(&zone, true).await;
         assert!(some.len() < all.len() && some.len() + 10 > all.len(), "{} of {}", some.len(), all.len());
         assert!(some.iter().all(|found| all.contains(found)));
-        assert!(matches!(zone.enumerate(SessionId(0), None, 100).await, Err(ZoneError::Damaged(_))));
+        assert!(matches!(zone.enumerate(SessionId(0), None, 100).await, Err(ZoneError::Corrupt(_))));
         machine.disk.lift(fault);
         assert_eq!(listed(&zone, true).await, all);
         zone.close().await;

@@ -113,7 +113,7 @@ fn a_truncated_chunk_is_corrupt_and_not_zero_filled() {
             let (zone, damage) = open_damaged(&mut machine, 3).await;
             assert_eq!(damage.iter().map(|damage| damage.chunk).collect::<Vec<_>>(), [Some(chunk_id(2))], "opening {opening}");
             let read = zone.read(locator, chunk_id(2), 0, bytes.len()).await;
-            assert!(matches!(read, Err(ZoneError::Damaged(_))), "{read:?}");
+            assert!(matches!(read, Err(ZoneError::Corrupt(_))), "{read:?}");
             for (number, (locator, bytes)) in chunks.iter().take(2) {
                 expect(&zone, locator, chunk_id(*number), bytes).await;
             }
@@ -189,7 +189,7 @@ fn a_file_that_is_not_all_zeros_is_never_taken_for_a_leftover() {
         overwrite(&machine, &file, 0, 2 * BLOCK_BYTES, |_| 0);
         let (zone, damage) = open_damaged(&mut machine, position).await;
         assert_eq!(damage.len(), 1, "{damage:?}");
-        assert!(matches!(zone.read(&chunks[&5].0, chunk_id(5), 0, 1).await, Err(ZoneError::Damaged(_))));
+        assert!(matches!(zone.read(&chunks[&5].0, chunk_id(5), 0, 1).await, Err(ZoneError::Corrupt(_))));
         zone.close().await;
         assert!(machine.files().iter().any(|(path, _)| *path == file));
     });
@@ -357,9 +357,9 @@ fn an_unreadable_file_is_kept_and_reported() {
         assert_eq!(damage.len(), 1, "{damage:?}");
         assert_eq!(zone.position(), position);
         let result = zone.read(&chunks[&2].0, chunk_id(2), 0, 10).await;
-        assert!(matches!(result, Err(ZoneError::Damaged(_))), "{result:?}");
+        assert!(matches!(result, Err(ZoneError::Corrupt(_))), "{result:?}");
         let result = delete(&zone, &chunks[&2].0, chunk_id(2)).await;
-        assert!(matches!(result, Err(ZoneError::Damaged(_))), "a deletion that cannot be verified: {result:?}");
+        assert!(matches!(result, Err(ZoneError::Corrupt(_))), "a deletion that cannot be verified: {result:?}");
         let new = put(&zone, chunk_id(9), &payload(9, 100)).await;
         assert_eq!(place(&new).sequence, position + 1);
         zone.close().await;
@@ -484,7 +484,7 @@ fn survives(seed: u64, sealed: bool, changes: &[(u64, u64, u8)]) {
             for _ in 0..200 {
                 match zone.enumerate(SessionId(0), from, 7).await {
                     Ok(page) => from = page.next,
-                    Err(ZoneError::Damaged(_)) => break,
+                    Err(ZoneError::Corrupt(_)) => break,
                     Err(other) => panic!("listing: {other}"),
                 }
                 if from.is_none() {

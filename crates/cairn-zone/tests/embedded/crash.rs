@@ -87,7 +87,7 @@ async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: C
                             write.outcome = Outcome::Live(placed.locator);
                         }
                     }
-                    Err(ZoneError::Away(_)) => return Ok(()),
+                    Err(ZoneError::Offline(_)) => return Ok(()),
                     Err(ZoneError::Full(_)) => tokio::time::sleep(Duration::from_millis(5)).await,
                     Err(other) => return Err(format!("writing {number}: {other}")),
                 }
@@ -126,7 +126,7 @@ async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: C
                                 write.outcome = Outcome::Gone(locator);
                             }
                         }
-                        Err(ZoneError::Away(_)) => return Ok(()),
+                        Err(ZoneError::Offline(_)) => return Ok(()),
                         Err(other) => return Err(format!("deleting {number}: {other}")),
                     }
                 }

@@ -61,7 +61,7 @@ async fn work(zone: &EmbeddedZone, chunks: &[Chunk]) {
     for chunk in chunks {
         match zone.read(&chunk.locator, chunk.id, 0, chunk.bytes.len()).await {
             Ok(bytes) => assert!(bytes == chunk.bytes, "another zone's bytes"),
-            Err(ZoneError::Away(_) | ZoneError::Damaged(_)) => {}
+            Err(ZoneError::Offline(_) | ZoneError::Corrupt(_)) => {}
             Err(other) => panic!("a chunk that is stored: {other}"),
         }
     }

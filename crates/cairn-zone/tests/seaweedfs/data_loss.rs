@@ -52,7 +52,7 @@ fn volume_of(locator: &Locator) -> u32 {
 
 fn expect_unavailable<T: std::fmt::Debug>(result: Result<T, ZoneError>) {
     match result {
-        Err(ZoneError::Away(_) | ZoneError::VolumeUnavailable(_)) => {}
+        Err(ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_)) => {}
         other => panic!("it should be away, not: {other:?}"),
     }
 }

@@ -55,7 +55,7 @@ impl Written {
 
 fn expect_unavailable<T: std::fmt::Debug>(result: Result<T, ZoneError>) -> bool {
     match result {
-        Err(ZoneError::Away(_) | ZoneError::VolumeUnavailable(_)) => true,
+        Err(ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_)) => true,
         other => panic!("it should be away, not: {other:?}"),
     }
 }
@@ -153,7 +153,7 @@ async fn volumes_that_refuse_or_move_are_followed() {
     weed.wait_for_warm_up();
     // The master creates the second volume only after its warm-up.
     retry_until_ok(async || match volumes_of(&weed, &subject.collection()).len() {
-        0 | 1 => Err(ZoneError::Away("fewer than two volumes".to_owned())),
+        0 | 1 => Err(ZoneError::Offline("fewer than two volumes".to_owned())),
         _ => Ok(()),
     })
     .await;
@@ -442,7 +442,7 @@ async fn replicas_inside_the_zone_are_written_read_and_deleted() {
         kept.assert_readable(&*zone).await;
         assert!(matches!(
             zone.read(&locator, gone, 0, 1).await,
-            Err(ZoneError::NotFound | ZoneError::Away(_) | ZoneError::VolumeUnavailable(_))
+            Err(ZoneError::NotFound | ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_))
         ));
         let (id, place, _) = &kept.0[0];
         assert!(delete(&*zone, place, *id).await.is_err(), "not while a copy is away: it would come back with it");

@@ -44,8 +44,10 @@ pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec
                 let probed = tokio::time::timeout(TIMEOUT, cluster(&open, zone)).await;
                 findings.push(probed.unwrap_or_else(|_| unusable(zone, &timeout_message())));
                 let reserves = tokio::time::timeout(TIMEOUT, open.vacuum_reserves()).await;
-                findings
-                    .extend(headroom::vacuum(&zone.name, reserves.unwrap_or_else(|_| Err(ZoneError::Away(timeout_message())))));
+                findings.extend(headroom::vacuum(
+                    &zone.name,
+                    reserves.unwrap_or_else(|_| Err(ZoneError::Offline(timeout_message()))),
+                ));
                 opened.push(open);
             }
             Ok(Err(error)) => findings.push(unusable(zone, &error.to_string())),
@@ -211,7 +213,7 @@ async fn write_and_read(zone: &SeaweedZone) -> Result<(Duration, Duration), Zone
     let read = zone.read(&placed.locator, id, 0, TEST_CHUNK_BYTES).await?;
     let read_after = began.elapsed();
     if read != bytes {
-        return Err(ZoneError::Damaged("the data read differs from the data written".to_owned()));
+        return Err(ZoneError::Corrupt("the data read differs from the data written".to_owned()));
     }
     for deleted in zone.delete(&[(first.locator, id), (placed.locator, id)]).await {
         deleted?;

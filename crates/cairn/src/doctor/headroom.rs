@@ -95,6 +95,6 @@ mod tests {
         let findings = vacuum(&"gland", Ok(vec![server(9), server(8)]));
         assert_eq!((findings[0].level, findings[1].level), (Level::Good, Level::Warning));
         assert!(findings[1].found.ends_with("room for 30 slots."), "{}", findings[1].found);
-        assert_eq!(vacuum(&"gland", Err(ZoneError::Away("refused".to_owned())))[0].level, Level::Warning);
+        assert_eq!(vacuum(&"gland", Err(ZoneError::Offline("refused".to_owned())))[0].level, Level::Warning);
     }
 }

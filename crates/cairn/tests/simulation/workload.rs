@@ -61,7 +61,7 @@ impl StoreHandle {
             Ok(response) => Reply::TestResponse(response),
             Err(StoreError::OutcomeUnknown(_)) => Reply::NoResponse,
             Err(
-                error @ (StoreError::Damaged(_) | StoreError::Internal(_) | StoreError::NoSuchBucket | StoreError::QuotaExceeded),
+                error @ (StoreError::Corrupt(_) | StoreError::Internal(_) | StoreError::NoSuchBucket | StoreError::QuotaExceeded),
             ) => {
                 self.history.lock().violation(format!("unexpected error: {error}"));
                 Reply::NoResponse

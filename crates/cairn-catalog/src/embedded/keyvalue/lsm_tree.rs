@@ -259,7 +259,7 @@ impl LsmTreeStore {
         })?;
         let applied = match applied {
             None => None,
-            Some(position) => Some(Applied::decode(&position).ok_or_else(|| KeyValueError::Damaged {
+            Some(position) => Some(Applied::decode(&position).ok_or_else(|| KeyValueError::Corrupt {
                 file: tree_directory.clone(),
                 detail: "the position row is malformed".to_owned(),
             })?),
@@ -345,7 +345,7 @@ fn caught<Output>(directory: &Path, call: impl FnOnce() -> Result<Output, ::lsm_
 /// If the error is corruption, identifies the file. This may read the whole store.
 fn located(directory: &Path, error: KeyValueError) -> KeyValueError {
     match error {
-        KeyValueError::Damaged { .. } => manifest::locate_corruption(directory).unwrap_or(error),
+        KeyValueError::Corrupt { .. } => manifest::locate_corruption(directory).unwrap_or(error),
         other => other,
     }
 }
@@ -369,7 +369,7 @@ fn translate(directory: &Path, error: ::lsm_tree::Error) -> KeyValueError {
 }
 
 fn corruption(directory: &Path, detail: String) -> KeyValueError {
-    KeyValueError::Damaged { file: directory.to_owned(), detail }
+    KeyValueError::Corrupt { file: directory.to_owned(), detail }
 }
 
 /// The key under which the library stores a row.

@@ -43,7 +43,7 @@ fn io_error(file: &Path, source: io::Error) -> KeyValueError {
 }
 
 fn corrupt(file: &Path, detail: impl Into<String>) -> KeyValueError {
-    KeyValueError::Damaged { file: file.to_owned(), detail: detail.into() }
+    KeyValueError::Corrupt { file: file.to_owned(), detail: detail.into() }
 }
 
 /// Checks that the manifest is intact and that every file in it exists, at about a microsecond per file. A directory without a

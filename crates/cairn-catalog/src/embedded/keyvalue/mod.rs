@@ -7,7 +7,7 @@
 //! * **A prefix after a crash.** After a kill or power loss, the store holds exactly the batches up to some position at or after
 //!   the last one returned by [`KeyValue::persist`]. The caller replays its log from there. `apply` alone makes nothing durable.
 //! * **Consistent snapshots.** A [`Snapshot`] does not change while batches, persists and compactions continue.
-//! * **Corruption is an error.** A file that fails its checksum is reported as [`KeyValueError::Damaged`] with its path, never as
+//! * **Corruption is an error.** A file that fails its checksum is reported as [`KeyValueError::Corrupt`] with its path, never as
 //!   a panic or as wrong data. [`KeyValue::trouble`] reports errors found in the background.
 //!
 //! There are two engines: [`lsm_tree`] on disk, and [`model`], an in-memory map for the simulation that can simulate a crash.
@@ -109,7 +109,7 @@ pub enum KeyValueError {
     },
     /// A file is corrupt or missing. The store must be rebuilt from another zone.
     #[error("{} is corrupt: {detail}", file.display())]
-    Damaged {
+    Corrupt {
         /// The corrupt file, or the store's directory if no single file could be identified.
         file: PathBuf,
         /// What was found.
@@ -182,7 +182,7 @@ pub trait KeyValue: Send + Sync + 'static {
     /// The store's current resource usage.
     fn statistics(&self) -> Statistics;
 
-    /// A background finding that requires closing the store once its zone is not needed: [`KeyValueError::Damaged`] or
+    /// A background finding that requires closing the store once its zone is not needed: [`KeyValueError::Corrupt`] or
     /// [`KeyValueError::FreeSpaceChanged`]. The store keeps serving until then. Never blocks on the disk.
     fn trouble(&self) -> Option<KeyValueError> {
         None

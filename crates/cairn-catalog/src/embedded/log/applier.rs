@@ -206,7 +206,7 @@ fn applied_index(parts: &Parts) -> u64 {
 fn checkpoint(parts: &Parts) -> Result<(), Ended> {
     let persisted = parts.state.persist().map_err(|error| Ended::by(&error))?;
     let index = persisted.map_or(0, |applied| applied.index).min(parts.trim_floor.load(Ordering::Acquire));
-    parts.log.trim(index).map_err(|error| Ended::Away(error.to_string()))
+    parts.log.trim(index).map_err(|error| Ended::Offline(error.to_string()))
 }
 
 /// Waits until the zone's log reaches `index` and applies it. Returns early if another request arrives.
@@ -214,7 +214,7 @@ async fn take_over(parts: &Parts, index: u64, requests: &mpsc::UnboundedReceiver
     const POLL_INTERVAL: Duration = Duration::from_millis(5);
     while !apply_up_to(parts, index).await? {
         if requests.is_closed() {
-            return Err(Ended::Away("the zone was disconnected while its key-value store was catching up".to_owned()));
+            return Err(Ended::Offline("the zone was disconnected while its key-value store was catching up".to_owned()));
         }
         if !requests.is_empty() {
             break;
@@ -226,7 +226,7 @@ async fn take_over(parts: &Parts, index: u64, requests: &mpsc::UnboundedReceiver
 
 /// Applies batches from the zone's log up to the committed `index`. Returns false if the log ends before it.
 async fn apply_up_to(parts: &Parts, index: u64) -> Result<bool, Ended> {
-    let away = |error: &dyn std::fmt::Display| Ended::Away(error.to_string());
+    let away = |error: &dyn std::fmt::Display| Ended::Offline(error.to_string());
     loop {
         let applied = applied_index(parts);
         if applied >= index {

@@ -16,7 +16,7 @@ pub enum Found {
     /// Cairn's files without a readable identity. The zone has lost its data.
     DataLost(String),
     /// The directory cannot be read at the moment.
-    Away(String),
+    Offline(String),
     /// A directory that must not be modified: it is foreign, or its file system is not mounted (L9).
     Refused(String),
     /// A zone whose log can be read.
@@ -106,7 +106,7 @@ impl Found {
         match self {
             Self::Empty => "empty".to_owned(),
             Self::DataLost(reason) => format!("has lost its data: {reason}"),
-            Self::Away(reason) => format!("cannot be read: {reason}"),
+            Self::Offline(reason) => format!("cannot be read: {reason}"),
             Self::Refused(reason) => format!("refused: {reason}"),
             Self::Member(member) if member.identity.state == ZoneState::Forming => "is not fully initialized".to_owned(),
             Self::Member(member) => format!("has a log up to batch {}", member.last.index),
@@ -185,7 +185,7 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
         (Found::Voteless(_, reason), None) => Role::RebuildCatalog(reason.clone()),
         (Found::Empty, None) => Role::Lost("its directory is empty".to_owned()),
         (Found::DataLost(reason), None) => Role::Lost(reason.clone()),
-        (Found::Away(reason) | Found::Refused(reason), None) => Role::Out(reason.clone()),
+        (Found::Offline(reason) | Found::Refused(reason), None) => Role::Out(reason.clone()),
     });
     Start::Serve { store, source, epoch, roles }
 }

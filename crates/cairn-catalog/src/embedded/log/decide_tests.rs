@@ -78,7 +78,7 @@ fn interrupted_initialization_keeps_its_store_id() {
 #[test]
 fn nothing_is_served_before_all_three_zones_are_initialized() {
     let mut found = members([(0, 0); 3]);
-    found[2] = Found::Away("timed out".to_owned());
+    found[2] = Found::Offline("timed out".to_owned());
     assert!(refused(&found).contains("Start once with all three zones"));
     // Any acknowledged batch would be in one of these two zones, so there is none. The store is initialized again.
     found[2] = Found::Empty;
@@ -133,7 +133,7 @@ fn a_zone_behind_its_recorded_position_has_lost_data() {
     let (_, _, roles) = serve(&found);
     assert!(matches!(&roles[2], Role::Lost(reason) if reason.contains("ends with batch 20")), "{roles:?}");
     // With one of the other zones offline it still cannot vote, because the remaining zone has the same mark.
-    found[0] = Found::Away("off".to_owned());
+    found[0] = Found::Offline("off".to_owned());
     assert!(refused(&found).contains("lucerne: has lost its data"));
 }
 
@@ -208,7 +208,7 @@ fn no_combination_serves_with_fewer_than_two_voters() {
         [
             Found::Empty,
             Found::DataLost(String::new()),
-            Found::Away(String::new()),
+            Found::Offline(String::new()),
             Found::Refused(String::new()),
             Found::Voteless(identity(zone), String::new()),
             Found::Member(member(zone, 3, 50)),

@@ -147,7 +147,7 @@ pub(super) enum Linked {
 /// Why a zone was unlinked.
 pub(super) enum Ended {
     /// Its log or its disk failed.
-    Away(String),
+    Offline(String),
     /// Its key-value store cannot apply committed batches and must be replaced by a copy.
     StateLost(String),
     /// Some of its rows are unreadable and the other two zones vote. It gets a new copy, unless its vote is needed first.
@@ -161,10 +161,10 @@ impl Ended {
     pub(super) fn by(error: &KeyValueError) -> Self {
         let message = format!("its key-value store failed: {error}");
         match error {
-            KeyValueError::Io { .. } | KeyValueError::InUse { .. } | KeyValueError::Stalled { .. } => Self::Away(message),
-            KeyValueError::FreeSpaceChanged => Self::Away(format!("its key-value store is being reopened: {error}")),
+            KeyValueError::Io { .. } | KeyValueError::InUse { .. } | KeyValueError::Stalled { .. } => Self::Offline(message),
+            KeyValueError::FreeSpaceChanged => Self::Offline(format!("its key-value store is being reopened: {error}")),
             // A committed batch that cannot be applied would be missing permanently.
-            KeyValueError::Damaged { .. } | KeyValueError::OutOfOrder { .. } | KeyValueError::TooLong { .. } => {
+            KeyValueError::Corrupt { .. } | KeyValueError::OutOfOrder { .. } | KeyValueError::TooLong { .. } => {
                 Self::StateLost(message)
             }
         }

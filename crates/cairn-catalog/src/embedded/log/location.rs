@@ -40,7 +40,7 @@ pub(super) struct Probed {
 
 impl Probed {
     pub(super) fn away(reason: String) -> Self {
-        Self { found: Found::Away(reason), lock: None, log: None }
+        Self { found: Found::Offline(reason), lock: None, log: None }
     }
 }
 
@@ -72,7 +72,7 @@ impl Location {
         };
         match self.probe_locked(store, was_mount_point, progress).await {
             Ok((found, log)) => Probed { found, lock, log },
-            Err(error) => Probed { found: Found::Away(error.to_string()), lock, log: None },
+            Err(error) => Probed { found: Found::Offline(error.to_string()), lock, log: None },
         }
     }
 

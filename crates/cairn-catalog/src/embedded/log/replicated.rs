@@ -211,7 +211,7 @@ impl<M: Machine> Replicated<M> {
                 moved = Instant::now();
             }
             let stuck = match self.zones[source.get()].borrow().phase.clone() {
-                ZonePhase::Away(reason) | ZonePhase::Refused(reason) | ZonePhase::Rebuilding { reason, .. } => Some(reason),
+                ZonePhase::Offline(reason) | ZonePhase::Refused(reason) | ZonePhase::Rebuilding { reason, .. } => Some(reason),
                 ZonePhase::Voting => {
                     source_waits_since = Instant::now();
                     None
@@ -449,10 +449,12 @@ fn first_task(found: &Found, ready: Option<Ready>, role: Role) -> Task {
         (Role::Voter, Some((directory, log))) => Task::Join(directory, log),
         (Role::Voter, None) => Task::Reprobe(ZonePhase::Opening),
         // Probe it again before rebuilding it.
-        (Role::Lost(reason), _) if matches!(found, Found::Empty | Found::DataLost(_)) => Task::Reprobe(ZonePhase::Away(reason)),
+        (Role::Lost(reason), _) if matches!(found, Found::Empty | Found::DataLost(_)) => {
+            Task::Reprobe(ZonePhase::Offline(reason))
+        }
         (Role::Lost(reason), _) => Task::NewIncarnation(reason, None),
         (Role::RebuildCatalog(reason), _) => Task::NewCatalog(reason),
         (Role::Out(reason), _) if matches!(found, Found::Refused(_)) => Task::Reprobe(ZonePhase::Refused(reason)),
-        (Role::Out(reason), _) => Task::Reprobe(ZonePhase::Away(reason)),
+        (Role::Out(reason), _) => Task::Reprobe(ZonePhase::Offline(reason)),
     }
 }

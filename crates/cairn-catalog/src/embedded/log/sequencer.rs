@@ -327,7 +327,7 @@ impl<M: Machine> Sequencer<M> {
         }
         tracing::debug!(%zone, last = last.index, votes, "linked");
         let (ended, receiver) = oneshot::channel();
-        self.unlink(zone, Ended::Away("it was reopened".to_owned()));
+        self.unlink(zone, Ended::Offline("it was reopened".to_owned()));
         let (durable, failed_over_at) = (last.index, None);
         let link = Link {
             number,
@@ -409,7 +409,7 @@ impl<M: Machine> Sequencer<M> {
                 self.count();
                 self.publish_trim_floor();
             }
-            Report::Failed(reason) => self.unlink(zone, Ended::Away(reason)),
+            Report::Failed(reason) => self.unlink(zone, Ended::Offline(reason)),
         }
     }
 
@@ -715,9 +715,9 @@ impl<M: Machine> Sequencer<M> {
                 link.waiting_since = Some(Instant::now());
             }
             if link.durable + 1 < oldest_kept {
-                self.unlink(zone, Ended::Away("it lags too far behind".to_owned()));
+                self.unlink(zone, Ended::Offline("it lags too far behind".to_owned()));
             } else if link.worker.append(vec![batch.clone()]).is_err() {
-                self.unlink(zone, Ended::Away("its log was closed".to_owned()));
+                self.unlink(zone, Ended::Offline("its log was closed".to_owned()));
             }
         }
     }
@@ -738,7 +738,7 @@ impl<M: Machine> Sequencer<M> {
                 .is_some_and(|since| now.duration_since(since) >= self.settings.hang_after);
             if hung {
                 let message = format!("it has not responded for {} s", self.settings.hang_after.as_secs());
-                self.unlink(zone, Ended::Away(message));
+                self.unlink(zone, Ended::Offline(message));
             }
         }
         self.check_stores();

@@ -53,7 +53,7 @@ pub enum ZonePhase {
     /// Takes part in every commit.
     Voting,
     /// Offline. The supervisor keeps retrying.
-    Away(String),
+    Offline(String),
     /// The directory must not be modified (L9).
     Refused(String),
 }
@@ -208,16 +208,16 @@ impl<M: Machine> Supervisor<M> {
                 Ok(Ended::Retired(next)) => {
                     rebuild = Some(Task::NewIncarnation("its segments have lost data".to_owned(), Some(next)));
                 }
-                Ok(Ended::Away(reason)) => {
+                Ok(Ended::Offline(reason)) => {
                     if began.elapsed() >= backoff.max {
                         // It was healthy until now, so reset the backoff.
                         pause = backoff.min;
                     }
-                    self.publish(ZonePhase::Away(reason), None);
+                    self.publish(ZonePhase::Offline(reason), None);
                 }
                 Err(Failure::Retry(reason)) if reason.is_empty() => {}
                 Err(Failure::Retry(reason)) => {
-                    self.publish(ZonePhase::Away(reason), None);
+                    self.publish(ZonePhase::Offline(reason), None);
                 }
                 Err(Failure::NewCatalog(reason)) => rebuild = Some(Task::NewCatalog(reason)),
                 Ok(Ended::Spared(reason)) => rebuild = Some(Task::Refresh(reason, Old::Usable)),
@@ -259,7 +259,7 @@ impl<M: Machine> Supervisor<M> {
         let identity = match &found {
             Found::Empty => return self.lost("its directory is empty").await,
             Found::DataLost(reason) => return self.lost(reason).await,
-            Found::Away(reason) => return Task::Reprobe(ZonePhase::Away(reason.clone())),
+            Found::Offline(reason) => return Task::Reprobe(ZonePhase::Offline(reason.clone())),
             Found::Refused(reason) => return Task::Reprobe(ZonePhase::Refused(reason.clone())),
             Found::Member(member) => &member.identity,
             Found::Voteless(identity, _) => identity,
@@ -294,7 +294,7 @@ impl<M: Machine> Supervisor<M> {
                         self.lock = Some(directory.lock().clone());
                         Task::Join(directory, log)
                     }
-                    Err(OpenError::Io(error)) => Task::Reprobe(ZonePhase::Away(error.to_string())),
+                    Err(OpenError::Io(error)) => Task::Reprobe(ZonePhase::Offline(error.to_string())),
                     Err(error) => Task::NewCatalog(error.to_string()),
                 }
             }
@@ -308,11 +308,11 @@ impl<M: Machine> Supervisor<M> {
     async fn lost(&mut self, reason: &str) -> Task {
         if !self.can_be_spared().await.unwrap_or(false) {
             self.empty_since = None;
-            return Task::Reprobe(ZonePhase::Away(reason.to_owned()));
+            return Task::Reprobe(ZonePhase::Offline(reason.to_owned()));
         }
         let since = *self.empty_since.get_or_insert_with(Instant::now);
         if since.elapsed() < self.settings.empty_grace {
-            return Task::Reprobe(ZonePhase::Away(reason.to_owned()));
+            return Task::Reprobe(ZonePhase::Offline(reason.to_owned()));
         }
         self.empty_since = None;
         Task::NewIncarnation(reason.to_owned(), None)
@@ -321,7 +321,7 @@ impl<M: Machine> Supervisor<M> {
     /// Publishes the zone's status, and logs each new reason for being offline once.
     fn publish(&mut self, phase: ZonePhase, directory: Option<Arc<ZoneDirectory>>) {
         match &phase {
-            ZonePhase::Away(reason) | ZonePhase::Refused(reason) => {
+            ZonePhase::Offline(reason) | ZonePhase::Refused(reason) => {
                 if self.logged_reason.as_deref() != Some(reason) {
                     let zone = &self.place.names[self.place.zone.get()];
                     tracing::warn!(%zone, %reason, "the zone is offline; retrying");
@@ -353,7 +353,7 @@ impl<M: Machine> Supervisor<M> {
     fn open_state(&self, path: &Path) -> Result<Arc<dyn KeyValue>, Failure> {
         self.engine.open(path).map_err(|error| match error {
             // Its log is intact, so it keeps its vote while its state is copied.
-            KeyValueError::Damaged { .. } => Failure::StateLost(error.to_string()),
+            KeyValueError::Corrupt { .. } => Failure::StateLost(error.to_string()),
             // A reader still holds the store, or the disk does not respond. No data is lost.
             _ => Failure::Retry(format!("its key-value store cannot be opened: {error}")),
         })
@@ -509,19 +509,19 @@ impl<M: Machine> Supervisor<M> {
             let participation = async {
                 tokio::select! {
                     biased;
-                    reason = &mut ended => Ok(reason.unwrap_or_else(|_| Ended::Away("the service is stopping".to_owned()))),
+                    reason = &mut ended => Ok(reason.unwrap_or_else(|_| Ended::Offline("the service is stopping".to_owned()))),
                     reason = probing => {
-                        let _ = self.events.send(Event::Unlink(zone, number, Ended::Away(reason.clone())));
-                        Ok(Ended::Away(reason))
+                        let _ = self.events.send(Event::Unlink(zone, number, Ended::Offline(reason.clone())));
+                        Ok(Ended::Offline(reason))
                     }
-                    () = making_spares => Ok(Ended::Away(String::new())),
+                    () = making_spares => Ok(Ended::Offline(String::new())),
                 }
             };
             mounts::recording(directory, known, self.shared.format.subscribe(), participation).await
         }
         .await;
         if result.is_err() {
-            let _ = self.events.send(Event::Unlink(zone, number, Ended::Away("it could not join".to_owned())));
+            let _ = self.events.send(Event::Unlink(zone, number, Ended::Offline("it could not join".to_owned())));
         }
         drop(applier);
         let _ = applier_ended.await;

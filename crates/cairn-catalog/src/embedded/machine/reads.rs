@@ -88,7 +88,7 @@ pub struct Unreadable {
 
 impl From<Unreadable> for KeyValueError {
     fn from(Unreadable { is_damaged, detail }: Unreadable) -> Self {
-        if is_damaged { Self::Damaged { file: PathBuf::from("the checkpoint"), detail } } else { Self::Stalled { detail } }
+        if is_damaged { Self::Corrupt { file: PathBuf::from("the checkpoint"), detail } } else { Self::Stalled { detail } }
     }
 }
 
@@ -104,7 +104,7 @@ impl MonitoredSnapshot {
     }
 
     fn note(&self, error: KeyValueError) -> CatalogError {
-        let is_damaged = matches!(error, KeyValueError::Damaged { .. });
+        let is_damaged = matches!(error, KeyValueError::Corrupt { .. });
         // The conversion drops file names, because the message may reach clients.
         let error = CatalogError::from(error);
         self.failed.borrow_mut().get_or_insert_with(|| Unreadable { is_damaged, detail: error.to_string() });

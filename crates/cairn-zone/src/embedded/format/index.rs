@@ -111,7 +111,7 @@ impl IndexHeader {
             return Err(ParseError::Other);
         }
         if !ends_with_crc(bytes) {
-            return Err(ParseError::Damaged);
+            return Err(ParseError::Corrupt);
         }
         let version = get.u16();
         if version != FORMAT_VERSION {

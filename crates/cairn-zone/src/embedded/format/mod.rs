@@ -31,7 +31,7 @@ pub enum ParseError {
     Other,
     /// The checksum does not match.
     #[error("corrupt")]
-    Damaged,
+    Corrupt,
     /// Valid, but written by a newer version of Cairn.
     #[error("format version {0}, but this build reads version {FORMAT_VERSION}")]
     Version(u16),

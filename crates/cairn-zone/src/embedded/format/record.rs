@@ -147,7 +147,7 @@ impl RecordHeader {
         };
         let _: [u8; 24] = get.bytes();
         if header_crc(bytes) != get.u32() {
-            return Err(ParseError::Damaged);
+            return Err(ParseError::Corrupt);
         }
         if version != FORMAT_VERSION {
             return Err(ParseError::Version(version));

@@ -94,7 +94,7 @@ impl SegmentHeader {
             return Err(ParseError::Other);
         }
         if !ends_with_crc(bytes) {
-            return Err(ParseError::Damaged);
+            return Err(ParseError::Corrupt);
         }
         let version = get.u16();
         if version != FORMAT_VERSION {
@@ -105,7 +105,7 @@ impl SegmentHeader {
             1 => SegmentState::Spare,
             2 => SegmentState::InUse,
             3 => SegmentState::Retired,
-            _ => return Err(ParseError::Damaged),
+            _ => return Err(ParseError::Corrupt),
         };
         Ok(Self {
             store: StoreId(u128::from_be_bytes(get.bytes())),

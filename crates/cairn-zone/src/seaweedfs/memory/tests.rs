@@ -77,7 +77,7 @@ async fn an_update_is_retried_after_a_concurrent_save() {
     assert_eq!(record_cache.seen().revision, 3, "an unchanged record is not saved");
     *kept.failing.lock() = true;
     let result = record_cache.update(|memory| memory.given_up.insert(3)).await;
-    assert!(matches!(result, Err(ZoneError::Away(why)) if why.contains("the response was lost")));
+    assert!(matches!(result, Err(ZoneError::Offline(why)) if why.contains("the response was lost")));
     assert!(record_cache.seen().memory.given_up.is_empty(), "a save with an unknown outcome is not cached");
 }
 

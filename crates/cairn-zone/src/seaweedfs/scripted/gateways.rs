@@ -118,7 +118,7 @@ async fn a_release_does_not_clear_a_newer_quarantine() {
         }
         change("second");
         fake.release_syncs();
-        assert!(matches!(acquitting.await, Err(ZoneError::Away(_))));
+        assert!(matches!(acquitting.await, Err(ZoneError::Offline(_))));
     }
     assert_eq!(kept.memory().volumes[&VOLUME].suspect.as_deref(), Some("second"));
     zone.release_quarantine(VOLUME).await.expect("this time");

@@ -10,7 +10,7 @@ fn numbers(volumes: &[u32]) -> BTreeSet<u32> {
 
 fn expect_unavailable<T: std::fmt::Debug>(response: Result<T, ZoneError>) -> String {
     match response {
-        Err(ZoneError::Away(why) | ZoneError::VolumeUnavailable(why)) => why,
+        Err(ZoneError::Offline(why) | ZoneError::VolumeUnavailable(why)) => why,
         other => panic!("expected an unavailable zone, got {other:?}"),
     }
 }

@@ -20,7 +20,7 @@ pub(super) struct Failure {
 
 impl From<&KeyValueError> for Failure {
     fn from(error: &KeyValueError) -> Self {
-        Self { detail: error.to_string(), is_corruption: matches!(error, KeyValueError::Damaged { .. }) }
+        Self { detail: error.to_string(), is_corruption: matches!(error, KeyValueError::Corrupt { .. }) }
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) struct Corruption {
 
 impl Corruption {
     fn error(&self) -> KeyValueError {
-        KeyValueError::Damaged { file: self.file.clone(), detail: self.detail.clone() }
+        KeyValueError::Corrupt { file: self.file.clone(), detail: self.detail.clone() }
     }
 }
 
@@ -38,7 +38,7 @@ impl Inner {
     ) -> Result<Output, KeyValueError> {
         caught(&self.directory, call).map_err(|error| {
             let known =
-                self.corruption.lock().as_ref().filter(|_| matches!(error, KeyValueError::Damaged { .. })).map(Corruption::error);
+                self.corruption.lock().as_ref().filter(|_| matches!(error, KeyValueError::Corrupt { .. })).map(Corruption::error);
             let error = known.unwrap_or_else(|| located(&self.directory, error));
             self.record_corruption(&error);
             error
@@ -47,7 +47,7 @@ impl Inner {
 
     /// Records an error if it is corruption.
     pub(super) fn record_corruption(&self, error: &KeyValueError) {
-        let KeyValueError::Damaged { file, detail } = error else { return };
+        let KeyValueError::Corrupt { file, detail } = error else { return };
         let can_be_rebuilt = self.has_space_for_a_copy().unwrap_or(true);
         if !can_be_rebuilt {
             tracing::error!(%error, "a zone's catalog is corrupt; free enough disk space for a second copy and it will be rebuilt");
@@ -124,7 +124,7 @@ fn is_unreadable(error: &KeyValueError) -> bool {
 fn unreadable_as_corrupt(error: KeyValueError) -> KeyValueError {
     let is_corruption = is_unreadable(&error);
     match error {
-        KeyValueError::Io { file, source } if is_corruption => KeyValueError::Damaged { file, detail: source.to_string() },
+        KeyValueError::Io { file, source } if is_corruption => KeyValueError::Corrupt { file, detail: source.to_string() },
         other => other,
     }
 }

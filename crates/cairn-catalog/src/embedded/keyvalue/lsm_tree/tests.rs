@@ -156,7 +156,7 @@ fn corruption_errors_name_the_file() {
             match read_all(&small(), &directory) {
                 // The flipped bit may be in a part that no read uses, such as a superseded value.
                 Ok(rows) => assert!(kind < 4 && rows == whole, "{} kind {kind} gave {rows} rows", victim.display()),
-                Err(KeyValueError::Damaged { file, .. }) => {
+                Err(KeyValueError::Corrupt { file, .. }) => {
                     let pointed = file == *victim || victim.ends_with("current") && file.starts_with(&tree);
                     assert!(pointed, "{} was blamed for {} kind {kind}", file.display(), victim.display());
                 }
@@ -403,7 +403,7 @@ fn a_skip_does_not_scan_tombstones_beyond_its_end() {
     for _ in 0..2 {
         assert_eq!(rows(Bound::Excluded(3)).unwrap().len(), 2);
         assert_eq!(rows(Bound::Included(2)).unwrap().len(), 2);
-        assert!(matches!(rows(Bound::Unbounded), Err(KeyValueError::Damaged { .. })));
+        assert!(matches!(rows(Bound::Unbounded), Err(KeyValueError::Corrupt { .. })));
     }
 }
 

@@ -20,7 +20,7 @@ impl<M: Machine> Sequencer<M> {
     pub(super) fn ended_by_reading(&self, zone: ZoneIndex, error: &KeyValueError) -> Ended {
         match Ended::by(error) {
             Ended::StateLost(message) if self.can_spare(zone) => Ended::Spared(message),
-            Ended::StateLost(message) => Ended::Away(message),
+            Ended::StateLost(message) => Ended::Offline(message),
             ended => ended,
         }
     }
@@ -42,7 +42,7 @@ impl<M: Machine> Sequencer<M> {
         for zone in ZoneIndex::ALL {
             let link = self.links[zone.get()].as_ref().filter(|link| link.votes && self.can_spare(zone));
             match link.and_then(|link| link.state.trouble()) {
-                Some(KeyValueError::Damaged { .. }) if is_backing_off => {}
+                Some(KeyValueError::Corrupt { .. }) if is_backing_off => {}
                 Some(trouble) => self.unlink(zone, self.ended_by_reading(zone, &trouble)),
                 None => {}
             }

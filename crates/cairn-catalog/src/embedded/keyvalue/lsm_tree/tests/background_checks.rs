@@ -22,7 +22,7 @@ fn corrupt_file(store: &dyn KeyValue) -> PathBuf {
         store.trouble()
     });
     match trouble {
-        Some(KeyValueError::Damaged { file, .. }) => file,
+        Some(KeyValueError::Corrupt { file, .. }) => file,
         other => panic!("{other:?}"),
     }
 }
@@ -59,7 +59,7 @@ fn l11_an_unreadable_sector_is_corruption() {
     std::os::unix::fs::symlink("/proc/self/mem", &victim).unwrap();
     for error in [store.inner.with_bad_sector_found(merge_fails()), store.inner.scrub_once().unwrap_err()] {
         assert!(
-            matches!(&error, KeyValueError::Damaged { file, detail } if *file == victim && detail.contains("os error 5")),
+            matches!(&error, KeyValueError::Corrupt { file, detail } if *file == victim && detail.contains("os error 5")),
             "{error}"
         );
     }
@@ -121,7 +121,7 @@ fn l11_corruption_that_blocks_compaction_is_reported() {
     let victim = files(&directory.path().join("tree").join("tables")).remove(0);
     flip(&victim);
     let refused = (2..1000).find_map(|index| store.apply(&rows, at(index)).err());
-    assert!(matches!(refused, Some(KeyValueError::Damaged { .. })), "{refused:?}");
+    assert!(matches!(refused, Some(KeyValueError::Corrupt { .. })), "{refused:?}");
     assert_eq!(corrupt_file(&store), victim);
 }
 
@@ -139,7 +139,7 @@ fn l11_corruption_found_by_a_read_is_recorded() {
         } else {
             snapshot.range(Table::new(1), Bound::Unbounded, Bound::Unbounded).any(|row| row.is_err())
         };
-        assert!(is_refused && matches!(store.trouble(), Some(KeyValueError::Damaged { .. })), "by key: {by_key}");
+        assert!(is_refused && matches!(store.trouble(), Some(KeyValueError::Corrupt { .. })), "by key: {by_key}");
     }
 }
 
@@ -155,7 +155,7 @@ fn only_the_first_failed_read_searches_for_the_corrupt_file() {
     for flipped in [victim.clone(), store.inner.directory.join("current")] {
         flip(&flipped);
         let read = store.get(Table::new(1), &1_u32.to_be_bytes());
-        assert!(matches!(&read, Err(KeyValueError::Damaged { file, .. }) if *file == victim), "{read:?}");
+        assert!(matches!(&read, Err(KeyValueError::Corrupt { file, .. }) if *file == victim), "{read:?}");
     }
 }
 
