@@ -1,5 +1,5 @@
-//! `cargo xtask`: the project's test, benchmark, fuzzing and lab commands. They are written in Rust so that they work the same way on
-//! every machine and in CI.
+//! `cargo xtask`: the project's test, benchmark, fuzzing and lab commands. They are written in Rust so that they work the same
+//! way on every machine and in CI.
 
 mod bench;
 mod clock;

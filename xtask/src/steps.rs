@@ -1,4 +1,5 @@
-//! The steps of the test command: static checks, the build and the test suites. To add one, write a function and list it in [`STEPS`].
+//! The steps of the test command: static checks, the build and the test suites. To add one, write a function and list it in
+//! [`STEPS`].
 
 mod cargo;
 mod dependencies;
@@ -429,7 +430,8 @@ pub struct Context<'run> {
 }
 
 impl<'run> Context<'run> {
-    /// The context of a command other than `test`, which uses the release binary. Also returns the path of the log that it appends to.
+    /// The context of a command other than `test`, which uses the release binary. Also returns the path of the log that it
+    /// appends to.
     pub fn of_command(name: &'static str, workspace: &'run Workspace, minutes_max: u64) -> anyhow::Result<(Self, PathBuf)> {
         std::fs::create_dir_all(workspace.logs())?;
         let path = workspace.logs().join(format!("{name}.log"));

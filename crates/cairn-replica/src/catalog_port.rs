@@ -191,7 +191,7 @@ pub trait BlobCatalog: Send + Sync + 'static {
     /// Compare-and-swap on the scrub position. Returns `false` if it is no longer `from`.
     fn move_scrub_bookmark(&self, from: Option<ScrubBookmark>, to: Option<ScrubBookmark>) -> BoxFuture<'_, PortResult<bool>>;
 
-    // -- sessions -----------------------------------------------------------------------------------------------------------------
+    // -- sessions ---------------------------------------------------------------------------------------------------------------
 
     /// Durably opens a session in every database, with an ID above all earlier ones (S1).
     fn open_session(&self) -> BoxFuture<'_, PortResult<SessionId>>;
@@ -205,7 +205,7 @@ pub trait BlobCatalog: Send + Sync + 'static {
     /// after the request arrived and after the closures are durable (S2).
     fn close_dead_sessions(&self) -> BoxFuture<'_, PortResult<SessionView>>;
 
-    // -- blobs --------------------------------------------------------------------------------------------------------------------
+    // -- blobs ------------------------------------------------------------------------------------------------------------------
 
     /// Reads a blob, including one that is pending deletion.
     fn blob(&self, id: BlobId) -> BoxFuture<'_, PortResult<Option<Arc<Blob>>>>;
@@ -248,7 +248,7 @@ pub trait BlobCatalog: Send + Sync + 'static {
     /// that are unknown or not pending deletion are ignored.
     fn confirm_deleted(&self, zone: ZoneIndex, blobs: Vec<BlobId>) -> BoxFuture<'_, PortResult<()>>;
 
-    // -- rebuilding ---------------------------------------------------------------------------------------------------------------
+    // -- rebuilding -------------------------------------------------------------------------------------------------------------
 
     /// For zones that lost their data, scans the next `count_max` blobs after the rebuild cursor. One commit adds those without a
     /// copy in the zone to the index of incomplete blobs and advances the cursor (B2). Returns whether more blobs remain.

@@ -1,6 +1,7 @@
 //! The writes and reads that clients wait for.
 //!
-//! [`write`](mod@write) and [`read`] perform the I/O. [`placement`], [`progress`], [`read_plan`] and [`sizing`] make their decisions.
+//! [`write`](mod@write) and [`read`] perform the I/O. [`placement`], [`progress`], [`read_plan`] and [`sizing`] make their
+//! decisions.
 
 pub mod budget;
 pub(crate) mod chunk_cache;
@@ -23,7 +24,8 @@ use crate::replicator::{Replicator, ReplicatorConfig};
 use crate::zones::Zones;
 
 impl Replicator {
-    /// Starts the replica layer. Must be called in a Tokio runtime. No session is open until [`crate::SessionSupervisor`] opens one.
+    /// Starts the replica layer. Must be called in a Tokio runtime. No session is open until [`crate::SessionSupervisor`] opens
+    /// one.
     #[must_use]
     pub fn start(zones: Arc<Zones>, catalog: Arc<dyn BlobCatalog>, config: ReplicatorConfig) -> Arc<Self> {
         let (replicator, queues) = Self::new(zones, catalog, config);

@@ -1,8 +1,8 @@
 //! What all operations share: catalog calls with retries, the replica layer and the writer session.
 //!
 //! [`CatalogError::Busy`] and [`CatalogError::Unavailable`] guarantee that nothing changed, so the call is retried until
-//! [`StoreConfig::request_timeout`] runs out, or sooner if fewer than two zones are online. A call that hangs is abandoned at that
-//! deadline, and the outcome of a hung change is reported as unknown.
+//! [`StoreConfig::request_timeout`] runs out, or sooner if fewer than two zones are online. A call that hangs is abandoned at
+//! that deadline, and the outcome of a hung change is reported as unknown.
 
 use std::future::Future;
 use std::sync::Arc;

@@ -11,7 +11,7 @@
 //! let inner = Arc::new(MemoryZone::new(cairn_types::Incarnation(1)));
 //! let zone = FaultyZone::new(inner, 42);
 //! // About every third write succeeds but returns an error, at most ten times.
-//! zone.inject(Rule::on(Operation::Write, Fault::ErrorAfter(ZoneError::Away("lost response".into()))).chance(0.3).times(10));
+//! zone.inject(Rule::on(Operation::Write, Fault::ErrorAfter(ZoneError::Offline("lost response".into()))).chance(0.3).times(10));
 //! ```
 
 use std::collections::BTreeSet;
@@ -211,8 +211,8 @@ impl FaultyZone {
         self.released.send_modify(|count| *count += 1);
     }
 
-    /// Takes the zone offline until [`FaultyZone::go_online`]. It has no incarnation, and every call returns [`ZoneError::Offline`].
-    /// That includes calls in progress, whose outcome is unknown.
+    /// Takes the zone offline until [`FaultyZone::go_online`]. It has no incarnation, and every call returns
+    /// [`ZoneError::Offline`]. That includes calls in progress, whose outcome is unknown.
     pub fn go_offline(&self, reason: &str) {
         self.state.lock().away = Some(reason.to_owned());
     }

@@ -23,7 +23,8 @@ use cairn_types::{BucketId, ETag, ObjectKey, ObjectMetadata, TenantId};
 use clap::Parser;
 use futures::stream::{self, StreamExt, TryStreamExt};
 
-/// Fill a bucket of a data directory that is not in use. The root key comes from CAIRN_ROOT_ACCESS_KEY_ID and CAIRN_ROOT_SECRET_ACCESS_KEY.
+/// Fill a bucket of a data directory that is not in use. The root key comes from CAIRN_ROOT_ACCESS_KEY_ID and
+/// CAIRN_ROOT_SECRET_ACCESS_KEY.
 #[derive(Parser)]
 struct CommandLine {
     /// The data directory; created if it is missing.

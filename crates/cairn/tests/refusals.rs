@@ -1,5 +1,5 @@
-//! Startup failures of the real binary: the message gives the cause and the next step, the exit code tells usage errors from other
-//! failures, and no store is created.
+//! Startup failures of the real binary: the message gives the cause and the next step, the exit code tells usage errors from
+//! other failures, and no store is created.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;

@@ -1,4 +1,5 @@
-//! Installs each kind of tool. Package managers inherit the machine's environment, which selects their registry and CA certificates.
+//! Installs each kind of tool. Package managers inherit the machine's environment, which selects their registry and CA
+//! certificates.
 
 use std::path::Path;
 use std::process::Command;
@@ -49,8 +50,8 @@ pub fn conda(context: &mut Context<'_>, environment: &Path, packages: &[&str]) -
     context.run(command.args(packages))
 }
 
-/// Compiles these packages at the versions of a project's `go.mod`. They stay in Go's build cache, so the project itself then builds
-/// in a second.
+/// Compiles these packages at the versions of a project's `go.mod`. They stay in Go's build cache, so the project itself then
+/// builds in a second.
 pub fn go_modules(context: &mut Context<'_>, directory: &Path, manifests: &[String], packages: &[&str]) -> anyhow::Result<()> {
     copy(context, directory, manifests)?;
     context.run(go(directory).arg("build").args(packages)).context(NEEDS_GO)

@@ -34,7 +34,8 @@ const LINTERS: &[Linter] = &[
     Linter { name: "shellcheck", applies_to: is_shell, commands: shellcheck },
 ];
 
-/// Runs each linter that has files, and counts it as one test. An unavailable linter does not stop the others or hide their findings.
+/// Runs each linter that has files, and counts it as one test. An unavailable linter does not stop the others or hide their
+/// findings.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let sources = Sources::read(context.workspace.root())?;
     let mut counts = Counts::default();

@@ -15,6 +15,21 @@ pub fn long_files(sources: &Sources) -> Vec<String> {
         .collect()
 }
 
+/// rustfmt's `max_width`, which it does not apply to comments.
+const COMMENT_COLUMNS_MAX: usize = 130;
+
+/// Reports comment lines that are too long. Table rows cannot be wrapped and are exempt.
+pub fn long_comments(sources: &Sources) -> Vec<String> {
+    let is_too_long =
+        |line: &str| line.trim_start().starts_with("//") && !line.ends_with('|') && line.chars().count() > COMMENT_COLUMNS_MAX;
+    let mut findings = Vec::new();
+    for file in sources.rust() {
+        let lines = file.text.lines().zip(1..).filter(|(line, _)| is_too_long(line));
+        findings.extend(lines.map(|(_, number)| format!("{}:{number}", file.path)));
+    }
+    findings
+}
+
 /// Reports modules that do not start with a doc comment. Unit test files are exempt.
 pub fn modules_without_docs(sources: &Sources) -> Vec<String> {
     sources

@@ -1,4 +1,4 @@
-//! Looks at the catalog's database without serving from it: for whoever wants to know before it matters.
+//! Inspects the catalog database for `cairn doctor`, without changing it.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ pub struct InactiveSlot {
     pub retained_bytes: Option<u64>,
 }
 
-/// Asks the first server that takes writes, keeps what it acknowledges, and is not known to be replaced. Changes nothing. Errors: what would keep a gateway from serving.
+/// Queries the first durable primary that is not known to have been replaced. Any error would also keep a gateway from serving.
 pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
     let line = schema::open(settings).await.map_err(|failure| match failure {
         Failure::Rejected(error) => error,

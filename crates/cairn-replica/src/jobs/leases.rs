@@ -81,7 +81,8 @@ struct LeaseCheck {
 pub(crate) struct JobLeases(Mutex<BTreeMap<Work, LeaseCheck>>);
 
 impl JobLeases {
-    /// Whether `session` holds the job's lease. Acquires or confirms it if the last check is too old. `home` is the gateway's zone.
+    /// Whether `session` holds the job's lease. Acquires or confirms it if the last check is too old. `home` is the gateway's
+    /// zone.
     pub(crate) async fn check(
         &self,
         catalog: &dyn BlobCatalog,

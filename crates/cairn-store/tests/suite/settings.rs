@@ -187,7 +187,8 @@ async fn tenants_and_accounts_are_administered() {
     assert_eq!(store.usage(world.bucket.id).await.unwrap().objects, 0);
 }
 
-/// R3: requests queue for one confirmation. During an outage each must fail by its own deadline, not by the sum of those before it.
+/// R3: requests queue for one confirmation. During an outage each must fail by its own deadline, not by the sum of those before
+/// it.
 #[tokio::test(start_paused = true)]
 async fn queued_requests_fail_within_one_timeout_while_the_catalog_is_offline() {
     let world = World::new().await;

@@ -1,7 +1,7 @@
 //! Scans a segment's records from the start. Used for segments without an index, including the tail after a crash.
 //!
-//! A scan only reports what it finds. [`super::recovery`] decides which records are valid, based on what the other segments and the
-//! catalog say was durable.
+//! A scan only reports what it finds. [`super::recovery`] decides which records are valid, based on what the other segments and
+//! the catalog say was durable.
 
 use std::io;
 use std::ops::RangeInclusive;

@@ -7,8 +7,8 @@
 //! - Every needle identifies its store, zone, incarnation, session and chunk, and all needles can be listed (S1, S3).
 //! - No file ID is used twice. The engine generates a new one for each attempt, and each incarnation has its own collection (B2).
 //!
-//! The engine keeps no state on the gateway. All gateways of a store share one cluster record ([`memory::ClusterRecordStore`]), and
-//! any number of them may open a zone at once. It starts no background task: the caller must probe the cluster
+//! The engine keeps no state on the gateway. All gateways of a store share one cluster record ([`memory::ClusterRecordStore`]),
+//! and any number of them may open a zone at once. It starts no background task: the caller must probe the cluster
 //! ([`SeaweedZone::watch`]), or writes stop.
 
 mod assignments;

@@ -108,7 +108,8 @@ impl Suite<'_, '_> {
         .map(drop)
     }
 
-    /// Starts a read of each bucket and a write, directly against the straggler and without retries. Returns each with its output.
+    /// Starts a read of each bucket and a write, directly against the straggler and without retries. Returns each with its
+    /// output.
     fn requests_to_straggler(&self, label: &str) -> anyhow::Result<Vec<(Running, std::path::PathBuf)>> {
         let reads = (0..BUCKETS).map(|number| format!("head-object --bucket divided-{number} --key object"));
         let requests = reads.chain(["put-object --bucket divided-0 --key late".to_owned()]).enumerate();
@@ -123,7 +124,8 @@ impl Suite<'_, '_> {
             .collect()
     }
 
-    /// The previous release waits 45 s for the catalog, for one request after another. So most requests time out before their 503.
+    /// The previous release waits 45 s for the catalog, for one request after another. So most requests time out before their
+    /// 503.
     fn expect_refusals(requests: Vec<(Running, std::path::PathBuf)>) -> anyhow::Result<()> {
         for (mut request, output) in requests {
             let status = request.wait(clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;

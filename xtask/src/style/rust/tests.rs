@@ -1,4 +1,4 @@
-use super::{long_files, modules_without_docs};
+use super::{long_comments, long_files, modules_without_docs};
 use crate::style::sources::Sources;
 
 #[test]
@@ -17,4 +17,10 @@ fn modules_open_with_docs_and_unit_tests_need_none() {
         ("crates/x/tests/conformance.rs", "use x::y;\n"),
     ]);
     assert_eq!(modules_without_docs(&files), ["crates/x/src/bare.rs", "crates/x/tests/conformance.rs"]);
+}
+
+#[test]
+fn a_comment_of_131_columns_is_too_long_unless_it_is_a_table_row() {
+    let text = format!("// {}\n// {}\n//! | {} |\n", "é".repeat(127), "x".repeat(128), "x".repeat(200));
+    assert_eq!(long_comments(&Sources::of(&[("a.rs", &text)])), ["a.rs:2"]);
 }
