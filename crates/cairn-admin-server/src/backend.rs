@@ -69,7 +69,7 @@ impl Cluster for ClusterState {
     }
 
     fn abandon_volumes<'a>(&'a self, volumes: &'a BTreeSet<u32>) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(self.give_up(volumes))
+        Box::pin(self.decommission(volumes))
     }
 }
 

@@ -54,7 +54,7 @@ fn zone_routes(routes: Routes) -> Routes {
                 .fails(&[NotFound, InUse]),
             "give up volumes",
             async |call: Call<ZonePath, NoParameters, GiveUpVolumes>| {
-                clusters::give_up(&call.admin, call.admin.open()?, &call.path.name, call.body).await
+                clusters::decommission(&call.admin, call.admin.open()?, &call.path.name, call.body).await
             },
         )
         .get(

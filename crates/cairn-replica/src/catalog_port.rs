@@ -47,7 +47,7 @@ pub struct Blob {
     /// Its chunks and their locators.
     pub content: BlobContent,
     /// Whether it has no references left and is pending deletion (B5).
-    pub condemned: bool,
+    pub pending_deletion: bool,
 }
 
 impl Blob {
@@ -243,7 +243,7 @@ pub trait BlobCatalog: Send + Sync + 'static {
     // ---------------------------------------------------------------------------------------------------
 
     /// Lists the blobs whose grace period has ended in catalog time (T1) and whose deletion this zone has not confirmed.
-    fn condemned_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>>;
+    fn deletions_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>>;
     /// Records that this zone has deleted its copies of these blobs. The third zone's confirmation removes the record (B5). Blobs
     /// that are unknown or not pending deletion are ignored.
     fn confirm_deleted(&self, zone: ZoneIndex, blobs: Vec<BlobId>) -> BoxFuture<'_, PortResult<()>>;

@@ -77,7 +77,7 @@ impl Default for ReplicatorConfig {
 /// Whether the record references the reported copy.
 fn references(blob: Option<&Blob>, report: &CorruptionReport) -> bool {
     // A blob that is pending deletion may reference copies that have already been deleted.
-    let chunk = blob.filter(|blob| !blob.condemned).and_then(|blob| blob.chunk(report.id.ordinal));
+    let chunk = blob.filter(|blob| !blob.pending_deletion).and_then(|blob| blob.chunk(report.id.ordinal));
     let referenced = chunk.and_then(|chunk| chunk.replicas.get(report.zone.get())?.as_ref());
     referenced.is_some_and(|referenced| referenced.incarnation == report.incarnation && referenced.locator == report.locator)
 }

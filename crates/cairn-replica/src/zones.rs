@@ -515,8 +515,8 @@ impl Zones {
 
     /// The zone's quarantined volumes, which are known to have lost data (L7).
     #[must_use]
-    pub fn suspects(&self, zone: ZoneIndex) -> BTreeSet<u32> {
-        self.member(zone).zone.suspects()
+    pub fn quarantined_volumes(&self, zone: ZoneIndex) -> BTreeSet<u32> {
+        self.member(zone).zone.quarantined_volumes()
     }
 
     /// The quarantined volume that this locator points into, if any.

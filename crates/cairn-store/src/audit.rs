@@ -331,7 +331,7 @@ fn stored_bytes(extents: &FoundExtents, blobs: &[(BlobId, BlobRecord)]) -> Resul
             Extent::Blob { id, offset, length } => {
                 let shown = || format!("blob {}.{}", id.session.0, id.counter);
                 let blob = blobs.get(id).ok_or_else(|| format!("{} is missing", shown()))?;
-                if blob.condemned.is_some() {
+                if blob.pending_deletion.is_some() {
                     return Err(format!("{} is pending deletion", shown()));
                 }
                 let has = blob.content.length();

@@ -88,7 +88,7 @@ fn places_of(addition: &AddLocators) -> Vec<ChunkLocation> {
 
 /// Converts a blob to the replica layer's type.
 pub(crate) fn port_blob(id: BlobId, record: BlobRecord) -> Arc<Blob> {
-    Arc::new(Blob { id, content: record.content, condemned: record.condemned.is_some() })
+    Arc::new(Blob { id, content: record.content, pending_deletion: record.pending_deletion.is_some() })
 }
 
 /// Converts a session view to the replica layer's type.
@@ -136,12 +136,12 @@ fn decode_incomplete(bytes: &Bytes) -> PortResult<IncompletePosition> {
     if rest.is_empty() { Ok(IncompletePosition { missing, blob }) } else { Err(foreign_cursor()) }
 }
 
-fn encode_condemned(position: PendingDeletionPosition) -> Bytes {
+fn encode_pending_deletion(position: PendingDeletionPosition) -> Bytes {
     let PendingDeletionPosition { remaining, due, blob } = position;
     [&[remaining.bits()][..], &due.0.to_be_bytes(), &blob.encode()].concat().into()
 }
 
-fn decode_condemned(bytes: &Bytes) -> PortResult<PendingDeletionPosition> {
+fn decode_pending_deletion(bytes: &Bytes) -> PortResult<PendingDeletionPosition> {
     let mut rest = bytes.as_ref();
     let remaining = take_zones(&mut rest)?;
     let due = CatalogTime(u64::from_be_bytes(take(&mut rest)?));
@@ -332,16 +332,16 @@ impl BlobCatalog for CatalogAdapter {
         })
     }
 
-    fn condemned_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>> {
+    fn deletions_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>> {
         Box::pin(async move {
-            let from = from.as_ref().map(decode_condemned).transpose()?;
+            let from = from.as_ref().map(decode_pending_deletion).transpose()?;
             let request = ListPendingDeletion { zones: [zone].into_iter().collect(), from, limit: count(count_max) };
             let found = self.call(self.catalog.blobs_pending_deletion(request)).await?;
-            let overdue = match found.blobs.iter().filter_map(|(_, record)| Some(record.condemned?.due)).min() {
+            let overdue = match found.blobs.iter().filter_map(|(_, record)| Some(record.pending_deletion?.due)).min() {
                 Some(due) => self.call(self.catalog.time()).await?.since(due),
                 None => Duration::ZERO,
             };
-            Ok(DuePage { page: page(found.blobs, found.next.map(encode_condemned)), overdue })
+            Ok(DuePage { page: page(found.blobs, found.next.map(encode_pending_deletion)), overdue })
         })
     }
 

@@ -44,11 +44,11 @@ pub struct StoreConfig {
     /// Session heartbeats and replacement (S1).
     pub session: SessionConfig,
     /// Whether background jobs run. They are off in the target of a migration, whose contents are still incomplete.
-    pub works: bool,
+    pub runs_jobs: bool,
     /// Repair (B4).
     pub repair: RepairConfig,
     /// The deletion of unreferenced blobs (B5).
-    pub condemned: DeletionConfig,
+    pub deletion: DeletionConfig,
     /// The garbage collection of orphaned chunks (S2).
     pub collector: CollectorConfig,
     /// Compaction, which moves live chunks to reclaim space.
@@ -56,7 +56,7 @@ pub struct StoreConfig {
     /// Scrubbing (B1).
     pub scrub: ScrubConfig,
     /// The verification of quarantined volumes (L7).
-    pub suspects: QuarantineConfig,
+    pub quarantine: QuarantineConfig,
     /// The release of abandoned parts.
     pub reaper: ReaperConfig,
     /// The trash for buckets that were deleted with their contents.
@@ -114,13 +114,13 @@ impl Default for StoreConfig {
             replicator: ReplicatorConfig::default(),
             zones: ZonesConfig::default(),
             session: SessionConfig::default(),
-            works: true,
+            runs_jobs: true,
             repair: RepairConfig::default(),
-            condemned: DeletionConfig::default(),
+            deletion: DeletionConfig::default(),
             collector: CollectorConfig::default(),
             compaction: CompactionConfig::default(),
             scrub: ScrubConfig::default(),
-            suspects: QuarantineConfig::default(),
+            quarantine: QuarantineConfig::default(),
             reaper: ReaperConfig::default(),
             trash: TrashConfig::default(),
             settings: SettingsConfig::default(),

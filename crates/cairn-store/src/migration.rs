@@ -182,7 +182,7 @@ impl StoreMigration {
         let target_error = |error| MigrationError::Catalog(Side::Target, error);
         let generations =
             self.from.core.catalog.generations().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
-        if generations.may_lack() {
+        if generations.has_unreviewed_loss() {
             return Err(MigrationError::Refused(
                 "the source's catalog may have lost commits, and that has not been reviewed: see `cairn admin catalog status` first. Nothing was changed.".to_owned(),
             ));
@@ -520,14 +520,15 @@ impl StoreMigration {
     /// Compares a blob, ignoring its locators, which differ between the stores. Blobs pending deletion are not copied.
     fn blob(&self, key: &Bytes, source_row: Option<Bytes>, target_row: Option<Bytes>) -> Result<Compared, MigrationError> {
         let id = tables::read_blob_key(key).map_err(|error| MigrationError::Catalog(Side::Source, error))?;
-        let source_row = source_row.map(|row| BlobRecord::decode(&row)).transpose()?.filter(|blob| blob.condemned.is_none());
+        let source_row =
+            source_row.map(|row| BlobRecord::decode(&row)).transpose()?.filter(|blob| blob.pending_deletion.is_none());
         let target_row = target_row.map(|row| BlobRecord::decode(&row)).transpose()?;
         let incarnations = self.to.core.replicator.incarnations();
         Ok(match (source_row, target_row) {
             (None, None) => Compared::Same,
             (None, Some(_)) => Compared::Changed(ImportedRow::Blob { id, record: None }),
             (Some(source_row), Some(target_row))
-                if target_row.condemned.is_none()
+                if target_row.pending_deletion.is_none()
                     && target_row
                         .content
                         .chunks
@@ -549,7 +550,7 @@ impl StoreMigration {
 
     async fn is_referenced(&self, id: cairn_types::BlobId) -> Result<bool, MigrationError> {
         let found = self.from.core.catalog.blobs(vec![id]).await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
-        Ok(found.into_iter().flatten().any(|(_, blob)| blob.condemned.is_none()))
+        Ok(found.into_iter().flatten().any(|(_, blob)| blob.pending_deletion.is_none()))
     }
 
     async fn copy(&self, blobs: Vec<(cairn_types::BlobId, BlobRecord)>) -> Result<(), MigrationError> {

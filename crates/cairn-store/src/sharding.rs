@@ -65,7 +65,7 @@ pub struct Reconciled {
 impl ShardedStore {
     /// Whether the first database may have lost commits, including bucket names, that have not been reviewed (P5).
     pub async fn may_have_lost_names(&self) -> bool {
-        may_lack(&self.first.store).await.unwrap_or(true)
+        has_unreviewed_loss(&self.first.store).await.unwrap_or(true)
     }
 
     /// Takes the shards in the order of their database numbers.
@@ -142,7 +142,7 @@ impl ShardedStore {
         if body.is_some_and(|body| body.record.tenant == named.tenant && body.record.name == named.name) {
             return Ok(false);
         }
-        if may_lack(store).await? {
+        if has_unreviewed_loss(store).await? {
             return Err(StoreError::Unavailable(
                 "the bucket's catalog database may have lost it, and that has not been reviewed: see `cairn admin catalog status`"
                     .to_owned(),
@@ -187,7 +187,7 @@ impl ShardedStore {
     /// If a database does not respond. The repairs made until then stay.
     pub async fn reconcile(&self) -> StoreResult<Reconciled> {
         let first = &self.first.store;
-        let has_lost_commits = may_lack(first).await?;
+        let has_lost_commits = has_unreviewed_loss(first).await?;
         let mut tidied = Reconciled::default();
         // Names are read first, because a bucket that is created meanwhile gets its body first.
         let mut names = buckets_of(first).await?;
@@ -254,8 +254,8 @@ fn shard_of(tenant: TenantId, name: &str, count: usize) -> usize {
 }
 
 /// Whether this database may have lost commits that have not been reviewed (P5).
-async fn may_lack(store: &Store) -> StoreResult<bool> {
-    Ok(store.core.query(|catalog| catalog.generations()).await?.may_lack())
+async fn has_unreviewed_loss(store: &Store) -> StoreResult<bool> {
+    Ok(store.core.query(|catalog| catalog.generations()).await?.has_unreviewed_loss())
 }
 
 async fn delete_name(first: Arc<Store>, id: BucketId) -> StoreResult<()> {

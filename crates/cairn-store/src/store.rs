@@ -54,11 +54,11 @@ pub struct StoreParts {
 
 struct Workers {
     repair: RepairWorker,
-    condemned: DeletionWorker,
+    deletion: DeletionWorker,
     collector: Collector,
     compaction: CompactionWorker,
     scrub: ScrubWorker,
-    suspects: QuarantineWorker,
+    quarantine: QuarantineWorker,
     reaper: Reaper,
     trash: Trash,
     session_supervisor: SessionSupervisor,
@@ -99,7 +99,7 @@ pub struct StoreStatus {
     /// Repair and zone rebuilds.
     pub repair: RepairProgress,
     /// The deletion of unreferenced blobs.
-    pub condemned: DeletionProgress,
+    pub deletion: DeletionProgress,
     /// The garbage collection of orphaned chunks.
     pub collector: CollectorProgress,
     /// Compaction.
@@ -107,7 +107,7 @@ pub struct StoreStatus {
     /// Scrubbing.
     pub scrub: ScrubProgress,
     /// The verification of quarantined volumes.
-    pub suspects: QuarantineProgress,
+    pub quarantine: QuarantineProgress,
     /// The release of abandoned parts.
     pub reaper: ReaperProgress,
     /// The replica layer's counters.
@@ -160,11 +160,11 @@ impl Store {
         let replicator = Replicator::start(zones, Arc::new(adapter), config.replicator.clone());
         let workers = Arc::new(Workers {
             repair: RepairWorker::new(Arc::clone(&replicator), config.repair.clone()),
-            condemned: DeletionWorker::new(Arc::clone(&replicator), config.condemned.clone()),
+            deletion: DeletionWorker::new(Arc::clone(&replicator), config.deletion.clone()),
             collector: Collector::new(Arc::clone(&replicator), config.collector.clone()),
             compaction: CompactionWorker::new(Arc::clone(&replicator), config.compaction.clone()),
             scrub: ScrubWorker::new(Arc::clone(&replicator), config.scrub.clone()),
-            suspects: QuarantineWorker::new(Arc::clone(&replicator), config.suspects.clone()),
+            quarantine: QuarantineWorker::new(Arc::clone(&replicator), config.quarantine.clone()),
             reaper: Reaper::new(Arc::clone(&catalog), &config),
             trash: Trash::new(Arc::clone(&catalog), Arc::clone(&replicator), &config),
             session_supervisor: SessionSupervisor::new(Arc::clone(&replicator), config.session.clone()),
@@ -251,11 +251,11 @@ impl Store {
             write_memory: (replicator.budget().size(), replicator.budget().free()),
             uploads: replicator.budget().uploads(),
             repair: self.workers.repair.progress(),
-            condemned: self.workers.condemned.progress(),
+            deletion: self.workers.deletion.progress(),
             collector: self.workers.collector.progress(),
             compaction: self.workers.compaction.progress(),
             scrub: self.workers.scrub.progress(),
-            suspects: self.workers.suspects.progress(),
+            quarantine: self.workers.quarantine.progress(),
             reaper: self.workers.reaper.progress(),
             counts: ReplicaCounts {
                 chunks_written: count(&counters.chunks_written),
@@ -326,8 +326,8 @@ fn run(core: &Arc<Core>, workers: &Arc<Workers>) -> Running {
             }),*]
         };
     }
-    let mut handles = if core.config.works {
-        spawn![repair, condemned, collector, compaction, scrub, suspects, reaper, trash]
+    let mut handles = if core.config.runs_jobs {
+        spawn![repair, deletion, collector, compaction, scrub, quarantine, reaper, trash]
     } else {
         Vec::new()
     };

@@ -98,7 +98,7 @@ async fn motto(front: &dyn ObjectStore) -> Option<String> {
 
 /// Migrates a store, then starts the target as a new process.
 async fn migrate_to(source: Running, target: &Database) -> Running {
-    let filling = target.start(StoreConfig { works: false, ..StoreConfig::default() }).await;
+    let filling = target.start(StoreConfig { runs_jobs: false, ..StoreConfig::default() }).await;
     let migration = StoreMigration::new(source.store.clone(), filling.store.clone());
     migration.begin("source").await.unwrap();
     migration.end();

@@ -52,7 +52,7 @@ struct Checker {
     abandoned: BTreeMap<ManifestId, Option<BucketId>>,
     blobs: BTreeMap<BlobId, BlobRecord>,
     incomplete: BTreeSet<Bytes>,
-    condemned: BTreeSet<Bytes>,
+    pending_deletion: BTreeSet<Bytes>,
     inline: BTreeMap<InlineId, u64>,
     zones: [ZoneRecord; 3],
     sequence: u64,
@@ -118,7 +118,7 @@ impl Checker {
             checker.blobs.insert(tables::read_blob_key(&key).expect("a key"), BlobRecord::decode(&value).expect("a blob"));
         }
         checker.incomplete = rows(snapshot, tables::INCOMPLETE).into_iter().map(|(key, _)| key).collect();
-        checker.condemned = rows(snapshot, tables::CONDEMNED).into_iter().map(|(key, _)| key).collect();
+        checker.pending_deletion = rows(snapshot, tables::PENDING_DELETION).into_iter().map(|(key, _)| key).collect();
         for (key, value) in rows(snapshot, tables::INLINE) {
             checker.inline.insert(InlineId(number(&key)), value.len() as u64);
         }
@@ -304,16 +304,16 @@ impl Checker {
     fn check_blobs(&mut self) {
         let incarnations: [Incarnation; 3] = [0, 1, 2].map(|zone: usize| self.zones[zone].incarnation);
         let mut incomplete = BTreeSet::new();
-        let mut condemned = BTreeSet::new();
+        let mut pending_deletion = BTreeSet::new();
         for (id, blob) in &self.blobs {
             let referenced = self.blob_references.get(id).copied().unwrap_or(0);
-            if blob.references != referenced || blob.condemned.is_some() != (referenced == 0) {
+            if blob.references != referenced || blob.pending_deletion.is_some() != (referenced == 0) {
                 self.violations.push(format!("{id:?} has {referenced} references: {blob:?}"));
             }
             let missing = blob.content.missing(&incarnations);
-            if let Some(state) = blob.condemned {
+            if let Some(state) = blob.pending_deletion {
                 let position = cairn_catalog::PendingDeletionPosition { remaining: state.remaining, due: state.due, blob: *id };
-                condemned.insert(tables::condemned_key(position));
+                pending_deletion.insert(tables::pending_deletion_key(position));
                 if state.remaining.is_empty() {
                     self.violations.push(format!("{id:?} is pending deletion in no zone"));
                 }
@@ -340,8 +340,9 @@ impl Checker {
         if incomplete != self.incomplete {
             self.violations.push(format!("the index of incomplete blobs is {:?}, not {incomplete:?}", self.incomplete));
         }
-        if condemned != self.condemned {
-            self.violations.push(format!("the queue of blobs pending deletion is {:?}, not {condemned:?}", self.condemned));
+        if pending_deletion != self.pending_deletion {
+            self.violations
+                .push(format!("the queue of blobs pending deletion is {:?}, not {pending_deletion:?}", self.pending_deletion));
         }
     }
 

@@ -385,8 +385,8 @@ impl Zone for FaultyZone {
         .boxed()
     }
 
-    fn suspects(&self) -> BTreeSet<u32> {
-        self.inner.suspects()
+    fn quarantined_volumes(&self) -> BTreeSet<u32> {
+        self.inner.quarantined_volumes()
     }
 
     fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {

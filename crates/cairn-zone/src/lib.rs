@@ -168,7 +168,7 @@ pub trait Zone: Send + Sync + 'static {
     /// The quarantined volumes: those known to have lost durable writes (L7), for example after a restore, while the rest of the
     /// zone is intact. They serve reads and deletions but take no writes. Only a check of every referenced chunk shows what they
     /// lost. Does no I/O. An engine without volumes returns none.
-    fn suspects(&self) -> BTreeSet<u32> {
+    fn quarantined_volumes(&self) -> BTreeSet<u32> {
         BTreeSet::new()
     }
 

@@ -204,7 +204,7 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     if let Some(bytes) = options.chunk_cache_size {
         config.replicator.chunk_cache_memory = usize::try_from(bytes).unwrap_or(usize::MAX);
     }
-    config.condemned.deletes_per_second = options.garbage_deletes_per_second;
+    config.deletion.deletes_per_second = options.garbage_deletes_per_second;
     config.compaction.moves_per_second = options.garbage_moves_per_second;
     config.scrub.bytes_per_second = options.scrub_rate;
     config.scrub.pause = options.scrub_interval;

@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn a_response_is_parsed() {
-        let response = parse(b"HTTP/1.1 503 Service Unavailable\r\nA: b\r\n\r\n{\"a\": 1}".to_vec()).expect("an answer");
+        let response = parse(b"HTTP/1.1 503 Service Unavailable\r\nA: b\r\n\r\n{\"a\": 1}".to_vec()).expect("a response");
         assert_eq!((response.status, response.json()["a"].as_u64()), (503, Some(1)));
         assert!(parse(b"HTTP/1.1 200 OK\r\n".to_vec()).is_none());
         assert!(parse(b"SSH-2.0\r\n\r\n".to_vec()).is_none());

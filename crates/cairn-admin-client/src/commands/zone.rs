@@ -40,7 +40,7 @@ pub async fn run(client: &Client, output: Output, command: ZoneCommand) -> Clien
             output.result(&status, || render::store_status(&status))
         }
         ZoneCommand::Replace { name, confirm } => replace(client, output, &name, confirm).await,
-        ZoneCommand::GiveUpVolume { name, volumes } => give_up(client, output, &name, volumes).await,
+        ZoneCommand::GiveUpVolume { name, volumes } => decommission(client, output, &name, volumes).await,
     }
 }
 
@@ -68,7 +68,7 @@ async fn replace(client: &Client, output: Output, name: &str, confirm: bool) -> 
     })
 }
 
-async fn give_up(client: &Client, output: Output, name: &str, volumes: Vec<u32>) -> ClientResult<()> {
+async fn decommission(client: &Client, output: Output, name: &str, volumes: Vec<u32>) -> ClientResult<()> {
     let path = format!("/v1/zones/{}/give-up-volumes", encode(name));
     let done: Empty = client.post(&path, &GiveUpVolumes { volumes }).await?;
     output.result(&done, || {

@@ -51,7 +51,7 @@ pub async fn get(open: &Database, tenant: Option<&str>, name: &str) -> ApiResult
 /// `POST /v1/buckets`.
 pub async fn create(open: &Database, request: NewBucket) -> ApiResult<Bucket> {
     // A restored catalog may lack a bucket whose objects still exist. A new bucket with that name would hide them permanently.
-    if open.catalog.generations().await.map_err(administered::AdministrationError::from)?.may_lack() {
+    if open.catalog.generations().await.map_err(administered::AdministrationError::from)?.has_unreviewed_loss() {
         let message = "buckets cannot be created until the restored catalog is reviewed; see `cairn admin catalog status`. \
             Nothing was changed.";
         return Err(ApiError::new(FailureCode::Unavailable, message));

@@ -46,7 +46,7 @@ async fn catalog_of(open: &Database) -> ApiResult<CatalogStatus> {
     let Generations { now, reviewed, unattested } = seen;
     Ok(CatalogStatus {
         primary,
-        may_lack: seen.may_lack(),
+        may_lack: seen.has_unreviewed_loss(),
         generation: now,
         reviewed,
         unattested,
@@ -178,7 +178,7 @@ async fn replace_in(admin: &Admin, open: &Database, name: &str, request: Replace
             ));
         }
     }
-    if open.catalog.generations().await.map_err(failed)?.may_lack() {
+    if open.catalog.generations().await.map_err(failed)?.has_unreviewed_loss() {
         return refused("the catalog may have lost writes and must be reviewed first; see `cairn admin catalog status`");
     }
     if request.confirm {
@@ -190,7 +190,7 @@ async fn replace_in(admin: &Admin, open: &Database, name: &str, request: Replace
 }
 
 /// `POST /v1/zones/{name}/give-up-volumes`. Each volume belongs to one database.
-pub async fn give_up(admin: &Admin, open: &Database, name: &str, request: GiveUpVolumes) -> ApiResult<Empty> {
+pub async fn decommission(admin: &Admin, open: &Database, name: &str, request: GiveUpVolumes) -> ApiResult<Empty> {
     if request.volumes.is_empty() {
         return Err(ApiError::invalid("at least one volume is required"));
     }

@@ -78,7 +78,7 @@ pub struct Generations {
 impl Generations {
     /// Whether a possible loss has not been reviewed. Garbage collection and chunk moves are paused until it is.
     #[must_use]
-    pub fn may_lack(&self) -> bool {
+    pub fn has_unreviewed_loss(&self) -> bool {
         self.now > self.reviewed || self.unattested.is_some()
     }
 }

@@ -123,7 +123,7 @@ pub struct LogMachine {
     reads: ReadSettings,
     scans: ScanPool,
     points: PointReadPool,
-    has_room: Arc<AtomicBool>,
+    has_free_space: Arc<AtomicBool>,
 }
 
 impl LogMachine {
@@ -137,7 +137,7 @@ impl LogMachine {
     ) -> CatalogResult<Self> {
         let reads = reads.clamped();
         let (scans, points) = (ScanPool::new(executor.clone(), reads), PointReadPool::new(executor, reads));
-        let machine = Self { log, limits, wait_max, reads, scans, points, has_room: Arc::new(AtomicBool::new(true)) };
+        let machine = Self { log, limits, wait_max, reads, scans, points, has_free_space: Arc::new(AtomicBool::new(true)) };
         for zone in ZoneIndex::ALL {
             loop {
                 let incarnation = machine.log.incarnation(zone);
@@ -162,12 +162,12 @@ impl LogMachine {
 
     /// Whether the disks have free space. The disk monitor sets it. While it is false, commands that add data are rejected.
     #[must_use]
-    pub fn has_room(&self) -> &Arc<AtomicBool> {
-        &self.has_room
+    pub fn has_free_space(&self) -> &Arc<AtomicBool> {
+        &self.has_free_space
     }
 
     async fn send(&self, command: Command) -> CatalogResult<Outcome> {
-        if command.adds_data() && !self.has_room.load(Ordering::Relaxed) {
+        if command.adds_data() && !self.has_free_space.load(Ordering::Relaxed) {
             return Err(CatalogError::OutOfSpace("the remaining space on the zones' disks is reserved for deletions".to_owned()));
         }
         match tokio::time::timeout(self.wait_max, self.log.submit(LogRequest::Change(command))).await {

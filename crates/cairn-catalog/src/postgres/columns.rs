@@ -216,13 +216,13 @@ impl VersionColumns {
 pub(super) type BlobColumns = (i64, Option<i64>, Option<i16>, i16, Vec<u8>);
 
 pub(super) fn blob_columns(blob: BlobRecord) -> BlobColumns {
-    let (refs, condemned, missing) = (blob.references, blob.condemned, blob.indexed_missing);
+    let (refs, pending_deletion, missing) = (blob.references, blob.pending_deletion, blob.indexed_missing);
     // The columns are authoritative, so these fields are zeroed in the encoded record.
-    let content = BlobRecord { references: 0, condemned: None, indexed_missing: ZoneSet::EMPTY, content: blob.content };
+    let content = BlobRecord { references: 0, pending_deletion: None, indexed_missing: ZoneSet::EMPTY, content: blob.content };
     (
         signed(refs),
-        condemned.map(|condemned| signed(condemned.due.0)),
-        condemned.map(|condemned| i16::from(condemned.remaining.bits())),
+        pending_deletion.map(|pending_deletion| signed(pending_deletion.due.0)),
+        pending_deletion.map(|pending_deletion| i16::from(pending_deletion.remaining.bits())),
         i16::from(missing.bits()),
         content.encode().to_vec(),
     )
@@ -235,13 +235,13 @@ pub(super) fn blob_record(row: &Row, first: usize) -> CatalogResult<BlobRecord> 
     let record = BlobRecord::decode(&Bytes::copy_from_slice(content))?;
     let due: Option<i64> = row.get(first + 2);
     let remaining: Option<i16> = row.get(first + 3);
-    let condemned = match (due, remaining) {
+    let pending_deletion = match (due, remaining) {
         (Some(due), Some(remaining)) => Some(PendingDeletion { due: CatalogTime(unsigned(due)), remaining: zones(remaining)? }),
         _ => None,
     };
     Ok(BlobRecord {
         references: unsigned(row.get(first + 1)),
-        condemned,
+        pending_deletion,
         indexed_missing: zones(row.get(first + 4))?,
         content: record.content,
     })

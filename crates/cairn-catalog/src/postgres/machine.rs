@@ -88,7 +88,7 @@ impl PostgresMachine {
     /// the promotion of a standby that was behind or could not be verified. Until the review no session counts as closed, so
     /// garbage collection and chunk moves are paused.
     pub async fn has_unreviewed_loss(&self) -> CatalogResult<bool> {
-        Ok(self.generations().await?.may_lack())
+        Ok(self.generations().await?.has_unreviewed_loss())
     }
 
     /// Records a restore from a backup (P5). Call it after every restore, because only gateways that kept running can detect one.

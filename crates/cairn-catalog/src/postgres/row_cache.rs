@@ -155,7 +155,7 @@ impl RowCache {
                 for (key, value) in &fetched.rows {
                     match span.table {
                         tables::INCOMPLETE => points.extend([blob_row(tables::read_incomplete_key(key)?.blob)]),
-                        tables::CONDEMNED => points.extend([blob_row(tables::read_condemned_key(key)?.blob)]),
+                        tables::PENDING_DELETION => points.extend([blob_row(tables::read_pending_deletion_key(key)?.blob)]),
                         tables::PARTS => points.extend(blobs_in(&PartRecord::decode(value)?.extents)),
                         _ => {}
                     }

@@ -13,8 +13,8 @@ use cairn_types::{BlobId, Incarnation, SessionId, ZoneIndex};
 
 use super::reader::{StateReader, record};
 use super::tables::{
-    ABANDONED, BLOBS, CONDEMNED, INCOMPLETE, INLINE, PARTS, ZONES, blob_key, condemned_key, due_key, incomplete_key, inline_key,
-    part_key, zone_key,
+    ABANDONED, BLOBS, INCOMPLETE, INLINE, PARTS, PENDING_DELETION, ZONES, blob_key, due_key, incomplete_key, inline_key,
+    part_key, pending_deletion_key, zone_key,
 };
 use super::transaction::Transaction;
 use crate::{
@@ -60,11 +60,11 @@ pub(super) fn write_blob(
     before: Option<&BlobRecord>,
     after: Option<BlobRecord>,
 ) -> CatalogResult<()> {
-    let indexed = |blob: &BlobRecord| match blob.condemned {
+    let indexed = |blob: &BlobRecord| match blob.pending_deletion {
         None => (!blob.indexed_missing.is_empty())
             .then(|| (INCOMPLETE, incomplete_key(IncompletePosition { missing: blob.indexed_missing, blob: id }))),
         Some(PendingDeletion { due, remaining }) => {
-            Some((CONDEMNED, condemned_key(PendingDeletionPosition { remaining, due, blob: id })))
+            Some((PENDING_DELETION, pending_deletion_key(PendingDeletionPosition { remaining, due, blob: id })))
         }
     };
     let old = before.and_then(indexed);
@@ -162,7 +162,7 @@ pub(crate) fn new_record(
     if content.chunks.iter().any(|chunk| chunk.present(incarnations).len() < quorum) {
         return Err(CatalogError::QuorumLost(id));
     }
-    let mut record = BlobRecord { references: 1, condemned: None, indexed_missing: ZoneSet::EMPTY, content };
+    let mut record = BlobRecord { references: 1, pending_deletion: None, indexed_missing: ZoneSet::EMPTY, content };
     drop_retired_locators(&mut record, incarnations);
     Ok(record)
 }
@@ -176,7 +176,7 @@ fn drop_retired_locators(blob: &mut BlobRecord, incarnations: &[Incarnation; ZON
             }
         }
     }
-    blob.indexed_missing = if blob.condemned.is_some() { ZoneSet::EMPTY } else { blob.content.missing(incarnations) };
+    blob.indexed_missing = if blob.pending_deletion.is_some() { ZoneSet::EMPTY } else { blob.content.missing(incarnations) };
 }
 
 fn put_inline(transaction: &mut Transaction<'_>, bytes: Bytes) -> CatalogResult<InlineId> {
@@ -207,7 +207,7 @@ pub(super) fn share(transaction: &mut Transaction<'_>, extents: Vec<Extent>) -> 
     let mut chunks = 0;
     for (id, count) in count_blobs(&extents) {
         let before = blob(transaction, id)?.ok_or_else(|| missing_blob(id))?;
-        if before.condemned.is_some() {
+        if before.pending_deletion.is_some() {
             return Err(CatalogError::Corrupt(format!("blob {id:?} is referenced but pending deletion")));
         }
         chunks += before.content.chunks.len();
@@ -316,7 +316,7 @@ pub(super) fn release_now(transaction: &mut Transaction<'_>, extents: &[Extent])
             .ok_or_else(|| CatalogError::Corrupt(format!("the reference count of blob {id:?} is too low")))?;
         if after.references == 0 {
             let due = transaction.now().catalog.after(transaction.limits().garbage_grace);
-            after.condemned = Some(PendingDeletion { due, remaining: ZoneSet::ALL });
+            after.pending_deletion = Some(PendingDeletion { due, remaining: ZoneSet::ALL });
         }
         write_blob(transaction, id, Some(&before), Some(after))?;
     }
@@ -332,7 +332,7 @@ pub(super) fn add_locators(transaction: &mut Transaction<'_>, batch: AddLocators
         .into_iter()
         .map(|addition| {
             let id = addition.blob;
-            let Some(before) = blob(transaction, id)?.filter(|blob| blob.condemned.is_none()) else {
+            let Some(before) = blob(transaction, id)?.filter(|blob| blob.pending_deletion.is_none()) else {
                 return Ok(AddOutcome::Refused);
             };
             let Some(after) = with_locators(&before, addition, &incarnations) else {
@@ -376,7 +376,7 @@ pub(super) fn clear_locators(transaction: &mut Transaction<'_>, batch: ClearLoca
         .into_iter()
         .map(|clearance| {
             let id = clearance.blob;
-            let Some(before) = blob(transaction, id)?.filter(|blob| blob.condemned.is_none()) else {
+            let Some(before) = blob(transaction, id)?.filter(|blob| blob.pending_deletion.is_none()) else {
                 return Ok(false);
             };
             match without_locators(&before, &clearance, &incarnations) {
@@ -413,7 +413,7 @@ fn without_locators(
 /// See [`crate::ChunkCatalog::move_locators`] (B4).
 pub(super) fn move_locators(transaction: &mut Transaction<'_>, batch: MoveLocatorsBatch) -> CatalogResult<Vec<bool>> {
     super::sessions::check_open(transaction, batch.session)?;
-    if super::sessions::may_lack(transaction)? {
+    if super::sessions::has_unreviewed_loss(transaction)? {
         let why = "chunk moves are paused until an administrator has reviewed the catalog's possible loss of commits (P5)";
         return Err(CatalogError::Unavailable(why.to_owned()));
     }
@@ -423,7 +423,7 @@ pub(super) fn move_locators(transaction: &mut Transaction<'_>, batch: MoveLocato
         .into_iter()
         .map(|moved| {
             let id = moved.chunk.blob;
-            let Some(before) = blob(transaction, id)?.filter(|blob| blob.condemned.is_none()) else {
+            let Some(before) = blob(transaction, id)?.filter(|blob| blob.pending_deletion.is_none()) else {
                 return Ok(false);
             };
             let Some(after) = with_moved(&before, moved, &incarnations) else {
@@ -460,12 +460,14 @@ fn with_moved(before: &BlobRecord, moved: MoveLocator, incarnations: &[Incarnati
 pub(super) fn confirm_deletions(transaction: &mut Transaction<'_>, request: ConfirmDeletions) -> CatalogResult<()> {
     for (id, zones) in request.confirmed {
         let Some(before) = blob(transaction, id)? else { continue };
-        let Some(condemned) = before.condemned.filter(|condemned| condemned.due <= transaction.now().catalog) else {
+        let Some(pending_deletion) =
+            before.pending_deletion.filter(|pending_deletion| pending_deletion.due <= transaction.now().catalog)
+        else {
             continue;
         };
-        let remaining = condemned.remaining.difference(zones);
+        let remaining = pending_deletion.remaining.difference(zones);
         let after = (!remaining.is_empty())
-            .then(|| BlobRecord { condemned: Some(PendingDeletion { remaining, ..condemned }), ..before.clone() });
+            .then(|| BlobRecord { pending_deletion: Some(PendingDeletion { remaining, ..pending_deletion }), ..before.clone() });
         write_blob(transaction, id, Some(&before), after)?;
     }
     Ok(())

@@ -253,12 +253,12 @@ pub fn answer(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, query
         Query::IncompleteBlobs(request) => QueryResult::IncompleteBlobs(queries::incomplete(reader, page, &request)?),
         Query::AreReferenced(places) => {
             // A lost commit may have referenced any chunk (P5).
-            let may_lack = sessions::may_lack(reader)?;
-            let is_referenced = |place| if may_lack { Ok(true) } else { blobs::references(reader, place) };
+            let has_unreviewed_loss = sessions::has_unreviewed_loss(reader)?;
+            let is_referenced = |place| if has_unreviewed_loss { Ok(true) } else { blobs::references(reader, place) };
             QueryResult::AreReferenced(places.iter().map(is_referenced).collect::<CatalogResult<_>>()?)
         }
         Query::BlobsPendingDeletion(request) => {
-            QueryResult::BlobsPendingDeletion(queries::condemned(reader, page, time()?, &request)?)
+            QueryResult::BlobsPendingDeletion(queries::pending_deletion(reader, page, time()?, &request)?)
         }
         Query::Sessions(()) => QueryResult::Sessions(sessions::view(reader)?),
         Query::Leases(()) => QueryResult::Leases(sessions::leases(reader)?),

@@ -210,14 +210,14 @@ pub fn read_incomplete_key(row: &[u8]) -> CatalogResult<IncompletePosition> {
     read().ok_or_else(|| invalid_key("under-replicated blobs"))
 }
 
-/// The key of a row in `CONDEMNED`.
+/// The key of a row in `PENDING_DELETION`.
 #[must_use]
-pub fn condemned_key(position: PendingDeletionPosition) -> Bytes {
+pub fn pending_deletion_key(position: PendingDeletionPosition) -> Bytes {
     Key::of(&[position.remaining.bits()]).then_number(position.due.0).then(&position.blob.encode()).bytes()
 }
 
-/// The inverse of [`condemned_key`].
-pub fn read_condemned_key(row: &[u8]) -> CatalogResult<PendingDeletionPosition> {
+/// The inverse of [`pending_deletion_key`].
+pub fn read_pending_deletion_key(row: &[u8]) -> CatalogResult<PendingDeletionPosition> {
     let read = || {
         let (bits, rest) = row.split_first()?;
         let mut parts = Parts(rest);

@@ -11,8 +11,8 @@ use super::blobs::{blob, inline};
 use super::directory::bucket_record;
 use super::reader::{StateReader, Table, record};
 use super::tables::{
-    BLOBS, CONDEMNED, INCOMPLETE, MANIFESTS, PARTS, blob_key, condemned_key, incomplete_key, owner_key, part_key, prefix_end,
-    read_blob_key, read_condemned_key, read_incomplete_key, read_part_key,
+    BLOBS, INCOMPLETE, MANIFESTS, PARTS, PENDING_DELETION, blob_key, incomplete_key, owner_key, part_key, pending_deletion_key,
+    prefix_end, read_blob_key, read_incomplete_key, read_part_key, read_pending_deletion_key,
 };
 use super::uploads::{get as upload, part, read_upload_id};
 use super::versions::{Located, Stored, current, extents_of, locate, newest_noncurrent, not_a_marker, source};
@@ -204,7 +204,7 @@ pub(super) fn blob_page(
         let id = read_blob_key(&key)?;
         last = Some(id);
         let record = BlobRecord::decode(&value)?;
-        if record.condemned.is_none() {
+        if record.pending_deletion.is_none() {
             page.blobs.push((id, record));
         }
     }
@@ -268,15 +268,15 @@ pub(super) fn incomplete(
 }
 
 /// See [`crate::ChunkCatalog::blobs_pending_deletion`].
-pub(super) fn condemned(
+pub(super) fn pending_deletion(
     reader: &(impl StateReader + ?Sized),
     limit_max: u32,
     now: CatalogTime,
     request: &ListPendingDeletion,
 ) -> CatalogResult<BlobPage<PendingDeletionPosition>> {
     let limit = request.limit.clamp(1, limit_max) as usize;
-    let read = |key: &[u8]| read_condemned_key(key).map(|position| (position.blob, position));
+    let read = |key: &[u8]| read_pending_deletion_key(key).map(|position| (position.blob, position));
     // The rows are sorted by due time.
     let due = |position: &PendingDeletionPosition| position.due <= now;
-    indexed_blobs(reader, CONDEMNED, request.zones, request.from.map(condemned_key).as_deref(), limit, read, due)
+    indexed_blobs(reader, PENDING_DELETION, request.zones, request.from.map(pending_deletion_key).as_deref(), limit, read, due)
 }

@@ -113,7 +113,7 @@ pub(super) fn leases(reader: &(impl StateReader + ?Sized)) -> CatalogResult<Vec<
 /// closed. No session counts as closed while the catalog may have lost commits (P5).
 pub(super) fn view(reader: &(impl StateReader + ?Sized)) -> CatalogResult<SessionView> {
     let generation = meta(reader, META_GENERATION)?;
-    let newest = if may_lack(reader)? { SessionId(0) } else { SessionId(meta(reader, META_SESSION)?) };
+    let newest = if has_unreviewed_loss(reader)? { SessionId(0) } else { SessionId(meta(reader, META_SESSION)?) };
     let open = rows_with_prefix(reader, SESSIONS, &[])
         .map(|row| {
             let (key, value) = row?;
@@ -124,6 +124,6 @@ pub(super) fn view(reader: &(impl StateReader + ?Sized)) -> CatalogResult<Sessio
 }
 
 /// Whether the catalog may have lost acknowledged commits and no administrator has reviewed that (P5).
-pub(super) fn may_lack(reader: &(impl StateReader + ?Sized)) -> CatalogResult<bool> {
+pub(super) fn has_unreviewed_loss(reader: &(impl StateReader + ?Sized)) -> CatalogResult<bool> {
     Ok(meta(reader, META_UNREVIEWED_LOSS)? != 0)
 }

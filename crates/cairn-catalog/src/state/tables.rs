@@ -99,7 +99,7 @@ tables! {
     /// `(missing zones, blob)` → nothing. Lists the under-replicated blobs that are not pending deletion.
     INCOMPLETE = 6, Incomplete, Derived;
     /// `(zones that have not confirmed the deletion, due time, blob)` → nothing. Lists the blobs that are pending deletion.
-    CONDEMNED = 7, PendingDeletion, Derived;
+    PENDING_DELETION = 7, PendingDeletion, Derived;
     /// `inline id` → the body of a small object.
     INLINE = 4, Plain("inline_bodies"), Copied;
 

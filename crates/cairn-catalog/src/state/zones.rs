@@ -89,7 +89,7 @@ pub(super) fn advance(transaction: &mut Transaction<'_>, request: AdvanceRebuild
         }
         progress.examined += 1;
         let before = BlobRecord::decode(&value)?;
-        if before.condemned.is_none() && before.content.missing(&incarnations) != before.indexed_missing {
+        if before.pending_deletion.is_none() && before.content.missing(&incarnations) != before.indexed_missing {
             write_blob(transaction, id, Some(&before), Some(before.clone()))?;
             progress.indexed += 1;
         }

@@ -147,7 +147,7 @@ impl Filled {
 
     fn ask(&self, query: Query) -> (QueryResult, usize, usize) {
         let counted = Counted::new(self.store.snapshot());
-        let answer = answer(&counted, &Limits::default(), CatalogTime(1), query).expect("an answer");
+        let answer = answer(&counted, &Limits::default(), CatalogTime(1), query).expect("a response");
         (answer, counted.rows.get(), counted.seeks.get())
     }
 

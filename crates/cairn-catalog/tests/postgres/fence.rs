@@ -70,7 +70,7 @@ async fn finalizing_locks_out_an_older_gateway_and_waits_for_its_lease() {
     assert_eq!(older.0.query_one("SELECT max(oldest) FROM migrations", &[]).await.unwrap().get::<_, i32>(0), 4);
 
     catalog.put_version(put(bucket, session, "after", 1, WriteCondition::None)).await.unwrap();
-    assert!(!catalog.generations().await.unwrap().may_lack(), "deleting lanes must not look like lost commits (P5)");
+    assert!(!catalog.generations().await.unwrap().has_unreviewed_loss(), "deleting lanes must not look like lost commits (P5)");
 }
 
 /// U2: a lane whose INSERT has not committed yet is invisible to the fence's DELETE, so the fence must wait for it.

@@ -81,7 +81,7 @@ impl ClusterState {
     }
 
     /// Abandons missing volumes permanently. Fails if one of them is not missing.
-    pub async fn give_up(&self, volumes: &BTreeSet<u32>) -> Result<(), String> {
+    pub async fn decommission(&self, volumes: &BTreeSet<u32>) -> Result<(), String> {
         let (zone, missing) = {
             let seen = self.0.read();
             (seen.zone.clone(), seen.missing.clone())
@@ -91,7 +91,7 @@ impl ClusterState {
             return Err(format!("volume {there} is not missing"));
         }
         for volume in volumes {
-            zone.give_up(*volume).await.map_err(|error| error.to_string())?;
+            zone.decommission(*volume).await.map_err(|error| error.to_string())?;
         }
         Ok(())
     }
@@ -122,7 +122,7 @@ impl ClusterState {
 
 /// Describes the volume problems that an administrator must know about.
 fn notices(probe: &ProbeResult) -> Vec<String> {
-    let ProbeResult { missing, unknown, suspects, ahead, .. } = probe;
+    let ProbeResult { missing, unknown, quarantined_volumes, ahead, .. } = probe;
     let mut all = Vec::new();
     let mut add_notice = |volumes: Vec<u32>, message: &str| {
         if volumes.is_empty() {
@@ -136,7 +136,7 @@ fn notices(probe: &ProbeResult) -> Vec<String> {
     };
     add_notice(missing.iter().copied().collect(), "on no reachable server: reads use the other zones in the meantime");
     add_notice(
-        suspects.iter().copied().collect(),
+        quarantined_volumes.iter().copied().collect(),
         "quarantined after losing acknowledged writes: every chunk is being verified, and new writes go elsewhere",
     );
     add_notice(
@@ -249,13 +249,13 @@ impl ClusterSupervisor {
     /// collection then pauses until an administrator has reviewed the catalog (P5). The volumes are quarantined, so that each of
     /// their chunks is verified and they are sealed again.
     async fn detect_catalog_rollback(&self, zone: &SeaweedZone, probe: &ProbeResult) {
-        let ahead: BTreeSet<u32> = probe.ahead.difference(&probe.suspects).copied().collect();
+        let ahead: BTreeSet<u32> = probe.ahead.difference(&probe.quarantined_volumes).copied().collect();
         if ahead.is_empty() {
             return;
         }
         tracing::error!(zone = %self.name, volumes = ?ahead, "the catalog is older than the zone's data; garbage collection is paused until you run `cairn admin catalog reviewed`");
         let noted = match self.catalog.generations().await {
-            Ok(generations) if generations.may_lack() => Ok(()),
+            Ok(generations) if generations.has_unreviewed_loss() => Ok(()),
             Ok(_) => self.catalog.note_restored().await,
             Err(error) => Err(error),
         };
@@ -291,7 +291,7 @@ mod tests {
             unverified: None,
             missing: BTreeSet::from([7]),
             unknown: BTreeMap::from([(3, why()), (4, why())]),
-            suspects: (1..=12).collect(),
+            quarantined_volumes: (1..=12).collect(),
             ahead: BTreeSet::new(),
         };
         let notices = notices(&probe);

@@ -113,7 +113,7 @@ impl Engines {
             places.clone(),
             log.zones().clone(),
             free_bytes_min,
-            catalog.has_room().clone(),
+            catalog.has_free_space().clone(),
             stop.subscribe(),
         );
         let watching = tokio::spawn(watching);

@@ -116,8 +116,8 @@ impl Zone for ZoneSlot {
         Box::pin(async move { self.get()?.usage().await })
     }
 
-    fn suspects(&self) -> BTreeSet<u32> {
-        self.get().map(|zone| zone.suspects()).unwrap_or_default()
+    fn quarantined_volumes(&self) -> BTreeSet<u32> {
+        self.get().map(|zone| zone.quarantined_volumes()).unwrap_or_default()
     }
 
     fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {

@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether writes are allowed, given the free bytes of each voting zone. If any zone is short of space, two must have enough.
 /// Other code reports a missing quorum.
-fn has_room(free_bytes: &[u64], free_bytes_min: u64) -> bool {
+fn has_free_space(free_bytes: &[u64], free_bytes_min: u64) -> bool {
     let short = free_bytes.iter().filter(|free| **free < free_bytes_min).count();
     short == 0 || free_bytes.len() - short >= 2
 }
@@ -47,7 +47,7 @@ pub async fn watch(
                 free = blocking(&environment, async move { disk.free_bytes(&path).await }) => free_bytes.extend(free),
             }
         }
-        let has = has_room(&free_bytes, free_bytes_min);
+        let has = has_free_space(&free_bytes, free_bytes_min);
         match (accepts_writes.swap(has, Ordering::Relaxed), has) {
             (true, false) => {
                 tracing::error!(
@@ -77,6 +77,6 @@ fn two_zones_need_free_space_if_any_is_short() {
         (&[9], true),
         (&[], true),
     ] {
-        assert_eq!(has_room(free_bytes, 5), has, "{free_bytes:?}");
+        assert_eq!(has_free_space(free_bytes, 5), has, "{free_bytes:?}");
     }
 }

@@ -383,7 +383,7 @@ impl Audit {
         let anomalies = std::mem::take(&mut *self.anomalies.lock());
         for (id, first) in anomalies {
             let blob = self.with_retries(|| self.replicator.catalog.blob(id.blob)).await?;
-            match blob.filter(|blob| !blob.condemned) {
+            match blob.filter(|blob| !blob.pending_deletion) {
                 Some(blob) => {
                     let checks = self.check(&blob, id.ordinal).await;
                     self.count(id, first, &checks);

@@ -329,7 +329,7 @@ impl CompactionWorker {
 
     /// Copies a chunk within its zone if the record references this copy. The new copy must be registered under `session`.
     async fn copy(&self, session: &WriterSession, zone: ZoneIndex, id: ChunkId, from: Replica, blob: &Blob) -> Option<Moved> {
-        let chunk = blob.chunk(id.ordinal).filter(|_| !blob.condemned)?;
+        let chunk = blob.chunk(id.ordinal).filter(|_| !blob.pending_deletion)?;
         let referenced = chunk.replicas.get(zone.get()).and_then(Option::as_ref);
         let shape = blob.shape(chunk).ok().filter(|_| referenced == Some(&from))?;
         self.throttle(shape.stored_length()).await;
@@ -524,7 +524,7 @@ impl CompactionWorker {
             Ok(_) => {}
             Err(CopyError::Corrupt(_)) => {
                 let Ok(fresh) = self.replicator.catalog.blob(old.id.blob).await else { return false };
-                let fresh = fresh.filter(|blob| !blob.condemned);
+                let fresh = fresh.filter(|blob| !blob.pending_deletion);
                 let referenced = fresh.as_ref().and_then(|blob| blob.chunk(old.id.ordinal)?.replicas.get(zone.get())?.as_ref());
                 if referenced == Some(to) {
                     let report = CorruptionReport { id: old.id, zone, incarnation: to.incarnation, locator: to.locator.clone() };

@@ -168,10 +168,10 @@ impl DeletionWorker {
     async fn page(&self, zone: ZoneIndex, incarnation: Incarnation, scan: &mut Scan) -> PortResult<(u64, Option<u64>)> {
         let catalog = &self.replicator.catalog;
         let generation = catalog.generation().await?;
-        let DuePage { page, overdue } = catalog.condemned_due(zone, scan.from.take(), self.config.page).await?;
+        let DuePage { page, overdue } = catalog.deletions_due(zone, scan.from.take(), self.config.page).await?;
         scan.from = page.next;
         self.note_overdue(zone, overdue);
-        let blobs: Vec<&Blob> = page.blobs.iter().filter(|blob| blob.condemned).map(Arc::as_ref).collect();
+        let blobs: Vec<&Blob> = page.blobs.iter().filter(|blob| blob.pending_deletion).map(Arc::as_ref).collect();
         let listed = Listed { generation, at: self.replicator.zones.now(), overdue };
         let gone = self.delete(zone, incarnation, &blobs, &mut scan.limiter, listed).await;
         let confirmed: Vec<BlobId> = blobs.iter().zip(gone).filter_map(|(blob, gone)| gone.then_some(blob.id)).collect();

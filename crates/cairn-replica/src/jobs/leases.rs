@@ -39,7 +39,7 @@ pub enum Work {
     /// Renews the seals of a zone's SeaweedFS volumes (L7).
     Seal(ZoneIndex),
     /// Verifies a zone's quarantined volumes.
-    Suspects(ZoneIndex),
+    Quarantine(ZoneIndex),
 }
 
 impl Work {
@@ -54,13 +54,13 @@ impl Work {
             Self::PendingDeletion(zone) => format!("condemned {zone}"),
             Self::Compact(zone) => format!("compact {zone}"),
             Self::Seal(zone) => format!("seal {zone}"),
-            Self::Suspects(zone) => format!("suspects {zone}"),
+            Self::Quarantine(zone) => format!("suspects {zone}"),
         }
     }
 
     fn zone(self) -> Option<ZoneIndex> {
         match self {
-            Self::PendingDeletion(zone) | Self::Compact(zone) | Self::Seal(zone) | Self::Suspects(zone) => Some(zone),
+            Self::PendingDeletion(zone) | Self::Compact(zone) | Self::Seal(zone) | Self::Quarantine(zone) => Some(zone),
             Self::Repair | Self::Collect | Self::Scrub | Self::Trash => None,
         }
     }

@@ -1,6 +1,6 @@
 //! Verifies quarantined volumes, which have lost acknowledged writes (L7), and releases them once nothing is missing.
 //!
-//! The zone reports which volumes are quarantined ([`cairn_zone::Zone::suspects`]), and the catalog knows what they should hold.
+//! The zone reports which volumes are quarantined ([`cairn_zone::Zone::quarantined_volumes`]), and the catalog knows what they should hold.
 //! A scan over all blobs reads and verifies each referenced copy in those volumes (B1). Missing and corrupt copies go to
 //! [`super::repair`], which reads them again and removes them from the record only if a good copy exists (B4). A volume is
 //! released only after a full scan has found each of its copies good or no longer referenced.
@@ -146,7 +146,7 @@ impl QuarantineWorker {
     #[must_use]
     pub fn progress(&self) -> QuarantineProgress {
         let zones = &self.replicator.zones;
-        let places = ZoneIndex::ALL.into_iter().map(|zone| zones.suspects(zone).len() as u64).sum();
+        let places = ZoneIndex::ALL.into_iter().map(|zone| zones.quarantined_volumes(zone).len() as u64).sum();
         QuarantineProgress { places, ..*self.progress.lock() }
     }
 
@@ -174,8 +174,8 @@ impl QuarantineWorker {
         let Some(tracker) = self.tracker.get(zone.get()) else { return Ok(false) };
         let mut tracker = tracker.lock().await;
         let zones = &self.replicator.zones;
-        let suspects = zones.suspects(zone);
-        if suspects.is_empty() || !self.replicator.does(Work::Suspects(zone)).await? {
+        let quarantined_volumes = zones.quarantined_volumes(zone);
+        if quarantined_volumes.is_empty() || !self.replicator.does(Work::Quarantine(zone)).await? {
             *tracker = Tracker::default();
             return Ok(false);
         }
@@ -185,13 +185,13 @@ impl QuarantineWorker {
         else {
             return Ok(false);
         };
-        tracker.keep(incarnation, &suspects);
-        if tracker.needs_sessions(&suspects, zones.now()) {
+        tracker.keep(incarnation, &quarantined_volumes);
+        if tracker.needs_sessions(&quarantined_volumes, zones.now()) {
             let mut view = self.replicator.catalog.close_dead_sessions().await?;
             if self.replicator.disables(DisabledRule::OpenWriters) {
                 view.open.clear();
             }
-            tracker.begin(&suspects, &view, zones.now(), &self.limits());
+            tracker.begin(&quarantined_volumes, &view, zones.now(), &self.limits());
         }
         Ok(tracker.is_scanning() && self.scan(&mut tracker, zone, incarnation).await?)
     }
@@ -245,7 +245,8 @@ impl QuarantineWorker {
             referenced.collect()
         };
         let referenced = blobs.iter().map(of_blob).collect();
-        (zones.incarnation(zone) == Some(incarnation) && tracker.are_among(&zones.suspects(zone))).then_some(referenced)
+        (zones.incarnation(zone) == Some(incarnation) && tracker.are_among(&zones.quarantined_volumes(zone)))
+            .then_some(referenced)
     }
 
     /// Verifies one copy. Returns `false` if it must be retried later.

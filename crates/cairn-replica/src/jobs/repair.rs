@@ -417,7 +417,7 @@ impl RepairWorker {
             return Ok(CheckResult::Settled);
         };
         let replica = report.replica();
-        if blob.condemned {
+        if blob.pending_deletion {
             return Ok(CheckResult::Settled);
         }
         if chunk.replica(report.zone, &incarnations) != Some(&replica) {

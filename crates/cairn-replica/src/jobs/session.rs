@@ -56,7 +56,7 @@ struct State {
     current: Option<HeldSession>,
     replaced: Vec<HeldSession>,
     /// The quarantined volumes, and when each was first seen.
-    suspects: BTreeMap<(ZoneIndex, u32), Instant>,
+    quarantined_volumes: BTreeMap<(ZoneIndex, u32), Instant>,
 }
 
 /// Opens, renews and rotates the session of one gateway.
@@ -161,14 +161,16 @@ impl SessionSupervisor {
 
     fn is_due(&self) -> bool {
         let mut state = self.state.lock();
-        let State { current, suspects, .. } = &mut *state;
+        let State { current, quarantined_volumes, .. } = &mut *state;
         let zones = &self.replicator.zones;
-        let now_suspect =
-            ZoneIndex::ALL.into_iter().flat_map(|zone| zones.suspects(zone).into_iter().map(move |place| (zone, place)));
-        *suspects = now_suspect.map(|place| (place, suspects.get(&place).copied().unwrap_or_else(Instant::now))).collect();
+        let now_suspect = ZoneIndex::ALL
+            .into_iter()
+            .flat_map(|zone| zones.quarantined_volumes(zone).into_iter().map(move |place| (zone, place)));
+        *quarantined_volumes =
+            now_suspect.map(|place| (place, quarantined_volumes.get(&place).copied().unwrap_or_else(Instant::now))).collect();
         let Some(kept) = current else { return true };
         let after = self.config.replace_after_quarantine;
-        let may_have_written = suspects.values().any(|met| met.elapsed() >= after && kept.opened < *met + after);
+        let may_have_written = quarantined_volumes.values().any(|met| met.elapsed() >= after && kept.opened < *met + after);
         may_have_written || kept.opened.elapsed() >= self.config.replace_after
     }
 

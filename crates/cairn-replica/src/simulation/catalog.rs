@@ -42,7 +42,7 @@ pub(super) struct Row {
     pub content: BlobContent,
     pub references: u64,
     /// The due time of the deletion, and the zones that have not confirmed it.
-    pub condemned: Option<(Instant, ZoneSet)>,
+    pub pending_deletion: Option<(Instant, ZoneSet)>,
     pub indexed_missing: ZoneSet,
 }
 
@@ -55,9 +55,9 @@ pub(super) struct Tables {
     pub rebuilds: BTreeMap<ZoneIndex, BlobId>,
     pub open: BTreeMap<SessionId, Instant>,
     pub newest: SessionId,
-    /// The number of rollbacks. `may_lack` is set until an administrator has reviewed the last one (P5).
+    /// The number of rollbacks. `has_unreviewed_loss` is set until an administrator has reviewed the last one (P5).
     pub generation: u64,
-    pub may_lack: bool,
+    pub has_unreviewed_loss: bool,
     pub leases: BTreeMap<String, SessionId>,
     pub scrub_bookmark: Option<ScrubBookmark>,
 }
@@ -98,13 +98,14 @@ impl Tables {
     fn reindex(&mut self, id: BlobId) {
         let incarnations = self.incarnations;
         if let Some(row) = self.blobs.get_mut(&id) {
-            row.indexed_missing = if row.condemned.is_some() { ZoneSet::EMPTY } else { row.content.missing(&incarnations) };
+            row.indexed_missing =
+                if row.pending_deletion.is_some() { ZoneSet::EMPTY } else { row.content.missing(&incarnations) };
         }
     }
 
     fn blob(&self, id: BlobId) -> Option<Arc<Blob>> {
         let row = self.blobs.get(&id)?;
-        Some(Arc::new(Blob { id, content: row.content.clone(), condemned: row.condemned.is_some() }))
+        Some(Arc::new(Blob { id, content: row.content.clone(), pending_deletion: row.pending_deletion.is_some() }))
     }
 
     fn page<'a>(&'a self, from: Option<&Bytes>, count_max: usize, keep: impl Fn(&Row) -> bool + 'a) -> BlobPage {
@@ -200,7 +201,7 @@ impl SimCatalog {
                             .filter(|replica| replica.incarnation == current || self.disables(Rule::B3Incarnations));
                     }
                 }
-                let row = Row { content, references: 1, condemned: None, indexed_missing: ZoneSet::EMPTY };
+                let row = Row { content, references: 1, pending_deletion: None, indexed_missing: ZoneSet::EMPTY };
                 tables.blobs.insert(id, row);
                 tables.reindex(id);
             }
@@ -229,8 +230,8 @@ impl SimCatalog {
             for id in tables.objects.remove(&object).into_iter().flatten() {
                 if let Some(row) = tables.blobs.get_mut(&id) {
                     row.references -= 1;
-                    if row.references == 0 && row.condemned.is_none() {
-                        row.condemned = Some((Instant::now() + GRACE, ZoneSet::ALL));
+                    if row.references == 0 && row.pending_deletion.is_none() {
+                        row.pending_deletion = Some((Instant::now() + GRACE, ZoneSet::ALL));
                     }
                 }
                 tables.reindex(id);
@@ -244,7 +245,7 @@ impl SimCatalog {
         self.ask(|tables| {
             let may = source_blobs
                 .iter()
-                .all(|id| tables.blobs.get(id).is_some_and(|row| row.condemned.is_none() || self.disables(Rule::B5Copy)));
+                .all(|id| tables.blobs.get(id).is_some_and(|row| row.pending_deletion.is_none() || self.disables(Rule::B5Copy)));
             if !may {
                 return Commit::Refused;
             }
@@ -275,7 +276,7 @@ impl SimCatalog {
         tables
             .blobs
             .iter()
-            .filter(|(_, row)| row.condemned.is_none())
+            .filter(|(_, row)| row.pending_deletion.is_none())
             .filter(|(id, row)| {
                 tables
                     .missing(&row.content)
@@ -367,7 +368,7 @@ impl BlobCatalog for SimCatalog {
     fn close_dead_sessions(&self) -> BoxFuture<'_, PortResult<SessionView>> {
         Box::pin(self.ask(|tables| {
             tables.open.retain(|_, last_heartbeat| last_heartbeat.elapsed() < SESSION_TIMEOUT);
-            let newest = if tables.may_lack { SessionId(0) } else { tables.newest };
+            let newest = if tables.has_unreviewed_loss { SessionId(0) } else { tables.newest };
             SessionView { open: tables.open.keys().copied().collect(), newest, generation: tables.generation }
         }))
     }
@@ -390,13 +391,13 @@ impl BlobCatalog for SimCatalog {
         Box::pin(self.ask(move |tables| {
             let from = after.map(|after| BlobId { counter: after.counter + 1, ..after });
             let from = from.map(|from| Bytes::copy_from_slice(&from.encode()));
-            tables.page(from.as_ref(), count_max, |row| row.condemned.is_none())
+            tables.page(from.as_ref(), count_max, |row| row.pending_deletion.is_none())
         }))
     }
 
     fn incomplete(&self, zones: ZoneSet, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<BlobPage>> {
         Box::pin(self.ask(move |tables| {
-            tables.page(from.as_ref(), count_max, |row| row.condemned.is_none() && row.indexed_missing.intersects(zones))
+            tables.page(from.as_ref(), count_max, |row| row.pending_deletion.is_none() && row.indexed_missing.intersects(zones))
         }))
     }
 
@@ -407,7 +408,8 @@ impl BlobCatalog for SimCatalog {
                 .into_iter()
                 .map(|addition| {
                     let current = tables.incarnations[addition.zone.get()];
-                    let Some(row) = tables.blobs.get_mut(&addition.blob).filter(|row| may && row.condemned.is_none()) else {
+                    let Some(row) = tables.blobs.get_mut(&addition.blob).filter(|row| may && row.pending_deletion.is_none())
+                    else {
                         return AddOutcome::Refused;
                     };
                     let fits = |(ordinal, replica): &(u32, Replica)| {
@@ -433,7 +435,7 @@ impl BlobCatalog for SimCatalog {
             clearances
                 .into_iter()
                 .map(|clearance| {
-                    let Some(row) = tables.blobs.get_mut(&clearance.blob).filter(|row| row.condemned.is_none()) else {
+                    let Some(row) = tables.blobs.get_mut(&clearance.blob).filter(|row| row.pending_deletion.is_none()) else {
                         return false;
                     };
                     let mut content = row.content.clone();
@@ -467,7 +469,7 @@ impl BlobCatalog for SimCatalog {
                 .into_iter()
                 .map(|moved| {
                     let current = incarnations[moved.zone.get()];
-                    let row = tables.blobs.get_mut(&moved.chunk.blob).filter(|row| may && row.condemned.is_none());
+                    let row = tables.blobs.get_mut(&moved.chunk.blob).filter(|row| may && row.pending_deletion.is_none());
                     let Some(slot) =
                         row.and_then(|row| row.content.chunks[moved.chunk.ordinal as usize].replicas[moved.zone.get()].as_mut())
                     else {
@@ -493,7 +495,7 @@ impl BlobCatalog for SimCatalog {
             places
                 .into_iter()
                 .map(|(id, replica)| {
-                    if tables.may_lack {
+                    if tables.has_unreviewed_loss {
                         return true;
                     }
                     let chunk = tables.blobs.get(&id.blob).and_then(|row| row.content.chunks.get(id.ordinal as usize));
@@ -503,12 +505,12 @@ impl BlobCatalog for SimCatalog {
         }))
     }
 
-    fn condemned_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>> {
+    fn deletions_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>> {
         Box::pin(self.ask(move |tables| {
             let page = tables.page(from.as_ref(), count_max, |row| {
-                row.condemned.is_some_and(|(due, remaining)| due <= Instant::now() && remaining.contains(zone))
+                row.pending_deletion.is_some_and(|(due, remaining)| due <= Instant::now() && remaining.contains(zone))
             });
-            let overdue = page.blobs.iter().filter_map(|blob| Some(tables.blobs[&blob.id].condemned?.0.elapsed())).max();
+            let overdue = page.blobs.iter().filter_map(|blob| Some(tables.blobs[&blob.id].pending_deletion?.0.elapsed())).max();
             DuePage { page, overdue: overdue.unwrap_or_default() }
         }))
     }
@@ -517,7 +519,7 @@ impl BlobCatalog for SimCatalog {
         Box::pin(self.ask(move |tables| {
             for id in blobs {
                 let Some(row) = tables.blobs.get_mut(&id) else { continue };
-                let Some((_, remaining)) = row.condemned.as_mut() else {
+                let Some((_, remaining)) = row.pending_deletion.as_mut() else {
                     continue;
                 };
                 *remaining = remaining.without(zone);

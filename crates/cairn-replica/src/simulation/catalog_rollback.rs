@@ -31,7 +31,7 @@ fn forget_objects(fixture: &Fixture) {
     tables.blobs.clear();
     tables.objects.clear();
     tables.generation += 1;
-    tables.may_lack = true;
+    tables.has_unreviewed_loss = true;
 }
 
 async fn tick(fixture: &Fixture, collector: &Collector, seconds: u64) {
@@ -64,7 +64,7 @@ async fn p5_a_running_sweep_deletes_nothing_after_a_rollback() {
     forget_objects(&fixture);
     tick(&fixture, &collector, 60).await;
     assert_eq!((fixture.stored(), collector.progress().deleted), ([whole; 3], 0), "the catalog is not reviewed yet");
-    fixture.catalog.0.tables.lock().may_lack = false;
+    fixture.catalog.0.tables.lock().has_unreviewed_loss = false;
     tick(&fixture, &collector, 9).await;
     assert_eq!(fixture.stored(), [whole; 3], "an old view must not be used");
     tick(&fixture, &collector, 60).await;
@@ -77,7 +77,7 @@ async fn p5_a_running_sweep_deletes_nothing_after_a_rollback() {
 async fn p5_a_sweep_of_an_earlier_generation_is_abandoned() {
     let (fixture, collector) = sweeping().await;
     forget_objects(&fixture);
-    fixture.catalog.0.tables.lock().may_lack = false;
+    fixture.catalog.0.tables.lock().has_unreviewed_loss = false;
     tick(&fixture, &collector, 9).await;
     assert_eq!(collector.progress().deleted, 0, "a view of an earlier generation must not be used");
     tick(&fixture, &collector, 60).await;

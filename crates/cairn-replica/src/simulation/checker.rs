@@ -73,7 +73,7 @@ fn is_corrupt(zone: &SimZone, locator: &Locator) -> bool {
 fn is_lost_in_quarantine(zone: &SimZone, locator: &Locator) -> bool {
     let (_, serial) = parse(locator);
     let state = zone.state.lock();
-    state.forgotten.contains(&serial) && state.suspects.contains(&volume_of(serial))
+    state.forgotten.contains(&serial) && state.quarantined_volumes.contains(&volume_of(serial))
 }
 
 /// The lowest number of good copies of any of the blob's chunks, ignoring the zone `except`.
@@ -167,7 +167,7 @@ pub(super) fn check_quiet(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &m
     let tables = catalog.0.tables.lock();
     let mut referenced: [BTreeSet<u64>; 3] = Default::default();
     for (id, row) in &tables.blobs {
-        if row.condemned.is_some() {
+        if row.pending_deletion.is_some() {
             ledger.problem(format!("blob {id:?} is still pending deletion"));
         }
         if least_copies(zones, row, None) < 3 {
@@ -181,7 +181,7 @@ pub(super) fn check_quiet(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &m
     }
     for (index, (zone, referenced)) in zones.iter().zip(&referenced).enumerate() {
         let stored: BTreeSet<u64> = zone.state.lock().chunks.keys().copied().collect();
-        if !zone.state.lock().suspects.is_empty() {
+        if !zone.state.lock().quarantined_volumes.is_empty() {
             ledger.problem(format!("volumes of zone {index} are still quarantined"));
         }
         let garbage = stored.difference(referenced).count();

@@ -548,7 +548,8 @@ async fn b5_a_pending_deletion_waits_for_an_offline_zone() {
         worker.tick().await.unwrap();
     }
     assert_eq!(fixture.stored(), [0, 0, 2]);
-    let remaining = |fixture: &Fixture| fixture.catalog.0.tables.lock().blobs.values().next().map(|row| row.condemned.unwrap().1);
+    let remaining =
+        |fixture: &Fixture| fixture.catalog.0.tables.lock().blobs.values().next().map(|row| row.pending_deletion.unwrap().1);
     assert_eq!(remaining(&fixture), Some(ZoneSet::EMPTY.with(ZoneIndex(2))));
     tokio::time::sleep(Duration::from_secs(30 * 24 * 3_600)).await;
     fixture.zones[2].set_health(Health::Healthy);

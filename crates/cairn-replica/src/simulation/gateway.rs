@@ -89,8 +89,8 @@ impl Zone for FarZone {
     fn usage(&self) -> BoxFuture<'_, Result<Usage, ZoneError>> {
         self.0.usage()
     }
-    fn suspects(&self) -> BTreeSet<u32> {
-        self.0.suspects()
+    fn quarantined_volumes(&self) -> BTreeSet<u32> {
+        self.0.quarantined_volumes()
     }
     fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
         self.0.quarantined_volume_of(locator)
@@ -164,8 +164,8 @@ impl BlobCatalog for FarCatalog {
     fn named(&self, zone: ZoneIndex, places: Vec<(ChunkId, Replica)>) -> BoxFuture<'_, PortResult<Vec<bool>>> {
         Box::pin(self.1.through(self.0.named(zone, places)))
     }
-    fn condemned_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>> {
-        Box::pin(self.1.through(self.0.condemned_due(zone, from, count_max)))
+    fn deletions_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>> {
+        Box::pin(self.1.through(self.0.deletions_due(zone, from, count_max)))
     }
     fn confirm_deleted(&self, zone: ZoneIndex, blobs: Vec<BlobId>) -> BoxFuture<'_, PortResult<()>> {
         Box::pin(self.1.through(self.0.confirm_deleted(zone, blobs)))
@@ -248,7 +248,7 @@ impl Gateway {
                 ..CollectorConfig::default()
             },
         );
-        let condemned = DeletionWorker::new(
+        let pending_deletion = DeletionWorker::new(
             Arc::clone(&replicator),
             DeletionConfig { idle_pause: Duration::from_millis(700), ..DeletionConfig::default() },
         );
@@ -268,10 +268,10 @@ impl Gateway {
         tasks.spawn(async move { repair.run(second).await });
         tasks.spawn(async move { scrub.run(third).await });
         tasks.spawn(async move { collector.run(fourth).await });
-        tasks.spawn(async move { condemned.run(fifth).await });
+        tasks.spawn(async move { pending_deletion.run(fifth).await });
         tasks.spawn(async move { compaction.run(sixth).await });
         if setup.volumes_lose_data {
-            let suspects = QuarantineWorker::new(
+            let quarantined_volumes = QuarantineWorker::new(
                 Arc::clone(&replicator),
                 QuarantineConfig {
                     bytes_per_second: 400_000,
@@ -284,7 +284,7 @@ impl Gateway {
                     ..QuarantineConfig::default()
                 },
             );
-            tasks.spawn(async move { suspects.run(seventh).await });
+            tasks.spawn(async move { quarantined_volumes.run(seventh).await });
         }
         Self { replicator, link, tasks }
     }

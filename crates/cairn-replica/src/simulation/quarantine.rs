@@ -96,12 +96,13 @@ impl QuarantineFixture {
     fn undetected_missing(&self) -> usize {
         let referenced = self.referenced();
         let state = self.fixture.zones[ZONE.get()].state.lock();
-        let is_gone = |serial: &u64| !state.chunks.contains_key(serial) && !state.suspects.contains(&volume_of(*serial));
+        let is_gone =
+            |serial: &u64| !state.chunks.contains_key(serial) && !state.quarantined_volumes.contains(&volume_of(*serial));
         referenced.into_iter().flatten().filter(is_gone).count()
     }
 
-    fn suspects(&self) -> BTreeSet<u32> {
-        self.fixture.zones[ZONE.get()].suspects()
+    fn quarantined_volumes(&self) -> BTreeSet<u32> {
+        self.fixture.zones[ZONE.get()].quarantined_volumes()
     }
 
     fn progress(&self) -> QuarantineProgress {
@@ -211,11 +212,11 @@ async fn missing_after_offline_volume(disabled_rule: Option<DisabledRule>) -> us
     }
     let gone = store.undetected_missing();
     if disabled_rule.is_none() {
-        assert_eq!(store.suspects(), BTreeSet::from([1]), "the other one does not wait for it");
+        assert_eq!(store.quarantined_volumes(), BTreeSet::from([1]), "the other one does not wait for it");
         assert!(store.progress().copies_unread > 0);
         zone.state.lock().offline_volumes.clear();
         store.pass(300).await;
-        assert_eq!((store.suspects(), store.lacking()), (BTreeSet::new(), 0));
+        assert_eq!((store.quarantined_volumes(), store.lacking()), (BTreeSet::new(), 0));
     }
     gone
 }
@@ -253,7 +254,7 @@ async fn an_interrupted_scan_resumes() {
             store.pass(5).await;
             store.replace_session().await;
             store.pass(200).await;
-            assert_eq!((store.suspects(), store.lacking()), (BTreeSet::new(), 0), "{health:?} at page {page}");
+            assert_eq!((store.quarantined_volumes(), store.lacking()), (BTreeSet::new(), 0), "{health:?} at page {page}");
         }
     }
 }

@@ -96,7 +96,7 @@ async fn p5_a_page_of_an_earlier_generation_is_abandoned() {
     let restoring = async {
         tokio::time::sleep(Duration::from_millis(1_500)).await;
         let mut tables = fixture.catalog.0.tables.lock();
-        tables.blobs.values_mut().for_each(|row| row.condemned = None);
+        tables.blobs.values_mut().for_each(|row| row.pending_deletion = None);
         tables.generation += 1;
     };
     futures::future::join(delete_for(&fixture, 1, Duration::from_mins(1)), restoring).await;

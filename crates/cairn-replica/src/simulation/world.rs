@@ -264,7 +264,7 @@ impl World {
 
     /// Whether no volume is quarantined. Cairn promises to survive only one loss at a time, and in-flight uploads depend on that.
     fn has_no_quarantine(&self) -> bool {
-        self.zones.iter().all(|zone| zone.state.lock().suspects.is_empty())
+        self.zones.iter().all(|zone| zone.state.lock().quarantined_volumes.is_empty())
     }
 
     /// Rolls one of a zone's volumes back, if Cairn promises to survive that.

@@ -47,7 +47,7 @@ pub(super) struct ZoneState {
     /// Chunks below this serial number are listed for compaction.
     sparse_below: u64,
     /// The quarantined volumes, which were rolled back.
-    pub suspects: BTreeSet<u32>,
+    pub quarantined_volumes: BTreeSet<u32>,
     /// The acknowledged copies that they lost.
     pub forgotten: BTreeSet<u64>,
     /// Volumes whose servers are offline while the zone is online.
@@ -82,7 +82,8 @@ enum Fault {
 impl ZoneState {
     /// The next serial number outside the quarantined volumes.
     fn serial(&mut self) -> Option<u64> {
-        let serial = (self.next..).take(VOLUMES as usize).find(|serial| !self.suspects.contains(&volume_of(*serial)))?;
+        let serial =
+            (self.next..).take(VOLUMES as usize).find(|serial| !self.quarantined_volumes.contains(&volume_of(*serial)))?;
         self.next = serial + 1;
         Some(serial)
     }
@@ -120,7 +121,7 @@ impl SimZone {
                 promised: BTreeSet::new(),
                 next: 1,
                 sparse_below: 0,
-                suspects: BTreeSet::new(),
+                quarantined_volumes: BTreeSet::new(),
                 forgotten: BTreeSet::new(),
                 offline_volumes: BTreeSet::new(),
                 has_unreadable_file: false,
@@ -149,7 +150,7 @@ impl SimZone {
         state.incarnation += 1;
         state.chunks.clear();
         state.promised.clear();
-        state.suspects.clear();
+        state.quarantined_volumes.clear();
         Incarnation(state.incarnation)
     }
 
@@ -163,7 +164,7 @@ impl SimZone {
             state.promised.remove(serial);
         }
         state.forgotten.extend(&lost);
-        state.suspects.insert(place);
+        state.quarantined_volumes.insert(place);
         lost.len()
     }
 
@@ -368,22 +369,23 @@ impl Zone for SimZone {
         Box::pin(async move { Ok(usage) })
     }
 
-    fn suspects(&self) -> BTreeSet<u32> {
+    fn quarantined_volumes(&self) -> BTreeSet<u32> {
         // Like a real zone, it reports no quarantine while it is offline.
         let state = self.state.lock();
-        if state.health == Health::Offline { BTreeSet::new() } else { state.suspects.clone() }
+        if state.health == Health::Offline { BTreeSet::new() } else { state.quarantined_volumes.clone() }
     }
 
     fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
         let (incarnation, serial) = parse(locator);
         let state = self.state.lock();
-        let place = Some(volume_of(serial)).filter(|place| incarnation == state.incarnation && state.suspects.contains(place));
+        let place =
+            Some(volume_of(serial)).filter(|place| incarnation == state.incarnation && state.quarantined_volumes.contains(place));
         place.filter(|_| state.health != Health::Offline)
     }
 
     fn release_quarantine(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
         Box::pin(self.perform(move |state| {
-            if state.suspects.remove(&place) { Ok(()) } else { Err(ZoneError::Refused("not quarantined".into())) }
+            if state.quarantined_volumes.remove(&place) { Ok(()) } else { Err(ZoneError::Refused("not quarantined".into())) }
         }))
     }
 }

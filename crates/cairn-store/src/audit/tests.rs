@@ -11,7 +11,7 @@ const ID: BlobId = BlobId { session: SessionId(3), counter: 1 };
 fn blob(data_length: u32) -> BlobRecord {
     let chunks = vec![ChunkRecord { data_length, replicas: [const { None }; 3] }];
     let content = BlobContent { layout: Layout::ThreeCopies, frame_kind: 1, encryption_key: None, chunks };
-    BlobRecord { references: 1, condemned: None, indexed_missing: ZoneSet::EMPTY, content }
+    BlobRecord { references: 1, pending_deletion: None, indexed_missing: ZoneSet::EMPTY, content }
 }
 
 fn run(offset: u64, length: u64) -> FoundExtents {
@@ -28,9 +28,9 @@ fn extents_need_live_blobs_that_are_long_enough() {
     );
     assert!(stored_bytes(&run(u64::MAX, 7), &[(ID, blob(10))]).is_err());
     assert_eq!(stored_bytes(&run(0, 10), &[]), Err("blob 3.1 is missing".to_owned()));
-    let condemned = PendingDeletion { due: CatalogTime(0), remaining: ZoneSet::ALL };
-    let condemned = BlobRecord { condemned: Some(condemned), ..blob(10) };
-    assert_eq!(stored_bytes(&run(0, 10), &[(ID, condemned)]), Err("blob 3.1 is pending deletion".to_owned()));
+    let pending_deletion = PendingDeletion { due: CatalogTime(0), remaining: ZoneSet::ALL };
+    let pending_deletion = BlobRecord { pending_deletion: Some(pending_deletion), ..blob(10) };
+    assert_eq!(stored_bytes(&run(0, 10), &[(ID, pending_deletion)]), Err("blob 3.1 is pending deletion".to_owned()));
 }
 
 #[test]

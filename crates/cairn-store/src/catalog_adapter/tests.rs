@@ -162,14 +162,14 @@ fn pages_resume_where_they_ended() {
         assert_eq!(seen, [0, 1, 2, 17, 18, 19]);
 
         assert!(
-            world.port.condemned_due(ZoneIndex(1), None, 100).await.unwrap().page.blobs.is_empty(),
+            world.port.deletions_due(ZoneIndex(1), None, 100).await.unwrap().page.blobs.is_empty(),
             "the grace period has not passed"
         );
         tokio::time::sleep(Duration::from_secs(61)).await;
         let (mut from, mut due) = (None, Vec::new());
         loop {
-            let page = world.port.condemned_due(ZoneIndex(1), from, 4).await.unwrap().page;
-            assert!(page.blobs.iter().all(|blob| blob.condemned));
+            let page = world.port.deletions_due(ZoneIndex(1), from, 4).await.unwrap().page;
+            assert!(page.blobs.iter().all(|blob| blob.pending_deletion));
             due.extend(page.blobs.iter().map(|blob| blob.id));
             from = page.next;
             if from.is_none() {
@@ -178,12 +178,15 @@ fn pages_resume_where_they_ended() {
         }
         assert_eq!(due.len(), 14);
         tokio::time::sleep(Duration::from_secs(100)).await;
-        let overdue = world.port.condemned_due(ZoneIndex(1), None, 100).await.unwrap().overdue;
+        let overdue = world.port.deletions_due(ZoneIndex(1), None, 100).await.unwrap().overdue;
         assert!((101..110).contains(&overdue.as_secs()), "{overdue:?} after a grace period of a minute");
         world.port.confirm_deleted(ZoneIndex(1), due.clone()).await.unwrap();
-        assert!(world.port.condemned_due(ZoneIndex(1), None, 100).await.unwrap().page.blobs.is_empty());
-        assert_eq!(world.port.condemned_due(ZoneIndex(0), None, 100).await.unwrap().page.blobs.len(), 14);
-        assert!(world.port.blob(due[0]).await.unwrap().is_some_and(|blob| blob.condemned), "two zones have yet to confirm");
+        assert!(world.port.deletions_due(ZoneIndex(1), None, 100).await.unwrap().page.blobs.is_empty());
+        assert_eq!(world.port.deletions_due(ZoneIndex(0), None, 100).await.unwrap().page.blobs.len(), 14);
+        assert!(
+            world.port.blob(due[0]).await.unwrap().is_some_and(|blob| blob.pending_deletion),
+            "two zones have yet to confirm"
+        );
     });
 }
 
@@ -233,7 +236,7 @@ fn foreign_cursors_are_refused() {
             assert!(port.incomplete(ZoneSet::ALL, Some(Bytes::copy_from_slice(cursor)), 1).await.is_err());
         }
         for cursor in [&b""[..], &[1; 24], &[1; 26], &[9; 25]] {
-            assert!(port.condemned_due(ZoneIndex(0), Some(Bytes::copy_from_slice(cursor)), 1).await.is_err());
+            assert!(port.deletions_due(ZoneIndex(0), Some(Bytes::copy_from_slice(cursor)), 1).await.is_err());
         }
     });
 }

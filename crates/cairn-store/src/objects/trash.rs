@@ -38,7 +38,7 @@ impl Trash {
     /// Purges all expired buckets. A failure does not block the other buckets, and the first error is returned.
     async fn round(&self, shutdown: &watch::Receiver<bool>) -> CatalogResult<()> {
         // After a rollback, the trash may hold buckets that had been restored (P5).
-        if with_timeout(self.deadline, self.catalog.generations()).await?.may_lack() {
+        if with_timeout(self.deadline, self.catalog.generations()).await?.has_unreviewed_loss() {
             return Ok(());
         }
         let now = with_timeout(self.deadline, self.catalog.time()).await?;

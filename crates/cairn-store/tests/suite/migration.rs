@@ -42,13 +42,13 @@ impl Other {
     }
 
     /// Starts the target with a different master key.
-    fn start(&self, works: bool) -> Arc<Store> {
+    fn start(&self, runs_jobs: bool) -> Arc<Store> {
         Store::start(StoreParts {
             catalog: self.catalog.clone(),
             zones: self.zones.clone().map(|zone| Arc::new(zone) as Arc<dyn Zone>),
             random: self.random.clone(),
             keys: KeyRing::new(MasterKey::generate(&SimRandom::new(5))),
-            config: StoreConfig { works, ..quick() },
+            config: StoreConfig { runs_jobs, ..quick() },
         })
     }
 }

@@ -220,12 +220,12 @@ async fn a_name_whose_bucket_was_removed_is_free() {
     assert_eq!(two.listed().await, ["bucket", "one"], "a lookup completes the interrupted deletion");
     // A missing body is not trusted in a database that may have lost commits (P5).
     remove_by_half("three").await;
-    two.faults.may_lack.store(true, Ordering::SeqCst);
+    two.faults.has_unreviewed_loss.store(true, Ordering::SeqCst);
     assert!(matches!(two.create("three").await, Err(StoreError::Unavailable(_))));
     assert!(matches!(two.front.bucket(TenantId::DEFAULT, "three").await, Err(StoreError::Unavailable(_))));
     assert_eq!(two.front.reconcile().await.unwrap(), Reconciled::default());
     assert_eq!(two.listed().await, ["bucket", "one", "three"]);
-    two.faults.may_lack.store(false, Ordering::SeqCst);
+    two.faults.has_unreviewed_loss.store(false, Ordering::SeqCst);
     assert_eq!(two.front.reconcile().await.unwrap(), Reconciled { freed: 1, ..Reconciled::default() });
     assert_eq!(two.listed().await, ["bucket", "one"]);
 }
@@ -246,7 +246,7 @@ async fn names_that_the_first_database_has_lost_are_restored() {
     assert_eq!(two.front.reconcile().await.unwrap(), Reconciled { freed: 0, named: 1, nameless: 1 });
     assert_eq!(two.listed().await, ["bucket", "full", "taken"]);
     // An empty bucket may never have had a name, unless the first database is known to have lost commits.
-    two.first.faults.may_lack.store(true, Ordering::SeqCst);
+    two.first.faults.has_unreviewed_loss.store(true, Ordering::SeqCst);
     assert_eq!(two.front.reconcile().await.unwrap(), Reconciled { freed: 0, named: 1, nameless: 1 });
     assert_eq!(two.listed().await, ["bucket", "empty", "full", "taken"]);
     let found = two.find("full").await.unwrap();

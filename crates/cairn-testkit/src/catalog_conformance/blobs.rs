@@ -38,7 +38,7 @@ async fn incomplete(world: &World<'_>, zones: ZoneSet) -> Vec<BlobId> {
     }
 }
 
-async fn condemned(world: &World<'_>, zones: ZoneSet) -> Vec<BlobId> {
+async fn pending_deletion(world: &World<'_>, zones: ZoneSet) -> Vec<BlobId> {
     let mut found = Vec::new();
     let mut from = None;
     loop {
@@ -321,7 +321,7 @@ pub async fn deletes_unreferenced_blobs_after_the_grace_period(world: &World<'_>
         world.delete(&name, None).await.unwrap();
     }
     let kept = world.put_blobs("kept", 1, &[5]).await.1;
-    assert_eq!(condemned(world, ZoneSet::ALL).await, []);
+    assert_eq!(pending_deletion(world, ZoneSet::ALL).await, []);
     let confirm = async |ids: &[BlobId], zones: ZoneSet| {
         let confirmed = ids.iter().map(|id| (*id, zones)).collect();
         world.catalog.confirm_deletions(ConfirmDeletions { confirmed }).await.unwrap();
@@ -330,13 +330,13 @@ pub async fn deletes_unreferenced_blobs_after_the_grace_period(world: &World<'_>
     confirm(&[ids[0], kept], ZoneSet::ALL).await;
     assert!(world.catalog.blobs(vec![ids[0]]).await.unwrap()[0].is_some());
     world.subject.pass(grace.saturating_sub(Duration::from_secs(1))).await;
-    assert_eq!(condemned(world, ZoneSet::ALL).await, []);
+    assert_eq!(pending_deletion(world, ZoneSet::ALL).await, []);
     world.subject.pass(Duration::from_secs(2)).await;
-    assert_eq!(condemned(world, ZoneSet::ALL).await, ids);
+    assert_eq!(pending_deletion(world, ZoneSet::ALL).await, ids);
     confirm(&ids[..2], zones(&[ZONE_A, ZONE_B])).await;
     // Zone 2 is offline, so only it still has to delete these two.
-    assert_eq!(condemned(world, zones(&[ZONE_A, ZONE_B])).await, ids[2..]);
-    assert_eq!(condemned(world, zones(&[ZONE_C])).await.len(), 3);
+    assert_eq!(pending_deletion(world, zones(&[ZONE_A, ZONE_B])).await, ids[2..]);
+    assert_eq!(pending_deletion(world, zones(&[ZONE_C])).await.len(), 3);
     confirm(&[ids[0], kept], zones(&[ZONE_C])).await;
     confirm(&[ids[0]], ZoneSet::ALL).await;
     let found = world.catalog.blobs(vec![ids[0], ids[1], kept]).await.unwrap();
@@ -344,7 +344,7 @@ pub async fn deletes_unreferenced_blobs_after_the_grace_period(world: &World<'_>
     // A blob that is pending deletion cannot be revived.
     assert_eq!(world.references(ids[1]).await, None);
     confirm(&ids[1..], ZoneSet::ALL).await;
-    assert_eq!(condemned(world, ZoneSet::ALL).await, []);
+    assert_eq!(pending_deletion(world, ZoneSet::ALL).await, []);
     assert_eq!(world.references(kept).await, Some(1));
 }
 

@@ -443,8 +443,8 @@ impl<'a> World<'a> {
     pub async fn references(&self, id: BlobId) -> Option<u64> {
         let found = self.catalog.blobs(vec![id]).await.expect("blobs");
         let (_, blob) = found.into_iter().next().flatten()?;
-        assert_eq!(blob.condemned.is_some(), blob.references == 0);
-        blob.condemned.is_none().then_some(blob.references)
+        assert_eq!(blob.pending_deletion.is_some(), blob.references == 0);
+        blob.pending_deletion.is_none().then_some(blob.references)
     }
 
     /// Releases all unreferenced parts.

@@ -10,7 +10,7 @@ use super::{World, replica};
 pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     let catalog = &world.catalog;
     let new = catalog.generations().await.unwrap();
-    assert!(!new.may_lack(), "{new:?}: a new catalog has lost nothing");
+    assert!(!new.has_unreviewed_loss(), "{new:?}: a new catalog has lost nothing");
     catalog.close_session(world.session).await.unwrap();
     assert!(catalog.sessions().await.unwrap().is_closed(world.session));
     let chunk = ChunkId { blob: BlobId { session: world.session, counter: 1 }, ordinal: 0 };
@@ -24,7 +24,7 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
         noted => noted.unwrap(),
     }
     let restored = catalog.generations().await.unwrap();
-    assert!(restored.may_lack() && restored.now > new.now, "{restored:?}");
+    assert!(restored.has_unreviewed_loss() && restored.now > new.now, "{restored:?}");
     // The generation shows that earlier decisions are stale.
     assert!(catalog.sessions().await.unwrap().generation > 0);
     assert_eq!(catalog.zones().await.unwrap().generation, catalog.sessions().await.unwrap().generation);
@@ -41,7 +41,7 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     let yet_to_come = Generations { now: restored.now + 1, ..restored };
     assert!(matches!(catalog.note_reviewed(yet_to_come).await, Err(CatalogError::Refused(_))));
     catalog.note_reviewed(restored).await.unwrap();
-    assert!(!catalog.generations().await.unwrap().may_lack());
+    assert!(!catalog.generations().await.unwrap().has_unreviewed_loss());
     assert!(catalog.sessions().await.unwrap().is_closed(world.session));
     assert_eq!(catalog.are_referenced(vec![place]).await, Ok(vec![false]));
     catalog.move_locators(nothing).await.unwrap();

@@ -209,7 +209,7 @@ pub struct BlobRecord {
     /// The number of extents of versions and parts that reference it. At zero it is pending deletion.
     pub references: u64,
     /// Set permanently when the last reference is dropped (B5).
-    pub condemned: Option<PendingDeletion>,
+    pub pending_deletion: Option<PendingDeletion>,
     /// The zones that lacked a chunk when this record was last written, which is its key in the index of under-replicated blobs.
     /// A zone may have lost data since; [`BlobContent::missing`] gives the current state.
     pub indexed_missing: ZoneSet,
@@ -328,7 +328,7 @@ fields!(Replica { incarnation, locator });
 fields!(ChunkRecord { data_length, replicas });
 fields!(BlobContent { layout, frame_kind, encryption_key, chunks });
 fields!(PendingDeletion { due, remaining });
-fields!(BlobRecord { references, condemned, indexed_missing, content });
+fields!(BlobRecord { references, pending_deletion, indexed_missing, content });
 fields!(RebuildCursor { next, since });
 fields!(ZoneRecord { incarnation, rebuild });
 fields!(SessionRecord { gateway, opened, heartbeat });

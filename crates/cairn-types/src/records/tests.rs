@@ -69,7 +69,7 @@ fn blob() -> BlobRecord {
         |incarnation, text| Some(Replica { incarnation: Incarnation(incarnation), locator: Locator::new(bytes(text)).unwrap() });
     BlobRecord {
         references: 2,
-        condemned: None,
+        pending_deletion: None,
         indexed_missing: ZoneSet::EMPTY.with(ZoneIndex(1)),
         content: BlobContent {
             layout: Layout::ThreeCopies,
@@ -101,11 +101,11 @@ fn bucket() -> BucketRecord {
     }
 }
 
-fn condemned() -> BlobRecord {
+fn pending_deletion() -> BlobRecord {
     let mut blob = blob();
     blob.references = 0;
     blob.content.encryption_key = Some(bytes("key-1"));
-    blob.condemned = Some(PendingDeletion { due: CatalogTime(1), remaining: ZoneSet::ALL.without(ZoneIndex(0)) });
+    blob.pending_deletion = Some(PendingDeletion { due: CatalogTime(1), remaining: ZoneSet::ALL.without(ZoneIndex(0)) });
     blob
 }
 
@@ -135,7 +135,7 @@ fn samples() -> Vec<Sample> {
             }),
         ),
         sample("blob", blob()),
-        sample("blob-condemned", condemned()),
+        sample("blob-condemned", pending_deletion()),
         sample(
             "zone",
             ZoneRecord { incarnation: Incarnation(4), rebuild: Some(RebuildCursor { next: blob_id(), since: CatalogTime(9) }) },

@@ -189,7 +189,7 @@ impl Zone for SeaweedZone {
         self.core.usage().boxed()
     }
 
-    fn suspects(&self) -> BTreeSet<u32> {
+    fn quarantined_volumes(&self) -> BTreeSet<u32> {
         let seen = self.core.record_cache.seen();
         // Includes volumes declared lost, because their chunks must be found and repaired.
         seen.memory.volumes.iter().filter(|(_, known)| known.suspect.is_some()).map(|(volume, _)| *volume).collect()

@@ -34,7 +34,7 @@ pub struct ProbeResult {
     /// Volumes in an unknown state, with the reason: an unresponsive server, an offline replica or erasure coding.
     pub unknown: BTreeMap<u32, String>,
     /// Quarantined volumes.
-    pub suspects: BTreeSet<u32>,
+    pub quarantined_volumes: BTreeSet<u32>,
     /// Volumes with newer seals than the record. The record, and the catalog with it, has been rolled back (P5).
     pub ahead: BTreeSet<u32>,
 }
@@ -137,7 +137,7 @@ impl SeaweedZone {
     ///
     /// # Errors
     /// [`ZoneError::Offline`] if the record cannot be updated.
-    pub async fn give_up(&self, volume: u32) -> Result<(), ZoneError> {
+    pub async fn decommission(&self, volume: u32) -> Result<(), ZoneError> {
         let given_up = |memory: &mut Memory| {
             if let Some(known) = memory.volumes.get_mut(&volume) {
                 known.suspect = Some("it was declared lost".to_owned());
@@ -232,7 +232,7 @@ impl Core {
             unverified: None,
             missing: BTreeSet::new(),
             unknown: BTreeMap::new(),
-            suspects: BTreeSet::new(),
+            quarantined_volumes: BTreeSet::new(),
             ahead: BTreeSet::new(),
         };
         let begins = recorded.memory.expected().next().is_none();
@@ -510,7 +510,8 @@ impl Core {
         }
         *self.trust.missed.lock() = missed;
         let now = self.record_cache.seen();
-        probed.suspects = now.memory.expected().filter(|(_, known)| known.suspect.is_some()).map(|(volume, _)| volume).collect();
+        probed.quarantined_volumes =
+            now.memory.expected().filter(|(_, known)| known.suspect.is_some()).map(|(volume, _)| volume).collect();
         self.trust.set_verdict(Verdict::Own(probed.began));
         Ok(probed)
     }

@@ -92,7 +92,7 @@ async fn open(fake: &Fake, settings: Settings) -> SeaweedZone {
 /// Opens a zone, probes its cluster once and clears the log.
 async fn open_with(fake: &Fake, settings: Settings, kept: &SharedRecord) -> SeaweedZone {
     let zone = opened(fake, settings, kept).await.expect("opening");
-    let probed = zone.probe(true).await.expect("looking");
+    let probed = zone.probe(true).await.expect("a probe");
     assert_eq!(probed.unverified, None);
     fake.clear_log();
     zone

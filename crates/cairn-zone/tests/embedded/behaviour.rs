@@ -415,7 +415,7 @@ fn closing_completes_all_queued_requests() {
         zone.close().await;
         let mut confirmed = 0;
         for write in writes {
-            match write.await.expect("an answer") {
+            match write.await.expect("a response") {
                 Ok(_) => confirmed += 1,
                 Err(ZoneError::Offline(_)) => {}
                 Err(other) => panic!("{other}"),

@@ -385,7 +385,7 @@ fn a_zone_behind_its_record_is_not_touched() {
         {
             machine.disk.restore(Path::new("/data/gland"), files);
             let before = machine.disk.backup(Path::new("/data"));
-            let opened = machine.try_open(no_reserve(), backup_position + 7).await.expect("an answer");
+            let opened = machine.try_open(no_reserve(), backup_position + 7).await.expect("a response");
             match opened {
                 Opened::Behind { position: found, recorded } => {
                     assert_eq!((found, recorded), (position, backup_position + 7), "{what}");

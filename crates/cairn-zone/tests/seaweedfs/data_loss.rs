@@ -130,7 +130,7 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
         round += 1;
         assert!(round < 200, "nothing goes to {held:?} any more");
     }
-    subject.engine().probe(true).await.expect("looking");
+    subject.engine().probe(true).await.expect("a probe");
 
     weed.kill_volume_server(0);
     copy(&earlier, &weed.volume_directory(0));
@@ -152,15 +152,18 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
     // A volume adopted after the snapshot has none of its seals, so it counts as missing. The first probe that quarantines a
     // volume may not have checked all the others, so wait until only quarantined volumes are unknown.
     let found_out = |probed: &ProbeResult| {
-        !probed.suspects.is_empty() && probed.unknown.keys().all(|volume| probed.suspects.contains(volume))
+        !probed.quarantined_volumes.is_empty() && probed.unknown.keys().all(|volume| probed.quarantined_volumes.contains(volume))
     };
-    let ProbeResult { suspects, missing, .. } = probe_until(&subject, "it is found out", found_out).await;
-    assert!(suspects.is_subset(&held) && missing.is_disjoint(&held), "{suspects:?} and {missing:?} of {held:?}");
+    let ProbeResult { quarantined_volumes, missing, .. } = probe_until(&subject, "it is found out", found_out).await;
     assert!(
-        taken.is_disjoint(&suspects) && taken.is_disjoint(&missing) && !hard.0.is_empty(),
-        "{taken:?} were written to, and {suspects:?} had forgotten something"
+        quarantined_volumes.is_subset(&held) && missing.is_disjoint(&held),
+        "{quarantined_volumes:?} and {missing:?} of {held:?}"
     );
-    assert_eq!(zone.suspects(), suspects);
+    assert!(
+        taken.is_disjoint(&quarantined_volumes) && taken.is_disjoint(&missing) && !hard.0.is_empty(),
+        "{taken:?} were written to, and {quarantined_volumes:?} had lost data"
+    );
+    assert_eq!(zone.quarantined_volumes(), quarantined_volumes);
     first.assert_readable(&*zone).await;
     hard.assert_readable(&*zone).await;
     let mut lost = Vec::new();
@@ -176,13 +179,13 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
         }
     }
     assert!(!lost.is_empty(), "what was lost is where it is looked for");
-    for volume in &suspects {
+    for volume in &quarantined_volumes {
         subject.engine().release_quarantine(*volume).await.expect("what is lost was repaired elsewhere");
     }
     for volume in missing {
-        subject.engine().give_up(volume).await.expect("giving up");
+        subject.engine().decommission(volume).await.expect("decommissioning");
     }
-    probe_until(&subject, "all is well", |probed| is_healthy(probed) && probed.suspects.is_empty()).await;
+    probe_until(&subject, "all is well", |probed| is_healthy(probed) && probed.quarantined_volumes.is_empty()).await;
     put(&*zone, chunk_id(1), &payload(1, 100)).await;
 }
 
@@ -195,7 +198,7 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
     let subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), short_timeouts()).await;
     let zone = subject.zone();
     let kept = Written::write(&*zone, 0, 20).await;
-    subject.engine().probe(true).await.expect("looking");
+    subject.engine().probe(true).await.expect("a probe");
     let places = [weed.master_directory(0), weed.volume_directory(0)];
     let aside = |number: usize| directory.path().join(format!("aside-{number}"));
     weed.kill_all();
@@ -212,8 +215,8 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
     expect_unavailable(zone.read(locator, *id, 0, 10).await);
     expect_unavailable(delete(&*zone, locator, *id).await);
     for _ in 0..3 {
-        let probed = subject.engine().probe(true).await.expect("looking");
-        assert!(probed.unverified.is_some() && probed.suspects.is_empty(), "{probed:?}");
+        let probed = subject.engine().probe(true).await.expect("a probe");
+        assert!(probed.unverified.is_some() && probed.quarantined_volumes.is_empty(), "{probed:?}");
     }
     weed.kill_all();
     for (number, place) in places.iter().enumerate() {
@@ -244,7 +247,7 @@ async fn an_erasure_coded_volume_is_read_only() {
     let output = weed.shell(&[format!("ec.encode -volumeId={cut} -collection={} -force", subject.collection())]);
     let probed =
         probe_until(&subject, &output, |probed| probed.unknown.get(&cut).is_some_and(|why| why.contains("erasure-coded"))).await;
-    assert!(probed.missing.is_empty() && probed.suspects.is_empty(), "{probed:?}");
+    assert!(probed.missing.is_empty() && probed.quarantined_volumes.is_empty(), "{probed:?}");
     for fresh in [false, true] {
         if fresh {
             subject.reopen().await;
@@ -293,7 +296,7 @@ async fn a_reused_number_is_another_volume() {
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     let probed = probe_until(&subject, "it is there", |probed| probed.missing == held).await;
-    assert!(probed.unverified.is_some() && probed.suspects.is_empty(), "{probed:?}");
+    assert!(probed.unverified.is_some() && probed.quarantined_volumes.is_empty(), "{probed:?}");
     for (id, locator, _) in &kept.0 {
         expect_unavailable(zone.read(locator, *id, 0, 1).await);
         expect_unavailable(delete(&*zone, locator, *id).await);
@@ -327,8 +330,8 @@ async fn a_recorded_volume_is_never_empty() {
             format!("volume.vacuum -garbageThreshold=0.0001 -collection={}", subject.collection()),
             "volume.deleteEmpty -quietFor=0s -apply".to_owned(),
         ]);
-        let probed = subject.engine().probe(true).await.expect("looking");
-        assert!(is_healthy(&probed) && probed.suspects.is_empty(), "{probed:?}: {output}");
+        let probed = subject.engine().probe(true).await.expect("a probe");
+        assert!(is_healthy(&probed) && probed.quarantined_volumes.is_empty(), "{probed:?}: {output}");
     }
     assert_eq!(zone.usage().await.expect("usage").chunks, 0);
     let listed = zone.enumerate(SessionId(0), None, 10).await.expect("listing");

@@ -216,7 +216,7 @@ async fn volumes_that_refuse_or_move_are_followed() {
 /// A collection's volumes and their servers, from the master.
 pub fn volumes_of(weed: &Weed, collection: &str) -> Vec<(u32, String)> {
     let status = weed.ask_master("/vol/status");
-    let (_, body) = status.split_once("\r\n\r\n").expect("an answer");
+    let (_, body) = status.split_once("\r\n\r\n").expect("a response");
     let json: serde_json::Value =
         serde_json::from_str(&body[body.find('{').expect("JSON")..=body.rfind('}').expect("JSON")]).expect("JSON");
     let mut found = Vec::new();

@@ -76,7 +76,7 @@ impl DestinationEngines for OpenDestination {
             let Self { environment, engines, .. } = self;
             let keys = engines.keys(environment).await.map_err(|error| error.0)?;
             let mut config = engines.store_config();
-            config.works = false;
+            config.runs_jobs = false;
             // Copies are verified against what is stored, not against a cache.
             config.replicator.chunk_cache_memory = 0;
             "a move into this store".clone_into(&mut config.gateway);

@@ -301,8 +301,8 @@ fn store(text: &mut Exposition, stores: &[StoreStatus], repair: &api::Repair) {
     text.single(&DAMAGE_FOUND, repair.damage_found);
     text.single(&DAMAGE_WAITING, repair.damage_waiting);
     text.single(&DAMAGE_CLEARED, repair.damage_cleared);
-    text.single(&GARBAGE_DELETED, stores.iter().flat_map(|status| status.condemned.chunks_deleted).sum::<u64>());
-    text.single(&GARBAGE_OVERDUE, stores.iter().flat_map(|status| status.condemned.overdue).max().unwrap_or_default().as_secs());
+    text.single(&GARBAGE_DELETED, stores.iter().flat_map(|status| status.deletion.chunks_deleted).sum::<u64>());
+    text.single(&GARBAGE_OVERDUE, stores.iter().flat_map(|status| status.deletion.overdue).max().unwrap_or_default().as_secs());
     text.family(&COMPACTION_CHUNKS)
         .sample(&["moved"], total(stores, |status| status.compaction.moved))
         .sample(&["refused"], total(stores, |status| status.compaction.refused))

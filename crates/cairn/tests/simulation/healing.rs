@@ -80,8 +80,8 @@ async fn whole(process: &Process, engine: &SimEngine, disk: &SimDisk) -> Result<
     let mut referenced: [BTreeMap<(ChunkId, Locator), u64>; ZONE_COUNT] = Default::default();
     for (id, record) in &blobs {
         let missing = record.content.missing(&incarnations);
-        if missing != ZoneSet::EMPTY || record.condemned.is_some() {
-            return Err(not_yet(format!("{id:?} lacks {missing:?}, condemned: {:?}", record.condemned)));
+        if missing != ZoneSet::EMPTY || record.pending_deletion.is_some() {
+            return Err(not_yet(format!("{id:?} lacks {missing:?}, pending deletion: {:?}", record.pending_deletion)));
         }
         for (ordinal, chunk) in (0..).zip(&record.content.chunks) {
             for (zone, replica) in chunk.replicas.iter().enumerate() {

@@ -220,7 +220,7 @@ impl History {
     }
 
     /// Whether the checker can take another operation on this key in this run.
-    pub fn has_room(&self, place: &ObjectName) -> bool {
+    pub fn has_capacity(&self, place: &ObjectName) -> bool {
         self.operations.get(place).is_none_or(|operations| operations.len() < OPERATIONS_MAX)
     }
 

@@ -101,7 +101,7 @@ pub fn store() -> StoreConfig {
     config.replicator.placement.deadline = Duration::from_secs(6);
     config.repair.settle = Duration::from_secs(1);
     config.repair.idle_pause = Duration::from_secs(1);
-    config.condemned.idle_pause = Duration::from_secs(2);
+    config.deletion.idle_pause = Duration::from_secs(2);
     config.collector.page = 50;
     config.collector.session_check_interval = Duration::from_secs(3);
     config.collector.late_after = Duration::from_secs(9);

@@ -220,7 +220,7 @@ impl StoreHandle {
                 let is_covered =
                     after.as_deref().is_none_or(|after| key > after) && last.as_deref().is_none_or(|last| key <= last);
                 let place = ObjectName { is_versioned, key };
-                if is_covered && history.has_room(&place) {
+                if is_covered && history.has_capacity(&place) {
                     let found = shown.iter().find(|(shown, _)| shown == key).map(|(_, object)| *object);
                     history.saw(&place, begin, Event::SawShown(found));
                 }
@@ -258,7 +258,7 @@ impl StoreHandle {
         }
         for (key, versions) in all {
             let place = ObjectName { is_versioned, key };
-            if history.has_room(&place) {
+            if history.has_capacity(&place) {
                 history.saw(&place, begin, Event::SawAll(versions));
             }
         }
@@ -360,7 +360,7 @@ impl Client {
             }
             let (is_versioned, key) = (self.random.random_bool(0.4), KEYS[self.random.random_range(0..KEYS.len())]);
             let place = ObjectName { is_versioned, key };
-            if self.front.history.lock().has_room(&place) {
+            if self.front.history.lock().has_capacity(&place) {
                 self.one(&place).await;
             }
             if self.random.random_bool(0.4) {
@@ -500,7 +500,7 @@ impl Client {
 
     async fn copy(&mut self, place: &ObjectName) {
         let from = ObjectName { is_versioned: self.random.random_bool(0.4), key: KEYS[self.random.random_range(0..KEYS.len())] };
-        if !self.front.history.lock().has_room(&from) {
+        if !self.front.history.lock().has_capacity(&from) {
             return;
         }
         let Some((head, _, content)) = self.front.head(&from).await else { return };
@@ -690,7 +690,7 @@ impl Client {
 
     async fn copy_part(&mut self, index: usize) -> bool {
         let from = ObjectName { is_versioned: self.random.random_bool(0.4), key: KEYS[self.random.random_range(0..KEYS.len())] };
-        if !self.front.history.lock().has_room(&from) {
+        if !self.front.history.lock().has_capacity(&from) {
             return true;
         }
         let Some((head, _, source)) = self.front.head(&from).await else { return true };
@@ -722,7 +722,7 @@ impl Client {
             return true;
         }
         let note = self.front.history.lock().uploads[index].clone();
-        if !self.front.history.lock().has_room(&note.place) {
+        if !self.front.history.lock().has_capacity(&note.place) {
             return true;
         }
         let (condition, asked) = self.condition(&note.place).await;

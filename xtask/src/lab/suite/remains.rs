@@ -141,11 +141,11 @@ mod tests {
     #[test]
     fn a_run_is_visible_until_it_ends() {
         let run = Run::begin().expect("a run");
-        assert!(is_there(run.number).expect("an answer"));
+        assert!(is_there(run.number).expect("a response"));
         assert!(Run::begin().is_err(), "one process runs this part once at a time");
         let number = run.number;
         drop(run);
-        assert!(!is_there(number).expect("an answer"));
+        assert!(!is_there(number).expect("a response"));
     }
 
     #[test]

@@ -50,7 +50,7 @@ async fn bytes_arrive_in_order_and_a_half_close_is_forwarded() {
         client.write_all(&sent).await.expect("sent");
         client.shutdown().await.expect("closed");
         let mut response = Vec::new();
-        client.read_to_end(&mut response).await.expect("an answer");
+        client.read_to_end(&mut response).await.expect("a response");
         response
     });
     let mut received = Vec::new();
@@ -82,7 +82,7 @@ async fn only_the_requested_responses_are_dropped() {
     server.read_exact(&mut request).await.expect("received");
     server.write_all(b"BEGIN\0").await.expect("sent");
     let mut response = [0; 6];
-    client.read_exact(&mut response).await.expect("an answer");
+    client.read_exact(&mut response).await.expect("a response");
     // The tag arrives in two reads.
     server.write_all(b"COM").await.expect("sent");
     server.flush().await.expect("sent");

@@ -63,29 +63,29 @@ pub(super) struct Tracker {
 
 impl Tracker {
     /// Updates the set of quarantined volumes. A volume that leaves the set, or a new incarnation, loses its state.
-    pub(super) fn keep(&mut self, incarnation: Incarnation, suspects: &BTreeSet<u32>) {
+    pub(super) fn keep(&mut self, incarnation: Incarnation, quarantined_volumes: &BTreeSet<u32>) {
         if self.incarnation != incarnation {
             *self = Self { incarnation, ..Self::default() };
         }
-        self.known.retain(|volume, _| suspects.contains(volume));
+        self.known.retain(|volume, _| quarantined_volumes.contains(volume));
         if let Some(scan) = &mut self.scan {
-            scan.places.retain(|volume, _| suspects.contains(volume));
+            scan.places.retain(|volume, _| quarantined_volumes.contains(volume));
         }
         self.scan.take_if(|scan| scan.places.is_empty());
     }
 
     /// Whether a view of the sessions is needed, for a newly quarantined volume or to start a scan.
-    pub(super) fn needs_sessions(&self, suspects: &BTreeSet<u32>, now: Duration) -> bool {
+    pub(super) fn needs_sessions(&self, quarantined_volumes: &BTreeSet<u32>, now: Duration) -> bool {
         let is_due = self.known.values().any(|state| now >= state.not_before);
-        suspects.iter().any(|volume| !self.known.contains_key(volume)) || self.scan.is_none() && is_due
+        quarantined_volumes.iter().any(|volume| !self.known.contains_key(volume)) || self.scan.is_none() && is_due
     }
 
     /// Adds newly quarantined volumes and starts a scan if one is due. `view` must have been taken after they were quarantined.
-    pub(super) fn begin(&mut self, suspects: &BTreeSet<u32>, view: &SessionView, now: Duration, limits: &ScanLimits) {
+    pub(super) fn begin(&mut self, quarantined_volumes: &BTreeSet<u32>, view: &SessionView, now: Duration, limits: &ScanLimits) {
         if self.generation != view.generation {
             *self = Self { incarnation: self.incarnation, generation: view.generation, ..Self::default() };
         }
-        for volume in suspects {
+        for volume in quarantined_volumes {
             let state = self.known.entry(*volume).or_default();
             if state.newest.is_none() && view.newest > SessionId(0) {
                 state.newest = Some(view.newest);
@@ -126,8 +126,8 @@ impl Tracker {
     }
 
     /// Whether all scanned volumes are in this set.
-    pub(super) fn are_among(&self, suspects: &BTreeSet<u32>) -> bool {
-        self.scan.as_ref().is_some_and(|scan| scan.places.keys().all(|volume| suspects.contains(volume)))
+    pub(super) fn are_among(&self, quarantined_volumes: &BTreeSet<u32>) -> bool {
+        self.scan.as_ref().is_some_and(|scan| scan.places.keys().all(|volume| quarantined_volumes.contains(volume)))
     }
 
     /// Records a result for a volume. The worst result is kept.

@@ -35,7 +35,7 @@ pub struct Faults {
     /// Whether other processes may write too.
     pub is_shared: AtomicBool,
     /// Whether the catalog may have lost commits (P5).
-    pub may_lack: AtomicBool,
+    pub has_unreviewed_loss: AtomicBool,
 }
 
 impl Faults {
@@ -100,7 +100,7 @@ impl Backend for FaultyMachine {
     }
 
     fn generations(&self) -> CatalogFuture<'_, Generations> {
-        let now = i64::from(self.faults.may_lack.load(Ordering::SeqCst));
+        let now = i64::from(self.faults.has_unreviewed_loss.load(Ordering::SeqCst));
         Box::pin(std::future::ready(Ok(Generations { now, ..Generations::default() })))
     }
 

@@ -27,8 +27,8 @@ async fn concurrent_probes_agree() {
         let writing = join_all(opening.iter().zip(0_u64..).map(|(zone, number)| write(zone, round * 10 + number)));
         let (probed, written) = futures::join!(looking, writing);
         for probed in probed {
-            let probed = probed.expect("looking");
-            assert_eq!((probed.unverified, probed.suspects.len(), probed.ahead.len()), (None, 0, 0));
+            let probed = probed.expect("a probe");
+            assert_eq!((probed.unverified, probed.quarantined_volumes.len(), probed.ahead.len()), (None, 0, 0));
         }
         for (response, number) in written.into_iter().zip(0_u64..) {
             placed.push((id(round * 10 + number), response.expect("writing").locator));
@@ -57,17 +57,17 @@ async fn a_concurrent_seal_does_not_hide_data_loss() {
     }
     // The late probe has loaded the record and done nothing else yet.
     write(&first, 2).await.expect("writing");
-    first.probe(true).await.expect("looking");
+    first.probe(true).await.expect("a probe");
     let seal = kept.memory().volumes[&VOLUME].seal;
     fake.restore(earlier);
     gate.add_permits(1);
-    late.await.expect("looking");
+    late.await.expect("a probe");
     assert_eq!(kept.memory().volumes[&VOLUME].seal, seal, "the one of the first");
     assert_eq!(fake.logged("unseal ").len(), 1, "its own is deleted again");
     for _ in 0..2 {
-        second.probe(true).await.expect("looking");
+        second.probe(true).await.expect("a probe");
     }
-    assert_eq!(second.suspects(), BTreeSet::from([VOLUME]));
+    assert_eq!(second.quarantined_volumes(), BTreeSet::from([VOLUME]));
 }
 
 /// A volume is rolled back during a probe, between the check of the old seal and the write of the new one.
@@ -77,7 +77,7 @@ async fn the_old_seal_is_checked_after_writing_the_new_one() {
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     let earlier = fake.snapshot();
     write(&zone, 1).await.expect("writing");
-    zone.probe(true).await.expect("looking");
+    zone.probe(true).await.expect("a probe");
     write(&zone, 2).await.expect("writing");
     fake.clear_log();
     let _ = fake.hold_syncs();
@@ -89,11 +89,11 @@ async fn the_old_seal_is_checked_after_writing_the_new_one() {
         }
         fake.restore(earlier);
         fake.release_syncs();
-        looking.await.expect("looking");
+        looking.await.expect("a probe");
     }
     assert_eq!(fake.logged("seal ").len(), 1);
-    zone.probe(true).await.expect("looking");
-    assert_eq!(zone.suspects(), BTreeSet::from([VOLUME]));
+    zone.probe(true).await.expect("a probe");
+    assert_eq!(zone.quarantined_volumes(), BTreeSet::from([VOLUME]));
 }
 
 /// A release applies to the quarantine reason that it started with. A newer reason stays.
@@ -137,12 +137,12 @@ async fn an_earlier_probe_does_not_undo_a_release() {
     write(&zone, 1).await.expect("writing");
     let earlier = fake.snapshot()[&VOLUME].clone();
     write(&zone, 2).await.expect("writing");
-    zone.probe(true).await.expect("looking");
+    zone.probe(true).await.expect("a probe");
     fake.change(|volume| *volume = earlier);
     for _ in 0..2 {
-        zone.probe(true).await.expect("looking");
+        zone.probe(true).await.expect("a probe");
     }
-    assert_eq!(zone.suspects(), BTreeSet::from([VOLUME]));
+    assert_eq!(zone.quarantined_volumes(), BTreeSet::from([VOLUME]));
     let gate = fake.hold_listing();
     {
         let mut looking = pin!(zone.probe(true));
@@ -152,10 +152,10 @@ async fn an_earlier_probe_does_not_undo_a_release() {
         }
         zone.release_quarantine(VOLUME).await.expect("acquitting");
         gate.add_permits(1);
-        looking.await.expect("looking");
+        looking.await.expect("a probe");
     }
     assert_eq!(kept.memory().volumes[&VOLUME].suspect, None);
-    assert_eq!(zone.probe(true).await.expect("looking").suspects, BTreeSet::new());
+    assert_eq!(zone.probe(true).await.expect("a probe").quarantined_volumes, BTreeSet::new());
 }
 
 /// Two gateways that start an incarnation together, but reach different clusters, start it on only one of them.
@@ -182,18 +182,18 @@ async fn a_probe_without_sealing_records_only_data_loss() {
     write(&looking_on, 1).await.expect("writing");
     let (revision, earlier) = (kept.revision(), fake.snapshot());
     fake.clear_log();
-    looking_on.probe(false).await.expect("looking");
+    looking_on.probe(false).await.expect("a probe");
     assert_eq!((kept.revision(), fake.logged("seal ").len()), (revision, 0));
     write(&looking_on, 2).await.expect("writing");
-    sealing.probe(true).await.expect("looking");
+    sealing.probe(true).await.expect("a probe");
     assert!(kept.revision() > revision && fake.logged("seal ").len() == 1);
-    looking_on.probe(false).await.expect("looking");
+    looking_on.probe(false).await.expect("a probe");
     write(&looking_on, 3).await.expect("under the seal of the other");
-    sealing.probe(true).await.expect("looking");
+    sealing.probe(true).await.expect("a probe");
     fake.end_connections().await;
     fake.restore(earlier);
     for _ in 0..2 {
-        looking_on.probe(false).await.expect("looking");
+        looking_on.probe(false).await.expect("a probe");
     }
     assert_eq!(kept.memory().volumes[&VOLUME].suspect.as_deref(), Some("its latest seal is missing"));
 }

@@ -36,7 +36,7 @@ async fn a_volume_is_recorded_before_its_first_write_is_acknowledged() {
     volumes.get_mut(&8).expect("it").unlisted = true;
     fake.restore(volumes);
     let another = opened(&fake, short_timeouts(), &kept).await.expect("opening");
-    assert_eq!(another.probe(true).await.expect("looking").missing, numbers(&[8]));
+    assert_eq!(another.probe(true).await.expect("a probe").missing, numbers(&[8]));
 }
 
 /// A server that returns with less data takes no write, even before the next probe. The cases: it failed a request here, its
@@ -53,12 +53,12 @@ async fn a_rolled_back_volume_takes_no_writes() {
         write(&zone, 1).await.expect("writing");
         let earlier = fake.snapshot()[&VOLUME].clone();
         write(&zone, 2).await.expect("writing");
-        zone.probe(true).await.expect("looking");
+        zone.probe(true).await.expect("a probe");
         match way {
             0 => {}
             1 => {
                 fake.change(|volume| volume.unlisted = true);
-                zone.probe(true).await.expect("looking");
+                zone.probe(true).await.expect("a probe");
             }
             _ => zone = opened(&fake, short_timeouts(), &kept).await.expect("opening"),
         }
@@ -66,16 +66,16 @@ async fn a_rolled_back_volume_takes_no_writes() {
         fake.change(|volume| *volume = earlier);
         if way == 2 {
             // The new process's first probe verifies everything but this volume.
-            assert_eq!(zone.probe(true).await.expect("looking").suspects, numbers(&[]));
+            assert_eq!(zone.probe(true).await.expect("a probe").quarantined_volumes, numbers(&[]));
         }
         fake.clear_log();
         expect_unavailable(write(&zone, 3).await);
         assert!(fake.logged("put ").is_empty(), "way {way}: {:?}", fake.log());
         // One miss can be transient. Two are not.
         if way < 2 {
-            assert_eq!(zone.probe(true).await.expect("looking").suspects, numbers(&[]));
+            assert_eq!(zone.probe(true).await.expect("a probe").quarantined_volumes, numbers(&[]));
         }
-        assert_eq!(zone.probe(true).await.expect("looking").suspects, numbers(&[VOLUME]), "way {way}");
+        assert_eq!(zone.probe(true).await.expect("a probe").quarantined_volumes, numbers(&[VOLUME]), "way {way}");
         expect_unavailable(write(&zone, 3).await);
     }
 }
@@ -128,13 +128,13 @@ async fn the_seal_of_an_unchanged_volume_is_checked() {
     let (fake, kept) = (Fake::start().await, SharedRecord::default());
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     write(&zone, 1).await.expect("writing");
-    zone.probe(true).await.expect("looking");
+    zone.probe(true).await.expect("a probe");
     fake.change(FakeVolume::lose_last);
     fake.clear_log();
     for _ in 0..2 {
-        zone.probe(true).await.expect("looking");
+        zone.probe(true).await.expect("a probe");
     }
-    assert_eq!((zone.suspects(), fake.logged("seal ").len()), (numbers(&[VOLUME]), 0));
+    assert_eq!((zone.quarantined_volumes(), fake.logged("seal ").len()), (numbers(&[VOLUME]), 0));
 }
 
 /// Data loss quarantines one volume and affects neither the other volumes nor the incarnation. The volume serves reads, deletions
@@ -146,14 +146,14 @@ async fn data_loss_quarantines_the_volume_and_not_the_zone() {
     let first = write(&zone, 1).await.expect("writing");
     let earlier = fake.snapshot();
     let second = write(&zone, 2).await.expect("writing");
-    zone.probe(true).await.expect("looking");
+    zone.probe(true).await.expect("a probe");
     fake.end_connections().await;
     fake.restore(earlier);
     for _ in 0..2 {
-        let probed = zone.probe(true).await.expect("looking");
+        let probed = zone.probe(true).await.expect("a probe");
         assert_eq!((probed.unverified, probed.missing), (None, numbers(&[])));
     }
-    assert_eq!(zone.suspects(), numbers(&[VOLUME]));
+    assert_eq!(zone.quarantined_volumes(), numbers(&[VOLUME]));
     assert_eq!(zone.quarantined_volume_of(&first.locator), Some(VOLUME));
     assign(&fake, &[&zone], 8);
     let third = write(&zone, 3).await.expect("writing to another volume");
@@ -166,15 +166,15 @@ async fn data_loss_quarantines_the_volume_and_not_the_zone() {
     zone.delete(&[(first.locator.clone(), id(1))]).await.remove(0).expect("deleting");
     // Another process sees the quarantine too.
     let another = open_with(&fake, short_timeouts(), &kept).await;
-    assert_eq!(another.suspects(), numbers(&[VOLUME]));
+    assert_eq!(another.quarantined_volumes(), numbers(&[VOLUME]));
     assign(&fake, &[&another], VOLUME);
     expect_unavailable(write(&another, 4).await);
     // Release it through the `Zone` trait.
     let above: &dyn Zone = &zone;
     assert!(matches!(above.release_quarantine(8).await, Err(ZoneError::Refused(_))));
     above.release_quarantine(VOLUME).await.expect("what should be in it was looked through");
-    another.probe(true).await.expect("looking");
-    assert_eq!(another.suspects(), numbers(&[]));
+    another.probe(true).await.expect("a probe");
+    assert_eq!(another.quarantined_volumes(), numbers(&[]));
     write(&another, 4).await.expect("writing to it again");
 }
 
@@ -186,12 +186,12 @@ async fn a_vacuum_does_not_hide_data_loss() {
     write(&zone, 1).await.expect("writing");
     let mut earlier = fake.snapshot();
     write(&zone, 2).await.expect("writing");
-    zone.probe(true).await.expect("looking");
+    zone.probe(true).await.expect("a probe");
     earlier.get_mut(&VOLUME).expect("it").vacuum();
     fake.end_connections().await;
     fake.restore(earlier);
-    zone.probe(true).await.expect("looking");
-    assert_eq!(zone.probe(true).await.expect("looking").suspects, numbers(&[VOLUME]));
+    zone.probe(true).await.expect("a probe");
+    assert_eq!(zone.probe(true).await.expect("a probe").quarantined_volumes, numbers(&[VOLUME]));
 }
 
 /// Vacuums that lose nothing cause no quarantine, even when the revision wraps after 65,535.
@@ -201,13 +201,13 @@ async fn vacuums_cause_no_quarantine() {
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     let placed = write(&zone, 1).await.expect("writing");
     for revision in [1, 65_535, 0] {
-        zone.probe(true).await.expect("looking");
+        zone.probe(true).await.expect("a probe");
         fake.change(|volume| {
             volume.vacuum();
             volume.revision = revision;
         });
-        let probed = zone.probe(true).await.expect("looking");
-        assert_eq!((probed.suspects, probed.unknown.len()), (numbers(&[]), 0));
+        let probed = zone.probe(true).await.expect("a probe");
+        assert_eq!((probed.quarantined_volumes, probed.unknown.len()), (numbers(&[]), 0));
         write(&zone, 2).await.expect("writing on");
     }
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
@@ -221,11 +221,11 @@ async fn a_shortened_read_only_volume_is_quarantined() {
     let earlier = fake.snapshot();
     let placed = write(&zone, 1).await.expect("writing");
     fake.change(|volume| volume.read_only = true);
-    zone.probe(true).await.expect("looking");
+    zone.probe(true).await.expect("a probe");
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
     let zone = opened(&fake, short_timeouts(), &kept).await.expect("opening");
     fake.restore(earlier);
-    assert_eq!(zone.probe(true).await.expect("looking").suspects, numbers(&[VOLUME]));
+    assert_eq!(zone.probe(true).await.expect("a probe").quarantined_volumes, numbers(&[VOLUME]));
 }
 
 /// Another cluster at the same address takes no writes and is not trusted, whatever its volume numbers. The zone recovers when
@@ -249,9 +249,9 @@ async fn another_cluster_at_the_same_address_takes_nothing() {
         expect_unavailable(zone.read(&placed.locator, id(1), 0, 4).await);
         expect_unavailable(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
         for _ in 0..2 {
-            let probed = zone.probe(true).await.expect("looking");
+            let probed = zone.probe(true).await.expect("a probe");
             assert!(probed.unverified.is_some_and(|why| why.contains("none of its 1 recorded volumes")), "{volumes:?}");
-            assert_eq!((probed.missing, probed.suspects), (numbers(&[VOLUME]), numbers(&[])));
+            assert_eq!((probed.missing, probed.quarantined_volumes), (numbers(&[VOLUME]), numbers(&[])));
         }
         fake.clear_log();
         expect_unavailable(write(&zone, 2).await);
@@ -260,7 +260,7 @@ async fn another_cluster_at_the_same_address_takes_nothing() {
         fake.end_connections().await;
         fake.restore(own);
         assign(&fake, &[&zone], VOLUME);
-        assert_eq!(zone.probe(true).await.expect("looking").unverified, None);
+        assert_eq!(zone.probe(true).await.expect("a probe").unverified, None);
         write(&zone, 2).await.expect("writing on");
         assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
         own = fake.snapshot();
@@ -282,8 +282,8 @@ async fn a_reused_number_is_another_volume() {
         *volume = again;
     });
     for _ in 0..3 {
-        let probed = zone.probe(true).await.expect("looking");
-        assert_eq!((probed.unverified, probed.missing, probed.suspects), (None, numbers(&[VOLUME]), numbers(&[])));
+        let probed = zone.probe(true).await.expect("a probe");
+        assert_eq!((probed.unverified, probed.missing, probed.quarantined_volumes), (None, numbers(&[VOLUME]), numbers(&[])));
     }
     expect_unavailable(zone.read(&placed.locator, id(1), 0, 4).await);
     expect_unavailable(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
@@ -291,7 +291,7 @@ async fn a_reused_number_is_another_volume() {
     assign(&fake, &[&zone], VOLUME);
     expect_unavailable(write(&zone, 3).await);
     fake.restore(whole);
-    assert_eq!(zone.probe(true).await.expect("looking").missing, numbers(&[]));
+    assert_eq!(zone.probe(true).await.expect("a probe").missing, numbers(&[]));
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
     write(&zone, 3).await.expect("writing to it again");
 }
@@ -302,17 +302,17 @@ async fn an_unloaded_volume_is_not_data_loss() {
     let (fake, kept) = (Fake::start().await, SharedRecord::default());
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     let placed = write(&zone, 1).await.expect("writing");
-    zone.probe(true).await.expect("looking");
+    zone.probe(true).await.expect("a probe");
     fake.change(|volume| volume.closed = true);
     for _ in 0..3 {
-        let probed = zone.probe(true).await.expect("looking");
+        let probed = zone.probe(true).await.expect("a probe");
         assert!(probed.unverified.is_some(), "no volume can be checked");
-        assert_eq!((probed.missing, probed.suspects), (numbers(&[]), numbers(&[])));
+        assert_eq!((probed.missing, probed.quarantined_volumes), (numbers(&[]), numbers(&[])));
     }
     expect_unavailable(zone.read(&placed.locator, id(1), 0, 4).await);
     expect_unavailable(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
     fake.change(|volume| volume.closed = false);
-    zone.probe(true).await.expect("looking");
+    zone.probe(true).await.expect("a probe");
     write(&zone, 2).await.expect("writing on");
 }
 
@@ -338,9 +338,9 @@ async fn an_erasure_coded_volume_is_read_only() {
         assert!(!fresh || why.contains("erasure-coded"), "{why}");
         let why = expect_unavailable(zone.enumerate(SessionId(0), None, 10).await);
         assert!(why.contains("erasure-coded"), "{why}");
-        let probed = zone.probe(true).await.expect("looking");
+        let probed = zone.probe(true).await.expect("a probe");
         assert!(probed.unknown[&VOLUME].contains("erasure-coded"));
-        assert_eq!((probed.missing, probed.suspects), (numbers(&[]), numbers(&[])));
+        assert_eq!((probed.missing, probed.quarantined_volumes), (numbers(&[]), numbers(&[])));
         write(&zone, 4).await.expect("writing on");
     }
     assert!(fake.logged("delete ").is_empty(), "no deletion was sent to the shards");
@@ -361,7 +361,7 @@ async fn any_volume_number_can_be_declared_lost() {
     let why = expect_unavailable(zone.read(&elsewhere, id(1), 0, 4).await);
     assert!(why.contains("77"), "{why}");
     expect_unavailable(zone.delete(&[(elsewhere.clone(), id(1))]).await.remove(0));
-    zone.give_up(77).await.expect("giving up");
+    zone.decommission(77).await.expect("decommissioning");
     assert!(matches!(zone.read(&elsewhere, id(1), 0, 4).await, Err(ZoneError::NotFound)));
     zone.delete(&[(elsewhere, id(1))]).await.remove(0).expect("let go");
     assign(&fake, &[&zone], 77);
@@ -369,8 +369,8 @@ async fn any_volume_number_can_be_declared_lost() {
     assert!(!kept.memory().volumes.contains_key(&77));
     assign(&fake, &[&zone], 8);
     write(&zone, 2).await.expect("writing");
-    zone.give_up(8).await.expect("giving up");
-    zone.probe(true).await.expect("looking");
+    zone.decommission(8).await.expect("decommissioning");
+    zone.probe(true).await.expect("a probe");
     assign(&fake, &[&zone], 8);
     expect_unavailable(write(&zone, 3).await);
 }
@@ -382,10 +382,10 @@ async fn a_master_without_servers_is_not_data_loss() {
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     write(&zone, 1).await.expect("writing");
     fake.hide_servers(true);
-    let probed = zone.probe(true).await.expect("looking");
+    let probed = zone.probe(true).await.expect("a probe");
     assert!(probed.unverified.is_some_and(|why| why.contains("knows no volume server")));
     fake.hide_servers(false);
-    assert_eq!(zone.probe(true).await.expect("looking").unverified, None);
+    assert_eq!(zone.probe(true).await.expect("a probe").unverified, None);
     write(&zone, 2).await.expect("writing on");
 }
 
@@ -395,18 +395,18 @@ async fn a_volume_that_moved_is_synced_before_it_counts() {
     let (fake, kept) = (Fake::start().await, SharedRecord::default());
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     write(&zone, 1).await.expect("writing");
-    zone.probe(true).await.expect("looking");
+    zone.probe(true).await.expect("a probe");
     fake.change(|volume| volume.read_only = true);
     fake.clear_log();
-    zone.probe(true).await.expect("looking");
+    zone.probe(true).await.expect("a probe");
     assert!(fake.logged("sync ").is_empty(), "it has not changed");
     fake.rename_server();
     fake.fail_syncs(1);
-    let probed = zone.probe(true).await.expect("looking");
+    let probed = zone.probe(true).await.expect("a probe");
     assert!(probed.unknown.contains_key(&VOLUME));
     let known = kept.memory().volumes[&VOLUME].servers.clone();
     assert!(known.iter().all(|server| server.starts_with("127.")), "{known:?}");
-    assert!(zone.probe(true).await.expect("looking").unknown.is_empty());
+    assert!(zone.probe(true).await.expect("a probe").unknown.is_empty());
     assert_eq!(fake.logged("sync "), ["3"]);
     assert!(kept.memory().volumes[&VOLUME].servers.iter().all(|server| server.starts_with("localhost")));
 }
@@ -419,7 +419,7 @@ async fn writes_stop_while_probes_fail() {
         opened(&fake, Settings { probe_age_max: Duration::from_millis(400), ..short_timeouts() }, &kept).await.expect("opening");
     let why = expect_unavailable(write(&zone, 1).await);
     assert!(why.contains("not been probed"), "{why}");
-    zone.probe(true).await.expect("looking");
+    zone.probe(true).await.expect("a probe");
     let placed = write(&zone, 1).await.expect("writing");
     kept.away(Some("cut off"));
     expect_unavailable(zone.probe(true).await);
@@ -428,7 +428,7 @@ async fn writes_stop_while_probes_fail() {
     assert!(why.contains("no probe of the cluster has succeeded"), "{why}");
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
     kept.away(None);
-    zone.probe(true).await.expect("looking");
+    zone.probe(true).await.expect("a probe");
     write(&zone, 2).await.expect("writing on");
     zone.close();
     assert!(expect_unavailable(write(&zone, 3).await).contains("was closed"));
@@ -440,16 +440,16 @@ async fn a_restored_record_is_not_a_rolled_back_volume() {
     let (fake, kept) = (Fake::start().await, SharedRecord::default());
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     write(&zone, 8).await.expect("writing");
-    zone.probe(true).await.expect("looking");
+    zone.probe(true).await.expect("a probe");
     let earlier = kept.0.record.lock().clone();
     for counter in 0..5 {
         write(&zone, counter).await.expect("writing");
-        zone.probe(true).await.expect("looking");
+        zone.probe(true).await.expect("a probe");
     }
     *kept.0.record.lock() = earlier;
     for _ in 0..2 {
-        let probed = zone.probe(true).await.expect("looking");
-        assert_eq!((probed.ahead, probed.suspects), (numbers(&[VOLUME]), numbers(&[])));
+        let probed = zone.probe(true).await.expect("a probe");
+        assert_eq!((probed.ahead, probed.quarantined_volumes), (numbers(&[VOLUME]), numbers(&[])));
     }
     expect_unavailable(write(&zone, 9).await);
 }
@@ -483,13 +483,13 @@ async fn a_zone_does_not_start_on_another_zones_cluster() {
     let (fake, kept) = (Fake::start().await, SharedRecord::default());
     fake.add_collection(&collection("another", StoreId(1), ZoneIndex(2), Incarnation(1)));
     let zone = opened(&fake, short_timeouts(), &kept).await.expect("opening");
-    let probed = zone.probe(true).await.expect("looking");
+    let probed = zone.probe(true).await.expect("a probe");
     assert!(probed.unverified.is_some_and(|why| why.contains("zone number 3")));
     expect_unavailable(write(&zone, 1).await);
     assert_eq!(kept.revision(), 0, "nothing is recorded");
     let fake = Fake::start().await;
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     fake.add_collection(&collection("cairn", StoreId(1), ZoneIndex(0), Incarnation(2)));
-    let probed = zone.probe(true).await.expect("looking");
+    let probed = zone.probe(true).await.expect("a probe");
     assert!(probed.unverified.is_some_and(|why| why.contains("older than the cluster")));
 }
