@@ -1,8 +1,8 @@
 //! Verifies quarantined volumes, which have lost acknowledged writes (L7), and releases them once nothing is missing.
 //!
-//! The zone reports which volumes are quarantined ([`cairn_zone::Zone::quarantined_volumes`]), and the catalog knows what they should hold.
-//! A scan over all blobs reads and verifies each referenced copy in those volumes (B1). Missing and corrupt copies go to
-//! [`super::repair`], which reads them again and removes them from the record only if a good copy exists (B4). A volume is
+//! The zone reports which volumes are quarantined ([`cairn_zone::Zone::quarantined_volumes`]), and the catalog knows what they
+//! should hold. A scan over all blobs reads and verifies each referenced copy in those volumes (B1). Missing and corrupt copies
+//! go to [`super::repair`], which reads them again and removes them from the record only if a good copy exists (B4). A volume is
 //! released only after a full scan has found each of its copies good or no longer referenced.
 //!
 //! # Copies that are registered late
