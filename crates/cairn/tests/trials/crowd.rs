@@ -205,8 +205,8 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
     assert_other_listeners_respond(&service).await;
     let slowed_down = async || metric(&service, "cairn_s3_requests_slowed_down_total", &[]).await == BURST as u64;
     eventually("all are counted", slowed_down).await;
-    let warnings = home.log().matches("told to slow down").count();
-    assert!((1..BURST / 10).contains(&warnings), "the log has {warnings} lines on it");
+    let warnings = home.log().matches("rejecting requests with SlowDown").count();
+    assert!((1..BURST / 10).contains(&warnings), "the log has {warnings} overload warnings");
     for (mut halves, bytes) in held {
         halves.writer.write_all(&bytes[bytes.len() - 1..]).await.unwrap();
         assert_eq!(read_response(&mut halves.reader, false).await.unwrap().status, 200);
