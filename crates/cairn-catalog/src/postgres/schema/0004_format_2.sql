@@ -23,7 +23,8 @@ CREATE FUNCTION check_fence() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
     required integer;
 BEGIN
-    SELECT f.format INTO STRICT required FROM fence f FOR SHARE;
+    -- A trigger runs with its caller's search_path, which may name another schema.
+    EXECUTE format('SELECT f.format FROM %I.fence f FOR SHARE', TG_TABLE_SCHEMA) INTO STRICT required;
     IF NEW.format < required THEN
         RAISE EXCEPTION 'the store was upgraded to format %, and this gateway supports only format %: upgrade the gateway',
             required, NEW.format USING ERRCODE = 'CN006';
