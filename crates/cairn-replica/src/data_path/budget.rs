@@ -125,6 +125,10 @@ impl MemoryBudget {
 
     /// Waits for bytes in FIFO order. The request is capped at the size of the budget.
     pub async fn acquire(&self, bytes: usize) -> MemoryPermit {
+        // Only a real wait may signal pressure, because other uploads respond by sending partial chunks.
+        if let Some(permit) = self.try_acquire(bytes) {
+            return permit;
+        }
         let count = u32::try_from(bytes.min(self.size)).unwrap_or(u32::MAX);
         self.waiting.send_modify(|waiting| *waiting += 1);
         let waiting = Waiting(self);
@@ -153,6 +157,14 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[tokio::test]
+    async fn taking_free_memory_signals_no_pressure() {
+        let budget = MemoryBudget::new(100);
+        let signal = budget.waiting.subscribe();
+        assert_eq!(budget.acquire(90).await.bytes(), 90);
+        assert!(!signal.has_changed().unwrap(), "an upload on another thread could have flushed a partial chunk");
+    }
 
     #[tokio::test(start_paused = true)]
     async fn waiters_have_priority_and_signal_pressure() {
