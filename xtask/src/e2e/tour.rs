@@ -70,7 +70,7 @@ fn paste(suite: &mut Suite<'_, '_>, aws: &Path, variables: &[(&str, &str)], tour
     ensure!(std::fs::read_to_string(suite.scratch.join("buckets"))?.trim() == "first", "there is a bucket other than `first`");
     ensure!(std::fs::read_to_string(downloaded.join("hello.txt"))? == "Hello, Cairn\n", "hello.txt is not what was uploaded");
     for object in std::fs::read_dir(&downloaded)? {
-        // An object whose text stands in the pasted commands cannot have come from the data directory.
+        // An object whose content appears in the pasted commands cannot have come from the data directory.
         let object = object?.path();
         let is_literal =
             std::fs::read_to_string(&object).is_ok_and(|text| pasted.contains(&format!("echo '{}'", text.trim_end())));

@@ -63,7 +63,7 @@ fn starts_a_word(before: &str) -> bool {
     !before.ends_with(|character: char| character.is_alphanumeric() || character == '_')
 }
 
-/// Whether an absolute path can start after this prefix. It cannot in `docs/work/` or `https://host/root/`.
+/// Whether an absolute path can start after this prefix. It cannot in the middle of a relative path or a URL.
 fn starts_a_path(before: &str) -> bool {
     !before.ends_with(|character: char| character.is_alphanumeric() || "_-./~}>".contains(character))
 }
