@@ -114,6 +114,11 @@ impl ServerInstance {
     pub(super) fn is_primary(&self) -> bool {
         self.timeline != 0
     }
+
+    /// The same process before its promotion.
+    pub(super) fn as_standby(&self) -> Self {
+        Self { timeline: 0, ..*self }
+    }
 }
 
 impl RawConnection {
@@ -277,8 +282,8 @@ impl Connection {
     ) -> Result<Self, Failure> {
         let raw =
             RawConnection::open_in_any_role(settings, &target).await.map_err(|error| Failure::Unreachable(describe(&error)))?;
-        if raw.instance().await? != instance {
-            return Err(Failure::Unreachable("the standby was restarted or promoted".to_owned()));
+        if raw.instance().await?.as_standby() != instance {
+            return Err(Failure::Unreachable("the standby was restarted".to_owned()));
         }
         let server = Arc::new(Primary { endpoint: target.endpoint, instance });
         Ok(Self { raw, statements: Mutex::default(), lane: 0, server, last_number: 0, used: Instant::now() })

@@ -12,7 +12,7 @@ use super::columns::{BlobColumns, attributes, blob_columns, encode, signed, unsi
 use super::failure::Failure;
 use super::locks::Locks;
 use super::machine::{Cancellation, Inner, ResolvedCommit};
-use super::pool::PooledConnection;
+use super::pool::{Access, PooledConnection};
 use super::rows::{Parameters, USAGE_STRIPES};
 use crate::state::blobs::{RELEASE_AT_ONCE_EXTENTS_MAX, is_encrypted, new_record};
 use crate::state::tables::{blob_key, bucket_key, current_key, part_key, rows_of_key, session_key, upload_key};
@@ -61,7 +61,7 @@ impl Inner {
         for _ in 0..ATTEMPTS_MAX {
             // Rebuilt for each attempt, because the zones' incarnations may have changed.
             let call = self.to_call(command)?;
-            let mut connection = match self.pool.take(true, until).await {
+            let mut connection = match self.pool.take(Access::Write, until).await {
                 Ok(connection) => connection,
                 Err(error) => return Some(Err(error)),
             };
@@ -77,7 +77,7 @@ impl Inner {
                 }
                 Ok(Ok(StatementResult::Done(done))) => {
                     if done.is_changed {
-                        self.pool.acknowledged(lane, number);
+                        self.pool.monitor().acknowledged(lane, number);
                     }
                     self.pool.release(connection);
                     return Some(answer(command, done));
@@ -197,7 +197,7 @@ impl Inner {
         if blobs.is_empty() || blobs.len() > self.limits.extents_max || chunks > self.limits.content_chunks_max {
             return None;
         }
-        let incarnations = self.pool.incarnations()?;
+        let incarnations = self.pool.monitor().incarnations()?;
         let mut new = Blobs { incarnations: incarnations.map(|incarnation| signed(incarnation.0)).to_vec(), ..Blobs::default() };
         for blob in blobs {
             let record = new_record(&self.limits, session, blob.clone(), &incarnations).ok()?;

@@ -17,7 +17,7 @@ use tokio_postgres::{Row, Statement};
 use super::columns::unsigned;
 use super::failure::Failure;
 use super::locks::Locks;
-use super::pool::{Pool, PooledConnection};
+use super::pool::{Access, Pool, PooledConnection};
 use super::prefetch::{self, Prefetch};
 use super::primary_monitor::NOT_PROVEN;
 use super::row_cache::RowCache;
@@ -76,7 +76,7 @@ impl PostgresMachine {
 
     /// The verified primary (P4). While it is `None`, writes wait.
     pub fn verified_primary(&self) -> Option<super::settings::Primary> {
-        self.inner.pool.verified_primary().map(|primary| (*primary).clone())
+        self.inner.pool.monitor().verified_primary().map(|primary| (*primary).clone())
     }
 
     /// Whether the standbys could serve reads in place of a primary at some time in the last `period` (P6).
@@ -86,7 +86,7 @@ impl PostgresMachine {
 
     /// The timeline of the verified primary (P4).
     pub fn verified_timeline(&self) -> Option<i64> {
-        self.inner.pool.verified_primary().map(|primary| primary.instance.timeline)
+        self.inner.pool.monitor().verified_primary().map(|primary| primary.instance.timeline)
     }
 
     /// Whether the catalog may have lost acknowledged commits that no administrator has reviewed (P5). That follows a restore, or
@@ -122,7 +122,7 @@ impl PostgresMachine {
     /// Deletes expired lanes. Each gateway also does this every minute.
     pub async fn expire_lanes(&self) -> CatalogResult<u64> {
         let until = Instant::now() + self.inner.pool.settings().wait_max;
-        let connection = self.inner.pool.take(true, until).await?;
+        let connection = self.inner.pool.take(Access::Write, until).await?;
         let deleted = self.inner.pool.under_lease(&connection, connection.expire_lanes()).await;
         let deleted = deleted.map_err(|reason| CatalogError::Unavailable(reason.to_owned()))?;
         let deleted = deleted.map_err(|error| as_error(error.into()))?;
@@ -134,7 +134,7 @@ impl PostgresMachine {
     pub async fn rows(&self) -> CatalogResult<Vec<Write>> {
         let inner = self.inner.clone();
         let until = Instant::now() + inner.pool.settings().wait_max;
-        let connection = inner.pool.take(false, until).await?;
+        let connection = inner.pool.take(Access::ReadPrimary, until).await?;
         let mut all = Vec::new();
         let result = async {
             begin_snapshot(&connection).await?;
@@ -187,7 +187,7 @@ impl Backend for PostgresMachine {
     }
 
     fn confirmed_settings(&self) -> Option<ConfirmedSettings> {
-        self.inner.pool.confirmed_settings()
+        self.inner.pool.monitor().confirmed_settings()
     }
 
     fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
@@ -289,7 +289,7 @@ impl Inner {
     pub(super) async fn read_row(&self, text: &str, parameters: &[&(dyn ToSql + Sync)]) -> CatalogResult<Row> {
         let until = Instant::now() + self.pool.settings().wait_max;
         loop {
-            let connection = self.pool.take(false, until).await?;
+            let connection = self.pool.take(Access::ReadPrimary, until).await?;
             let ask = async { connection.client().query_one(&connection.statement(text).await?, parameters).await };
             match self.pool.under_lease(&connection, ask).await {
                 Ok(Ok(row)) => {
@@ -304,7 +304,7 @@ impl Inner {
 
     /// Runs a statement that is its own commit, and returns the number of rows that it changed or returned.
     pub(super) async fn execute(&self, text: &str, parameters: &[&(dyn ToSql + Sync)]) -> CatalogResult<u64> {
-        let connection = self.pool.take(true, Instant::now() + self.pool.settings().wait_max).await?;
+        let connection = self.pool.take(Access::Write, Instant::now() + self.pool.settings().wait_max).await?;
         connection.has_warned();
         let executed = self.pool.under_lease(&connection, connection.client().execute(text, parameters)).await;
         let changed = match executed.map_err(|reason| CatalogError::OutcomeUnknown(reason.to_owned()))? {
@@ -343,7 +343,7 @@ impl Inner {
         until: Instant,
         cancellation: &Cancellation,
     ) -> CatalogResult<Outcome> {
-        let server = || self.pool.verified_primary().map(|primary| primary.instance);
+        let server = || self.pool.monitor().verified_primary().map(|primary| primary.instance);
         let unconfirmed = newest_kind(&command).map(|kind| (server(), kind.since)).filter(|(server, needed)| {
             !self.confirmed_format.lock().is_some_and(|(confirmed_on, format)| Some(confirmed_on) == *server && format >= *needed)
         });
@@ -408,7 +408,7 @@ impl Inner {
         until: Instant,
         cancellation: &Cancellation,
     ) -> CatalogResult<Attempt> {
-        let mut connection = self.pool.take(true, until).await?;
+        let mut connection = self.pool.take(Access::Write, until).await?;
         if let Err(error) = cancellation.check() {
             self.pool.release(connection);
             return Err(error);
@@ -428,7 +428,7 @@ impl Inner {
         match transacted {
             Ok(transacted) => {
                 if let Transacted::Done(outcome) = &transacted {
-                    self.pool.acknowledged(connection.lane, number);
+                    self.pool.monitor().acknowledged(connection.lane, number);
                     self.sessions.lock().note(outcome, connection.lane);
                 }
                 self.pool.release(connection);
@@ -532,14 +532,14 @@ impl Inner {
         loop {
             // Unlike a new write, this also waits while Patroni is paused.
             self.pool.monitor().primary(false, until).await.ok()?;
-            let connection = self.pool.take(true, until).await.ok()?;
+            let connection = self.pool.take(Access::Write, until).await.ok()?;
             // A result from a server that has been replaced would be discarded with that server.
             let fenced = self.pool.under_lease(&connection, fence(&connection, lane, number)).await;
             let fenced = fenced.unwrap_or_else(|reason| Err(Failure::Unreachable(reason.to_owned())));
             match fenced {
                 Ok(resolved) => {
                     if resolved.is_some_and(|resolved| resolved.is_done) {
-                        self.pool.acknowledged(lane, number);
+                        self.pool.monitor().acknowledged(lane, number);
                     }
                     self.pool.release(connection);
                     // `None` if the lane has expired: it can no longer commit, but its history is lost.
@@ -580,7 +580,7 @@ impl Inner {
         let until = Instant::now() + self.pool.settings().wait_max;
         let mut attempts = 0;
         loop {
-            let connection = self.pool.take_for(super::reads::access_for(&query), until).await?;
+            let connection = self.pool.take(super::reads::access_for(&query), until).await?;
             let read = async {
                 match self.query_fast_path(&connection, &query).await? {
                     None => self.query_state_machine(&connection, &query).await,

@@ -39,7 +39,9 @@ pub(super) async fn run(monitor: Arc<PrimaryMonitor>, witness: Option<Arc<dyn Wi
         let Some(failover) = early_failover else { continue };
         let now = Instant::now();
         let lost = outage.filter(|(primary, standbys)| {
-            standbys.are_quiescent(now) && monitor.servers.lock().is_silent(&primary.endpoint, now)
+            standbys.are_quiescent(now)
+                && standbys.promoted().next().is_none()
+                && monitor.servers.lock().is_silent(&primary.endpoint, now)
         });
         let Some((primary, standbys)) = lost else {
             failover.withdraw().await;

@@ -8,8 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_disk::Clock;
-use cairn_types::Incarnation;
-use cairn_types::ids::ZONE_COUNT;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -20,7 +18,7 @@ use super::primary_monitor::{HEARTBEAT_INTERVAL, PrimaryMonitor, poll_until};
 use super::probes;
 use super::settings::{PostgresSettings, Primary};
 use super::standbys::Standbys;
-use crate::{CatalogError, CatalogResult, ConfirmedSettings};
+use crate::{CatalogError, CatalogResult};
 
 /// The delay before a failed connection attempt is retried.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
@@ -75,11 +73,6 @@ impl Pool {
         Self { settings, monitor, idle: Mutex::default(), free }
     }
 
-    /// The verified primary (P4).
-    pub(super) fn verified_primary(&self) -> Option<Arc<Primary>> {
-        self.monitor.verified_primary()
-    }
-
     /// Awaits a response, and accepts it only if the server's lease is still valid afterwards (P4,
     /// [`PrimaryMonitor::under_lease`]), or the standbys are still unchanged (P6). Every request must go through here. The
     /// timeout is needed because heartbeats use other connections and do not detect that this one is dead.
@@ -116,32 +109,12 @@ impl Pool {
         &self.monitor
     }
 
-    /// Records a commit that a verified primary acknowledged (P5).
-    pub(super) fn acknowledged(&self, lane: i64, number: i64) {
-        self.monitor.acknowledged(lane, number);
-    }
-
-    /// The settings epoch from the last heartbeat (R3).
-    pub(super) fn confirmed_settings(&self) -> Option<ConfirmedSettings> {
-        self.monitor.confirmed_settings()
-    }
-
-    /// The zones' incarnations from the last heartbeat. They may be stale, so commits check them again.
-    pub(super) fn incarnations(&self) -> Option<[Incarnation; ZONE_COUNT]> {
-        self.monitor.incarnations()
-    }
-
     pub(super) fn settings(&self) -> &PostgresSettings {
         &self.settings
     }
 
-    /// Waits for a verified primary and returns a connection to it.
-    pub(super) async fn take(&self, for_writing: bool, until: Instant) -> CatalogResult<PooledConnection> {
-        self.take_for(if for_writing { Access::Write } else { Access::ReadPrimary }, until).await
-    }
-
     /// Waits for a server that allows this access, and returns a connection to it.
-    pub(super) async fn take_for(&self, access: Access, until: Instant) -> CatalogResult<PooledConnection> {
+    pub(super) async fn take(&self, access: Access, until: Instant) -> CatalogResult<PooledConnection> {
         let for_writing = access == Access::Write;
         let readable_standbys = || if access == Access::Read { self.monitor.readable_standbys() } else { None };
         loop {

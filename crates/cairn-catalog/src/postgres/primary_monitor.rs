@@ -69,6 +69,8 @@ struct Beat {
     time: CatalogTime,
     /// `None` if some gateway's lease may not follow P6 and P7: replication is waived, or 0.1.0 is not locked out.
     membership: Option<Membership>,
+    /// A probe has found the server's successor. That ends the lease, but P6 still needs the membership.
+    is_revoked: bool,
 }
 
 impl Beat {
@@ -77,7 +79,7 @@ impl Beat {
     }
 
     fn has_lease(&self) -> bool {
-        self.sent.elapsed() < LEASE_DURATION
+        !self.is_revoked && self.sent.elapsed() < LEASE_DURATION
     }
 }
 
@@ -254,7 +256,7 @@ impl PrimaryMonitor {
         let (epoch, time) = (unsigned(row.get(5)), CatalogTime(time_ms));
         self.observe(&primary.endpoint, Some(primary.instance));
         let writes_from = self.writes_from(primary, age, sent);
-        let beat = Beat { sent, primary: primary.clone(), writes_from, incarnations, epoch, time, membership };
+        let beat = Beat { sent, primary: primary.clone(), writes_from, incarnations, epoch, time, membership, is_revoked: false };
         if !self.grant(&beat, is_required)? {
             // While this gateway had no lease, others may have read from the standbys (P6) or fenced this server (P7).
             futures::try_join!(await_delayed_commits(connection), ask_witness(settings, primary))?;
@@ -274,7 +276,7 @@ impl PrimaryMonitor {
                 result = Err(Failure::Unreachable("another server is on a later timeline".to_owned()));
             } else if only_to_renew && !last.as_ref().is_some_and(|last| last.is_of(beat.primary.instance)) {
                 result = Ok(false);
-            } else if last.as_ref().is_none_or(|last| last.sent <= beat.sent) {
+            } else if last.as_ref().is_none_or(|last| last.is_revoked || last.sent <= beat.sent) {
                 *last = Some(beat.clone());
                 return true;
             }
@@ -293,7 +295,13 @@ impl PrimaryMonitor {
         let beat = self.last.borrow().as_ref().filter(|beat| beat.sent.elapsed() >= overdue).cloned()?;
         let membership = beat.membership.filter(|_| !self.has_no_standby.load(Ordering::Acquire))?;
         let standbys = self.servers.lock().standbys(&beat.primary, membership, beat.sent)?;
-        Some(((*beat.primary).clone(), standbys))
+        // A successor that is none of these standbys may be committing.
+        (!beat.is_revoked || standbys.promoted().next().is_some()).then(|| ((*beat.primary).clone(), standbys))
+    }
+
+    /// Whether a primary is on a later timeline than the last heartbeat.
+    pub(super) fn is_successor(&self, instance: ServerInstance) -> bool {
+        self.last.borrow().as_ref().is_some_and(|beat| beat.primary.instance.timeline < instance.timeline)
     }
 
     /// The standby that serves reads now, and all standbys, which must be unchanged after each read (P6).
@@ -355,12 +363,12 @@ impl PrimaryMonitor {
             }
         }
         self.last.send_if_modified(|beat| {
-            let is_replaced = beat.as_ref().is_some_and(|beat| self.is_replaced(&beat.primary));
-            if is_replaced {
-                tracing::error!(?found, "another server of the catalog database is primary on the same or a later timeline");
-                *beat = None;
-            }
-            is_replaced
+            let Some(beat) = beat.as_mut().filter(|beat| !beat.is_revoked && self.is_replaced(&beat.primary)) else {
+                return false;
+            };
+            tracing::error!(?found, "another server of the catalog database is primary on the same or a later timeline");
+            beat.is_revoked = true;
+            true
         });
     }
 

@@ -69,9 +69,13 @@ async fn probe_server(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, 
         };
         match timeout(LEASE_DURATION, probe).await {
             Ok(Ok((row, link))) => {
-                let standby = standby_status(&row).map(|status| (status, link.clone()));
-                monitor.servers.lock().responded(endpoint, standby, Instant::now());
                 monitor.observe(endpoint, Some(ServerInstance::of(&row)).filter(ServerInstance::is_primary));
+                let status = match standby_status(&row) {
+                    Some(status) if !status.is_promoted => Some(status),
+                    Some(_) if monitor.is_successor(ServerInstance::of(&row)) => readable_status(&link).await,
+                    _ => None,
+                };
+                monitor.servers.lock().responded(endpoint, status.map(|status| (status, link.clone())), Instant::now());
                 cached = Some(link);
             }
             Ok(Err(error)) if error.as_db_error().is_some() => monitor.servers.lock().responded(endpoint, None, Instant::now()),
@@ -82,19 +86,30 @@ async fn probe_server(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, 
 }
 
 /// A standby has no receive position until it has replayed its local WAL and started streaming. That position then starts at the
-/// beginning of a segment, below the replay position.
+/// beginning of a segment, below the replay position. A promotion freezes both positions.
 fn standby_status(row: &Row) -> Option<StandbyStatus> {
     let instance = ServerInstance::of(row);
     let (received, replayed) = (row.get::<_, Option<Lsn>>(3)?, row.get::<_, Option<Lsn>>(4)?);
-    (!instance.is_primary()).then_some(StandbyStatus { instance, received: received.max(replayed), replayed })
+    let is_promoted = instance.is_primary();
+    Some(StandbyStatus { instance: instance.as_standby(), received: received.max(replayed), replayed, is_promoted })
 }
 
-/// Queries all standbys again. Returns whether none has moved or been promoted, and no upgrade has locked this gateway out (U2).
+/// Queries a server's status. Returns `None` if an upgrade has locked this gateway out (U2), or if the server was promoted and
+/// shows a heartbeat. The first heartbeat records the timeline, and is visible before any gateway has a lease.
+async fn readable_status(link: &Link) -> Option<StandbyStatus> {
+    let query = format!(
+        "SELECT s.* FROM fence, (SELECT {INSTANCE}, {POSITIONS}) s (system, timeline) WHERE format <= {} \
+         AND NOT EXISTS (SELECT FROM timelines t WHERE t.system = s.system AND t.timeline = s.timeline)",
+        StoreFormat::CURRENT
+    );
+    standby_status(&timeout(LEASE_DURATION, link.client().query_typed_one(&query, &[])).await.ok()?.ok()?)
+}
+
+/// Queries all standbys again. Returns whether all are still readable, and none has moved or been promoted since its probe.
 pub(super) async fn are_unchanged(standbys: &Standbys<Link>) -> bool {
-    let query = format!("SELECT {INSTANCE}, {POSITIONS} FROM fence WHERE format <= {}", StoreFormat::CURRENT);
-    let rows = try_join_all(standbys.all.iter().map(|standby| standby.link.client().query_typed_one(&query, &[])));
-    let Ok(Ok(rows)) = timeout(LEASE_DURATION, rows).await else { return false };
-    rows.iter().zip(&standbys.all).all(|(row, before)| {
-        standby_status(row).is_some_and(|now| (now.instance, now.received) == (before.status.instance, before.status.received))
-    })
+    let state = |status: StandbyStatus| (status.instance, status.received, status.is_promoted);
+    let checks = standbys.all.iter().map(|before| async move {
+        readable_status(&before.link).await.filter(|now| state(*now) == state(before.status)).ok_or(())
+    });
+    try_join_all(checks).await.is_ok()
 }

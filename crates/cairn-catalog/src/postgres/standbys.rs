@@ -29,6 +29,8 @@ pub(super) struct StandbyStatus {
     pub received: Lsn,
     /// The end of the WAL that queries see.
     pub replayed: Lsn,
+    /// It is a primary that has committed no heartbeat yet, so its catalog is still the one that it replayed.
+    pub is_promoted: bool,
 }
 
 /// The standbys that a primary reported with a heartbeat.
@@ -90,7 +92,7 @@ impl<Link: Clone> Servers<Link> {
         self.all.remove(endpoint);
     }
 
-    /// Records a response to a probe. `standby` is `None` for a primary, an error or a standby that has not streamed yet.
+    /// Records a response to a probe. `standby` is `None` for a primary in use, an error or a standby that has not streamed yet.
     pub(super) fn responded(&mut self, endpoint: &Endpoint, standby: Option<(StandbyStatus, Link)>, now: Instant) {
         let Some(server) = self.all.get_mut(endpoint) else { return };
         (server.responded, server.is_current) = (now, standby.is_some());
@@ -155,12 +157,18 @@ impl<Link> Standbys<Link> {
     /// The standby that serves reads, under the same condition.
     pub(super) fn reader(&self, now: Instant) -> Option<&Standby<Link>> {
         let first = self.all.first()?;
-        (self.are_quiescent(now) && first.status.replayed == first.status.received && self.at_risk().is_none()).then_some(first)
+        let mut must_have_all = self.promoted().chain([first]);
+        let is_replayed = must_have_all.all(|standby| standby.status.replayed == first.status.received);
+        (self.are_quiescent(now) && is_replayed && self.at_risk().is_none()).then_some(first)
+    }
+
+    pub(super) fn promoted(&self) -> impl Iterator<Item = &Standby<Link>> {
+        self.all.iter().filter(|standby| standby.status.is_promoted)
     }
 
     /// The position that reads wait for the witness to confirm as durable.
     pub(super) fn awaiting_witness(&self) -> Option<Lsn> {
-        self.at_risk().filter(|_| self.is_any_sufficient)
+        self.at_risk().filter(|_| self.is_any_sufficient && self.promoted().next().is_none())
     }
 
     /// The highest position, if the next primary may lack it.

@@ -215,6 +215,27 @@ async fn standbys_serve_reads_only_while_nothing_commits() {
     assert_waits(&mut cluster.read("first"), "another gateway uses the primary").await;
 }
 
+/// P6, P7: the other standby never follows the new primary, so only the new primary can show that it is in use.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
+async fn reads_continue_after_a_promotion_until_the_first_heartbeat() {
+    let cluster = Cluster::start(2).await;
+    cluster.primary.crash();
+    assert_found(cluster.read("first")).await;
+    cluster.manager.refuses_leases.store(true, Ordering::SeqCst);
+    let promoted = &cluster.standbys[0];
+    let observer = promoted.connect().await;
+    observer.batch_execute("SELECT pg_promote()").await.expect("a promotion");
+    assert_found(cluster.read("first")).await;
+    let releases = cluster.manager.releases.load(Ordering::SeqCst);
+
+    promoted.set(&observer, "synchronous_standby_names", "").await;
+    let other = gateway(promoted.settings("catalog"));
+    current(&other, cluster.bucket, "first").await.expect("a read from the new primary");
+    assert_waits(&mut cluster.read("first"), "another gateway uses the new primary").await;
+    assert_eq!(cluster.manager.releases.load(Ordering::SeqCst), releases, "the failover is over");
+}
+
 /// P6, P7, U2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]

@@ -13,7 +13,16 @@ fn monitor() -> Arc<PrimaryMonitor> {
 
 fn beat(sent: Instant, instance: ServerInstance) -> Beat {
     let time = CatalogTime(0);
-    Beat { sent, primary: primary("a", instance), writes_from: sent, incarnations: None, epoch: 0, time, membership: None }
+    Beat {
+        sent,
+        primary: primary("a", instance),
+        writes_from: sent,
+        incarnations: None,
+        epoch: 0,
+        time,
+        membership: None,
+        is_revoked: false,
+    }
 }
 
 fn grant_lease(monitor: &PrimaryMonitor, sent: Instant, instance: ServerInstance) {

@@ -7,7 +7,12 @@ fn endpoint(host: &str) -> Endpoint {
 }
 
 fn at(process: i64, received: Lsn) -> StandbyStatus {
-    StandbyStatus { instance: ServerInstance { system: 1, timeline: 0, started_us: process }, received, replayed: received }
+    StandbyStatus {
+        instance: ServerInstance { system: 1, timeline: 0, started_us: process },
+        received,
+        replayed: received,
+        is_promoted: false,
+    }
 }
 
 /// The primary `p` and the standbys `a` and `b`, right after the last heartbeat.
@@ -110,7 +115,7 @@ fn every_possible_member_of_a_commit_quorum_must_respond() {
     };
     assert!(!is_refused_after(&|_| {}));
     assert!(is_refused_after(&|cluster| cluster.servers.did_not_respond(&endpoint("b"))));
-    assert!(is_refused_after(&|cluster| cluster.servers.responded(&endpoint("b"), None, cluster.now)), "b was promoted");
+    assert!(is_refused_after(&|cluster| cluster.servers.responded(&endpoint("b"), None, cluster.now)), "b is a primary in use");
     assert!(is_refused_after(&|cluster| cluster.servers.add(endpoint("c"), cluster.now)), "c has never responded");
     assert!(is_refused_after(&|cluster| cluster.membership.connected = 3), "the connection string omits a standby");
     let only_one = |cluster: &mut Cluster| {
@@ -123,4 +128,16 @@ fn every_possible_member_of_a_commit_quorum_must_respond() {
         cluster.heartbeat = cluster.now;
     };
     assert!(is_refused_after(&two_addresses), "both addresses lead to one server");
+}
+
+/// P6.
+#[test]
+fn reads_outlast_a_promotion_only_if_the_new_primary_has_everything() {
+    let promoted = |status| StandbyStatus { is_promoted: true, ..status };
+    for (statuses, reader) in [([at(2, 20), promoted(at(3, 30))], Some("b")), ([promoted(at(2, 20)), at(3, 30)], None)] {
+        let mut cluster = Cluster::quiescent_at([at(2, 20), at(3, 30)]);
+        cluster.servers.mark_durable(PRIMARY, 30);
+        cluster.probe(1, statuses);
+        assert_eq!(cluster.reader().as_deref(), reader);
+    }
 }
