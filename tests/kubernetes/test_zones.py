@@ -16,6 +16,7 @@ from commands import (
     NAMESPACE,
     REPOSITORY,
     STATE,
+    ZONES,
     apply,
     get,
     is_ready,
@@ -33,11 +34,11 @@ from node import Node
 from scenario import Scenario, admin, node_of, primary
 
 
-def documented(page: str, block: str) -> None:
+def documented(page: str, block: str, variables: str = "") -> None:
     """Runs a marked block of a page in docs."""
     found = re.search(f"<!-- run: {block} -->\n```sh\n(.*?)```", (REPOSITORY / "docs" / page).read_text(), re.DOTALL)
     assert found, f"{page} has no block {block!r}"
-    shell(f"cd {STATE}; RELEASE=cairn NAMESPACE={NAMESPACE} CHART={release.CHART}\n{found[1]}")
+    shell(f"cd {STATE}; RELEASE=cairn NAMESPACE={NAMESPACE} CHART={release.CHART} {variables}\n{found[1]}")
 
 
 def instance_manager(pod: Any) -> int:
@@ -53,15 +54,23 @@ class Zones(Scenario):
         self.write()
         time.sleep(5)
 
-    def test_kill(self) -> None:
-        node = node_of(primary())
-        with self.under_load("kill the primary's node", node):
+    def kill(self, node: Node) -> None:
+        with self.under_load(f"kill {node.name} ({'primary' if node_of(primary()) == node else 'standby'})", node):
             node.kill()
             try:
                 wait_for("Kubernetes to notice", lambda: not is_ready(get(f"node/{node.name}")))
                 self.wait_for_writes_without(node)
             finally:
                 node.start()
+
+    def test_kill_geneva(self) -> None:
+        self.kill(Node("geneva"))
+
+    def test_kill_gland(self) -> None:
+        self.kill(Node("gland"))
+
+    def test_kill_lucerne(self) -> None:
+        self.kill(Node("lucerne"))
 
     def test_partition(self) -> None:
         node = node_of(primary())
@@ -89,6 +98,17 @@ class Zones(Scenario):
                 self.write()
             finally:
                 os.kill(pid, signal.SIGCONT)
+
+    def test_drain(self) -> None:
+        with self.under_load("drain each node"):
+            for zone in ZONES:
+                try:
+                    documented("operations/kubernetes.md", "drain a node", f"NODE={zone}")
+                    report(f"{zone} is drained")
+                    self.write()
+                finally:
+                    kubectl(f"uncordon {zone}")
+                release.wait_until_ready()
 
     def back_up(self) -> None:
         """Takes the Backup `nightly` with barman-cloud, into a second store outside the nodes."""

@@ -162,7 +162,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "pods-zones",
-        what: "on three Kubernetes nodes, CloudNativePG's primary is killed, cut off and hung under load, and restored",
+        what: "three Kubernetes nodes with CloudNativePG are killed, cut off and drained under load; the catalog is restored",
         when: When::Long,
         needs: e2e::pods::THREE_NODES,
         load: Load::Exclusive,

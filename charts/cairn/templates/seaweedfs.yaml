@@ -181,6 +181,9 @@ metadata:
 spec:
   # One budget covers all zones, so evictions disrupt one zone at a time.
   maxUnavailable: 1
+  # An eviction makes the zone's master unready, or its volume servers. With node-local volumes they stay unready until the node
+  # returns, and would block its drain.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {{- include "cairn.selector" (dict "root" . "component" "seaweedfs") | nindent 6 }}
 {{- end }}
