@@ -41,6 +41,15 @@ impl CustomerKey {
     }
 }
 
+/// The key schedule of a wrapping key.
+pub(super) struct WrappingCipher(LessSafeKey);
+
+impl WrappingCipher {
+    pub(super) fn new(key: &[u8; KEY_LENGTH]) -> StoreResult<Self> {
+        cipher(&AES_256_GCM_SIV, key).map(Self)
+    }
+}
+
 /// What wraps a data key.
 #[derive(Clone, Copy)]
 pub enum WrappingKey<'a> {
@@ -93,7 +102,9 @@ impl DataKey {
     pub async fn open(record: &ObjectEncryptionRecord, with: WrappingKey<'_>) -> StoreResult<Self> {
         match with {
             WrappingKey::Managed(service) => service.unwrap_key(record).await,
-            WrappingKey::Customer(key) => Self::unwrap_with(&key.0, record)?.ok_or(StoreError::Key(KeyRefusal::WrongCustomerKey)),
+            WrappingKey::Customer(key) => {
+                Self::unwrap_with(&WrappingCipher::new(&key.0)?, record).ok_or(StoreError::Key(KeyRefusal::WrongCustomerKey))
+            }
         }
     }
 
@@ -101,7 +112,7 @@ impl DataKey {
     pub async fn wrap(&self, mode: EncryptionMode, with: WrappingKey<'_>) -> StoreResult<ObjectEncryptionRecord> {
         let WrappedKey { key_version, bytes } = match (with, &mode) {
             (WrappingKey::Customer(key), EncryptionMode::Customer) => {
-                WrappedKey { key_version: [0; 8], bytes: self.wrap_with(&key.0, &mode)? }
+                WrappedKey { key_version: [0; 8], bytes: self.wrap_with(&WrappingCipher::new(&key.0)?, &mode)? }
             }
             (WrappingKey::Managed(service), EncryptionMode::Store | EncryptionMode::Kms { .. }) => {
                 service.wrap_key(&mode, self).await?
@@ -169,26 +180,23 @@ impl DataKey {
         context.sign()
     }
 
-    pub(super) fn wrap_with(&self, wrapping_key: &[u8; KEY_LENGTH], mode: &EncryptionMode) -> StoreResult<Bytes> {
+    pub(super) fn wrap_with(&self, cipher: &WrappingCipher, mode: &EncryptionMode) -> StoreResult<Bytes> {
         let nonce: [u8; NONCE_LEN] = random()?;
         let mut key = self.key.clone();
-        let tag = cipher(&AES_256_GCM_SIV, wrapping_key)?
+        let tag = cipher
+            .0
             .seal_in_place_separate_tag(Nonce::assume_unique_for_key(nonce), associated_data(mode), key.as_mut_slice())
             .map_err(cipher_failure)?;
         Ok([nonce.as_slice(), key.as_slice(), tag.as_ref()].concat().into())
     }
 
     /// Returns `None` if the wrapping key is wrong or the record was altered.
-    pub(super) fn unwrap_with(wrapping_key: &[u8; KEY_LENGTH], record: &ObjectEncryptionRecord) -> StoreResult<Option<Self>> {
-        let Some((nonce, sealed)) = record.wrapped_key.split_first_chunk::<NONCE_LEN>() else { return Ok(None) };
+    pub(super) fn unwrap_with(cipher: &WrappingCipher, record: &ObjectEncryptionRecord) -> Option<Self> {
+        let (nonce, sealed) = record.wrapped_key.split_first_chunk::<NONCE_LEN>()?;
         let mut sealed = Zeroizing::new(sealed.to_vec());
-        let opened = cipher(&AES_256_GCM_SIV, wrapping_key)?.open_in_place(
-            Nonce::assume_unique_for_key(*nonce),
-            associated_data(&record.mode),
-            &mut sealed,
-        );
+        let opened = cipher.0.open_in_place(Nonce::assume_unique_for_key(*nonce), associated_data(&record.mode), &mut sealed);
         let key = opened.ok().and_then(|key| <[u8; KEY_LENGTH]>::try_from(&*key).ok());
-        Ok(key.map(|key| Self { key: Zeroizing::new(key), seals_digests: seals_digests(&record.mode) }))
+        key.map(|key| Self { key: Zeroizing::new(key), seals_digests: seals_digests(&record.mode) })
     }
 }
 

@@ -3,12 +3,17 @@
 //! Each is one [`KeyRecord`] in the first database's store settings. The store key has the empty name, and a named key has
 //! `TENANT-ID/NAME`.
 
+use std::sync::Arc;
+
 use cairn_catalog::StoreSettingName;
 use cairn_types::TenantId;
+use cairn_types::codec::Record as _;
 use cairn_types::records::{KeyRecord, KeyVersion, OfStore, Registered};
 use futures::future::BoxFuture;
 use zeroize::Zeroizing;
 
+use super::data_key::WrappingCipher;
+use super::key_cache::OpenKey;
 use super::{DataKey, EncryptionMode, KEY_LENGTH, KeyRefusal, KeyService, ObjectEncryptionRecord, WrappedKey, random};
 use crate::administration::{AdministrationError, AdministrationResult};
 use crate::api::{Page, SettingCondition, StoreError, StoreResult, StoreSettings};
@@ -149,24 +154,25 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the id and material of one version of the key that `mode` selects, or of its newest version.
-    async fn key_version(
-        &self,
-        mode: &EncryptionMode,
-        id: Option<[u8; 8]>,
-    ) -> StoreResult<([u8; 8], Zeroizing<[u8; KEY_LENGTH]>)> {
+    /// Returns one version of the key that `mode` selects, or its newest version.
+    async fn key_version(&self, mode: &EncryptionMode, id: Option<[u8; 8]>) -> StoreResult<Arc<OpenKey>> {
         let (setting, name) = match mode {
             EncryptionMode::Kms { tenant, key: Some(name), .. } => (setting_name(*tenant, name), name.as_str()),
             _ => (STORE_KEY.to_owned(), ""),
         };
+        let mut stored = self.settings.store_setting(&self.core, KeyRecord::KIND, &setting).await?;
+        let (cache, selector) = (&self.settings.managed_keys, (setting.clone(), id));
+        if let Some(key) = stored.as_ref().and_then(|stored| cache.get(&selector, stored, &self.settings.key_ring())) {
+            return Ok(key);
+        }
         let select = |record: &KeyRecord| record.versions.iter().rposition(|version| id.is_none_or(|id| id == version.id));
-        let mut found: Option<KeyRecord> = self.setting(&setting).await?;
+        let mut found = stored.as_ref().map(KeyRecord::decode).transpose()?;
         if found.as_ref().and_then(select).is_none() {
             if setting == STORE_KEY && id.is_none() {
                 self.ensure_store_key().await?;
             }
             // Another gateway may have created the version within the lifetime of the cache.
-            found = self.current_setting(&setting).await?;
+            (found, stored) = (self.current_setting(&setting).await?, None);
         }
         let lost = || StoreError::Corrupt("the catalog lacks the key version that encrypts the object".to_owned());
         let record = match found {
@@ -176,7 +182,13 @@ impl Store {
             Some(record) => record,
         };
         let version = select(&record).and_then(|index| record.versions.get(index)).ok_or_else(lost)?;
-        Ok((version.id, material(&self.settings.key_ring(), &setting, version).map_err(unusable)?))
+        let ring = self.settings.key_ring();
+        let material = material(&ring, &setting, version).map_err(unusable)?;
+        let key = Arc::new(OpenKey { id: version.id, cipher: WrappingCipher::new(&material)? });
+        if let Some(stored) = stored {
+            cache.put(selector, stored, &ring, Arc::clone(&key));
+        }
+        Ok(key)
     }
 
     /// Creates a named key. Errors: [`AdministrationError::Invalid`], [`AdministrationError::Exists`].
@@ -246,15 +258,16 @@ impl Store {
 impl KeyService for Store {
     fn wrap_key<'a>(&'a self, mode: &'a EncryptionMode, data_key: &'a DataKey) -> BoxFuture<'a, StoreResult<WrappedKey>> {
         Box::pin(async move {
-            let (key_version, key) = self.key_version(mode, None).await?;
-            Ok(WrappedKey { key_version, bytes: data_key.wrap_with(&key, mode)? })
+            let key = self.key_version(mode, None).await?;
+            Ok(WrappedKey { key_version: key.id, bytes: data_key.wrap_with(&key.cipher, mode)? })
         })
     }
 
     fn unwrap_key<'a>(&'a self, record: &'a ObjectEncryptionRecord) -> BoxFuture<'a, StoreResult<DataKey>> {
         Box::pin(async move {
-            let (_, key) = self.key_version(&record.mode, Some(record.key_version)).await?;
-            DataKey::unwrap_with(&key, record)?.ok_or_else(|| StoreError::Corrupt("a data key failed authentication".to_owned()))
+            let key = self.key_version(&record.mode, Some(record.key_version)).await?;
+            DataKey::unwrap_with(&key.cipher, record)
+                .ok_or_else(|| StoreError::Corrupt("a data key failed authentication".to_owned()))
         })
     }
 }

@@ -9,6 +9,7 @@
 
 mod data_key;
 pub(crate) mod frames;
+pub(crate) mod key_cache;
 pub(crate) mod managed_keys;
 pub(crate) mod master_keys;
 

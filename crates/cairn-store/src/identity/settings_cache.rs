@@ -27,6 +27,7 @@ use crate::api::{AccessKey, Bucket, Kind, StoreError, StoreResult};
 use crate::config::SettingsConfig;
 use crate::convert;
 use crate::core::Core;
+use crate::encryption::key_cache::KeyCache;
 use crate::secrets::KeyRing;
 
 /// The catalog's latest confirmation.
@@ -59,7 +60,7 @@ struct Entry<T> {
     value: T,
 }
 
-pub(super) fn cache<Key: Hash + Eq, Value>(count_max: usize) -> LruCache<Key, Value> {
+pub(crate) fn cache<Key: Hash + Eq, Value>(count_max: usize) -> LruCache<Key, Value> {
     // `LruCache::new` would allocate the whole capacity at once.
     let mut cache = LruCache::unbounded();
     cache.resize(NonZeroUsize::new(count_max).unwrap_or(NonZeroUsize::MIN));
@@ -88,6 +89,7 @@ pub(crate) struct SettingsCache {
     state: Mutex<State>,
     refreshing: tokio::sync::Mutex<()>,
     keys: Mutex<Arc<KeyRing>>,
+    pub(crate) managed_keys: KeyCache,
     pub(super) credentials: CredentialState,
 }
 
@@ -109,6 +111,7 @@ impl SettingsCache {
             state: Mutex::new(state),
             refreshing: tokio::sync::Mutex::new(()),
             keys: Mutex::new(Arc::new(keys)),
+            managed_keys: KeyCache::new(),
             credentials: CredentialState::default(),
         }
     }
