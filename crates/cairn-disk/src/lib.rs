@@ -99,6 +99,10 @@ pub trait File: Send + Sync {
     fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'_, io::Result<Bytes>>;
     /// Writes all pieces in order, starting at `offset`.
     fn write_at<'a>(&'a self, offset: u64, pieces: &'a [Bytes]) -> BoxFuture<'a, io::Result<()>>;
+    /// Like [`File::write_at`], but bypasses the page cache where that is possible. The data still needs a sync.
+    fn write_direct_at<'a>(&'a self, offset: u64, pieces: &'a [Bytes]) -> BoxFuture<'a, io::Result<()>> {
+        self.write_at(offset, pieces)
+    }
     /// Makes written data and the file's length durable (`fdatasync`).
     fn sync_data(&self) -> BoxFuture<'_, io::Result<()>>;
     /// Truncates the file or extends it with zeros.

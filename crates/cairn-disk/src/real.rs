@@ -1,5 +1,6 @@
 //! [`Disk`] on the real file system.
 
+mod direct;
 mod read_buffers;
 
 use std::fs::{self, OpenOptions};
@@ -174,6 +175,18 @@ impl File for RealFile {
                 }
             }
             Ok(())
+        })
+    }
+
+    fn write_direct_at<'a>(&'a self, offset: u64, pieces: &'a [Bytes]) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async move {
+            match direct::reopen(&self.file).map(|direct| direct::write(&direct, offset, pieces)) {
+                // The range is not aligned to the device's blocks.
+                Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => {}
+                Some(result) => return result,
+                None => {}
+            }
+            self.write_at(offset, pieces).await
         })
     }
 

@@ -235,7 +235,7 @@ impl ChunkShape {
             let (mut at, mut checksum) = (0, 0);
             while at < length {
                 let run = runs.next(length - at).ok_or(FrameError::Corrupt { index })?;
-                checksum = crc32c::crc32c_append(checksum, &run);
+                checksum = crate::crc::append(checksum, &run);
                 let within = |end: u64| usize::try_from(end).unwrap_or(usize::MAX).clamp(at, at + run.len()) - at;
                 let (from, to) = (within(wanted.start), within(wanted.end));
                 if from < to {
@@ -341,7 +341,7 @@ impl ChunkEncoder {
                 self.close_frame(false);
             }
             let part = taken.split_to((FRAME_DATA_LENGTH - self.frame_fill).min(taken.len()));
-            self.frame_checksum = crc32c::crc32c_append(self.frame_checksum, &part);
+            self.frame_checksum = crate::crc::append(self.frame_checksum, &part);
             self.frame_fill += part.len();
             self.data_length += part.len();
             if part.len() < PIECE_LENGTH_MIN {
@@ -391,7 +391,7 @@ fn crc_tag(data_checksum: u32, kind: FrameKind, id: ChunkId, index: u32, length:
     binding[22..26].copy_from_slice(&index.to_be_bytes());
     binding[26..30].copy_from_slice(&length.to_be_bytes());
     binding[30] = u8::from(last);
-    crc32c::crc32c_append(data_checksum, &binding).to_le_bytes()
+    crate::crc::append(data_checksum, &binding).to_le_bytes()
 }
 
 /// Fuzz target: interprets the input as a shape, a range and stored bytes. Panics only if a guarantee is violated.

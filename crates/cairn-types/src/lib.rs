@@ -6,6 +6,7 @@
 mod backoff;
 pub mod codec;
 mod condition;
+pub mod crc;
 mod format;
 pub mod frame;
 pub mod ids;

@@ -261,7 +261,7 @@ impl EmbeddedZone {
             return Err(ZoneError::Refused(format!("a chunk of {length} bytes exceeds the limit of {longest}")));
         };
         let permit = self.queue_permits.clone().acquire_many_owned(payload_length).await.map_err(|_| closed())?;
-        let payload_crc = pieces.iter().fold(0, |crc, piece| crc32c::crc32c_append(crc, piece));
+        let payload_crc = cairn_types::crc::of_pieces(&pieces);
         let (response, receiver) = oneshot::channel();
         let request = Request { session, id, pieces, payload_length, payload_crc, purpose, response, _permit: permit };
         senders.requests.send(request).await.map_err(|_| closed())?;

@@ -1,6 +1,6 @@
 //! The writer: a single worker that appends records with group commit.
 //!
-//! It takes a bounded batch from the queue and appends it in one vectored write without copying payloads. It then syncs once,
+//! It takes a bounded batch from the queue and appends it in one operation. It then syncs once,
 //! checks that the zone is still present (L6), and responds to all callers. The next batch accumulates during the sync, so a lone
 //! request never waits for others. A batch goes to one file, and the next file starts only after the previous one is durable. A
 //! generation's base position therefore covers everything before it.
@@ -24,6 +24,8 @@ use crate::{Placed, ZoneError};
 
 /// On a nearly full disk, the segment size is halved only while it leaves this many bytes after the first record.
 const SMALL_SEGMENT_EXTRA_BYTES: u64 = 1024 * 1024;
+/// A batch with a chunk of this size bypasses the page cache. Smaller objects are more likely to be read soon.
+const DIRECT_CHUNK_BYTES_MIN: u32 = 1024 * 1024;
 
 /// Why a chunk is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -324,7 +326,9 @@ async fn append(shared: &Shared, active: &mut Active, batch: &[Request]) -> Resu
         entries.push(super::scan::entry_of(&header, RecordState::Live));
         offset += request.record_bytes();
     }
-    if let Err(error) = active.file.write_at(start, &pieces).await {
+    let is_direct = batch.iter().any(|request| request.payload_length >= DIRECT_CHUNK_BYTES_MIN);
+    let write = if is_direct { active.file.write_direct_at(start, &pieces) } else { active.file.write_at(start, &pieces) };
+    if let Err(error) = write.await {
         return Err(if is_full(&error) {
             // A partial write lies after the last record, and sealing truncates it.
             ZoneError::Full(format!("writing to a segment: {error}"))

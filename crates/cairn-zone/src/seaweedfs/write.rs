@@ -52,7 +52,7 @@ impl Core {
         };
         let head = Head { store: self.store, zone: self.zone, incarnation: self.incarnation, session, id };
         let data: Vec<Bytes> = std::iter::once(head.encode()).chain(pieces).collect();
-        let crc = data.iter().fold(0, |crc, piece| crc32c::crc32c_append(crc, piece));
+        let crc = cairn_types::crc::of_pieces(&data);
         let deadline = Instant::now() + self.settings.write_timeout;
         let mut full = 0;
         loop {

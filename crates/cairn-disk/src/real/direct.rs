@@ -1,0 +1,78 @@
+//! Writes with `O_DIRECT`. Filling the page cache with three copies costs more CPU time than the rest of a large PUT.
+
+use std::cell::RefCell;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::FileExt as _;
+
+use bytes::Bytes;
+use rustix::fs::{FsWord, Mode, OFlags};
+
+/// ext4 and XFS. The same files also get buffered reads and writes, which these two keep coherent with direct writes.
+const FILE_SYSTEMS: [FsWord; 2] = [0xef53, 0x5846_5342];
+/// The alignment of the buffer in memory.
+const ALIGNMENT: usize = 4096;
+/// The size of one write.
+const BUFFER_BYTES: usize = 2 << 20;
+
+thread_local! {
+    static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_BYTES + ALIGNMENT]);
+}
+
+/// Opens the same file for direct writes, if its file system is suitable. Its path may lead to another file by now (L6).
+pub(super) fn reopen(file: &File) -> Option<File> {
+    rustix::fs::fstatfs(file).ok().filter(|statistics| FILE_SYSTEMS.contains(&statistics.f_type))?;
+    let flags = OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC;
+    rustix::fs::open(format!("/proc/self/fd/{}", file.as_raw_fd()), flags, Mode::empty()).ok().map(File::from)
+}
+
+/// Writes the pieces through an aligned buffer.
+pub(super) fn write(file: &File, mut offset: u64, pieces: &[Bytes]) -> io::Result<()> {
+    BUFFER.with_borrow_mut(|buffer| {
+        let start = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+        let (buffer, mut filled) = (&mut buffer[start..start + BUFFER_BYTES], 0);
+        for mut rest in pieces.iter().map(Bytes::as_ref) {
+            while !rest.is_empty() {
+                filled += io::Read::read(&mut rest, &mut buffer[filled..])?;
+                if filled == BUFFER_BYTES {
+                    file.write_all_at(buffer, offset)?;
+                    (offset, filled) = (offset + BUFFER_BYTES as u64, 0);
+                }
+            }
+        }
+        file.write_all_at(&buffer[..filled], offset)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Disk as _, OpenMode, RealDisk};
+
+    #[test]
+    fn aligned_writes_need_no_fallback_on_a_suitable_file_system() {
+        let file = tempfile::tempfile().unwrap();
+        let is_suitable = FILE_SYSTEMS.contains(&rustix::fs::fstatfs(&file).unwrap().f_type);
+        let written = reopen(&file).map(|direct| write(&direct, 4096, &[vec![1; 100].into(), vec![2; 3996].into()]).is_ok());
+        assert_eq!(written, is_suitable.then_some(true));
+    }
+
+    /// The unaligned ranges and the tmpfs take the fallback.
+    #[tokio::test]
+    async fn a_direct_write_replaces_exactly_its_range_in_cached_pages() {
+        let data: Bytes = (0..=250).collect::<Vec<u8>>().repeat(3 * BUFFER_BYTES / 251).into();
+        for parent in [std::env::temp_dir(), "/dev/shm".into()] {
+            for (offset, length) in [(0, BUFFER_BYTES), (4096, 2 * BUFFER_BYTES + 4096), (4096, BUFFER_BYTES + 1), (7, 4096)] {
+                let directory = tempfile::tempdir_in(&parent).unwrap();
+                let file = RealDisk.open(&directory.path().join("segment"), OpenMode::CreateNew).await.unwrap();
+                let mut expected = vec![255; data.len()];
+                file.write_at(0, &[expected.clone().into()]).await.unwrap();
+                let pieces: Vec<Bytes> = data[..length].chunks(65_540).map(|piece| data.slice_ref(piece)).collect();
+                file.write_direct_at(offset as u64, &pieces).await.unwrap();
+                expected[offset..offset + length].copy_from_slice(&data[..length]);
+                assert!(file.read_at(0, data.len() + 1).await.unwrap() == expected, "{length} bytes at {offset} in {parent:?}");
+            }
+        }
+    }
+}
