@@ -26,6 +26,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const ATTEMPTS_MAX: usize = 5;
 /// One assignment books at most this fraction of a volume. A fast writer renews its assignments more often instead.
 const BOOKINGS_PER_VOLUME_MIN: u64 = 128;
+/// Consecutive writes go to one volume up to this size, so that they share its syncs. A volume server syncs up to 4 MiB at once.
+const TURN_BYTES: u64 = 2 << 20;
 
 /// A volume to write to.
 #[derive(Debug, Clone)]
@@ -47,6 +49,8 @@ struct Ready {
 #[derive(Default)]
 struct State {
     ready: VecDeque<Ready>,
+    /// Bytes of the writes to the first volume in its current turn.
+    turn_bytes: u64,
     /// Bytes of the writes since the last renewal began.
     written_bytes: u64,
     avoided_volumes: HashMap<u32, Instant>,
@@ -63,7 +67,7 @@ enum Picked {
 }
 
 impl State {
-    /// Picks the next volume, round robin.
+    /// Picks a volume. They take turns of [`TURN_BYTES`].
     fn pick(&mut self, bytes: u64, now: Instant) -> Picked {
         for _ in 0..self.ready.len() {
             let Some(mut ready) = self.ready.pop_front() else { break };
@@ -72,7 +76,13 @@ impl State {
             ready.bytes_left = ready.bytes_left.saturating_sub(bytes);
             let fresh = !spent && now < ready.until;
             let assigned = ready.assigned.clone();
-            self.ready.push_back(ready);
+            self.turn_bytes += bytes;
+            if fresh && self.turn_bytes < TURN_BYTES {
+                self.ready.push_front(ready);
+            } else {
+                self.turn_bytes = 0;
+                self.ready.push_back(ready);
+            }
             if fresh {
                 return Picked::Fresh(assigned);
             }

@@ -188,8 +188,10 @@ impl Core {
 
     /// Syncs a volume's data and index on each server. Callers that arrive during a sync share the next one.
     ///
-    /// SeaweedFS has no sync call. `CopyFile` syncs both files before it sends one, so this requests a copy of 0 bytes. A failed
-    /// index sync appears only in SeaweedFS's log. A failed data sync is reported by `fsync=true`.
+    /// SeaweedFS has no sync call. `CopyFile` syncs both files before it sends one, so this requests 0 bytes of a file that does
+    /// not exist. For an existing file the server would allocate and clear a buffer of 2 MiB.
+    ///
+    /// A failed index sync appears only in SeaweedFS's log. A failed data sync is reported by `fsync=true`.
     pub async fn sync(&self, volume: u32, servers: &[Server]) -> Result<(), CallError> {
         futures::future::try_join_all(servers.iter().map(|server| self.sync_one(volume, server))).await.map(drop)
     }
@@ -223,7 +225,8 @@ impl Core {
         let covered = sync.asked.load(Ordering::SeqCst);
         let request = CopyFileRequest {
             volume_id: volume,
-            ext: ".idx".to_owned(),
+            ext: ".none".to_owned(),
+            ignore_source_file_not_found: true,
             compaction_revision: u32::MAX,
             stop_offset: 0,
             collection: self.collection.clone(),

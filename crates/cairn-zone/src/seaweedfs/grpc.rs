@@ -124,10 +124,8 @@ impl GrpcClient {
         if parts.status != StatusCode::OK {
             return Err(no_response(format!("not a gRPC endpoint: {}", parts.status)));
         }
-        // A call that fails immediately has its status in the headers.
-        if let Some(status) = status_of(&parts.headers) {
-            status?;
-        }
+        // A response without messages has its status in the headers.
+        let body = status_of(&parts.headers).transpose()?.is_none().then_some(body);
         Ok(ResponseStream { server: server.to_owned(), body, buffer: BytesMut::new(), response: std::marker::PhantomData })
     }
 }
@@ -146,7 +144,7 @@ fn made(connector: &Connector, idle_for: Duration) -> Client<Connector, Pieces> 
 /// A stream of response messages.
 pub struct ResponseStream<A> {
     server: String,
-    body: Incoming,
+    body: Option<Incoming>,
     buffer: BytesMut,
     response: std::marker::PhantomData<A>,
 }
@@ -159,7 +157,8 @@ impl<A: Message + Default> ResponseStream<A> {
             if let Some(message) = take_message(&mut self.buffer).map_err(|why| no_response(&why))? {
                 return A::decode(message).map(Some).map_err(|error| no_response(&error.to_string()));
             }
-            let Some(frame) = next_frame(&mut self.body).await else {
+            let Some(body) = &mut self.body else { return Ok(None) };
+            let Some(frame) = next_frame(body).await else {
                 return Err(no_response("the response ended without a status"));
             };
             match frame.map_err(|error| no_response(&described(&error)))?.into_data() {

@@ -282,6 +282,7 @@ impl Core {
         };
         replay.revisions.push(status.compaction_revision);
         let request = CopyFileRequest {
+            ignore_source_file_not_found: false,
             volume_id: volume,
             ext: ".idx".to_owned(),
             compaction_revision: status.compaction_revision,

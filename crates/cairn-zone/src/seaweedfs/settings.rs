@@ -97,8 +97,7 @@ pub struct Settings {
     pub chunk_bytes_wanted: usize,
     /// When volume indexes are synced. Default: before a write is acknowledged.
     pub index_sync: IndexSync,
-    /// Volumes written to concurrently. Default 3. Each volume syncs one batch at a time, so more volumes mean more parallel
-    /// syncs with fewer writes in each.
+    /// Volumes that take turns. Default 3. Each volume syncs one batch at a time, so large writes need several.
     pub volumes_in_use: usize,
     /// Maximum writes per assignment. Default 256, which keeps the master off the path of small writes.
     pub assign_count: u64,

@@ -248,6 +248,9 @@ pub struct CopyFileRequest {
     pub stop_offset: u64,
     #[prost(string, tag = "5")]
     pub collection: String,
+    /// A missing volume is an error even with this.
+    #[prost(bool, tag = "7")]
+    pub ignore_source_file_not_found: bool,
 }
 
 /// A piece of the file.

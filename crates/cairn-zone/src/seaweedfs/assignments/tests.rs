@@ -21,9 +21,9 @@ async fn volumes_rotate_until_their_assignment_is_used_up_or_expired() {
     let mut state = State::default();
     let now = Instant::now();
     assert_eq!(picked(&state.pick(1, now)), (0, false));
-    state.renew(vec![(7, vec![server("a")]), (8, vec![server("b")])], 100, &settings(), now);
-    let turns: Vec<u32> = (0..6).map(|_| picked(&state.pick(1, now)).0).collect();
-    assert_eq!(turns, [7, 8, 7, 8, 7, 8]);
+    state.renew(vec![(7, vec![server("a")]), (8, vec![server("b")])], u64::MAX, &settings(), now);
+    let turns = [1, TURN_BYTES, TURN_BYTES, 1, 1, 1].map(|bytes| picked(&state.pick(bytes, now)).0);
+    assert_eq!(turns, [7, 7, 8, 7, 8, 8], "small writes share a volume");
     assert!(!picked(&state.pick(1, now)).1, "used up: still writable, but due for renewal");
     state.renew(vec![(7, vec![server("a")]), (7, vec![server("a")])], 100, &settings(), now);
     assert_eq!((0..7).filter(|_| picked(&state.pick(1, now)).1).count(), 6, "named twice, good for twice as many");

@@ -551,7 +551,8 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
                 Err("not synced")
             } else {
                 state.note(format!("sync {}", request.volume_id));
-                Ok(CopyFileResponse::default().encode_to_vec())
+                let empty = Response::builder().header("grpc-status", "0").body(Frames(VecDeque::new()));
+                return Ok(empty.expect("a response"));
             }
         }
         ReadVolumeFileStatusRequest::PATH => {
