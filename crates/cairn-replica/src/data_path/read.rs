@@ -204,7 +204,7 @@ impl BlobReader {
         let chunk_length = u64::from(self.request.blob.chunk(ordinal)?.data_length);
         let replicator = &self.guard.0;
         let readers = replicator.readers.load(Ordering::Relaxed);
-        let most = sizing::read_data_length(replicator.config.read_memory, readers, self.fetched);
+        let most = sizing::read_data_length(replicator.config.read_memory, readers, self.fetched, self.unfetched);
         let furthest = (start + self.unfetched).min(chunk_length.max(start));
         // End pieces at frame boundaries, so that no frame is read twice.
         let most = start + most;

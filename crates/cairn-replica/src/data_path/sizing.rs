@@ -36,14 +36,15 @@ pub fn least_data_length(remaining: Option<u64>, chunks_left: usize) -> usize {
     usize::try_from(share).unwrap_or(usize::MAX)
 }
 
-/// The data bytes of a read's next piece. The first piece is small, for a short time to first byte. Later pieces are as large as
-/// the read budget allows. A reader holds up to three pieces: the current one, the read-ahead and a hedged read.
+/// The data bytes of a read's next piece. The first piece of a long read is small, for a short time to first byte. Other pieces
+/// are as large as the read budget allows. A reader holds up to three: the current one, the read-ahead and a hedged read.
 #[must_use]
-pub fn read_data_length(budget: usize, readers: usize, done: u64) -> u64 {
+pub fn read_data_length(budget: usize, readers: usize, done: u64, remaining: u64) -> u64 {
     const FIRST: usize = 4 * FRAME_DATA_LENGTH;
     const MOST: usize = 16 * FRAME_DATA_LENGTH;
     let fair = budget / (3 * readers.max(1));
-    let wanted = if done == 0 { FIRST } else { MOST };
+    // SeaweedFS reads a needle of up to 1 MiB in full for every range.
+    let wanted = if done == 0 && remaining > MOST as u64 { FIRST } else { MOST };
     let frames = (fair.min(wanted) / FRAME_DATA_LENGTH).max(1);
     (frames * FRAME_DATA_LENGTH) as u64
 }
@@ -130,12 +131,18 @@ mod tests {
     fn reads_share_their_budget_in_whole_frames() {
         for readers in 1..1_000 {
             for done in [0, 1] {
-                let length = read_data_length(64 * MIB, readers, done) as usize;
+                let length = read_data_length(64 * MIB, readers, done, u64::MAX) as usize;
                 assert_eq!(length % FRAME_DATA_LENGTH, 0);
                 assert!(length >= FRAME_DATA_LENGTH);
                 assert!(length == FRAME_DATA_LENGTH || length * 3 * readers <= 64 * MIB);
             }
         }
+    }
+
+    #[test]
+    fn only_a_long_read_starts_with_a_small_piece() {
+        let first = |length: usize| read_data_length(64 * MIB, 1, 0, length as u64) as usize;
+        assert_eq!((first(MIB), first(MIB + 1)), (MIB, MIB / 4));
     }
 
     #[test]
