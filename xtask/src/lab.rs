@@ -16,7 +16,7 @@ pub mod plan;
 pub mod stack;
 mod status;
 mod suite;
-mod wire;
+pub mod wire;
 
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;

@@ -22,6 +22,8 @@ pub struct Connection {
     /// `buffer[start..end]` has been read but not consumed.
     start: usize,
     end: usize,
+    /// The ETag of the last response that had one.
+    pub etag: String,
 }
 
 /// A parsed response head.
@@ -40,7 +42,7 @@ enum Framing {
 impl Connection {
     /// Creates a connection that opens on first use.
     pub fn new(address: &str) -> Self {
-        Self { address: address.to_owned(), stream: None, buffer: vec![0; BUFFER_BYTES], start: 0, end: 0 }
+        Self { address: address.to_owned(), stream: None, buffer: vec![0; BUFFER_BYTES], start: 0, end: 0, etag: String::new() }
     }
 
     /// Sends a request, streams the response body to `sink` and returns the status.
@@ -134,6 +136,8 @@ impl Connection {
                 head.framing = Framing::Length(value.parse().context("Content-Length is not a number")?);
             } else if name.eq_ignore_ascii_case("transfer-encoding") {
                 head.framing = Framing::Chunked;
+            } else if name.eq_ignore_ascii_case("etag") {
+                value.clone_into(&mut self.etag);
             } else if name.eq_ignore_ascii_case("connection") {
                 head.keeps_alive = !value.eq_ignore_ascii_case("close");
             }

@@ -40,11 +40,25 @@ pub fn mixed(state: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
+/// Permutes the numbers below `count`, so that read-ahead does not fetch the next object.
+pub fn scattered(index: u64, count: u64) -> u64 {
+    const PRIME: u128 = 2_654_435_761;
+    (u128::from(index) * PRIME % u128::from(count)) as u64
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
 
     use super::Keys;
+
+    #[test]
+    fn scattering_visits_every_object_once() {
+        for count in [1, 32, 600, 2000] {
+            let visited: BTreeSet<u64> = (0..count).map(|index| super::scattered(index, count)).collect();
+            assert!(visited.into_iter().eq(0..count));
+        }
+    }
 
     #[test]
     fn filled_keys_are_unique_and_a_tenth_share_a_folder() {

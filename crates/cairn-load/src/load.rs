@@ -1,6 +1,9 @@
 //! Runs connections with one request in flight each, until the time or the objects run out. Every response is verified: its
 //! status, every byte read, and the number and order of listed keys.
 
+mod mixed;
+mod multipart;
+
 use std::fmt::Write as _;
 use std::ops::ControlFlow;
 use std::sync::Barrier;
@@ -33,12 +36,18 @@ pub enum Operation {
     Put,
     /// Write objects under new keys spread over a filled bucket.
     PutBetween,
+    /// Write objects under new keys as multipart uploads. One upload counts as one request.
+    Multipart,
+    /// Read the objects of `put` (45 % GET, 30 % HEAD), write others (15 %) and delete those (10 %).
+    Mixed,
     /// Delete the objects of `put`, except those whose number is a multiple of the stride.
     Delete,
     /// Delete objects in batches of 1,000.
     DeleteMany,
     /// Read the objects of `put` in random order and verify every byte.
     Get,
+    /// Read each object of `put` once, in scattered order, and verify every byte.
+    GetEach,
     /// List the objects of `put` page by page and verify every key.
     List,
     /// Send `HeadObject` in random order.
@@ -130,10 +139,13 @@ impl Results {
 /// Runs the load against `address`.
 pub fn run(load: &Load, address: &str, signer: impl Fn() -> Signer + Sync) -> Results {
     let bodies = match load.operation {
-        Operation::Get | Operation::Put | Operation::PutBetween => Bodies::new(load.bytes),
+        Operation::Get | Operation::GetEach | Operation::Put | Operation::PutBetween | Operation::Mixed => {
+            Bodies::new(load.bytes)
+        }
+        Operation::Multipart => Bodies::new(multipart::PART_BYTES),
         _ => Bodies::new(0),
     };
-    if load.signed && matches!(load.operation, Operation::Put | Operation::PutBetween) {
+    if load.signed && matches!(load.operation, Operation::Put | Operation::PutBetween | Operation::Multipart | Operation::Mixed) {
         bodies.precompute_hashes((0..load.objects).map(|index| load.stored_number(index)));
     }
     let next = AtomicU64::new(0);
@@ -151,6 +163,7 @@ pub fn run(load: &Load, address: &str, signer: impl Fn() -> Signer + Sync) -> Re
                     random: keys::mixed(load.seed).wrapping_add(index as u64 + 1),
                     continuation: None,
                     listed: 0,
+                    written: Vec::new(),
                 };
                 let barrier = &barrier;
                 scope.spawn(move || {
@@ -185,6 +198,8 @@ struct Worker<'load> {
     random: u64,
     continuation: Option<String>,
     listed: u64,
+    /// The paths that the mixed load has written and not deleted.
+    written: Vec<String>,
 }
 
 impl Worker<'_> {
@@ -230,7 +245,13 @@ impl Worker<'_> {
             Operation::PutBetween => self.put(Keys::between),
             Operation::Delete => self.delete(),
             Operation::DeleteMany => self.delete_many(),
-            Operation::Get => self.get(),
+            Operation::Multipart => self.multipart(),
+            Operation::Mixed => self.mixed(),
+            Operation::Get => self.get_random(),
+            Operation::GetEach => match self.next() {
+                Some(next) => self.get(keys::scattered(next, self.load.objects) * self.load.stride),
+                None => Ok(ControlFlow::Break(())),
+            },
             Operation::List => self.list(),
             Operation::Head => self.head(),
             Operation::ListAt => self.list_at(),
@@ -261,12 +282,17 @@ impl Worker<'_> {
     fn put(&mut self, key: impl Fn(&Keys, u64) -> String) -> anyhow::Result<ControlFlow<(), u64>> {
         let Some(next) = self.next() else { return Ok(ControlFlow::Break(())) };
         let number = self.load.stored_number(next);
+        let path = format!("/{}/{}", self.load.bucket, key(&self.load.keys, number));
+        self.put_body(&path, "", number).map(ControlFlow::Continue)
+    }
+
+    /// Sends the body with this number, and returns its size.
+    fn put_body(&mut self, path: &str, query: &str, number: u64) -> anyhow::Result<u64> {
         let body = self.bodies.of(number);
         let payload = if self.load.signed { self.bodies.hash_of(number) } else { signature::UNSIGNED };
-        let path = format!("/{}/{}", self.load.bucket, key(&self.load.keys, number));
-        self.signer.head(&mut self.head, "PUT", &path, "", payload, Some(body.len() as u64));
+        self.signer.head(&mut self.head, "PUT", path, query, payload, Some(body.len() as u64));
         self.expect(200, body)?;
-        Ok(ControlFlow::Continue(body.len() as u64))
+        Ok(body.len() as u64)
     }
 
     fn delete(&mut self) -> anyhow::Result<ControlFlow<(), u64>> {
@@ -277,8 +303,11 @@ impl Worker<'_> {
                 Some(_) => {}
             }
         };
-        let path = format!("/{}/{}", self.load.bucket, self.load.keys.of(number));
-        self.signer.head(&mut self.head, "DELETE", &path, "", signature::EMPTY, None);
+        self.delete_path(&format!("/{}/{}", self.load.bucket, self.load.keys.of(number)))
+    }
+
+    fn delete_path(&mut self, path: &str) -> anyhow::Result<ControlFlow<(), u64>> {
+        self.signer.head(&mut self.head, "DELETE", path, "", signature::EMPTY, None);
         self.expect(204, b"")?;
         Ok(ControlFlow::Continue(0))
     }
@@ -378,8 +407,12 @@ impl Worker<'_> {
         Ok(ControlFlow::Continue(0))
     }
 
-    fn get(&mut self) -> anyhow::Result<ControlFlow<(), u64>> {
+    fn get_random(&mut self) -> anyhow::Result<ControlFlow<(), u64>> {
         let number = self.random_object();
+        self.get(number)
+    }
+
+    fn get(&mut self, number: u64) -> anyhow::Result<ControlFlow<(), u64>> {
         let key = self.load.keys.of(number);
         let path = format!("/{}/{key}", self.load.bucket);
         if self.load.anonymous {

@@ -1,75 +1,78 @@
-//! The benchmark's cases, one for each operation and number of connections, and their load generator arguments.
+//! The benchmark's cases: an operation and an object size, at a number of connections.
 
 use std::fmt;
 
 use anyhow::bail;
 
-/// Every operation, in the order of the table.
-const CASES: &[Operation] = &[Operation::Put4K, Operation::Get4K, Operation::List, Operation::Put10M, Operation::Get10M];
-/// The number of objects for reads and listings.
-pub const SMALL_OBJECTS: u64 = 200_000;
-/// The number of objects that verify three-way replication when no case reads.
-pub const COPIED_OBJECTS: u64 = 2000;
-const LARGE_BYTES: u64 = 10 << 20;
-/// The maximum number of large objects that one measurement writes.
-const LARGE_WRITTEN_MAX: u64 = 128;
+pub const KIB: u64 = 1 << 10;
+pub const MIB: u64 = 1 << 20;
+const SIZES: [u64; 5] = [4 * KIB, 64 * KIB, 256 * KIB, MIB, 10 * MIB];
 
-/// A measured request type.
+/// A type of request. A round runs them in this order, so that the uncached GETs are the first to read each object.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Operation {
-    /// `PutObject` of 4 KiB under a new key.
-    Put4K,
-    /// `GetObject` of 4 KiB.
-    Get4K,
+pub enum Kind {
+    /// `PutObject` under a new key.
+    Put,
+    /// A whole multipart upload, in parts of 5 MiB.
+    Multipart,
+    /// The first `GetObject` of each object, after the service's files were evicted from the page cache.
+    GetUncached,
+    /// `GetObject` of a few objects, repeatedly.
+    Get,
     /// A page of 1,000 keys by `ListObjectsV2`.
     List,
-    /// `PutObject` of 10 MiB under a new key.
-    Put10M,
-    /// `GetObject` of 10 MiB.
-    Get10M,
+    /// GET, HEAD, PUT and DELETE.
+    Mixed,
+}
+
+/// A type of request on objects of one size.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Operation {
+    pub kind: Kind,
+    pub bytes: u64,
 }
 
 impl Operation {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Put4K => "put-4k",
-            Self::Get4K => "get-4k",
-            Self::List => "list",
-            Self::Put10M => "put-10m",
-            Self::Get10M => "get-10m",
+    fn all() -> Vec<Self> {
+        let sized = [Kind::Put, Kind::GetUncached, Kind::Get].into_iter().flat_map(|kind| SIZES.map(|bytes| (kind, bytes)));
+        let others = [(Kind::Multipart, 15 * MIB), (Kind::List, 4 * KIB), (Kind::Mixed, 64 * KIB)];
+        let mut all: Vec<_> = sized.chain(others).map(|(kind, bytes)| Self { kind, bytes }).collect();
+        all.sort_unstable();
+        all
+    }
+
+    fn size(self, kibibytes: &str, mebibytes: &str) -> String {
+        if self.bytes < MIB { format!("{}{kibibytes}", self.bytes / KIB) } else { format!("{}{mebibytes}", self.bytes / MIB) }
+    }
+
+    fn name(self) -> String {
+        let size = self.size("k", "m");
+        match self.kind {
+            Kind::Put => format!("put-{size}"),
+            Kind::Multipart => "multipart".to_owned(),
+            Kind::GetUncached => format!("uncached-{size}"),
+            Kind::Get => format!("get-{size}"),
+            Kind::List => "list".to_owned(),
+            Kind::Mixed => "mixed".to_owned(),
         }
+    }
+
+    /// Whether `name` is this operation's name, with or without its size.
+    fn matches(self, name: &str) -> bool {
+        let own = self.name();
+        own.eq_ignore_ascii_case(name) || own.split_once('-').is_some_and(|(kind, _)| kind.eq_ignore_ascii_case(name))
     }
 
     /// The name in the result tables.
-    pub fn title(self) -> &'static str {
-        match self {
-            Self::Put4K => "PUT 4 KiB",
-            Self::Get4K => "GET 4 KiB",
-            Self::List => "LIST 1,000 keys",
-            Self::Put10M => "PUT 10 MiB",
-            Self::Get10M => "GET 10 MiB",
-        }
-    }
-
-    pub fn is_small(self) -> bool {
-        self.bytes() < LARGE_BYTES
-    }
-
-    pub fn is_get(self) -> bool {
-        matches!(self, Self::Get4K | Self::Get10M)
-    }
-
-    fn bytes(self) -> u64 {
-        if matches!(self, Self::Put10M | Self::Get10M) { LARGE_BYTES } else { 4096 }
-    }
-
-    /// The number of objects to read, or the maximum to write, which limits disk use.
-    pub fn objects(self, connections: usize) -> u64 {
-        match self {
-            Self::Put4K => u64::MAX,
-            Self::Get4K | Self::List => SMALL_OBJECTS,
-            Self::Put10M => (2 * connections as u64).clamp(48, LARGE_WRITTEN_MAX),
-            Self::Get10M => 32,
+    pub fn title(self) -> String {
+        let size = self.size(" KiB", " MiB");
+        match self.kind {
+            Kind::Put => format!("PUT {size}"),
+            Kind::Multipart => format!("Multipart {size}"),
+            Kind::GetUncached => format!("GET {size}, uncached"),
+            Kind::Get => format!("GET {size}, hot"),
+            Kind::List => "LIST 1,000 keys".to_owned(),
+            Kind::Mixed => format!("Mixed {size}"),
         }
     }
 }
@@ -89,94 +92,13 @@ impl fmt::Display for Case {
 
 /// The cases for the operations in `only`, or for all operations if it is empty.
 pub fn select(only: &[String], connections: &[usize]) -> anyhow::Result<Vec<Case>> {
-    for name in only {
-        if !CASES.iter().any(|operation| operation.name() == name) {
-            bail!("unknown operation {name:?}; choose from {}", names());
-        }
+    let all = Operation::all();
+    if let Some(name) = only.iter().find(|name| !all.iter().any(|operation| operation.matches(name))) {
+        let names: Vec<_> = all.into_iter().map(Operation::name).collect();
+        bail!("unknown operation {name:?}; choose from {}", names.join(", "));
     }
-    let wanted = CASES.iter().filter(|operation| only.is_empty() || only.iter().any(|name| name == operation.name()));
+    let wanted = all.into_iter().filter(|operation| only.is_empty() || only.iter().any(|name| operation.matches(name)));
     Ok(wanted
-        .flat_map(|&operation| connections.iter().map(move |&connections| Case { operation, connections: connections.max(1) }))
+        .flat_map(|operation| connections.iter().map(move |&connections| Case { operation, connections: connections.max(1) }))
         .collect())
-}
-
-fn names() -> String {
-    CASES.iter().map(|operation| operation.name()).collect::<Vec<_>>().join(", ")
-}
-
-/// One run of the load generator.
-pub struct Load {
-    arguments: Vec<String>,
-    must_succeed: bool,
-}
-
-impl Load {
-    fn new(command: &str, must_succeed: bool) -> Self {
-        Self { arguments: vec![command.to_owned()], must_succeed }
-    }
-
-    fn with(mut self, name: &str, value: impl fmt::Display) -> Self {
-        self.arguments.extend([format!("--{name}"), value.to_string()]);
-        self
-    }
-
-    /// Creates the bucket.
-    pub fn create_bucket() -> Self {
-        Self::new("create-bucket", false)
-    }
-
-    /// Sets one of the bucket's configurations.
-    pub fn configure(subresource: &str, document: &str) -> Self {
-        Self::new("configure", true).with("subresource", subresource).with("document", document)
-    }
-
-    /// Sends the reads without credentials.
-    pub fn anonymous(mut self) -> Self {
-        self.arguments.push("--anonymous".to_owned());
-        self
-    }
-
-    /// Writes the objects that this operation reads. The many small objects use more connections.
-    pub fn prepare(operation: Operation, objects: u64) -> Self {
-        Self::new("put", true)
-            .with("prefix", "read/")
-            .with("bytes", operation.bytes())
-            .with("objects", objects)
-            .with("connections", if operation.is_small() { 64 } else { 8 })
-    }
-
-    /// Writes a few large objects whose bodies differ from the measured ones.
-    pub fn warm_up() -> Self {
-        let load = Self::new("put", true).with("prefix", "warm/").with("first", LARGE_WRITTEN_MAX);
-        load.with("bytes", LARGE_BYTES).with("objects", 4).with("connections", 2)
-    }
-
-    /// The measured load of a case, on a data set of `small_objects`. Each round writes new keys and uses a new seed for random
-    /// reads.
-    pub fn measured(case: Case, seconds: f64, round: usize, small_objects: u64) -> Self {
-        let Case { operation, connections } = case;
-        let objects = match operation {
-            Operation::Get4K | Operation::List => small_objects,
-            _ => operation.objects(connections),
-        };
-        let load = match operation {
-            Operation::Put4K | Operation::Put10M => {
-                Self::new("put", false).with("prefix", format_args!("written-{connections}-{round}/"))
-            }
-            Operation::Get4K | Operation::Get10M => Self::new("get", false).with("prefix", "read/"),
-            Operation::List => Self::new("list", false).with("prefix", "read/"),
-        };
-        let load = load.with("bytes", operation.bytes()).with("objects", objects);
-        load.with("connections", connections).with("seconds", seconds).with("seed", round + 1)
-    }
-
-    /// The load generator's arguments, without the endpoint.
-    pub fn arguments(&self) -> &[String] {
-        &self.arguments
-    }
-
-    /// Whether a failed request ends the benchmark.
-    pub fn must_succeed(&self) -> bool {
-        self.must_succeed
-    }
 }

@@ -3,42 +3,43 @@
 //!
 //! CPU time covers all processes in the datacentres, including their idle use: gateways, SeaweedFS, PostgreSQL, Patroni and etcd.
 
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 
-use super::cases::{self, Case, Load, Operation};
 use super::peers::Peer;
-use super::report::{Measurement, Results};
-use super::{Arguments, machine};
+use super::report::Results;
+use super::round_trips::RoundTrips;
+use super::subject::{self, Endpoint, Subject};
+use super::{Arguments, cases, conclude, load_generator, machine, targets};
 use crate::lab::component::{self, Home};
 use crate::lab::guard::Guard;
 use crate::lab::life::{self, Lab};
 use crate::lab::plan::{Name, Place, Zone, ports};
 use crate::lab::stack::{self, Programs, Shape, Stack, patroni, seaweedfs};
 use crate::lab::{database, namespaces};
-use crate::process;
+use crate::provision::SEAWEEDFS_LARGE_DISK;
 use crate::steps::Context;
 
 /// The round-trip time between datacentres.
 const ROUND_TRIP_MS: u64 = 5;
-/// The number of small objects for reads and listings.
-const SMALL_OBJECTS: u64 = 10_000;
-/// The time that a service gets to finish background work before the next one's turn.
-const SETTLE: Duration = Duration::from_secs(1);
+/// The time that a service gets to finish background work. A lab is never idle.
+const SETTLE: Duration = Duration::from_millis(300);
 
-/// A service in a lab.
-struct Subject {
+/// One S3 gateway of a lab. The client runs in its datacentre, and uses no load balancer.
+pub struct Gateway {
     peer: Peer,
-    lab: Lab,
+    pub lab: Lab,
+    pub zone: Zone,
 }
 
 /// Runs the benchmark.
 pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let cases = cases::select(&arguments.only, &arguments.connections)?;
-    for tool in Programs::TOOLS {
+    for tool in Programs::TOOLS.iter().copied().chain([&SEAWEEDFS_LARGE_DISK]) {
         tool.provide(&mut context).with_context(|| format!("cannot install {}", tool.name))?;
     }
     let names: Vec<Name> = ["benchcairn", "benchstock"].into_iter().map(str::parse).collect::<anyhow::Result<_>>()?;
@@ -53,26 +54,31 @@ pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<Ex
     let mut results = Results::new(machine, vec![Peer::Cairn, Peer::SeaweedFs]);
     let mut subjects = Vec::new();
     for (peer, name) in [Peer::Cairn, Peer::SeaweedFs].into_iter().zip(&names) {
-        subjects.push(Subject { peer, lab: bring_up(&context, peer, name)? });
+        let lab = bring_up(&context, peer, name)?;
+        // Two of three datacentres have no primary, and they are the slower ones.
+        let zone = if database::primary(name)? == Zone::Geneva { Zone::Gland } else { Zone::Geneva };
+        subjects.push(Subject::new(&mut context, Gateway { peer, lab, zone }, arguments)?);
     }
-    let measured = measure_all(&mut context, arguments, &cases, &mut subjects, &mut results);
-    println!("\n{}", results.markdown());
-    for subject in subjects {
-        life::remove(subject.lab.name())?;
+    for round in 0..arguments.rounds {
+        subject::run_round(&mut context, &mut subjects, &cases, round, &mut results)?;
     }
+    subjects.retain(|subject| subject.endpoint.peer == Peer::Cairn);
+    life::remove(&names[1])?;
+    let round_trips = RoundTrips::measure(&mut context, &mut subjects[0], &cases, arguments.rounds)?;
+    life::remove(&names[0])?;
     drop(guard);
-    measured?;
-    if let Some(path) = &arguments.json {
-        std::fs::write(path, format!("{:#}\n", results.json()))?;
-    }
-    Ok(if results.failed(Peer::Cairn) == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let (mut json, mut missed) = (results.json(), targets::missed(&results, targets::in_the_lab));
+    json["round_trips"] = round_trips.json();
+    missed.extend(round_trips.missed());
+    conclude(context.workspace, arguments, &format!("{}\n{}", results.markdown(), round_trips.markdown()), &json, &missed)
 }
 
 fn bring_up(context: &Context<'_>, peer: Peer, name: &Name) -> anyhow::Result<Lab> {
     let stack = if peer == Peer::Cairn { Stack::Cairn } else { Stack::SeaweedFs };
     let shape =
         Shape { stack, round_trip_ms: ROUND_TRIP_MS, gateways_later: true, filer_on_postgresql: true, ..Shape::default() };
-    let programs = Programs::of(context);
+    // The version that the chart deploys.
+    let programs = Programs { weed: SEAWEEDFS_LARGE_DISK.program(&context.workspace.tools()), ..Programs::of(context) };
     let mut say = |line: &str| println!("{line}");
     let lab = Lab::up(name, shape, &programs, &context.workspace.logs().join("bench-lab"), &mut say)?;
     if peer == Peer::SeaweedFs {
@@ -128,69 +134,31 @@ upsertQuery = """
     )
 }
 
-fn measure_all(
-    context: &mut Context<'_>,
-    arguments: &Arguments,
-    cases: &[Case],
-    subjects: &mut [Subject],
-    results: &mut Results,
-) -> anyhow::Result<()> {
-    for subject in &*subjects {
-        println!("{}: writing the data set", subject.peer.title());
-        for (operation, objects) in [(Operation::Get4K, SMALL_OBJECTS), (Operation::Get10M, Operation::Get10M.objects(1))] {
-            subject.load(context, operation, &Load::create_bucket())?;
-            let is_read = |case: &Case| matches!(case.operation, Operation::Get4K | Operation::List | Operation::Get10M);
-            if cases.iter().any(|case| is_read(case) && case.operation.is_small() == operation.is_small()) {
-                subject.load(context, operation, &Load::prepare(operation, objects))?;
-            }
-        }
+impl Endpoint for Gateway {
+    fn peer(&self) -> Peer {
+        self.peer
     }
-    for round in 0..arguments.rounds {
-        println!("round {} of {}", round + 1, arguments.rounds);
-        for case in cases {
-            for subject in &*subjects {
-                rustix::fs::sync();
-                let before = subject.cpu()?;
-                let output =
-                    subject.load(context, case.operation, &Load::measured(*case, arguments.seconds, round, SMALL_OBJECTS))?;
-                sleep(SETTLE);
-                let measurement = Measurement::read(&output, subject.cpu()?.saturating_sub(before))?;
-                println!("  {:<10} {:<9} {}", subject.peer.name(), case.to_string(), measurement.line());
-                results.add(subject.peer, *case, measurement);
-            }
-        }
-        subjects.reverse();
-    }
-    Ok(())
-}
 
-impl Subject {
-    /// Runs the load generator. Small and large objects share keys, so they use separate buckets.
-    fn load(&self, context: &mut Context<'_>, operation: Operation, load: &Load) -> anyhow::Result<serde_json::Value> {
-        let bucket = if operation.is_small() { "small" } else { "large" };
-        // Use one gateway directly. The load balancer would add the same cost to both.
+    fn load_command(&self, context: &Context<'_>) -> Command {
         let port = if self.peer == Peer::Cairn { ports::S3 } else { ports::SEAWEEDFS_S3 };
         let mut command = Command::new("nsenter");
         command
-            .arg(format!("--net={}", namespaces::path(&self.lab.name().namespace(Place::Client)).display()))
+            .arg(format!("--net={}", namespaces::path(&self.lab.name().namespace(Place::Zone(self.zone))).display()))
             .arg("--")
-            .arg(context.workspace.target().join("release").join("cairn-load"))
-            .args(load.arguments())
-            .args(["--bucket", bucket, "--endpoint", &Zone::Geneva.at(port).to_string()])
+            .arg(load_generator(context))
+            .args(["--endpoint", &self.zone.at(port).to_string()])
             .env("AWS_ACCESS_KEY_ID", stack::ACCESS_KEY_ID)
             .env("AWS_SECRET_ACCESS_KEY", stack::SECRET_ACCESS_KEY);
-        context.say(&format!("$ {}", process::shown(&command)))?;
-        let text = process::capture(&mut command)?;
-        context.say(text.trim())?;
-        let output: serde_json::Value = serde_json::from_str(&text).context("the load generator's report is not JSON")?;
-        if load.must_succeed() && output["failed"] != 0 {
-            bail!("{}: {} requests failed; the first: {}", self.peer.title(), output["failed"], output["first_failure"]);
-        }
-        Ok(output)
+        command
     }
 
-    /// The CPU time of all processes in the datacentres, including those that have exited.
-    fn cpu(&self) -> anyhow::Result<Duration> {
+    fn data(&self) -> PathBuf {
+        self.lab.name().directory()
+    }
+
+    /// Counts all processes in the datacentres, including those that have exited.
+    fn settled_cpu(&self) -> anyhow::Result<Duration> {
+        sleep(SETTLE);
         let mut ticks = 0;
         for zone in Zone::ALL {
             let processes = namespaces::processes(&self.lab.name().namespace(Place::Zone(zone)))?;

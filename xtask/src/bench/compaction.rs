@@ -49,8 +49,6 @@ const CASES: [(&str, &str, u64, u64); 5] = [
     ("PUT 1 MiB", "put --prefix new-large/ --bytes 1048576", u64::MAX, 1),
     ("GET 1 MiB", "get --prefix large/ --bytes 1048576", LARGE_OBJECTS, 1),
 ];
-/// The default number of connections.
-const CONNECTIONS: usize = 8;
 
 /// The result of one measurement.
 #[derive(Clone, Copy)]
@@ -85,11 +83,7 @@ pub(super) fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Re
     let (grace, metrics) = (GRACE_SECONDS.to_string(), format!("127.0.0.1:{metrics_port}"));
     let options = ["--garbage-grace-s", &grace, "--metrics-listen", &metrics];
     let service = Service::start_on(&mut context, Peer::Cairn, &directory, &options)?;
-    let connections = match arguments.connections[..] {
-        [connections] => connections,
-        _ => CONNECTIONS,
-    };
-    let connections = connections.to_string();
+    let connections = arguments.connections.first().context("--connections is empty")?.to_string();
     let mut bench = Bench { context: &mut context, arguments, service, metrics_port, connections, round: 0 };
     bench.ask(&["create-bucket"])?;
     for (prefix, bytes, objects, connections) in

@@ -1,8 +1,8 @@
 //! Starts the measured services with their default settings, and reads their resource use.
 //!
 //! All services verify signatures, because one without authentication would do less work. SeaweedFS gets the key through its
-//! `-config` file, Garage through a command and Cairn through two variables. Cairn always syncs before it responds. By default
-//! the others do not.
+//! `-config` file, Garage through a command and the others through two variables. Cairn and MinIO sync before they respond. By
+//! default the others do not.
 
 pub mod garage;
 
@@ -15,7 +15,8 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 
 use super::bytes_below;
-use super::cases::Case;
+use super::cases::{Case, Kind};
+use super::subject::Endpoint;
 use super::variants::Variant;
 use crate::e2e;
 use crate::ports;
@@ -47,6 +48,8 @@ pub enum Peer {
     Variant(Variant),
     /// SeaweedFS with a volume server in each of three data centers, replication 200.
     SeaweedFs,
+    /// MinIO on four directories, with two data and two parity shards.
+    MinIo,
     /// Garage with a node in each of three zones, replication factor 3.
     Garage,
 }
@@ -61,8 +64,9 @@ impl Peer {
             "anonymous" => Ok(Self::Variant(Variant::Anonymous)),
             "sse-s3" => Ok(Self::Variant(Variant::SseS3)),
             "seaweedfs" => Ok(Self::SeaweedFs),
+            "minio" => Ok(Self::MinIo),
             "garage" => Ok(Self::Garage),
-            _ => bail!("unknown peer {name:?}; choose from cairn, seaweedfs, garage, previous, policy, anonymous, sse-s3"),
+            _ => bail!("unknown peer {name:?}; choose from cairn, seaweedfs, minio, garage, previous, policy, anonymous, sse-s3"),
         }
     }
 
@@ -75,6 +79,7 @@ impl Peer {
             Self::Variant(Variant::Anonymous) => "anonymous",
             Self::Variant(Variant::SseS3) => "sse-s3",
             Self::SeaweedFs => "seaweedfs",
+            Self::MinIo => "minio",
             Self::Garage => "garage",
         }
     }
@@ -88,6 +93,7 @@ impl Peer {
             Self::Variant(Variant::Anonymous) => "Anonymous",
             Self::Variant(Variant::SseS3) => "SSE-S3",
             Self::SeaweedFs => "SeaweedFS",
+            Self::MinIo => "MinIO",
             Self::Garage => "Garage",
         }
     }
@@ -99,7 +105,7 @@ impl Peer {
 
     /// Whether the case is measured on this peer.
     pub fn runs(self, case: Case) -> bool {
-        self != Self::Variant(Variant::Anonymous) || case.operation.is_get()
+        self != Self::Variant(Variant::Anonymous) || matches!(case.operation.kind, Kind::Get | Kind::GetUncached)
     }
 }
 
@@ -108,8 +114,8 @@ pub struct Service {
     peer: Peer,
     endpoint: String,
     directory: PathBuf,
-    /// The directories of the three copies.
-    copies: [PathBuf; 3],
+    /// The directories of the copies or shards.
+    copies: Vec<PathBuf>,
     processes: Vec<Running>,
 }
 
@@ -134,21 +140,23 @@ impl Service {
         binary: Option<&Path>,
     ) -> anyhow::Result<Self> {
         let port = ports::port();
-        let names = match peer {
-            Peer::Cairn | Peer::Previous | Peer::Variant(_) => ["data/geneva", "data/gland", "data/lucerne"],
-            Peer::SeaweedFs => ["volume-1", "volume-2", "volume-3"],
-            Peer::Garage => ["node-1", "node-2", "node-3"],
+        let names: &[&str] = match peer {
+            Peer::Cairn | Peer::Previous | Peer::Variant(_) => &["data/geneva", "data/gland", "data/lucerne"],
+            Peer::SeaweedFs => &["volume-1", "volume-2", "volume-3"],
+            Peer::MinIo => &["drive-1", "drive-2", "drive-3", "drive-4"],
+            Peer::Garage => &["node-1", "node-2", "node-3"],
         };
         let mut service = Self {
             peer,
             endpoint: format!("127.0.0.1:{port}"),
             directory: directory.to_owned(),
-            copies: names.map(|name| directory.join(name)),
+            copies: names.iter().map(|name| directory.join(name)).collect(),
             processes: Vec::new(),
         };
         match peer {
             Peer::Cairn | Peer::Previous | Peer::Variant(_) => service.start_cairn(context, port, options, binary),
             Peer::SeaweedFs => service.start_seaweedfs(context, port),
+            Peer::MinIo => service.start_minio(context, port),
             Peer::Garage => garage::start(&mut service, context, port),
         }
         .with_context(|| format!("{} did not start; its logs are in {}", peer.title(), directory.display()))?;
@@ -180,6 +188,16 @@ impl Service {
             .env("CAIRN_ROOT_SECRET_ACCESS_KEY", SECRET_ACCESS_KEY);
         self.spawn(context, "serve", &mut command)?;
         self.wait_for(|| e2e::is_ready(admin))
+    }
+
+    fn start_minio(&mut self, context: &mut Context<'_>, port: u16) -> anyhow::Result<()> {
+        let mut command = Command::new(provision::MINIO.program(&context.workspace.tools()));
+        command.args(["server", "--address", &self.endpoint]).arg(self.directory.join("drive-{1...4}"));
+        command.envs([("MINIO_ROOT_USER", ACCESS_KEY_ID), ("MINIO_ROOT_PASSWORD", SECRET_ACCESS_KEY)]);
+        // Without `MINIO_CI_CD`, MinIO refuses directories on the root file system.
+        command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off"), ("MINIO_CI_CD", "on")]);
+        self.spawn(context, "server", &mut command)?;
+        self.wait_for(|| http::ask(port, "/minio/health/cluster").is_some_and(|response| response.contains(" 200 ")))
     }
 
     fn start_seaweedfs(&mut self, context: &mut Context<'_>, port: u16) -> anyhow::Result<()> {
@@ -254,26 +272,18 @@ impl Service {
         Ok(())
     }
 
-    pub fn peer(&self) -> Peer {
-        self.peer
-    }
-
     /// The directory of its data and logs.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// The host and port of its S3 API.
-    pub fn endpoint(&self) -> &str {
-        &self.endpoint
-    }
-
-    /// Verifies that each of the three copies is at least as large as the stored data. Garage deduplicates the load's many
+    /// Verifies that each copy or shard is at least as large as its part of the data. Garage deduplicates the load's many
     /// identical bodies, so its copies are compared with each other.
-    pub fn holds_three_copies(&self, stored_bytes: u64) -> anyhow::Result<()> {
+    pub fn is_redundant(&self, stored_bytes: u64) -> anyhow::Result<()> {
         let sizes = self.copies.iter().map(|copy| bytes_below(copy)).collect::<anyhow::Result<Vec<u64>>>()?;
         let least = match self.peer {
             Peer::Garage => sizes.iter().copied().max().unwrap_or_default().max(1) / 2,
+            Peer::MinIo => stored_bytes / 2,
             _ => stored_bytes,
         };
         for (copy, bytes) in self.copies.iter().zip(sizes) {
@@ -346,6 +356,27 @@ impl Service {
         // The data is discarded anyway, and a clean shutdown takes SeaweedFS ten seconds.
         drop(self.processes);
         std::fs::remove_dir_all(&self.directory).with_context(|| format!("cannot remove {}", self.directory.display()))
+    }
+}
+
+impl Endpoint for Service {
+    fn peer(&self) -> Peer {
+        self.peer
+    }
+
+    fn load_command(&self, context: &Context<'_>) -> Command {
+        let mut command = Command::new(super::load_generator(context));
+        command.args(["--endpoint", &self.endpoint]);
+        command.env("AWS_ACCESS_KEY_ID", ACCESS_KEY_ID).env("AWS_SECRET_ACCESS_KEY", SECRET_ACCESS_KEY);
+        command
+    }
+
+    fn settled_cpu(&self) -> anyhow::Result<Duration> {
+        self.cpu_when_idle()
+    }
+
+    fn data(&self) -> PathBuf {
+        self.directory.clone()
     }
 }
 

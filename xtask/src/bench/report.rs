@@ -12,21 +12,18 @@ use super::cases::Case;
 use super::machine::Machine;
 use super::peers::Peer;
 
-/// The comments that enclose the tables in a document.
-const MARKERS: [&str; 2] = ["<!-- bench: begin -->", "<!-- bench: end -->"];
-
 /// One measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Measurement {
-    requests_per_second: f64,
+    pub requests_per_second: f64,
     megabytes_per_second: f64,
-    p50_ms: f64,
-    p99_ms: f64,
+    pub p50_ms: f64,
+    pub p99_ms: f64,
     /// The service's CPU time per request.
-    cpu_ms: f64,
+    pub cpu_ms: f64,
     /// The load generator's CPU time per request.
     load_cpu_ms: f64,
-    failed: u64,
+    pub failed: u64,
 }
 
 impl Measurement {
@@ -62,7 +59,7 @@ impl Measurement {
 }
 
 /// Selects one figure of a measurement.
-type Figure = fn(&Measurement) -> f64;
+pub type Figure = fn(&Measurement) -> f64;
 
 const FIGURES: [(&str, Figure); 6] = [
     ("requests_per_second", |measured| measured.requests_per_second),
@@ -92,6 +89,10 @@ impl Results {
         self.rounds.entry(case).or_default().entry(peer).or_default().push(measurement);
     }
 
+    pub fn cases(&self) -> impl Iterator<Item = Case> {
+        self.rounds.keys().copied()
+    }
+
     /// The number of failed requests.
     pub fn failed(&self, peer: Peer) -> u64 {
         self.rounds.values().filter_map(|of_case| of_case.get(&peer)).flatten().map(|measured| measured.failed).sum()
@@ -102,14 +103,14 @@ impl Results {
     }
 
     /// The peers that Cairn is compared with.
-    fn others(&self) -> impl Iterator<Item = Peer> {
+    pub fn others(&self) -> impl Iterator<Item = Peer> {
         let with_cairn = self.peers.contains(&Peer::Cairn);
         self.peers.iter().copied().filter(move |peer| with_cairn && *peer != Peer::Cairn)
     }
 
     /// The median of the per-round ratios of Cairn to a peer. Noise that lasts longer than a round cancels out. For a
     /// variant it is the inverse: the figure with the feature, relative to the figure without it.
-    fn ratio(&self, case: Case, figure: Figure, peer: Peer) -> Option<f64> {
+    pub fn ratio(&self, case: Case, figure: Figure, peer: Peer) -> Option<f64> {
         let of_case = self.rounds.get(&case)?;
         let (ours, theirs) = (of_case.get(&Peer::Cairn)?, of_case.get(&peer)?);
         let (ours, theirs) = if peer.is_current() { (theirs, ours) } else { (ours, theirs) };
@@ -122,17 +123,11 @@ impl Results {
         )
     }
 
-    /// The machine description and the two result tables.
+    /// The machine description and the result table.
     pub fn markdown(&self) -> String {
         let rounds = self.rounds.values().flat_map(BTreeMap::values).map(Vec::len).max().unwrap_or(0);
         let mut out = format!("Medians of {rounds} rounds. {}.\n\n", self.machine);
-        let [rate, megabytes, p50, p99, cpu, load_cpu] = FIGURES.map(|(_, figure)| figure);
-        self.table(
-            &mut out,
-            &[("requests/s", rate, true), ("MB/s", megabytes, false), ("p50 ms", p50, false), ("p99 ms", p99, false)],
-        );
-        out.push_str("\nCPU time per request, for all processes of the service and for the load generator:\n\n");
-        self.table(&mut out, &[("CPU ms", cpu, true), ("load CPU ms", load_cpu, false)]);
+        self.table(&mut out);
         for peer in &self.peers {
             let failed = self.failed(*peer);
             if failed > 0 {
@@ -142,25 +137,21 @@ impl Results {
         out
     }
 
-    fn table(&self, out: &mut String, columns: &[(&str, Figure, bool)]) {
-        let mut head = vec!["operation".to_owned(), "connections".to_owned()];
-        for (name, _, with_ratio) in columns {
-            head.extend(self.peers.iter().map(|peer| format!("{} {name}", peer.title())));
-            if *with_ratio {
-                head.extend(self.others().map(|peer| {
-                    if peer.is_current() { format!("{} over Cairn", peer.title()) } else { format!("over {}", peer.title()) }
-                }));
-            }
+    /// The first peer's figures, and the ratios to the others.
+    fn table(&self, out: &mut String) {
+        let [rate, _, p50, p99, cpu, _] = FIGURES.map(|(_, figure)| figure);
+        let mut head = ["Operation", "Connections", "Requests/s", "p50 ms", "p99 ms", "CPU ms"].map(str::to_owned).to_vec();
+        for peer in self.others() {
+            let relation = if peer.is_current() { "with" } else { "over" };
+            head.extend([format!("Rate {relation} {}", peer.title()), "p99".to_owned(), "CPU".to_owned()]);
         }
-        let _ = writeln!(out, "| {} |", head.join(" | "));
-        let _ = writeln!(out, "|---|{}", "---:|".repeat(head.len() - 1));
-        for &case in self.rounds.keys() {
-            let mut row = vec![case.operation.title().to_owned(), case.connections.to_string()];
-            for (_, figure, with_ratio) in columns {
-                row.extend(self.peers.iter().map(|&peer| shown(self.median(case, peer, *figure))));
-                if *with_ratio {
-                    row.extend(self.others().map(|peer| format!("**{}**", shown(self.ratio(case, *figure, peer)))));
-                }
+        let _ = writeln!(out, "| {} |\n|---|{}", head.join(" | "), "--:|".repeat(head.len() - 1));
+        for case in self.cases() {
+            let mut row = vec![case.operation.title(), case.connections.to_string()];
+            row.extend([rate, p50, p99, cpu].map(|figure| shown(self.median(case, self.peers[0], figure))));
+            for peer in self.others() {
+                let [rate, p99, cpu] = [rate, p99, cpu].map(|figure| shown(self.ratio(case, figure, peer)));
+                row.extend([format!("**{rate}**"), p99, cpu]);
             }
             let _ = writeln!(out, "| {} |", row.join(" | "));
         }
@@ -207,22 +198,22 @@ fn shown(figure: Option<f64>) -> String {
         None | Some(0.0) => "–".to_owned(),
         Some(figure) if figure >= 100.0 => format!("{figure:.0}"),
         Some(figure) if figure >= 10.0 => format!("{figure:.1}"),
-        Some(figure) if figure >= 1.0 => format!("{figure:.2}"),
+        Some(figure) if figure >= 0.1 => format!("{figure:.2}"),
         Some(figure) => format!("{figure:.3}"),
     }
 }
 
 /// Replaces the text between the markers of a document.
-pub fn write_between_markers(path: &Path, text: &str) -> anyhow::Result<()> {
+pub fn write_between_markers(path: &Path, section: &str, text: &str) -> anyhow::Result<()> {
     let document = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let changed = between_markers(&document, text).with_context(|| format!("{} has no markers", path.display()))?;
+    let changed = between_markers(&document, section, text).with_context(|| format!("{} has no markers", path.display()))?;
     std::fs::write(path, changed).with_context(|| format!("cannot write {}", path.display()))
 }
 
-fn between_markers(document: &str, text: &str) -> Option<String> {
-    let [begin, end] = MARKERS;
-    let (before, rest) = document.split_once(begin)?;
-    let (_, after) = rest.split_once(end)?;
+fn between_markers(document: &str, section: &str, text: &str) -> Option<String> {
+    let [begin, end] = ["begin", "end"].map(|marker| format!("<!-- {section}: {marker} -->"));
+    let (before, rest) = document.split_once(&begin)?;
+    let (_, after) = rest.split_once(&end)?;
     Some(format!("{before}{begin}\n\n{}\n\n{end}{after}", text.trim()))
 }
 
@@ -241,9 +232,9 @@ mod tests {
     fn only_the_text_between_the_markers_is_replaced() {
         let document = "a\n<!-- bench: begin -->\nold\n<!-- bench: end -->\nb\n";
         let changed = "a\n<!-- bench: begin -->\n\nnew\n\n<!-- bench: end -->\nb\n";
-        assert_eq!(between_markers(document, "new\n").as_deref(), Some(changed));
-        assert_eq!(between_markers(changed, "new").as_deref(), Some(changed));
-        assert_eq!(between_markers("no markers", "new"), None);
+        assert_eq!(between_markers(document, "bench", "new\n").as_deref(), Some(changed));
+        assert_eq!(between_markers(changed, "bench", "new").as_deref(), Some(changed));
+        assert_eq!(between_markers("no markers", "bench", "new"), None);
     }
 
     #[test]

@@ -1,7 +1,5 @@
 //! Peers that are Cairn itself with one feature enabled on the bucket. Each shows what that feature costs.
 
-use super::cases::Load;
-
 /// A policy of 20 statements. Its denials apply to the measured reads until their conditions are evaluated, and the statement
 /// that makes `read/` public comes last.
 const POLICY: &str = include_str!("policy.json");
@@ -20,11 +18,11 @@ pub enum Variant {
 }
 
 impl Variant {
-    /// The request that enables the feature on an empty bucket.
-    pub fn configure(self) -> Load {
+    /// The subresource and the document that enable the feature on an empty bucket.
+    pub fn configuration(self) -> (&'static str, &'static str) {
         match self {
-            Self::Policy | Self::Anonymous => Load::configure("policy", POLICY),
-            Self::SseS3 => Load::configure("encryption", SSE_S3),
+            Self::Policy | Self::Anonymous => ("policy", POLICY),
+            Self::SseS3 => ("encryption", SSE_S3),
         }
     }
 }

@@ -91,6 +91,7 @@ pub fn components(lab: &Name, shape: &Shape, zone: Zone, weed: &Path) -> anyhow:
         let mut arguments = vec![
             bind,
             format!("-filer={}", zone.at(ports::FILER)),
+            format!("-dataCenter={}", zone.name()),
             format!("-config={config}"),
             "-port.iceberg=0".to_owned(),
             "-localSocket=socket".to_owned(),

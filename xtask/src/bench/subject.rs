@@ -1,0 +1,143 @@
+//! Prepares a service's data and measures one case on it, in the same way on one machine and in the lab.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::ensure;
+use serde_json::Value;
+
+use super::cases::{Case, KIB, Kind, MIB, Operation};
+use super::peers::Peer;
+use super::report::{Measurement, Results};
+use super::variants::Variant;
+use super::{Arguments, page_cache, report_of};
+use crate::steps::Context;
+
+/// The most data that one measurement writes, which limits disk use.
+const WRITTEN_BYTES_MAX: u64 = 640 * MIB;
+/// The data that a new subject holds.
+pub const WARM_UP_BYTES: u64 = 8 * MIB;
+
+/// A running S3 service.
+pub trait Endpoint {
+    fn peer(&self) -> Peer;
+    /// The load generator, with the service's address and credentials.
+    fn load_command(&self, context: &Context<'_>) -> Command;
+    /// Waits for deferred work, and returns the total CPU time of the service's processes.
+    fn settled_cpu(&self) -> anyhow::Result<Duration>;
+    /// The directory that holds all of the service's data.
+    fn data(&self) -> PathBuf;
+}
+
+/// A service with the benchmark's bucket.
+pub struct Subject<'run, E> {
+    pub endpoint: E,
+    arguments: &'run Arguments,
+    /// The number of objects below each prefix.
+    objects: BTreeMap<String, u64>,
+}
+
+/// Measures every case on every subject. The subjects take turns.
+pub fn run_round<E: Endpoint>(
+    context: &mut Context<'_>,
+    subjects: &mut [Subject<'_, E>],
+    cases: &[Case],
+    round: usize,
+    results: &mut Results,
+) -> anyhow::Result<()> {
+    println!("round {}", round + 1);
+    // Rotate the order, because a service may find the disk still busy with its predecessor's writes.
+    subjects.sort_by_key(|subject| subject.endpoint.peer());
+    subjects.rotate_left(round % subjects.len());
+    for case in cases {
+        for subject in subjects.iter_mut().filter(|subject| subject.endpoint.peer().runs(*case)) {
+            let measurement = subject.measure(context, *case, &round.to_string())?;
+            results.add(subject.endpoint.peer(), *case, measurement);
+        }
+    }
+    Ok(())
+}
+
+impl<'run, E: Endpoint> Subject<'run, E> {
+    /// Creates the bucket, and writes to it so that no measurement includes the creation of volumes.
+    pub fn new(context: &mut Context<'_>, endpoint: E, arguments: &'run Arguments) -> anyhow::Result<Self> {
+        let mut subject = Self { endpoint, arguments, objects: BTreeMap::new() };
+        subject.prepare(context, &["create-bucket"])?;
+        if let Peer::Variant(variant) = subject.endpoint.peer() {
+            let (subresource, document) = variant.configuration();
+            subject.prepare(context, &["configure", "--subresource", subresource, "--document", document])?;
+        }
+        subject.fill(context, "warm-up/", 64 * KIB, WARM_UP_BYTES / (64 * KIB))?;
+        Ok(subject)
+    }
+
+    /// Measures a case. The cases of one size in the same `series` share their objects.
+    pub fn measure(&mut self, context: &mut Context<'_>, case: Case, series: &str) -> anyhow::Result<Measurement> {
+        let Case { operation: Operation { kind, bytes }, connections } = case;
+        let prefix = if kind == Kind::List { "list/".to_owned() } else { format!("read/{series}-{bytes}-{connections}/") };
+        let hot = (32 * MIB / bytes).clamp(16, 256);
+        let (command, objects) = match kind {
+            Kind::Put => ("put", WRITTEN_BYTES_MAX / bytes),
+            Kind::Multipart => ("multipart", WRITTEN_BYTES_MAX / bytes),
+            Kind::GetUncached => ("get-each", (128 * MIB / bytes).clamp(32, 1000)),
+            Kind::Get => ("get", hot),
+            Kind::List => ("list", self.arguments.objects),
+            Kind::Mixed => ("mixed", hot),
+        };
+        let data = format!("--prefix {prefix} --bytes {bytes} --objects {objects}");
+        if !matches!(kind, Kind::Put | Kind::Multipart) {
+            self.fill(context, &prefix, bytes, objects)?;
+        }
+        if matches!(kind, Kind::Get | Kind::Mixed) {
+            // A cache may admit data only at its second read.
+            for _ in 0..2 {
+                self.prepare(context, &words(&format!("get-each {data} --connections 16")))?;
+            }
+        }
+        rustix::fs::sync();
+        if kind == Kind::GetUncached {
+            page_cache::evict_all(&self.endpoint.data())?;
+        }
+        let load = format!("{command} {data} --connections {connections} --seconds {}", self.arguments.seconds);
+        let mut load = words(&load);
+        load.extend((self.endpoint.peer() == Peer::Variant(Variant::Anonymous)).then_some("--anonymous"));
+        let before = self.endpoint.settled_cpu()?;
+        let report = self.load(context, &load)?;
+        let measurement = Measurement::read(&report, self.endpoint.settled_cpu()?.saturating_sub(before))?;
+        if kind == Kind::Put && report["failed"] == 0 {
+            self.objects.insert(prefix, report["requests"].as_u64().unwrap_or_default());
+        }
+        println!("  {:<10} {case:<17} {}", self.endpoint.peer().name(), measurement.line());
+        Ok(measurement)
+    }
+
+    /// Writes the objects that a prefix still needs.
+    fn fill(&mut self, context: &mut Context<'_>, prefix: &str, bytes: u64, objects: u64) -> anyhow::Result<()> {
+        let first = self.objects.get(prefix).copied().unwrap_or_default();
+        if first < objects {
+            let load =
+                format!("put --prefix {prefix} --bytes {bytes} --first {first} --objects {} --connections 16", objects - first);
+            self.prepare(context, &words(&load))?;
+            self.objects.insert(prefix.to_owned(), objects);
+        }
+        Ok(())
+    }
+
+    /// Runs a load in which no request may fail.
+    fn prepare(&self, context: &mut Context<'_>, load: &[&str]) -> anyhow::Result<()> {
+        let (report, peer) = (self.load(context, load)?, self.endpoint.peer().title());
+        ensure!(report["failed"] == 0, "{peer}: {} requests failed; the first: {}", report["failed"], report["first_failure"]);
+        Ok(())
+    }
+
+    fn load(&self, context: &mut Context<'_>, load: &[&str]) -> anyhow::Result<Value> {
+        let mut command = self.endpoint.load_command(context);
+        report_of(context, command.args(load).args(["--bucket", "bench"]).args(self.arguments.unsigned.then_some("--unsigned")))
+    }
+}
+
+fn words(text: &str) -> Vec<&str> {
+    text.split(' ').collect()
+}
