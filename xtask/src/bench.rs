@@ -2,7 +2,7 @@
 //! Each figure is the median of the rounds, and each ratio is the median of the rounds' ratios.
 //!
 //! Each round starts the services on empty directories, which limits disk use. Before each measurement, dirty pages are flushed
-//! and the service is idle. Its CPU time is counted until it is idle again, so no service pays for another's work or hides its own.
+//! and the service is idle. Its CPU time is counted until it is idle again, which includes its deferred work.
 
 mod cases;
 mod clusters;

@@ -11,6 +11,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::Deserialize;
 
 use self::model::{Action, Condition, Content, Operation, Version};
@@ -162,8 +163,22 @@ impl Suite<'_, '_> {
         Ok(())
     }
 
+    /// An early failover prevents another one for a while (P7), which would add to the next scenario's pause.
+    fn wait_for_cooldown(&self) -> anyhow::Result<()> {
+        let query = serde_json::json!({"key": BASE64_STANDARD.encode("/service/cairn/cairn-failover-cooldown")}).to_string();
+        let (name, zone) = (self.name()?, Zone::Geneva);
+        life::wait_until("the failover cooldown has ended", RECOVERY_SECONDS_MAX, || {
+            let response =
+                http::request(name, Place::Zone(zone), zone.at(ports::ETCD), "POST", "/v3/kv/range", query.as_bytes())?.json();
+            ensure!(response["header"].is_object() && response["kvs"].is_null(), "etcd returns {response}");
+            Ok(())
+        })
+        .map(drop)
+    }
+
     /// The primary's whole datacentre fails.
     pub fn primary_is_lost(&mut self, fault: Fault) -> anyhow::Result<Report> {
+        self.wait_for_cooldown()?;
         self.disturb(0, |suite, primary| {
             fault.inject(suite.lab()?, primary)?;
             suite.wait_for_successor_of(primary)
