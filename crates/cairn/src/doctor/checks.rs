@@ -135,6 +135,10 @@ async fn zones(environment: &Environment, places: &[ZoneLocation; ZONE_COUNT]) -
     } else {
         "Cairn does not use this zone and runs on the other two (L9)."
     };
+    // Two zones form the fence (U2), and the third follows by itself.
+    let fenced =
+        found.iter().filter(|(_, found)| matches!(found, Ok(Inspection::Identity(own)) if own.format >= IDENTITY_FORMAT));
+    let is_finalized = fenced.count() >= 2;
     let mut stores = Vec::new();
     for (place, inspection) in found {
         let (name, path) = (&place.name, place.path.display());
@@ -156,7 +160,7 @@ async fn zones(environment: &Environment, places: &[ZoneLocation; ZONE_COUNT]) -
                         "The directories are mixed up. Cairn never uses one zone's directory for another.",
                         "Point each zone at its own directory again. Do not copy files between them.",
                     )
-                } else if identity.format < IDENTITY_FORMAT {
+                } else if identity.format < IDENTITY_FORMAT && !is_finalized {
                     Finding::warning(
                         "zone",
                         format!("Zone {name} ({path}) has format {}. The latest format is {IDENTITY_FORMAT}.", identity.format),

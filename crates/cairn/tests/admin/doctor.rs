@@ -1,7 +1,10 @@
 //! `cairn doctor` with the real binary: its findings, and that it changes nothing.
 
 use std::path::Path;
+use std::sync::Arc;
 
+use cairn_disk::RealDisk;
+use cairn_disk::zone_directory::{Inspection, ZoneDirectory, inspect};
 use serde_json::Value;
 
 use crate::service::{Outcome, Service, cairn};
@@ -39,6 +42,24 @@ async fn a_running_gateway_gets_only_the_shared_disk_warning() {
     assert_eq!((code, levels(&report, "zone")), (1, vec!["problem", "problem", "good"]), "{report:#}");
     let text = Outcome::of(cairn(&service.data).arg("doctor").arg("--data").arg(&service.data)).output;
     assert!(text.contains("WARNING  The zones geneva, gland, lucerne are on one file system.\n         It means: "), "{text}");
+}
+
+/// U2.
+#[tokio::test]
+async fn an_upgrade_is_finalized_once_two_zones_have_the_format() {
+    let service = Service::start();
+    for (second, expected) in [(2, ["good"; 3]), (1, ["good", "warning", "warning"])] {
+        let data = tempfile::tempdir().unwrap();
+        for (zone, format) in [("geneva", 2), ("gland", second), ("lucerne", 1)] {
+            let Ok(Inspection::Identity(mut identity)) = inspect(&RealDisk, &service.data.join(zone)).await else {
+                panic!("{zone} has no identity")
+            };
+            identity.format = format;
+            ZoneDirectory::create(Arc::new(RealDisk), &data.path().join(zone), identity).await.unwrap();
+        }
+        let (_, report) = doctor(data.path(), &["--listen", "127.0.0.1:0"]);
+        assert_eq!(levels(&report, "zone"), expected, "{report:#}");
+    }
 }
 
 #[tokio::test]
