@@ -13,6 +13,7 @@
 //! requests.
 
 mod environment;
+mod read_buffers;
 mod real;
 pub mod zone_directory;
 
@@ -24,6 +25,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 pub use environment::{Clock, Environment, Executor, Random, SystemClock, SystemRandom, ThreadExecutor};
+pub use read_buffers::ReadBuffers;
 pub use real::RealDisk;
 
 /// The granularity in bytes at which power loss may tear a write.

@@ -1,7 +1,6 @@
 //! [`Disk`] on the real file system.
 
 mod direct;
-mod read_buffers;
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
@@ -14,8 +13,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use rustix::fs::{FallocateFlags, FlockOperation};
 
-use crate::{Disk, File, LockGuard, Metadata, OpenMode};
-use read_buffers::ReadBuffers;
+use crate::{Disk, File, LockGuard, Metadata, OpenMode, ReadBuffers};
 
 /// Shared by all zones of the process.
 static READ_BUFFERS: LazyLock<ReadBuffers> = LazyLock::new(ReadBuffers::default);

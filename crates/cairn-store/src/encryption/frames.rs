@@ -8,10 +8,12 @@
 //! The frame key binds the frames to their version, part and salt ([`DataKey`]). The nonce binds their order and the body's end.
 
 use std::ops::Range;
+use std::sync::LazyLock;
 use std::task::{Context, Poll, ready};
 
 use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use bytes::{Bytes, BytesMut};
+use cairn_disk::ReadBuffers;
 use cairn_types::records::{
     ENCRYPTED_FRAME_DATA_LENGTH as DATA_LENGTH, ENCRYPTED_FRAME_TAG_LENGTH as TAG_LENGTH, encrypted_frame_count, encrypted_length,
 };
@@ -22,6 +24,9 @@ use super::{BodyEncryption, DataKey, Salt};
 use crate::api::{BodyFailed, Digests, ObjectBody, StoreError, StoreResult};
 
 const STORED_LENGTH: u64 = (DATA_LENGTH + TAG_LENGTH) as u64;
+
+/// A reused buffer needs no zeroing, and is often still in the CPU's cache.
+static PLAINTEXT_BUFFERS: LazyLock<ReadBuffers> = LazyLock::new(ReadBuffers::default);
 
 /// The key of one body.
 pub(crate) struct FrameKey(pub(super) LessSafeKey);
@@ -38,11 +43,10 @@ impl FrameKey {
     pub(crate) fn open(&self, frame: &[u8], index: u64, is_last: bool) -> StoreResult<Bytes> {
         let forged = || StoreError::Corrupt(format!("encrypted frame {index} failed authentication"));
         let (ciphertext, tag) = frame.split_last_chunk::<TAG_LENGTH>().ok_or_else(forged)?;
-        let mut plaintext = vec![0; ciphertext.len()];
-        self.0
-            .open_separate_gather(nonce(index, is_last), Aad::empty(), ciphertext, tag, &mut plaintext)
-            .map_err(|_| forged())?;
-        Ok(plaintext.into())
+        PLAINTEXT_BUFFERS.read(ciphertext.len(), |plaintext| {
+            let opened = self.0.open_separate_gather(nonce(index, is_last), Aad::empty(), ciphertext, tag, plaintext);
+            opened.map(|()| ciphertext.len()).map_err(|_| forged())
+        })
     }
 }
 

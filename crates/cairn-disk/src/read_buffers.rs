@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 /// Shorter reads are allocated directly, which is cheap.
-const LENGTH_MIN: usize = 64 << 10;
+const LENGTH_MIN: usize = 48 << 10;
 /// Longer reads are rare, so their buffers are not pooled.
 const LENGTH_MAX: usize = 2 << 20;
 /// Buffer lengths are multiples of this, so that one buffer fits reads of many lengths.
@@ -17,7 +17,7 @@ const POOL_BYTES_MAX: usize = 16 << 20;
 
 /// The pool of idle buffers.
 #[derive(Debug, Default)]
-pub(super) struct ReadBuffers {
+pub struct ReadBuffers {
     pool: Arc<Mutex<Pool>>,
 }
 
@@ -57,7 +57,7 @@ impl ReadBuffers {
     ///
     /// # Errors
     /// Those of `fill`.
-    pub(super) fn read<E>(&self, length: usize, fill: impl FnOnce(&mut [u8]) -> Result<usize, E>) -> Result<Bytes, E> {
+    pub fn read<E>(&self, length: usize, fill: impl FnOnce(&mut [u8]) -> Result<usize, E>) -> Result<Bytes, E> {
         if !(LENGTH_MIN..=LENGTH_MAX).contains(&length) {
             let mut buffer = vec![0; length];
             let filled = fill(&mut buffer)?;
