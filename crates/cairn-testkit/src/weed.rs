@@ -39,6 +39,8 @@ pub struct Plan {
     pub security: String,
     /// Gives each volume server a file system of limited size.
     pub small_disk: Option<SmallDisk>,
+    /// Runs the volume servers under strace, for [`Weed::syncs`]. Syncs are delayed, which exposes an early response.
+    pub traces_syncs: bool,
 }
 
 /// A tmpfs that only the volume server sees, in a mount namespace of its own. Its contents end with the process.
@@ -52,7 +54,15 @@ pub struct SmallDisk {
 
 impl Default for Plan {
     fn default() -> Self {
-        Self { masters: 1, volume_servers: 1, volume_mib: 30_000, volumes_max: 2_000, security: String::new(), small_disk: None }
+        Self {
+            masters: 1,
+            volume_servers: 1,
+            volume_mib: 30_000,
+            volumes_max: 2_000,
+            security: String::new(),
+            small_disk: None,
+            traces_syncs: false,
+        }
     }
 }
 
@@ -117,6 +127,11 @@ impl Weed {
             let mut arguments = vec![format!("-dir={data}"), format!("-master={}", addresses.join(","))];
             arguments.extend(allow_loopback.then(|| ALLOW_LOOPBACK.to_owned()));
             let mut wrapper = Vec::new();
+            if plan.traces_syncs {
+                let filter = "--trace=fsync,fdatasync --inject=fsync,fdatasync:delay_enter=20ms --successful-only";
+                let strace = format!("strace --daemonize --follow-forks --decode-fds {filter} --output={data}.syncs");
+                wrapper.extend(strace.split(' ').map(str::to_owned));
+            }
             if let Some(disk) = &plan.small_disk {
                 let mount = format!("mount -t tmpfs -o size={}m tmpfs {data} && exec \"$@\"", disk.mib);
                 wrapper.extend(["unshare", "--map-root-user", "--mount", "sh", "-c", &mount, "sh"].map(str::to_owned));
@@ -226,6 +241,16 @@ impl Weed {
     /// Resumes a suspended volume server.
     pub fn wake_volume_server(&self, number: usize) {
         signal(&self.volume_servers[number], "CONT");
+    }
+
+    /// How many syncs of files with this extension a volume server has completed.
+    ///
+    /// # Panics
+    /// Without [`Plan::traces_syncs`].
+    #[must_use]
+    pub fn syncs(&self, number: usize, extension: &str) -> usize {
+        let trace = std::fs::read_to_string(self.volume_directory(number).with_extension("syncs")).expect("strace's output");
+        trace.matches(&format!(".{extension}>")).count()
     }
 
     /// A volume server's HTTP address.

@@ -1,7 +1,7 @@
 //! Installs each kind of tool. Package managers inherit the machine's environment, which selects their registry and CA
 //! certificates.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, bail, ensure};
@@ -74,12 +74,24 @@ pub fn go_program(context: &mut Context<'_>, directory: &Path, files: &[String],
     context.run(&mut command).context(NEEDS_GO)
 }
 
-/// Builds a published Go program into a directory.
-pub fn go_install(context: &mut Context<'_>, directory: &Path, package: &str, version: &str) -> anyhow::Result<()> {
+/// Builds a package of a downloaded Go module into a directory. `go install` would refuse a module with `replace` directives.
+pub fn go_build(
+    context: &mut Context<'_>,
+    directory: &Path,
+    source: &Path,
+    edit: Option<[&str; 3]>,
+    package: &str,
+) -> anyhow::Result<()> {
     fresh_directory(directory)?;
-    let mut command = go(directory);
-    command.args(["install", "-ldflags", "-s -w", &format!("{package}@{version}")]).env("GOBIN", directory);
-    context.run(&mut command).context(NEEDS_GO)
+    let copy = directory.join("source");
+    context.run(Command::new("cp").args(["--recursive", "--no-preserve=mode"]).arg(source).arg(&copy))?;
+    if let Some([file, old, new]) = edit {
+        let text = std::fs::read_to_string(copy.join(file)).with_context(|| format!("cannot read {file}"))?;
+        ensure!(text.contains(old), "{file} does not contain {old:?}");
+        std::fs::write(copy.join(file), text.replace(old, new))?;
+    }
+    context.run(go(&copy).args(["build", "-ldflags", "-s -w", "-o", "../", package])).context(NEEDS_GO)?;
+    std::fs::remove_dir_all(&copy).with_context(|| format!("cannot remove {}", copy.display()))
 }
 
 /// A `go` command for the project in `directory`.
@@ -89,15 +101,20 @@ pub fn go(directory: &Path) -> Command {
     command
 }
 
-/// Copies source files of a Go module into a directory.
-pub fn go_files(context: &mut Context<'_>, directory: &Path, module: &str, sum: &str, files: &[&str]) -> anyhow::Result<()> {
+/// Downloads a Go module, verifies its checksum and returns its read-only directory.
+pub fn go_source(context: &mut Context<'_>, module: &str, sum: &str) -> anyhow::Result<PathBuf> {
     let mut command = Command::new("go");
     command.args(["mod", "download", "-json", module]).current_dir(std::env::temp_dir());
     context.say(&process::shown(&command))?;
     let output = process::capture(&mut command).context(NEEDS_GO)?;
     let download: serde_json::Value = serde_json::from_str(&output).context("cannot parse the output of go mod download")?;
     ensure!(download["Sum"] == sum, "the checksum of {module} is {}, expected {sum}", download["Sum"]);
-    let source = Path::new(download["Dir"].as_str().context("go mod download reported no directory")?);
+    download["Dir"].as_str().map(PathBuf::from).context("go mod download reported no directory")
+}
+
+/// Copies source files of a Go module into a directory.
+pub fn go_files(context: &mut Context<'_>, directory: &Path, module: &str, sum: &str, files: &[&str]) -> anyhow::Result<()> {
+    let source = go_source(context, module, sum)?;
     std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     for file in files {
         let name = Path::new(file).file_name().context("the path has no file name")?;

@@ -1,9 +1,9 @@
 //! The writer: a single worker that appends records with group commit.
 //!
-//! It takes a bounded batch from the queue and appends it in one operation. It then syncs once,
-//! checks that the zone is still present (L6), and responds to all callers. The next batch accumulates during the sync, so a lone
-//! request never waits for others. A batch goes to one file, and the next file starts only after the previous one is durable. A
-//! generation's base position therefore covers everything before it.
+//! It takes a bounded batch from the queue and appends it in one operation. It then syncs once, checks that the zone is still
+//! present (L6), and responds to all callers. The next batch accumulates during the sync, so a lone request never waits for
+//! others. A batch goes to one file, and the next file starts only after the previous one is durable. A generation's base
+//! position therefore covers everything before it.
 
 use std::collections::VecDeque;
 use std::io;

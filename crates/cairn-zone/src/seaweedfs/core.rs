@@ -23,6 +23,7 @@ use super::memory::{ClusterRecordStore, Memory, RecordCache};
 use super::settings::{Cluster, Settings, SigningKeys};
 use super::token;
 use super::trust::Trust;
+use super::versions::Versions;
 use super::volumes::Volumes;
 use super::wire::{Call, CopyFileRequest};
 use crate::ZoneError;
@@ -63,6 +64,7 @@ pub struct Core {
     pub damaged: AtomicU64,
     pub http: HttpClient,
     pub grpc: Arc<GrpcClient>,
+    pub versions: Versions,
     pub volumes: Volumes,
     pub assignments: Arc<Assignments>,
     pub scans: Scans,
@@ -98,6 +100,7 @@ impl Core {
             http: HttpClient::new(cluster, &settings, failures.clone()),
             volumes: Volumes::new(masters.clone(), record_cache.clone(), settings.clone()),
             assignments: Arc::new(Assignments::new(masters, settings.clone())),
+            versions: Versions::default(),
             scans: Scans::default(),
             keys: cluster.keys.clone(),
             // A random start keeps keys apart even if two processes wrongly share a session.

@@ -106,6 +106,17 @@ pub struct HttpRequest {
     pub response_bytes_max: usize,
 }
 
+/// Why no complete response arrived. The outcome of the request is unknown.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    /// The server could not be reached, or did not respond in time.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The server closed the connection early, or its response was invalid.
+    #[error("{0}")]
+    Aborted(String),
+}
+
 /// An HTTP client for one cluster.
 pub struct HttpClient {
     client: Client<Connector, Pieces>,
@@ -128,26 +139,24 @@ impl HttpClient {
     }
 
     /// Sends a request and reads the whole response.
-    ///
-    /// # Errors
-    /// The reason that no response arrived. The outcome of the request is then unknown.
-    pub async fn ask(&self, asked: HttpRequest) -> Result<HttpResponse, String> {
+    pub async fn ask(&self, asked: HttpRequest) -> Result<HttpResponse, HttpError> {
         let HttpRequest { method, server, path, headers, body, response_bytes_max } = asked;
         let mut request = Request::new(body);
         *request.method_mut() = method;
-        *request.uri_mut() =
-            format!("{}://{server}{path}", self.scheme).parse().map_err(|error| format!("invalid address {server}: {error}"))?;
+        let uri = format!("{}://{server}{path}", self.scheme).parse();
+        *request.uri_mut() = uri.map_err(|error| HttpError::Unreachable(format!("invalid address {server}: {error}")))?;
         *request.headers_mut() = headers;
         let request = async {
-            let response = self.client.request(request).await.map_err(|error| described(&error))?;
+            let response = self.client.request(request).await.map_err(|error| {
+                let message = format!("{server}: {}", described(&error));
+                if error.is_connect() { HttpError::Unreachable(message) } else { HttpError::Aborted(message) }
+            })?;
             let (parts, body) = response.into_parts();
-            let pieces = whole(body, response_bytes_max).await?;
+            let pieces = whole(body, response_bytes_max).await.map_err(|why| HttpError::Aborted(format!("{server}: {why}")))?;
             Ok(HttpResponse { status: parts.status, headers: parts.headers, pieces })
         };
-        match tokio::time::timeout(self.timeout, request).await {
-            Ok(response) => response.map_err(|error: String| format!("{server}: {error}")),
-            Err(_) => Err(format!("{server} did not respond within {:?}", self.timeout)),
-        }
+        let late = |_| HttpError::Unreachable(format!("{server} did not respond within {:?}", self.timeout));
+        tokio::time::timeout(self.timeout, request).await.map_err(late)?
     }
 }
 

@@ -30,6 +30,7 @@ mod token;
 mod trust;
 mod usage;
 mod vacuum_reserve;
+mod versions;
 mod volumes;
 mod wire;
 mod write;

@@ -1,12 +1,12 @@
 //! Reads a range of a chunk.
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use cairn_types::ChunkId;
 use http::{HeaderValue, Method, StatusCode, header};
 
 use super::core::{Core, Purpose};
 use super::format::{HEAD_BYTES, Place};
-use super::http_client::{HttpRequest, HttpResponse, OTHER_BYTES_MAX, Pieces};
+use super::http_client::{HttpError, HttpRequest, HttpResponse, OTHER_BYTES_MAX, Pieces};
 use super::masters::Server;
 use crate::ZoneError;
 
@@ -110,7 +110,9 @@ impl Core {
         let mut headers = self.authorization(Purpose::Read, place.fid);
         // SeaweedFS does not support empty ranges, so an empty read only checks that the chunk exists.
         let method = if length == 0 { Method::HEAD } else { Method::GET };
-        let first = offset + HEAD_BYTES as u64;
+        // Recent versions read a needle twice for a partial range (trap 25), so a whole chunk is requested with its header.
+        let header_bytes = if length > 0 && length == place.length as usize { HEAD_BYTES } else { 0 };
+        let (first, length) = (offset + (HEAD_BYTES - header_bytes) as u64, length + header_bytes);
         if length > 0 {
             let range = format!("bytes={first}-{}", first + length as u64 - 1);
             let Ok(range) = HeaderValue::from_str(&range) else { return ReadOutcome::Offline(range) };
@@ -131,7 +133,11 @@ impl Core {
             Ok(response) => response,
             Err(error) => {
                 self.record_failure(server);
-                return ReadOutcome::Offline(error);
+                return match error {
+                    HttpError::Unreachable(why) => ReadOutcome::Offline(why),
+                    // Recent versions report a bad checksum by closing the connection (trap 16).
+                    HttpError::Aborted(why) => ReadOutcome::Failed(why),
+                };
             }
         };
         self.record_response(server);
@@ -141,7 +147,7 @@ impl Core {
                 let range = format!("bytes {first}-{}/{whole}", first + length as u64 - 1);
                 let read: usize = response.pieces.iter().map(Bytes::len).sum();
                 if response.header(header::CONTENT_RANGE) == Some(range.as_str()) && read == length && plain(&response) {
-                    return ReadOutcome::Bytes(response.pieces);
+                    return ReadOutcome::Bytes(skip(response.pieces, header_bytes));
                 }
                 ReadOutcome::Corrupt(format!("{}: {} has the wrong length", server.http, place.fid))
             }
@@ -164,6 +170,17 @@ impl Core {
             other => ReadOutcome::Offline(format!("{}: {other}: {}", server.http, response.error())),
         }
     }
+}
+
+/// Removes the first `count` bytes.
+fn skip(mut pieces: Vec<Bytes>, mut count: usize) -> Vec<Bytes> {
+    pieces.retain_mut(|piece| {
+        let skipped = count.min(piece.len());
+        piece.advance(skipped);
+        count -= skipped;
+        !piece.is_empty()
+    });
+    pieces
 }
 
 /// Whether the body is unencoded.

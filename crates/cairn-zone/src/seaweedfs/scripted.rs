@@ -205,6 +205,25 @@ async fn a_failed_sync_acknowledges_nothing() {
     assert!(zone.delete(&[(placed.locator, id(1))]).await.remove(0).is_ok(), "and can be repeated");
 }
 
+/// Trap 1: each response decides, because an administrator can downgrade a server at any time.
+#[tokio::test]
+async fn only_a_version_that_syncs_its_index_gets_no_sync_request() {
+    let fake = Fake::start().await;
+    let zone = open(&fake, Settings::default()).await;
+    let (recent, old) = (Put::Server("SeaweedFS Volume 30GB 4.54"), Put::Server("SeaweedFS Volume 30GB 4.48"));
+    let requests_of = async |counter, puts: &[Put]| {
+        fake.clear_log();
+        fake.puts(puts);
+        write(&zone, counter).await.expect("writing");
+        ["put ", "unforwarded ", "sync "].map(|kind| fake.logged(kind).len())
+    };
+    assert_eq!(requests_of(1, &[old]).await, [1, 0, 1]);
+    assert_eq!(requests_of(2, &[recent]).await, [1, 0, 1], "this write may have been forwarded");
+    assert_eq!(requests_of(3, &[recent]).await, [1, 1, 0]);
+    // Deleting the first attempt's needle can add a sync.
+    assert!(matches!(requests_of(4, &[old, old]).await, [2, 1, (1..)]), "a downgrade repeats the write: {:?}", fake.log());
+}
+
 /// Writes that arrive during a sync share the next one.
 #[tokio::test]
 async fn syncs_are_shared() {
@@ -304,15 +323,22 @@ async fn corruption_needs_two_failures_on_a_working_server() {
     let fake = Fake::start().await;
     let zone = open(&fake, Settings::default()).await;
     let placed = write(&zone, 1).await.expect("writing");
-    fake.fail_reads(1);
-    assert_eq!(zone.read(&placed.locator, id(1), 0, 4).await.expect("the second time"), Bytes::from_static(b"some"));
-    fake.fail_reads(2);
-    let response = zone.read(&placed.locator, id(1), 0, 4).await;
-    assert!(matches!(response, Err(ZoneError::Corrupt(_))), "{response:?}");
-    fake.fail_reads(100);
-    fake.change(|volume| volume.closed = true);
-    let response = zone.read(&placed.locator, id(1), 0, 4).await;
-    assert!(matches!(response, Err(ZoneError::Offline(_))), "no file handles, or a volume that is being closed: {response:?}");
+    for abort in [false, true] {
+        fake.abort_failed_reads(abort);
+        fake.change(|volume| volume.closed = false);
+        fake.fail_reads(1);
+        assert_eq!(zone.read(&placed.locator, id(1), 0, 4).await.expect("the second time"), Bytes::from_static(b"some"));
+        fake.fail_reads(2);
+        let response = zone.read(&placed.locator, id(1), 0, 4).await;
+        assert!(matches!(response, Err(ZoneError::Corrupt(_))), "{response:?}");
+        fake.fail_reads(100);
+        fake.change(|volume| volume.closed = true);
+        let response = zone.read(&placed.locator, id(1), 0, 4).await;
+        assert!(
+            matches!(response, Err(ZoneError::Offline(_))),
+            "no file handles, or a volume that is being closed: {response:?}"
+        );
+    }
 }
 
 fn needle(counter: u64, offset: u64) -> Needle {

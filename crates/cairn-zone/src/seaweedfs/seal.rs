@@ -86,7 +86,7 @@ impl Core {
         };
         let response = self.http.ask(asked).await.map_err(|error| {
             self.record_failure(server);
-            ZoneError::Offline(error)
+            ZoneError::Offline(error.to_string())
         })?;
         self.record_response(server);
         let stored = response.header(header::ETAG).map(|tag| tag.trim_matches('"').to_owned());
@@ -174,7 +174,8 @@ impl Core {
             body: Pieces::default(),
             response_bytes_max: OTHER_BYTES_MAX,
         };
-        let response = self.http.ask(asked).await.inspect_err(|_| self.record_failure(server))?;
+        let response =
+            self.http.ask(asked).await.inspect_err(|_| self.record_failure(server)).map_err(|error| error.to_string())?;
         self.record_response(server);
         Ok(response)
     }

@@ -71,8 +71,8 @@ pub struct Tls {
     pub server_name: Option<ServerName<'static>>,
 }
 
-/// When volume indexes are synced. SeaweedFS's `fsync=true` syncs only the data file. After power loss, a needle that is missing
-/// from the index is unreadable until an administrator runs `weed fix`.
+/// When volume indexes are synced. In older SeaweedFS versions, `fsync=true` syncs only the data file (trap 1). After power
+/// loss, a needle that is missing from the index is unreadable until an administrator runs `weed fix`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IndexSync {
     /// Before a write is acknowledged. Acknowledged writes survive power loss.

@@ -90,7 +90,7 @@ impl Core {
             body: Pieces::default(),
             response_bytes_max: OTHER_BYTES_MAX,
         };
-        let response = self.http.ask(asked).await.map_err(ZoneError::Offline)?;
+        let response = self.http.ask(asked).await.map_err(|error| ZoneError::Offline(error.to_string()))?;
         if response.status != StatusCode::OK {
             return Err(ZoneError::Offline(format!("{}: {}", server.http, response.error())));
         }

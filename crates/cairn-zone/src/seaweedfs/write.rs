@@ -137,10 +137,13 @@ impl Core {
         let mut headers = self.authorization(Purpose::Write, fid);
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(CONTENT_TYPE));
         headers.insert(header::CONTENT_DISPOSITION, HeaderValue::from_static(NEEDLE_NAME));
+        // A server that lacks the volume would forward the write to a server of unknown version. `type=replicate` forbids that.
+        let skips_sync = assigned.servers.len() == 1 && self.versions.syncs_index(&server.http);
+        let no_forwarding = if skips_sync { "&type=replicate" } else { "" };
         let asked = HttpRequest {
             method: Method::PUT,
             server: server.http.clone(),
-            path: format!("/{fid}?fsync=true"),
+            path: format!("/{fid}?fsync=true{no_forwarding}"),
             headers,
             body: Pieces::new(data.iter().cloned()),
             response_bytes_max: OTHER_BYTES_MAX,
@@ -151,7 +154,7 @@ impl Core {
         let response = response.map_err(|error| {
             self.record_failure(server);
             self.assignments.avoid_server(server);
-            again(error, Duration::ZERO)
+            again(error.to_string(), Duration::ZERO)
         })?;
         self.record_response(server);
         match response.status {
@@ -185,6 +188,11 @@ impl Core {
         if stored != Some(format!("{crc:08x}").as_str()) {
             self.assignments.avoid_volume(fid.volume);
             return Err(again(format!("{} stored different bytes than were sent (checksum {stored:?})", server.http), PAUSE));
+        }
+        let is_synced = self.versions.record(&server.http, response.header(header::SERVER));
+        if skips_sync {
+            // Older versions acknowledge `type=replicate` even without the volume, so a sync request would not be enough.
+            return if is_synced { Ok(()) } else { Err(again(format!("{} was downgraded", server.http), Duration::ZERO)) };
         }
         match self.settings.index_sync {
             IndexSync::BeforeConfirming => self.sync(fid.volume, &assigned.servers).await.map_err(|error| {

@@ -6,6 +6,7 @@
 mod capacity;
 mod conformance;
 mod data_loss;
+mod durability;
 mod faults;
 mod throughput;
 mod zones;

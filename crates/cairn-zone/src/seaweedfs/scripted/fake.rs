@@ -33,7 +33,7 @@ pub const VOLUME: u32 = 3;
 /// Lower keys belong to seals.
 const FIRST_CHUNK: u64 = 1 << 33;
 
-/// A fault for one write.
+/// The scripted outcome of one write.
 #[derive(Debug, Clone, Copy)]
 pub enum Put {
     /// Responds with a wrong checksum.
@@ -46,6 +46,8 @@ pub enum Put {
     Cut,
     /// Never responds.
     Hang,
+    /// Succeeds, with this `Server` header.
+    Server(&'static str),
 }
 
 /// A needle that a test places in the volume.
@@ -183,6 +185,7 @@ struct State {
     syncs_failing: AtomicUsize,
     sync_asked: Notify,
     reads_failing: AtomicUsize,
+    failed_reads_abort: AtomicBool,
     damaged: Mutex<BTreeSet<u64>>,
     volumes: Mutex<BTreeMap<u32, FakeVolume>>,
     assigned: AtomicUsize,
@@ -298,6 +301,11 @@ impl Fake {
     /// Fails the next chunk reads without a cause.
     pub fn fail_reads(&self, count: usize) {
         self.state.reads_failing.store(count, Ordering::SeqCst);
+    }
+
+    /// Whether a failed read closes the connection instead of returning 500.
+    pub fn abort_failed_reads(&self, abort: bool) {
+        self.state.failed_reads_abort.store(abort, Ordering::SeqCst);
     }
 
     /// Makes the needle with this key unreadable.
@@ -422,6 +430,9 @@ async fn serve_http(state: Arc<State>, mut request: Request<Incoming>) -> Result
     let is_chunk = parsed(fid).is_some_and(|(key, _)| key >= FIRST_CHUNK);
     let failing = &state.reads_failing;
     if is_chunk && failing.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
+        if state.failed_reads_abort.load(Ordering::SeqCst) {
+            return Err("aborted".to_owned());
+        }
         return Ok(response(StatusCode::INTERNAL_SERVER_ERROR, "", Bytes::new()));
     }
     let deleted_too = request.uri().query() == Some("readDeleted=true");
@@ -455,14 +466,18 @@ fn response(status: StatusCode, etag: &str, body: Bytes) -> Response<Frames> {
 }
 
 async fn put(state: &State, volume: u32, fid: &str, bytes: &Bytes, query: Option<&str>) -> Result<Response<Frames>, String> {
-    assert_eq!(query, Some("fsync=true"), "a write that is not synced");
+    if query == Some("fsync=true&type=replicate") {
+        state.note(format!("unforwarded {volume},{fid}"));
+    } else {
+        assert_eq!(query, Some("fsync=true"), "a write that is not synced");
+    }
     let (key, cookie) = parsed(fid).ok_or("no file id")?;
     let sum = format!("\"{:08x}\"", crc32c::crc32c(bytes));
     let kind = if key < FIRST_CHUNK { "seal" } else { "put" };
     state.note(format!("{kind} {volume},{fid}"));
     let next = if key < FIRST_CHUNK { None } else { state.puts.lock().pop_front() };
     match next {
-        None => {}
+        None | Some(Put::Server(_)) => {}
         Some(Put::WrongSum) => return Ok(response(StatusCode::CREATED, "\"00000000\"", Bytes::from_static(b"{}"))),
         Some(Put::Unchanged) => return Ok(response(StatusCode::NO_CONTENT, &sum, Bytes::new())),
         Some(Put::Refused(why)) => return Ok(refusal(why)),
@@ -480,7 +495,11 @@ async fn put(state: &State, volume: u32, fid: &str, bytes: &Bytes, query: Option
     let offset = (1 << 20) + found.written * 8;
     found.written += bytes.len() as u64 + 40;
     found.stored.insert(key, Stored { cookie, data: bytes.clone(), offset, deleted: false });
-    Ok(response(StatusCode::CREATED, &sum, Bytes::from_static(b"{}")))
+    let mut created = response(StatusCode::CREATED, &sum, Bytes::from_static(b"{}"));
+    if let Some(Put::Server(server)) = next {
+        created.headers_mut().insert(header::SERVER, HeaderValue::from_static(server));
+    }
+    Ok(created)
 }
 
 fn refusal(why: &str) -> Response<Frames> {
