@@ -98,6 +98,9 @@ pub struct Arguments {
     /// Measure clustered mode in the three-datacentre lab, against SeaweedFS's own S3 gateways. Needs root.
     #[arg(long, conflicts_with_all = ["size", "compaction"])]
     clusters: bool,
+    /// Run both labs on a SeaweedFS that syncs its index with each write, instead of the chart's version. It is built first.
+    #[arg(long, requires = "clusters", conflicts_with = "write")]
+    recent_seaweedfs: bool,
     /// Write the table and the machine description between the markers in docs/reference/performance.md.
     #[arg(long)]
     write: bool,
@@ -109,6 +112,8 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     let mut peers = arguments.peers.iter().map(|name| Peer::named(name)).collect::<anyhow::Result<Vec<_>>>()?;
     peers.extend(arguments.long.then_some(Peer::Garage));
     peers.extend(arguments.previous.is_some().then_some(Peer::Previous));
+    // Every ratio is relative to Cairn.
+    peers.extend((peers.len() > 1).then_some(Peer::Cairn));
     peers.sort_unstable();
     peers.dedup();
     let previous = peers.contains(&Peer::Previous).then(|| previous_binary(arguments)).transpose()?;

@@ -21,7 +21,7 @@ use crate::lab::life::{self, Lab};
 use crate::lab::plan::{Name, Place, Zone, ports};
 use crate::lab::stack::{self, Programs, Shape, Stack, patroni, seaweedfs};
 use crate::lab::{database, namespaces};
-use crate::provision::SEAWEEDFS_LARGE_DISK;
+use crate::provision::{SEAWEEDFS_LARGE_DISK, SEAWEEDFS_RECENT, Tool};
 use crate::steps::Context;
 
 /// The round-trip time between datacentres.
@@ -29,17 +29,20 @@ const ROUND_TRIP_MS: u64 = 5;
 /// The time that a service gets to finish background work. A lab is never idle.
 const SETTLE: Duration = Duration::from_millis(300);
 
-/// One S3 gateway of a lab. The client runs in its datacentre, and uses no load balancer.
+/// One S3 gateway of a lab. The client uses no load balancer.
 pub struct Gateway {
     peer: Peer,
     pub lab: Lab,
     pub zone: Zone,
+    /// The client's datacentre.
+    pub client: Zone,
 }
 
 /// Runs the benchmark.
 pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let cases = cases::select(&arguments.only, &arguments.connections)?;
-    for tool in Programs::TOOLS.iter().copied().chain([&SEAWEEDFS_LARGE_DISK]) {
+    let weed = if arguments.recent_seaweedfs { &SEAWEEDFS_RECENT } else { &SEAWEEDFS_LARGE_DISK };
+    for tool in Programs::TOOLS.iter().copied().chain([weed]) {
         tool.provide(&mut context).with_context(|| format!("cannot install {}", tool.name))?;
     }
     let names: Vec<Name> = ["benchcairn", "benchstock"].into_iter().map(str::parse).collect::<anyhow::Result<_>>()?;
@@ -54,10 +57,10 @@ pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<Ex
     let mut results = Results::new(machine, vec![Peer::Cairn, Peer::SeaweedFs]);
     let mut subjects = Vec::new();
     for (peer, name) in [Peer::Cairn, Peer::SeaweedFs].into_iter().zip(&names) {
-        let lab = bring_up(&context, peer, name)?;
+        let lab = bring_up(&context, peer, name, weed)?;
         // Two of three datacentres have no primary, and they are the slower ones.
-        let zone = if database::primary(name)? == Zone::Geneva { Zone::Gland } else { Zone::Geneva };
-        subjects.push(Subject::new(&mut context, Gateway { peer, lab, zone }, arguments)?);
+        let zone = database::primary(name)?.others().next().context("the lab has one datacentre")?;
+        subjects.push(Subject::new(&mut context, Gateway { peer, lab, zone, client: zone }, arguments)?);
     }
     for round in 0..arguments.rounds {
         subject::run_round(&mut context, &mut subjects, &cases, round, &mut results)?;
@@ -73,12 +76,11 @@ pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<Ex
     conclude(context.workspace, arguments, &format!("{}\n{}", results.markdown(), round_trips.markdown()), &json, &missed)
 }
 
-fn bring_up(context: &Context<'_>, peer: Peer, name: &Name) -> anyhow::Result<Lab> {
+fn bring_up(context: &Context<'_>, peer: Peer, name: &Name, weed: &Tool) -> anyhow::Result<Lab> {
     let stack = if peer == Peer::Cairn { Stack::Cairn } else { Stack::SeaweedFs };
     let shape =
         Shape { stack, round_trip_ms: ROUND_TRIP_MS, gateways_later: true, filer_on_postgresql: true, ..Shape::default() };
-    // The version that the chart deploys.
-    let programs = Programs { weed: SEAWEEDFS_LARGE_DISK.program(&context.workspace.tools()), ..Programs::of(context) };
+    let programs = Programs { weed: weed.program(&context.workspace.tools()), ..Programs::of(context) };
     let mut say = |line: &str| println!("{line}");
     let lab = Lab::up(name, shape, &programs, &context.workspace.logs().join("bench-lab"), &mut say)?;
     if peer == Peer::SeaweedFs {
@@ -143,7 +145,7 @@ impl Endpoint for Gateway {
         let port = if self.peer == Peer::Cairn { ports::S3 } else { ports::SEAWEEDFS_S3 };
         let mut command = Command::new("nsenter");
         command
-            .arg(format!("--net={}", namespaces::path(&self.lab.name().namespace(Place::Zone(self.zone))).display()))
+            .arg(format!("--net={}", namespaces::path(&self.lab.name().namespace(Place::Zone(self.client))).display()))
             .arg("--")
             .arg(load_generator(context))
             .args(["--endpoint", &self.zone.at(port).to_string()])
@@ -152,7 +154,7 @@ impl Endpoint for Gateway {
         command
     }
 
-    fn data(&self) -> PathBuf {
+    fn directory(&self) -> PathBuf {
         self.lab.name().directory()
     }
 

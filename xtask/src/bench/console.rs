@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use super::peers::{ACCESS_KEY_ID, Peer, SECRET_ACCESS_KEY, Service};
+use super::subject::Endpoint as _;
 use crate::steps::Context;
 use crate::{clock, http, ports};
 
@@ -23,7 +24,7 @@ pub(super) fn run(context: &mut Context<'_>, scratch: &Path, sizes: &[u64]) -> a
         let (directory, port) = (scratch.join(format!("console-{objects}")), ports::port());
         super::size::fill(context, &directory, &["--bucket", "bench", "--one-folder", "--objects", &objects.to_string()])?;
         let service = Service::start_on(context, Peer::Cairn, &directory, &[&format!("--console-listen=127.0.0.1:{port}")])?;
-        service.cpu_when_idle()?;
+        service.settled_cpu()?;
         let cookie = sign_in(port)?;
         let get = |path: &str, entry: &str| {
             let began = clock::now();

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::peers::{Peer, Service};
 use super::report::median;
+use super::subject::Endpoint as _;
 use super::{Arguments, machine};
 use crate::steps::Context;
 use crate::{clock, process};
@@ -85,7 +86,7 @@ fn measure(context: &mut Context<'_>, arguments: &Arguments, scratch: &Path, obj
         bench.load(&format!("put --prefix {prefix} --bytes {FILLED_BYTES} --objects {half} --connections 64"))?;
     }
     bench.load(&format!("put --prefix read/ --objects {read} --connections 16"))?;
-    bench.service.cpu_when_idle()?;
+    bench.service.settled_cpu()?;
     let mut without = (0..arguments.rounds.div_ceil(2)).map(|_| bench.round()).collect::<anyhow::Result<Vec<_>>>()?;
 
     bench.load(&format!("configure --subresource lifecycle --document {RULES}"))?;

@@ -272,11 +272,6 @@ impl Service {
         Ok(())
     }
 
-    /// The directory of its data and logs.
-    pub fn directory(&self) -> &Path {
-        &self.directory
-    }
-
     /// Verifies that each copy or shard is at least as large as its part of the data. Garage deduplicates the load's many
     /// identical bodies, so its copies are compared with each other.
     pub fn is_redundant(&self, stored_bytes: u64) -> anyhow::Result<()> {
@@ -290,20 +285,6 @@ impl Service {
             ensure!(bytes >= least, "{} has {bytes} bytes, and {stored_bytes} were stored", copy.display());
         }
         Ok(())
-    }
-
-    /// Waits until the service is idle, and returns the total CPU time of its processes.
-    pub fn cpu_when_idle(&self) -> anyhow::Result<Duration> {
-        let deadline = clock::now() + Duration::from_secs(IDLE_SECONDS_MAX);
-        let mut before = self.cpu()?;
-        loop {
-            sleep(POLL_INTERVAL);
-            let now = self.cpu()?;
-            if now.saturating_sub(before) <= IDLE_CPU_MAX || clock::now() > deadline {
-                return Ok(now);
-            }
-            before = now;
-        }
     }
 
     fn cpu(&self) -> anyhow::Result<Duration> {
@@ -372,10 +353,19 @@ impl Endpoint for Service {
     }
 
     fn settled_cpu(&self) -> anyhow::Result<Duration> {
-        self.cpu_when_idle()
+        let deadline = clock::now() + Duration::from_secs(IDLE_SECONDS_MAX);
+        let mut before = self.cpu()?;
+        loop {
+            sleep(POLL_INTERVAL);
+            let now = self.cpu()?;
+            if now.saturating_sub(before) <= IDLE_CPU_MAX || clock::now() > deadline {
+                return Ok(now);
+            }
+            before = now;
+        }
     }
 
-    fn data(&self) -> PathBuf {
+    fn directory(&self) -> PathBuf {
         self.directory.clone()
     }
 }

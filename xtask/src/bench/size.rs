@@ -23,6 +23,7 @@ use serde_json::json;
 
 use super::peers::{ACCESS_KEY_ID, Peer, SECRET_ACCESS_KEY, Service};
 use super::report::median;
+use super::subject::Endpoint as _;
 use super::{Arguments, bytes_below, machine, page_cache};
 use crate::clock;
 use crate::steps::Context;
@@ -172,7 +173,7 @@ pub(super) fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Re
     }
     std::thread::sleep(SETTLES_AFTER);
     for size in &sizes {
-        size.service.cpu_when_idle()?;
+        size.service.settled_cpu()?;
     }
     let phases = [
         (Phase::Settled, "reads"),
@@ -218,7 +219,7 @@ fn start(context: &mut Context<'_>, scratch: &Path, objects: u64) -> anyhow::Res
     fill(context, &directory, &["--bucket", "versions", "--objects", &versions, "--versions", &of_each])?;
     // The first start compacts the freshly filled catalog. It is killed once it is idle.
     let first = Service::start_on(context, Peer::Cairn, &directory, &[])?;
-    first.cpu_when_idle()?;
+    first.settled_cpu()?;
     first.kill();
     let began = clock::now();
     let service = Service::start_on(context, Peer::Cairn, &directory, &[])?;
@@ -274,7 +275,7 @@ fn round(context: &mut Context<'_>, arguments: &Arguments, sizes: &mut [Size], r
             rustix::fs::sync();
             let prepare = if phase == Phase::Uncached { page_cache::empty } else { page_cache::fill };
             prepare(&size.service.directory().join("data")).context("cannot prepare the page cache")?;
-            let before = size.service.cpu_when_idle()?;
+            let before = size.service.settled_cpu()?;
             let read_before = size.service.disk_read_bytes()?;
             // Read different objects in each round.
             let seed = (index * arguments.rounds + round + 1).to_string();
@@ -284,7 +285,7 @@ fn round(context: &mut Context<'_>, arguments: &Arguments, sizes: &mut [Size], r
             let first = (round as u64 * 1_000_000_000).to_string();
             let more: &[&str] = if is_put { &["--first", &first] } else { &[] };
             let output = load(context, &size.service, case.bucket, &[&words, more].concat())?;
-            let cpu = size.service.cpu_when_idle()?.saturating_sub(before);
+            let cpu = size.service.settled_cpu()?.saturating_sub(before);
             let cost = cost(&output, cpu, size.service.disk_read_bytes()?.saturating_sub(read_before))?;
             println!(
                 "  {:<44} {:>9}  p50 {:>7.3} ms  p99 {:>8.3} ms  CPU {:>7.3} ms  disk {:>6.1} KiB",
@@ -318,7 +319,7 @@ fn finish(context: &mut Context<'_>, size: &mut Size) -> anyhow::Result<()> {
     load(context, &size.service, "bench", &[&words[..], &["--seconds", "2"]].concat())?;
     size.service.kill_in_place();
     let began = clock::now();
-    let again = Service::start_on(context, Peer::Cairn, size.service.directory(), &[])?;
+    let again = Service::start_on(context, Peer::Cairn, &size.service.directory(), &[])?;
     size.start_after_load_ms = began.elapsed().as_secs_f64() * 1e3;
     let (_, resident_bytes_max) = again.resident_bytes()?;
     size.resident_bytes_max = size.resident_bytes_max.max(resident_bytes_max);

@@ -28,7 +28,7 @@ pub trait Endpoint {
     /// Waits for deferred work, and returns the total CPU time of the service's processes.
     fn settled_cpu(&self) -> anyhow::Result<Duration>;
     /// The directory that holds all of the service's data.
-    fn data(&self) -> PathBuf;
+    fn directory(&self) -> PathBuf;
 }
 
 /// A service with the benchmark's bucket.
@@ -98,7 +98,7 @@ impl<'run, E: Endpoint> Subject<'run, E> {
         }
         rustix::fs::sync();
         if kind == Kind::GetUncached {
-            page_cache::evict_all(&self.endpoint.data())?;
+            page_cache::evict_all(&self.endpoint.directory())?;
         }
         let load = format!("{command} {data} --connections {connections} --seconds {}", self.arguments.seconds);
         let mut load = words(&load);
