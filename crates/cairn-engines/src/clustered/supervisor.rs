@@ -21,7 +21,7 @@ use super::Incarnations;
 use super::cluster_record::ClusterRecord;
 use crate::embedded::ZoneSlot;
 
-/// The delay before a failed open is retried, and before the extra probe that follows a suspicious response.
+/// The delay before a failed open is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The most volumes that a notice lists by number.
 const VOLUMES_LISTED_MAX: usize = 10;
@@ -235,13 +235,7 @@ impl ClusterSupervisor {
                 self.state.record_probe(&self.name, probe);
             }
             self.slot.fill(Arc::new(zone.clone()));
-            tokio::select! {
-                () = tokio::time::sleep(self.probe_interval) => {}
-                () = async {
-                    zone.probe_requested().await;
-                    tokio::time::sleep(RETRY_DELAY).await;
-                } => {}
-            }
+            zone.wait_for_next_probe(self.probe_interval).await;
         }
     }
 

@@ -28,6 +28,8 @@ const ATTEMPTS_MAX: usize = 5;
 const BOOKINGS_PER_VOLUME_MIN: u64 = 128;
 /// Consecutive writes go to one volume up to this size, so that they share its syncs. A volume server syncs up to 4 MiB at once.
 const TURN_BYTES: u64 = 2 << 20;
+/// How many assigned volumes stay verified between probes. A master grows at most seven at once.
+const RECENT_MAX: usize = 8;
 
 /// A volume to write to.
 #[derive(Debug, Clone)]
@@ -49,6 +51,8 @@ struct Ready {
 #[derive(Default)]
 struct State {
     ready: VecDeque<Ready>,
+    /// The volumes that were assigned last, newest first.
+    recent: VecDeque<Assigned>,
     /// Bytes of the writes to the first volume in its current turn.
     turn_bytes: u64,
     /// Bytes of the writes since the last renewal began.
@@ -117,6 +121,9 @@ impl State {
                 continue;
             }
             let assigned = Assigned { volume, servers: servers.into() };
+            self.recent.retain(|known| known.volume != volume);
+            self.recent.push_front(assigned.clone());
+            self.recent.truncate(RECENT_MAX);
             ready.push_back(Ready {
                 assigned,
                 left: settings.assign_count,
@@ -149,6 +156,11 @@ impl Assignments {
         let assigned = self.choose(bytes).await?;
         self.state.lock().written_bytes += bytes;
         Ok(assigned)
+    }
+
+    /// The volumes that the next writes will probably go to.
+    pub fn recent(&self) -> VecDeque<Assigned> {
+        self.state.lock().recent.clone()
     }
 
     async fn choose(self: &Arc<Self>, bytes: u64) -> Result<Assigned, AssignError> {

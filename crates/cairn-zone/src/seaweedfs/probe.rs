@@ -73,16 +73,22 @@ impl SeaweedZone {
         self.core.probe(sealing).await
     }
 
+    /// Waits for `interval`, or less after a server failure. Keeps the assigned volumes verified meanwhile.
+    pub async fn wait_for_next_probe(&self, interval: Duration) {
+        tokio::select! {
+            () = tokio::time::sleep(interval) => {}
+            () = async {
+                self.core.probe_requested.notified().await;
+                tokio::time::sleep(EARLY_PROBE_DELAY).await;
+            } => {}
+            () = self.core.renew_verifications() => {}
+        }
+    }
+
     /// Probes at this interval, and earlier after a server failure. Never returns.
     pub async fn watch(&self, every: Duration, sealing: bool) {
         loop {
-            tokio::select! {
-                () = tokio::time::sleep(every) => {}
-                () = async {
-                    self.core.probe_requested.notified().await;
-                    tokio::time::sleep(EARLY_PROBE_DELAY).await;
-                } => {}
-            }
+            self.wait_for_next_probe(every).await;
             match self.probe(sealing).await {
                 Ok(ProbeResult { unverified: Some(why), .. }) => {
                     tracing::warn!(zone = self.core.zone.0, why, "not writing to the zone's SeaweedFS cluster");
@@ -125,11 +131,6 @@ impl SeaweedZone {
     /// Stops all writes. Call this when probing ends.
     pub fn close(&self) {
         self.core.closed.store(true, Ordering::SeqCst);
-    }
-
-    /// Waits until a server failure or a failed volume check calls for an early probe.
-    pub async fn probe_requested(&self) {
-        self.core.probe_requested.notified().await;
     }
 
     /// Declares a volume permanently lost. Its chunks then read as missing and are repaired from other zones when they are next

@@ -14,7 +14,9 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -31,6 +33,8 @@ use crate::ZoneError;
 const RECENT_WRITES_MAX: usize = 16;
 /// How many recorded volumes are tried when verifying the cluster's identity. One seal is enough.
 const PROOFS_MAX: usize = 3;
+/// How often the ages of the verifications are checked between probes.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The last probe's verdict on the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,7 +62,7 @@ pub struct Trust {
     verdict: Mutex<Verdict>,
     volumes: Mutex<HashMap<u32, Trusted>>,
     fresh: Mutex<HashMap<u32, VecDeque<Fid>>>,
-    /// Volumes whose latest seal the last look did not find.
+    /// Volumes whose latest seal the last probe did not find.
     pub missed: Mutex<HashSet<u32>>,
     /// Serializes the verification of each volume.
     verifying: Mutex<HashMap<u32, Arc<tokio::sync::Mutex<()>>>>,
@@ -144,13 +148,29 @@ impl Core {
     /// # Errors
     /// [`ZoneError::Offline`] if another volume may work; [`ZoneError::Refused`] if none will.
     pub async fn may_write(&self, assigned: &Assigned) -> Result<Epochs, ZoneError> {
+        self.verify_if_older(assigned, self.settings.trust_age_max).await
+    }
+
+    /// Verifies recently assigned volumes again before their verification expires, which saves the next write a round trip. A
+    /// volume that has failed is left to the next probe or write. Never returns.
+    pub async fn renew_verifications(&self) {
+        loop {
+            tokio::time::sleep(RENEWAL_INTERVAL).await;
+            let recent = self.assignments.recent();
+            let healthy = recent.iter().filter(|assigned| self.trusted(assigned, Duration::MAX).is_some());
+            // A failed verification disables writes to its volume and requests a probe.
+            join_all(healthy.map(|assigned| self.verify_if_older(assigned, self.settings.trust_age_max / 2))).await;
+        }
+    }
+
+    async fn verify_if_older(&self, assigned: &Assigned, age_max: Duration) -> Result<Epochs, ZoneError> {
         self.may_write_anywhere()?;
-        if let Some(epochs) = self.trusted(assigned) {
+        if let Some(epochs) = self.trusted(assigned, age_max) {
             return Ok(epochs);
         }
         let verifying = self.trust.verifying.lock().entry(assigned.volume).or_default().clone();
-        let _finding_out = verifying.lock().await;
-        if let Some(epochs) = self.trusted(assigned) {
+        let _guard = verifying.lock().await;
+        if let Some(epochs) = self.trusted(assigned, age_max) {
             return Ok(epochs);
         }
         let volume = assigned.volume;
@@ -187,10 +207,10 @@ impl Core {
         }
     }
 
-    fn trusted(&self, assigned: &Assigned) -> Option<Epochs> {
+    fn trusted(&self, assigned: &Assigned, age_max: Duration) -> Option<Epochs> {
         let volumes = self.trust.volumes.lock();
         let trusted = volumes.get(&assigned.volume)?;
-        let is_fresh = !trusted.over && trusted.since.elapsed() <= self.settings.trust_age_max;
+        let is_fresh = !trusted.over && trusted.since.elapsed() <= age_max;
         (is_fresh && trusted.epochs == self.epochs(&assigned.servers)).then(|| trusted.epochs.clone())
     }
 
@@ -234,7 +254,7 @@ impl Core {
         }
         for fid in self.trust.fresh(volume) {
             let checks = servers.iter().map(|server| self.check(volume, server, fid, None));
-            let checks = futures::future::join_all(checks).await;
+            let checks = join_all(checks).await;
             if let Some(Checked::Unknown(why)) = checks.iter().find(|check| matches!(check, Checked::Unknown(_))) {
                 return Fresh::Unknown(why.clone());
             }

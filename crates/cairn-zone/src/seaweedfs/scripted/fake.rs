@@ -428,6 +428,9 @@ async fn serve_http(state: Arc<State>, mut request: Request<Incoming>) -> Result
         return put(&state, volume, fid, &bytes, request.uri().query()).await;
     }
     let is_chunk = parsed(fid).is_some_and(|(key, _)| key >= FIRST_CHUNK);
+    if !is_chunk {
+        state.note(format!("read-seal {volume}"));
+    }
     let failing = &state.reads_failing;
     if is_chunk && failing.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
         if state.failed_reads_abort.load(Ordering::SeqCst) {

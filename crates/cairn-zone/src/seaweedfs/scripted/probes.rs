@@ -15,6 +15,24 @@ fn expect_unavailable<T: std::fmt::Debug>(response: Result<T, ZoneError>) -> Str
     }
 }
 
+#[tokio::test]
+async fn an_assigned_volume_stays_verified_between_probes_until_it_loses_its_seal() {
+    let fake = Fake::start().await;
+    let zone = open(&fake, short_timeouts()).await;
+    let earlier = fake.snapshot()[&VOLUME].clone();
+    write(&zone, 1).await.expect("writing");
+    zone.probe(true).await.expect("a probe");
+    zone.wait_for_next_probe(Settings::default().trust_age_max).await;
+    fake.clear_log();
+    write(&zone, 2).await.expect("writing");
+    assert!(fake.logged("read-seal ").is_empty(), "the write waited for a verification");
+
+    fake.change(|volume| *volume = earlier);
+    let early_probe = tokio::time::timeout(Duration::from_secs(60), zone.wait_for_next_probe(Duration::MAX));
+    early_probe.await.expect("the missing seal requests a probe");
+    expect_unavailable(write(&zone, 3).await);
+}
+
 /// A volume is recorded before the first write to it is acknowledged. If it cannot be recorded, the write fails.
 #[tokio::test]
 async fn a_volume_is_recorded_before_its_first_write_is_acknowledged() {
