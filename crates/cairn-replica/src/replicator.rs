@@ -26,7 +26,8 @@ use crate::zones::Zones;
 pub struct ReplicatorConfig {
     /// The memory for all uploads together, in bytes.
     pub write_memory: usize,
-    /// The memory for all downloads together, in bytes. It determines the size of read pieces.
+    /// The memory for all downloads together, in bytes. It determines the size of read pieces. Whole chunks, for zones that
+    /// prefer them, have a second budget of this size.
     pub read_memory: usize,
     /// The size of the chunk cache in bytes, or 0 to disable it. The cache helps when zones are on other machines.
     pub chunk_cache_memory: usize,
@@ -147,6 +148,7 @@ pub struct Replicator {
     pub(crate) catalog: Arc<dyn BlobCatalog>,
     pub(crate) config: ReplicatorConfig,
     pub(crate) budget: Arc<MemoryBudget>,
+    pub(crate) whole_read_budget: Arc<MemoryBudget>,
     pub(crate) chunk_cache: Option<ChunkCache>,
     pub(crate) readers: AtomicUsize,
     /// A running count of piece reads.
@@ -188,6 +190,7 @@ impl Replicator {
             zones,
             catalog,
             budget: MemoryBudget::new(config.write_memory),
+            whole_read_budget: MemoryBudget::new(config.read_memory),
             chunk_cache: ChunkCache::new(config.chunk_cache_memory),
             config,
             readers: AtomicUsize::new(0),

@@ -22,6 +22,7 @@ mod gateway;
 mod leases;
 mod quarantine;
 mod rate_limits;
+mod whole_reads;
 mod world;
 mod zone;
 

@@ -513,6 +513,11 @@ impl Zones {
         }
     }
 
+    /// Whether [`Zone::prefers_whole_reads`] holds for any zone.
+    pub(crate) fn prefer_whole_reads(&self) -> bool {
+        ZoneIndex::ALL.into_iter().any(|zone| self.member(zone).zone.prefers_whole_reads())
+    }
+
     /// The zone's quarantined volumes, which are known to have lost data (L7).
     #[must_use]
     pub fn quarantined_volumes(&self, zone: ZoneIndex) -> BTreeSet<u32> {

@@ -165,6 +165,11 @@ pub trait Zone: Send + Sync + 'static {
     /// The zone's used and free capacity. Cheap: at most a system call.
     fn usage(&self) -> BoxFuture<'_, Result<Usage, ZoneError>>;
 
+    /// Whether reading a chunk in parts costs much more than reading it at once. Does no I/O.
+    fn prefers_whole_reads(&self) -> bool {
+        false
+    }
+
     /// The quarantined volumes: those known to have lost durable writes (L7), for example after a restore, while the rest of the
     /// zone is intact. They serve reads and deletions but take no writes. Only a check of every referenced chunk shows what they
     /// lost. Does no I/O. An engine without volumes returns none.

@@ -116,6 +116,10 @@ impl Zone for ZoneSlot {
         Box::pin(async move { self.get()?.usage().await })
     }
 
+    fn prefers_whole_reads(&self) -> bool {
+        self.get().is_ok_and(|zone| zone.prefers_whole_reads())
+    }
+
     fn quarantined_volumes(&self) -> BTreeSet<u32> {
         self.get().map(|zone| zone.quarantined_volumes()).unwrap_or_default()
     }

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-/// Memory shared by all uploads.
+/// Memory shared by all uploads. Reads of whole chunks share another instance, and never wait for it.
 #[derive(Debug)]
 pub struct MemoryBudget {
     size: usize,

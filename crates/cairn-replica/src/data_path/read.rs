@@ -6,7 +6,7 @@
 //! Frequently read frames come from the [`chunk_cache`](super::chunk_cache), which bypasses the zones and their circuit breakers.
 //!
 //! A reader holds the current piece and one piece of read-ahead. Pieces get smaller as the number of readers grows
-//! ([`sizing::read_data_length`]).
+//! ([`sizing::read_data_length`]). If a zone prefers it, a piece is a whole chunk instead, as far as a separate budget allows.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -25,6 +25,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::catalog_port::{Blob, ChunkRecord, PortResult, Replica};
+use crate::data_path::budget::MemoryPermit;
 use crate::data_path::copy::indicates_bad_copy;
 use crate::data_path::read_plan::{self, Candidate, ReadAttempt, ReadStep};
 use crate::data_path::sizing;
@@ -70,11 +71,14 @@ pub struct ReadRequest {
 }
 
 /// The read-ahead task, aborted on drop.
-struct Ahead(JoinHandle<Result<Fetched, ReadError>>);
+struct Ahead {
+    task: JoinHandle<Result<Fetched, ReadError>>,
+    permit: Option<MemoryPermit>,
+}
 
 impl Drop for Ahead {
     fn drop(&mut self) {
-        self.0.abort();
+        self.task.abort();
     }
 }
 
@@ -110,6 +114,8 @@ pub struct BlobReader {
     fetched: u64,
     ahead: Option<Ahead>,
     ready: VecDeque<Bytes>,
+    /// The memory of the current piece, if that is a whole chunk.
+    permit: Option<MemoryPermit>,
     ended: bool,
     fresh: Fresh,
 }
@@ -144,6 +150,7 @@ impl Replicator {
             fetched: 0,
             ahead: None,
             ready: VecDeque::new(),
+            permit: None,
             ended: false,
             fresh: Fresh::default(),
         })
@@ -157,14 +164,17 @@ impl BlobReader {
             if let Some(bytes) = self.ready.pop_front() {
                 return Some(Ok(bytes));
             }
+            self.permit = None;
             if self.ended {
                 return None;
             }
             let fetched = if let Some(ahead) = self.ahead.as_mut() {
-                let fetched = (&mut ahead.0).await.unwrap_or(Err(ReadError::Unavailable));
+                let fetched = (&mut ahead.task).await.unwrap_or(Err(ReadError::Unavailable));
+                self.permit = ahead.permit.take();
                 self.ahead = None;
                 fetched
-            } else if let Some(piece) = self.take_piece() {
+            } else if let Some((piece, permit)) = self.take_piece() {
+                self.permit = permit;
                 fetch(Arc::clone(&self.guard.0), self.request.clone(), piece, Arc::clone(&self.fresh)).await
             } else {
                 self.ended = true;
@@ -184,9 +194,9 @@ impl BlobReader {
             if let Some(fresh) = self.fresh.lock().take() {
                 self.request.blob = fresh;
             }
-            if let Some(piece) = self.take_piece() {
+            if let Some((piece, permit)) = self.take_piece() {
                 let fetch = fetch(Arc::clone(&self.guard.0), self.request.clone(), piece, Arc::clone(&self.fresh));
-                self.ahead = Some(Ahead(tokio::spawn(fetch)));
+                self.ahead = Some(Ahead { task: tokio::spawn(fetch), permit });
             }
         }
     }
@@ -196,7 +206,8 @@ impl BlobReader {
         futures::stream::unfold(self, |mut reader| async move { reader.next().await.map(|item| (item, reader)) })
     }
 
-    fn take_piece(&mut self) -> Option<Piece> {
+    /// Returns `None` at the end, and if the next chunk has to wait for the memory of the current one.
+    fn take_piece(&mut self) -> Option<(Piece, Option<MemoryPermit>)> {
         if self.unfetched == 0 {
             return None;
         }
@@ -206,14 +217,21 @@ impl BlobReader {
         let readers = replicator.readers.load(Ordering::Relaxed);
         let most = sizing::read_data_length(replicator.config.read_memory, readers, self.fetched, self.unfetched);
         let furthest = (start + self.unfetched).min(chunk_length.max(start));
+        let mut permit = None;
+        if start == 0 && furthest == chunk_length && most < chunk_length && replicator.zones.prefer_whole_reads() {
+            permit = replicator.whole_read_budget.try_acquire(chunk_length as usize);
+            if permit.is_none() && self.permit.is_some() {
+                return None;
+            }
+        }
         // End pieces at frame boundaries, so that no frame is read twice.
         let most = start + most;
-        let end = if most < furthest { most - most % FRAME_DATA_LENGTH as u64 } else { furthest };
+        let end = if most < furthest && permit.is_none() { most - most % FRAME_DATA_LENGTH as u64 } else { furthest };
         let length = end - start;
         self.next = if end >= chunk_length { (ordinal + 1, 0) } else { (ordinal, end) };
         self.unfetched -= length;
         self.fetched += length;
-        Some(Piece { ordinal, data: start..end })
+        Some((Piece { ordinal, data: start..end }, permit))
     }
 }
 

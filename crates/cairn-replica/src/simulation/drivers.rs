@@ -32,7 +32,10 @@ pub(super) struct Fixture {
 
 impl Fixture {
     pub async fn new(config: ReplicatorConfig) -> Self {
-        let zones = [1, 2, 3].map(SimZone::new);
+        Self::with_zones([1, 2, 3].map(SimZone::new), config).await
+    }
+
+    pub async fn with_zones(zones: [SimZone; 3], config: ReplicatorConfig) -> Self {
         let catalog = SimCatalog::new(5, None);
         *catalog.0.faulty.lock() = false;
         for zone in &zones {

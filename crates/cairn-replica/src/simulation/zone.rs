@@ -58,6 +58,7 @@ pub(super) struct ZoneState {
     pub operations: u64,
     /// The number of delete requests, whatever their size.
     pub deletes: u64,
+    pub prefers_whole_reads: bool,
     /// The usage that the zone reports.
     pub usage: Usage,
 }
@@ -128,6 +129,7 @@ impl SimZone {
                 random: ChaCha8Rng::seed_from_u64(seed),
                 operations: 0,
                 deletes: 0,
+                prefers_whole_reads: false,
                 usage: Usage { free_bytes: Some(1 << 40), ..Usage::default() },
             })),
             health_changed: Arc::default(),
@@ -367,6 +369,10 @@ impl Zone for SimZone {
     fn usage(&self) -> BoxFuture<'_, Result<Usage, ZoneError>> {
         let usage = self.state.lock().usage;
         Box::pin(async move { Ok(usage) })
+    }
+
+    fn prefers_whole_reads(&self) -> bool {
+        self.state.lock().prefers_whole_reads
     }
 
     fn quarantined_volumes(&self) -> BTreeSet<u32> {

@@ -190,6 +190,10 @@ impl Zone for SeaweedZone {
         self.core.usage().boxed()
     }
 
+    fn prefers_whole_reads(&self) -> bool {
+        self.core.versions.any_is_recent()
+    }
+
     fn quarantined_volumes(&self) -> BTreeSet<u32> {
         let seen = self.core.record_cache.seen();
         // Includes volumes declared lost, because their chunks must be found and repaired.

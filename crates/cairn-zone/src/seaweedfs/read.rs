@@ -141,6 +141,7 @@ impl Core {
             }
         };
         self.record_response(server);
+        self.versions.record(&server.http, response.header(header::SERVER));
         let whole = place.length as usize + HEAD_BYTES;
         match response.status {
             StatusCode::PARTIAL_CONTENT if length > 0 => {

@@ -218,8 +218,10 @@ async fn only_a_version_that_syncs_its_index_gets_no_sync_request() {
         ["put ", "unforwarded ", "sync "].map(|kind| fake.logged(kind).len())
     };
     assert_eq!(requests_of(1, &[old]).await, [1, 0, 1]);
+    assert!(!zone.prefers_whole_reads());
     assert_eq!(requests_of(2, &[recent]).await, [1, 0, 1], "this write may have been forwarded");
     assert_eq!(requests_of(3, &[recent]).await, [1, 1, 0]);
+    assert!(zone.prefers_whole_reads(), "trap 25");
     // Deleting the first attempt's needle can add a sync.
     assert!(matches!(requests_of(4, &[old, old]).await, [2, 1, (1..)]), "a downgrade repeats the write: {:?}", fake.log());
 }

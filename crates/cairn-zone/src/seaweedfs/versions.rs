@@ -1,13 +1,14 @@
-//! Tracks which volume servers sync their index before they acknowledge a write (trap 1).
+//! Tracks which volume servers run a recent version. Those sync their index before they acknowledge a write (trap 1), and verify
+//! a whole needle before they serve a part of it (trap 25).
 
 use std::collections::HashSet;
 
 use parking_lot::Mutex;
 
-/// The first release that is certain to do so. Development builds that report 4.53 may or may not.
-const SYNCS_INDEX_SINCE: (u32, u32) = (4, 54);
+/// The first release that is certain to do both. Development builds that report 4.53 may or may not.
+const RECENT_SINCE: (u32, u32) = (4, 54);
 
-/// The HTTP addresses of the servers whose last write response reported such a version.
+/// The HTTP addresses of the servers whose last response reported such a version.
 #[derive(Default)]
 pub struct Versions(Mutex<HashSet<String>>);
 
@@ -17,9 +18,13 @@ impl Versions {
         self.0.lock().contains(address)
     }
 
-    /// Records the `Server` header of a write's response, and returns whether that version syncs its index.
+    pub fn any_is_recent(&self) -> bool {
+        !self.0.lock().is_empty()
+    }
+
+    /// Records the `Server` header of a response, and returns whether that version syncs its index.
     pub fn record(&self, address: &str, header: Option<&str>) -> bool {
-        let syncs_index = header.and_then(parse).is_some_and(|version| version >= SYNCS_INDEX_SINCE);
+        let syncs_index = header.and_then(parse).is_some_and(|version| version >= RECENT_SINCE);
         let mut servers = self.0.lock();
         if !syncs_index {
             servers.remove(address);

@@ -1,0 +1,57 @@
+//! Tests of reads from zones that prefer whole chunks.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use futures::TryStreamExt as _;
+use tokio::time::Instant;
+
+use super::checker::body;
+use super::drivers::Fixture;
+use super::zone::SimZone;
+use crate::data_path::read::{BlobReader, ReadRequest};
+use crate::replicator::ReplicatorConfig;
+
+const CHUNK: usize = 512 << 10;
+const ALL: Range<usize> = 0..3 * CHUNK;
+
+/// Stores an object of three chunks.
+async fn stored(read_memory: usize, prefers_whole_reads: bool) -> Fixture {
+    let zones = [1, 2, 3].map(|seed| SimZone::new(seed).with_chunk_bytes_max(CHUNK + 1_000));
+    zones[1].state.lock().prefers_whole_reads = prefers_whole_reads;
+    let fixture = Fixture::with_zones(zones, ReplicatorConfig { read_memory, ..ReplicatorConfig::default() }).await;
+    fixture.put(1, ALL.end).await.unwrap();
+    fixture
+}
+
+async fn reader(fixture: &Fixture, range: &Range<usize>) -> BlobReader {
+    let blob = fixture.catalog.get(1).await.unwrap().unwrap().remove(0);
+    let range = range.start as u64..range.end as u64;
+    fixture.replicator.read(ReadRequest { blob, range, began: Instant::now(), recheck: None }).unwrap()
+}
+
+/// Verifies a range, and returns the number of pieces that it was read in.
+async fn pieces(fixture: &Fixture, range: Range<usize>) -> u64 {
+    let before = fixture.replicator.reads.load(Ordering::Relaxed);
+    let slices: Vec<_> = reader(fixture, &range).await.into_stream().try_collect().await.unwrap();
+    assert!(slices.concat() == body(1, ALL.end)[range]);
+    fixture.replicator.reads.load(Ordering::Relaxed) - before
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_chunk_is_read_at_once_only_if_a_zone_prefers_it_and_the_range_covers_it() {
+    assert_eq!(pieces(&stored(CHUNK, false).await, ALL).await, 12);
+    assert_eq!(pieces(&stored(CHUNK, true).await, ALL).await, 3, "without memory for read-ahead");
+    assert_eq!(pieces(&stored(2 * CHUNK, true).await, ALL).await, 3);
+    assert_eq!(pieces(&stored(CHUNK, true).await, 1..ALL.end - 1).await, 4 + 1 + 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_reader_holds_its_memory_and_blocks_no_other() {
+    let fixture = stored(CHUNK, true).await;
+    let mut stalled = reader(&fixture, &ALL).await;
+    stalled.next().await.unwrap().unwrap();
+    assert_eq!(pieces(&fixture, ALL).await, 24);
+    drop(stalled);
+    assert_eq!(pieces(&fixture, ALL).await, 3);
+}
