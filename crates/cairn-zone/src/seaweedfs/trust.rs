@@ -208,6 +208,8 @@ impl Core {
     }
 
     fn trusted(&self, assigned: &Assigned, age_max: Duration) -> Option<Epochs> {
+        // A verification that was running when the volume was quarantined or declared lost may have succeeded afterwards.
+        self.record_cache.seen().memory.volumes.get(&assigned.volume).filter(|known| known.suspect.is_none())?;
         let volumes = self.trust.volumes.lock();
         let trusted = volumes.get(&assigned.volume)?;
         let is_fresh = !trusted.over && trusted.since.elapsed() <= age_max;

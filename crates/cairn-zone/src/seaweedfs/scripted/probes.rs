@@ -33,6 +33,17 @@ async fn an_assigned_volume_stays_verified_between_probes_until_it_loses_its_sea
     expect_unavailable(write(&zone, 3).await);
 }
 
+#[tokio::test]
+async fn a_late_verification_does_not_reopen_a_volume_that_was_declared_lost() {
+    let fake = Fake::start().await;
+    let zone = open(&fake, short_timeouts()).await;
+    let assigned = zone.core.assignments.take(1).await.expect("a volume");
+    let epochs = zone.core.may_write(&assigned).await.expect("it is verified");
+    zone.decommission(assigned.volume).await.expect("decommissioning");
+    zone.core.trust.trust(assigned.volume, epochs);
+    expect_unavailable(zone.core.may_write(&assigned).await);
+}
+
 /// A volume is recorded before the first write to it is acknowledged. If it cannot be recorded, the write fails.
 #[tokio::test]
 async fn a_volume_is_recorded_before_its_first_write_is_acknowledged() {
