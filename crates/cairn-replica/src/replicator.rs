@@ -14,6 +14,7 @@ use crate::data_path::budget::MemoryBudget;
 use crate::data_path::chunk_cache::ChunkCache;
 use crate::data_path::placement::PlacementConfig;
 use crate::data_path::progress::Straggler;
+use crate::data_path::read::WholeReads;
 use crate::data_path::read_plan::HedgeConfig;
 use crate::jobs::corruption_queue::{CorruptionQueue, CorruptionReport};
 use crate::jobs::leases::{JobLeases, Work};
@@ -148,7 +149,7 @@ pub struct Replicator {
     pub(crate) catalog: Arc<dyn BlobCatalog>,
     pub(crate) config: ReplicatorConfig,
     pub(crate) budget: Arc<MemoryBudget>,
-    pub(crate) whole_read_budget: Arc<MemoryBudget>,
+    pub(crate) whole_reads: WholeReads,
     pub(crate) chunk_cache: Option<ChunkCache>,
     pub(crate) readers: AtomicUsize,
     /// A running count of piece reads.
@@ -190,7 +191,7 @@ impl Replicator {
             zones,
             catalog,
             budget: MemoryBudget::new(config.write_memory),
-            whole_read_budget: MemoryBudget::new(config.read_memory),
+            whole_reads: WholeReads::new(config.read_memory),
             chunk_cache: ChunkCache::new(config.chunk_cache_memory),
             config,
             readers: AtomicUsize::new(0),

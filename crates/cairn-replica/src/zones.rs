@@ -50,8 +50,8 @@ impl Default for ZonesConfig {
     }
 }
 
-/// Operations above this size have separate latency statistics.
-const LARGE: usize = 256 * 1024;
+/// Operations above each of these sizes have separate latency statistics. Only whole chunks exceed the second.
+const SIZE_CLASSES: [usize; 2] = [256 << 10, 2 << 20];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum OperationKind {
@@ -63,8 +63,7 @@ enum OperationKind {
 #[derive(Debug)]
 struct OperationStats {
     breaker: CircuitBreaker,
-    small: Latency,
-    large: Latency,
+    latencies: [Latency; SIZE_CLASSES.len() + 1],
     pending: BTreeMap<u64, Duration>,
     next: u64,
     bytes: usize,
@@ -81,8 +80,7 @@ impl OperationStats {
     fn new(config: &CircuitBreakerConfig) -> Self {
         Self {
             breaker: CircuitBreaker::new(config.clone()),
-            small: Latency::default(),
-            large: Latency::default(),
+            latencies: Default::default(),
             pending: BTreeMap::new(),
             next: 0,
             bytes: 0,
@@ -104,11 +102,11 @@ impl OperationStats {
     }
 
     fn latency(&self, bytes: usize) -> &Latency {
-        if bytes > LARGE { &self.large } else { &self.small }
+        &self.latencies[SIZE_CLASSES.partition_point(|size| bytes > *size)]
     }
 
     fn latency_mut(&mut self, bytes: usize) -> &mut Latency {
-        if bytes > LARGE { &mut self.large } else { &mut self.small }
+        &mut self.latencies[SIZE_CLASSES.partition_point(|size| bytes > *size)]
     }
 }
 
@@ -420,8 +418,8 @@ impl Zones {
             writes_pass: stats.write.breaker.is_closed(),
             reads_pass: stats.read.breaker.is_closed(),
             is_full: stats.write.refused_bytes.is_some(),
-            write_latency: stats.write.small.percentile(95),
-            read_latency: stats.read.small.percentile(95),
+            write_latency: stats.write.latency(0).percentile(95),
+            read_latency: stats.read.latency(0).percentile(95),
             write_bytes: stats.write.bytes,
         }
     }

@@ -6,7 +6,9 @@
 //! Frequently read frames come from the [`chunk_cache`](super::chunk_cache), which bypasses the zones and their circuit breakers.
 //!
 //! A reader holds the current piece and one piece of read-ahead. Pieces get smaller as the number of readers grows
-//! ([`sizing::read_data_length`]). If a zone prefers it, a piece is a whole chunk instead, as far as a separate budget allows.
+//! ([`sizing::read_data_length`]). If a zone prefers it, a piece is a whole chunk instead.
+
+mod whole_chunk;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -33,6 +35,7 @@ use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::{Counters, Replicator};
 use crate::zones::circuit_breaker::Admission;
 use crate::zones::latency::Latency;
+pub(crate) use whole_chunk::WholeReads;
 
 /// Why a read ended early. The bytes returned before the error are valid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -86,6 +89,8 @@ impl Drop for Ahead {
 struct Fetched {
     slices: Vec<Bytes>,
     changed: Option<Arc<Blob>>,
+    /// The rest of a whole chunk, if it has to be read again in small pieces.
+    unread: Option<Piece>,
 }
 
 /// A range of one chunk.
@@ -93,6 +98,7 @@ struct Fetched {
 struct Piece {
     ordinal: u32,
     data: Range<u64>,
+    is_whole: bool,
 }
 
 /// Counts a reader as active until it is dropped.
@@ -183,6 +189,11 @@ impl BlobReader {
             match fetched {
                 Ok(fetched) => {
                     self.ready.extend(fetched.slices);
+                    if let Some(Piece { ordinal, data, .. }) = fetched.unread {
+                        self.next = (ordinal, data.start);
+                        self.unfetched += data.end - data.start;
+                        self.fetched -= data.end - data.start;
+                    }
                     // If copies were moved, read the next pieces from their new locators.
                     self.request.blob = fetched.changed.unwrap_or_else(|| Arc::clone(&self.request.blob));
                 }
@@ -218,8 +229,8 @@ impl BlobReader {
         let most = sizing::read_data_length(replicator.config.read_memory, readers, self.fetched, self.unfetched);
         let furthest = (start + self.unfetched).min(chunk_length.max(start));
         let mut permit = None;
-        if start == 0 && furthest == chunk_length && most < chunk_length && replicator.zones.prefer_whole_reads() {
-            permit = replicator.whole_read_budget.try_acquire(chunk_length as usize);
+        if start == 0 && furthest == chunk_length && most < chunk_length && whole_chunk::is_preferred(replicator) {
+            permit = replicator.whole_reads.budget.try_acquire(chunk_length as usize);
             if permit.is_none() && self.permit.is_some() {
                 return None;
             }
@@ -231,7 +242,7 @@ impl BlobReader {
         self.next = if end >= chunk_length { (ordinal + 1, 0) } else { (ordinal, end) };
         self.unfetched -= length;
         self.fetched += length;
-        Some((Piece { ordinal, data: start..end }, permit))
+        Some((Piece { ordinal, data: start..end, is_whole: permit.is_some() }, permit))
     }
 }
 
@@ -245,15 +256,22 @@ async fn fetch(
     recheck(&replicator, &request).await?;
     let (mut slices, piece) = from_cache(&replicator, &request.blob, piece);
     if piece.data.is_empty() {
-        return Ok(Fetched { slices, changed: None });
+        return Ok(Fetched { slices, changed: None, unread: None });
     }
-    let fetched = fetch_from_zones(&replicator, &request, &piece, &fresh_record).await?;
+    let fetched = if piece.is_whole {
+        match whole_chunk::fetch(&replicator, &request.blob, &piece).await {
+            Some(slices) => Fetched { slices, changed: None, unread: None },
+            None => return Ok(Fetched { slices, changed: None, unread: Some(piece) }),
+        }
+    } else {
+        fetch_from_zones(&replicator, &request, &piece, &fresh_record).await?
+    };
     Counters::add(&replicator.counters.bytes_from_zones, fetched.slices.iter().map(Bytes::len).sum());
     if let (Some(cache), Some(chunk)) = (&replicator.chunk_cache, request.blob.chunk(piece.ordinal)) {
         cache.offer(request.blob.chunk_id(piece.ordinal), chunk.data_length.into(), &piece.data, &fetched.slices);
     }
     slices.extend(fetched.slices);
-    Ok(Fetched { slices, changed: fetched.changed })
+    Ok(Fetched { slices, ..fetched })
 }
 
 /// Splits a piece into its cached prefix and the rest.
@@ -319,7 +337,7 @@ async fn fetch_from_zones(
         match fetched {
             Ok(slices) => {
                 let changed = (!Arc::ptr_eq(&blob, &request.blob)).then_some(blob);
-                return Ok(Fetched { slices, changed });
+                return Ok(Fetched { slices, changed, unread: None });
             }
             Err(error @ ReadError::Record(_)) => return Err(error),
             Err(error) if outcome.as_ref().is_none_or(|before| *before == error) => outcome = Some(error),

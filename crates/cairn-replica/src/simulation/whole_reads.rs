@@ -2,13 +2,15 @@
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use cairn_types::ZoneIndex;
 use futures::TryStreamExt as _;
 use tokio::time::Instant;
 
 use super::checker::body;
 use super::drivers::Fixture;
-use super::zone::SimZone;
+use super::zone::{Health, SimZone};
 use crate::data_path::read::{BlobReader, ReadRequest};
 use crate::replicator::ReplicatorConfig;
 
@@ -53,5 +55,23 @@ async fn a_stalled_reader_holds_its_memory_and_blocks_no_other() {
     stalled.next().await.unwrap().unwrap();
     assert_eq!(pieces(&fixture, ALL).await, 24);
     drop(stalled);
+    assert_eq!(pieces(&fixture, ALL).await, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn b1_a_corrupt_chunk_is_read_again_in_small_pieces() {
+    let fixture = stored(CHUNK, true).await;
+    fixture.corrupt_copies(ZoneIndex(0));
+    assert_eq!(pieces(&fixture, ALL).await, 1 + 12);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_zone_pauses_whole_reads() {
+    let fixture = stored(CHUNK, true).await;
+    fixture.zones[0].set_health(Health::Hung);
+    assert_eq!(pieces(&fixture, ALL).await, 1 + 12);
+    fixture.zones[0].set_health(Health::Healthy);
+    assert_eq!(pieces(&fixture, ALL).await, 12);
+    tokio::time::sleep(Duration::from_secs(31)).await;
     assert_eq!(pieces(&fixture, ALL).await, 3);
 }
