@@ -9,10 +9,12 @@ pub struct StoreFormat(pub u32);
 impl StoreFormat {
     /// What release 0.1.0 writes.
     pub const V1: Self = Self(1);
-    /// Adds the bucket configuration table and the extended attributes of object versions.
+    /// What release 0.2.0 writes. Adds the bucket configuration table and the extended attributes of object versions.
     pub const V2: Self = Self(2);
+    /// Allows the records that release 0.2.0 cannot read, or would ignore.
+    pub const V3: Self = Self(3);
     /// The newest format that this build supports.
-    pub const CURRENT: Self = Self::V2;
+    pub const CURRENT: Self = Self::V3;
 }
 
 impl fmt::Display for StoreFormat {

@@ -13,18 +13,23 @@ use crate::{CatalogError, CatalogResult};
 /// The migrations. Each runs once, in order, in its own transaction, and never changes after a release. The number beside it is
 /// how many migrations a binary must know to run on the resulting schema, which lets the previous release start during an
 /// upgrade.
-const MIGRATIONS: [(&str, i32); 6] = [
+const MIGRATIONS: [(&str, i32); 7] = [
     (include_str!("schema/0001_rows.sql"), 1),
     (include_str!("schema/0002_notes.sql"), 1),
     (include_str!("schema/0003_lock_and_quota.sql"), 1),
     (include_str!("schema/0004_format_2.sql"), 1),
     (include_str!("schema/0005_store_settings.sql"), 1),
     (include_str!("schema/0006_lifecycle.sql"), 1),
+    (include_str!("schema/0007_format_3.sql"), 1),
 ];
 
-/// The number of migrations that the first release with this store format knows.
+/// A schema version that every release with this store format knows, and no earlier release does.
 pub(super) fn first_version_of(format: StoreFormat) -> i32 {
-    if format == StoreFormat::V1 { 1 } else { 6 }
+    match format {
+        StoreFormat::V1 => 1,
+        StoreFormat::V2 => 6,
+        _ => 7,
+    }
 }
 
 /// The advisory lock that serializes the migrations of gateways that start together.
@@ -90,4 +95,17 @@ pub(super) async fn open(settings: &PostgresSettings) -> Result<RawConnection, F
         Failure::Unreachable(reasons) => Failure::Unreachable(format!("cannot reach a PostgreSQL primary: {reasons}")),
         other => other,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// U2: without a schema version of its own, a format would not stop the previous release at start-up.
+    #[test]
+    fn each_store_format_has_its_own_schema_version() {
+        let versions: Vec<i32> = (1..=StoreFormat::CURRENT.0).map(|format| first_version_of(StoreFormat(format))).collect();
+        assert!(versions.is_sorted_by(|older, newer| older < newer), "{versions:?}");
+        assert!(versions.iter().all(|version| usize::try_from(*version).unwrap() <= MIGRATIONS.len()), "{versions:?}");
+    }
 }

@@ -1,4 +1,4 @@
-//! U2 on PostgreSQL. These tests send the SQL that a format 1 gateway sends; the upgrade suite runs the released binary.
+//! U2 on PostgreSQL. These tests send the SQL that older gateways send; the upgrade suite runs the released binaries.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use tokio_postgres::{Client, Error};
 use crate::gateways::{gateway, prepare, put};
 use crate::server::{Server, server};
 
-/// One connection of a format 1 gateway.
+/// One connection of a format 1 or format 2 gateway.
 struct Older(Client);
 
 impl Older {
@@ -25,6 +25,16 @@ impl Older {
 
     async fn create_lane(&self) -> Result<i64, Error> {
         Ok(self.0.query_one("INSERT INTO lanes (used_ms) SELECT catalog_ms FROM clock RETURNING id", &[]).await?.get(0))
+    }
+
+    async fn create_format_2_lane(&self) -> Result<i64, Error> {
+        let insert = "INSERT INTO lanes (used_ms, format) SELECT catalog_ms, 2 FROM clock RETURNING id";
+        Ok(self.0.query_one(insert, &[]).await?.get(0))
+    }
+
+    /// The number of migrations that a gateway must know to start.
+    async fn required_schema_version(&self) -> i32 {
+        self.0.query_one("SELECT max(oldest) FROM migrations", &[]).await.unwrap().get(0)
     }
 
     async fn heartbeat(&self, lane: i64) -> Result<(), Error> {
@@ -67,10 +77,38 @@ async fn finalizing_locks_out_an_older_gateway_and_waits_for_its_lease() {
     assert_eq!(code(older.begin_commit(lane).await), "CN002");
     assert_eq!(code(older.create_lane().await), "CN006");
     // A format 1 gateway knows three migrations and checks this at start-up.
-    assert_eq!(older.0.query_one("SELECT max(oldest) FROM migrations", &[]).await.unwrap().get::<_, i32>(0), 6);
+    assert_eq!(older.required_schema_version().await, 6);
 
     catalog.put_version(put(bucket, session, "after", 1, WriteCondition::None)).await.unwrap();
     assert!(!catalog.generations().await.unwrap().has_unreviewed_loss(), "deleting lanes must not look like lost commits (P5)");
+}
+
+/// U2: a store of either released format rises to format 3 in one step, which locks out release 0.2.0.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
+async fn format_3_locks_out_a_format_2_gateway() {
+    let server = server();
+    let check = async |schema, from| {
+        let settings = server.settings(schema);
+        migrate(&settings).await.unwrap();
+        let catalog = gateway(settings);
+        catalog.raise_format(from).await.unwrap();
+        let older = Older::connect(&server, schema).await;
+        let lane = older.create_format_2_lane().await.unwrap();
+        assert!(older.required_schema_version().await <= 6, "release 0.2.0 knows six migrations, and must still start");
+        assert_eq!(catalog.format_status().await.unwrap().fence, Fence { oldest_allowed: from, has_older_gateways: true });
+
+        let last_lease_began = Instant::now();
+        older.heartbeat(lane).await.unwrap();
+        catalog.raise_format(StoreFormat::V3).await.unwrap();
+        assert!(last_lease_began.elapsed() >= Duration::from_secs(4), "the format rose while the older gateway could serve");
+        assert_eq!(catalog.format_status().await.unwrap().format, StoreFormat::V3);
+        assert_eq!(code(older.heartbeat(lane).await), "CN002");
+        assert_eq!(code(older.begin_commit(lane).await), "CN002");
+        assert_eq!(code(older.create_format_2_lane().await), "CN006");
+        assert_eq!(older.required_schema_version().await, 7);
+    };
+    tokio::join!(check("from_format_1", StoreFormat::V1), check("from_format_2", StoreFormat::V2));
 }
 
 /// U2: a lane whose INSERT has not committed yet is invisible to the fence's DELETE, so the fence must wait for it.

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cairn_disk::RealDisk;
-use cairn_disk::zone_directory::{Inspection, ZoneDirectory, inspect};
+use cairn_disk::zone_directory::{IDENTITY_FORMAT, Inspection, ZoneDirectory, inspect};
 use serde_json::Value;
 
 use crate::service::{Outcome, Service, cairn};
@@ -48,9 +48,10 @@ async fn a_running_gateway_gets_only_the_shared_disk_warning() {
 #[tokio::test]
 async fn an_upgrade_is_finalized_once_two_zones_have_the_format() {
     let service = Service::start();
-    for (second, expected) in [(2, ["good"; 3]), (1, ["good", "warning", "warning"])] {
+    let (latest, previous) = (IDENTITY_FORMAT, IDENTITY_FORMAT - 1);
+    for (second, expected) in [(latest, ["good"; 3]), (previous, ["good", "warning", "warning"])] {
         let data = tempfile::tempdir().unwrap();
-        for (zone, format) in [("geneva", 2), ("gland", second), ("lucerne", 1)] {
+        for (zone, format) in [("geneva", latest), ("gland", second), ("lucerne", 1)] {
             let Ok(Inspection::Identity(mut identity)) = inspect(&RealDisk, &service.data.join(zone)).await else {
                 panic!("{zone} has no identity")
             };

@@ -1,0 +1,2 @@
+-- Gives store format 3 a schema version, and changes no table (ADR 24). Release 0.2.0 knows six migrations. It keeps working
+-- until raise_fence marks this version as required, and then exits at start-up (U2).
