@@ -116,6 +116,18 @@ class Requests(unittest.TestCase):
         self.assertEqual(403, session.send("/", None, {"sec-fetch-site": "same-site", "sec-fetch-dest": "image"}).status)
         self.assertEqual(200, session.send("/buckets", {"name": "proven"}).status)
 
+    def test_a_page_does_not_multiply_its_url(self) -> None:
+        gateway, deep = embedded(), "/" * 1000
+        gateway.bucket("deep", f"a{deep}b")
+        gateway.s3.put_bucket_cors(
+            Bucket="deep", CORSConfiguration={"CORSRules": [{"AllowedOrigins": ["*"], "AllowedMethods": ["GET"]}] * 20}
+        )
+        session = Session(gateway, ROOT)
+        for path, status in [(f"?prefix=a{deep}", 200), (f"/object?key=a{deep}b", 200), (f"{deep}cors", 200), (f"?prefix={deep * 3}", 400)]:
+            page = session.send(f"/buckets/deep{path}")
+            self.assertEqual(status, page.status, path[:20])
+            self.assertLess(len(page.text), 120_000, path[:20])
+
     def test_no_key_opens_the_pages_of_administrators(self) -> None:
         session = Session(embedded(), ROOT)
         cookie = session.headers["cookie"]

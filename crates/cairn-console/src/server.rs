@@ -81,7 +81,8 @@ impl Console {
     ) -> HttpResponse {
         let (parts, body) = request.into_parts();
         let client = Client::of(&self.settings.s3.shared().config, Some(peer), tls_version, &parts.headers);
-        let mut layout = json!({ "path": parts.uri.path() });
+        // Routes ignore empty segments, and a page can repeat its path in every row.
+        let mut layout = json!({ "path": format!("/{}", segments(parts.uri.path()).join("/")) });
         let mut visit = Visit { console: self, peer, tls_version, client, parts, fields: Fields::default() };
         let outcome = Box::pin(route(&mut visit, body, &mut layout)).await;
         let mut response = reply::respond(outcome, &layout, visit.is_get());
@@ -92,9 +93,13 @@ impl Console {
     }
 }
 
+fn segments(path: &str) -> Vec<&str> {
+    path.split('/').filter(|segment| !segment.is_empty()).collect()
+}
+
 async fn route(visit: &mut Visit, body: Incoming, layout: &mut Value) -> Outcome {
     let uri = visit.parts.uri.clone();
-    let segments: Vec<&str> = uri.path().split('/').filter(|segment| !segment.is_empty()).collect();
+    let segments = segments(uri.path());
     if let (true, ["assets", _, name]) = (visit.is_get(), segments.as_slice()) {
         return templates::asset(name);
     }

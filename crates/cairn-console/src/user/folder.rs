@@ -3,6 +3,7 @@
 use cairn_admin_api::encode;
 use cairn_policy::Action;
 use cairn_s3::xml::reader::Element;
+use cairn_types::ObjectKey;
 use http::{Method, StatusCode};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -15,6 +16,8 @@ use crate::visit::decode;
 const PAGE_SIZE: &str = "100";
 /// The number of objects that one request deletes in a folder. Their escaped keys must fit the size limit of `DeleteObjects`.
 const DELETE_BATCH: &str = "250";
+/// Each link repeats its whole prefix, so a link for every folder would make a page grow with the square of its depth.
+const BREADCRUMBS_MAX: usize = 12;
 
 /// A folder, an object, a version or a delete marker.
 #[derive(Serialize)]
@@ -81,14 +84,24 @@ pub fn split(key: &str) -> (&str, &str) {
     key.split_at(key.rfind('/').map_or(0, |slash| slash + 1))
 }
 
-/// The name and prefix of each folder on the way to `folder`.
+/// The name and prefix of each folder on the way to `folder`. In a deep folder, the first stands for all that are omitted.
 pub fn breadcrumbs(folder: &str) -> Vec<Value> {
-    folder.match_indices('/').map(|(at, _)| json!({ "name": split(&folder[..at]).1, "prefix": folder[..=at] })).collect()
+    let ends: Vec<usize> = folder.match_indices('/').map(|(at, _)| at).collect();
+    let omitted = ends.len().saturating_sub(BREADCRUMBS_MAX);
+    let link = |(index, &at): (usize, &usize)| {
+        let name = if omitted > 0 && index == omitted { "…" } else { split(&folder[..at]).1 };
+        json!({ "name": name, "prefix": folder[..=at] })
+    };
+    ends.iter().enumerate().skip(omitted).map(link).collect()
 }
 
 pub async fn page(bucket: &InBucket<'_>) -> Outcome {
     let fields = bucket.fields;
     let wanted = format!("{}{}", fields.exact("prefix"), fields.exact("search"));
+    if wanted.len() > ObjectKey::LENGTH_MAX {
+        let message = format!("An object's name, including its folders, has at most {} bytes.", ObjectKey::LENGTH_MAX);
+        return Err(Problem::invalid(message));
+    }
     // A key with a prefix cannot list the folders above it.
     let scope = bucket.user.key.scope.prefix.as_deref();
     let prefix = scope.filter(|scope| scope.starts_with(&wanted)).unwrap_or(&wanted);
