@@ -15,8 +15,8 @@ use http::header::{ACCEPT, AUTHORIZATION, USER_AGENT};
 use http::{HeaderValue, Request, StatusCode, Uri};
 use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, KeyAlgorithm, PublicKeyUse};
 use jsonwebtoken::{DecodingKey, Header};
-use parking_lot::Mutex;
 use serde_json::Value;
+use tokio::sync::watch;
 
 use super::issuer::IssuerConfig;
 
@@ -26,6 +26,8 @@ const REFRESH_AFTER: Duration = Duration::from_mins(5);
 const AGE_MAX: Duration = Duration::from_hours(1);
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(10);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a fetch may delay other requests. Each holds an admission permit while it waits.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
 const DOCUMENT_BYTES_MAX: usize = 256 << 10;
 /// A token without a key ID is tried against every key.
 const KEYS_MAX: usize = 100;
@@ -192,49 +194,89 @@ async fn get(client: &Client, url: &Url, authorization: Option<&HeaderValue>) ->
     if response.status() == StatusCode::OK { Ok(response.into_body()) } else { Err(failed(&response.status())) }
 }
 
-/// The result of the last successful fetch, and its monotonic time.
-type Fetched = Option<(Arc<[PublicKey]>, Duration)>;
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Fetch {
+    #[default]
+    Idle,
+    Running,
+    /// It has run for [`SLOW_AFTER`], or the previous fetch failed.
+    Slow,
+}
+
+/// All times are monotonic.
+#[derive(Default)]
+struct State {
+    /// The result of the last successful fetch, and when that started.
+    keys: Option<(Arc<[PublicKey]>, Duration)>,
+    attempted_at: Option<Duration>,
+    has_failed: bool,
+    fetch: Fetch,
+}
 
 /// An issuer's keys.
 pub(super) struct KeyCache {
     source: Arc<KeySource>,
-    fetched: Arc<Mutex<Fetched>>,
-    /// When the last fetch started. The lock is held until it has ended.
-    attempted: Arc<tokio::sync::Mutex<Option<Duration>>>,
+    state: watch::Sender<State>,
 }
 
 impl KeyCache {
     pub(super) fn new(source: KeySource) -> Self {
-        Self { source: Arc::new(source), fetched: Arc::default(), attempted: Arc::default() }
+        Self { source: Arc::new(source), state: watch::Sender::default() }
     }
 
     fn younger_than(&self, age_max: Duration, now: Duration) -> Option<Arc<[PublicKey]>> {
-        self.fetched.lock().clone().filter(|(_, at)| now.saturating_sub(*at) < age_max).map(|(keys, _)| keys)
+        self.state.borrow().keys.clone().filter(|(_, at)| now.saturating_sub(*at) < age_max).map(|(keys, _)| keys)
     }
 
     /// Returns the keys, after a fetch if they are old or none fits the token; `None` if the issuer is unreachable. `now` is the
     /// monotonic time.
+    ///
+    /// At most one request waits for a slow fetch: the one that started it, if no cached key fits its token.
     pub(super) async fn for_token(&self, header: &Header, now: Duration) -> Option<Arc<[PublicKey]>> {
-        let fresh = self.younger_than(REFRESH_AFTER, now).filter(|keys| keys.iter().any(|key| key.may_verify(header)));
-        if fresh.is_some() {
-            return fresh;
+        let fitting = |age_max| self.younger_than(age_max, now).filter(|keys| keys.iter().any(|key| key.may_verify(header)));
+        if let Some(keys) = fitting(REFRESH_AFTER) {
+            return Some(keys);
         }
-        let mut attempted = Arc::clone(&self.attempted).lock_owned().await;
-        if attempted.is_none_or(|at| now.saturating_sub(at) >= FETCH_INTERVAL_MIN) {
-            *attempted = Some(now);
-            let (source, fetched) = (Arc::clone(&self.source), Arc::clone(&self.fetched));
-            // In a task, so that a client that disconnects cannot use up the attempt.
-            let fetch = tokio::spawn(async move {
-                match source.fetch().await {
-                    Ok(keys) => *fetched.lock() = Some((keys.into(), now)),
-                    Err(error) => {
-                        tracing::warn!(issuer = source.issuer, error, "cannot get the keys of an OpenID Connect issuer");
-                    }
-                }
-                drop(attempted);
-            });
-            let _ = fetch.await;
-        }
-        self.younger_than(AGE_MAX, now)
+        let waits_if_slow = self.start_fetch(now) && fitting(AGE_MAX).is_none();
+        let may_proceed = |state: &State| state.fetch == Fetch::Idle || (state.fetch == Fetch::Slow && !waits_if_slow);
+        let has_ended = self.state.subscribe().wait_for(may_proceed).await.is_ok_and(|state| state.fetch == Fetch::Idle);
+        // A running fetch may yet return the token's key, so the client must get an error that it retries.
+        if has_ended { self.younger_than(AGE_MAX, now) } else { fitting(AGE_MAX) }
     }
+
+    /// Starts a fetch, unless one is running or started recently. It is a task, so that a client cannot cancel it.
+    fn start_fetch(&self, now: Duration) -> bool {
+        let is_due = self.state.send_if_modified(|state| {
+            let is_due =
+                state.fetch == Fetch::Idle && state.attempted_at.is_none_or(|at| now.saturating_sub(at) >= FETCH_INTERVAL_MIN);
+            if is_due {
+                state.attempted_at = Some(now);
+                state.fetch = if state.has_failed { Fetch::Slow } else { Fetch::Running };
+            }
+            is_due
+        });
+        if is_due {
+            tokio::spawn(refresh(Arc::clone(&self.source), self.state.clone(), now));
+        }
+        is_due
+    }
+}
+
+async fn refresh(source: Arc<KeySource>, state: watch::Sender<State>, now: Duration) {
+    let mut fetch = std::pin::pin!(source.fetch());
+    let result = if let Ok(result) = tokio::time::timeout(SLOW_AFTER, &mut fetch).await {
+        result
+    } else {
+        state.send_modify(|state| state.fetch = Fetch::Slow);
+        fetch.await
+    };
+    if let Err(error) = &result {
+        tracing::warn!(issuer = source.issuer, error, "cannot get the keys of an OpenID Connect issuer");
+    }
+    state.send_modify(|state| {
+        (state.fetch, state.has_failed) = (Fetch::Idle, result.is_err());
+        if let Ok(keys) = result {
+            state.keys = Some((keys.into(), now));
+        }
+    });
 }

@@ -147,6 +147,27 @@ async fn keys_are_cached_and_refreshed_at_a_limited_rate() {
     assert_eq!(outcome(&world, &issuer, &next).await, "IDPCommunicationError");
 }
 
+/// The fetch succeeds in the end, so the other requests did not wait for its timeout.
+#[tokio::test]
+async fn only_one_request_waits_for_an_issuer_that_hangs() {
+    let (issuer, next) = (MockIssuer::start().await, TokenSigner::new("next"));
+    let world = trusting(&issuer, issuer.config()).await;
+    assert_eq!(outcome(&world, &issuer, &issuer.signer).await, "");
+    issuer.publish(&[issuer.signer.jwk(), next.jwk()]);
+    world.wall.advance(300);
+    let stall = issuer.stall.lock().await;
+    let others = async {
+        while issuer.request_count() == 2 {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(outcome(&world, &issuer, &issuer.signer).await, "", "a cached key");
+        assert_eq!(outcome(&world, &issuer, &next).await, "IDPCommunicationError", "a key that the fetch may return");
+        drop(stall);
+    };
+    assert_eq!(tokio::join!(outcome(&world, &issuer, &next), others).0, "");
+    assert_eq!(issuer.request_count(), 4);
+}
+
 #[tokio::test]
 async fn keys_come_only_from_the_configured_server() {
     let (issuer, elsewhere) = (MockIssuer::start().await, MockIssuer::start().await);

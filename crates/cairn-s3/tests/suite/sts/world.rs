@@ -96,6 +96,8 @@ pub struct MockIssuer {
     responses: Arc<Mutex<BTreeMap<String, (String, String)>>>,
     /// The head of every request.
     pub requests: Arc<Mutex<Vec<String>>>,
+    /// While a test holds this lock, the server reads requests and does not respond.
+    pub stall: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl MockIssuer {
@@ -104,10 +106,12 @@ impl MockIssuer {
     pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let issuer = Self { url, signer: TokenSigner::new("first"), responses: Arc::default(), requests: Arc::default() };
+        let signer = TokenSigner::new("first");
+        let issuer = Self { url, signer, responses: Arc::default(), requests: Arc::default(), stall: Arc::default() };
         issuer.serve(Self::DISCOVERY, "200 OK", &json!({"issuer": issuer.url, "jwks_uri": format!("{}/keys", issuer.url)}));
         issuer.publish(&[issuer.signer.jwk()]);
         let (responses, requests) = (Arc::clone(&issuer.responses), Arc::clone(&issuer.requests));
+        let stall = Arc::clone(&issuer.stall);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let (mut stream, mut head) = (BufReader::new(stream), String::new());
@@ -115,6 +119,7 @@ impl MockIssuer {
                 let (status, body) =
                     responses.lock().get(head.split(' ').nth(1).unwrap_or_default()).cloned().unwrap_or_default();
                 requests.lock().push(head);
+                drop(stall.lock().await);
                 let response = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
                 let _ = stream.write_all(response.as_bytes()).await;
             }
