@@ -69,8 +69,9 @@ impl<'a> Preflight<'a> {
     pub fn respond(&self, rules: Option<&CorsRecord>, is_object: bool) -> S3Result<S3Response> {
         let method = self.method.ok_or_else(|| invalid_method(None))?;
         let allows_headers = |rule: &CorsRule| {
-            let patterns: Vec<String> = rule.allowed_headers.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
-            self.headers.iter().all(|name| patterns.iter().any(|pattern| matches(pattern, name)))
+            let texts: Vec<String> = rule.allowed_headers.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
+            let patterns: Vec<_> = texts.iter().map(|text| Pattern::new(text)).collect();
+            self.headers.iter().all(|name| patterns.iter().any(|pattern| pattern.matches(name)))
         };
         let found = rules.iter().flat_map(|record| &record.rules).find_map(|rule| {
             let origin = allowed_origin(rule, self.origin, method)?;
@@ -125,7 +126,7 @@ fn allowed_origin<'a>(rule: &CorsRule, origin: &'a str, method: CorsMethod) -> O
     if !rule.allowed_methods.contains(&method) {
         return None;
     }
-    let pattern = rule.allowed_origins.iter().find(|pattern| matches(pattern, origin))?;
+    let pattern = rule.allowed_origins.iter().find(|pattern| Pattern::new(pattern).matches(origin))?;
     Some(if pattern == "*" { "*" } else { origin })
 }
 
@@ -144,11 +145,22 @@ fn allow(headers: &mut HeaderMap, rule: &CorsRule, origin: &str) {
     }
 }
 
-/// Whether `text` matches a pattern with at most one `*`.
-fn matches(pattern: &str, text: &str) -> bool {
-    match pattern.split_once('*') {
-        None => pattern == text,
-        Some((start, end)) => text.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+/// A pattern with at most one `*`. It is split once, so that each comparison reads no more than the shorter of pattern and text.
+enum Pattern<'a> {
+    Exact(&'a str),
+    Ends(&'a str, &'a str),
+}
+
+impl<'a> Pattern<'a> {
+    fn new(text: &'a str) -> Self {
+        text.split_once('*').map_or(Self::Exact(text), |(start, end)| Self::Ends(start, end))
+    }
+
+    fn matches(&self, text: &str) -> bool {
+        match *self {
+            Self::Exact(expected) => expected == text,
+            Self::Ends(start, end) => text.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+        }
     }
 }
 
@@ -186,7 +198,7 @@ mod tests {
             ("*.example", "https://a.example", true),
             ("*.example", "https://a.example.evil", false),
         ] {
-            assert_eq!(matches(pattern, text), expected, "{pattern} {text}");
+            assert_eq!(Pattern::new(pattern).matches(text), expected, "{pattern} {text}");
         }
     }
 

@@ -226,7 +226,7 @@ impl S3Service {
         if parts.version == Version::HTTP_2 && observed.info.key.is_none() {
             response.extensions_mut().insert(UnauthenticatedResponse);
         }
-        if observed.info.key.is_none() && response.status() == StatusCode::FORBIDDEN {
+        if error.is_some() {
             // Otherwise only a bucket with CORS rules would send this header, and so reveal that it exists (A3).
             cors::set_vary(response.headers_mut());
         }

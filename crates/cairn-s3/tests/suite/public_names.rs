@@ -177,6 +177,7 @@ async fn a_block_covers_its_tenant_or_the_whole_service() {
 #[tokio::test]
 async fn a_private_bucket_looks_like_a_missing_one() {
     let fixture = Fixture::with_domains().await;
+    fixture.add_key("EMPTY", Vec::new());
     let from_elsewhere = |request: S3Request| request.header("origin", "https://other.example");
     let requests = [
         get("/"),
@@ -192,6 +193,10 @@ async fn a_private_bucket_looks_like_a_missing_one() {
         get("/").query("website", ""),
         get(format!("/{}/", "x".repeat(1020))),
         from_elsewhere(get("/k")),
+        from_elsewhere(get("/k")).header("x-amz-storage-class", "NONE"),
+        from_elsewhere(get("/")).query("unknown", ""),
+        from_elsewhere(S3Request::new("PATCH", "/k")),
+        from_elsewhere(S3Request::new("POST", "/")),
         from_elsewhere(S3Request::new("OPTIONS", "/k")),
         from_elsewhere(S3Request::new("OPTIONS", "/k")).header("access-control-request-method", "GET"),
     ];
@@ -201,6 +206,9 @@ async fn a_private_bucket_looks_like_a_missing_one() {
             for request in &requests {
                 seen.push(observable(&fixture.visit(host, request).await));
             }
+        }
+        for client in ["EMPTY", "UNKNOWN"] {
+            seen.push(observable(&fixture.send_as(client, &from_elsewhere(get("/hidden/k"))).await));
         }
         seen
     };
