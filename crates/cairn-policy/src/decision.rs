@@ -1,12 +1,12 @@
-//! The access decision (A1, A2).
+//! The access decision (A1, A2, A4).
 
 use cairn_types::AccountId;
 use cairn_types::records::{Access, AclGrant, AclRecord, Permission};
 
 use crate::policy::{Effect, Input, Search};
 use crate::{
-    Action, Authority, BucketFacts, KeyFacts, Object, Parameter, Policy, PolicyKind, Reason, Request, ResourceType, Unreadable,
-    acl,
+    Action, Authority, BucketFacts, Identity, KeyFacts, Object, Parameter, Policy, PolicyKind, Reason, Request, ResourceType,
+    Unreadable, acl,
 };
 
 /// The result of [`decide`].
@@ -30,7 +30,19 @@ impl Decision {
 
 /// Decides a request. An allow with [`Object::Unknown`] holds for every existing version, and a denial also for a missing one.
 pub fn decide(request: &Request<'_>) -> Decision {
-    evaluate(request, None).unwrap_or_else(|record| Decision::Deny(Reason::Unreadable(record)))
+    let decide =
+        |request: &Request<'_>| evaluate(request, None).unwrap_or_else(|record| Decision::Deny(Reason::Unreadable(record)));
+    let own = decide(request);
+    // A4: policies can tell temporary credentials from their parent key, so the key must be allowed too. A role sends no request of
+    // its own that could be compared.
+    let temporary = request.identity.key().filter(|key| key.session.is_some() && key.role().is_none());
+    match (own, temporary) {
+        (Decision::Deny(_), _) | (_, None) => own,
+        (_, Some(key)) => match decide(&Request { identity: Identity::Key(KeyFacts { session: None, ..*key }), ..*request }) {
+            Decision::Allow(_) => own,
+            of_parent => of_parent,
+        },
+    }
 }
 
 /// `list_prefix` replaces the request's listing parameters.

@@ -8,6 +8,9 @@ mod parse;
 mod pattern;
 mod principal;
 mod resource;
+mod spelling;
+mod text;
+mod truth;
 
 use std::borrow::Cow;
 use std::fmt;
@@ -15,6 +18,8 @@ use std::fmt;
 use self::condition::{Audience, Condition};
 use self::principal::Principal;
 use self::resource::Resource;
+use self::text::{Budget, Text};
+use self::truth::Truth;
 use crate::{KeyFacts, Object, Parameter, Request};
 
 /// What a policy is attached to.
@@ -48,6 +53,7 @@ pub struct MalformedPolicy(String);
 pub struct Policy {
     statements: Vec<Statement>,
     is_public: bool,
+    depends_on_bucket_name: bool,
 }
 
 /// The parser rejects NaN, so equality is reflexive.
@@ -78,8 +84,8 @@ struct Selection<T> {
 }
 
 impl<T> Selection<T> {
-    fn matches(&self, matches: impl Fn(&T) -> bool) -> bool {
-        self.values.iter().any(matches) != self.is_negated
+    fn matches(&self, matches: impl Fn(&T) -> Truth) -> Truth {
+        Truth::any(self.values.iter().map(matches)).negated_if(self.is_negated)
     }
 }
 
@@ -136,15 +142,12 @@ impl Policy {
 
     /// A key policy that allows nothing. It replaces a stored policy that cannot be parsed.
     pub fn deny_all() -> Self {
-        Self { statements: Vec::new(), is_public: false }
+        Self { statements: Vec::new(), is_public: false, depends_on_bucket_name: false }
     }
 
     /// Whether a resource has a wildcard or variable in the bucket's name, so that it may stop matching if the bucket is renamed.
     pub fn depends_on_bucket_name(&self) -> bool {
-        self.statements
-            .iter()
-            .flat_map(|statement| &statement.resources.values)
-            .any(|resource| matches!(resource, Resource::Path(_)))
+        self.depends_on_bucket_name
     }
 
     /// Whether a bucket policy is public (AWS, "The meaning of public"): some `Allow` is not limited to fixed principals or
@@ -155,30 +158,36 @@ impl Policy {
 
     fn compile(text: &str, kind: PolicyKind, bucket: Option<&str>) -> Result<Self, MalformedPolicy> {
         let statements = parse::statements(text, kind, bucket).map_err(MalformedPolicy)?;
-        Ok(Self { is_public: kind == PolicyKind::Bucket && is_public(&statements), statements })
+        let mut resources = statements.iter().flat_map(|statement| &statement.resources.values);
+        let depends_on_bucket_name = resources.any(|resource| matches!(resource, Resource::Path(_)));
+        Ok(Self { is_public: kind == PolicyKind::Bucket && is_public(&statements), depends_on_bucket_name, statements })
     }
 
     pub(crate) fn sid(&self, index: usize) -> Option<&str> {
         self.statements.get(index)?.sid.as_deref()
     }
 
-    /// Finds the first statement with this effect that applies.
+    /// Finds the first statement with this effect that applies. Only a `Deny` applies if its result cannot be computed.
     pub(crate) fn search(&self, effect: Effect, input: &Input<'_>) -> Search {
         let action = input.request.action.bit();
+        let applies = |truth| truth == Truth::True || (truth == Truth::Unknown && effect == Effect::Deny);
+        let budget = Budget::new();
+        let full_path = if self.depends_on_bucket_name() { resource::path(input.request) } else { String::new() };
+        let (key, path) = (Text::new(input.request.key.unwrap_or_default(), &budget), Text::new(&full_path, &budget));
         let mut result = Search::NotFound;
         for (index, statement) in self.statements.iter().enumerate() {
             let is_candidate = statement.effect == effect
                 && statement.actions & action != 0
-                && statement.principals.matches(|principal| principal.matches(input.principal))
-                && statement.resources.matches(|resource| resource.matches(input));
+                && applies(statement.principals.matches(|principal| principal.matches(input.principal).into()))
+                && applies(statement.resources.matches(|resource| resource.matches(input, &key, &path)));
             if !is_candidate {
                 continue;
             }
             let mut is_certain = true;
             let may_apply = statement.conditions.iter().all(|condition| {
-                let holds = condition.holds(input);
+                let holds = condition.holds(input, &budget);
                 is_certain &= holds.is_some();
-                holds != Some(false)
+                holds.is_none_or(applies)
             });
             match (may_apply, is_certain) {
                 (true, true) => return Search::Found(index),

@@ -215,7 +215,7 @@ pub enum Parameter {
 
 /// Supplies the values of condition keys. A method is called only if a policy or a scope needs its value.
 pub trait Context {
-    /// The client's address.
+    /// The client's address. If it is unknown, a condition on it cannot be computed.
     fn source_ip(&self) -> Option<IpAddr>;
 
     /// Whether the client used TLS.
@@ -227,6 +227,7 @@ pub trait Context {
     /// The value that the operation uses for the header with this lower-case name. It can also come from a POST form, the query
     /// of a presigned URL, or, for the `x-amz-object-lock-*` headers, the body of PutObjectRetention or PutObjectLegalHold.
     /// `x-amz-copy-source` must be the decoded `BUCKET/KEY` with the bucket's real name, or another spelling would escape a Deny.
+    /// The KMS key is the one that encrypts the new object, even if only the bucket's default names it.
     fn header(&self, name: &str) -> Option<Cow<'_, str>>;
 
     /// The value of a parameter.

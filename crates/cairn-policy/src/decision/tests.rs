@@ -1,4 +1,4 @@
-//! Rules A1 and A2.
+//! Rules A1, A2 and A4.
 
 use cairn_types::TenantId;
 use cairn_types::records::{
@@ -157,6 +157,36 @@ fn key_and_session_policies_only_narrow() {
     assert_eq!(case.decide(GetObjectAcl, "a/k"), Deny(Reason::NotInPolicy(PolicyKind::Session)));
     case.scope.policy = Some(Policy::deny_all().into());
     assert_eq!(allowed_actions(&case, "a/k"), []);
+}
+
+/// A4.
+#[test]
+fn temporary_credentials_are_denied_what_their_key_is_denied() {
+    let session = |case: &Case, role: Option<&str>| Case {
+        session: Some(Session { name: "job".into(), role: role.map(Into::into), ..Session::default() }),
+        ..case.clone()
+    };
+    let deny = |condition| Case::anonymous().with_policy(&statement("Deny", "*", &condition));
+    let allow = |condition| Case::anonymous().with_policy(&statement("Allow", "*", &condition));
+    let mut with_home = Case::anonymous().signed(OWNER, READ);
+    with_home.scope.policy =
+        Some(narrowing(&json!({"Effect": "Allow", "Action": "*", "Resource": "arn:aws:s3:::*/${aws:userid}"})));
+    for key in [
+        deny(json!({"StringEquals": {"aws:userid": "KEY"}})).signed(OWNER, READ),
+        deny(json!({"StringEquals": {"aws:PrincipalType": "User"}})).signed(OWNER, READ),
+        deny(json!({"StringNotEquals": {"aws:PrincipalType": "AssumedRole"}})).signed(OWNER, Authority::Account),
+        allow(json!({"StringLike": {"aws:userid": "*:job"}})).signed(GUEST, Authority::Account),
+        with_home,
+    ] {
+        let denial = key.decide(GetObject, "KEY:job");
+        assert!(matches!(denial, Deny(_)));
+        assert_eq!(session(&key, None).decide(GetObject, "KEY:job"), denial);
+    }
+    let by_tag = deny(json!({"StringEquals": {"aws:userid": "KEY", "s3:ExistingObjectTag/a": "b"}})).signed(OWNER, READ);
+    assert_eq!(session(&by_tag, None).decide_for(GetObject, "k", Object::Unknown), NeedsObject);
+    assert!(session(&by_tag, None).allows(GetObject, "k"));
+    let only_the_role = deny(json!({"StringNotLike": {"aws:userid": "KEY:*"}})).signed(OWNER, READ);
+    assert!(session(&only_the_role, Some("web")).allows(GetObject, "k"));
 }
 
 #[test]

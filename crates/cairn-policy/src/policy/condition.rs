@@ -6,10 +6,12 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::json::Json;
-use super::key::{Key, Value, ValueType, parse_time};
+use super::key::{COPY_SOURCE, Key, Value, ValueType, parse_time};
 use super::parse::{quote, unknown};
 use super::pattern::{Pattern, PatternParser};
-use super::{Input, actions};
+use super::text::{Budget, Text};
+use super::truth::{Truth, Uncomputable};
+use super::{Input, actions, spelling};
 use crate::{Action, Object, Parameter};
 
 /// One operator applied to one key.
@@ -144,7 +146,8 @@ fn parse_test(operator: Operator, key: &Key, values: &Json, patterns: &mut Patte
     let texts = texts.ok_or("the value must be a string, a number, a boolean or a non-empty array of them")?;
     let require =
         |value_type, what| if key.has_type(value_type) { Ok(()) } else { Err(format!("the key's value is not {what}")) };
-    let mut as_patterns = |wildcards| texts.iter().map(|text| patterns.parse(text, wildcards)).collect::<Result<Vec<_>, _>>();
+    let mut as_patterns =
+        |wildcards| texts.iter().map(|text| patterns.parse(&key.normalize(text), wildcards)).collect::<Result<Vec<_>, _>>();
     Ok(match operator {
         Operator::Equals | Operator::EqualsIgnoreCase | Operator::Like
             if *key == Key::SourceIp && texts.iter().any(|text| text.contains('/')) =>
@@ -195,29 +198,58 @@ fn parse_network(text: &str) -> Option<IpNet> {
 
 impl Condition {
     /// `None` if the result depends on an object that has not been looked up.
-    pub fn holds(&self, input: &Input<'_>) -> Option<bool> {
+    pub fn holds(&self, input: &Input<'_>, budget: &Budget) -> Option<Truth> {
         Some(match self.key {
             Key::ExistingTag(_) if matches!(input.object, Object::Unknown) => return None,
             Key::RequestTagKeys => {
-                self.holds_for(input.request.context.request_tags().iter().map(|(name, _)| Value::Text(name.into())), input)
+                let tags = input.request.context.request_tags();
+                self.holds_for(tags.iter().map(|(name, _)| Value::Text(name.into())), input, budget)
             }
-            _ => self.holds_for(self.key.value(input).into_iter(), input),
+            _ => self.key.value(input, budget).map_or(Truth::Unknown, |value| self.holds_for(value.into_iter(), input, budget)),
         })
     }
 
-    fn holds_for<'v>(&self, mut values: impl ExactSizeIterator<Item = Value<'v>>, input: &Input<'_>) -> bool {
+    fn holds_for<'v>(&self, values: impl ExactSizeIterator<Item = Value<'v>>, input: &Input<'_>, budget: &Budget) -> Truth {
         let is_absent = values.len() == 0;
         if let Test::Null(expected) = &self.test {
-            return expected.contains(&is_absent);
+            return expected.contains(&is_absent).into();
         }
         if is_absent && self.if_exists {
-            return true;
+            return Truth::True;
         }
-        let satisfies = |value| self.test.passes(value, input) != self.is_negated;
+        let results = values.map(|value| self.passes(value, input, budget).negated_if(self.is_negated));
         // Without a qualifier, a negated operator is true for an absent key, and every other operator is false.
         match (self.qualifier, self.is_negated) {
-            (Some(Qualifier::ForAllValues), _) | (None, true) => values.all(satisfies),
-            (Some(Qualifier::ForAnyValue), _) | (None, false) => values.any(satisfies),
+            (Some(Qualifier::ForAllValues), _) | (None, true) => Truth::all(results),
+            (Some(Qualifier::ForAnyValue), _) | (None, false) => Truth::any(results),
+        }
+    }
+
+    /// The result is unknown for a value that does not have the operator's type.
+    fn passes(&self, value: Value<'_>, input: &Input<'_>, budget: &Budget) -> Truth {
+        fn compares<T: PartialOrd>(actual: Option<T>, orderings: &[Ordering], expected: &[T]) -> Truth {
+            let passes =
+                |actual: T| expected.iter().filter_map(|other| actual.partial_cmp(other)).any(|is| orderings.contains(&is));
+            actual.map(passes).ok_or(Uncomputable).into()
+        }
+        match (&self.test, value) {
+            (Test::Address(networks), Value::Address(address)) => {
+                networks.iter().any(|network| network.contains(&address)).into()
+            }
+            (Test::Date(orderings, times), Value::Time(time)) => compares(Some(time), orderings, times),
+            (Test::Date(orderings, times), value) => compares(parse_time(value.into_text().trim()), orderings, times),
+            (Test::Number(orderings, numbers), value) => compares(parse_number(value.into_text().trim()), orderings, numbers),
+            (Test::Boolean(expected), value) => compares(parse_boolean(value.into_text().trim()), &[Equal], expected),
+            (Test::Text(patterns) | Test::TextIgnoringCase(patterns), value) => {
+                let compare = if matches!(self.test, Test::Text(_)) { Pattern::matches } else { Pattern::equals_ignoring_case };
+                let value = value.into_text();
+                let object = Some(&*value).filter(|_| self.key == Key::Header(COPY_SOURCE)).and_then(spelling::without_version);
+                Truth::any([&*value].into_iter().chain(object).map(|value| {
+                    let text = Text::new(value, budget);
+                    Truth::any(patterns.iter().map(|pattern| compare(pattern, &text, input).into()))
+                }))
+            }
+            (Test::Address(_) | Test::Null(_), _) => Truth::Unknown,
         }
     }
 
@@ -256,34 +288,6 @@ impl Condition {
                 Test::Text(patterns) | Test::TextIgnoringCase(patterns),
             ) if patterns.iter().all(is_fixed) => Audience::Fixed,
             _ => Audience::Public,
-        }
-    }
-}
-
-impl Test {
-    fn passes(&self, value: Value<'_>, input: &Input<'_>) -> bool {
-        fn compares<T: PartialOrd>(actual: Option<T>, orderings: &[Ordering], expected: &[T]) -> bool {
-            let passes =
-                |actual: T| expected.iter().filter_map(|other| actual.partial_cmp(other)).any(|is| orderings.contains(&is));
-            actual.is_some_and(passes)
-        }
-        match (self, value) {
-            (Self::Address(networks), Value::Address(address)) => networks.iter().any(|network| network.contains(&address)),
-            (Self::Date(orderings, times), Value::Time(time)) => compares(Some(time), orderings, times),
-            (Self::Date(orderings, times), value) => compares(parse_time(&value.into_text()), orderings, times),
-            (Self::Number(orderings, numbers), value) => compares(parse_number(&value.into_text()), orderings, numbers),
-            (Self::Boolean(expected), value) => {
-                parse_boolean(&value.into_text()).is_some_and(|actual| expected.contains(&actual))
-            }
-            (Self::Text(patterns), value) => {
-                let text = value.into_text();
-                patterns.iter().any(|pattern| pattern.matches(&text, input))
-            }
-            (Self::TextIgnoringCase(patterns), value) => {
-                let text = value.into_text();
-                patterns.iter().any(|pattern| pattern.equals_ignoring_case(&text, input))
-            }
-            (Self::Address(_) | Self::Null(_), _) => false,
         }
     }
 }

@@ -3,14 +3,25 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
+use jiff::SignedDuration;
+use jiff::civil::{DateTime, Time};
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
 
-use super::Input;
 use super::parse::unknown;
+use super::text::Budget;
+use super::truth::Uncomputable;
+use super::{Input, spelling};
 use crate::{Authority, Object, Parameter};
 
-const RETAIN_UNTIL: &str = "x-amz-object-lock-retain-until-date";
+pub(super) const RETAIN_UNTIL: &str = "x-amz-object-lock-retain-until-date";
+pub(super) const COPY_SOURCE: &str = "x-amz-copy-source";
+pub(super) const KMS_KEY: &str = "x-amz-server-side-encryption-aws-kms-key-id";
+
+/// Times are calculated as civil times in UTC, because `jiff::Timestamp` ends before 9999-12-31, a common retention date.
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+/// Reading this many bytes of a value counts as one step of a [`Budget`].
+const BYTES_PER_STEP: usize = 4;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Key {
@@ -79,12 +90,12 @@ pub(super) const KEYS: &[(&str, Key)] = &[
     ("s3:x-amz-grant-full-control", Key::Header("x-amz-grant-full-control")),
     ("s3:x-amz-object-ownership", Key::Header("x-amz-object-ownership")),
     ("s3:x-amz-content-sha256", Key::Header("x-amz-content-sha256")),
-    ("s3:x-amz-copy-source", Key::Header("x-amz-copy-source")),
+    ("s3:x-amz-copy-source", Key::Header(COPY_SOURCE)),
     ("s3:x-amz-metadata-directive", Key::Header("x-amz-metadata-directive")),
     ("s3:x-amz-storage-class", Key::Header("x-amz-storage-class")),
     ("s3:x-amz-website-redirect-location", Key::Header("x-amz-website-redirect-location")),
     ("s3:x-amz-server-side-encryption", Key::Header("x-amz-server-side-encryption")),
-    ("s3:x-amz-server-side-encryption-aws-kms-key-id", Key::Header("x-amz-server-side-encryption-aws-kms-key-id")),
+    ("s3:x-amz-server-side-encryption-aws-kms-key-id", Key::Header(KMS_KEY)),
     ("s3:x-amz-server-side-encryption-customer-algorithm", Key::Header("x-amz-server-side-encryption-customer-algorithm")),
     ("aws:SourceArn", Key::AwsOrigin),
     ("aws:SourceAccount", Key::AwsOrigin),
@@ -153,14 +164,39 @@ impl Key {
     }
 
     /// The value of a single-valued key, or `None` if the request lacks it.
-    pub fn value<'a>(&self, input: &Input<'a>) -> Option<Value<'a>> {
+    pub fn value<'a>(&self, input: &Input<'a>, budget: &Budget) -> Result<Option<Value<'a>>, Uncomputable> {
+        budget.spend(1)?;
+        let context = input.request.context;
+        let text = match self {
+            // Every client has an address, but a proxy can report an invalid one. A dual-stack listener reports IPv4 clients as
+            // `::ffff:a.b.c.d`.
+            Self::SourceIp => return Ok(Some(Value::Address(context.source_ip().ok_or(Uncomputable)?.to_canonical()))),
+            Self::CurrentTime => return Ok(Some(Value::Time(now(input)))),
+            _ => self.text(input),
+        };
+        let Some(text) = text else { return Ok(None) };
+        budget.spend(text.len() / BYTES_PER_STEP)?;
+        Ok(Some(Value::Text(match (self, text) {
+            (Self::RemainingRetentionDays, until) => {
+                let remaining = parse_time(&until).ok_or(Uncomputable)?.saturating_sub(now(input));
+                u64::try_from(remaining).unwrap_or(0).div_ceil(86_400).to_string().into()
+            }
+            (Self::Header(name), Cow::Borrowed(text)) => spelling::of_value(name, text),
+            (Self::Header(name), Cow::Owned(text)) => spelling::of_value(name, &text).into_owned().into(),
+            (_, text) => text,
+        })))
+    }
+
+    /// Returns a pattern in the spelling that this key's values have.
+    pub fn normalize<'t>(&self, pattern: &'t str) -> Cow<'t, str> {
+        if let Self::Header(name) = self { spelling::of_pattern(name, pattern) } else { pattern.into() }
+    }
+
+    /// The text that the value is made from.
+    fn text<'a>(&self, input: &Input<'a>) -> Option<Cow<'a, str>> {
         let (context, principal) = (input.request.context, input.principal);
-        let now = || i64::try_from(context.now_ms() / 1000).unwrap_or(i64::MAX);
         let text: Cow<'a, str> = match self {
-            // A dual-stack listener reports IPv4 clients as `::ffff:a.b.c.d`.
-            Self::SourceIp => return context.source_ip().map(|address| Value::Address(address.to_canonical())),
-            Self::CurrentTime => return Some(Value::Time(now())),
-            Self::EpochTime => now().to_string().into(),
+            Self::EpochTime => now(input).to_string().into(),
             Self::SecureTransport => if context.is_secure() { "true" } else { "false" }.into(),
             Self::FromService => principal.map(|_| "false")?.into(),
             Self::Username => principal.filter(|key| key.role().is_none())?.access_key_id.into(),
@@ -184,19 +220,20 @@ impl Key {
                 context.parameter(Parameter::TlsVersion).or_else(|| context.is_secure().then_some("1.2".into()))?
             }
             Self::Parameter(parameter) => input.parameter(*parameter)?,
-            Self::RemainingRetentionDays => {
-                let remaining = parse_time(&context.header(RETAIN_UNTIL)?)?.saturating_sub(now());
-                u64::try_from(remaining).unwrap_or(0).div_ceil(86_400).to_string().into()
-            }
+            Self::RemainingRetentionDays => context.header(RETAIN_UNTIL)?,
             Self::ExistingTag(name) => match input.object {
                 Object::Found(object) => find_tag(object.tags, name)?.into(),
                 Object::Unknown | Object::New | Object::Missing => return None,
             },
             Self::RequestTag(name) => find_tag(&context.request_tags(), name)?.to_owned().into(),
-            Self::RequestTagKeys | Self::AwsOrigin | Self::Absent => return None,
+            Self::SourceIp | Self::CurrentTime | Self::RequestTagKeys | Self::AwsOrigin | Self::Absent => return None,
         };
-        Some(Value::Text(text))
+        Some(text)
     }
+}
+
+fn now(input: &Input<'_>) -> i64 {
+    i64::try_from(input.request.context.now_ms() / 1000).unwrap_or(i64::MAX)
 }
 
 /// The tag's name is part of the condition key and therefore case-insensitive, but an exact match wins.
@@ -210,13 +247,16 @@ impl<'a> Value<'a> {
         match self {
             Self::Text(text) => text,
             Self::Address(address) => address.to_string().into(),
-            Self::Time(seconds) => Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX).to_string().into(),
+            Self::Time(seconds) => format!("{}Z", EPOCH.saturating_add(SignedDuration::from_secs(seconds))).into(),
         }
     }
 }
 
 /// Parses seconds since 1970, or an ISO 8601 date or time. The default time zone is UTC.
 pub(super) fn parse_time(text: &str) -> Option<i64> {
-    let civil = || TimeZone::UTC.to_timestamp(text.parse().ok()?).ok();
-    text.parse().ok().or_else(|| text.parse::<Timestamp>().ok().or_else(civil).map(Timestamp::as_second))
+    text.parse().ok().or_else(|| {
+        let pieces = Pieces::parse(text).ok()?;
+        let civil = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
+        Some(civil.duration_since(EPOCH).as_secs() - i64::from(pieces.to_numeric_offset().map_or(0, Offset::seconds)))
+    })
 }

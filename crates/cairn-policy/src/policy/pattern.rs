@@ -1,15 +1,17 @@
 //! Patterns with the wildcards `*` and `?`, and policy variables.
 //!
 //! A pattern is a list of segments that `*` separates. The first and last are anchored, and each other one takes its leftmost
-//! match, so there is no backtracking. Matching is linear in the text, times the segment's length if it has a `?` or a variable.
+//! match, so there is no backtracking. [`super::text`] finds those matches and limits their cost.
 
 use std::borrow::Cow;
 
 use super::Input;
 use super::key::Key;
 use super::parse::quote;
+use super::text::{Budget, Text};
+use super::truth::Uncomputable;
 
-/// Limits the parts of a policy whose cost is not linear.
+/// The limit on the variables and `?` wildcards of one policy.
 const DYNAMIC_PIECES_MAX: usize = 256;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -117,52 +119,73 @@ impl Pattern {
 
     /// Matches without a request, so that a variable matches nothing.
     pub fn matches_fixed(&self, text: &str) -> bool {
-        matches(&self.segments, text).is_some()
+        matches(&self.segments, &Text::new(text, &Budget::new())) == Ok(true)
     }
 
     /// A pattern matches nothing if one of its variables has neither a value nor a default.
-    pub fn matches(&self, text: &str, input: &Input<'_>) -> bool {
+    pub fn matches(&self, text: &Text<'_>, input: &Input<'_>) -> Result<bool, Uncomputable> {
         if !self.has_variables {
-            return self.matches_fixed(text);
+            return matches(&self.segments, text);
         }
         // Most statements are for other prefixes, and this check avoids their allocations.
-        if matches!(self.segments[0].first(), Some(Piece::Text(prefix)) if !text.starts_with(prefix.as_ref())) {
-            return false;
+        if matches!(self.segments[0].first(), Some(Piece::Text(prefix)) if !text.value.starts_with(prefix.as_ref())) {
+            return Ok(false);
         }
-        self.substitute(input).is_some_and(|segments| matches(&segments, text).is_some())
+        self.substitute(input, text.budget)?.map_or(Ok(false), |segments| matches(&segments, text))
     }
 
     /// Compares a pattern that has no wildcards.
-    pub fn equals_ignoring_case(&self, text: &str, input: &Input<'_>) -> bool {
-        let lower = text.chars().flat_map(char::to_lowercase);
+    pub fn equals_ignoring_case(&self, text: &Text<'_>, input: &Input<'_>) -> Result<bool, Uncomputable> {
+        let lower = text.value.chars().flat_map(char::to_lowercase);
         if let Some(literal) = self.literal() {
-            return lower.eq(literal.chars().flat_map(char::to_lowercase));
+            return Ok(lower.eq(literal.chars().flat_map(char::to_lowercase)));
         }
-        self.substitute(input).is_some_and(|segments| {
+        Ok(self.substitute(input, text.budget)?.is_some_and(|segments| {
             let texts =
                 segments.iter().flatten().filter_map(|piece| if let Piece::Text(text) = piece { Some(text) } else { None });
             lower.eq(texts.flat_map(|text| text.chars()).flat_map(char::to_lowercase))
-        })
+        }))
     }
 
-    fn substitute<'a>(&'a self, input: &Input<'a>) -> Option<Vec<Vec<Piece<'a>>>> {
-        let substitute = |piece: &'a Piece<'static>| match piece {
-            Piece::Text(text) => Some(Piece::Text(Cow::Borrowed(text))),
-            Piece::AnyCharacter => Some(Piece::AnyCharacter),
-            Piece::Variable(key, default) => {
-                key.value(input).map(super::key::Value::into_text).or(default.as_deref().map(Cow::Borrowed)).map(Piece::Text)
-            }
+    /// `None` if a variable has neither a value nor a default.
+    fn substitute<'a>(&'a self, input: &Input<'a>, budget: &Budget) -> Result<Option<Vec<Vec<Piece<'a>>>>, Uncomputable> {
+        let substitute = |piece: &'a Piece<'static>| -> Result<Option<Piece<'a>>, Uncomputable> {
+            Ok(match piece {
+                Piece::Text(text) => Some(Piece::Text(Cow::Borrowed(text))),
+                Piece::AnyCharacter => Some(Piece::AnyCharacter),
+                Piece::Variable(key, default) => {
+                    let value = key.value(input, budget)?.map(super::key::Value::into_text);
+                    value.or(default.as_deref().map(Cow::Borrowed)).map(Piece::Text)
+                }
+            })
         };
-        self.segments.iter().map(|segment| segment.iter().map(substitute).collect()).collect()
+        self.segments.iter().map(|segment| segment.iter().map(substitute).collect::<Result<Option<Vec<_>>, _>>()).collect()
     }
 }
 
-fn matches(segments: &[Vec<Piece<'_>>], text: &str) -> Option<()> {
-    let (first, others) = segments.split_first()?;
-    let rest = strip_prefix(first, text)?;
-    let Some((last, middle)) = others.split_last() else { return rest.is_empty().then_some(()) };
-    let rest = strip_suffix(last, rest)?;
-    middle.iter().try_fold(rest, |rest, segment| after_leftmost(segment, rest)).map(drop)
+fn matches(segments: &[Vec<Piece<'_>>], text: &Text<'_>) -> Result<bool, Uncomputable> {
+    let Some((first, others)) = segments.split_first() else { return Ok(false) };
+    let Some(rest) = strip_prefix(first, text.value) else { return Ok(false) };
+    let Some((last, middle)) = others.split_last() else { return Ok(rest.is_empty()) };
+    let Some(between) = strip_suffix(last, rest) else { return Ok(false) };
+    let mut position = text.value.len() - rest.len();
+    let limit = position + between.len();
+    for segment in middle.iter().filter(|segment| !segment.is_empty()) {
+        match text.find_end(segment.iter().flat_map(Piece::bytes), position)? {
+            Some(end) if end <= limit => position = end,
+            _ => return Ok(false),
+        }
+    }
+    Ok(true)
+}
+
+impl Piece<'_> {
+    /// Its part of the pattern of [`Text::find_end`]. Variables have been substituted.
+    fn bytes(&self) -> impl Iterator<Item = Option<u8>> {
+        let literal = if let Self::Text(literal) = self { literal.as_bytes() } else { &[] };
+        let count = if matches!(self, Self::Text(_)) { literal.len() } else { 1 };
+        (0..count).map(|at| literal.get(at).copied())
+    }
 }
 
 fn strip_prefix<'t>(segment: &[Piece<'_>], text: &'t str) -> Option<&'t str> {
@@ -179,13 +202,6 @@ fn strip_suffix<'t>(segment: &[Piece<'_>], text: &'t str) -> Option<&'t str> {
         Piece::AnyCharacter => rest.strip_suffix(|_: char| true),
         Piece::Variable(..) => None,
     })
-}
-
-fn after_leftmost<'t>(segment: &[Piece<'_>], text: &'t str) -> Option<&'t str> {
-    if let [Piece::Text(literal)] = segment {
-        return text.split_once(literal.as_ref()).map(|(_, after)| after);
-    }
-    (0..=text.len()).find_map(|start| strip_prefix(segment, text.get(start..)?))
 }
 
 #[cfg(test)]
@@ -215,6 +231,26 @@ mod tests {
             let (pattern, text) = (draw(&['a', 'é', '*', '*', '?']), draw(&['a', 'a', 'é', '*']));
             let actual = Pattern::glob(&String::from_iter(&pattern)).matches_fixed(&String::from_iter(&text));
             assert_eq!(actual, backtracking(&pattern, &text), "{pattern:?} on {text:?}");
+        }
+    }
+
+    /// The search works on blocks of 128 bytes. Each match and each character here lies across a boundary at some offset.
+    #[test]
+    fn matches_across_blocks() {
+        for offset in 100..270 {
+            let text = format!("{}a🏔é€bc{}", "x".repeat(offset), "é".repeat(70));
+            for (pattern, expected) in [
+                ("*a???b*", true),
+                ("*a??b*", false),
+                ("*a????b*", false),
+                ("*x?🏔?€*c?*", true),
+                ("*b*a*", false),
+                (&format!("*a{}*", "?".repeat(75)), true),
+                (&format!("*a{}*", "?".repeat(76)), false),
+                (&format!("*a{}*é", "?".repeat(75)), false),
+            ] {
+                assert_eq!(Pattern::glob(pattern).matches_fixed(&text), expected, "{pattern} at {offset}");
+            }
         }
     }
 

@@ -2,8 +2,10 @@
 
 use super::parse::quote;
 use super::pattern::{Pattern, PatternParser};
+use super::text::Text;
+use super::truth::Truth;
 use super::{Input, PolicyKind};
-use crate::ResourceType;
+use crate::{Request, ResourceType};
 
 /// The bucket's name is `None` in a bucket policy. Such a policy sees only requests for its own bucket, and so it keeps applying
 /// if the bucket is restored under another name.
@@ -61,21 +63,28 @@ impl Resource {
         }
     }
 
-    pub fn matches(&self, input: &Input<'_>) -> bool {
+    /// `key` is the request's object key, and `path` the result of [`path`].
+    pub fn matches(&self, input: &Input<'_>, key: &Text<'_>, path: &Text<'_>) -> Truth {
         let request = input.request;
-        let (bucket, key) = match (request.action.resource_type(), request.target.name()) {
-            (ResourceType::Bucket, Some(bucket)) => (bucket, None),
-            (ResourceType::Object, Some(bucket)) => (bucket, request.key),
-            _ => return matches!(self, Self::Everything),
+        let (bucket, is_object) = match (request.action.resource_type(), request.target.name()) {
+            (ResourceType::Bucket, Some(bucket)) => (bucket, false),
+            (ResourceType::Object, Some(bucket)) => (bucket, request.key.is_some()),
+            _ => return matches!(self, Self::Everything).into(),
         };
         let is_bucket = |name: &Option<String>| name.as_ref().is_none_or(|name| name == bucket);
-        match (self, key) {
-            (Self::Everything, _) => true,
-            (Self::Bucket(name), None) => is_bucket(name),
-            (Self::Objects(name, pattern), Some(key)) => is_bucket(name) && pattern.matches(key, input),
-            (Self::Bucket(_), Some(_)) | (Self::Objects(..), None) => false,
-            (Self::Path(pattern), None) => pattern.matches(bucket, input),
-            (Self::Path(pattern), Some(key)) => pattern.matches(&[bucket, key].join("/"), input),
+        match self {
+            Self::Everything => Truth::True,
+            Self::Bucket(name) => (!is_object && is_bucket(name)).into(),
+            Self::Objects(name, pattern) if is_object && is_bucket(name) => pattern.matches(key, input).into(),
+            Self::Objects(..) => Truth::False,
+            Self::Path(pattern) => pattern.matches(path, input).into(),
         }
     }
+}
+
+/// Returns the request's resource as `BUCKET` or `BUCKET/KEY`.
+pub(super) fn path(request: &Request<'_>) -> String {
+    let bucket = request.target.name().unwrap_or_default();
+    let key = request.key.filter(|_| request.action.resource_type() == ResourceType::Object);
+    key.map_or_else(|| bucket.to_owned(), |key| [bucket, key].join("/"))
 }

@@ -251,6 +251,116 @@ fn evaluates_conditions() {
     assert!(!case.with_policy(&statement("Allow", "*", &both)).allows(PutObject, "k"));
 }
 
+/// Whether a `Deny` and an `Allow` with this condition apply to an upload.
+fn applies(case: &Case, condition: &Value) -> (bool, bool) {
+    let denying = case.with_policy(&json!([changed(&json!({})), statement("Deny", "*", condition)]));
+    (!denying.allows(PutObject, "k"), case.with_policy(&statement("Allow", "*", condition)).allows(PutObject, "k"))
+}
+
+fn with_header(name: &str, value: &str) -> Case {
+    let mut case = guest();
+    case.context.headers.push((name.into(), value.into()));
+    case
+}
+
+/// A1.
+#[test]
+fn a_condition_that_cannot_be_computed_denies() {
+    let mut case = with_header("x-amz-object-lock-retain-until-date", "soon");
+    case.context.headers.push(("referer".into(), "a".repeat(9000)));
+    case.context.request_tags.push(("level".into(), "high".into()));
+    for (operators, key, value) in [
+        (["NumericEquals", "NumericNotEquals"], "s3:object-lock-remaining-retention-days", "30"),
+        (["DateEquals", "DateNotEquals"], "s3:object-lock-retain-until-date", "2030-01-01"),
+        (["NumericLessThan", "NumericNotEquals"], "s3:RequestObjectTag/level", "3"),
+        (["DateLessThan", "Bool"], "s3:RequestObjectTag/level", ""),
+        (["IpAddress", "NotIpAddress"], "aws:SourceIp", "10.0.0.0/8"),
+        (["StringEquals", "StringNotEquals"], "s3:RequestObjectTag/level", "${aws:SourceIp, 'x'}"),
+        (["StringLike", "StringNotLike"], "aws:Referer", "*a*"),
+    ] {
+        for operator in operators {
+            let value = match operator {
+                "DateLessThan" => "2030-01-01",
+                "Bool" => "true",
+                _ => value,
+            };
+            for name in [operator.to_owned(), format!("{operator}IfExists"), format!("ForAllValues:{operator}")] {
+                assert_eq!(applies(&case, &json!({&name: {key: value}})), (true, false), "{name} {key}");
+            }
+        }
+    }
+    let with_a_false_condition = json!({"IpAddress": {"aws:SourceIp": "10.0.0.0/8"}, "Bool": {"aws:SecureTransport": true}});
+    assert_eq!(applies(&case, &with_a_false_condition), (false, false));
+    assert_eq!(applies(&case, &json!({"StringLike": {"aws:Referer": ["*b*", "a*"]}})), (true, true));
+    for element in ["Resource", "NotResource"] {
+        let mut changes = json!({"Effect": "Deny", "Resource": null});
+        changes[element] = json!("arn:aws:s3:::assets/${aws:SourceIp}/*");
+        assert!(!case.with_policy(&json!([changed(&json!({})), changed(&changes)])).allows(PutObject, "k"), "{element}");
+    }
+}
+
+#[test]
+fn every_spelling_of_a_value_matches_every_other() {
+    let group = "http://acs.amazonaws.com/groups/global/AllUsers";
+    let grants = [format!("uri={group},id=1"), format!("URI = \"{group}\", id=\"1\"")];
+    let kms = "x-amz-server-side-encryption-aws-kms-key-id";
+    for (header, spellings, other) in [
+        (kms, &["app", " alias/app", "key/app", "arn:aws:kms:eu-west-1:1:key/app", "arn:aws:kms:::alias/app"][..], "apps"),
+        (kms, &["alias/aws/s3", "aws/s3", "arn:aws:kms:eu-west-1:1:alias/aws/s3"], "s3"),
+        ("x-amz-grant-read", &[grants[0].as_str(), grants[1].as_str()], "id=1"),
+        ("x-amz-copy-source", &["assets/a", "/assets/a"], "assets/a?versionId=x"),
+        (
+            "x-amz-object-lock-retain-until-date",
+            &["9999-12-31T23:00:00Z", "9999-12-31T23:00:00.000Z", "9999-12-31T22:00:00-01:00"],
+            "9999-12-31T23:00:01Z",
+        ),
+    ] {
+        let key = format!("s3:{}", header.replace("x-amz-object-lock", "object-lock"));
+        for in_policy in spellings {
+            let condition = json!({"StringEquals": {&key: in_policy}});
+            for sent in spellings {
+                assert_eq!(applies(&with_header(header, sent), &condition), (true, true), "{in_policy} {sent}");
+            }
+            assert_eq!(applies(&with_header(header, other), &condition), (false, false), "{in_policy} {other}");
+        }
+    }
+    for (header, pattern, sent, expected) in [
+        (kms, "arn:aws:kms:*:*:key/a*", "alias/app", true),
+        (kms, "arn:aws:kms:us-*", "app", true),
+        (kms, "*/app", "app", true),
+        (kms, "alias/${aws:username}", "key/KEY", true),
+        (kms, "app", "arn:${:kms:::key/app", true),
+        (kms, "a*", "alias/other", false),
+        (kms, "*app*", "arn:aws:kms:app:1:key/other", false),
+        ("x-amz-copy-source", "assets/*.pem", "assets/a.pem?versionId=null", true),
+        ("x-amz-copy-source", "*?versionId=*", "assets/a.pem?versionId=null", true),
+    ] {
+        let condition = json!({"StringLike": {format!("s3:{header}"): pattern}});
+        assert_eq!(applies(&with_header(header, sent), &condition), (expected, expected), "{pattern} {sent}");
+    }
+}
+
+/// The limit on the cost of matching affects no policy that is compared with a key, and stops what long headers would add.
+#[test]
+fn matching_has_a_limited_cost() {
+    let key = format!("{}b", "a".repeat(1023));
+    let resource = |pattern: String| format!("arn:aws:s3:::assets/{pattern}");
+    let long = (0..19).map(|_| resource(format!("*{}ba*", "a".repeat(1000))));
+    let short = (0..700).map(|_| resource("*ba*".into()));
+    let wild = [resource(format!("*{}ba*", "a?".repeat(255)))];
+    for resources in [long.collect::<Vec<_>>(), short.collect(), wild.into()] {
+        let deny = changed(&json!({"Effect": "Deny", "Resource": resources}));
+        let case = guest().with_policy(&json!([changed(&json!({})), deny]));
+        assert!(case.allows(GetObject, &key) && !case.allows(GetObject, &format!("{}ba", "a".repeat(1000))));
+    }
+    for (patterns, length) in [(vec!["*ba*"; 2500], 8000), (vec!["${aws:Referer}a"; 250], 60_000)] {
+        let condition = json!({"StringLike": {"aws:Referer": patterns}});
+        let results =
+            [100, length].map(|length| applies(&with_header("referer", &format!("{}b", "a".repeat(length))), &condition));
+        assert_eq!(results, [(false, false), (true, false)]);
+    }
+}
+
 #[test]
 fn an_unknown_tls_version_counts_as_the_oldest() {
     let mut case = guest();

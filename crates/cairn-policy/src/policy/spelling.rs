@@ -1,0 +1,51 @@
+//! One spelling for each header value that a client can write in several ways.
+//!
+//! Both the request's value and the policy's patterns are normalized, so a client cannot avoid a `Deny` by its choice of spelling.
+
+use std::borrow::Cow;
+
+use super::key::{COPY_SOURCE, KMS_KEY, RETAIN_UNTIL, Value, parse_time};
+
+/// Normalizes a value of the header with this lower-case name.
+pub(super) fn of_value<'a>(header: &str, text: &'a str) -> Cow<'a, str> {
+    match header {
+        KMS_KEY => kms_key_name(text.trim().rsplit(':').next().unwrap_or_default()).into(),
+        COPY_SOURCE => text.strip_prefix('/').unwrap_or(text).into(),
+        RETAIN_UNTIL if text.contains('-') => parse_time(text).map_or(text.into(), |time| Value::Time(time).into_text()),
+        _ if header.starts_with("x-amz-grant-") => grantees(text).into(),
+        _ => text.into(),
+    }
+}
+
+/// Normalizes a pattern for the header's value. Variables stay as they are.
+pub(super) fn of_pattern<'a>(header: &str, text: &'a str) -> Cow<'a, str> {
+    let fixed = text.split('$').next().unwrap_or_default();
+    let is_cut_short = text.starts_with("arn:") && text.ends_with('*') && !text.contains('/') && text.matches(':').count() < 5;
+    match header {
+        KMS_KEY if is_cut_short => "*".into(),
+        _ if fixed == text => of_value(header, text),
+        KMS_KEY | COPY_SOURCE => format!("{}{}", of_value(header, fixed), &text[fixed.len()..]).into(),
+        _ => text.into(),
+    }
+}
+
+/// Reduces `key/NAME` and `alias/NAME` to `NAME`. The rest of an ARN does not matter, because keys belong to the bucket's tenant.
+fn kms_key_name(resource: &str) -> &str {
+    // `aws/s3` is the name of the managed key.
+    resource.split_once('/').filter(|(kind, _)| *kind != "aws").map_or(resource, |(_, name)| name)
+}
+
+/// Writes a list of grantees as `id=A,uri=B`.
+fn grantees(list: &str) -> String {
+    let grantee = |text: &str| match text.split_once('=') {
+        Some((kind, name)) => format!("{}={}", kind.trim().to_ascii_lowercase(), name.trim()),
+        None => text.trim().to_owned(),
+    };
+    list.replace('"', "").split(',').map(grantee).collect::<Vec<_>>().join(",")
+}
+
+/// Returns the object of a copy source that names a version. A pattern for an object covers its versions.
+pub(super) fn without_version(source: &str) -> Option<&str> {
+    let (object, version) = source.rsplit_once("?versionId=")?;
+    cairn_types::VersionId::parse(version).map(|_| object)
+}
