@@ -52,10 +52,13 @@ pub struct Question {
 pub async fn explain(admin: &Admin, question: Question) -> ApiResult<AccessExplanation> {
     let open = admin.open()?;
     let action = question.action()?;
-    let context = NotingContext { values: question.context(admin)?, notes: RefCell::default() };
+    let mut context = NotingContext { values: question.context(admin)?, notes: RefCell::default() };
     let (access_key, tenant) = find_client(open, &question, WallTime(context.values.now_ms)).await?;
     let bucket_name = question.bucket.as_deref().unwrap_or_default();
     let bucket = find_bucket(open, tenant, bucket_name).await?;
+    if action == Action::PutObject {
+        add_kms_key(&mut context.values.headers, bucket.as_deref());
+    }
     let inherited_block = open.front.inherited_block(bucket.as_ref().map_or(tenant, |bucket| bucket.tenant)).await?;
     let key = question.key.as_deref().filter(|_| action.resource_type() == ResourceType::Object);
     let head = match (&bucket, key) {
@@ -152,6 +155,13 @@ impl Question {
             request_tags: pairs(self.tags.as_deref(), '=', "a tag must have the form NAME=VALUE")?,
         })
     }
+}
+
+/// Adds the KMS key that the S3 service shows to policies, which can be the bucket's default.
+fn add_kms_key(headers: &mut Vec<(String, String)>, bucket: Option<&Bucket>) {
+    let header = |name: &str| headers.iter().find(|(own, _)| own.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_bytes());
+    let key = cairn_s3::operation::kms_key_of_write(header, bucket).map(Cow::into_owned);
+    headers.extend(key.map(|key| (cairn_s3::operation::KMS_KEY.to_owned(), key)));
 }
 
 /// The error does not quote the line, which may hold a secret.

@@ -61,13 +61,20 @@ impl Variant {
     }
 }
 
-/// Rejects a request unless the signature covers `host` and every `x-amz-*` header.
+/// Headers, each with the one that it can switch off (RFC 9110, section 13.2.2).
+const OVERRIDES: [(&str, &str); 3] =
+    [("if-range", "range"), ("if-match", "if-unmodified-since"), ("if-none-match", "if-modified-since")];
+
+/// Rejects a request unless the signature covers `host`, every `x-amz-*` header, and every header that overrides a signed one.
 pub fn require_signed(headers: &HeaderMap, signed_headers: &str) -> S3Result<()> {
     let names = sorted_names(headers, signed_headers)?;
     let is_signed = |name: &str| names.binary_search(&name).is_ok();
     // The payload hash is always signed, even if its header is not listed.
-    let must_be_signed =
-        |name: &HeaderName| (name.as_str().starts_with("x-amz-") && name != "x-amz-content-sha256") || name == HOST;
+    let must_be_signed = |name: &HeaderName| {
+        (name.as_str().starts_with("x-amz-") && name != "x-amz-content-sha256")
+            || name == HOST
+            || OVERRIDES.iter().any(|(own, other)| name == own && is_signed(other))
+    };
     let mut missing: Vec<&str> =
         headers.keys().filter(|name| must_be_signed(name) && !is_signed(name.as_str())).map(HeaderName::as_str).collect();
     if !headers.contains_key(HOST) && !is_signed("host") {

@@ -7,8 +7,8 @@
 
 use cairn_store::api::ObjectStore;
 use hmac::{Hmac, KeyInit as _, Mac as _};
-use http::HeaderMap;
 use http::header::{AUTHORIZATION, DATE};
+use http::{HeaderMap, HeaderName};
 use sha1::Sha1;
 use subtle::ConstantTimeEq;
 
@@ -69,6 +69,8 @@ const LISTING: &[&str] = &[
 
 /// The start of an `Authorization` header.
 const SCHEME: &str = "AWS ";
+/// Like any other signed header, it has the same effect in the query.
+const CONTENT_SHA256: &str = "x-amz-content-sha256";
 
 /// Whether the query belongs to a Signature Version 2 presigned URL.
 #[must_use]
@@ -160,9 +162,10 @@ pub fn parse_presigned_v2<'a>(query: &'a Query<'_>) -> S3Result<PresignedV2<'a>>
 }
 
 /// Whether a query parameter represents a header. botocore moves headers into the query when it presigns, but signs them as
-/// headers.
+/// headers. A name with a colon or a line feed could stand for several of them in the string to sign.
 fn is_header(name: &str) -> bool {
-    name.starts_with("x-amz-") || matches!(name, "content-md5" | "content-type")
+    (name.starts_with("x-amz-") && HeaderName::from_bytes(name.as_bytes()).is_ok())
+        || matches!(name, "content-md5" | "content-type")
 }
 
 impl PresignedV2<'_> {
@@ -188,7 +191,12 @@ impl<'a> SignatureV2<'a> {
 
     /// Finds the key and verifies the signature. The caller has checked the time.
     pub(super) async fn authenticate(&self, store: &dyn ObjectStore, request: &Request<'_>, now: u64) -> S3Result<Authenticated> {
-        let payload = request.optional_payload_mode()?;
+        let payload = match request.query.get(CONTENT_SHA256).map(str::trim) {
+            Some(value) if !value.is_empty() && !request.headers.contains_key(CONTENT_SHA256) => {
+                PayloadMode::parse(value.as_bytes())?
+            }
+            _ => request.optional_payload_mode()?,
+        };
         if matches!(payload, PayloadMode::StreamingSigned | PayloadMode::StreamingSignedTrailer) {
             return Err(S3Error::invalid_request("Signed chunks require Signature Version 4."));
         }

@@ -210,14 +210,16 @@ impl Call<'_> {
 
     /// `values` replaces the values of condition keys for this one decision.
     pub(super) fn decide(&self, request: &AccessRequest<'_>, values: Option<&Values>) -> Decision {
-        decide(&request.in_context(&RequestContext::new(self, values)))
+        decide(&request.in_context(&RequestContext::new(self, request, values)))
     }
 
     pub(super) fn denial(&self, request: &AccessRequest<'_>, values: Option<&Values>, reason: Reason) -> S3Error {
-        let why = reason.describe(&request.in_context(&RequestContext::new(self, values)));
+        let why = reason.describe(&request.in_context(&RequestContext::new(self, request, values)));
         let detail = format!("{}: {why}", request.action);
         match reason {
-            Reason::OwnerOnly if self.access_key().is_some() => S3Error::new(&code::METHOD_NOT_ALLOWED).detail(detail),
+            Reason::OwnerOnly if request.bucket.is_some_and(|bucket| self.key_in(bucket).is_some()) => {
+                S3Error::new(&code::METHOD_NOT_ALLOWED).detail(detail)
+            }
             _ => denied(detail).with_reason(reason),
         }
     }

@@ -4,19 +4,22 @@
 //! form, and a header or parameter that the operation ignores is absent.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::net::IpAddr;
 
-use cairn_policy::{Action, Context, Parameter};
-use cairn_store::api::{Tags, WriteCondition};
+use cairn_policy::{Access, Action, Context, Parameter};
+use cairn_store::api::{Bucket, Tags, WriteCondition};
 
-use super::{Call, Operation, tagging};
-use crate::auth;
+use super::{Call, Operation, encryption, tagging, upload_access};
+use crate::auth::authorizer::AccessRequest;
+use crate::auth::{self, PayloadMode};
 use crate::http::condition::write_condition;
 use crate::http::target::parse_copy_source;
 use crate::text::{date, latin1};
 
 const SIGNATURE_V4: &str = "AWS4-HMAC-SHA256";
 const SIGNATURE_V2: &str = "AWS";
+const CONTENT_SHA256: &str = "x-amz-content-sha256";
 
 /// Values that are not in the request's headers or query.
 #[derive(Debug, Default, Clone)]
@@ -45,11 +48,29 @@ pub(super) struct RequestContext<'a> {
     call: &'a Call<'a>,
     /// The values of this decision. They take precedence over those of the request.
     values: Option<&'a Values>,
+    /// The bucket that the decision's action changes.
+    target: Option<&'a Bucket>,
+    /// The parsed `x-amz-tagging`.
+    header_tags: OnceCell<Tags>,
 }
 
 impl<'a> RequestContext<'a> {
-    pub(super) fn new(call: &'a Call<'a>, values: Option<&'a Values>) -> Self {
-        Self { call, values }
+    pub(super) fn new(call: &'a Call<'a>, request: &AccessRequest<'a>, values: Option<&'a Values>) -> Self {
+        let target = request.bucket.filter(|_| request.action.access() > Access::Read);
+        Self { call, values, target, header_tags: OnceCell::new() }
+    }
+
+    /// Returns how the signature covers the body. A presigned URL and a form need no header for that.
+    fn content_sha256(&self) -> Option<Cow<'_, str>> {
+        let Call { parts, authenticated, .. } = self.call;
+        let header = parts.headers.get(CONTENT_SHA256).and_then(|value| value.to_str().ok()).filter(|value| !value.is_empty());
+        match authenticated.payload {
+            PayloadMode::Sha256(digest) => Some(hex::encode(digest).into()),
+            PayloadMode::Unsigned if authenticated.key.is_some() => Some("UNSIGNED-PAYLOAD".into()),
+            _ => {
+                header.or(self.call.query.get("X-Amz-Content-Sha256").filter(|_| authenticated.key.is_some())).map(Cow::Borrowed)
+            }
+        }
     }
 
     fn values(&self) -> impl Iterator<Item = &Values> {
@@ -93,6 +114,14 @@ impl Context for RequestContext<'_> {
             return Some(value.into());
         }
         let operation = self.call.authorization.operation;
+        match name {
+            CONTENT_SHA256 => return self.content_sha256(),
+            encryption::KMS_KEY if operation.describes_new_object() => {
+                return encryption::kms_key_of_write(|name| self.call.header(name), self.target);
+            }
+            _ if upload_access::ignores_header(operation, name) => return None,
+            _ => {}
+        }
         // A form has no fields for `Referer`, `User-Agent` or preconditions.
         let headers = if operation == Operation::PostObject && !name.starts_with("x-amz-") {
             &self.call.parts.headers
@@ -102,12 +131,15 @@ impl Context for RequestContext<'_> {
         let value = headers.get(name)?.as_bytes();
         match name {
             _ if name.starts_with("x-amz-object-lock-") && !operation.describes_new_object() => None,
+            "x-amz-object-lock-retain-until-date" => {
+                let text = latin1::decode_unless_utf8(value);
+                let in_utc = |until| String::from_utf8_lossy(&date::iso8601(until)).into_owned().into();
+                Some(date::parse_iso8601(&text).map_or(text, in_utc))
+            }
+            "x-amz-metadata-directive" if operation != Operation::CopyObject => None,
             // Policies use this key to forbid overwrites, and only `*` prevents one.
-            "if-none-match"
-                if operation.action(false) == Action::PutObject
-                    && !matches!(write_condition(headers), Ok(WriteCondition::Absent)) =>
-            {
-                None
+            "if-none-match" if operation.action(false) == Action::PutObject => {
+                matches!(write_condition(headers), Ok(WriteCondition::Absent)).then_some("*".into())
             }
             // A batch ignores the header.
             "if-match" if operation == Operation::DeleteObjects => None,
@@ -130,7 +162,10 @@ impl Context for RequestContext<'_> {
             // A listing without a prefix has the empty one, which `StringEquals` can name.
             Parameter::Prefix => of_listing("prefix").or_else(|| operation.action(false).is_listing().then_some("".into())),
             Parameter::Delimiter => of_listing("delimiter"),
-            Parameter::MaxKeys => of_listing("max-keys").filter(|text| !text.is_empty()),
+            Parameter::MaxKeys if operation == Operation::ListMultipartUploads => None,
+            Parameter::MaxKeys => of_listing("max-keys")
+                .filter(|text| !text.is_empty())
+                .map(|text| text.parse::<i64>().map_or(text, |number| number.to_string().into())),
             Parameter::VersionId => match self.values {
                 Some(values) => values.version_id.as_deref(),
                 None => query.get("versionId").filter(|_| !operation.describes_new_object()),
@@ -139,8 +174,10 @@ impl Context for RequestContext<'_> {
             Parameter::LocationConstraint => self.values().find_map(|values| values.location.as_deref()).map(Cow::Borrowed),
             Parameter::AuthType => Some(self.signature()?.0.into()),
             Parameter::SignatureVersion => Some(self.signature()?.1.into()),
+            // As on AWS, a Version 2 URL or form has the age 0, because it does not say when it was signed.
             Parameter::SignatureAge => {
-                Some(self.now_ms().saturating_sub(self.signature()?.2?.saturating_mul(1000)).to_string().into())
+                let age = |signed_at: u64| self.now_ms().saturating_sub(signed_at.saturating_mul(1000));
+                Some(self.signature()?.2.map_or(0, age).to_string().into())
             }
             Parameter::TlsVersion => self.call.client.tls_version.map(|version| version.number().into()),
             Parameter::Region => Some(shared.config.region.as_str().into()),
@@ -157,7 +194,8 @@ impl Context for RequestContext<'_> {
         };
         // The handler rejects a malformed header.
         let header = self.call.header("x-amz-tagging").filter(|_| is_used);
-        header.and_then(|value| tagging::parse_tagging_header(value).ok()).unwrap_or_default().into()
+        let parse = || header.and_then(|value| tagging::parse_tagging_header(value).ok()).unwrap_or_default();
+        self.header_tags.get_or_init(parse).as_slice().into()
     }
 }
 

@@ -12,7 +12,7 @@ use crate::http::response::{self, S3Response};
 use crate::xml::writer::XmlWriter;
 
 pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    let Some(initiator) = call.access_key().map(|key| key.account) else {
+    let Some(initiator) = call.key_in(bucket).map(|key| key.account) else {
         return Err(S3Error::with_message(
             &code::ACCESS_DENIED,
             "Anonymous users cannot initiate multipart uploads. Please authenticate.",

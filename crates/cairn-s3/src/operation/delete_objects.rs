@@ -15,6 +15,8 @@ use crate::xml::writer::XmlWriter;
 
 /// AWS's limit on the number of objects per request.
 pub const OBJECTS_MAX: usize = 1000;
+/// The number of entries that are authorized before other requests get the thread. A large policy makes each one costly.
+const DECISIONS_PER_TURN: usize = 16;
 
 /// A parsed `Delete` document.
 #[derive(Debug)]
@@ -50,7 +52,10 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
     let DeleteRequest { is_quiet, targets } = parse_delete(&document)?;
     let mut allowed = Vec::with_capacity(targets.len());
     let mut names = Vec::with_capacity(targets.len());
-    for named in targets {
+    for (index, named) in targets.into_iter().enumerate() {
+        if index % DECISIONS_PER_TURN == DECISIONS_PER_TURN - 1 {
+            tokio::task::yield_now().await;
+        }
         let outcome = match named.target {
             Ok(target) => authorize_entry(call, bucket, target, named.version_id.clone()).await,
             Err(error) => Err(error),

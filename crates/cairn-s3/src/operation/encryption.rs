@@ -2,6 +2,8 @@
 //!
 //! No error here quotes a customer's key.
 
+use std::borrow::Cow;
+
 use cairn_store::api::{
     Bucket, ObjectBody, ObjectContent, ObjectHead, ObjectStore, Part, PutObject, StoreError, StoreResult, StoreSettings, Upload,
     UploadPart, Written,
@@ -23,7 +25,8 @@ use crate::http::response;
 use crate::text::base64;
 
 const ALGORITHM: &str = "x-amz-server-side-encryption";
-const KMS_KEY: &str = "x-amz-server-side-encryption-aws-kms-key-id";
+/// The header that names a KMS key.
+pub const KMS_KEY: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 const CONTEXT: &str = "x-amz-server-side-encryption-context";
 const BUCKET_KEY: &str = "x-amz-server-side-encryption-bucket-key-enabled";
 
@@ -64,7 +67,7 @@ pub(super) struct Encryption {
     customer: Option<SuppliedKey>,
 }
 
-fn invalid(message: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
+fn invalid(message: impl Into<Cow<'static, str>>) -> S3Error {
     S3Error::with_message(&code::INVALID_ARGUMENT, message).field("ArgumentName", ALGORITHM)
 }
 
@@ -118,6 +121,23 @@ pub(super) fn key_name(id: &str) -> Result<Option<String>, KeyRefusal> {
         name if is_key_name(name) => Ok(Some(name.to_owned())),
         _ => Err(KeyRefusal::NotFound(id.chars().take(256).collect())),
     }
+}
+
+/// Returns the KMS key that encrypts a write to `bucket` with these headers. As on AWS, policies see this key, whether the request
+/// or the bucket's default names it.
+pub fn kms_key_of_write<'a>(header: impl Fn(&str) -> Option<&'a [u8]>, bucket: Option<&Bucket>) -> Option<Cow<'a, str>> {
+    let default = match (header(ALGORITHM), header(KMS_KEY)) {
+        (_, Some(id)) => return Some(String::from_utf8_lossy(id)),
+        (Some(b"aws:kms"), None) => None,
+        (None, None) if header(CUSTOMER[0]).is_none() => {
+            // The write fails if this record or its key's name is invalid.
+            let config: &EncryptionRecord = bucket?.config.get().ok()??;
+            let DefaultEncryption::Kms(id) = config.default.as_ref()? else { return None };
+            id.as_deref().map(key_name).transpose().ok()?.flatten()
+        }
+        _ => return None,
+    };
+    Some(default.map_or(MANAGED_KEY.into(), Cow::Owned))
 }
 
 fn parse_context(value: &[u8]) -> S3Result<String> {

@@ -50,7 +50,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, wants: Wants) -> S3Res
     }
     let has_overrides = OVERRIDES.iter().any(|(name, _)| call.query.get_non_empty(name).is_some());
     // A key of another tenant counts as anonymous. It could otherwise serve a public upload as HTML in this bucket's origin.
-    if has_overrides && call.access_key().is_none_or(|key| key.tenant != bucket.tenant) {
+    if has_overrides && call.key_in(bucket).is_none() {
         return Err(S3Error::invalid_request("Request specific response headers cannot be used for anonymous GET requests."));
     }
     let request = GetObject { bucket: bucket.id, key: call.key()?.clone(), version_id, part_number };

@@ -5,7 +5,23 @@ use cairn_types::ObjectMetadata;
 use http::HeaderMap;
 use http::header::{CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE, EXPIRES};
 
+use super::upload_access;
 use crate::error::{S3Error, S3Result, code};
+
+/// The headers of a write, other than `x-amz-*`, that describe the object.
+pub(super) const STANDARD_HEADERS: &[&str] =
+    &["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "content-md5", "expires"];
+
+/// The limit on the headers that a version or an upload stores. Quotas do not count them. AWS applies it to all headers of a write.
+const STORED_BYTES_MAX: usize = 8 << 10;
+
+/// Returns the size of the headers that can be stored, apart from user metadata and tags, which have their own limits.
+fn system_bytes(headers: &HeaderMap) -> usize {
+    let is_stored = |name: &str| {
+        STANDARD_HEADERS.contains(&name) || (upload_access::HEADERS.contains(&name) && name != upload_access::TAGGING)
+    };
+    headers.iter().filter(|(name, _)| is_stored(name.as_str())).map(|(name, value)| name.as_str().len() + value.len()).sum()
+}
 
 /// Parses the headers. The size of user metadata is that of its names and values, without `x-amz-meta-` (AWS, "Working with
 /// object metadata").
@@ -24,6 +40,9 @@ pub(super) fn parse(headers: &HeaderMap, user_bytes_max: usize) -> S3Result<Obje
         return Err(S3Error::new(&code::METADATA_TOO_LARGE)
             .field("Size", size.to_string())
             .field("MaxSizeAllowed", user_bytes_max.to_string()));
+    }
+    if size + system_bytes(headers) > STORED_BYTES_MAX {
+        return Err(S3Error::new(&code::REQUEST_HEADER_SECTION_TOO_LARGE).field("MaxSizeAllowed", STORED_BYTES_MAX.to_string()));
     }
     user.sort();
     let website_redirect_location = one(http::HeaderName::from_static("x-amz-website-redirect-location"));

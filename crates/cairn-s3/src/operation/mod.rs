@@ -44,6 +44,7 @@ mod post_object;
 mod precondition;
 mod put_object;
 mod route;
+mod signed_headers;
 mod table;
 mod tagging;
 mod unconfigured;
@@ -53,7 +54,6 @@ mod upload_part;
 mod upload_part_copy;
 mod website;
 
-use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -76,6 +76,7 @@ pub use config_document::ConfigDocument;
 pub use create_bucket::parse_configuration;
 pub(crate) use delete_objects::DeniedEntry;
 pub use delete_objects::parse_delete;
+pub use encryption::{KMS_KEY, kms_key_of_write};
 pub use lifecycle::document::{parse_lifecycle, write_lifecycle};
 pub use object_lock::{parse_legal_hold, parse_lock_configuration, parse_retention};
 pub use route::route;
@@ -140,8 +141,7 @@ struct Call<'a> {
 /// Routes, authorizes and executes a request.
 pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
     let Incoming { shared, parts, query, authenticated, target, inbound, permit, info, cors_bucket } = incoming;
-    let merged = unsupported::hoisted_headers(parts, query)?;
-    let headers = &*empty_headers::remove(merged.map_or(Cow::Borrowed(&parts.headers), Cow::Owned));
+    let headers = &*empty_headers::remove(signed_headers::effective(&parts.headers, query)?);
     let operation = route(&parts.method, target.bucket.is_some(), target.key.is_some(), query, headers)?;
     info.operation = Some(operation.into());
     unsupported::reject(headers, operation)?;
@@ -180,6 +180,11 @@ impl Call<'_> {
 
     fn access_key(&self) -> Option<&AccessKey> {
         self.authenticated.key.as_deref()
+    }
+
+    /// Returns the access key, unless it belongs to another tenant than the bucket. There the client is anonymous (A2).
+    fn key_in(&self, bucket: &Bucket) -> Option<&AccessKey> {
+        self.access_key().filter(|key| key.tenant == bucket.tenant)
     }
 
     /// Returns the tenant in which bucket names are resolved.

@@ -14,6 +14,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::context::{FormSignature, Values};
 use super::encryption::Encryption;
+use super::metadata::STANDARD_HEADERS;
 use super::put_object::DEFAULT_CHECKSUM;
 use super::tagging::{self, TagTarget};
 use super::{
@@ -33,10 +34,6 @@ use crate::http::response::{self, S3Response};
 use crate::observe::RequestInfo;
 use crate::text::{date, percent};
 use crate::xml::writer::XmlWriter;
-
-/// The fields that correspond to standard `PUT` headers.
-const HEADERS: &[&str] =
-    &["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "content-md5", "expires"];
 
 /// The fields that only authenticate the form.
 const SIGNATURE: &[&str] = &["x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature", "x-amz-security-token"];
@@ -101,7 +98,7 @@ impl Form {
             let header = match name.as_str() {
                 "acl" => "x-amz-acl",
                 name if SIGNATURE.contains(&name) => continue,
-                name if HEADERS.contains(&name) || name.starts_with("x-amz-") => name,
+                name if STANDARD_HEADERS.contains(&name) || name.starts_with("x-amz-") => name,
                 // Like AWS, ignore other fields. The policy must still allow them.
                 _ => continue,
             };

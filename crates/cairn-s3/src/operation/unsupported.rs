@@ -1,17 +1,13 @@
-//! Rejects headers that would change an operation's meaning and that Cairn does not support. Also reads headers from presigned
-//! URLs.
+//! Rejects headers that would change an operation's meaning and that Cairn does not support.
 
 use cairn_store::api::StorageClass;
-use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::HeaderMap;
 
 use super::Operation;
 use super::bucket_access::ownership_named;
-use crate::auth;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature::{self, Feature};
 use crate::http::condition::{IF_MATCH_SIZE, IF_MATCH_TIME};
-use crate::http::query::Query;
 use crate::text::latin1;
 
 /// Name prefixes of the headers that are rejected on every operation.
@@ -80,52 +76,6 @@ pub(super) fn reject(headers: &HeaderMap, operation: Operation) -> S3Result<()> 
         }
     }
     Ok(())
-}
-
-/// Returns the request's headers plus those in a presigned URL's query, or `None` if the query has none.
-///
-/// SDKs move `x-amz-*` headers into the query when they presign, and AWS reads them there. The signature covers them.
-///
-/// Like AWS, this ignores digests in the query. A URL is signed before the body exists, and by default the JavaScript SDK adds
-/// the CRC32 of an empty body (aws-sdk-js-v3, issue 6994). To enforce a digest, a client signs it as a header.
-pub(super) fn hoisted_headers(parts: &Parts, query: &Query<'_>) -> S3Result<Option<HeaderMap>> {
-    const SIGNATURE: &[&str] = &[
-        "x-amz-algorithm",
-        "x-amz-content-sha256",
-        "x-amz-credential",
-        "x-amz-date",
-        "x-amz-expires",
-        "x-amz-security-token",
-        "x-amz-signature",
-        "x-amz-signedheaders",
-    ];
-    if !auth::is_presigned(query) {
-        return Ok(None);
-    }
-    let is_v2 = auth::is_presigned_v2(query);
-    let mut merged: Option<HeaderMap> = None;
-    for (name, value) in query.iter() {
-        let lower = name.to_ascii_lowercase();
-        // Signature Version 2 also signs these two from the query.
-        let is_v2_header = is_v2 && matches!(name, "content-md5" | "content-type");
-        // Signature Version 4 signs the whole query, and AWS evaluates preconditions in it.
-        let is_condition = !is_v2 && matches!(lower.as_str(), "if-match" | "if-none-match");
-        if (!lower.starts_with("x-amz-") && !is_v2_header && !is_condition)
-            || SIGNATURE.contains(&lower.as_str())
-            || is_digest(&lower)
-        {
-            continue;
-        }
-        let invalid =
-            || S3Error::invalid_argument("query", name, "The query parameter is not a valid HTTP header name and value.");
-        let name = HeaderName::from_bytes(lower.as_bytes()).map_err(|_| invalid())?;
-        let value = HeaderValue::from_str(value).map_err(|_| invalid())?;
-        let headers = merged.get_or_insert_with(|| parts.headers.clone());
-        if !headers.contains_key(&name) {
-            headers.insert(name, value);
-        }
-    }
-    Ok(merged)
 }
 
 /// Whether a header declares a checksum of the body.

@@ -13,10 +13,10 @@ use super::{Call, Operation, tagging};
 use crate::auth::authorizer::{AccessRequest, Action};
 use crate::error::S3Result;
 
-const TAGGING: &str = "x-amz-tagging";
+pub(super) const TAGGING: &str = "x-amz-tagging";
 
 /// The headers that describe the object and have a condition key. None of them holds a secret.
-const HEADERS: &[&str] = &[
+pub(super) const HEADERS: &[&str] = &[
     "x-amz-acl",
     "x-amz-grant-full-control",
     "x-amz-grant-read",
@@ -34,6 +34,14 @@ const HEADERS: &[&str] = &[
     TAGGING,
 ];
 
+/// Whether the operation continues an upload and takes this setting from there, whatever its own header says.
+pub(super) fn ignores_header(operation: Operation, name: &str) -> bool {
+    let is_part = matches!(operation, Operation::UploadPart | Operation::UploadPartCopy);
+    // These are compared with the upload's encryption.
+    let is_verified = name.ends_with("-customer-algorithm") || (is_part && name == "x-amz-server-side-encryption");
+    (is_part || operation == Operation::CompleteMultipartUpload) && HEADERS.contains(&name) && !is_verified
+}
+
 /// Whether any policy applies to this client in this bucket. Policies need store format 2, as the record does.
 fn has_policy(call: &Call<'_>, bucket: &Bucket) -> bool {
     let of_key = call.access_key().is_some_and(|key| key.scope.policy.is_some() || key.session.is_some());
@@ -42,9 +50,14 @@ fn has_policy(call: &Call<'_>, bucket: &Bucket) -> bool {
 
 /// Adds the request's headers to a new upload, if a policy could read them.
 pub(super) fn keep_headers(call: &Call<'_>, bucket: &Bucket, mut metadata: ObjectMetadata) -> ObjectMetadata {
-    let context = RequestContext::new(call, None);
-    let headers: Vec<_> =
-        HEADERS.iter().filter_map(|name| Some(((*name).to_owned(), context.header(name)?.into_owned()))).collect();
+    let context = RequestContext::new(call, &call.access_request(Action::PutObject, Some(bucket), None), None);
+    let value = |name: &str| {
+        let value = context.header(name)?;
+        // Tags have their own limits, which empty pairs do not count towards.
+        let pairs = || value.split('&').filter(|pair| !pair.is_empty()).collect::<Vec<_>>().join("&");
+        Some(if name == TAGGING { pairs() } else { value.into_owned() })
+    };
+    let headers: Vec<_> = HEADERS.iter().filter_map(|name| Some(((*name).to_owned(), value(name)?))).collect();
     if !headers.is_empty() && has_policy(call, bucket) {
         metadata.attributes.apply(AttributeChange::put(&UploadHeadersRecord { headers }));
     }
@@ -65,7 +78,7 @@ pub(super) async fn is_allowed_by_upload(call: &Call<'_>, request: &AccessReques
         Err(StoreError::NoSuchUpload | StoreError::NoSuchBucket) => return Ok(false),
         found => found?,
     };
-    if needs_initiator && call.access_key().is_none_or(|key| key.account != upload.initiator) {
+    if needs_initiator && call.key_in(bucket).is_none_or(|key| key.account != upload.initiator) {
         return Ok(false);
     }
     let kept = upload.metadata.attributes.get::<UploadHeadersRecord>().map_err(StoreError::from)?;

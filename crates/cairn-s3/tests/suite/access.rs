@@ -254,3 +254,23 @@ async fn another_tenant_cannot_override_the_headers_of_a_public_object() {
     let as_html = get.clone().query("response-content-type", "text/html");
     fixture.expect(&[(ROOT, object("PUT", "k"), 200), ("FOREIGN", get, 200), ("FOREIGN", as_html, 400)]).await;
 }
+
+/// A2.
+#[tokio::test]
+async fn another_tenant_cannot_do_more_than_an_anonymous_client() {
+    let fixture = Fixture::with_clients().await;
+    fixture.derive_key("FOREIGN", |key| (key.tenant, key.own_buckets) = (TenantId(77), true)).await;
+    fixture.set_policy(&[allow("s3:PutObject", "/*"), allow("s3:GetBucketPolicy", "")]).await;
+    let alias = fixture.bucket("bucket").await.alias();
+    let begin = S3Request::new("POST", format!("/{alias}/k")).query("uploads", "");
+    for client in [ANONYMOUS, "FOREIGN"] {
+        fixture
+            .expect(&[
+                (client, S3Request::new("PUT", format!("/{alias}/k")), 200),
+                (client, begin.clone(), 403),
+                (client, S3Request::new("GET", format!("/{alias}")).query("policy", ""), 403),
+            ])
+            .await;
+    }
+    fixture.expect(&[(NEIGHBOUR, begin, 200)]).await;
+}

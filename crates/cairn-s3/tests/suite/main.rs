@@ -19,6 +19,8 @@ mod policies;
 mod public_names;
 mod read_only;
 mod responses;
+mod signatures;
+mod stored_headers;
 mod sts;
 mod tagging;
 mod unconfigured;

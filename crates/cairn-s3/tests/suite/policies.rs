@@ -258,6 +258,60 @@ async fn copy_source_condition_matches_every_encoding() {
     {
         fixture.expect(&[(WRITER, copy(source, "c"), status)]).await;
     }
+    fixture.set_policy(&[deny("s3:PutObject", "/*", &json!({"StringEquals": {"s3:x-amz-copy-source": "/bucket/k"}}))]).await;
+    fixture.expect(&[(WRITER, copy("bucket/k", "c"), 403), (WRITER, copy("bucket/k?versionId=null", "c"), 403)]).await;
+}
+
+#[tokio::test]
+async fn a_cap_on_retention_applies_to_every_date() {
+    let fixture = Fixture::with_clients().await;
+    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
+    let configure = |name, document| (ROOT, bucket("PUT").query(name, "").body(document), 200);
+    fixture.expect(&[configure("versioning", versioning), configure("object-lock", lock), (ROOT, object("PUT", "k"), 200)]).await;
+    let cap = json!({"NumericGreaterThan": {"s3:object-lock-remaining-retention-days": "36500"}});
+    fixture.set_policy(&[deny("s3:PutObjectRetention", "/*", &cap)]).await;
+    for (until, status) in [
+        ("2099-01-01T00:00:00Z", 200),
+        ("2099-01-03T00:00:00.0000000001+30:00", 200),
+        ("2999-01-01T00:00:00Z", 403),
+        ("2999-01-01T00:00:00.0000000001Z", 403),
+        ("2999-01-01T00:00:00+30:00", 403),
+        ("9999-12-31T00:00:00Z", 403),
+    ] {
+        let locked = |request: S3Request| {
+            request.header("x-amz-object-lock-mode", "GOVERNANCE").header("x-amz-object-lock-retain-until-date", until)
+        };
+        let document = format!("<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>{until}</RetainUntilDate></Retention>");
+        let requests = [
+            object("PUT", "k").query("retention", "").body(document),
+            locked(object("PUT", "new")),
+            locked(copy("bucket/k", "new")),
+            locked(object("POST", "new").query("uploads", "")),
+        ];
+        fixture.expect(&requests.map(|request| (WRITER, request, status))).await;
+    }
+}
+
+#[tokio::test]
+async fn a_value_that_the_operation_ignores_satisfies_no_condition() {
+    let fixture = Fixture::with_clients().await;
+    fixture.put("k", "x").await;
+    fixture
+        .set_policy(&[
+            statement("Allow", "s3:PutObject", "/*", &json!({"StringEquals": {"s3:x-amz-metadata-directive": "COPY"}})),
+            statement("Allow", "s3:ListBucket*", "", &json!({"StringEquals": {"s3:max-keys": "5"}})),
+            allow("s3:GetObject", "/*"),
+        ])
+        .await;
+    fixture
+        .expect(&[
+            (NEIGHBOUR, copy("bucket/k", "c").header("x-amz-metadata-directive", "COPY"), 200),
+            (NEIGHBOUR, object("PUT", "c").header("x-amz-metadata-directive", "COPY"), 403),
+            (NEIGHBOUR, bucket("GET").query("max-keys", "05"), 200),
+            (NEIGHBOUR, bucket("GET").query("uploads", "").query("max-keys", "5"), 403),
+        ])
+        .await;
 }
 
 #[tokio::test]
@@ -305,4 +359,8 @@ async fn parts_are_decided_with_the_headers_of_their_upload() {
             (ANONYMOUS, of("GET", 2), 403),
         ])
         .await;
+    let by_acl = json!({"StringEquals": {"s3:x-amz-acl": "bucket-owner-full-control"}});
+    fixture.set_policy(&[statement("Allow", "s3:PutObject", "/*", &by_acl)]).await;
+    let claiming = |index| part(index).header("x-amz-acl", "bucket-owner-full-control");
+    fixture.expect(&[(NEIGHBOUR, claiming(2), 200), (NEIGHBOUR, claiming(3), 403)]).await;
 }

@@ -40,6 +40,18 @@ async fn explain_get(service: &Service, client: Option<&S3Client>, key: &str) ->
     explanation["code"].as_str().unwrap().to_owned()
 }
 
+#[tokio::test]
+async fn explanation_sees_the_default_kms_key() {
+    let service = start().await;
+    service.text("kms create app");
+    let default = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>aws:kms</SSEAlgorithm>\
+        <KMSMasterKeyID>app</KMSMasterKeyID></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
+    succeed(&service, S3Request::new("PUT", path("assets", "")).query("encryption", "").body(default)).await;
+    let condition = json!({"StringEquals": {"s3:x-amz-server-side-encryption-aws-kms-key-id": "alias/app"}});
+    set_policy(&service, statement("Deny", "*", &condition)).await;
+    assert_eq!(service.json("access explain assets/new --action PutObject")["code"], "deny-statement");
+}
+
 fn public_marks(service: &Service) -> (bool, bool, String) {
     let bucket = &service.json("bucket list")["items"][0];
     let column = service.text("bucket list").trim_end().rsplit("  ").next().unwrap().to_owned();

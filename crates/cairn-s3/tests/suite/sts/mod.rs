@@ -1,5 +1,6 @@
 //! Temporary credentials (A4), keys that cannot delete (A5), and the expiry (T1) and last use of keys, on the real store.
 
+mod policies;
 mod web_identity;
 mod world;
 
