@@ -29,6 +29,8 @@ tests:
         values: 900e9+0x240
       - series: 'cairn_zone_takes_writes{job="cairn", zone="a"}'
         values: 1+0x119 0+0x120
+      - series: 'cairn_zone_unsupported_servers{job="cairn", zone="a"}'
+        values: 0+0x119 1+0x120
       - series: 'cairn_lifecycle_lag_seconds{job="cairn"}'
         values: 600+0x119 90000+0x120
       - series: 'cairn_tls_not_after_seconds{job="cairn", listener="s3"}'
@@ -64,6 +66,7 @@ tests:
           - {labels: '{alertname="CairnDamageFound"}', value: 1}
           - {labels: '{alertname="CairnSpaceShort"}', value: 1}
           - {labels: '{alertname="CairnZoneTakesNoWrites"}', value: 1}
+          - {labels: '{alertname="CairnUnsupportedVolumeServer"}', value: 1}
           - {labels: '{alertname="CairnLifecycleLag"}', value: 1}
           - {labels: '{alertname="CairnCertificate"}', value: 1}
           - {labels: '{alertname="CairnSlowsDown"}', value: 1}

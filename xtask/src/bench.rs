@@ -98,7 +98,7 @@ pub struct Arguments {
     /// Measure clustered mode in the three-datacentre lab, against SeaweedFS's own S3 gateways. Needs root.
     #[arg(long, conflicts_with_all = ["size", "compaction"])]
     clusters: bool,
-    /// Run both labs on a SeaweedFS that syncs its index with each write, instead of the chart's version. It is built first.
+    /// Run both labs on a SeaweedFS that syncs its index with each write, and set `skip_index_sync`. It is built first.
     #[arg(long, requires = "clusters", conflicts_with = "write")]
     recent_seaweedfs: bool,
     /// Write the table and the machine description between the markers in docs/reference/performance.md.

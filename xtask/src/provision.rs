@@ -139,15 +139,14 @@ pub const PATRONI: Tool = Tool {
 /// The standard build of SeaweedFS (volumes of up to 30 GB), which is the build that the chart deploys.
 pub const SEAWEEDFS: Tool = Tool { name: "seaweedfs", recipe: Recipe::Conda { packages: &["seaweedfs==4.18"], program: "weed" } };
 
-/// A SeaweedFS commit that precedes 4.54 and already syncs its index with each write. It is built to report 4.54, which is the
-/// first version that Cairn relies on for that. Building it takes about ten minutes.
+/// A development commit of SeaweedFS that syncs its index with each write, for the tests of `skip_index_sync`. It reports version
+/// 4.53. Building it takes about ten minutes.
 pub const SEAWEEDFS_RECENT: Tool = Tool {
     name: "seaweedfs-recent",
     recipe: Recipe::GoBuild {
         module: "github.com/seaweedfs/seaweedfs",
         version: "v0.0.0-20261109003541-7506e5f91cd6",
         sum: "h1:LOYZFToHq9F7pSR6lkPGfkM8RmHlVFrzndKdhmNZjrU=",
-        edit: Some(["weed/util/version/constants.go", "int32(53)", "int32(54)"]),
         package: "./weed",
         program: "weed",
     },
@@ -227,7 +226,6 @@ pub const CLOUDNATIVEPG_MANAGER: Tool = Tool {
         module: CLOUDNATIVEPG_MODULE,
         version: CLOUDNATIVEPG_VERSION,
         sum: CLOUDNATIVEPG_SUM,
-        edit: None,
         package: "./cmd/manager",
         program: "manager",
     },
@@ -336,15 +334,7 @@ pub enum Recipe {
     /// A Go project, built as `program`. `others` are programs among its dependencies, which keep their package names.
     GoProgram { project: &'static str, program: &'static str, others: &'static [&'static str] },
     /// A program of a published Go module, built with the module's own `go.mod`. `package` is relative to the module.
-    GoBuild {
-        module: &'static str,
-        version: &'static str,
-        sum: &'static str,
-        /// A source file, a text in it and its replacement.
-        edit: Option<[&'static str; 3]>,
-        package: &'static str,
-        program: &'static str,
-    },
+    GoBuild { module: &'static str, version: &'static str, sum: &'static str, package: &'static str, program: &'static str },
     /// Source files of a Go module. `sum` is the module's checksum as in `go.sum`.
     GoFiles { module: &'static str, version: &'static str, sum: &'static str, files: &'static [&'static str] },
     /// The dependencies of a Maven project.
@@ -438,9 +428,9 @@ impl Tool {
             }
             Recipe::GoModules { packages, .. } => recipes::go_modules(context, &directory, &manifests, packages)?,
             Recipe::GoProgram { others, .. } => recipes::go_program(context, &directory, &manifests, others)?,
-            Recipe::GoBuild { module, version, sum, edit, package, .. } => {
+            Recipe::GoBuild { module, version, sum, package, .. } => {
                 let source = recipes::go_source(context, &format!("{module}@{version}"), sum)?;
-                recipes::go_build(context, &directory, &source, edit, package)?;
+                recipes::go_build(context, &directory, &source, package)?;
             }
             Recipe::GoFiles { module, version, sum, files } => {
                 recipes::go_files(context, &directory, &format!("{module}@{version}"), sum, files)?;

@@ -45,6 +45,11 @@ groups:
         for: 10m
         labels: {severity: page}
         annotations: {summary: "Zone {{ $labels.zone }} is full, slow or offline; new objects get two copies."}
+      - alert: CairnUnsupportedVolumeServer
+        expr: max by (namespace, job, zone) (cairn_zone_unsupported_servers{job="cairn"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Zone {{ $labels.zone }} has a SeaweedFS volume server whose writes may not be durable."}
       - alert: CairnLifecycleLag
         expr: max by (namespace, job) (cairn_lifecycle_lag_seconds{job="cairn"}) > 86400
         for: 1h

@@ -43,6 +43,8 @@ pub trait Cluster: Send + Sync {
     fn notices(&self) -> Vec<String>;
     /// Volumes that no reachable volume server holds.
     fn missing_volumes(&self) -> BTreeSet<u32>;
+    /// The number of unsupported volume servers that the zone uses or has refused.
+    fn unsupported_servers(&self) -> usize;
     /// Declares missing volumes permanently lost. Fails for any other volume.
     fn abandon_volumes<'a>(&'a self, volumes: &'a BTreeSet<u32>) -> BoxFuture<'a, Result<(), String>>;
 }
@@ -67,6 +69,10 @@ impl Cluster for ClusterState {
 
     fn missing_volumes(&self) -> BTreeSet<u32> {
         self.missing()
+    }
+
+    fn unsupported_servers(&self) -> usize {
+        ClusterState::unsupported_servers(self)
     }
 
     fn abandon_volumes<'a>(&'a self, volumes: &'a BTreeSet<u32>) -> BoxFuture<'a, Result<(), String>> {
@@ -172,6 +178,14 @@ impl Backend {
         match &self.form {
             Mode::Directories(_) => true,
             Mode::Clusters { states, .. } => states.iter().filter(|state| state.phase() == api::ZonePhase::Serving).count() >= 2,
+        }
+    }
+
+    /// The number of a zone's unsupported SeaweedFS volume servers.
+    pub fn unsupported_servers(&self, zone: ZoneIndex) -> usize {
+        match &self.form {
+            Mode::Directories(_) => 0,
+            Mode::Clusters { states, .. } => states[zone.get()].unsupported_servers(),
         }
     }
 

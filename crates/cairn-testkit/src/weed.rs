@@ -195,6 +195,13 @@ impl Weed {
         spawn(&self.program, &self.directory, &mut self.volume_servers[number]);
     }
 
+    /// Sets a volume server's `-index` for its next start.
+    pub fn set_index(&mut self, number: usize, index: &str) {
+        let arguments = &mut self.volume_servers[number].arguments;
+        arguments.retain(|argument| !argument.starts_with("-index="));
+        arguments.push(format!("-index={index}"));
+    }
+
     /// Kills a master.
     pub fn kill_master(&mut self, number: usize) {
         kill(&mut self.masters[number]);

@@ -187,14 +187,24 @@ fn zone(zone: &ZoneSettings) -> Result<ClusteredZone, ServeError> {
             zone.name
         )));
     };
-    let ClusterSettings { masters, replication, disk_type, data_center, write_key_file, read_key_file, grpc_tls, https_tls } =
-        settings;
+    let ClusterSettings {
+        masters,
+        replication,
+        disk_type,
+        data_center,
+        skip_index_sync,
+        write_key_file,
+        read_key_file,
+        grpc_tls,
+        https_tls,
+    } = settings;
     let of_zone = |message: String| ServeError(format!("zone {}: {message}", zone.name));
     let addresses = masters.iter().map(|master| grpc_address(master)).collect::<Result<Vec<_>, _>>().map_err(of_zone)?;
     let mut cluster = Cluster::new(addresses);
     cluster.replication.clone_from(replication);
     cluster.disk_type.clone_from(disk_type);
     cluster.data_center.clone_from(data_center);
+    cluster.skip_index_sync = *skip_index_sync;
     let key = |file: &Option<std::path::PathBuf>| {
         file.as_deref().map(|file| secret("SeaweedFS's signing key", file).map(|text| text.as_bytes().to_vec())).transpose()
     };

@@ -57,7 +57,7 @@ pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<Ex
     let mut results = Results::new(machine, vec![Peer::Cairn, Peer::SeaweedFs]);
     let mut subjects = Vec::new();
     for (peer, name) in [Peer::Cairn, Peer::SeaweedFs].into_iter().zip(&names) {
-        let lab = bring_up(&context, peer, name, weed)?;
+        let lab = bring_up(&context, peer, name, weed, arguments.recent_seaweedfs)?;
         // Two of three datacentres have no primary, and they are the slower ones.
         let zone = database::primary(name)?.others().next().context("the lab has one datacentre")?;
         subjects.push(Subject::new(&mut context, Gateway { peer, lab, zone, client: zone }, arguments)?);
@@ -76,10 +76,16 @@ pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<Ex
     conclude(context.workspace, arguments, &format!("{}\n{}", results.markdown(), round_trips.markdown()), &json, &missed)
 }
 
-fn bring_up(context: &Context<'_>, peer: Peer, name: &Name, weed: &Tool) -> anyhow::Result<Lab> {
+fn bring_up(context: &Context<'_>, peer: Peer, name: &Name, weed: &Tool, skip_index_sync: bool) -> anyhow::Result<Lab> {
     let stack = if peer == Peer::Cairn { Stack::Cairn } else { Stack::SeaweedFs };
-    let shape =
-        Shape { stack, round_trip_ms: ROUND_TRIP_MS, gateways_later: true, filer_on_postgresql: true, ..Shape::default() };
+    let shape = Shape {
+        stack,
+        round_trip_ms: ROUND_TRIP_MS,
+        gateways_later: true,
+        filer_on_postgresql: true,
+        skip_index_sync,
+        ..Shape::default()
+    };
     let programs = Programs { weed: weed.program(&context.workspace.tools()), ..Programs::of(context) };
     let mut say = |line: &str| println!("{line}");
     let lab = Lab::up(name, shape, &programs, &context.workspace.logs().join("bench-lab"), &mut say)?;

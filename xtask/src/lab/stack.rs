@@ -84,6 +84,10 @@ pub struct Shape {
     #[arg(skip)]
     #[serde(default)]
     pub filer_on_postgresql: bool,
+    /// Whether the gateways rely on the volume servers to sync their index.
+    #[arg(skip)]
+    #[serde(default)]
+    pub skip_index_sync: bool,
 }
 
 fn one() -> u8 {
@@ -103,6 +107,7 @@ impl Default for Shape {
             databases: 1,
             gateways_later: false,
             filer_on_postgresql: false,
+            skip_index_sync: false,
         }
     }
 }

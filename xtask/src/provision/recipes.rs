@@ -75,21 +75,10 @@ pub fn go_program(context: &mut Context<'_>, directory: &Path, files: &[String],
 }
 
 /// Builds a package of a downloaded Go module into a directory. `go install` would refuse a module with `replace` directives.
-pub fn go_build(
-    context: &mut Context<'_>,
-    directory: &Path,
-    source: &Path,
-    edit: Option<[&str; 3]>,
-    package: &str,
-) -> anyhow::Result<()> {
+pub fn go_build(context: &mut Context<'_>, directory: &Path, source: &Path, package: &str) -> anyhow::Result<()> {
     fresh_directory(directory)?;
     let copy = directory.join("source");
     context.run(Command::new("cp").args(["--recursive", "--no-preserve=mode"]).arg(source).arg(&copy))?;
-    if let Some([file, old, new]) = edit {
-        let text = std::fs::read_to_string(copy.join(file)).with_context(|| format!("cannot read {file}"))?;
-        ensure!(text.contains(old), "{file} does not contain {old:?}");
-        std::fs::write(copy.join(file), text.replace(old, new))?;
-    }
     context.run(go(&copy).args(["build", "-ldflags", "-s -w", "-o", "../", package])).context(NEEDS_GO)?;
     std::fs::remove_dir_all(&copy).with_context(|| format!("cannot remove {}", copy.display()))
 }

@@ -80,6 +80,11 @@ impl ClusterState {
         self.0.read().missing.clone()
     }
 
+    /// The number of unsupported volume servers that the zone uses or has refused.
+    pub fn unsupported_servers(&self) -> usize {
+        self.0.read().zone.as_ref().map_or(0, |zone| zone.unsupported_servers().len())
+    }
+
     /// Abandons missing volumes permanently. Fails if one of them is not missing.
     pub async fn decommission(&self, volumes: &BTreeSet<u32>) -> Result<(), String> {
         let (zone, missing) = {

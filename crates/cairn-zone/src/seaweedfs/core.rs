@@ -23,6 +23,7 @@ use super::memory::{ClusterRecordStore, Memory, RecordCache};
 use super::settings::{Cluster, Settings, SigningKeys};
 use super::token;
 use super::trust::Trust;
+use super::unsupported::UnsupportedServers;
 use super::versions::Versions;
 use super::volumes::Volumes;
 use super::wire::{Call, CopyFileRequest};
@@ -65,6 +66,7 @@ pub struct Core {
     pub http: HttpClient,
     pub grpc: Arc<GrpcClient>,
     pub versions: Versions,
+    pub unsupported: UnsupportedServers,
     pub volumes: Volumes,
     pub assignments: Arc<Assignments>,
     pub scans: Scans,
@@ -100,7 +102,8 @@ impl Core {
             http: HttpClient::new(cluster, &settings, failures.clone()),
             volumes: Volumes::new(masters.clone(), record_cache.clone(), settings.clone()),
             assignments: Arc::new(Assignments::new(masters, settings.clone())),
-            versions: Versions::default(),
+            versions: Versions::new(cluster.skip_index_sync),
+            unsupported: UnsupportedServers::default(),
             scans: Scans::default(),
             keys: cluster.keys.clone(),
             // A random start keeps keys apart even if two processes wrongly share a session.

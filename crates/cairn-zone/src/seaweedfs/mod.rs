@@ -28,6 +28,7 @@ mod seal;
 mod settings;
 mod token;
 mod trust;
+mod unsupported;
 mod usage;
 mod vacuum_reserve;
 mod versions;
@@ -124,6 +125,12 @@ impl SeaweedZone {
     /// [`ZoneError::Offline`] if no master responds, or a volume server does not.
     pub async fn vacuum_reserves(&self) -> Result<Vec<VacuumReserve>, ZoneError> {
         self.core.vacuum_reserves().await
+    }
+
+    /// The cause and the remedy for each unsupported volume server that the zone uses or has refused. Does no I/O.
+    #[must_use]
+    pub fn unsupported_servers(&self) -> Vec<String> {
+        self.core.unsupported.messages()
     }
 
     /// The number of unreadable needles that this process's listings have skipped.

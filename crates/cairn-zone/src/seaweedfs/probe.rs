@@ -51,6 +51,13 @@ enum VolumeResult {
     Ahead,
 }
 
+impl VolumeResult {
+    /// Whether a replica returned a recorded seal.
+    fn has_seal(&self) -> bool {
+        matches!(self, Self::Verified(_) | Self::Unknown(_, true) | Self::Behind(..) | Self::Ahead)
+    }
+}
+
 struct Verified {
     known: Known,
     servers: Vec<Server>,
@@ -270,6 +277,8 @@ impl Core {
             }
             return Ok(self.unverified(probed, why));
         }
+        let present: Vec<u32> = seen.iter().filter(|(_, seen)| seen.has_seal()).map(|(volume, _)| *volume).collect();
+        self.inspect_servers(&listing, &present, |server| silent.lock().contains(&server.http)).await;
         self.conclude(probed, &recorded.memory, seen).await
     }
 
@@ -307,6 +316,9 @@ impl Core {
         })?;
         let listing = self.volumes.list_cluster().await?;
         if let Some(why) = self.whose(&listing, true) {
+            return Ok(Err(why));
+        }
+        if let Some(why) = self.refusal(assigned.volume, &assigned.servers).await? {
             return Ok(Err(why));
         }
         self.write_first_seal(assigned.volume, &assigned.servers, true).await?;
@@ -520,13 +532,7 @@ impl Core {
 
 /// Why the cluster cannot be verified as this zone's. One volume with a recorded seal is enough to verify it.
 fn unverified_reason(seen: &[(u32, VolumeResult)], listing: &Listing) -> Option<String> {
-    let shows = |seen: &VolumeResult| {
-        matches!(
-            seen,
-            VolumeResult::Verified(_) | VolumeResult::Unknown(_, true) | VolumeResult::Behind(..) | VolumeResult::Ahead
-        )
-    };
-    if seen.iter().any(|(_, seen)| shows(seen)) {
+    if seen.iter().any(|(_, seen)| seen.has_seal()) {
         return None;
     }
     if listing.servers.is_empty() {

@@ -3,6 +3,7 @@
 mod fake;
 mod gateways;
 mod probes;
+mod unsupported;
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -99,9 +100,13 @@ async fn open_with(fake: &Fake, settings: Settings, kept: &SharedRecord) -> Seaw
 }
 
 async fn opened(fake: &Fake, settings: Settings, kept: &SharedRecord) -> Result<SeaweedZone, ZoneError> {
+    opened_on(Cluster::new(vec![fake.grpc.clone()]), settings, kept).await
+}
+
+async fn opened_on(cluster: Cluster, settings: Settings, kept: &SharedRecord) -> Result<SeaweedZone, ZoneError> {
     let opening = Opening {
         environment: Environment::real(),
-        cluster: Cluster::new(vec![fake.grpc.clone()]),
+        cluster,
         store: StoreId(1),
         zone: ZoneIndex(0),
         incarnation: Incarnation(1),
@@ -205,12 +210,27 @@ async fn a_failed_sync_acknowledges_nothing() {
     assert!(zone.delete(&[(placed.locator, id(1))]).await.remove(0).is_ok(), "and can be repeated");
 }
 
-/// Trap 1: each response decides, because an administrator can downgrade a server at any time.
+/// Trap 1: a version number is no evidence that a server syncs its index.
 #[tokio::test]
-async fn only_a_version_that_syncs_its_index_gets_no_sync_request() {
+async fn by_default_every_version_gets_a_sync_request() {
     let fake = Fake::start().await;
     let zone = open(&fake, Settings::default()).await;
-    let (recent, old) = (Put::Server("SeaweedFS Volume 30GB 4.54"), Put::Server("SeaweedFS Volume 30GB 4.48"));
+    fake.puts(&[Put::Server("SeaweedFS Volume 30GB 4.54"); 3]);
+    for counter in 0..3 {
+        write(&zone, counter).await.expect("writing");
+    }
+    assert_eq!(["put ", "unforwarded ", "sync "].map(|kind| fake.logged(kind).len()), [3, 0, 3]);
+    assert!(!zone.prefers_whole_reads());
+}
+
+/// Trap 1: each response decides, because an administrator can downgrade a server at any time.
+#[tokio::test]
+async fn with_skip_index_sync_only_an_old_version_gets_a_sync_request() {
+    let fake = Fake::start().await;
+    let cluster = Cluster { skip_index_sync: true, ..Cluster::new(vec![fake.grpc.clone()]) };
+    let zone = opened_on(cluster, Settings::default(), &SharedRecord::default()).await.expect("opening");
+    zone.probe(true).await.expect("a probe");
+    let (recent, old) = (Put::Server("SeaweedFS Volume 30GB 4.53"), Put::Server("SeaweedFS Volume 30GB 4.48"));
     let requests_of = async |counter, puts: &[Put]| {
         fake.clear_log();
         fake.puts(puts);

@@ -20,6 +20,8 @@ pub struct Cluster {
     pub disk_type: String,
     /// The SeaweedFS data centre, for a cluster that has several. Empty means any.
     pub data_center: String,
+    /// The administrator vouches that the volume servers sync their index with each write, so the gateway need not (trap 1).
+    pub skip_index_sync: bool,
     /// Token signing keys, if the volume servers' `security.toml` has any.
     pub keys: SigningKeys,
     /// TLS for gRPC (`[grpc]` in `security.toml`), with the client certificate.
@@ -38,6 +40,7 @@ impl Cluster {
             replication: String::new(),
             disk_type: String::new(),
             data_center: String::new(),
+            skip_index_sync: false,
             keys: SigningKeys::default(),
             grpc_tls: None,
             http_tls: None,

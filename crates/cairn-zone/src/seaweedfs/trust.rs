@@ -287,6 +287,9 @@ impl Core {
                 "the master assigned volume {volume} but does not list it on the same servers"
             )));
         }
+        if let Some(why) = self.refusal(volume, servers).await? {
+            return Err(ZoneError::Offline(why));
+        }
         let recorded = self.record_cache.seen();
         let mut proofs = 0;
         for (other, known) in recorded.memory.expected() {

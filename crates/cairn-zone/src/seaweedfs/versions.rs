@@ -1,41 +1,56 @@
-//! Tracks which volume servers run a recent version. Those sync their index before they acknowledge a write (trap 1), and verify
-//! a whole needle before they serve a part of it (trap 25).
+//! Tracks the volume servers to which `Cluster::skip_index_sync` applies. The administrator vouches that they sync their index
+//! before they acknowledge a write (trap 1). A version can only rule a server out; it never turns the option on.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 
 use parking_lot::Mutex;
 
-/// The first release that is certain to do both. Development builds that report 4.53 may or may not.
-const RECENT_SINCE: (u32, u32) = (4, 54);
+/// The first version number under which a build was seen to sync its index. Release 4.48 does not.
+const PLAUSIBLE_SINCE: (u32, u32) = (4, 53);
 
-/// The HTTP addresses of the servers whose last response reported such a version.
-#[derive(Default)]
-pub struct Versions(Mutex<HashSet<String>>);
+/// For each server's HTTP address, whether its last response reported such a version. Empty without the option.
+pub struct Versions {
+    is_enabled: bool,
+    servers: Mutex<HashMap<String, bool>>,
+}
 
 impl Versions {
-    /// Predicts the next response. Only that response is proof, because the server may have been downgraded since.
+    pub fn new(skip_index_sync: bool) -> Self {
+        Self { is_enabled: skip_index_sync, servers: Mutex::default() }
+    }
+
+    /// Predicts the next response. Only that response counts, because the server may have been downgraded since.
     pub fn syncs_index(&self, address: &str) -> bool {
-        self.0.lock().contains(address)
+        self.servers.lock().get(address) == Some(&true)
     }
 
+    /// Whether the option applies to any server. The builds that sync their index also have trap 25.
     pub fn any_is_recent(&self) -> bool {
-        !self.0.lock().is_empty()
+        self.servers.lock().values().any(|is_recent| *is_recent)
     }
 
-    /// Records the `Server` header of a response, and returns whether that version syncs its index.
+    /// Records the `Server` header of a response, and returns whether the option applies to that server.
     pub fn record(&self, address: &str, header: Option<&str>) -> bool {
-        let syncs_index = header.and_then(parse).is_some_and(|version| version >= RECENT_SINCE);
-        let mut servers = self.0.lock();
-        if !syncs_index {
-            servers.remove(address);
-        } else if !servers.contains(address) {
-            servers.insert(address.to_owned());
+        if !self.is_enabled {
+            return false;
         }
-        syncs_index
+        let is_recent = header.and_then(parse).is_some_and(|version| version >= PLAUSIBLE_SINCE);
+        let mut servers = self.servers.lock();
+        if servers.get(address) != Some(&is_recent) {
+            servers.insert(address.to_owned(), is_recent);
+            if !is_recent {
+                tracing::warn!(
+                    server = address,
+                    version = header.unwrap_or("unknown"),
+                    "skip_index_sync has no effect on this volume server, because its version is not known to sync its index"
+                );
+            }
+        }
+        is_recent
     }
 }
 
-/// Parses a header such as `SeaweedFS Volume 30GB 4.54`.
+/// Parses a header such as `SeaweedFS Volume 30GB 4.53`.
 fn parse(header: &str) -> Option<(u32, u32)> {
     let (_size_limit, version) = header.strip_prefix("SeaweedFS Volume ")?.split_once(' ')?;
     let (major, minor) = version.split_once('.')?;
@@ -47,14 +62,15 @@ mod tests {
     use super::Versions;
 
     #[test]
-    fn only_a_recognized_recent_version_syncs_its_index() {
-        let syncs_index = |header: &str| Versions::default().record("server", Some(header));
-        for version in ["30GB 4.54", "8000GB 4.100", "30GB 5.00"] {
-            assert!(syncs_index(&format!("SeaweedFS Volume {version}")), "{version}");
+    fn the_option_applies_only_to_a_recognized_recent_version() {
+        let applies = |is_enabled, header: &str| Versions::new(is_enabled).record("server", Some(header));
+        for version in ["30GB 4.53", "30GB 4.54", "8000GB 4.100", "30GB 5.00"] {
+            assert!(applies(true, &format!("SeaweedFS Volume {version}")), "{version}");
+            assert!(!applies(false, &format!("SeaweedFS Volume {version}")), "{version} without the option");
         }
-        for version in ["30GB 4.53", "30GB 4.09", "30GB 3.99", "30GB 4.60-fork", ""] {
-            assert!(!syncs_index(&format!("SeaweedFS Volume {version}")), "{version}");
+        for version in ["30GB 4.48", "30GB 4.09", "30GB 3.99", "30GB 4.60-fork", ""] {
+            assert!(!applies(true, &format!("SeaweedFS Volume {version}")), "{version}");
         }
-        assert!(!syncs_index("envoy 30GB 5.00"));
+        assert!(!applies(true, "envoy 30GB 5.00"));
     }
 }

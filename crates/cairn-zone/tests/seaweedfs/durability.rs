@@ -11,14 +11,15 @@ use cairn_zone::seaweedfs::{Cluster, Settings};
 
 use crate::zones::{TestZone, settings};
 
-/// Trap 1, observed in the system calls of every replica.
+/// Trap 1, observed in the system calls of every replica. On a recent server, this is the test of `skip_index_sync`. An older one
+/// must get its sync request in spite of the option.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn data_and_index_are_synced_before_each_acknowledgement() {
-    for (volume_servers, replication) in [(1, "000"), (2, "001")] {
+    for (volume_servers, replication, skip_index_sync) in [(1, "000", false), (1, "000", true), (2, "001", true)] {
         let directory = tempfile::tempdir().expect("a directory");
         let weed = Weed::start(directory.path(), &Plan { volume_servers, traces_syncs: true, ..Plan::default() });
-        let cluster = Cluster { replication: replication.to_owned(), ..Cluster::new(weed.masters()) };
+        let cluster = Cluster { replication: replication.to_owned(), skip_index_sync, ..Cluster::new(weed.masters()) };
         let mut subject = TestZone::new(cluster, Settings { probe_age_max: Duration::MAX, ..settings() }).await;
         let zone = subject.zone();
         put(&*zone, chunk_id(100), &payload(100, 10)).await;

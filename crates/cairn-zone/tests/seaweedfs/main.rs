@@ -9,4 +9,5 @@ mod data_loss;
 mod durability;
 mod faults;
 mod throughput;
+mod unsupported;
 mod zones;

@@ -238,6 +238,20 @@ fn file_errors_have_a_line_number_and_a_suggestion() {
 }
 
 #[test]
+fn the_index_sync_is_skipped_only_in_a_zone_that_asks_for_it() {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, "0f".repeat(32)).unwrap();
+    let zone = |name: &str, more: &str| format!("[[zones]]\nname = \"{name}\"\nmasters = [\"{name}.invalid:9333\"]\n{more}\n");
+    let zones = [zone("a", ""), zone("b", "skip_index_sync = true"), zone("c", "skip_index_sync = \"no\"")].concat();
+    let file = format!("[postgresql]\nconnection = \"host=a\"\n{zones}");
+    let options = serve("", &[("CAIRN_MASTER_KEY_FILE", key.path().to_str().unwrap())], file).unwrap();
+    let settings = crate::clustered_options::settings(&options, cairn_catalog::Limits::default()).unwrap().unwrap();
+    assert_eq!(settings.zones.iter().map(|zone| zone.cluster.skip_index_sync).collect::<Vec<_>>(), [false, true, false]);
+    assert_rejects(&zone("a", "skip_index_sync = \"4.54\""), &["line 4: skip_index_sync must be true or false"]);
+    assert_rejects("[[zones]]\nname = \"a\"\nskip_index_sync = true\n", &["skip_index_sync applies only to SeaweedFS zones"]);
+}
+
+#[test]
 fn there_are_three_zones_with_distinct_names() {
     let with = |first: &str| format!("[[zones]]\n{first}[[zones]]\nname = \"a\"\n[[zones]]\nname = \"b\"\n");
     assert_rejects(&with(""), &["line 1: this zone has no name"]);

@@ -7,7 +7,7 @@ use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
 use toml::de::{DeTable, DeValue};
 
-use super::read::{ParseError, Value, entries, error_at, path, string, strings};
+use super::read::{ParseError, Value, entries, error_at, path, scalar, string, strings};
 use super::suggest::{did_you_mean, nearest};
 
 /// One `[[zones]]` table.
@@ -31,6 +31,8 @@ pub struct ClusterSettings {
     pub disk_type: String,
     /// SeaweedFS's data center; empty for any.
     pub data_center: String,
+    /// Whether the volume servers are trusted to sync their index with each write.
+    pub skip_index_sync: bool,
     /// The file with the JWT signing key for writes.
     pub write_key_file: Option<PathBuf>,
     /// The file with the JWT signing key for reads.
@@ -53,13 +55,14 @@ pub struct TlsFiles {
 }
 
 /// The keys of a zone. Those from `masters` on apply only to SeaweedFS zones.
-pub const KEYS: [&str; 16] = [
+pub const KEYS: [&str; 17] = [
     "name",
     "directory",
     "masters",
     "replication",
     "disk_type",
     "data_center",
+    SKIP_INDEX_SYNC,
     "write_key_file",
     "read_key_file",
     "grpc_ca",
@@ -71,6 +74,7 @@ pub const KEYS: [&str; 16] = [
     "https_key",
     "https_name",
 ];
+const SKIP_INDEX_SYNC: &str = "skip_index_sync";
 /// The keys whose values are paths.
 const PATHS: [&str; 9] =
     ["directory", "write_key_file", "read_key_file", "grpc_ca", "grpc_cert", "grpc_key", "https_ca", "https_cert", "https_key"];
@@ -114,7 +118,7 @@ pub fn settings(value: &Value<'_>, offset: usize, directory: &Path) -> Result<Ve
 }
 
 fn zone(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<ZoneSettings, ParseError> {
-    let (mut name, mut masters) = (None, None);
+    let (mut name, mut masters, mut skip_index_sync) = (None, None, None);
     let mut texts: BTreeMap<&'static str, String> = BTreeMap::new();
     for (key, value) in entries(table) {
         match &**key.get_ref() {
@@ -123,6 +127,11 @@ fn zone(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<ZoneSett
                 name = Some(given.or_else(|error| error_at(value.span().start, error.to_string()))?);
             }
             "masters" => masters = Some(strings("masters", value)?),
+            SKIP_INDEX_SYNC => {
+                let given = cairn_config::value::boolean(&scalar(value.get_ref()).unwrap_or_default());
+                let message = "skip_index_sync must be true or false";
+                skip_index_sync = Some(given.or_else(|_| error_at(value.span().start, message))?);
+            }
             other => {
                 let Some(known) = KEYS.into_iter().find(|known| *known == other) else {
                     let suggestion = nearest(other, KEYS);
@@ -136,7 +145,7 @@ fn zone(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<ZoneSett
     let Some(name) = name else { return error_at(offset, "this zone has no name: write name = \"…\" below [[zones]]") };
     let zone_directory = texts.remove("directory").map(PathBuf::from);
     let Some(masters) = masters else {
-        if let Some(key) = texts.keys().next() {
+        if let Some(key) = texts.keys().next().copied().or(skip_index_sync.map(|_| SKIP_INDEX_SYNC)) {
             return error_at(
                 offset,
                 format!("{key} applies only to SeaweedFS zones, and {name} has no masters: add masters = [\"host:9333\"]"),
@@ -155,7 +164,16 @@ fn zone(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<ZoneSett
     let (grpc_tls, https_tls) = (tls(grpc, texts.remove("grpc_name")), tls(https, texts.remove("https_name")));
     let mut text = |key| texts.remove(key).unwrap_or_default();
     let (replication, disk_type, data_center) = (text("replication"), text("disk_type"), text("data_center"));
-    let cluster =
-        ClusterSettings { masters, replication, disk_type, data_center, write_key_file, read_key_file, grpc_tls, https_tls };
+    let cluster = ClusterSettings {
+        masters,
+        replication,
+        disk_type,
+        data_center,
+        skip_index_sync: skip_index_sync.unwrap_or(false),
+        write_key_file,
+        read_key_file,
+        grpc_tls,
+        https_tls,
+    };
     Ok(ZoneSettings { name, directory: None, cluster: Some(cluster) })
 }

@@ -187,6 +187,12 @@ async fn open(
 async fn cluster(opened: &SeaweedZone, zone: &ClusteredZone) -> Finding {
     match opened.probe(true).await {
         Ok(probed) => match probed.unverified {
+            Some(why) if !opened.unsupported_servers().is_empty() => Finding::problem(
+                "volumeServer",
+                format!("Zone {} (SeaweedFS at {}) has an unsupported server: {why}.", zone.name, zone.masters),
+                "Cairn refuses it, unless the zone already stores data on such a server. Then writes continue, but may not be durable.",
+                "Change one zone at a time, and run `cairn admin zone wait` in between (docs/operations/zones.md).",
+            ),
             Some(why) => Finding::problem(
                 "cluster",
                 format!("Zone {} (SeaweedFS at {}) shares its cluster with another zone: {why}.", zone.name, zone.masters),

@@ -256,6 +256,10 @@ fn zones(text: &mut Exposition, open: &Database, status: &api::StoreStatus, stor
     for (index, zone) in zones.iter().enumerate() {
         samples.sample(&[&zone.name], total(stores, |status| status.zones[index].write_bytes));
     }
+    let mut samples = text.family(&ZONE_UNSUPPORTED);
+    for (index, zone) in ZoneIndex::ALL.into_iter().zip(zones) {
+        samples.sample(&[&zone.name], open.below.unsupported_servers(index) as u64);
+    }
     let Some(log) = open.below.log() else { return };
     let statistics = log.statistics();
     let mut samples = text.family(&ZONE_LAG);

@@ -73,6 +73,8 @@ families! {
     ZONE_FAILED = "cairn_zone_operations_failed_total" Counter ["zone", "operation", "reason"]
         "Unsuccessful chunk writes and reads: an error or timeout (failed), or cancelled before the response (abandoned).";
     ZONE_UNANSWERED = "cairn_zone_unanswered_write_bytes" Gauge ["zone"] "Bytes of chunk writes in flight to the zone.";
+    ZONE_UNSUPPORTED = "cairn_zone_unsupported_servers" Gauge ["zone"]
+        "SeaweedFS volume servers of an unsupported kind that the zone uses or has refused.";
     ZONE_LAG = "cairn_zone_catalog_lag_batches" Gauge ["zone"]
         "Catalog log batches that are not yet known to be durable in the zone.";
     ZONE_SYNCS = "cairn_zone_catalog_sync_seconds" Histogram ["zone"] "Latency of fdatasync on the zone's catalog log.";

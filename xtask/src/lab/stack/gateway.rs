@@ -41,7 +41,11 @@ pub fn component(lab: &Name, shape: &Shape, zone: Zone, program: &Path) -> anyho
             let text = std::fs::read_to_string(path).with_context(|| format!("{} cannot be read", path.display()))?;
             (text, path.display().to_string())
         }
-        None => (CONFIGURATION.to_owned() + &additional_databases(shape.databases), "the lab's own configuration".to_owned()),
+        None => {
+            let zone_table = if shape.skip_index_sync { "[[zones]]\nskip_index_sync = true" } else { "[[zones]]" };
+            let text = CONFIGURATION.replace("[[zones]]", zone_table) + &additional_databases(shape.databases);
+            (text, "the lab's own configuration".to_owned())
+        }
     };
     let filled = fill(&text, &known).context(whose)?;
     known.push(("config".to_owned(), configure(lab, Home::Zone(zone), NAME, "cairn.toml", &filled)?));
@@ -54,7 +58,7 @@ pub fn component(lab: &Name, shape: &Shape, zone: Zone, program: &Path) -> anyho
         environment: vec![
             ("CAIRN_ROOT_ACCESS_KEY_ID".to_owned(), ACCESS_KEY_ID.to_owned()),
             ("CAIRN_ROOT_SECRET_ACCESS_KEY".to_owned(), SECRET_ACCESS_KEY.to_owned()),
-            // A variable, because the previous release rejects an unknown key. A custom file decides for itself.
+            // A variable, because release 0.1.0 rejects an unknown key. A custom file decides for itself.
             ("CAIRN_PATRONI_EARLY_FAILOVER".to_owned(), if shape.gateway_config.is_none() { "true" } else { "" }.to_owned()),
         ],
         as_postgres: false,

@@ -50,6 +50,17 @@ pub enum Put {
     Server(&'static str),
 }
 
+/// The implementation and configuration that the volume server imitates.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ServerKind {
+    #[default]
+    Go,
+    /// A later Go server might report an unknown volume as `NOT_FOUND`.
+    GoWithStatusCodes,
+    LevelDb,
+    Rust,
+}
+
 /// A needle that a test places in the volume.
 #[derive(Debug, Clone)]
 pub struct Needle {
@@ -179,6 +190,7 @@ fn parsed(text: &str) -> Option<(u64, u32)> {
 #[derive(Default)]
 struct State {
     log: Mutex<Vec<String>>,
+    kind: Mutex<ServerKind>,
     puts: Mutex<VecDeque<Put>>,
     deletion: Mutex<Option<(i32, &'static str)>>,
     syncs_held: Mutex<Option<Arc<Semaphore>>>,
@@ -274,6 +286,11 @@ impl Fake {
     /// Queues faults for the next chunk writes. Later writes succeed.
     pub fn puts(&self, puts: &[Put]) {
         self.state.puts.lock().extend(puts);
+    }
+
+    /// Changes the kind of the volume server.
+    pub fn run_as(&self, kind: ServerKind) {
+        *self.state.kind.lock() = kind;
     }
 
     /// Sets the response to all later chunk deletions.
@@ -422,6 +439,13 @@ async fn body_of(body: &mut Incoming) -> Bytes {
 async fn serve_http(state: Arc<State>, mut request: Request<Incoming>) -> Result<Response<Frames>, String> {
     let bytes = body_of(request.body_mut()).await;
     let path = request.uri().path().trim_start_matches('/').to_owned();
+    if path == "healthz" {
+        let mut healthy = response(StatusCode::OK, "", Bytes::new());
+        if *state.kind.lock() == ServerKind::Rust {
+            healthy.headers_mut().insert("x-request-id", HeaderValue::from_static("1"));
+        }
+        return Ok(healthy);
+    }
     let (volume, fid) = path.split_once(',').ok_or("no file id")?;
     let volume: u32 = volume.parse().map_err(|_| "no volume")?;
     if request.method() == Method::PUT {
@@ -512,6 +536,9 @@ fn refusal(why: &str) -> Response<Frames> {
 async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result<Response<Frames>, Infallible> {
     let body = body_of(request.body_mut()).await;
     let message = body.get(5..).unwrap_or_default();
+    if let Some(response) = inspection(&state, request.uri().path(), message) {
+        return Ok(response);
+    }
     let response = match request.uri().path() {
         AssignRequest::PATH => {
             let request = AssignRequest::decode(message).expect("a message");
@@ -599,6 +626,21 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
         other => panic!("{other} is not called"),
     };
     Ok(grpc_response(response))
+}
+
+/// The response to a request whose only purpose is to tell the kinds of server apart.
+fn inspection(state: &State, path: &str, message: &[u8]) -> Option<Response<Frames>> {
+    let status = |code| Response::builder().header("grpc-status", code).body(Frames(VecDeque::new())).expect("a response");
+    let kind = *state.kind.lock();
+    match path {
+        CopyFileRequest::PATH if CopyFileRequest::decode(message).expect("a message").ext == ".ldb" => {
+            Some(if kind == ServerKind::LevelDb { grpc_response(Err("read 3.ldb: is a directory")) } else { status("0") })
+        }
+        ReadVolumeFileStatusRequest::PATH if matches!(kind, ServerKind::Rust | ServerKind::GoWithStatusCodes) => {
+            (ReadVolumeFileStatusRequest::decode(message).expect("a message").volume_id == 0).then(|| status("5"))
+        }
+        _ => None,
+    }
 }
 
 fn listing(state: &State, collection: &str) -> VolumeListResponse {

@@ -1,0 +1,63 @@
+//! A real volume server with `-index=leveldb` (trap 26).
+
+use cairn_testkit::weed::{Plan, Weed};
+use cairn_testkit::zone_conformance::{Subject as _, chunk_id, delete, expect, payload, put};
+use cairn_zone::seaweedfs::Cluster;
+
+use crate::zones::{TestZone, settings};
+
+/// Restarts the only volume server with another kind of index.
+fn restart_with(weed: &mut Weed, index: &str) {
+    weed.kill_volume_server(0);
+    weed.set_index(0, index);
+    weed.start_volume_server(0);
+}
+
+/// Probes until the zone accepts writes and reports this many unsupported servers.
+async fn probe_until_serving(subject: &TestZone, unsupported: usize) {
+    let zone = subject.engine();
+    for _ in 0..240 {
+        let probed = zone.probe(true).await;
+        let is_serving = probed.is_ok_and(|probed| probed.unverified.is_none() && probed.unknown.is_empty());
+        if is_serving && zone.unsupported_servers().len() == unsupported {
+            return;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(250)).await;
+    }
+    panic!("{:?}, {:?}", zone.probe(true).await, zone.unsupported_servers());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+async fn a_leveldb_index_is_refused_for_a_new_zone_and_reported_for_one_with_data() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut weed = Weed::start(directory.path(), &Plan::default());
+    let existing = TestZone::new(Cluster::new(weed.masters()), settings()).await;
+    let (zone, bytes) = (existing.zone(), payload(1, 30_000));
+    let locator = put(&*zone, chunk_id(1), &bytes).await;
+    assert!(existing.engine().unsupported_servers().is_empty());
+
+    restart_with(&mut weed, "leveldb");
+    probe_until_serving(&existing, 1).await;
+    expect(&*zone, &locator, chunk_id(1), &bytes).await;
+    let later = put(&*zone, chunk_id(2), &bytes).await;
+    delete(&*zone, &locator, chunk_id(1)).await.expect("deleting");
+
+    let new = TestZone::new(Cluster::new(weed.masters()), settings()).await;
+    let refusal = new.engine().probe(true).await.expect("a probe").unverified.expect("a refusal");
+    assert!(refusal.contains(&weed.volume_server(0)) && refusal.contains("-index=memory"), "{refusal}");
+
+    // The remedy that the message gives.
+    weed.kill_volume_server(0);
+    for file in std::fs::read_dir(weed.volume_directory(0)).expect("a directory") {
+        let path = file.expect("a file").path();
+        if path.extension() == Some("ldb".as_ref()) {
+            std::fs::remove_dir_all(path).expect("deleting an index");
+        }
+    }
+    restart_with(&mut weed, "memory");
+    probe_until_serving(&existing, 0).await;
+    expect(&*zone, &later, chunk_id(2), &bytes).await;
+    probe_until_serving(&new, 0).await;
+    put(&*new.zone(), chunk_id(3), &bytes).await;
+}
