@@ -1,8 +1,9 @@
 """Reads everything in a store through S3 and the admin API, and changes nothing.
 
-Usage: snapshot.py record|verify FILE
+Usage: snapshot.py record|verify|verify-rollback FILE
 
 `verify` fails if a recorded value is missing or differs. Additional headers and fields are allowed.
+`verify-rollback` is for a binary older than the one that recorded the file, whose admin API may lack fields.
 """
 
 import hashlib
@@ -44,6 +45,8 @@ FORMAT_2_ROUTES = (
     "/v1/domains",
     "/v1/encryption",
     "/v1/kms-keys",
+    "/v1/kms-keys?tenant=acme",
+    "/v1/public-access-block",
     "/v1/public-access-block?tenant=acme",
     "/v1/roles",
 )
@@ -73,7 +76,7 @@ def read_version(client: Any, size: int, *, locked: bool, **version: str) -> Ite
     yield "get_object_attributes", attributes
     if "ObjectParts" in attributes:
         last = attributes["ObjectParts"]["TotalPartsCount"]
-        yield "last part", call(client, "get_object", **version, PartNumber=last, ChecksumMode="ENABLED")
+        yield "last part", call(client, "get_object", **with_key, PartNumber=last, ChecksumMode="ENABLED")
     if size > 100_000:
         yield "range", call(client, "get_object", **version, Range=f"bytes={size - 100_000}-{size - 7}")
     if version["Bucket"] == "public":
@@ -119,6 +122,15 @@ def read_store() -> Iterator[tuple[str, Any]]:
                 yield f"{tenant}/{bucket['Name']} {name}", result
 
 
+def common_fields(recorded: Any, found: Any) -> Any:
+    """Returns the recorded document without the fields that the other one lacks."""
+    if isinstance(recorded, dict) and isinstance(found, dict):
+        return {name: common_fields(value, found[name]) for name, value in recorded.items() if name in found}
+    if isinstance(recorded, list) and isinstance(found, list) and len(recorded) == len(found):
+        return list(map(common_fields, recorded, found))
+    return recorded
+
+
 def differences(recorded: Any, found: Any, path: str) -> Iterator[str]:
     if isinstance(recorded, dict) and isinstance(found, dict):
         for name, value in recorded.items():
@@ -138,6 +150,8 @@ def main(action: str, file: Path) -> None:
         file.write_text(text)
         return
     recorded, found = json.loads(file.read_text()), json.loads(text)
+    if action == "verify-rollback":
+        recorded |= {name: common_fields(page, found.get(name)) for name, page in recorded.items() if name.startswith("/v1/")}
     if problems := list(differences(recorded, found, file.name)):
         sys.exit("\n".join(problems))
     print(f"{len(recorded)} responses match {file.name}")

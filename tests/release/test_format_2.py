@@ -11,7 +11,7 @@ import boto3
 
 from clients import ANONYMOUS, admin, s3
 from contents import body, put
-from contents_format_2 import DOMAIN, SUBJECT, policy
+from contents_format_2 import API_DOMAIN, DOMAIN, SUBJECT, policy
 from test_store import StoreTest, read
 
 ENDPOINT = os.environ["AWS_ENDPOINT_URL_S3"]
@@ -31,6 +31,23 @@ class Format2(StoreTest):
         with urllib.request.urlopen(urllib.request.Request(f"{ENDPOINT}/by-policy/", headers={"Host": DOMAIN})) as response:
             self.assertEqual(body("by-policy/index.html", 10), response.read())
 
+    def test_the_custom_domain_serves_the_s3_api(self) -> None:
+        with urllib.request.urlopen(urllib.request.Request(f"{ENDPOINT}/by-acl", headers={"Host": API_DOMAIN})) as response:
+            self.assertEqual(body("by-acl", 10), response.read())
+
+    def test_the_service_still_blocks_public_acls(self) -> None:
+        self.assert_refused("AccessDenied", put, "public", "new", 10, ACL="public-read")
+
+    def test_every_released_way_to_name_an_account_still_matches_it(self) -> None:
+        keys = [entry["Key"] for entry in s3().list_objects_v2(Bucket="shared", Prefix="by-")["Contents"]]
+        self.assertEqual(7, len(keys))
+        for key in keys:
+            with self.subTest(key):
+                self.assertEqual(body(key, 10), read("shared", key, "partner"))
+                self.assert_refused("AccessDenied", read, "shared", key, ANONYMOUS)
+        self.assertEqual(body("owned-by-partner", 10), read("shared", "owned-by-partner", "partner"))
+        self.assert_refused("AccessDenied", read, "shared", "private", "partner")
+
     def test_keys_keep_their_scopes(self) -> None:
         put("public", "backup/a", 10, "scoped")
         self.assert_refused("AccessDenied", s3("scoped").delete_object, Bucket="public", Key="backup/a")
@@ -41,7 +58,7 @@ class Format2(StoreTest):
 
     def test_the_role_can_be_assumed(self) -> None:
         token = subprocess.check_output([sys.executable, Path(__file__).parents[1] / "e2e/issuer.py", SUBJECT], text=True)
-        (role,) = admin("GET", "/v1/roles")["items"]
+        (role,) = (role for role in admin("GET", "/v1/roles")["items"] if role["name"] == "web")
         request = {"RoleArn": role["arn"], "RoleSessionName": "fixture", "WebIdentityToken": token.strip()}
         issued = boto3.client("sts", endpoint_url=ENDPOINT).assume_role_with_web_identity(**request)["Credentials"]
         client = boto3.Session(issued["AccessKeyId"], issued["SecretAccessKey"], issued["SessionToken"]).client("s3")
