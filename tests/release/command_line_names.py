@@ -23,9 +23,12 @@ ADDRESS = f"127.0.0.1:{sys.argv[1]}"
 SAMPLES = {
     "ADDR": "127.0.0.1:0",
     "ADDR:PORT": "127.0.0.1:0",
+    "ADDRESS": "192.0.2.1",
+    "CIDR": "192.0.2.0/24",
     "CONNECTION": "host=db.example",
     "FILE": "empty",
     "NAME=DIR": "a=a",
+    "NAME=VALUE": "a=a",
     "URL": "https://cairn.example",
 }
 # No parser accepts a byte that is not UTF-8. As a path, the value cannot be opened or created.
@@ -37,10 +40,23 @@ REMOTE = {
     "CAIRN_ADMIN_CLIENT_CERT": "service.pem",
     "CAIRN_ADMIN_CLIENT_KEY": "service.key.pem",
 }
+# The secrets for etcd are read only in a complete clustered configuration.
+CLUSTERED_FILE = "".join(f'[[zones]]\nname = "zone{n}"\nmasters = ["127.0.0.{n}:{sys.argv[1]}"]\n' for n in (1, 2, 3))
+PATRONI = {
+    "CAIRN_CONFIG": "clustered.toml",
+    "CAIRN_MASTER_KEY_FILE": "master-key",
+    "CAIRN_POSTGRESQL": f"host=127.0.0.1 port={sys.argv[1]}",
+    "CAIRN_PATRONI_ETCD": f"https://{ADDRESS}",
+    "CAIRN_PATRONI_ETCD_CA": "authority.pem",
+    "CAIRN_PATRONI_ETCD_CERT": "service.pem",
+    "CAIRN_PATRONI_ETCD_KEY": "service.key.pem",
+    "CAIRN_PATRONI_ETCD_USER": "cairn",
+    "CAIRN_PATRONI_ETCD_PASSWORD_FILE": "master-key",
+}
 # For each command that reads variables: complete invocations that the variables are added to.
 BASELINES = {
     "serve": [("serve", {"CAIRN_LISTEN": "127.0.0.1:0"})],
-    "doctor": [("doctor", {"CAIRN_LISTEN": "127.0.0.1:0"})],
+    "doctor": [("doctor", {"CAIRN_LISTEN": "127.0.0.1:0"}), ("doctor", {"CAIRN_LISTEN": "127.0.0.1:0", **PATRONI})],
     "admin": [("admin zone status", {}), ("admin zone status", REMOTE)],
     "admin key import": [("admin key import", {"CAIRN_ACCESS_KEY_ID": "A" * 20, "CAIRN_SECRET_ACCESS_KEY": "s" * 40})],
     "operator": [("operator", {**REMOTE, "CAIRN_S3_ENDPOINT": f"https://{ADDRESS}"})],
@@ -61,7 +77,7 @@ def names_in_help(command: str = "", inherited: frozenset[str] = frozenset()) ->
             continue
         listed = re.findall(r"\[possible values: (.+?)\]", description)
         choices = listed[0].split(", ") if listed else re.findall(r"^ +- (\w+)", description, re.MULTILINE)
-        values = choices or re.findall(r"\[default: (.+?)\]", description) or [SAMPLES.get(value_name, "1")]
+        values = choices or re.findall(r"\[default: (\S+?)\]", description) or [SAMPLES.get(value_name, "1")]
         for value in values:
             yield "flag", f"{command} {flag}={value}" if value_name else f"{command} {flag}"
         for variable in re.findall(r"\[env: (\w+)", description):
@@ -100,12 +116,13 @@ def reads_variable(name: str) -> bool:
 
 def accepts_configuration(settings: set[str]) -> bool:
     """Writes `TABLE.KEY = VALUE` settings to a file. A valid file gets as far as opening the data directory."""
-    tables = {table: [] for table in ("zones", "further_databases")}
+    counts = {"zones": 3, "further_databases": 1, "additional_databases": 1, "oidc_issuers": 1}
+    tables = {table: [] for table in counts}
     lines = []
     for setting in sorted(settings):
         table, _, rest = setting.partition("[].")
         tables.get(table, lines).append(rest or setting)
-    for table, count in (("zones", 3), ("further_databases", 1)):
+    for table, count in counts.items():
         for number in range(1, count + 1) if tables[table] else ():
             lines += [f"[[{table}]]", *(line.replace("{n}", str(number)) for line in tables[table])]
     Path("cairn.toml").write_text("\n".join(lines).replace("{port}", sys.argv[1]))
@@ -118,6 +135,9 @@ def accepts_configuration(settings: set[str]) -> bool:
 def main() -> None:
     Path("cairn-data").touch()
     Path("empty").touch()
+    Path("clustered.toml").write_text(CLUSTERED_FILE)
+    Path("master-key").touch(0o600)
+    Path("master-key").write_text("0f" * 32)
     Path("service.key.pem").chmod(0o600)
     candidates = {kind: released(kind) for kind in ("command", "flag", "variable")}
     for kind, name in names_in_help():
@@ -131,7 +151,8 @@ def main() -> None:
     report("command", filter(parses, candidates["command"]))
     report("flag", working_flags(candidates["flag"]))
     report("variable", filter(reads_variable, candidates["variable"]))
-    for kind in ("config-embedded", "config-clustered"):
+    # One file cannot have both the old and the new name of a key, or both kinds of witness.
+    for kind in ("config-embedded", "config-clustered", "config-patroni", "config-cloudnativepg"):
         settings = released(kind)
         assert not accepts_configuration(settings | {"s3.no_such_key = 1"})
         report(kind, settings if accepts_configuration(settings) else ())
