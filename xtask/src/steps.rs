@@ -171,7 +171,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "pods-upgrade",
-        what: "helm upgrade from the previous release on three Kubernetes nodes fails no request",
+        what: "helm upgrade from the first release on three Kubernetes nodes fails no request",
         when: When::Long,
         needs: e2e::pods::THREE_NODES,
         load: Load::Exclusive,
@@ -304,10 +304,10 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "upgrade",
-        what: "an upgraded store can be rolled back to the released binary until the upgrade is finalized",
+        what: "an upgraded store can be rolled back to each released binary until the upgrade is finalized",
         when: When::Long,
         needs: e2e::release::STORE_TOOLS,
-        minutes_max: 30,
+        minutes_max: 60,
         run: e2e::release::upgrade::run,
         ..SUITE
     },

@@ -9,7 +9,7 @@ use anyhow::{Context as _, anyhow};
 use clap::{Args, ValueEnum};
 
 use super::boto3::unittest_result;
-use super::release::upgrade::previous_binary;
+use super::release::upgrade::FIRST;
 use crate::provision::{self, Tool, Unavailable};
 use crate::steps::{Context, Counts};
 use crate::workspace::Workspace;
@@ -99,10 +99,10 @@ pub fn three_nodes(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     scenarios(context, command, "test_zones")
 }
 
-/// Upgrades the previous release on three nodes under load.
+/// Upgrades the first release on three nodes under load. That upgrade also restarts PostgreSQL.
 pub fn upgrade(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let mut command = cluster(context, Nodes::Three)?;
-    command.arg("--previous").arg(previous_binary(context)?);
+    command.arg("--previous").arg(FIRST.binary(context)?);
     scenarios(context, command, "test_upgrade")
 }
 

@@ -15,6 +15,7 @@ const VARIABLES: &str = "RELEASE=clusters NAMESPACE=upgraded CHART=chart";
 /// Runs every scenario.
 pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("releases of chart 0.1.0 upgrade with their old values", |suite| from_released(fixture, suite))?;
+    suite.check("releases of chart 0.2.0 upgrade with their old values", |suite| from_previous(fixture, suite))?;
     suite.check("the documented restore switches to a recovered catalog", |suite| restore(fixture, suite))?;
     suite.check("a CloudNativePG without failoverQuorum is refused", |suite| {
         // This makes the CRD look like that of 1.27. No later scenario uses it.
@@ -54,6 +55,25 @@ fn from_released(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
         let spec = &former.get("Deployment", name)?["spec"];
         ensure!(spec.to_string().contains(secret), "{name} does not mount {secret}");
         expect(current.get("Deployment", name)?, "/spec", spec.clone())?;
+    }
+    Ok(())
+}
+
+/// The archive is the chart of release 0.2.0, which calls itself 0.1.0.
+fn from_previous(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let archive = suite.context.workspace.root().join("crates/cairn-operator/fixtures/chart-0.2.0.tgz");
+    let previous = suite.directory("previous")?;
+    suite.output(suite.command("tar".as_ref()).arg("-xzf").arg(archive).current_dir(previous))?;
+    fixture.shell(suite, "kubectl create namespace previous")?;
+    for (example, values) in [("clusters", "--reuse-values"), ("directories", "--reset-then-reuse-values")] {
+        let script = format!(
+            "helm install previous-{example} previous/cairn --namespace previous --values previous/cairn/ci/{example}-values.yaml --set crd.install=false
+             helm upgrade previous-{example} chart --namespace previous {values}"
+        );
+        fixture.shell(suite, &script)?;
+    }
+    for example in ["existing", "trial"] {
+        Manifests::render(fixture, suite, &format!("--values previous/cairn/ci/{example}-values.yaml"))?;
     }
     Ok(())
 }

@@ -9,42 +9,96 @@ use super::store::{Mode, Store};
 use super::{Checks, Fixture, check_each_mode};
 use crate::steps::{Context, Counts};
 
-/// The commit of the previous release, which writes format 1.
-const PREVIOUS_RELEASE: &str = "704e3a1";
 /// Names a binary of the previous release, which spares building it.
 pub const PREVIOUS_BINARY: &str = "CAIRN_PREVIOUS_BINARY";
+/// Limits the suite to the release with this version.
+const ONLY: &str = "CAIRN_UPGRADE_FROM";
 
-/// The binary of the previous release. The first call builds it from this repository's history.
-pub fn previous_binary(context: &mut Context<'_>) -> anyhow::Result<PathBuf> {
-    if let Some(binary) = std::env::var_os(PREVIOUS_BINARY) {
-        return Ok(std::path::absolute(binary)?);
-    }
-    let binary = context.workspace.tools().join(format!("cairn-{PREVIOUS_RELEASE}"));
-    if binary.exists() {
-        return Ok(binary);
-    }
-    let source = binary.with_extension("source");
-    crate::e2e::fresh_directory(&source)?;
-    let mut archive = Command::new("git");
-    archive.current_dir(context.workspace.root()).args(["archive", PREVIOUS_RELEASE, "--output"]).arg(source.join("source.tar"));
-    context.run(&mut archive).with_context(|| format!("fetch the full git history, or set {PREVIOUS_BINARY}"))?;
-    context.run(Command::new("tar").args(["--extract", "--file=source.tar"]).current_dir(&source))?;
-    let mut build = context.workspace.cargo(&["build", "--locked", "--package", "cairn", "--target-dir", "target"]);
-    context.run(build.current_dir(&source))?;
-    std::fs::rename(source.join("target/debug/cairn"), &binary)?;
-    std::fs::remove_dir_all(&source)?;
-    Ok(binary)
+/// A released version of Cairn.
+pub struct Release {
+    /// The version in the changelog.
+    pub version: &'static str,
+    commit: &'static str,
+    /// The newest store format that it supports.
+    pub format: u32,
+    /// The environment variable that can name its binary.
+    variable: &'static str,
+    /// Part of its message when the PostgreSQL schema requires a newer release.
+    schema_refusal: &'static str,
 }
 
-/// Runs the upgrade in both deployment modes.
+/// The first release.
+pub const FIRST: Release = Release {
+    version: "0.1.0",
+    commit: "704e3a1",
+    format: 1,
+    variable: "CAIRN_FIRST_BINARY",
+    schema_refusal: "schema is of version",
+};
+/// The latest release.
+pub const PREVIOUS: Release = Release {
+    version: "0.2.0",
+    commit: "e982850",
+    format: 2,
+    variable: PREVIOUS_BINARY,
+    schema_refusal: "needs a Cairn that knows version 7; this one knows 6",
+};
+
+impl Release {
+    /// The release's binary. Unless its variable names one, the first call builds it from this repository's history.
+    pub fn binary(&self, context: &mut Context<'_>) -> anyhow::Result<PathBuf> {
+        let Self { commit, variable, .. } = self;
+        if let Some(binary) = std::env::var_os(variable) {
+            return Ok(std::path::absolute(binary)?);
+        }
+        let binary = context.workspace.tools().join(format!("cairn-{commit}"));
+        if binary.exists() {
+            return Ok(binary);
+        }
+        let source = binary.with_extension("source");
+        crate::e2e::fresh_directory(&source)?;
+        let mut archive = Command::new("git");
+        archive.current_dir(context.workspace.root()).args(["archive", commit, "--output"]).arg(source.join("source.tar"));
+        context.run(&mut archive).with_context(|| format!("fetch the full git history, or set {variable}"))?;
+        context.run(Command::new("tar").args(["--extract", "--file=source.tar"]).current_dir(&source))?;
+        let mut build = context.workspace.cargo(&["build", "--locked", "--package", "cairn", "--target-dir", "target"]);
+        context.run(build.current_dir(&source))?;
+        std::fs::rename(source.join("target/debug/cairn"), &binary)?;
+        std::fs::remove_dir_all(&source)?;
+        Ok(binary)
+    }
+}
+
+/// Upgrades from each release in both deployment modes. A release may serve an older format that was never finalized.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
-    let previous = previous_binary(context)?;
-    check_each_mode(context, 1, |checks, fixture, mode, directory| check(checks, fixture, mode, directory, &previous))
+    let only = std::env::var(ONLY).ok();
+    let releases = [FIRST, PREVIOUS];
+    let chosen: Vec<_> = releases.iter().filter(|release| only.as_ref().is_none_or(|only| only == release.version)).collect();
+    ensure!(!chosen.is_empty(), "{ONLY} must be {} or {}", FIRST.version, PREVIOUS.version);
+    let mut counts = Counts::default();
+    for release in chosen {
+        let binary = release.binary(context)?;
+        context.say(&format!("Upgrading from release {}", release.version))?;
+        for format in 1..=release.format {
+            counts = counts.and(check_each_mode(context, format, |checks, fixture, mode, directory| {
+                check(checks, fixture, mode, directory, release, &binary)
+            })?);
+        }
+    }
+    Ok(counts)
 }
 
-fn check(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, directory: &Path, previous: &Path) -> anyhow::Result<()> {
+fn check(
+    checks: &mut Checks<'_, '_>,
+    fixture: &Fixture,
+    mode: Mode,
+    directory: &Path,
+    release: &Release,
+    previous: &Path,
+) -> anyhow::Result<()> {
     let current = checks.context.cairn();
     let mut store = Store::unpack(checks.context, mode, &fixture.archive, directory)?;
+    checks.run("the released binary serves the store", |context| store.serve(context, previous)?.stop())?;
     checks.run("the current binary writes to the store", |context| {
         let gateway = store.serve(context, &current)?;
         context.run(&mut gateway.script(context, "test_store.py"))?;
@@ -53,7 +107,7 @@ fn check(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, directory: 
     })?;
     checks.run("after a rollback, the released binary reads all of that", |context| {
         let gateway = store.serve(context, previous)?;
-        context.run(gateway.script(context, "snapshot.py").args(["verify", "upgraded.json"]))?;
+        context.run(gateway.script(context, "snapshot.py").args(["verify-rollback", "upgraded.json"]))?;
         gateway.audit()?;
         gateway.stop()
     })?;
@@ -64,7 +118,7 @@ fn check(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, directory: 
     })?;
     checks.run("the released binary refuses to start", |context| {
         let Err(error) = store.serve(context, previous) else { bail!("it serves a finalized store") };
-        let cause = if mode == Mode::Embedded { "a newer version of Cairn wrote it" } else { "schema is of version 4" };
+        let cause = if mode == Mode::Embedded { "a newer version of Cairn wrote it" } else { release.schema_refusal };
         ensure!(format!("{error:#}").contains(cause), "{error:#}");
         Ok(())
     })?;

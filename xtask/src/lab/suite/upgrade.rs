@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use super::gateways::wait_for_first_write;
 use super::{Programs, RECOVERY_SECONDS_MAX, ROUND_TRIP_MS, Shape, Suite};
 use crate::clock;
-use crate::e2e::release::upgrade::previous_binary;
+use crate::e2e::release::upgrade::PREVIOUS;
 use crate::lab::component::State;
 use crate::lab::life;
 use crate::lab::plan::{Zone, ports};
@@ -35,7 +35,7 @@ fn install(binary: &Path, link: &Path) -> anyhow::Result<()> {
 impl Suite<'_, '_> {
     /// Runs in a separate lab that starts with the previous release.
     pub fn rolling_upgrade(&mut self) -> anyhow::Result<()> {
-        let (previous, link) = (previous_binary(self.context)?, self.context.workspace.target().join("xtask/lab-cairn"));
+        let (previous, link) = (PREVIOUS.binary(self.context)?, self.context.workspace.target().join("xtask/lab-cairn"));
         install(&previous, &link)?;
         let shape = Shape { databases: 2, round_trip_ms: ROUND_TRIP_MS, ..Shape::default() };
         let programs = Programs { cairn: link.clone(), ..Programs::of(self.context) };
@@ -62,7 +62,10 @@ impl Suite<'_, '_> {
         install(previous, link)?;
         self.restart_gateway(STRAGGLER)?;
         let status = self.administer(Zone::Geneva, &["upgrade", "status"])?;
-        ensure!(status["format"] == 1 && status["canRollBack"] == true && status["olderGateways"] == true, "{status}");
+        ensure!(
+            status["format"] == PREVIOUS.format && status["canRollBack"] == true && status["olderGateways"] == true,
+            "{status}"
+        );
 
         // The kernel queues these requests while the gateway is paused, so they are the first thing that it sees afterwards.
         self.lab()?.hang(STRAGGLER, Some(gateway::NAME))?;
