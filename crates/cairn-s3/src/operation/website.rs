@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use cairn_store::api::Bucket;
 use cairn_types::ObjectKey;
 use cairn_types::records::{Protocol, Redirect, Site, WebsiteRecord};
-use http::header::{ACCEPT_RANGES, AUTHORIZATION, ETAG, HeaderName, LAST_MODIFIED, LOCATION, RANGE};
+use http::header::{ACCEPT_RANGES, AUTHORIZATION, ETAG, LAST_MODIFIED, LOCATION, RANGE};
 use http::request::Parts;
 use http::{Method, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -103,9 +103,12 @@ impl Visit<'_> {
         let Some(error_key) = site.error_key.as_ref().filter(|_| is_absent(&error)) else { return Err(error) };
         // If the error document is private or missing, the client must not learn that one is configured.
         let Ok(mut response) = self.fetch(error_key, Read::Whole).await else { return Err(error) };
+        if let Some(redirect) = stored_redirect(&response) {
+            return Ok(redirect);
+        }
         *response.status_mut() = error.code().status;
         // These describe the error document and not the requested page.
-        for name in [ETAG, LAST_MODIFIED, ACCEPT_RANGES, HeaderName::from_static(REDIRECT_LOCATION)] {
+        for name in [ETAG, LAST_MODIFIED, ACCEPT_RANGES] {
             response.headers_mut().remove(name);
         }
         response.extensions_mut().insert(error);

@@ -164,3 +164,15 @@ async fn routing_rules_and_redirects_of_all_requests() {
         .await;
     fixture.expect_pages(&[("/", 301, "https://new.example/"), ("/a%20b?c=d", 301, "https://new.example/a%20b?c=d")]).await;
 }
+
+#[tokio::test]
+async fn an_error_document_can_store_a_redirect() {
+    let site = format!("{INDEX}<ErrorDocument><Key>error.html</Key></ErrorDocument>");
+    // A private error document must not reveal its redirect.
+    for (public, status, expected) in [("", 301, "https://search.test/"), ("docs/", 404, "NoSuchKey")] {
+        let fixture = Fixture::with_site(&site, public).await;
+        let moved = object("PUT", "error.html").header("x-amz-website-redirect-location", "https://search.test/");
+        assert_eq!(fixture.send(&moved).await.status, 200);
+        fixture.expect_pages(&[("/docs/none", status, expected), ("/docs/", 200, "this is docs/index.html")]).await;
+    }
+}
