@@ -26,6 +26,7 @@ macro_rules! features {
 
 features! {
     ABAC = "attribute-based access control", "Create an access key for each bucket with `cairn admin key create --bucket`.";
+    ACCOUNT_NAMESPACES = "account regional namespaces", "Omit the header. Each tenant has its own bucket names.";
     ANNOTATIONS = "object annotations", "Use object tags or user metadata.";
     APPEND = "appending to objects", "Upload the whole object again, or extend a copy of it with UploadPartCopy.";
     ARCHIVE = "archive storage classes", "Use STANDARD or GLACIER_IR. Every object is readable without a restore.";
@@ -42,6 +43,7 @@ features! {
         "Use either If-Match with an ETag, or If-None-Match: * for a write. AbortMultipartUpload takes no precondition.";
     OTHER_ENCRYPTION = "other encryption options",
         "Use AES256, aws:kms or a customer-provided key. To change an object's key, copy the object onto itself.";
+    PART_READS = "reading the parts of an upload", "Complete the upload, and use GetObject with partNumber.";
     PREFIX_EXCLUSION = "MinIO's versioning exclusions", "Keep unversioned objects in a separate bucket.";
     RENAME = "renaming objects", "Use CopyObject and DeleteObject. A copy within a bucket moves no data.";
     REPLICATION = "bucket replication", "Every object is already stored in three zones. Use `rclone sync` for a further copy.";

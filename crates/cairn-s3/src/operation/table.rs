@@ -326,6 +326,7 @@ stubs! {
 
     CreateSession: GET Bucket [Subresource("session")] unsupported(DIRECTORY_BUCKETS);
     RenameObject: PUT Object [Subresource("renameObject")] unsupported(RENAME);
+    GetPart: GET Object [Parameter("part"), UPLOAD] unsupported(PART_READS);
     GetObjectTorrent: GET Object [Subresource("torrent")] unsupported(TORRENT);
     AppendObject: PUT Object [Parameter("append")] unsupported(APPEND);
     SelectObjectContent: POST Object [Parameter("select")] unsupported(SELECT);

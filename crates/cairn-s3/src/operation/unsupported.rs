@@ -31,6 +31,11 @@ fn check_value(name: &str, value: &[u8]) -> S3Result<()> {
             let message = format!("Invalid x-amz-object-ownership header: {}", value());
             S3Error::with_message(&code::INVALID_ARGUMENT, message).field("ArgumentName", name)
         }
+        "x-amz-bucket-namespace" => match &*value() {
+            "global" => return Ok(()),
+            "account-regional" => S3Error::header_not_implemented(name, &feature::ACCOUNT_NAMESPACES),
+            other => S3Error::invalid_argument("x-amz-bucket-namespace", other, "The bucket namespace must be global."),
+        },
         "x-amz-storage-class" => match &*value() {
             // A client that asks for an archive class wants its lower price, which Cairn cannot offer.
             "DEEP_ARCHIVE" | "GLACIER" | "SNOW" => S3Error::header_not_implemented(name, &feature::ARCHIVE),

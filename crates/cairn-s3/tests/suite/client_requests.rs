@@ -253,3 +253,32 @@ async fn latin1_header_values_survive_uploads_and_copies() {
     assert_eq!(fixture.post_bytes(body).await.status, 204);
     assert_eq!(fixture.get("été.txt").await.header("x-amz-meta-name"), Some(ENCODED));
 }
+
+#[tokio::test]
+async fn a_plus_in_a_path_is_literal() {
+    let fixture = Fixture::start().await;
+    fixture.put("a+b", "plus").await;
+    fixture.put("a b", "space").await;
+    for (signed, sent, expected) in [("a%2Bb", "a+b", "plus"), ("a%2Bb", "a%2Bb", "plus"), ("a%20b", "a%20b", "space")] {
+        let request = fixture.client.signed(&S3Request::new("GET", format!("/bucket/{signed}")));
+        assert_eq!(fixture.send_bytes(&replace(&request, signed, sent)).await.text(), expected, "{sent}");
+    }
+}
+
+#[tokio::test]
+async fn a_bucket_is_created_only_in_the_global_namespace() {
+    let fixture = Fixture::start().await;
+    let create = |namespace: &str| S3Request::new("PUT", "/second").header("x-amz-bucket-namespace", namespace);
+    assert_eq!(fixture.outcome(&create("account-regional")).await, refused(501, "NotImplemented"));
+    assert_eq!(fixture.outcome(&create("regional")).await, refused(400, "InvalidArgument"));
+    assert_eq!(fixture.outcome(&S3Request::new("GET", "/second")).await, refused(404, "NoSuchBucket"));
+    fixture.send_ok(create("global")).await;
+}
+
+#[tokio::test]
+async fn a_request_for_the_data_of_a_part_does_not_get_the_list_of_parts() {
+    let fixture = Fixture::start().await;
+    let query = fixture.completion("k", |request| request).await.query;
+    let read = S3Request { query, ..object("GET", "k") }.query("part", "").query("partNumber", "1");
+    assert_eq!(fixture.outcome(&read).await, refused(501, "NotImplemented"));
+}
