@@ -153,7 +153,26 @@ class Objects(EncryptionCase):
         arn = "arn:aws:kms:us-east-1:111122223333:alias/aws/s3"
         written = self.put("a", SSEKMSKeyId=arn, SSEKMSEncryptionContext=context, BucketKeyEnabled=True, **KMS)
         self.assertEqual(context, written["SSEKMSEncryptionContext"])
-        self.assertEqual(("alias/aws/s3", True), (self.head("a")["SSEKMSKeyId"], self.head("a")["BucketKeyEnabled"]))
+        self.assertEqual((arn, True), (self.head("a")["SSEKMSKeyId"], self.head("a")["BucketKeyEnabled"]))
+
+    def test_a_key_is_reported_by_the_arn_that_named_it(self) -> None:
+        arn = "arn:aws:kms:eu-west-1:111122223333:alias/aws/s3"
+        named = {"SSEKMSKeyId": arn, **KMS}
+        source = {"Bucket": self.bucket, "Key": "a"}
+        created = self.s3.create_multipart_upload(Bucket=self.bucket, Key="parts", **named)
+        upload = {"Bucket": self.bucket, "Key": "parts", "UploadId": created["UploadId"]}
+        part = self.s3.upload_part(**upload, PartNumber=1, Body=b"part")
+        parts = {"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]}
+        responses = [created, part, self.s3.complete_multipart_upload(**upload, MultipartUpload=parts)]
+        responses.append(self.put("a", b"data", **named))
+        responses.append(self.s3.copy_object(Bucket=self.bucket, Key="copy", CopySource=source, **named))
+        self.s3.copy_object(Bucket=self.bucket, Key="unnamed", CopySource=source, **KMS)
+        rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": arn}}
+        self.s3.put_bucket_encryption(Bucket=self.bucket, ServerSideEncryptionConfiguration={"Rules": [rule]})
+        responses.append(self.put("default", b"data"))
+        responses += [self.head(key) for key in ("parts", "a", "copy", "default")]
+        self.assertEqual([arn] * 10, [response["SSEKMSKeyId"] for response in responses])
+        self.assertEqual("alias/aws/s3", self.head("unnamed")["SSEKMSKeyId"])
 
     def test_invalid_parameters_store_nothing(self) -> None:
         for status, code, parameters in [

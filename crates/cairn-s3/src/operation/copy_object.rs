@@ -77,6 +77,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
         metadata.website_redirect_location.clone_from(&new_metadata.website_redirect_location);
         // Extended attributes describe one version, so they come from the request too.
         metadata.attributes.clone_from(&new_metadata.attributes);
+        encryption.keep_key_arn(&mut metadata)?;
         let outcome = Box::pin(async {
             let request = CopyObject {
                 source: source.version(&head),

@@ -12,6 +12,7 @@ use cairn_store::encryption::{
     CustomerKey, DataKey, DefaultEncryption, EncryptionMode, EncryptionRecord, KeyRefusal, NewKey, ObjectEncryptionRecord,
     StoreEncryptionRecord, WrappingKey, is_key_name, record_of,
 };
+use cairn_types::records::{AttributeChange, UploadHeadersRecord};
 use cairn_types::{Checksum, ObjectMetadata};
 use http::header::{HeaderName, VARY};
 use http::{HeaderMap, HeaderValue};
@@ -48,6 +49,10 @@ const SOURCE_CUSTOMER: CustomerHeaders = [
 const CONTEXT_LENGTH_MAX: usize = 2048;
 /// How AWS names its managed key. Here it selects the store key.
 const MANAGED_KEY: &str = "alias/aws/s3";
+/// The entry of [`UploadHeadersRecord`] with the ARN by which a write named its key.
+const KEY_ARN_ENTRY: &str = "kms-key-arn";
+/// The length of the longest ARN that is kept. For a longer one, responses have the key's name.
+const KEY_ARN_LENGTH_MAX: usize = 512;
 
 /// Whether this is one of the headers that this module reads.
 pub(super) fn is_known_header(name: &str) -> bool {
@@ -65,6 +70,8 @@ struct SuppliedKey {
 pub(super) struct Encryption {
     mode: Option<EncryptionMode>,
     customer: Option<SuppliedKey>,
+    /// Set if the write named its KMS key by an ARN. Clients such as Mountpoint compare it with the one in the response.
+    key_arn: Option<String>,
 }
 
 fn invalid(message: impl Into<Cow<'static, str>>) -> S3Error {
@@ -140,6 +147,15 @@ pub fn kms_key_of_write<'a>(header: impl Fn(&str) -> Option<&'a [u8]>, bucket: O
     Some(default.map_or(MANAGED_KEY.into(), Cow::Owned))
 }
 
+fn is_key_arn(id: &str) -> bool {
+    id.starts_with("arn:") && id.len() <= KEY_ARN_LENGTH_MAX && id.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+fn kept_key_arn(metadata: &ObjectMetadata) -> Option<String> {
+    let kept = metadata.attributes.get::<UploadHeadersRecord>().ok()??;
+    kept.headers.iter().find(|(name, _)| name == KEY_ARN_ENTRY).map(|(_, arn)| arn.clone())
+}
+
 fn parse_context(value: &[u8]) -> S3Result<String> {
     let json = base64::decode(value).filter(|_| value.len() <= CONTEXT_LENGTH_MAX).unwrap_or_default();
     match serde_json::from_slice::<std::collections::BTreeMap<String, String>>(&json) {
@@ -199,7 +215,7 @@ impl Encryption {
                 let message = "Access Denied: this bucket has blocked uploads that specify SSE-C (BlockedEncryptionTypes).";
                 return Err(S3Error::with_message(&code::ACCESS_DENIED, message));
             }
-            return Ok(Self { mode: Some(EncryptionMode::Customer), customer: Some(customer) });
+            return Ok(Self { mode: Some(EncryptionMode::Customer), customer: Some(customer), key_arn: None });
         }
         let requested = match algorithm {
             Some(b"aws:kms") => Some(DefaultEncryption::Kms(key_id.map(|id| String::from_utf8_lossy(id).into_owned()))),
@@ -213,7 +229,12 @@ impl Encryption {
             Some(_) => Some(DefaultEncryption::Store),
             None => None,
         };
-        let mode = match requested.as_ref().or(config.and_then(|config| config.default.as_ref())) {
+        let chosen = requested.as_ref().or(config.and_then(|config| config.default.as_ref()));
+        let key_arn = match chosen {
+            Some(DefaultEncryption::Kms(Some(id))) => Some(id.trim()).filter(|id| is_key_arn(id)).map(str::to_owned),
+            _ => None,
+        };
+        let mode = match chosen {
             Some(DefaultEncryption::Store) => Some(EncryptionMode::Store),
             Some(DefaultEncryption::Kms(id)) => Some(EncryptionMode::Kms {
                 tenant: bucket.tenant,
@@ -230,7 +251,7 @@ impl Encryption {
             }
         };
         check_key_access(call, mode.as_ref())?;
-        Ok(Self { mode, customer: None })
+        Ok(Self { mode, customer: None, key_arn })
     }
 
     /// The encryption of a version that the request reads.
@@ -274,7 +295,7 @@ impl Encryption {
                  the object.",
             )),
             (false, true) => Err(S3Error::invalid_request("The encryption parameters are not applicable to this object.")),
-            _ => check_key_access(call, mode.as_ref()).map(|()| Self { mode, customer }),
+            _ => check_key_access(call, mode.as_ref()).map(|()| Self { mode, customer, key_arn: kept_key_arn(metadata) }),
         }
     }
 
@@ -324,7 +345,18 @@ impl Encryption {
         let Some(mode) = self.mode.clone() else { return Ok(None) };
         let key = NewKey::generate(mode, self.wrapping_key(store)?).await?;
         key.attach(metadata);
+        self.keep_key_arn(metadata)?;
         Ok(Some(key))
+    }
+
+    /// Adds the key's ARN to a new version or upload. Store format 2 has this record, and its gateways skip the entry (U1).
+    pub(super) fn keep_key_arn(&self, metadata: &mut ObjectMetadata) -> StoreResult<()> {
+        let Some(arn) = &self.key_arn else { return Ok(()) };
+        let mut headers = metadata.attributes.get::<UploadHeadersRecord>()?.map(|kept| kept.headers.clone()).unwrap_or_default();
+        headers.retain(|(name, _)| name != KEY_ARN_ENTRY);
+        headers.push((KEY_ARN_ENTRY.to_owned(), arn.clone()));
+        metadata.attributes.apply(AttributeChange::put(&UploadHeadersRecord { headers }));
+        Ok(())
     }
 
     /// Wraps a source's data key for a copy, if the copy may share the data: both must be under the same version of the same key.
@@ -374,7 +406,7 @@ impl Encryption {
         }
         let mut set = |name, value: &str| response::set(headers, HeaderName::from_static(name), value.to_owned());
         if let Some(EncryptionMode::Kms { key, context, bucket_key, .. }) = &self.mode {
-            set(KMS_KEY, key.as_deref().unwrap_or(MANAGED_KEY));
+            set(KMS_KEY, self.key_arn.as_deref().or(key.as_deref()).unwrap_or(MANAGED_KEY));
             if let Some(context) = context {
                 set(CONTEXT, context);
             }

@@ -122,6 +122,7 @@ pub struct PublicPrefixesRecord {
 }
 
 /// The headers of `CreateMultipartUpload` that policy conditions can read. The upload's later requests are decided with them.
+/// The record also holds the ARN by which any write named its KMS key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UploadHeadersRecord {
     /// Lower-case names with their values.
