@@ -15,6 +15,9 @@ mod truth;
 use std::borrow::Cow;
 use std::fmt;
 
+use cairn_types::StoreFormat;
+use cairn_types::records::{BucketConfigChange, Kind, PolicyRecord};
+
 use self::condition::{Audience, Condition};
 use self::principal::Principal;
 use self::resource::Resource;
@@ -54,6 +57,8 @@ pub struct Policy {
     statements: Vec<Statement>,
     is_public: bool,
     depends_on_bucket_name: bool,
+    /// The oldest store format whose gateways can all parse the policy.
+    since: StoreFormat,
 }
 
 /// The parser rejects NaN, so equality is reflexive.
@@ -111,6 +116,7 @@ impl<'a> Input<'a> {
             }
             Parameter::VersionId => self.request.action.resource_type() == crate::ResourceType::Object,
             Parameter::AuthType | Parameter::SignatureVersion | Parameter::SignatureAge => self.principal.is_some(),
+            Parameter::ObjectCreation => self.request.action == crate::Action::PutObject,
             Parameter::LocationConstraint | Parameter::TlsVersion | Parameter::Region => true,
         };
         if applies { self.request.context.parameter(parameter) } else { None }
@@ -127,8 +133,30 @@ pub(crate) enum Search {
 }
 
 impl Policy {
-    /// The limit on a policy's text, white space included.
+    /// The limit on a policy's text, without the white space between its tokens.
     pub const BYTES_MAX: usize = 20 * 1024;
+
+    /// Returns the text to store for a valid policy. White space is removed only if the text would exceed the limit with it.
+    pub fn stored_text(text: &str) -> String {
+        if text.len() <= Self::BYTES_MAX { text.to_owned() } else { json::without_white_space(text).collect() }
+    }
+
+    /// The kind under which the policy is stored. An older gateway denies every request whose policy it cannot parse (U1).
+    pub fn stored_kind(&self) -> Kind {
+        let kind = <PolicyRecord as cairn_types::records::Registered<_>>::KIND;
+        if self.since > kind.since {
+            Kind { name: "a policy with an action or a condition key that release 0.3.0 added", since: self.since, ..kind }
+        } else {
+            kind
+        }
+    }
+
+    /// Returns the change that stores this bucket policy, which was parsed from `text`.
+    pub fn bucket_change(&self, text: &str) -> BucketConfigChange {
+        let mut change = BucketConfigChange::put(&PolicyRecord { text: Self::stored_text(text) });
+        change.kind = self.stored_kind();
+        change
+    }
 
     /// Parses a key policy or a session policy. For a new bucket policy, use [`Policy::parse_bucket_policy`].
     pub fn parse(text: &str, kind: PolicyKind) -> Result<Self, MalformedPolicy> {
@@ -142,7 +170,7 @@ impl Policy {
 
     /// A key policy that allows nothing. It replaces a stored policy that cannot be parsed.
     pub fn deny_all() -> Self {
-        Self { statements: Vec::new(), is_public: false, depends_on_bucket_name: false }
+        Self { statements: Vec::new(), is_public: false, depends_on_bucket_name: false, since: StoreFormat::V2 }
     }
 
     /// Whether a resource has a wildcard or variable in the bucket's name, so that it may stop matching if the bucket is renamed.
@@ -157,10 +185,10 @@ impl Policy {
     }
 
     fn compile(text: &str, kind: PolicyKind, bucket: Option<&str>) -> Result<Self, MalformedPolicy> {
-        let statements = parse::statements(text, kind, bucket).map_err(MalformedPolicy)?;
+        let (statements, since) = parse::statements(text, kind, bucket).map_err(MalformedPolicy)?;
         let mut resources = statements.iter().flat_map(|statement| &statement.resources.values);
         let depends_on_bucket_name = resources.any(|resource| matches!(resource, Resource::Path(_)));
-        Ok(Self { is_public: kind == PolicyKind::Bucket && is_public(&statements), depends_on_bucket_name, statements })
+        Ok(Self { is_public: kind == PolicyKind::Bucket && is_public(&statements), depends_on_bucket_name, statements, since })
     }
 
     pub(crate) fn sid(&self, index: usize) -> Option<&str> {

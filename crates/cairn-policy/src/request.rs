@@ -211,6 +211,8 @@ pub enum Parameter {
     TlsVersion,
     /// The region of the service.
     Region,
+    /// `true` if the operation creates an object, and `false` for the earlier steps of a multipart upload.
+    ObjectCreation,
 }
 
 /// Supplies the values of condition keys. A method is called only if a policy or a scope needs its value.

@@ -141,6 +141,7 @@ impl Question {
             (Parameter::AuthType, Some("REST-HEADER")),
             (Parameter::SignatureVersion, Some("AWS4-HMAC-SHA256")),
             (Parameter::SignatureAge, Some("0")),
+            (Parameter::ObjectCreation, Some("true")),
         ];
         Ok(PlainContext {
             source_ip: source_ip.transpose()?,

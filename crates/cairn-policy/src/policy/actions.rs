@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use super::PolicyKind;
 use super::parse::{quote, unknown};
 use super::pattern::Pattern;
 use crate::Action;
@@ -46,6 +47,35 @@ pub(super) fn parse(patterns: &[&str], is_negated: bool) -> Result<u128, String>
         set |= bits.ok_or_else(|| unknown("action", text, known))?;
     }
     Ok(if is_negated { !set } else { set })
+}
+
+/// Whether this is the prefix of another AWS service. One that is a single edit away from `s3` counts as a misspelling.
+pub(super) fn is_other_service(service: &str) -> bool {
+    (1..=64).contains(&service.len())
+        && service.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        && strsim::osa_distance(&service.to_ascii_lowercase(), "s3") > 1
+}
+
+/// The service of an action such as `kms:Decrypt`, unless it is S3.
+pub(super) fn other_service(action: &str) -> Option<&str> {
+    action.split_once(':').filter(|(service, name)| is_other_service(service) && !name.is_empty()).map(|(service, _)| service)
+}
+
+/// An action of another service has no effect. Rejects a `Deny` of something that Cairn does without checking that action.
+pub(super) fn check_other(text: &str, kind: PolicyKind, is_denied: bool) -> Result<(), String> {
+    let pattern = Pattern::glob(&text.to_ascii_lowercase());
+    let denies = |names: [&str; 3]| is_denied && names.iter().any(|name| pattern.matches_fixed(name));
+    if denies(["kms:decrypt", "kms:encrypt", "kms:generatedatakey"]) {
+        return Err(format!(
+            "Cairn cannot deny {}, because KMS keys have no permissions; deny the S3 actions instead",
+            quote(text)
+        ));
+    }
+    // Temporary credentials cannot get others anyway.
+    if kind == PolicyKind::Key && denies(["sts:assumerole", "sts:getfederationtoken", "sts:getsessiontoken"]) {
+        return Err(format!("Cairn cannot deny {}; remove it, because this policy also binds the key's sessions", quote(text)));
+    }
+    Ok(())
 }
 
 pub(super) fn members(set: u128) -> impl Iterator<Item = Action> {

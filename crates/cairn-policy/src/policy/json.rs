@@ -26,12 +26,32 @@ impl Json {
         }
     }
 
+    /// Whether any key or string, in lower case, passes the test.
+    pub fn has_text(&self, test: &impl Fn(&str) -> bool) -> bool {
+        match self {
+            Self::Null | Self::Scalar(_) => false,
+            Self::String(text) => test(&text.to_ascii_lowercase()),
+            Self::Array(items) => items.iter().any(|item| item.has_text(test)),
+            Self::Object(members) => members.iter().any(|(name, value)| test(&name.to_ascii_lowercase()) || value.has_text(test)),
+        }
+    }
+
     /// The value of `element` as one or more strings.
     pub fn strings(&self, element: &str) -> Result<Vec<&str>, String> {
         let strings = self.items().iter().map(|item| if let Self::String(text) = item { Some(text.as_str()) } else { None });
         let strings = strings.collect::<Option<Vec<_>>>().filter(|strings| !strings.is_empty());
         strings.ok_or_else(|| format!("{element} must be a string or a non-empty array of strings"))
     }
+}
+
+/// The characters of a JSON text, without the white space outside its strings.
+pub(super) fn without_white_space(text: &str) -> impl Iterator<Item = char> {
+    let (mut is_in_string, mut is_escaped) = (false, false);
+    text.chars().filter(move |character| {
+        is_in_string ^= *character == '"' && !is_escaped;
+        is_escaped = is_in_string && *character == '\\' && !is_escaped;
+        is_in_string || !matches!(character, ' ' | '\t' | '\r' | '\n')
+    })
 }
 
 impl<'de> Deserialize<'de> for Json {

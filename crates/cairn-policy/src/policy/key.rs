@@ -117,6 +117,21 @@ pub(super) const KEYS: &[(&str, Key)] = &[
     ("aws:MultiFactorAuthAge", Key::Absent),
 ];
 
+/// The keys that a gateway of store format 2 rejects.
+pub(super) const FORMAT_3_KEYS: &[(&str, Key)] = &[
+    ("s3:ObjectCreationOperation", Key::Parameter(Parameter::ObjectCreation)),
+    ("s3:x-amz-bucket-namespace", Key::Header("x-amz-bucket-namespace")),
+    ("aws:SourceOrgPaths", Key::AwsOrigin),
+    ("aws:SourceVpcArn", Key::AwsOrigin),
+    ("aws:VpceAccount", Key::Absent),
+    ("aws:VpceOrgID", Key::Absent),
+    ("aws:VpceOrgPaths", Key::Absent),
+    ("aws:ResourceOrgPaths", Key::Absent),
+    ("aws:CalledViaFirst", Key::Absent),
+    ("aws:CalledViaLast", Key::Absent),
+    ("s3:AccessGrantsInstanceArn", Key::Absent),
+];
+
 /// The families of operators that need a key of their own type. String operators accept every key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ValueType {
@@ -137,21 +152,24 @@ pub(super) enum Value<'a> {
 impl Key {
     /// Names are case-insensitive.
     pub fn parse(name: &str) -> Result<Self, String> {
+        let keys = || KEYS.iter().chain(FORMAT_3_KEYS);
         let found = match name.split_once('/') {
             Some((_, "")) => None,
             Some((family, tag)) if family.eq_ignore_ascii_case("s3:ExistingObjectTag") => Some(Self::ExistingTag(tag.into())),
             Some((family, tag)) if family.eq_ignore_ascii_case("s3:RequestObjectTag") => Some(Self::RequestTag(tag.into())),
             Some((family, _)) if family.eq_ignore_ascii_case("aws:PrincipalTag") => Some(Self::Absent),
-            _ => KEYS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, key)| key.clone()),
+            _ => keys().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, key)| key.clone()),
         };
-        found.ok_or_else(|| unknown("condition key", name, KEYS.iter().map(|(known, _)| *known)))
+        found.ok_or_else(|| unknown("condition key", name, keys().map(|(known, _)| *known)))
     }
 
     pub fn has_type(&self, value_type: ValueType) -> bool {
         match self {
             Self::AwsOrigin | Self::Absent => true,
             Self::SourceIp => value_type == ValueType::Address,
-            Self::SecureTransport | Self::FromService => value_type == ValueType::Boolean,
+            Self::SecureTransport | Self::FromService | Self::Parameter(Parameter::ObjectCreation) => {
+                value_type == ValueType::Boolean
+            }
             Self::CurrentTime | Self::Header(RETAIN_UNTIL) => value_type == ValueType::Date,
             Self::EpochTime => matches!(value_type, ValueType::Date | ValueType::Number),
             Self::RemainingRetentionDays

@@ -1,18 +1,22 @@
 //! The policy grammar. Each error is a sentence for the policy's author.
 
-use super::json::{Json, Members};
+use cairn_types::StoreFormat;
+
+use super::json::{self, Json, Members};
+use super::key::FORMAT_3_KEYS;
 use super::pattern::PatternParser;
 use super::principal::Principal;
-use super::resource::Resource;
+use super::resource::{Resource, split_arn};
 use super::{Effect, Policy, PolicyKind, Selection, Statement, actions, condition};
 
 const STATEMENT_ELEMENTS: &[&str] =
     &["Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction", "Resource", "NotResource", "Condition"];
 
-/// Parses a policy. If `bucket` is set, every resource must be in that bucket.
-pub(super) fn statements(text: &str, kind: PolicyKind, bucket: Option<&str>) -> Result<Vec<Statement>, String> {
-    if text.len() > Policy::BYTES_MAX {
-        return Err(format!("The policy has {} bytes; the limit is {} (20 KB)", text.len(), Policy::BYTES_MAX));
+/// Parses a policy, and returns the store format that it needs. If `bucket` is set, every resource must be in that bucket.
+pub(super) fn statements(text: &str, kind: PolicyKind, bucket: Option<&str>) -> Result<(Vec<Statement>, StoreFormat), String> {
+    let bytes: usize = json::without_white_space(text).map(char::len_utf8).sum();
+    if bytes > Policy::BYTES_MAX {
+        return Err(format!("The policy has {bytes} bytes without white space; the limit is {} (20 KB)", Policy::BYTES_MAX));
     }
     let json = serde_json::from_str(text.strip_prefix('\u{feff}').unwrap_or(text));
     let Json::Object(document) = json.map_err(|error| format!("The policy is not valid JSON: {error}"))? else {
@@ -40,7 +44,19 @@ pub(super) fn statements(text: &str, kind: PolicyKind, bucket: Option<&str>) -> 
             _ => format!("Statement {}: {problem}", index + 1),
         })
     };
-    items.iter().enumerate().map(parse).collect()
+    let statements = items.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
+    Ok((statements, if items.iter().any(needs_format_3) { StoreFormat::V3 } else { StoreFormat::V2 }))
+}
+
+/// Whether a valid statement has an action of another service, or a key that format 2 lacks in a condition or a variable.
+fn needs_format_3(statement: &Json) -> bool {
+    let Json::Object(members) = statement else { return false };
+    let has_new_key = |text: &str| FORMAT_3_KEYS.iter().any(|(name, _)| text.contains(&name.to_ascii_lowercase()));
+    members.iter().any(|(element, value)| match element.as_str() {
+        "Action" | "NotAction" => value.has_text(&|action| actions::other_service(action).is_some()),
+        "Resource" | "NotResource" | "Condition" => value.has_text(&has_new_key),
+        _ => false,
+    })
 }
 
 fn statement(
@@ -69,10 +85,24 @@ fn statement(
     };
 
     let (json, is_negated) = either(members, "Action")?.ok_or("Action or NotAction is missing")?;
-    let actions = actions::parse(&json.strings("Action")?, is_negated)?;
+    let (of_others, of_s3): (Vec<_>, Vec<_>) = json
+        .strings("Action")?
+        .into_iter()
+        .partition(|text| kind != PolicyKind::Bucket && actions::other_service(text).is_some());
+    of_others.iter().try_for_each(|text| actions::check_other(text, kind, effect == Effect::Deny && !is_negated))?;
+    let actions = actions::parse(&of_s3, is_negated)?;
 
     let (json, is_negated) = either(members, "Resource")?.ok_or("Resource or NotResource is missing")?;
-    let resources = json.strings("Resource")?.into_iter().map(|text| Resource::parse(text, kind, bucket, patterns));
+    let mut resources = json.strings("Resource")?;
+    if of_s3.is_empty() && actions == 0 {
+        // The statement applies to no request, and its resources and condition keys are those of other services.
+        let resources = Selection { values: Vec::new(), is_negated: false };
+        return Ok(Statement { sid, effect, actions, principals, resources, conditions: Vec::new() });
+    }
+    if !of_others.is_empty() {
+        resources.retain(|text| split_arn(text).is_none_or(|[service, ..]| !actions::is_other_service(service)));
+    }
+    let resources = resources.into_iter().map(|text| Resource::parse(text, kind, bucket, patterns));
     let resources = Selection { values: resources.collect::<Result<Vec<_>, _>>()?, is_negated };
 
     let conditions = members.get("Condition").map(|json| condition::parse_all(json, patterns)).transpose()?.unwrap_or_default();

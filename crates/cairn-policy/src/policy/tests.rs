@@ -26,6 +26,9 @@ fn guest() -> Case {
 #[test]
 fn rejects_documents_with_the_reason() {
     let valid = statement("Allow", "*", &json!({}));
+    let with_id = |id: String| json!({"Id": id, "Statement": valid}).to_string();
+    // White space in a string counts, also after an escaped quote.
+    let with_length = |bytes: usize| with_id(format!("\"{}\\", " ".repeat(bytes - 4 - with_id(String::new()).len())));
     for (text, expected) in [
         (String::new(), "not valid JSON"),
         ("[]".into(), "must be a JSON object"),
@@ -37,12 +40,12 @@ fn rejects_documents_with_the_reason() {
         (format!(r#"{{"statement": {valid}}}"#), "did you mean \"Statement\"?"),
         (format!(r#"{{"Version": "2024-01-01", "Statement": {valid}}}"#), "Version must be"),
         (format!("{} x", document(&valid)), "trailing characters"),
-        (format!("{:20481}", document(&valid)), "the limit is 20480"),
+        (with_length(20_481), "the limit is 20480"),
     ] {
         let error = Policy::parse_bucket_policy(&text, "assets").unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
-    assert!(Policy::parse_bucket_policy(&format!("{:20480}", document(&valid)), "assets").is_ok());
+    assert!(Policy::parse_bucket_policy(&format!("{:30000}", with_length(20_480)), "assets").is_ok());
     assert!(Policy::parse_bucket_policy(&format!("\u{feff}\r\n{}\r\n", document(&valid)), "assets").is_ok());
     assert!(Policy::parse(&document(&valid), PolicyKind::Session).unwrap_err().to_string().contains("remove Principal"));
 }
@@ -113,6 +116,40 @@ fn accepts_what_common_tools_send() {
             "s3:x-amz-server-side-encryption-aws-kms-key-id": "arn:aws:kms:us-east-1:111122223333:key/1"}}}),
     ] {
         assert_eq!(parse(&changed(&changes)).err(), None, "{changes}");
+    }
+}
+
+#[test]
+fn actions_of_other_services_have_no_effect_and_hide_no_mistake() {
+    const KEY: &str = "arn:aws:kms:us-east-1:111122223333:key/*";
+    let narrowing = |changes: &Value| {
+        let mut statement = json!({"Effect": "Allow", "Resource": "*"});
+        statement.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        Policy::parse(&document(&statement), PolicyKind::Key)
+    };
+    for (changes, expected) in [
+        (json!({"Action": "kms:*", "Condition": {"StringLike": {"kms:ViaService": "s3.*"}}}), [false, false]),
+        (json!({"Action": ["KMS:Decrypt", "s3:GetObject"], "Resource": [KEY, ALL_RESOURCES[1]]}), [true, false]),
+        (json!({"Action": ["glue:GetTable", "s3:*"], "Resource": KEY}), [false, false]),
+        (json!({"NotAction": ["kms:Decrypt", "s3:PutObject"]}), [true, false]),
+        (json!({"NotAction": "iam:*"}), [true, true]),
+        (json!({"Effect": "Deny", "Action": ["iam:*", "kms:ScheduleKeyDeletion"]}), [false, false]),
+    ] {
+        let policy = narrowing(&changes).unwrap();
+        assert_eq!(policy.stored_kind().since, StoreFormat::V3, "{changes}");
+        let mut case = guest().signed(GUEST, Authority::Grants(Some(crate::Access::Write)));
+        case.scope.policy = Some(policy.into());
+        assert_eq!([GetObject, PutObject].map(|action| case.allows(action, "k")), expected, "{changes}");
+    }
+    for (changes, expected) in [
+        (json!({"Effect": "Deny", "Action": "kms:De*"}), "KMS keys have no permissions"),
+        (json!({"Effect": "Deny", "Action": "sts:AssumeRole"}), "binds the key's sessions"),
+        (json!({"Effect": "Deny", "Action": "s4:GetObject"}), "only S3 actions"),
+        (json!({"Effect": "Deny", "Action": "*:GetObject"}), "only S3 actions"),
+        (json!({"Effect": "Deny", "Action": "s3:GetObject", "Resource": KEY}), "invalid resource"),
+    ] {
+        let error = narrowing(&changes).unwrap_err().to_string();
+        assert!(error.contains(expected), "{changes}: {error}");
     }
 }
 
@@ -383,7 +420,7 @@ fn the_reference_page_is_current() {
             if is_bucket_policy { Policy::parse_bucket_policy(text, "assets") } else { Policy::parse(text, PolicyKind::Key) };
         assert_eq!(parsed.err(), None, "{text}");
     }
-    for (name, _) in key::KEYS {
+    for (name, _) in key::KEYS.iter().chain(key::FORMAT_3_KEYS) {
         assert!(PAGE.contains(&format!("`{name}`")), "{name} is not documented");
     }
 }

@@ -36,7 +36,7 @@ pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
     if policy.is_public() && call.effective_block(bucket).await?.block_public_policy {
         return Err(blocked("policies", "BlockPublicPolicy"));
     }
-    call.store().change_bucket_config(bucket.id, BucketConfigChange::put(&PolicyRecord { text: text.to_owned() })).await?;
+    call.store().change_bucket_config(bucket.id, policy.bucket_change(text)).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

@@ -181,6 +181,10 @@ impl Context for RequestContext<'_> {
             }
             Parameter::TlsVersion => self.call.client.tls_version.map(|version| version.number().into()),
             Parameter::Region => Some(shared.config.region.as_str().into()),
+            Parameter::ObjectCreation => {
+                use Operation::{CompleteMultipartUpload, CopyObject, PostObject, PutObject};
+                Some(matches!(operation, PutObject | PostObject | CopyObject | CompleteMultipartUpload).to_string().into())
+            }
         }
     }
 

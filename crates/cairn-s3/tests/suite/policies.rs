@@ -29,7 +29,9 @@ async fn policy_is_returned_as_sent_and_an_invalid_one_changes_nothing() {
     let text = format!("{}\r\n", String::from_utf8(valid.body.clone()).unwrap());
     assert_eq!(fixture.send(&valid.clone().body(format!("\u{feff}{text}"))).await.status, 204);
     let elsewhere = text.replace(":bucket/", ":other/");
-    for body in [b"".to_vec(), b"{}".to_vec(), b"\xff".to_vec(), elsewhere.into(), format!("{text:21000}").into()] {
+    for body in
+        [b"".to_vec(), b"{}".to_vec(), b"\xff".to_vec(), elsewhere.into(), text.replace("img", &"i".repeat(21_000)).into()]
+    {
         assert_eq!(fixture.outcome(&valid.clone().body(body)).await, refused(400, "MalformedPolicy"));
     }
     assert_eq!(fixture.send_as(READER, &get).await.text(), text);
@@ -363,4 +365,34 @@ async fn parts_are_decided_with_the_headers_of_their_upload() {
     fixture.set_policy(&[statement("Allow", "s3:PutObject", "/*", &by_acl)]).await;
     let claiming = |index| part(index).header("x-amz-acl", "bucket-owner-full-control");
     fixture.expect(&[(NEIGHBOUR, claiming(2), 200), (NEIGHBOUR, claiming(3), 403)]).await;
+}
+
+#[tokio::test]
+async fn white_space_does_not_count_toward_the_size_and_is_not_stored_beyond_it() {
+    let fixture = Fixture::with_clients().await;
+    let statements: Vec<_> = (0..150).map(|number| allow("s3:GetObject", &format!("/a {number}/*"))).collect();
+    let document = json!({"Statement": statements});
+    assert!(format!("{document:#}").len() > 20_480);
+    fixture.expect(&[(ROOT, policy(&[]).body(format!("{document:#}")), 204)]).await;
+    assert_eq!(fixture.send(&bucket("GET").query("policy", "")).await.text(), document.to_string());
+}
+
+#[tokio::test]
+async fn a_policy_can_require_conditional_writes_and_still_allow_multipart_uploads() {
+    let fixture = Fixture::with_clients().await;
+    fixture.put("source", "data").await;
+    let condition = json!({"Null": {"s3:if-none-match": true}, "Bool": {"s3:ObjectCreationOperation": true}});
+    fixture.set_policy(&[deny("s3:PutObject", "/*", &condition)]).await;
+    let upload = fixture.send(&object("POST", "parts").query("uploads", "")).await.element("UploadId").unwrap();
+    let part = |request: S3Request| request.query("uploadId", &upload).query("partNumber", "1");
+    fixture.expect(&[(WRITER, part(copy("bucket/source", "parts")), 200)]).await;
+    let etag = fixture.send(&part(object("PUT", "parts").body("x"))).await.header("etag").unwrap().to_owned();
+    let list =
+        format!("<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>");
+    for request in
+        [object("PUT", "k"), copy("bucket/source", "copy"), object("POST", "parts").query("uploadId", &upload).body(list)]
+    {
+        fixture.expect(&[(WRITER, request.clone(), 403), (WRITER, request.header("if-none-match", "*"), 200)]).await;
+    }
+    assert_eq!(fixture.post(&fixture.signed("form", r#"{"acl": "private"}"#).field("acl", "private")).await.status, 403);
 }

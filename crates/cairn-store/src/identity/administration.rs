@@ -394,8 +394,14 @@ impl Store {
     }
 
     async fn add_access_key(&self, key: NewAccessKey, credentials: &Credentials) -> AdministrationResult<AccessKeyInfo> {
-        let NewAccessKey { account, grants, expires, description, details } = key;
-        key_scope(&details.scope).map_err(AdministrationError::Invalid)?;
+        let NewAccessKey { account, grants, expires, description, mut details } = key;
+        if let Some(policy) = key_scope(&details.scope).map_err(AdministrationError::Invalid)?.policy {
+            let kind = policy.stored_kind();
+            if kind.since > KeyDetails::KIND.since && self.format_status().await?.format < kind.since {
+                return Err(StoreError::UpgradeRequired(kind).into());
+            }
+            details.scope.policy = details.scope.policy.as_deref().map(Policy::stored_text);
+        }
         let sealed_secret = self.seal(credentials).await?;
         let access_key_id = credentials.access_key_id.clone();
         let request = catalog::CreateAccessKey { access_key_id, account, sealed_secret, grants, expires, description, details };

@@ -12,8 +12,9 @@ use cairn_store::administration::{AccessKeyChange, AdministrationError, Credenti
 use cairn_store::api::StoreError;
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_testkit::s3_client::S3Request;
-use cairn_types::WallTime;
 use cairn_types::records::{KeyDetails, KeyScopeRecord};
+use cairn_types::{StoreFormat, WallTime};
+use serde_json::json;
 
 use self::world::{Signer, World, form};
 
@@ -220,4 +221,40 @@ async fn a_key_that_cannot_delete_never_replaces_a_version() {
     set_versioning("Suspended").await;
     // The key looks absent, but a write would replace its `null` version.
     assert_eq!(overwrites(&key).await, [403; 2]);
+}
+
+/// U1: a gateway of format 2 would deny every request of the bucket or the key.
+#[tokio::test]
+async fn stored_policies_with_new_names_wait_for_the_upgrade() {
+    let world = World::before_finalizing(&[]).await;
+    let conditional = json!({"Statement": {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject",
+        "Resource": "arn:aws:s3:::bucket/*", "Condition": {"Bool": {"S3:objectcreationoperation": true}}}});
+    let with_kms = json!({"Statement": {"Effect": "Allow", "Action": ["s3:*", "kms:*"], "Resource": "*"}});
+    let key = |policy: String| world.new_key(scoped(KeyScopeRecord { policy: Some(policy), ..KeyScopeRecord::default() }));
+    for (format, status) in [(StoreFormat::V2, 501), (StoreFormat::V3, 204)] {
+        world.store.raise_format(format).await.unwrap();
+        assert_eq!(world.s3(&world.root, put("/bucket").query("policy", "").body(conditional.to_string())).await.status, status);
+        assert_eq!(world.store.create_access_key(key(with_kms.to_string())).await.is_ok(), status == 204);
+        let padded = world.store.create_access_key(key(format!("{READ_A:30000}"))).await.unwrap();
+        let stored = world.store.access_key_info(&padded.access_key_id).await.unwrap().unwrap();
+        assert_eq!(stored.details.scope.policy.as_deref(), Some(READ_A));
+    }
+}
+
+/// The statements are shaped like those of Apache Polaris and Unity Catalog.
+#[tokio::test]
+async fn catalogs_vend_credentials_for_one_table() {
+    let world = World::new(&[]).await;
+    let table =
+        json!({"Effect": "Allow", "Action": ["s3:GetO*", "s3:PutO*", "s3:*Multipart*"], "Resource": "arn:aws:s3:::bucket/a/*"});
+    for kms in [
+        json!({"Effect": "Allow", "Action": ["kms:DescribeKey", "kms:Decrypt"], "Resource": "arn:aws:kms:us-east-1:default:key/*"}),
+        json!({"Effect": "Allow", "Action": ["kms:Decrypt", "kms:GenerateDataKey*"], "Resource": ["*"], "Condition": {"StringLike": {
+            "kms:ViaService": "s3.*.amazonaws.com", "kms:EncryptionContext:aws:s3:arn": ["arn:aws:s3:::bucket"]}}}),
+    ] {
+        let policy = json!({"Version": "2012-10-17", "Statement": [table, kms]}).to_string();
+        let session = Signer::issued(&world.assume(&world.root, &[("Policy", &policy)]).await);
+        assert_eq!(world.read(&session).await, "");
+        assert_eq!(world.s3(&session, put("/bucket/b/1")).await.code(), "AccessDenied");
+    }
 }
