@@ -110,7 +110,7 @@ pub trait ObjectStore: Send + Sync + 'static {
     fn bucket_config(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<BucketConfig>>;
 
     /// Sets or deletes one kind of a bucket's configuration. Errors: [`StoreError::NoSuchBucket`],
-    /// [`StoreError::UpgradeRequired`].
+    /// [`StoreError::UpgradeRequired`], [`StoreError::PreconditionFailed`].
     fn change_bucket_config(&self, bucket: BucketId, change: BucketConfigChange) -> BoxFuture<'_, StoreResult<()>>;
 
     /// Sets a bucket's Block Public Access settings; `None` deletes them. Errors: [`StoreError::NoSuchBucket`].

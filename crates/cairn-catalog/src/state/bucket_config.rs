@@ -34,6 +34,9 @@ pub(super) fn read(reader: &(impl StateReader + ?Sized), bucket: BucketId) -> Ca
 }
 
 pub(super) fn write(transaction: &mut Transaction<'_>, bucket: BucketId, change: BucketConfigChange) -> CatalogResult<()> {
+    if !change.precondition_holds(|| read(&*transaction, bucket))? {
+        return Err(CatalogError::PreconditionFailed);
+    }
     let BucketConfigChange { kind, value, .. } = change;
     if let Some(length) = value.as_ref().map(bytes::Bytes::len).filter(|length| *length > BUCKET_CONFIG_LENGTH_MAX) {
         let name = kind.name;

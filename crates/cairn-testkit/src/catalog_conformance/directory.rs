@@ -354,13 +354,18 @@ pub async fn keeps_settings_of_buckets(world: &World<'_>) {
     assert!(second.revision > first.revision);
     let other = world.make_bucket("other", Versioning::Unversioned).await;
     let found = catalog.bucket(world.bucket).await.unwrap().unwrap();
-    assert_eq!((found.record, found.config.get()), (second, Ok(Some(&cors))));
+    assert_eq!((&found.record, found.config.get()), (&second, Ok(Some(&cors))));
     assert_eq!(tags_of(world, world.bucket).await, Ok(tags.clone()));
     assert_eq!(catalog.bucket(other).await.unwrap().unwrap().config.get::<CorsRecord>(), Ok(None));
     assert_eq!(tags_of(world, other).await, Ok(Vec::new()));
     set(world.bucket, BucketSetting::Config(KindChange::delete::<CorsRecord>())).await.unwrap();
     assert_eq!(catalog.bucket(world.bucket).await.unwrap().unwrap().config.get::<CorsRecord>(), Ok(None));
     assert_eq!(tags_of(world, world.bucket).await, Ok(tags));
+    // A conditional change compares only the record of its own kind.
+    let retag = || BucketSetting::Config(KindChange::put(&BucketTagsRecord::default()).if_unchanged(&found.config));
+    expect_error(set(other, retag()).await, &CatalogError::PreconditionFailed);
+    set(world.bucket, retag()).await.unwrap();
+    expect_error(set(world.bucket, retag()).await, &CatalogError::PreconditionFailed);
     // A new bucket has a public access block that blocks nothing, and ownership controls. A deleted setting stays deleted.
     let of = async |bucket| {
         let record = catalog.bucket(bucket).await.unwrap().unwrap().record;

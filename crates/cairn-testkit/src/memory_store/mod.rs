@@ -487,6 +487,9 @@ impl ObjectStore for MemoryStore {
         Box::pin(async move {
             self.state.lock().check_format(&change)?;
             self.with_bucket(id, |bucket, _| {
+                if !change.precondition_holds(|| StoreResult::Ok(bucket.bucket.config.clone()))? {
+                    return Err(StoreError::PreconditionFailed);
+                }
                 Arc::make_mut(&mut bucket.bucket).config.apply(change);
                 Ok(())
             })
