@@ -169,15 +169,29 @@ class TemporaryCredentials(KeyTestCase):
 
     def test_the_caller_is_identified_until_its_parent_is_revoked(self) -> None:
         key = self.bucket_key()
-        self.assertEqual(key["accountId"], connect("sts", key).get_caller_identity()["Account"])
+        number = next(found["number"] for found in admin("account", "list")["items"] if found["id"] == key["accountId"])
+        self.assertRegex(number, r"^\d{12}$")
+        self.assertEqual(number, connect("sts", key).get_caller_identity()["Account"])
+        for owner in (number, key["accountId"]):
+            self.s3.head_bucket(Bucket=self.bucket, ExpectedBucketOwner=owner)
+        self.assert_error(403, "AccessDenied", self.s3.list_objects_v2, Bucket=self.bucket, ExpectedBucketOwner="0" * 12)
         self.assertEqual(200, fetch(connect("sts", key).generate_presigned_url("get_caller_identity", HttpMethod="GET"))[0])
         session = assume(key, DurationSeconds=900)
         self.assertAlmostEqual(time.time() + 900, session["Expiration"].timestamp(), delta=60)
         sts = connect("sts", session)
-        self.assertEqual(f"arn:aws:sts::{key['accountId']}:assumed-role/self/test", sts.get_caller_identity()["Arn"])
+        self.assertEqual(f"arn:aws:sts::{number}:assumed-role/self/test", sts.get_caller_identity()["Arn"])
         admin("key", "revoke", key["accessKeyId"])
         self.assert_error(403, "InvalidClientTokenId", sts.get_caller_identity)
         self.assert_error(400, "InvalidToken", connect("s3", session).list_objects_v2, Bucket=self.bucket)
+
+    def test_a_number_names_one_account(self) -> None:
+        number = admin("account", "create", self.bucket)["number"]
+        key = admin("key", "create", "--account", number, "--own-buckets")
+        self.assertEqual(number, connect("sts", key).get_caller_identity()["Account"])
+        self.assertIn("the number of another account", run_admin("account", "create", number).stderr)
+        admin("key", "revoke", key["accessKeyId"])
+        admin("account", "delete", number)
+        self.assertNotIn(number, [found["number"] for found in admin("account", "list")["items"]])
 
     def test_errors_have_the_types_that_the_sdk_knows(self) -> None:
         sts = connect("sts")

@@ -604,6 +604,9 @@ pub struct NewAccount {
 pub struct Account {
     /// The canonical ID, 64 hexadecimal digits.
     pub id: String,
+    /// The account's number, twelve digits. AWS's tools call it the account ID.
+    #[serde(default)]
+    pub number: String,
     /// The account's name.
     pub name: String,
     /// The tenant's name.

@@ -346,8 +346,12 @@ pub fn accounts(accounts: &[Account]) -> String {
     if accounts.is_empty() {
         return "No accounts.\n".to_owned();
     }
-    let mut rows = vec![row(["ACCOUNT", "TENANT", "CREATED (UTC)", "ID"])];
-    rows.extend(accounts.iter().map(|account| row([&account.name, &account.tenant, &minute(&account.created), &account.id])));
+    let mut rows = vec![row(["ACCOUNT", "TENANT", "CREATED (UTC)", "NUMBER", "ID"])];
+    rows.extend(
+        accounts
+            .iter()
+            .map(|account| row([&account.name, &account.tenant, &minute(&account.created), &account.number, &account.id])),
+    );
     table(&rows)
 }
 

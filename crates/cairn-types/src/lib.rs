@@ -20,7 +20,7 @@ pub use condition::WriteCondition;
 pub use format::StoreFormat;
 pub use ids::{BlobId, BucketId, ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex, ZoneName};
 pub use object::{
-    AccountId, BucketName, Checksum, ChecksumAlgorithm, ChecksumType, ETag, ObjectKey, ObjectMetadata, TenantId, UploadId,
-    VersionId,
+    AccountId, AccountNumber, BucketName, Checksum, ChecksumAlgorithm, ChecksumType, ETag, ObjectKey, ObjectMetadata, TenantId,
+    UploadId, VersionId,
 };
 pub use time::{CatalogTime, Now, WallTime};

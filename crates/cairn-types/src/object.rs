@@ -248,6 +248,36 @@ impl AccountId {
     pub fn parse(text: &str) -> Option<Self> {
         parse_hexadecimal(text).map(Self)
     }
+
+    /// The account's number. Policies store it, so its derivation never changes (ADR 37).
+    #[must_use]
+    pub fn number(self) -> AccountNumber {
+        AccountNumber(self.0.iter().fold(0, |number, byte| (number * 256 + u64::from(*byte)) % 10_u64.pow(12)))
+    }
+
+    /// Whether `text` is this canonical ID or the account's number.
+    #[must_use]
+    pub fn is_named_by(self, text: &str) -> bool {
+        Self::parse(text) == Some(self) || AccountNumber::parse(text) == Some(self.number())
+    }
+}
+
+/// What AWS calls an account ID: twelve decimal digits. It is the remainder of the canonical ID, divided by 10^12.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AccountNumber(u64);
+
+impl AccountNumber {
+    /// Parses exactly twelve digits.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        text.parse().ok().filter(|_| text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit())).map(Self)
+    }
+}
+
+impl fmt::Display for AccountNumber {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{:012}", self.0)
+    }
 }
 
 impl ETag {

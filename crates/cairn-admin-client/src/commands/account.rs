@@ -26,7 +26,7 @@ pub enum AccountCommand {
     },
     /// Delete an account that has no buckets and no keys
     Delete {
-        /// The account's ID, from `cairn admin account list`
+        /// The account's ID or number, from `cairn admin account list`
         id: String,
     },
 }
@@ -37,7 +37,8 @@ pub async fn run(client: &Client, output: Output, command: AccountCommand) -> Cl
         AccountCommand::Create { name, tenant } => {
             let made: Account = client.post("/v1/accounts", &NewAccount { name, tenant }).await?;
             output.result(&made, || {
-                format!("Created the account {} in the tenant {}. Its ID is\n{}\n", made.name, made.tenant, made.id)
+                let Account { name, tenant, number, id, .. } = &made;
+                format!("Created the account {name} in the tenant {tenant}. Its number is {number}, and its ID is\n{id}\n")
             })
         }
         AccountCommand::List { tenant } => {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cairn_store::Store;
 use cairn_store::administration as administered;
 use cairn_store::api::Page;
-use cairn_types::{AccountId, TenantId};
+use cairn_types::{AccountId, AccountNumber, TenantId};
 
 use crate::error::{ApiError, ApiResult};
 use cairn_admin_api::{
@@ -159,7 +159,13 @@ pub async fn delete_tenant(store: &Store, name: &str) -> ApiResult<Empty> {
 // -- accounts -------------------------------------------------------------------------------------------------------------------
 
 fn account(found: administered::Account, tenant: String) -> Account {
-    Account { id: found.id.to_string(), name: found.name, tenant, created: iso8601(found.created_ms) }
+    Account {
+        id: found.id.to_string(),
+        number: found.id.number().to_string(),
+        name: found.name,
+        tenant,
+        created: iso8601(found.created_ms),
+    }
 }
 
 /// `GET /v1/accounts`.
@@ -200,7 +206,7 @@ async fn accounts_named(store: &Store, tenant: TenantId, name: &str) -> ApiResul
     }
 }
 
-/// Finds a tenant's account by ID or name.
+/// Finds a tenant's account by canonical ID, number or name.
 pub async fn find_account(store: &Store, tenant: &administered::Tenant, text: &str) -> ApiResult<administered::Account> {
     let missing = || {
         let place = &tenant.name;
@@ -208,6 +214,11 @@ pub async fn find_account(store: &Store, tenant: &administered::Tenant, text: &s
     };
     if let Some(id) = AccountId::parse(text) {
         return store.account(id).await?.filter(|found| found.tenant == tenant.id).ok_or_else(missing);
+    }
+    if let Some(number) = AccountNumber::parse(text)
+        && let Some(found) = store.account_by_number(number).await?.filter(|found| found.tenant == tenant.id)
+    {
+        return Ok(found);
     }
     if text == DEFAULT_ACCOUNT
         && let Some(found) = existing_default_account(store, tenant).await?
@@ -255,7 +266,13 @@ pub async fn create_account(store: &Store, request: NewAccount) -> ApiResult<Acc
 
 /// `DELETE /v1/accounts/{id}`.
 pub async fn delete_account(store: &Store, id: &str) -> ApiResult<Empty> {
-    let parsed = AccountId::parse(id).ok_or_else(|| ApiError::invalid("an account ID must be 64 hexadecimal digits"))?;
+    let parsed = match (AccountId::parse(id), AccountNumber::parse(id)) {
+        (Some(id), _) => id,
+        (_, Some(number)) => {
+            store.account_by_number(number).await?.ok_or(administered::AdministrationError::NotFound("account"))?.id
+        }
+        _ => return Err(ApiError::invalid("an account ID must be 64 hexadecimal digits, or the account's number of 12 digits")),
+    };
     match store.delete_account(parsed).await {
         Err(administered::AdministrationError::InUse(_)) => {
             Err(ApiError::new(FailureCode::InUse, "the account has keys or buckets; delete those first. Nothing was changed."))

@@ -1,6 +1,6 @@
 //! The `Principal` element.
 
-use cairn_types::AccountId;
+use cairn_types::{AccountId, AccountNumber};
 
 use super::json::Json;
 use super::parse::{quote, unknown};
@@ -21,6 +21,8 @@ pub(super) enum Principal {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Account {
     Id(AccountId),
+    /// A number, or a name of twelve digits. No account is named after the number of another (ADR 37).
+    NumberOrName(AccountNumber, String),
     Name(String),
 }
 
@@ -96,6 +98,7 @@ impl Principal {
         let (Self::Account(account, credentials), Some(key)) = (self, key) else { return matches!(self, Self::Anyone) };
         let is_account = match account {
             Account::Id(id) => *id == key.account,
+            Account::NumberOrName(number, name) => *number == key.account.number() || name == key.account_name,
             Account::Name(name) => name == key.account_name,
         };
         is_account
@@ -113,6 +116,9 @@ impl Account {
     fn parse(text: &str) -> Option<Self> {
         if let Some(id) = AccountId::parse(&text.to_ascii_lowercase()) {
             return Some(Self::Id(id));
+        }
+        if let Some(number) = AccountNumber::parse(text) {
+            return Some(Self::NumberOrName(number, text.into()));
         }
         (!text.is_empty() && text.trim() == text).then(|| Self::Name(text.into()))
     }

@@ -165,8 +165,8 @@ impl Call<'_> {
     /// Checks an expected-owner header.
     pub(super) fn check_owner(&self, bucket: &Bucket, header: &str) -> S3Result<()> {
         match self.header(header) {
-            Some(owner) if owner != bucket.owner.to_string().as_bytes() => {
-                Err(denied(format!("{header} is not the canonical ID of the bucket's owner")))
+            Some(owner) if !bucket.owner.is_named_by(&String::from_utf8_lossy(owner)) => {
+                Err(denied(format!("{header} is not the account number or the canonical ID of the bucket's owner")))
             }
             _ => Ok(()),
         }

@@ -43,7 +43,7 @@ fn result(action: &str, request_id: RequestId, content: impl FnOnce(&mut XmlWrit
 
 /// Returns the ARN and the ID of a key, or of its session with this name.
 fn identity(key: &AccessKey, session: Option<&str>) -> (String, String) {
-    let (account, id) = (key.account, &key.access_key_id);
+    let (account, id) = (key.account.number(), &key.access_key_id);
     let Some(session) = session else { return (format!("arn:aws:iam::{account}:user/{id}"), id.to_string()) };
     let role = key.role.as_ref().map_or(OWN_ROLE, |role| &role.name);
     (format!("arn:aws:sts::{account}:assumed-role/{role}/{session}"), format!("{id}:{session}"))
@@ -54,7 +54,7 @@ pub(super) fn caller_identity(key: &AccessKey, request_id: RequestId) -> S3Respo
     result("GetCallerIdentity", request_id, |writer| {
         writer.text("Arn", &arn);
         writer.text("UserId", &id);
-        writer.value("Account", key.account);
+        writer.value("Account", key.account.number());
     })
 }
 

@@ -11,7 +11,7 @@ use cairn_catalog::CatalogError;
 use cairn_disk::Random;
 use cairn_policy::{Policy, PolicyKind, Scope};
 use cairn_types::records::{Access, Grant, GrantScope, KeyDetails, KeyScopeRecord, TenantName, Trashed, UsageRecord};
-use cairn_types::{AccountId, BucketId, BucketName, CatalogTime, TenantId, WallTime};
+use cairn_types::{AccountId, AccountNumber, BucketId, BucketName, CatalogTime, TenantId, WallTime};
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
@@ -334,12 +334,46 @@ impl Store {
 
     // -- accounts ---------------------------------------------------------------------------------------------------------------
 
-    /// Creates an account with a random id. Errors: [`AdministrationError::NotFound`] (the tenant).
+    /// Creates an account with a random id. Errors: [`AdministrationError::NotFound`] (the tenant),
+    /// [`AdministrationError::Invalid`] (the name is the number of an account).
     pub async fn create_account(&self, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
-        let mut id = [0; 32];
-        self.core.random.fill(&mut id);
-        let request = catalog::CreateAccount { id: AccountId(id), tenant, name: name.to_owned() };
+        if let Some(number) = AccountNumber::parse(name)
+            && self.account_by_number(number).await?.is_some()
+        {
+            return Err(AdministrationError::Invalid(format!("{name} is the number of another account; choose another name")));
+        }
+        let mut id = AccountId([0; 32]);
+        self.core.random.fill(&mut id.0);
+        while self.is_number_taken(id).await? {
+            self.core.random.fill(&mut id.0);
+        }
+        let request = catalog::CreateAccount { id, tenant, name: name.to_owned() };
         self.administer(|catalog| catalog.create_account(request.clone())).await.map(account)
+    }
+
+    /// Whether another account has the number of `id`, as its number or as its name. A policy would match both (ADR 37).
+    async fn is_number_taken(&self, id: AccountId) -> AdministrationResult<bool> {
+        let number = Some(id.number());
+        let has_it = |other: &Account| Some(other.id.number()) == number || AccountNumber::parse(&other.name) == number;
+        Ok(self.find_account(|other| other.id != id && has_it(other)).await?.is_some())
+    }
+
+    /// Returns the account with this number. It scans all accounts.
+    pub async fn account_by_number(&self, number: AccountNumber) -> AdministrationResult<Option<Account>> {
+        self.find_account(|found| found.id.number() == number).await
+    }
+
+    async fn find_account(&self, is_wanted: impl Fn(&Account) -> bool) -> AdministrationResult<Option<Account>> {
+        const PAGE: u32 = 1000;
+        let mut after = None;
+        loop {
+            let page = self.list_accounts(after, PAGE).await?;
+            after = page.entries.last().map(|last| last.id);
+            let found = page.entries.into_iter().find(&is_wanted);
+            if found.is_some() || !page.is_truncated {
+                return Ok(found);
+            }
+        }
     }
 
     /// Returns the account that [`Store::ensure_own_account`] created for this tenant and name.
@@ -348,9 +382,12 @@ impl Store {
     }
 
     /// Creates or returns a tenant's unique account of this name. Its id is derived from both, so concurrent gateways create only
-    /// one.
+    /// one. If the number of that id is taken, the account gets a random id and is found by its name.
     pub async fn ensure_own_account(&self, tenant: &Tenant, name: &str) -> AdministrationResult<Account> {
         let id = own_account_id(tenant, name);
+        if self.is_number_taken(id).await? {
+            return self.account_named(tenant.id, name).await;
+        }
         let request = catalog::CreateAccount { id, tenant: tenant.id, name: name.to_owned() };
         match self.administer(|catalog| catalog.create_account(request.clone())).await {
             Err(AdministrationError::Exists(what)) => self.account(id).await?.ok_or(AdministrationError::Exists(what)),
@@ -467,7 +504,7 @@ impl Store {
         let name = catalog::AccessKeyName { access_key_id: credentials.access_key_id.clone() };
         let found = self.core.query(|catalog| catalog.access_key(name.clone())).await.map_err(query_error)?;
         let Some(found) = found else {
-            let owner = self.account_named(TenantId::DEFAULT, account).await?;
+            let owner = self.account_named(TenantId::DEFAULT, account).await?.id;
             let (description, details) = ("root".to_owned(), KeyDetails::default());
             let key = NewAccessKey { account: owner, grants: vec![root], expires: None, description, details };
             self.add_access_key(key, credentials).await?;
@@ -528,18 +565,10 @@ impl Store {
     }
 
     /// Returns a tenant's account of this name, and creates it if there is none.
-    async fn account_named(&self, tenant: TenantId, name: &str) -> AdministrationResult<AccountId> {
-        const PAGE: u32 = 1000;
-        let mut after = None;
-        loop {
-            let page = self.list_accounts(after, PAGE).await?;
-            if let Some(found) = page.entries.iter().find(|found| found.tenant == tenant && found.name == name) {
-                return Ok(found.id);
-            }
-            after = page.entries.last().map(|last| last.id);
-            if !page.is_truncated {
-                return Ok(self.create_account(tenant, name).await?.id);
-            }
+    async fn account_named(&self, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
+        match self.find_account(|found| found.tenant == tenant && found.name == name).await? {
+            Some(found) => Ok(found),
+            None => self.create_account(tenant, name).await,
         }
     }
 

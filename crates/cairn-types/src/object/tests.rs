@@ -62,3 +62,13 @@ fn a_checksum_has_its_algorithms_length() {
         assert_eq!(Checksum::composite(algorithm, &value, 3).unwrap().checksum_type(), ChecksumType::Composite);
     }
 }
+
+#[test]
+fn the_number_of_an_account_never_changes() {
+    for (byte, expected) in [(0, "000000000000"), (0x11, "860875309329"), (0xff, "913129639935")] {
+        let id = AccountId([byte; 32]);
+        assert_eq!(id.number().to_string(), expected);
+        assert!(id.is_named_by(expected) && id.is_named_by(&id.to_string()));
+        assert!(!id.is_named_by(&expected[1..]) && !id.is_named_by(&format!("+{}", &expected[1..])));
+    }
+}

@@ -13,7 +13,7 @@ use cairn_store::api::StoreError;
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_testkit::s3_client::S3Request;
 use cairn_types::records::{KeyDetails, KeyScopeRecord};
-use cairn_types::{StoreFormat, WallTime};
+use cairn_types::{AccountId, StoreFormat, TenantId, WallTime};
 use serde_json::json;
 
 use self::world::{Signer, World, form};
@@ -257,4 +257,27 @@ async fn catalogs_vend_credentials_for_one_table() {
         assert_eq!(world.read(&session).await, "");
         assert_eq!(world.s3(&session, put("/bucket/b/1")).await.code(), "AccessDenied");
     }
+}
+
+/// ADR 37: a policy that names a number must match one account.
+#[tokio::test]
+async fn a_new_account_never_gets_a_number_that_is_in_use() {
+    let world = World::new(&[]).await;
+    let tenant = world.store.create_tenant("shop".parse().unwrap(), None).await.unwrap();
+    let derived = world.store.ensure_own_account(&tenant, "own").await.unwrap().id;
+    world.store.delete_account(derived).await.unwrap();
+    let mut twin = AccountId([0; 32]);
+    twin.0[24..].copy_from_slice(&derived.number().to_string().parse::<u64>().unwrap().to_be_bytes());
+    assert_eq!(twin.number(), derived.number());
+    for (id, name) in [(twin, "twin".to_owned()), (AccountId([1; 32]), derived.number().to_string())] {
+        world.catalog.create_account(cairn_catalog::CreateAccount { id, tenant: tenant.id, name }).await.unwrap();
+        let own = world.store.ensure_own_account(&tenant, "own").await.unwrap();
+        assert_ne!(own.id.number(), derived.number());
+        assert_eq!(world.store.ensure_own_account(&tenant, "own").await.unwrap(), own);
+        let named = world.store.create_account(TenantId::DEFAULT, &own.id.number().to_string()).await;
+        assert!(matches!(named, Err(AdministrationError::Invalid(_))), "{named:?}");
+        world.store.delete_account(own.id).await.unwrap();
+        world.store.delete_account(id).await.unwrap();
+    }
+    world.store.create_account(tenant.id, "111122223333").await.unwrap();
 }
