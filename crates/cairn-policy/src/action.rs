@@ -62,6 +62,9 @@ actions! {
     PutBucketVersioning => "s3:PutBucketVersioning", Bucket, Administer;
     GetBucketTagging => "s3:GetBucketTagging", Bucket, Read;
     PutBucketTagging => "s3:PutBucketTagging", Bucket, Administer;
+    ListTagsForResource => "s3:ListTagsForResource", Bucket, Read;
+    TagResource => "s3:TagResource", Bucket, Administer;
+    UntagResource => "s3:UntagResource", Bucket, Administer;
     GetBucketObjectLockConfiguration => "s3:GetBucketObjectLockConfiguration", Bucket, Read;
     PutBucketObjectLockConfiguration => "s3:PutBucketObjectLockConfiguration", Bucket, Administer;
     GetBucketCors => "s3:GetBucketCORS", Bucket, Read;

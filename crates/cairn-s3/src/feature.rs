@@ -41,6 +41,7 @@ features! {
     NOTIFICATIONS = "event notifications", "Poll with ListObjectsV2, or follow the gateway's access log.";
     OTHER_CONDITIONS = "other preconditions on this operation",
         "Use either If-Match with an ETag, or If-None-Match: * for a write. AbortMultipartUpload takes no precondition.";
+    OTHER_CONTROL = "other S3 Control operations", "Configure each bucket with the S3 API.";
     OTHER_ENCRYPTION = "other encryption options",
         "Use AES256, aws:kms or a customer-provided key. To change an object's key, copy the object onto itself.";
     PART_READS = "reading the parts of an upload", "Complete the upload, and use GetObject with partNumber.";

@@ -12,7 +12,7 @@ const UNCHECKED: &str = "
     s3:GetObjectAttributes s3:GetObjectVersionAttributes s3:GetObjectTorrent s3:GetObjectVersionTorrent s3:RestoreObject
     s3:GetObjectVersionForReplication s3:ReplicateObject s3:ReplicateDelete s3:ReplicateTags s3:InitiateReplication
     s3:PauseReplication s3:ObjectOwnerOverrideToBucketOwner s3:UpdateObjectEncryption s3:GetBucketAbac s3:PutBucketAbac
-    s3:TagResource s3:UntagResource s3:ListTagsForResource s3:CreateBucketMetadataTableConfiguration
+    s3:CreateBucketMetadataTableConfiguration
     s3:DeleteBucketMetadataTableConfiguration s3:GetBucketMetadataTableConfiguration
     s3:UpdateBucketMetadataInventoryTableConfiguration s3:UpdateBucketMetadataJournalTableConfiguration
     s3:GetAccountPublicAccessBlock s3:PutAccountPublicAccessBlock s3:CreateAccessPoint s3:DeleteAccessPoint s3:GetAccessPoint

@@ -8,6 +8,7 @@ use super::pattern::PatternParser;
 use super::principal::Principal;
 use super::resource::{Resource, split_arn};
 use super::{Effect, Policy, PolicyKind, Selection, Statement, actions, condition};
+use crate::Action;
 
 const STATEMENT_ELEMENTS: &[&str] =
     &["Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction", "Resource", "NotResource", "Condition"];
@@ -107,9 +108,12 @@ fn statement(
 
     let conditions = members.get("Condition").map(|json| condition::parse_all(json, patterns)).transpose()?.unwrap_or_default();
 
+    // Release 0.2.0 accepted these actions with any resource and condition, and such policies must stay valid.
+    let is_checked =
+        actions & !(Action::ListTagsForResource.bit() | Action::TagResource.bit() | Action::UntagResource.bit()) != 0;
     // A statement that can never apply is a mistake, and a dangerous one in a Deny. AWS rejects these too.
     if let Some(bucket) = bucket
-        && actions != 0
+        && is_checked
         && !resources.is_negated
         && !actions::members(actions)
             .any(|action| resources.values.iter().any(|resource| resource.has_type(action.resource_type())))
@@ -119,7 +123,7 @@ fn statement(
              actions on the bucket need \"arn:aws:s3:::{bucket}\""
         ));
     }
-    if actions != 0 {
+    if is_checked {
         conditions.iter().try_for_each(|condition| condition.check_applies_to(actions))?;
     }
     Ok(Statement { sid, effect, actions, principals, resources, conditions })

@@ -107,6 +107,7 @@ fn accepts_what_common_tools_send() {
         json!({"Action": ["s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"], "Resource": ["arn:aws:s3:::assets/img*"]}),
         json!({"Action": ["s3:PutLifecycleConfiguration", "s3:GetEncryptionConfiguration", "s3:GetBucketCORS"]}),
         json!({"Action": ["s3:ReplicateObject", "s3:RestoreObject", "s3:GetObjectAttributes"]}),
+        json!({"Action": "s3:TagResource", "Resource": ALL_RESOURCES[1], "Condition": {"StringEquals": {"s3:prefix": "a"}}}),
         json!({"Resource": ["arn:aws:s3:::*", "arn:aws:s3:::*/*", "arn:aws-cn:s3:::assets*"]}),
         json!({"Principal": {"AWS": ["111122223333", "arn:aws:iam::111122223333:role/path/name"]}}),
         json!({"Principal": {"Service": "cloudfront.amazonaws.com"},

@@ -23,6 +23,8 @@ pub(crate) enum Endpoint {
     Bucket(String),
     /// The website of the bucket with this name or alias.
     Website(String),
+    /// The S3 Control API, with a bucket's ARN in the path.
+    Control,
 }
 
 impl Endpoint {
@@ -39,7 +41,7 @@ impl Endpoint {
     /// The bucket that the host names.
     pub(crate) fn bucket(&self) -> Option<&str> {
         match self {
-            Self::PathStyle => None,
+            Self::PathStyle | Self::Control => None,
             Self::Bucket(name) | Self::Website(name) => Some(name),
         }
     }
@@ -50,6 +52,9 @@ impl Endpoint {
 
     /// Parses the bucket and key of a request to this endpoint.
     pub(crate) fn target(&self, parts: &Parts) -> S3Result<Target> {
+        if *self == Self::Control {
+            return super::control::target(parts.uri.path());
+        }
         parse_target(self.bucket().map(str::to_owned), parts.uri.path())
     }
 }

@@ -3,6 +3,7 @@
 pub mod admission;
 pub mod client;
 pub mod condition;
+pub(crate) mod control;
 pub mod cors;
 pub(crate) mod endpoint;
 mod error_page;

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::admission::{Admission, AdmissionLimits, Admitted, Refused};
+use super::control;
 use super::cors;
 use super::endpoint::Endpoint;
 use super::error_page::error_page;
@@ -212,6 +213,8 @@ impl S3Service {
                 let host_id = shared.request_ids.host_id();
                 let response = if observed.info.endpoint.is_website() {
                     error_page(&error, &request_id, host_id, is_head)
+                } else if observed.info.endpoint == Endpoint::Control && !is_head {
+                    control::error_response(&error, &request_id, host_id)
                 } else {
                     response::error(&error, parts.uri.path(), &request_id, host_id, is_head)
                 };
@@ -342,6 +345,9 @@ impl Shared {
         if !info.is_own_domain {
             info.endpoint = self.custom_endpoint(parts).await?;
         }
+        if control::is_request(parts, &info.endpoint) {
+            info.endpoint = Endpoint::Control;
+        }
         if info.endpoint.is_website() && parts.method != Method::OPTIONS {
             let visit = operation::Visit { shared: self, parts, inbound, permit, info, cors_bucket };
             // Boxed, so that the future of every other request does not grow by a second operation.
@@ -373,7 +379,7 @@ impl Shared {
         }
         let authenticated = self.authenticator.authenticate(&*self.store, &request, now_seconds).await?;
         info.key.clone_from(&authenticated.key);
-        let target = super::target::parse_target(virtual_bucket, raw_path)?;
+        let target = info.endpoint.target(parts)?;
         operation::run(operation::Incoming {
             shared: self,
             parts,

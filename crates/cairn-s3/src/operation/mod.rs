@@ -43,6 +43,7 @@ mod object_lock;
 mod post_object;
 mod precondition;
 mod put_object;
+mod resource_tags;
 mod route;
 mod signed_headers;
 mod table;
@@ -91,6 +92,7 @@ use crate::checksum::headers::DeclaredDigests;
 use crate::config::Limits;
 use crate::error::{DeleteMarker, S3Error, S3Result, code};
 use crate::http::client::Client;
+use crate::http::endpoint::Endpoint;
 use crate::http::origin;
 use crate::http::query::Query;
 use crate::http::response::S3Response;
@@ -142,7 +144,10 @@ struct Call<'a> {
 pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
     let Incoming { shared, parts, query, authenticated, target, inbound, permit, info, cors_bucket } = incoming;
     let headers = &*empty_headers::remove(signed_headers::effective(&parts.headers, query)?);
-    let operation = route(&parts.method, target.bucket.is_some(), target.key.is_some(), query, headers)?;
+    let operation = match info.endpoint {
+        Endpoint::Control => route::route_tags(&parts.method)?,
+        _ => route(&parts.method, target.bucket.is_some(), target.key.is_some(), query, headers)?,
+    };
     info.operation = Some(operation.into());
     unsupported::reject(headers, operation)?;
     let bucket_name = target.bucket.as_deref().unwrap_or_default();

@@ -15,6 +15,8 @@ pub(super) enum Resource {
     Service,
     Bucket,
     Object,
+    /// A bucket's tags in the S3 Control API.
+    Tags,
 }
 
 /// A property that a request must have to match a route.
@@ -83,6 +85,12 @@ pub fn route(method: &Method, has_bucket: bool, has_key: bool, query: &Query<'_>
             Err(S3Error::new(&code::METHOD_NOT_ALLOWED).field("Method", method.as_str()).field("ResourceType", resource_type))
         }
     }
+}
+
+/// Finds the operation of an S3 Control request for a bucket's tags.
+pub(super) fn route_tags(method: &Method) -> S3Result<Operation> {
+    let found = routes_of(Resource::Tags).find(|route| route.method == method);
+    found.map(|route| route.operation).ok_or_else(|| S3Error::new(&code::METHOD_NOT_ALLOWED))
 }
 
 /// Rejects parameters that do not belong on an object request, with AWS's messages.

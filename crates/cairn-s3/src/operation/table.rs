@@ -185,6 +185,10 @@ operations! {
         DeleteBucketTagging: DELETE Bucket [Subresource("tagging")] PutBucketTagging
             => tagging::delete_bucket(call, bucket).await;
 
+        ListTagsForResource: GET Tags [] ListTagsForResource => super::resource_tags::list(call, bucket).await;
+        TagResource: POST Tags [] TagResource => super::resource_tags::tag(call, bucket).await;
+        UntagResource: DELETE Tags [] UntagResource => super::resource_tags::untag(call, bucket).await;
+
         GetPublicAccessBlock: GET Bucket [Subresource("publicAccessBlock")] GetBucketPublicAccessBlock
             => bucket_access::get_block(call, bucket);
         PutPublicAccessBlock: PUT Bucket [Subresource("publicAccessBlock")] PutBucketPublicAccessBlock

@@ -104,13 +104,17 @@ pub(super) async fn get_bucket(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3R
 pub(super) async fn put_bucket(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     let tags = parse_tagging(&document, TagTarget::Bucket)?;
-    let change = if tags.is_empty() {
+    call.store().change_bucket_config(bucket.id, bucket_change(tags)).await?;
+    Ok(response::empty(StatusCode::NO_CONTENT))
+}
+
+/// Returns the change that replaces a bucket's tags.
+pub(super) fn bucket_change(tags: Tags) -> BucketConfigChange {
+    if tags.is_empty() {
         BucketConfigChange::delete::<BucketTagsRecord>()
     } else {
         BucketConfigChange::put(&BucketTagsRecord { tags })
-    };
-    call.store().change_bucket_config(bucket.id, change).await?;
-    Ok(response::empty(StatusCode::NO_CONTENT))
+    }
 }
 
 pub(super) async fn delete_bucket(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
@@ -123,16 +127,21 @@ pub(super) async fn delete_bucket(call: &Call<'_>, bucket: &Bucket) -> S3Result<
 fn document_of(tags: &Tags) -> XmlWriter {
     let mut writer = XmlWriter::new(128 + tags.len() * 96);
     writer.open_root("Tagging");
-    writer.open("TagSet");
+    write_tag_set(&mut writer, "TagSet", tags);
+    writer.close("Tagging");
+    writer
+}
+
+/// Writes an element with `Tag` children.
+pub(super) fn write_tag_set(writer: &mut XmlWriter, element: &str, tags: &Tags) {
+    writer.open(element);
     for (key, value) in tags {
         writer.open("Tag");
         writer.text("Key", key);
         writer.text("Value", value);
         writer.close("Tag");
     }
-    writer.close("TagSet");
-    writer.close("Tagging");
-    writer
+    writer.close(element);
 }
 
 /// Parses a `Tagging` document.
@@ -183,7 +192,7 @@ fn duplicate(tags: &Tags) -> Option<&str> {
 }
 
 /// Validates the tags and sorts them by key.
-fn checked(mut tags: Tags, of: TagTarget) -> S3Result<Tags> {
+pub(super) fn checked(mut tags: Tags, of: TagTarget) -> S3Result<Tags> {
     let (count_max, too_many, reserved) = match of {
         TagTarget::Object => {
             (OBJECT_TAGS_MAX, "Object tags cannot be greater than 10", "Your TagKey cannot be prefixed with aws:")

@@ -7,6 +7,7 @@ mod common;
 mod conditions;
 mod configuration;
 mod connections;
+mod control;
 mod cors;
 mod forms;
 mod lifecycle;

@@ -3,6 +3,7 @@
 
 use crate::access::{ANONYMOUS, NEIGHBOUR};
 use crate::common::{Fixture, refused};
+use crate::control::{tag, tags};
 use cairn_s3::observe::OperationLabel;
 use cairn_store::api::{Access, Grant, GrantScope};
 use cairn_testkit::s3_client::{Checksum, S3Request};
@@ -79,6 +80,9 @@ fn request_of(operation: OperationLabel, upload: &str) -> Option<(AccessKind, S3
         O::GetBucketTagging => (Read, to_bucket("GET", "tagging")),
         O::PutBucketTagging => (Write, to_bucket("PUT", "tagging").body(TAGS)),
         O::DeleteBucketTagging => (Write, to_bucket("DELETE", "tagging")),
+        O::ListTagsForResource => (Read, tags("GET", "locked")),
+        O::TagResource => (Write, tag("locked", &[("a", "b")])),
+        O::UntagResource => (Write, tags("DELETE", "locked").query("tagKeys", "a")),
         O::GetBucketLocation => (Read, to_bucket("GET", "location")),
         O::GetBucketVersioning => (Read, to_bucket("GET", "versioning")),
         O::PutBucketVersioning => (Write, to_bucket("PUT", "versioning").body(ENABLED)),

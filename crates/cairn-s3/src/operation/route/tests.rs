@@ -72,12 +72,16 @@ fn path_of(resource: Resource) -> &'static str {
         Resource::Service => "/",
         Resource::Bucket => "/b",
         Resource::Object => "/b/k",
+        Resource::Tags => "tags",
     }
 }
 
 fn find(method: &str, path: &str, copy: bool) -> Result<Operation, &'static str> {
     let method = Method::from_bytes(method.as_bytes()).unwrap();
     let (path, query) = path.split_once('?').unwrap_or((path, ""));
+    if path == path_of(Resource::Tags) {
+        return route_tags(&method).map_err(|error| error.code().name);
+    }
     let mut headers = HeaderMap::new();
     if copy {
         headers.insert("x-amz-copy-source", HeaderValue::from_static("a/b"));

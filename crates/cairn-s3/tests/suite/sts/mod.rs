@@ -281,3 +281,15 @@ async fn a_new_account_never_gets_a_number_that_is_in_use() {
     }
     world.store.create_account(tenant.id, "111122223333").await.unwrap();
 }
+
+#[tokio::test]
+async fn concurrent_changes_of_bucket_tags_are_all_kept() {
+    let world = World::new(&[]).await;
+    let identity = world.unsigned(&world.signed(&world.root, "sts", &[("Action", "GetCallerIdentity")])).await;
+    let headers = S3Request::new("GET", "/").header("x-amz-account-id", identity.element("Account").unwrap()).headers;
+    let add = |number: u8| S3Request { headers: headers.clone(), ..crate::control::tag("bucket", &[(&number.to_string(), "v")]) };
+    let responses = futures::future::join_all((0..12).map(|number| world.s3(&world.root, add(number)))).await;
+    assert!(responses.iter().all(|response| response.status == 204));
+    let tags = world.s3(&world.root, S3Request::new("GET", "/bucket").query("tagging", "")).await.text();
+    assert_eq!(tags.matches("<Tag>").count(), 12, "{tags}");
+}
