@@ -184,6 +184,17 @@ class TemporaryCredentials(KeyTestCase):
         self.assert_error(403, "InvalidClientTokenId", sts.get_caller_identity)
         self.assert_error(400, "InvalidToken", connect("s3", session).list_objects_v2, Bucket=self.bucket)
 
+    def test_brokers_get_credentials_with_or_without_a_role(self) -> None:
+        policy = allow("s3:PutObject", f"{self.bucket}/table/*")
+        tags = [{"Key": "polaris:table", "Value": "sales.orders"}]
+        federated = connect("sts").get_federation_token(Name="ann", Policy=policy, Tags=tags)
+        self.assertRegex(federated["FederatedUser"]["FederatedUserId"], r"^\d{12}:ann$")
+        assumed = assume(Policy=policy, ExternalId="lake", Tags=tags, TransitiveTagKeys=["polaris:table"])
+        for credentials in (federated["Credentials"], assumed):
+            connect("s3", credentials).put_object(Bucket=self.bucket, Key="table/a")
+            self.assert_denied(connect("s3", credentials).put_object, Key="outside")
+        connect("s3", connect("sts").get_session_token()["Credentials"]).put_object(Bucket=self.bucket, Key="outside")
+
     def test_a_number_names_one_account(self) -> None:
         number = admin("account", "create", self.bucket)["number"]
         key = admin("key", "create", "--account", number, "--own-buckets")

@@ -134,6 +134,10 @@ pub struct Session {
     pub role: Option<String>,
     /// A session policy, which must allow each request too.
     pub policy: Option<Arc<Policy>>,
+    /// The values of `aws:PrincipalTag`. The client chose them, and they cannot add to what the parent is allowed (A4).
+    pub tags: Vec<(String, String)>,
+    /// Whether `GetFederationToken` issued the credentials. Only the ARN that STS reports depends on it.
+    pub is_federated: bool,
 }
 
 /// The bucket that a request names.

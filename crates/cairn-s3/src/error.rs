@@ -163,6 +163,7 @@ codes! {
     INVALID_ACTION = "InvalidAction", BAD_REQUEST, "The action or operation requested is invalid.";
     INVALID_CLIENT_TOKEN_ID = "InvalidClientTokenId", FORBIDDEN, "The security token included in the request is invalid.";
     INVALID_IDENTITY_TOKEN = "InvalidIdentityToken", BAD_REQUEST, "The web identity token could not be validated.";
+    PACKED_POLICY_TOO_LARGE = "PackedPolicyTooLarge", BAD_REQUEST, "The session tags are too large.";
     MALFORMED_POLICY_DOCUMENT = "MalformedPolicyDocument", BAD_REQUEST, "The policy document is malformed.";
     MISSING_ACTION = "MissingAction", BAD_REQUEST, "The request is missing the parameter Action.";
     MISSING_AUTHENTICATION_TOKEN = "MissingAuthenticationToken", FORBIDDEN, "Request is missing Authentication Token";

@@ -43,6 +43,7 @@ pub(super) enum Key {
     ExistingTag(String),
     RequestTag(String),
     RequestTagKeys,
+    PrincipalTag(String),
     /// Names a caller or a network that exists only on AWS. It is always absent, and a fixed value makes a statement non-public.
     AwsOrigin,
     /// Describes another feature that Cairn does not have. It is always absent.
@@ -157,7 +158,7 @@ impl Key {
             Some((_, "")) => None,
             Some((family, tag)) if family.eq_ignore_ascii_case("s3:ExistingObjectTag") => Some(Self::ExistingTag(tag.into())),
             Some((family, tag)) if family.eq_ignore_ascii_case("s3:RequestObjectTag") => Some(Self::RequestTag(tag.into())),
-            Some((family, _)) if family.eq_ignore_ascii_case("aws:PrincipalTag") => Some(Self::Absent),
+            Some((family, tag)) if family.eq_ignore_ascii_case("aws:PrincipalTag") => Some(Self::PrincipalTag(tag.into())),
             _ => keys().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, key)| key.clone()),
         };
         found.ok_or_else(|| unknown("condition key", name, keys().map(|(known, _)| *known)))
@@ -165,7 +166,7 @@ impl Key {
 
     pub fn has_type(&self, value_type: ValueType) -> bool {
         match self {
-            Self::AwsOrigin | Self::Absent => true,
+            Self::PrincipalTag(_) | Self::AwsOrigin | Self::Absent => true,
             Self::SourceIp => value_type == ValueType::Address,
             Self::SecureTransport | Self::FromService | Self::Parameter(Parameter::ObjectCreation) => {
                 value_type == ValueType::Boolean
@@ -231,6 +232,7 @@ impl Key {
                 Some(_) => "User",
             }
             .into(),
+            Self::PrincipalTag(name) => find_tag(&principal?.session?.tags, name)?.into(),
             Self::ResourceAccount => input.request.target.bucket()?.owner.to_string().into(),
             Self::Header(name) => context.header(name)?,
             // The version is unknown behind a proxy. The oldest one that Cairn accepts keeps a Deny of old versions in effect.

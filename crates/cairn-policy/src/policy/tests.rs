@@ -202,7 +202,7 @@ fn a_policy_keeps_applying_to_a_renamed_bucket() {
 #[test]
 fn matches_principals() {
     let session = |role: Option<&str>| Case {
-        session: Some(Session { name: "pod".into(), role: role.map(Into::into), policy: None }),
+        session: Some(Session { name: "pod".into(), role: role.map(Into::into), ..Session::default() }),
         ..guest()
     };
     let clients = [Case::anonymous(), guest(), session(None), session(Some("web"))];

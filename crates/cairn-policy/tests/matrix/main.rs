@@ -62,7 +62,7 @@ fn decision(case: &Case) -> Decision {
             deletable_prefix: None,
         };
         let session = parse(&key.session_policy, PolicyKind::Session);
-        (key, scope, session.map(|policy| Session { name: "session".into(), role: None, policy: Some(policy) }))
+        (key, scope, session.map(|policy| Session { name: "session".into(), policy: Some(policy), ..Session::default() }))
     });
     let identity = limits.as_ref().map_or(Identity::Anonymous, |(key, scope, session)| {
         Identity::Key(KeyFacts {

@@ -15,9 +15,14 @@ pub struct Query<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
 impl<'a> Query<'a> {
     /// Parses a query string without its leading `?`.
     pub fn parse(raw: &'a str) -> S3Result<Self> {
+        Self::parse_at_most(raw, PARAMETERS_MAX)
+    }
+
+    /// Like [`Self::parse`], with another limit on the number of parameters.
+    pub(crate) fn parse_at_most(raw: &'a str, parameters_max: usize) -> S3Result<Self> {
         let mut parameters = Vec::new();
         for piece in raw.split('&').filter(|piece| !piece.is_empty()) {
-            if parameters.len() == PARAMETERS_MAX {
+            if parameters.len() == parameters_max {
                 return Err(S3Error::with_message(&code::INVALID_URI, "The query has too many parameters."));
             }
             let (name, value) = piece.split_once('=').unwrap_or((piece, ""));

@@ -82,6 +82,7 @@ pub use lifecycle::document::{parse_lifecycle, write_lifecycle};
 pub use object_lock::{parse_legal_hold, parse_lock_configuration, parse_retention};
 pub use route::route;
 pub use table::{Operation, OperationLabel};
+pub(crate) use tagging::{TAG_KEY_CHARACTERS_MAX, TAG_VALUE_CHARACTERS_MAX, is_valid_tag_text};
 pub use tagging::{TagTarget, parse_tagging, parse_tagging_header};
 pub(crate) use website::Visit;
 

@@ -234,7 +234,7 @@ pub(super) fn checked(mut tags: Tags, of: TagTarget) -> S3Result<Tags> {
 
 /// Checks the length and the characters: Unicode letters and digits, spaces, and `+ - = . _ : / @` (AWS, "Object key-value tag
 /// restrictions").
-fn is_valid_tag_text(text: &str, characters_max: usize) -> bool {
+pub(crate) fn is_valid_tag_text(text: &str, characters_max: usize) -> bool {
     let is_allowed = |character: char| {
         character.is_alphanumeric()
             || (character.is_whitespace() && !character.is_control())

@@ -1,4 +1,4 @@
-//! The Security Token Service on the S3 endpoint: `AssumeRole`, `AssumeRoleWithWebIdentity` and `GetCallerIdentity` (ADR 27).
+//! The Security Token Service on the S3 endpoint (ADR 27, ADR 37).
 //!
 //! Requests and responses follow the AWS Query protocol of the STS API reference, version 2011-06-15. Temporary credentials never
 //! have more permissions than their parent key or role (A4).
@@ -36,6 +36,8 @@ const BODY_BYTES_MAX: usize = 40 << 10;
 /// The role name with which a key asks for a session of itself.
 const OWN_ROLE: &str = "self";
 
+const GET_SESSION_TOKEN: &str = "GetSessionToken";
+
 /// Whether a request that names no bucket in its host is for STS. S3 has no such requests.
 pub(crate) fn is_request(parts: &Parts, query: &Query<'_>) -> bool {
     let has_form = || {
@@ -70,28 +72,33 @@ pub(crate) async fn run(mut call: Incoming<'_>) -> S3Result<S3Response> {
             let key = call.authenticate(&body).await?;
             Ok(xml::caller_identity(&key, call.request_id))
         }
+        Action::GetFederationToken(session) => {
+            let key = call.authenticate_parent(&body).await?;
+            call.issue("GetFederationToken", key, &session, None).await
+        }
+        Action::GetSessionToken(session) => {
+            let key = call.authenticate_parent(&body).await?;
+            call.issue(GET_SESSION_TOKEN, key, &session, None).await
+        }
         Action::AssumeRole { role_arn, session } => {
-            let key = call.authenticate(&body).await?;
-            check_own_role(&key, role_arn)?;
-            call.issue(key, &session, None).await
+            let key = call.authenticate_parent(&body).await?;
+            check_own_role(role_arn)?;
+            call.issue("AssumeRole", key, &session, None).await
         }
         Action::AssumeRoleWithWebIdentity { role_arn, token, session } => {
             // The token comes first, so that a client without one learns nothing about roles.
             let claims = issuer::verify(&call.shared.config.oidc_issuers, token, &*call.shared.clock).await?;
             let role = call.trusting_role(role_arn, &claims).await?;
             call.info.key = Some(Arc::clone(&role));
-            call.issue(role, &session, Some(&claims)).await
+            call.issue("AssumeRoleWithWebIdentity", role, &session, Some(&claims)).await
         }
     }
 }
 
 /// `AssumeRole` returns a session of the caller's own key. Any other role is refused and not ignored, because the caller may
 /// expect it to have fewer permissions.
-fn check_own_role(key: &AccessKey, role_arn: Option<&str>) -> S3Result<()> {
+fn check_own_role(role_arn: Option<&str>) -> S3Result<()> {
     let denied = |message: String| Err(S3Error::with_message(&code::ACCESS_DENIED, message));
-    if key.session.is_some() {
-        return denied("Temporary credentials cannot call AssumeRole. Sign the request with an access key.".to_owned());
-    }
     if role_arn.is_some_and(|arn| parameters::split_role_arn(arn).is_none_or(|(_, name)| name != OWN_ROLE)) {
         return denied(format!(
             "An access key can assume only its own permissions, narrowed by a session policy. Use the RoleArn \
@@ -150,6 +157,16 @@ impl Incoming<'_> {
         Ok(key)
     }
 
+    /// Authenticates a request for temporary credentials. A second session would shed the policy and the expiry of the first.
+    async fn authenticate_parent(&mut self, body: &[u8]) -> S3Result<Arc<AccessKey>> {
+        let key = self.authenticate(body).await?;
+        if key.session.is_some() {
+            let message = "Temporary credentials cannot get others. Sign the request with an access key.";
+            return Err(S3Error::with_message(&code::ACCESS_DENIED, message));
+        }
+        Ok(key)
+    }
+
     /// Returns the role if it trusts the token. A missing role gets the same error as one that does not.
     async fn trusting_role(&mut self, role_arn: &str, claims: &Claims) -> S3Result<Arc<AccessKey>> {
         let (tenant, name) = parameters::split_role_arn(role_arn)
@@ -170,6 +187,7 @@ impl Incoming<'_> {
 
     async fn issue(
         &mut self,
+        action: &str,
         parent: Arc<AccessKey>,
         session: &SessionParameters<'_>,
         claims: Option<&Claims>,
@@ -179,6 +197,8 @@ impl Incoming<'_> {
             parent: Arc::clone(&parent),
             name: session.name.to_owned(),
             policy: session.policy.map(str::to_owned),
+            tags: session.tags.clone(),
+            is_federated: session.is_federated,
             lifetime: session.lifetime,
             now: auth::wall_time(self.now_seconds()),
         };
@@ -189,10 +209,12 @@ impl Incoming<'_> {
             role = parent.role.as_ref().map(|role| role.name.as_str()),
             subject = claims.map(|claims| claims.subject.as_str()),
             session = session.name,
+            source_identity = session.source_identity,
+            tags = (!session.tags.is_empty()).then(|| tracing::field::debug(&session.tags)),
             temporary_id = issued.access_key_id,
             "issued temporary credentials"
         );
-        Ok(xml::credentials(&parent, session.name, &issued, claims, self.request_id))
+        Ok(xml::credentials(action, &parent, session, &issued, claims, self.request_id))
     }
 }
 
@@ -200,8 +222,11 @@ impl Incoming<'_> {
 pub(crate) fn fuzz(data: &[u8]) {
     let query = Query::default();
     if let Ok(form) = parameters::parse_form(data)
-        && let Ok(Action::AssumeRole { session, .. } | Action::AssumeRoleWithWebIdentity { session, .. }) =
-            parameters::parse(&query, &form)
+        && let Ok(
+            Action::GetFederationToken(session)
+            | Action::AssumeRole { session, .. }
+            | Action::AssumeRoleWithWebIdentity { session, .. },
+        ) = parameters::parse(&query, &form)
     {
         assert!(session.name.is_ascii() && session.policy != Some(""));
         let _ = session.check_policy();

@@ -4,8 +4,9 @@ use cairn_store::api::{AccessKey, TemporaryCredentials};
 use http::HeaderValue;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 
-use super::OWN_ROLE;
 use super::issuer::Claims;
+use super::parameters::SessionParameters;
+use super::{GET_SESSION_TOKEN, OWN_ROLE};
 use crate::auth::encode_session_token;
 use crate::error::{S3Error, code};
 use crate::http::request_id::RequestId;
@@ -42,15 +43,20 @@ fn result(action: &str, request_id: RequestId, content: impl FnOnce(&mut XmlWrit
 }
 
 /// Returns the ARN and the ID of a key, or of its session with this name.
-fn identity(key: &AccessKey, session: Option<&str>) -> (String, String) {
+fn identity(key: &AccessKey, session: Option<&str>, is_federated: bool) -> (String, String) {
     let (account, id) = (key.account.number(), &key.access_key_id);
     let Some(session) = session else { return (format!("arn:aws:iam::{account}:user/{id}"), id.to_string()) };
+    if is_federated {
+        return (format!("arn:aws:sts::{account}:federated-user/{session}"), format!("{account}:{session}"));
+    }
     let role = key.role.as_ref().map_or(OWN_ROLE, |role| &role.name);
     (format!("arn:aws:sts::{account}:assumed-role/{role}/{session}"), format!("{id}:{session}"))
 }
 
 pub(super) fn caller_identity(key: &AccessKey, request_id: RequestId) -> S3Response {
-    let (arn, id) = identity(key, key.session.as_ref().map(|session| session.name.as_str()));
+    let session = key.session.as_deref();
+    let (arn, id) =
+        identity(key, session.map(|session| session.name.as_str()), session.is_some_and(|session| session.is_federated));
     result("GetCallerIdentity", request_id, |writer| {
         writer.text("Arn", &arn);
         writer.text("UserId", &id);
@@ -59,24 +65,30 @@ pub(super) fn caller_identity(key: &AccessKey, request_id: RequestId) -> S3Respo
 }
 
 pub(super) fn credentials(
+    action: &str,
     parent: &AccessKey,
-    session: &str,
+    session: &SessionParameters<'_>,
     issued: &TemporaryCredentials,
     claims: Option<&Claims>,
     request_id: RequestId,
 ) -> S3Response {
-    let (arn, id) = identity(parent, Some(session));
-    result(if claims.is_some() { "AssumeRoleWithWebIdentity" } else { "AssumeRole" }, request_id, |writer| {
+    let (arn, id) = identity(parent, Some(session.name), session.is_federated);
+    result(action, request_id, |writer| {
         writer.open("Credentials");
         writer.text("AccessKeyId", &issued.access_key_id);
         writer.bytes("SecretAccessKey", issued.secret.expose());
         writer.text("SessionToken", &encode_session_token(&issued.token));
         writer.bytes("Expiration", &date::iso8601_whole_seconds(issued.expires.0));
         writer.close("Credentials");
-        writer.open("AssumedRoleUser");
-        writer.text("Arn", &arn);
-        writer.text("AssumedRoleId", &id);
-        writer.close("AssumedRoleUser");
+        if action != GET_SESSION_TOKEN {
+            let (user, user_id) =
+                if session.is_federated { ("FederatedUser", "FederatedUserId") } else { ("AssumedRoleUser", "AssumedRoleId") };
+            writer.open(user);
+            writer.text("Arn", &arn);
+            writer.text(user_id, &id);
+            writer.close(user);
+        }
+        writer.optional("SourceIdentity", session.source_identity);
         if let Some(claims) = claims {
             writer.text("SubjectFromWebIdentityToken", &claims.subject);
             writer.text("Provider", &claims.issuer);

@@ -131,6 +131,10 @@ pub struct NewSession {
     pub name: String,
     /// The text of the session policy, which the caller has validated.
     pub policy: Option<String>,
+    /// The session tags. A role takes none.
+    pub tags: Vec<(String, String)>,
+    /// Whether the credentials are those of a federated user.
+    pub is_federated: bool,
     /// How long the credentials last, unless the parent ends earlier.
     pub lifetime: Duration,
     /// The wall time.

@@ -35,6 +35,8 @@ const SESSIONS_CACHED_MAX: usize = 2048;
 /// The number of concurrent commits that record a last use. Further uses are recorded by a later request.
 const RECORDINGS_MAX: usize = 2;
 const TOKEN_FORMAT: u8 = 1;
+/// Adds tags and the federated flag. Only tokens that need it use it, because release 0.2.0 rejects it.
+const TOKEN_FORMAT_EXTENDED: u8 = 2;
 /// Names the feature in an upgrade error. Older gateways reject every session token.
 const KIND: Kind = Kind { number: 0, name: "issuing temporary credentials", since: StoreFormat::V2 };
 
@@ -63,18 +65,25 @@ struct Token {
     name: String,
     role: Option<String>,
     policy: Option<String>,
+    tags: Vec<(String, String)>,
+    is_federated: bool,
     expires: Now,
 }
 
 impl Token {
     fn encode(&self) -> Zeroizing<Vec<u8>> {
-        let mut out = Zeroizing::new(vec![TOKEN_FORMAT]);
+        let is_extended = self.is_federated || !self.tags.is_empty();
+        let mut out = Zeroizing::new(vec![if is_extended { TOKEN_FORMAT_EXTENDED } else { TOKEN_FORMAT }]);
         self.parent_id.write(&mut out);
         self.parent_fingerprint.write(&mut out);
         self.name.write(&mut out);
         self.role.write(&mut out);
         self.policy.write(&mut out);
         self.expires.write(&mut out);
+        if is_extended {
+            self.tags.write(&mut out);
+            self.is_federated.write(&mut out);
+        }
         self.secret.write(&mut out);
         out
     }
@@ -82,7 +91,8 @@ impl Token {
     fn decode(plaintext: &[u8]) -> Result<Self, Problem> {
         let from = &mut Bytes::copy_from_slice(plaintext);
         let format = u8::read(from)?;
-        if format != TOKEN_FORMAT {
+        let is_extended = format == TOKEN_FORMAT_EXTENDED;
+        if format != TOKEN_FORMAT && !is_extended {
             return Err(Problem::Format(format));
         }
         let token = Self {
@@ -92,6 +102,8 @@ impl Token {
             role: Field::read(from)?,
             policy: Field::read(from)?,
             expires: Field::read(from)?,
+            tags: if is_extended { Field::read(from)? } else { Vec::new() },
+            is_federated: is_extended && Field::read(from)?,
             secret: Zeroizing::new(Field::read(from)?),
         };
         if from.is_empty() { Ok(token) } else { Err(Problem::Long) }
@@ -128,7 +140,7 @@ impl Default for CredentialState {
 
 impl Store {
     async fn issue_credentials(&self, request: NewSession) -> StoreResult<TemporaryCredentials> {
-        let NewSession { parent, name, policy, lifetime, now } = request;
+        let NewSession { parent, name, policy, tags, is_federated, lifetime, now } = request;
         if parent.session.is_some() {
             // The new session would lose the policy and the expiry of the first.
             return Err(StoreError::Internal("temporary credentials cannot be the parent of others".to_owned()));
@@ -150,6 +162,8 @@ impl Store {
             name,
             role: parent.role.as_ref().map(|role| role.name.clone()),
             policy,
+            tags,
+            is_federated,
             expires,
         };
         let sealed = self.sealing_ring().await?.seal_token(&token.encode(), &access_key_id, &*self.core.random);
@@ -164,9 +178,10 @@ impl Store {
         if let Some(opened) = tokens.lock().get(sealed).cloned() {
             return Some(opened);
         }
-        let Token { parent_id, parent_fingerprint, secret, name, role, policy, expires } = Token::decode(&plaintext).ok()?;
+        let Token { parent_id, parent_fingerprint, secret, name, role, policy, tags, is_federated, expires } =
+            Token::decode(&plaintext).ok()?;
         let policy = policy.map(|text| Policy::parse(&text, PolicyKind::Session).map(Arc::new)).transpose().ok()?;
-        let session = Arc::new(Session { name, role, policy });
+        let session = Arc::new(Session { name, role, policy, tags, is_federated });
         let opened =
             Arc::new(OpenedToken { parent_id, parent_fingerprint, secret: SecretAccessKey::new(&secret), session, expires });
         tokens.lock().put(sealed.into(), Arc::clone(&opened));

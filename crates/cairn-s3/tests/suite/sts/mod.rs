@@ -149,6 +149,12 @@ async fn invalid_and_unsupported_parameters_are_rejected() {
         ("Policy", "{", "MalformedPolicyDocument"),
         ("policy", READ_A, "ValidationError"),
         ("PolicyArns.member.1.arn", "arn:aws:iam::aws:policy/ReadOnlyAccess", "ValidationError"),
+        ("SerialNumber", "arn:aws:iam::111122223333:mfa/ann", "ValidationError"),
+        ("ProvidedContexts.member.1.ContextAssertion", "context", "ValidationError"),
+        ("ExternalId", "a b", "ValidationError"),
+        ("SourceIdentity", "aws:ann", "ValidationError"),
+        ("Tags.member.1.Key", "no value", "ValidationError"),
+        ("Tags.member.2.Key", "after a gap", "ValidationError"),
         ("DurationSeconds", "899", "ValidationError"),
         ("DurationSeconds", "43201", "ValidationError"),
         ("RoleSessionName", "a/b", "ValidationError"),
@@ -158,7 +164,7 @@ async fn invalid_and_unsupported_parameters_are_rejected() {
     ] {
         assert_eq!(world.assume(&world.root, &[(name, value)]).await.code(), expected, "{name}");
     }
-    assert_eq!(world.unsigned(&form(&[("Action", "GetSessionToken")])).await.code(), "InvalidAction");
+    assert_eq!(world.unsigned(&form(&[("Action", "AssumeRoleWithSAML")])).await.code(), "InvalidAction");
     assert_eq!(world.unsigned(&form(&[])).await.code(), "MissingAction");
 }
 
@@ -253,7 +259,7 @@ async fn catalogs_vend_credentials_for_one_table() {
             "kms:ViaService": "s3.*.amazonaws.com", "kms:EncryptionContext:aws:s3:arn": ["arn:aws:s3:::bucket"]}}}),
     ] {
         let policy = json!({"Version": "2012-10-17", "Statement": [table, kms]}).to_string();
-        let session = Signer::issued(&world.assume(&world.root, &[("Policy", &policy)]).await);
+        let session = Signer::issued(&world.assume(&world.root, &[("Policy", &policy), ("ExternalId", "lake/7:a")]).await);
         assert_eq!(world.read(&session).await, "");
         assert_eq!(world.s3(&session, put("/bucket/b/1")).await.code(), "AccessDenied");
     }
@@ -292,4 +298,58 @@ async fn concurrent_changes_of_bucket_tags_are_all_kept() {
     assert!(responses.iter().all(|response| response.status == 204));
     let tags = world.s3(&world.root, S3Request::new("GET", "/bucket").query("tagging", "")).await.text();
     assert_eq!(tags.matches("<Tag>").count(), 12, "{tags}");
+}
+
+/// A4.
+#[tokio::test]
+async fn a_key_gets_credentials_without_a_role() {
+    let world = World::new(&[]).await;
+    let call =
+        async |signer: &Signer, parameters: &[(&str, &str)]| world.unsigned(&world.signed(signer, "sts", parameters)).await;
+    let federate = [("Action", "GetFederationToken"), ("Name", "ann"), ("Policy", READ_A), ("DurationSeconds", "129600")];
+    let issued = call(&world.root, &federate).await;
+    assert_eq!(issued.element("Expiration").unwrap(), "2026-01-01T12:00:00.000Z");
+    assert!(issued.element("Arn").unwrap().ends_with(":federated-user/ann"));
+    let reader = Signer::issued(&issued);
+    assert_eq!(call(&reader, &[("Action", "GetCallerIdentity")]).await.element("Arn"), issued.element("Arn"));
+    assert_eq!([world.read(&reader).await, world.s3(&reader, put("/bucket/a/2")).await.code()], ["", "AccessDenied"]);
+    assert_eq!(world.read(&Signer::issued(&call(&world.root, &federate[..2]).await)).await, "AccessDenied");
+    assert_eq!(call(&world.root, &federate[..1]).await.code(), "ValidationError");
+
+    let get_session = [("Action", "GetSessionToken")];
+    assert_eq!(world.read(&Signer::issued(&call(&world.root, &get_session).await)).await, "");
+    assert_eq!(call(&world.root, &[get_session[0], ("Policy", READ_A)]).await.code(), "ValidationError");
+    assert_eq!([call(&reader, &federate).await.code(), call(&reader, &get_session).await.code()], ["AccessDenied"; 2]);
+}
+
+/// A4: any key can choose any tags, so they must never open what the key itself is denied.
+#[tokio::test]
+async fn session_tags_narrow_and_never_widen() {
+    let world = World::new(&[]).await;
+    let assume = async |team: &str, more: &[(&str, &str)]| {
+        let tag = [("Tags.member.1.Key", "Team"), ("Tags.member.1.Value", team), ("TransitiveTagKeys.member.1", "Team")];
+        world.assume(&world.root, &[&tag[..], more].concat()).await
+    };
+    let own_prefix = READ_A.replace("/a/", "/${aws:PrincipalTag/team}/");
+    for (team, expected) in [("a", ""), ("b", "AccessDenied")] {
+        assert_eq!(world.read(&Signer::issued(&assume(team, &[("Policy", &own_prefix)]).await)).await, expected);
+    }
+    let issued = assume("a", &[("SourceIdentity", "ann")]).await;
+    assert_eq!(issued.element("SourceIdentity").unwrap(), "ann");
+    for (operator, team, expected) in
+        [("StringEquals", "b", ""), ("StringEquals", "a", "AccessDenied"), ("StringNotEquals", "a", "AccessDenied")]
+    {
+        let policy = json!({"Statement": {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject",
+            "Resource": "arn:aws:s3:::bucket/*", "Condition": {operator: {"aws:PrincipalTag/team": team}}}});
+        assert_eq!(world.s3(&world.root, put("/bucket").query("policy", "").body(policy.to_string())).await.status, 204);
+        assert_eq!(world.read(&Signer::issued(&issued)).await, expected, "{operator} {team}");
+    }
+    assert_eq!(assume("a", &[("Tags.member.2.Key", "team"), ("Tags.member.2.Value", "b")]).await.code(), "ValidationError");
+    for (count, length, expected) in [(50, 30, ""), (51, 1, "ValidationError"), (9, 256, "PackedPolicyTooLarge")] {
+        let tag =
+            |at: u8| [(format!("Tags.member.{at}.Key"), at.to_string()), (format!("Tags.member.{at}.Value"), "v".repeat(length))];
+        let tags: Vec<_> = (1..=count).flat_map(tag).collect();
+        let tags: Vec<_> = tags.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        assert_eq!(world.assume(&world.root, &tags).await.code(), expected, "{count}");
+    }
 }
