@@ -41,6 +41,12 @@ pub const S3CMD: Tool = Tool { name: "s3cmd", recipe: Recipe::Python { packages:
 /// OpenTofu.
 pub const OPENTOFU: Tool = Tool { name: "opentofu", recipe: Recipe::Conda { packages: &["opentofu==1.11.5"], program: "tofu" } };
 
+/// Terraform's AWS provider, with OpenTofu to run it. The provider takes 1.3 GB.
+pub const TERRAFORM_AWS: Tool = Tool {
+    name: "terraform-aws",
+    recipe: Recipe::Conda { packages: &["terraform-provider-aws==6.46.0", "opentofu==1.11.5"], program: "tofu" },
+};
+
 /// curl.
 pub const CURL: Tool = Tool { name: "curl", recipe: Recipe::Debian { packages: &["curl"], program: "/usr/bin/curl" } };
 

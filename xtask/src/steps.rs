@@ -429,6 +429,14 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "e2e-terraform",
+        what: "Terraform's AWS provider creates, re-plans, changes and destroys a bucket with its configuration",
+        when: When::Long,
+        needs: e2e::guides::TERRAFORM_TOOLS,
+        run: e2e::guides::terraform,
+        ..SUITE
+    },
+    Step {
         name: "e2e-sdk-go",
         what: "AWS SDK for Go 2: common operations, the transfer manager, checksums",
         when: When::Long,

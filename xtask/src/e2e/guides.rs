@@ -74,6 +74,14 @@ const DATA_LAKES: &[Guide] = &[
     Guide { page: "tools/iceberg.md", ..PLAIN },
 ];
 
+/// The programs that the page about Terraform's AWS provider runs.
+pub const TERRAFORM_TOOLS: &[&Tool] = &[&provision::TERRAFORM_AWS, &provision::AWS_CLI_1];
+
+/// Runs the page about Terraform's AWS provider.
+pub fn terraform(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    run(context, &[Guide { page: "tools/terraform.md", fixture: Some("terraform.sh"), ..PLAIN }], TERRAFORM_TOOLS)
+}
+
 /// Runs the how-to guides.
 pub fn how_to(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, GUIDES, GUIDE_TOOLS)

@@ -19,6 +19,7 @@ const VERSIONS: &[(&str, &[&Tool])] = &[
     ("rclone.md", &[&provision::RCLONE]),
     ("restic.md", &[&provision::RESTIC]),
     ("s3cmd.md", &[&provision::S3CMD]),
+    ("terraform.md", &[&provision::TERRAFORM_AWS]),
 ];
 
 /// Reports blocks without a kind, duplicate block names, and excerpts that differ from their source.
