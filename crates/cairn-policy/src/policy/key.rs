@@ -211,6 +211,11 @@ impl Key {
         if let Self::Header(name) = self { spelling::of_pattern(name, pattern) } else { pattern.into() }
     }
 
+    /// Whether the value holds an account's canonical ID. It then has a second spelling with the account's number (ADR 37).
+    pub fn names_account(&self) -> bool {
+        matches!(self, Self::PrincipalArn | Self::PrincipalAccount | Self::ResourceAccount)
+    }
+
     /// The text that the value is made from.
     fn text<'a>(&self, input: &Input<'a>) -> Option<Cow<'a, str>> {
         let (context, principal) = (input.request.context, input.principal);

@@ -5,11 +5,11 @@
 
 use std::borrow::Cow;
 
-use super::Input;
 use super::key::Key;
 use super::parse::quote;
 use super::text::{Budget, Text};
 use super::truth::Uncomputable;
+use super::{Input, spelling};
 
 /// The limit on the variables and `?` wildcards of one policy.
 const DYNAMIC_PIECES_MAX: usize = 256;
@@ -131,7 +131,7 @@ impl Pattern {
         if matches!(self.segments[0].first(), Some(Piece::Text(prefix)) if !text.value.starts_with(prefix.as_ref())) {
             return Ok(false);
         }
-        self.substitute(input, text.budget)?.map_or(Ok(false), |segments| matches(&segments, text))
+        self.any_substitution(input, text.budget, |segments| matches(segments, text))
     }
 
     /// Compares a pattern that has no wildcards.
@@ -140,22 +140,41 @@ impl Pattern {
         if let Some(literal) = self.literal() {
             return Ok(lower.eq(literal.chars().flat_map(char::to_lowercase)));
         }
-        Ok(self.substitute(input, text.budget)?.is_some_and(|segments| {
+        self.any_substitution(input, text.budget, |segments| {
             let texts =
                 segments.iter().flatten().filter_map(|piece| if let Piece::Text(text) = piece { Some(text) } else { None });
-            lower.eq(texts.flat_map(|text| text.chars()).flat_map(char::to_lowercase))
-        }))
+            Ok(lower.clone().eq(texts.flat_map(|text| text.chars()).flat_map(char::to_lowercase)))
+        })
+    }
+
+    /// Tests the pattern with its variables' values. A variable for an account stands for its canonical ID or its number.
+    fn any_substitution(
+        &self,
+        input: &Input<'_>,
+        budget: &Budget,
+        test: impl Fn(&[Vec<Piece<'_>>]) -> Result<bool, Uncomputable>,
+    ) -> Result<bool, Uncomputable> {
+        let passes = |uses_numbers| self.substitute(input, budget, uses_numbers)?.map_or(Ok(false), |segments| test(&segments));
+        let names_account = |piece: &Piece<'_>| matches!(piece, Piece::Variable(key, _) if key.names_account());
+        Ok(passes(false)? || (self.segments.iter().flatten().any(names_account) && passes(true)?))
     }
 
     /// `None` if a variable has neither a value nor a default.
-    fn substitute<'a>(&'a self, input: &Input<'a>, budget: &Budget) -> Result<Option<Vec<Vec<Piece<'a>>>>, Uncomputable> {
+    fn substitute<'a>(
+        &'a self,
+        input: &Input<'a>,
+        budget: &Budget,
+        uses_numbers: bool,
+    ) -> Result<Option<Vec<Vec<Piece<'a>>>>, Uncomputable> {
         let substitute = |piece: &'a Piece<'static>| -> Result<Option<Piece<'a>>, Uncomputable> {
             Ok(match piece {
                 Piece::Text(text) => Some(Piece::Text(Cow::Borrowed(text))),
                 Piece::AnyCharacter => Some(Piece::AnyCharacter),
                 Piece::Variable(key, default) => {
                     let value = key.value(input, budget)?.map(super::key::Value::into_text);
-                    value.or(default.as_deref().map(Cow::Borrowed)).map(Piece::Text)
+                    let numbered =
+                        value.as_deref().filter(|_| uses_numbers && key.names_account()).and_then(spelling::with_account_number);
+                    numbered.map(Cow::Owned).or(value).or(default.as_deref().map(Cow::Borrowed)).map(Piece::Text)
                 }
             })
         };

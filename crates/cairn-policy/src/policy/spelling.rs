@@ -4,6 +4,8 @@
 
 use std::borrow::Cow;
 
+use cairn_types::AccountId;
+
 use super::key::{COPY_SOURCE, KMS_KEY, RETAIN_UNTIL, Value, parse_time};
 
 /// Normalizes a value of the header with this lower-case name.
@@ -48,4 +50,10 @@ fn grantees(list: &str) -> String {
 pub(super) fn without_version(source: &str) -> Option<&str> {
     let (object, version) = source.rsplit_once("?versionId=")?;
     cairn_types::VersionId::parse(version).map(|_| object)
+}
+
+/// Replaces a canonical ID, alone or in an ARN, with the account's number.
+pub(super) fn with_account_number(text: &str) -> Option<String> {
+    let id = text.split(':').nth(4).unwrap_or(text);
+    AccountId::parse(id).map(|account| text.replacen(id, &account.number().to_string(), 1))
 }

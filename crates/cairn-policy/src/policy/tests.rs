@@ -229,6 +229,31 @@ fn matches_principals() {
 }
 
 #[test]
+fn conditions_and_variables_take_the_canonical_id_or_the_number() {
+    for spell in [|id: cairn_types::AccountId| id.to_string(), |id: cairn_types::AccountId| id.number().to_string()] {
+        let (own, other) = (spell(GUEST), spell(crate::testing::OWNER));
+        for (operator, key, value, expected) in [
+            ("StringEquals", "aws:PrincipalAccount", own.clone(), true),
+            ("StringEquals", "aws:PrincipalAccount", other.clone(), false),
+            ("StringNotEquals", "aws:PrincipalAccount", own.clone(), false),
+            ("ForAllValues:StringEquals", "s3:ResourceAccount", other.clone(), true),
+            ("ForAnyValue:StringNotEquals", "aws:ResourceAccount", other.clone(), false),
+            ("ArnLike", "aws:PrincipalArn", format!("arn:aws:iam::{own}:user/*"), true),
+            ("ArnNotEquals", "aws:PrincipalArn", format!("arn:aws:iam::{own}:user/KEY"), false),
+        ] {
+            let policy = statement("Allow", "*", &json!({operator: {key: value}}));
+            assert_eq!(guest().with_policy(&policy).allows(GetObject, "k"), expected, "{policy}");
+        }
+        let case = guest().with_policy(&changed(&json!({"Resource": "arn:aws:s3:::assets/${aws:PrincipalAccount}/*"})));
+        assert_eq!([own, other].map(|account| case.allows(GetObject, &format!("{account}/k"))), [true, false]);
+    }
+    let by_name = guest().with_policy(&changed(&json!({"Principal": {"AWS": "111122223333"}})));
+    let request = by_name.request(GetObject, "k");
+    let named = KeyFacts { account_name: "111122223333", ..*request.identity.key().unwrap() };
+    assert!(!decide(&request).is_allowed() && decide(&Request { identity: crate::Identity::Key(named), ..request }).is_allowed());
+}
+
+#[test]
 fn evaluates_conditions() {
     let pairs = |pairs: &[(&str, &str)]| pairs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
     let mut case = guest();
