@@ -264,7 +264,7 @@ pub async fn create_account(store: &Store, request: NewAccount) -> ApiResult<Acc
     Ok(account(made, tenant.name.to_string()))
 }
 
-/// `DELETE /v1/accounts/{id}`.
+/// `DELETE /v1/accounts/{id}`. It also takes the account's number.
 pub async fn delete_account(store: &Store, id: &str) -> ApiResult<Empty> {
     let parsed = match (AccountId::parse(id), AccountNumber::parse(id)) {
         (Some(id), _) => id,

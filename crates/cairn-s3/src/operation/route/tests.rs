@@ -7,8 +7,11 @@ const PAGE: &str = include_str!("../../../../../docs/reference/s3-compatibility.
 
 /// Extracts the operation names from a section of the page.
 fn names(text: &str) -> Vec<&str> {
-    let is_name =
-        |word: &&str| word.len() > 6 && word.starts_with(|first: char| first.is_ascii_uppercase()) && !word.contains(['_', ' ']);
+    let is_name = |word: &&str| {
+        (word.len() > 8 || word.starts_with("Get"))
+            && word.starts_with(|first: char| first.is_ascii_uppercase())
+            && !word.contains(['_', ' '])
+    };
     text.split('`').skip(1).step_by(2).filter(is_name).collect()
 }
 
