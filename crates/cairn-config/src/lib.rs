@@ -5,6 +5,7 @@
 
 pub mod file;
 pub mod manual;
+pub mod suggest;
 pub mod tls;
 pub mod value;
 

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use cairn_config::suggest::{did_you_mean, nearest};
 use toml::de::{DeTable, DeValue};
 
 use super::read::{ParseError, Value, entries, error_at, path, scalar, string, strings};
-use super::suggest::{did_you_mean, nearest};
 
 /// One table. Each field is the option of the same name for the first database, and `None` inherits its value.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use cairn_config::suggest::{did_you_mean, nearest};
 use cairn_s3::sts::IssuerConfig;
 use toml::de::{DeTable, DeValue};
 
 use super::read::{ParseError, Value, entries, error_at, path, string};
-use super::suggest::{did_you_mean, nearest};
 use crate::oidc::DEFAULT_AUDIENCE;
 
 const KEYS: [&str; 6] = ["issuer", "audience", "ca_file", "token_file", "jwks_url", "jwks_file"];

@@ -9,7 +9,6 @@ mod issuers;
 pub(crate) mod read;
 mod renamed;
 mod setting;
-mod suggest;
 mod variables;
 mod zones;
 

@@ -8,13 +8,13 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use cairn_config::suggest::{did_you_mean, nearest};
 use clap::{Arg, Args};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::renamed::RENAMED;
 use super::setting::Setting;
-use super::suggest::{did_you_mean, nearest};
 use super::{DatabaseSettings, ZoneSettings, databases, issuers, zones};
 use crate::cli::ServeOptions;
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
+use cairn_config::suggest::{did_you_mean, nearest};
+
 use super::renamed::{RENAMED, Renamed};
-use super::suggest::{did_you_mean, nearest};
 
 const PREFIX: &str = "CAIRN_";
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use cairn_config::suggest::{did_you_mean, nearest};
 use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
 use toml::de::{DeTable, DeValue};
 
 use super::read::{ParseError, Value, entries, error_at, path, scalar, string, strings};
-use super::suggest::{did_you_mean, nearest};
 
 /// One `[[zones]]` table.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Spelling suggestions for unknown keys and variables.
+//! Spelling suggestions for unknown keys, variables and elements.
 
 /// Returns the closest of `names` if at most a third of its characters differ, ignoring case. A transposition counts as one.
 pub fn nearest<'a>(given: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
