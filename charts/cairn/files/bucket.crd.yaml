@@ -99,6 +99,11 @@ spec:
                   type: object
                 maxItems: 16
                 type: array
+              defaultUser:
+                description: |-
+                  `false` leaves only the keys of `users`: it revokes the default user's read-write key, and deletes the Secrets
+                  `BUCKET-credentials` and `bucket-BUCKET`. Defaults to `true`.
+                type: boolean
               deletionPolicy:
                 description: What happens to a bucket when its resource is deleted.
                 enum:
@@ -332,6 +337,8 @@ spec:
               rule: "!has(self.locking) || !self.locking || !has(self.versioning) || self.versioning"
             - message: locking cannot be changed after the bucket is created
               rule: (has(oldSelf.locking) && oldSelf.locking) == (has(self.locking) && self.locking)
+            - message: "defaultUser: false requires at least one entry in users"
+              rule: "!has(self.defaultUser) || self.defaultUser || (has(self.users) && size(self.users) > 0)"
           status:
             description: The observed state of the bucket.
             nullable: true

@@ -132,7 +132,10 @@ impl Resource for Bucket {
     validation = Rule::new("!has(self.locking) || !self.locking || !has(self.versioning) || self.versioning")
         .message("locking requires versioning: omit versioning or set it to true"),
     validation = Rule::new("(has(oldSelf.locking) && oldSelf.locking) == (has(self.locking) && self.locking)")
-        .message("locking cannot be changed after the bucket is created")
+        .message("locking cannot be changed after the bucket is created"),
+    // The operator needs a key to probe the bucket, and to recognize a bucket that an earlier resource left behind.
+    validation = Rule::new("!has(self.defaultUser) || self.defaultUser || (has(self.users) && size(self.users) > 0)")
+        .message("defaultUser: false requires at least one entry in users")
 )]
 pub struct BucketSpec {
     /// `true` enables versioning. `false` suspends it and keeps existing versions. If unset, the bucket's setting stays as it is,
@@ -143,6 +146,10 @@ pub struct BucketSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub users: BTreeMap<String, User>,
+    /// `false` leaves only the keys of `users`: it revokes the default user's read-write key, and deletes the Secrets
+    /// `BUCKET-credentials` and `bucket-BUCKET`. Defaults to `true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_user: Option<bool>,
     /// What happens to the bucket when this resource is deleted: `Delete` (the default) or `Retain`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_policy: Option<DeletionPolicy>,
@@ -182,6 +189,12 @@ pub struct BucketSpec {
 }
 
 impl BucketSpec {
+    /// Whether the default user gets a key and Secrets.
+    #[must_use]
+    pub fn has_default_user(&self) -> bool {
+        self.default_user.unwrap_or(true)
+    }
+
     /// Whether versioning must be enabled or suspended. `None` leaves it as it is.
     #[must_use]
     pub fn wanted_versioning(&self) -> Option<bool> {

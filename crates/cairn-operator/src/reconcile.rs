@@ -262,9 +262,15 @@ impl Operator {
                     Some(refusal) => ConditionUpdate::new(STALLED, true, refusal.reason, &refusal.message),
                     None => ConditionUpdate::new(STALLED, false, "Available", ""),
                 };
+                let remark = if bucket.spec.has_default_user() { "" } else { "; the default user is turned off" };
                 let mut updates = vec![
                     ConditionUpdate::new(READY, true, "Available", "a request with the key in the Secret succeeded"),
-                    ConditionUpdate::new(CREDENTIALS_READY, true, "Issued", "every user has a Secret with a key"),
+                    ConditionUpdate::new(
+                        CREDENTIALS_READY,
+                        true,
+                        "Issued",
+                        format!("every user has a Secret with a key{remark}"),
+                    ),
                     stalled,
                     status::quota_condition(&found),
                     copies,
@@ -575,7 +581,8 @@ impl<'a> Reconcile<'a> {
     /// Returns the valid users, and a failure if any name is invalid.
     fn users(&self) -> (Users<'_>, Option<Failure>) {
         let mut problem = None;
-        let mut users = Users::from([(None, Permissions::new(false, None))]);
+        let mut users = Users::new();
+        users.extend(self.bucket.spec.has_default_user().then(|| (None, Permissions::new(false, None))));
         for (user, settings) in &self.bucket.spec.users {
             let is_name = user.len() <= USER_LENGTH_MAX
                 && user.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')

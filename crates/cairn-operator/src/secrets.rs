@@ -202,8 +202,9 @@ pub fn cosi_name(bucket: &str) -> String {
 /// Whether the Bucket needs a Secret of this name to become ready.
 pub(crate) fn is_primary_name(bucket: &Bucket, name: &str) -> bool {
     let bucket_name = bucket.name_any();
-    let mut users = bucket.spec.users.keys().map(|user| Some(user.as_str())).chain([None]);
-    name == cosi_name(&bucket_name) || users.any(|user| name == credentials_name(&bucket_name, user))
+    let is_of_default_user = name == cosi_name(&bucket_name) || name == credentials_name(&bucket_name, None);
+    is_of_default_user && bucket.spec.has_default_user()
+        || bucket.spec.users.keys().any(|user| name == credentials_name(&bucket_name, Some(user)))
 }
 
 /// Builds a Secret that the Bucket owns.

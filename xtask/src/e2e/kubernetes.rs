@@ -27,7 +27,7 @@ use crate::process::{Running, Streams, capture};
 use crate::steps::{Context, Counts};
 use crate::{clock, http, ports};
 
-/// Limits the suite to these comma-separated groups, which need no earlier scenario: `configuration`, `identity`, `manifests`.
+/// Limits the suite to these comma-separated groups, which need no earlier scenario: `configuration`, `cozystack`, `identity`, `manifests`.
 const ONLY: &str = "CAIRN_KUBERNETES_ONLY";
 
 /// How many Buckets are applied at once.
@@ -56,9 +56,10 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     if let Ok(only) = std::env::var(ONLY) {
         return only.split(',').try_for_each(|group| match group {
             "configuration" => configuration::scenarios(&mut fixture, suite),
+            "cozystack" => cozystack::scenarios(&fixture, suite),
             "identity" => identity::scenarios(&fixture, suite),
             "manifests" => manifests::scenarios(&fixture, suite),
-            _ => anyhow::bail!("{ONLY}: unknown group {group:?}; expected configuration, identity or manifests"),
+            _ => anyhow::bail!("{ONLY}: unknown group {group:?}; expected configuration, cozystack, identity or manifests"),
         });
     }
     let silent = faults::SilentApiServer::start(&fixture, suite)?;

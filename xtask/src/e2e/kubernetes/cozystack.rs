@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use super::super::Suite;
-use super::fixture::{Fixture, READY, bucket, condition, decode};
+use super::fixture::{Fixture, READY, bucket, condition, decode, message};
 use super::manifests::expect;
 
 const NAMESPACE: &str = "cozy";
@@ -12,6 +12,7 @@ const NAMESPACE: &str = "cozy";
 /// Runs every scenario.
 pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("each user's Cozystack Secrets hold its key and are removed with it", |suite| lifetime(fixture, suite))?;
+    suite.check("defaultUser: false leaves only the keys of the listed users", |suite| without_default_user(fixture, suite))?;
     suite.check("a collision of Cozystack Secret names leaves every Bucket ready", |suite| collisions(fixture, suite))
 }
 
@@ -69,6 +70,48 @@ fn lifetime(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> 
     ensure!(!names.contains("reader") && names.contains("bucket-photos-writer"), "{names}");
     fixture.shell(suite, &format!("kubectl --namespace {NAMESPACE} delete buckets.apps.cozystack.io photos --timeout=60s"))?;
     Fixture::until("the Bucket's Secrets are gone", || Ok(secret_names(fixture, suite)?.is_empty()))
+}
+
+fn without_default_user(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    const NAMESPACE: &str = "read-only";
+    fixture.shell(suite, &format!("kubectl create namespace {NAMESPACE}"))?;
+    let apply = |suite: &mut Suite<'_, '_>, has_default_user: bool| {
+        let spec = json!({ "users": { "reader": { "readonly": true } }, "defaultUser": has_default_user });
+        fixture.apply(suite, NAMESPACE, &bucket("reports", &spec))?;
+        fixture.shell(suite, &format!("{READY}/reports --namespace {NAMESPACE}"))
+    };
+    apply(suite, false)?;
+    let names = fixture.shell(suite, &format!("kubectl --namespace {NAMESPACE} get secrets --output name"))?;
+    ensure!(names.lines().count() == 3 && names.lines().all(|name| name.contains("-reader")), "{names}");
+    let keys = fixture.shell(suite, "cairn admin --data data --output json key list")?;
+    ensure!(keys.matches(&format!("Kubernetes {NAMESPACE}/reports ")).count() == 1, "{keys}");
+    let found = fixture.get(suite, NAMESPACE, "buckets.apps.cozystack.io reports")?;
+    ensure!(message(&found, "CredentialsReady").contains("default user is turned off"), "{found}");
+
+    apply(suite, true)?;
+    let rotated = fixture.key(suite, NAMESPACE, "reports-credentials")?;
+    suite.output(&mut fixture.aws(suite, &rotated, "s3api put-object --bucket reports --key report"))?;
+    let rotate = "annotate buckets.apps.cozystack.io/reports apps.cozystack.io/rotate-credentials=1";
+    fixture.shell(suite, &format!("kubectl --namespace {NAMESPACE} {rotate}"))?;
+    Fixture::until("the key is rotated", || Ok(fixture.key(suite, NAMESPACE, "reports-credentials")?.id != rotated.id))?;
+    let current = fixture.key(suite, NAMESPACE, "reports-credentials")?;
+
+    // A key that was rotated out is still valid, so it must be revoked too.
+    apply(suite, false)?;
+    for key in [&rotated, &current] {
+        Fixture::until("the key is revoked", || Ok(!fixture.aws(suite, key, "s3 ls s3://reports").output()?.status.success()))?;
+    }
+    for name in ["reports-credentials", "bucket-reports"] {
+        ensure!(fixture.get(suite, NAMESPACE, &format!("secret {name}")).is_err(), "the Secret {name} remains");
+    }
+    let reader = fixture.key(suite, NAMESPACE, "reports-reader-credentials")?;
+    ensure!(suite.output(&mut fixture.aws(suite, &reader, "s3 ls s3://reports"))?.contains("report"), "the object is gone");
+
+    std::fs::write(suite.scratch.join("resource.json"), bucket("no-user", &json!({ "defaultUser": false })).to_string())?;
+    suite.fails_with(&mut fixture.command(suite, "kubectl apply -f resource.json"), "at least one entry in users")?;
+    fixture
+        .shell(suite, &format!("kubectl --namespace {NAMESPACE} delete buckets.apps.cozystack.io reports --timeout=60s"))
+        .map(drop)
 }
 
 fn collisions(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
