@@ -1,7 +1,7 @@
 //! The format of a token file, and the minimum strength of a token.
 //!
-//! Each line holds a token, or a name and a token separated by white space. Blank lines and lines that start with `#` are
-//! ignored. A file can hold several tokens, so that one can be rotated without downtime.
+//! Each line holds a token, or a name and a token separated by white space. Blank lines are ignored. A comment starts with a
+//! `#` at the start of a line or after white space. A file can hold several tokens, so that one can be rotated without downtime.
 
 use std::collections::BTreeSet;
 
@@ -36,6 +36,8 @@ pub fn parse(text: &str) -> Result<Vec<Token>, String> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+        let comment = line.match_indices('#').map(|(at, _)| &line[..at]).find(|start| start.ends_with(char::is_whitespace));
+        let line = comment.map_or(line, str::trim_end);
         if tokens.len() == TOKENS_MAX {
             return Err(wrong(&format!("there are more than {TOKENS_MAX} tokens")));
         }
@@ -122,6 +124,14 @@ mod tests {
         let tokens = parse(&text).unwrap();
         let read: Vec<_> = tokens.iter().map(|token| (token.name.as_deref(), token.secret.as_str())).collect();
         assert_eq!(read, [(Some("operator"), HEX), (None, BASE64)]);
+    }
+
+    #[test]
+    fn a_comment_may_follow_a_token() {
+        let tokens = parse(&format!("{HEX} # for CI\noperator {BASE64}\t#until May # or June")).unwrap();
+        let read: Vec<_> = tokens.iter().map(|token| (token.name.as_deref(), token.secret.as_str())).collect();
+        assert_eq!(read, [(None, HEX), (Some("operator"), BASE64)]);
+        assert!(parse(&format!("{HEX}#{HEX}")).is_err(), "a token is never shortened");
     }
 
     #[test]

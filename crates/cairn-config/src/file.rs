@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -75,6 +76,11 @@ pub fn read_text(path: &Path, bytes_max: u64) -> Result<Zeroizing<String>, FileE
     with_path(path, || decode(&read_bounded(File::open(path)?, bytes_max)?))
 }
 
+/// Like [`read_text`], for standard input.
+pub fn read_standard_input(bytes_max: u64) -> Result<Zeroizing<String>, FileError> {
+    with_path(Path::new("standard input"), || decode(&read_bounded(io::stdin().as_fd().try_clone_to_owned()?.into(), bytes_max)?))
+}
+
 /// Reads a text file that other users can neither read nor change. Line numbers are preserved.
 pub fn read_secret(path: &Path, kind: Kind) -> Result<Zeroizing<String>, FileError> {
     with_path(path, || {
@@ -96,10 +102,24 @@ pub fn read_secret(path: &Path, kind: Kind) -> Result<Zeroizing<String>, FileErr
 }
 
 /// Reads one key or password from a secret file or a pipe: the first line that is not blank, without surrounding white space.
+///
+/// A password can contain any character, so comments can only go on later lines.
 pub fn read_secret_line(path: &Path) -> Result<Zeroizing<String>, FileError> {
     let text = read_secret(path, Kind::OrPipe)?;
     let line = text.lines().map(str::trim).find(|line| !line.is_empty());
     with_path(path, || Ok(Zeroizing::new(line.ok_or(Cause::Empty)?.to_owned())))
+}
+
+/// Returns a line without the comment at its end, which starts with a `#` after white space.
+pub fn before_comment(line: &str) -> &str {
+    let start = line.match_indices('#').map(|(at, _)| &line[..at]).find(|start| start.ends_with(char::is_whitespace));
+    start.unwrap_or(line).trim_end()
+}
+
+/// Returns the values of a file of keys or tokens, with their line numbers. It skips blank lines and comments.
+pub fn values(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let lines = text.lines().map(|line| line.trim_matches(|c: char| c.is_whitespace() || c == BYTE_ORDER_MARK));
+    (1..).zip(lines.map(before_comment)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 
 /// Reads a PEM file and normalizes it for a strict parser.
@@ -134,7 +154,7 @@ fn read_bounded(file: File, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>, Cause>
 }
 
 /// Decodes UTF-8 or UTF-16. Without a byte order mark, UTF-16 is recognized by the zero byte of its first character.
-fn decode(bytes: &[u8]) -> Result<Zeroizing<String>, Cause> {
+pub fn decode(bytes: &[u8]) -> Result<Zeroizing<String>, Cause> {
     let code_unit: Option<fn([u8; 2]) -> u16> = match bytes {
         [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => Some(u16::from_le_bytes),
         [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => Some(u16::from_be_bytes),

@@ -133,8 +133,9 @@ async fn by_key(visit: &Visit) -> Outcome<(Owner, Vec<u8>)> {
 }
 
 async fn by_token(visit: &Visit) -> Outcome<(Owner, Vec<u8>)> {
-    // A line that was pasted from the token file starts with the token's name.
-    let sent = visit.fields.required("token")?.split_whitespace().next_back().unwrap_or_default();
+    // A line that was pasted from the token file starts with the token's name, and can end with a comment.
+    let sent =
+        cairn_config::file::before_comment(visit.fields.required("token")?).split_whitespace().next_back().unwrap_or_default();
     let found = visit.console.tokens().await?.and_then(|tokens| {
         let name = tokens.find(sent.as_bytes())?;
         Some((Owner::Token(name.to_owned()), tokens.hash_of(name)?.to_vec()))

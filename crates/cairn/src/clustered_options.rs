@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_catalog::Limits;
 use cairn_catalog::postgres::{ConnectionString, EtcdUser, Patroni, PatroniSettings, PostgresSettings, Replication, TlsSettings};
-use cairn_config::file::{Kind, read_pem, read_secret, read_secret_line};
+use cairn_config::file::{Kind, read_pem, read_secret, read_secret_line, values};
 use cairn_config::tls;
 use cairn_engines::ServeError;
 use cairn_engines::clustered::settings::{ClusteredSettings, ClusteredZone, Database};
@@ -55,17 +55,20 @@ pub fn settings(options: &ServeOptions, limits: Limits) -> Result<Option<Cluster
 }
 
 fn secret(purpose: &str, file: &Path) -> Result<Zeroizing<String>, ServeError> {
-    read_secret_line(file).map_err(|error| ServeError(format!("{purpose} {error}")))
+    let secret = read_secret_line(file).map_err(|error| ServeError(format!("{purpose} {error}")))?;
+    if secret.starts_with("# ") {
+        tracing::warn!(file = %file.display(), "the first line looks like a comment, but is used as {purpose}; move comments below the secret");
+    }
+    Ok(secret)
 }
 
 /// Reads one key per line. Later lines that are not keys were always ignored, so they only cause a warning.
 fn master_keys(file: &Path) -> Result<KeyRing, ServeError> {
     let text = read_secret(file, Kind::OrPipe).map_err(|error| ServeError(format!("the master key {error}")))?;
-    let lines = text.lines().map(|line| line.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}'));
-    let mut lines = (1..).zip(lines).filter(|(_, line): &(u32, &str)| !line.is_empty());
+    let mut lines = values(&text);
     let (_, first) = lines.next().ok_or_else(|| ServeError(format!("the master key {} is empty", file.display())))?;
     let mut ring = KeyRing::new(master_key(first, file)?);
-    for (line, text) in lines.filter(|(_, line)| !line.starts_with('#')) {
+    for (line, text) in lines {
         if let Ok(key) = master_key(text, file) {
             ring = ring.with_key(key);
         } else {
@@ -80,7 +83,7 @@ fn master_key(text: &str, file: &Path) -> Result<MasterKey, ServeError> {
     let mut key = Zeroizing::new([0; MASTER_KEY_LENGTH]);
     if hex::decode_to_slice(text.as_bytes(), key.as_mut_slice()).is_err() {
         return Err(ServeError(format!(
-            "the master key {} is invalid: it must be 64 hexadecimal digits, and its first line has {} characters. If the store \
+            "the master key {} is invalid: it must be 64 hexadecimal digits, and its first key has {} characters. If the store \
              already exists, restore its original key, because no other key can decrypt it. Only for a new store, generate one \
              key for all gateways: (umask 077; openssl rand -hex 32 > FILE)",
             file.display(),
@@ -284,6 +287,9 @@ mod tests {
         assert_eq!(*master_keys(&file).unwrap().current().expose(), [15; 32]);
         write(&format!("{0}\r\n\r\n# added in May\r\nnote\r\n\u{feff}{1} \r\n{0}", "0f".repeat(32), "1E".repeat(32)));
         assert_eq!(master_keys(&file).unwrap().ids().count(), 2);
+        write(&format!("# production\n\n{} # until May\n{}\t#new\n#{}", "0f".repeat(32), "1e".repeat(32), "2d".repeat(32)));
+        let ring = master_keys(&file).unwrap();
+        assert_eq!((*ring.current().expose(), ring.ids().count()), ([15; 32], 2));
         for wrong in ["0f".repeat(31), "0g".repeat(32), "é".repeat(32), "0f".repeat(33)] {
             write(&wrong);
             let message = master_keys(&file).unwrap_err().0;

@@ -140,7 +140,8 @@ impl KeySource {
         let server = Server::tcp(origin, tls.map_err(|error| error.to_string())?.map(Arc::new));
         let mut authorization = None;
         if let Some(path) = &self.token_file {
-            let value = HeaderValue::from_str(&format!("Bearer {}", read(path)?.trim()));
+            let token = file::values(&read(path)?).map(|(_, line)| line).collect::<Vec<_>>().join("\n");
+            let value = HeaderValue::from_str(&format!("Bearer {token}"));
             authorization
                 .insert(value.map_err(|_| format!("{} must hold a token on one line", path.display()))?)
                 .set_sensitive(true);
