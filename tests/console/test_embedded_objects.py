@@ -1,5 +1,6 @@
 """What the holder of a key does with buckets and objects. S3 confirms each result."""
 
+import json
 import random
 import unittest
 from pathlib import Path
@@ -153,6 +154,10 @@ class Objects(BrowserTest):
         self.click("Save policy", confirm=True)
         self.sees("line 2")
         self.check_page("access")
+        exported = s3.get_bucket_policy(Bucket="website")["Policy"].replace("\n", "")
+        self.fill({"Bucket policy": json.dumps({"Policy": exported})})
+        self.save("Save policy", confirm=True)
+        self.assertEqual(exported, s3.get_bucket_policy(Bucket="website")["Policy"])
         self.save("Unpublish", confirm=True)
         self.assertEqual(403, fetch(base + "img/a").status)
 
@@ -181,6 +186,14 @@ class Objects(BrowserTest):
         self.save("Add")
         self.assertEqual(["https://app.example.org"], s3.get_bucket_cors(Bucket="website")["CORSRules"][0]["AllowedOrigins"])
         self.check_page("cors")
+        self.page.get_by_text("Edit as XML").click()
+        rules = [{"AllowedMethods": ["PUT"], "AllowedOrigins": ["https://pasted.example"], "ExposeHeaders": ["ETag"]}]
+        self.fill({"XML document": json.dumps(rules).replace("ExposeHeaders", "ExposedHeaders")})
+        self.click("Save rules", confirm=True)
+        self.sees("Did you mean ExposeHeaders?")
+        self.fill({"XML document": json.dumps(rules, indent=4)})
+        self.save("Save rules", confirm=True)
+        self.assertEqual(rules, s3.get_bucket_cors(Bucket="website")["CORSRules"])
         s3.delete_bucket_cors(Bucket="website")
         self.click("Remove", confirm=True)
         self.sees("has changed since this page was loaded")

@@ -83,7 +83,7 @@ impl std::ops::AddAssign for LifecycleCounts {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PreviewLifecycle {
-    /// A `LifecycleConfiguration` document in S3's XML. Defaults to the bucket's own rules.
+    /// The rules in S3's XML, or in the JSON of the AWS CLI or mc. Defaults to the bucket's own rules.
     pub configuration: Option<String>,
     /// The `next` value of the previous response.
     pub after: Option<String>,

@@ -30,7 +30,7 @@ pub struct PublicPrefixes {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetBucketConfig {
-    /// The XML document that the S3 API takes, such as a `CORSConfiguration`.
+    /// The XML document that the S3 API takes, or the JSON that the AWS CLI, the AWS console or mc exports.
     pub document: String,
 }
 

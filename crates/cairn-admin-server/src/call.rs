@@ -13,7 +13,7 @@ use aide::{OperationInput, OperationOutput};
 use axum::extract::{FromRequest, FromRequestParts, RawPathParams, Request};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use cairn_admin_api::{FailureCode, encode};
+use cairn_admin_api::{FailureCode, PreviewLifecycle, SetBucketConfig, encode};
 use http::{Method, StatusCode};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -47,6 +47,11 @@ fn has_body<B: 'static>() -> bool {
     TypeId::of::<B>() != TypeId::of::<()>()
 }
 
+fn body_bytes_max<B: 'static>() -> usize {
+    let has_document = [TypeId::of::<SetBucketConfig>(), TypeId::of::<PreviewLifecycle>()].contains(&TypeId::of::<B>());
+    if has_document { connections::DOCUMENT_BODY_BYTES_MAX } else { connections::BODY_BYTES_MAX }
+}
+
 impl<P: Input, Q: Input, B: Input> FromRequest<()> for Call<P, Q, B> {
     type Rejection = ApiError;
 
@@ -66,9 +71,16 @@ impl<P: Input, Q: Input, B: Input> FromRequest<()> for Call<P, Q, B> {
             captured.iter().map(|(name, value)| (name.to_owned(), if value == EMPTY_SEGMENT { "" } else { value }.into()));
         let path = parameters(captured.collect())?;
         let query = parameters(parse_query(parts.uri.query().unwrap_or_default())?)?;
-        let body = if has_body::<B>() { connections::read_body(body).await? } else { Bytes::from_static(b"null") };
+        let body = if has_body::<B>() {
+            connections::read_body(body, body_bytes_max::<B>()).await?
+        } else {
+            Bytes::from_static(b"null")
+        };
+        // `curl --data-binary @FILE` sends a file as it was saved.
+        let body =
+            cairn_config::file::decode(&body).map_err(|cause| ApiError::invalid(format!("invalid request body: it {cause}")))?;
         // This message may quote the body, so it goes only to the caller and is never logged.
-        let body = serde_json::from_slice(&body).map_err(|error| ApiError::invalid(format!("invalid request body: {error}")))?;
+        let body = serde_json::from_str(&body).map_err(|error| ApiError::invalid(format!("invalid request body: {error}")))?;
         Ok(Self { admin, caller, path, query, body })
     }
 }

@@ -29,6 +29,8 @@ const HEADER_BYTES_MAX: usize = 16 << 10;
 const HEADERS_MAX: usize = 64;
 /// The size limit of a request body.
 pub const BODY_BYTES_MAX: usize = 64 << 10;
+/// The same for a body with a bucket configuration. It fits 1,000 lifecycle rules in indented JSON.
+pub(crate) const DOCUMENT_BODY_BYTES_MAX: usize = 2 << 20;
 /// The deadline for a request's headers. It is also the idle timeout.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The deadline for a request's body.
@@ -141,11 +143,11 @@ pub async fn serve<Handler, Responding>(
 }
 
 /// Reads a request body within the size and time limits.
-pub(crate) async fn read_body(body: Body) -> Result<Bytes, ApiError> {
-    match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await {
+pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
+    match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            Err(ApiError::new(FailureCode::TooLarge, format!("the request body must be at most {BODY_BYTES_MAX} bytes")))
+            Err(ApiError::new(FailureCode::TooLarge, format!("the request body must be at most {bytes_max} bytes")))
         }
         Ok(Err(error)) => Err(ApiError::invalid(format!("the request could not be read: {error}"))),
         Err(_) => Err(ApiError::invalid("the request took too long to arrive")),

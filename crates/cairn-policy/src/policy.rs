@@ -2,6 +2,7 @@
 
 mod actions;
 mod condition;
+mod export;
 mod json;
 mod key;
 mod parse;
@@ -19,6 +20,7 @@ use cairn_types::StoreFormat;
 use cairn_types::records::{BucketConfigChange, Kind, PolicyRecord};
 
 use self::condition::{Audience, Condition};
+pub use self::export::{exported_policy, parse_json};
 use self::principal::Principal;
 use self::resource::Resource;
 use self::text::{Budget, Text};

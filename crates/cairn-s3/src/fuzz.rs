@@ -93,6 +93,11 @@ pub fn fuzz_xml_bodies(data: &[u8]) {
         assert!((1..=RetentionPeriod::DAYS_MAX).contains(&default.period.days()));
     }
     let _ = parse_versioning(data);
+    for kind in crate::operation::ConfigDocument::ALL {
+        if let Ok(imported) = crate::xml::import::Imported::read(&kind.schema, &String::from_utf8_lossy(data)) {
+            let _ = (kind.parse)(&imported);
+        }
+    }
     let _ = crate::operation::parse_encryption(data);
     if let Ok(lifecycle) = crate::operation::parse_lifecycle(data) {
         let written = crate::operation::write_lifecycle(&lifecycle).finish();

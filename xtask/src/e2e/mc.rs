@@ -96,6 +96,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let mut none = page.shell(suite, "mc ilm rule export cairn/archive");
         suite.fails_with(&mut none, "does not exist")
     })?;
+    suite.check("exports configurations that `cairn admin` imports", |suite| exports(suite, &page))?;
     suite.check("removes everything, and the bucket", |suite| {
         let mut refused = page.shell(suite, "mc rb cairn/archive");
         suite.fails_with(&mut refused, "not empty")?;
@@ -168,6 +169,36 @@ fn versions(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<()> {
         page.run(suite, "remove versions")?;
         expect_no_output(&page.run(suite, "list versions")?)
     })
+}
+
+/// Copies each configuration that mc can export to a second bucket, and compares what mc exports from there.
+fn exports(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<()> {
+    let admin = format!("{} admin --data data", suite.context.cairn().display());
+    let rule = "<CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule>";
+    std::fs::write(suite.scratch.join("cors.xml"), format!("<CORSConfiguration>{rule}</CORSConfiguration>"))?;
+    let setup = "mc mb cairn/original cairn/replica
+        mc cors set cairn/original cors.xml
+        mc encrypt set sse-kms archive cairn/original
+        mc ilm rule add --expire-days 30 cairn/original
+        mc ilm rule add --prefix a/ --tags 'k=v&l=w' --size-gt 1KiB --noncurrent-expire-days 7 cairn/original
+        mc ilm rule add --tags k=v --transition-days 30 --transition-tier STANDARD_IA cairn/original";
+    suite.output(&mut page.shell(suite, setup))?;
+    for (kind, export) in [
+        ("lifecycle", "ilm rule export"),
+        ("lifecycle", "ilm rule ls --json"),
+        ("cors", "cors get"),
+        ("cors", "cors get --json"),
+        ("encryption", "encrypt info --json"),
+    ] {
+        let copy = format!(
+            "{admin} bucket config delete replica {kind}; mc {export} cairn/original | {admin} bucket config set replica {kind} -"
+        );
+        suite.output(&mut page.shell(suite, &copy))?;
+        let original = suite.output(&mut page.shell(suite, &format!("mc {export} cairn/original")))?;
+        let replica = suite.output(&mut page.shell(suite, &format!("mc {export} cairn/replica")))?;
+        ensure!(replica == original.replace("original", "replica"), "mc {export}: {original} became {replica}");
+    }
+    suite.output(&mut page.shell(suite, "mc rb cairn/original cairn/replica")).map(drop)
 }
 
 /// Checks that a command printed nothing.

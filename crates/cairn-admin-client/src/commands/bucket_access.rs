@@ -7,7 +7,7 @@ use cairn_admin_api::{
 };
 use clap::{Args, Subcommand};
 
-use super::filters;
+use super::{filters, read_document};
 use crate::output::Output;
 use crate::render::{self, row, table};
 use crate::{Client, ClientResult, encode};
@@ -33,7 +33,7 @@ impl NamedBucket {
 pub struct NamedConfig {
     #[command(flatten)]
     bucket: NamedBucket,
-    /// The kind of configuration, such as cors, website or ownership
+    /// The kind of configuration: cors, encryption, lifecycle, ownership or website
     kind: String,
 }
 
@@ -71,7 +71,7 @@ pub enum BucketAccessCommand {
     /// Deletes the public prefixes and the website configuration. If the bucket has a public policy or ACLs, blocks public access
     /// for it. From a policy that is not public, removes the statements that allow everyone, such as everyone in one network.
     MakePrivate(NamedBucket),
-    /// Get, set or delete a bucket's configuration as S3's XML documents
+    /// Get, set or delete a bucket's configuration
     #[command(subcommand)]
     Config(ConfigCommand),
 }
@@ -79,14 +79,14 @@ pub enum BucketAccessCommand {
 /// The subcommands of `cairn admin bucket config`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum ConfigCommand {
-    /// Print the document
+    /// Print the document in S3's XML
     Get(NamedConfig),
     /// Replace the document
     Set {
         /// The configuration.
         #[command(flatten)]
         config: NamedConfig,
-        /// The file with the XML document
+        /// The file, in S3's XML or as the AWS CLI, the AWS console or mc exports it; - reads standard input
         file: PathBuf,
     },
     /// Delete the document
@@ -94,8 +94,6 @@ pub enum ConfigCommand {
 }
 
 const PREFIXES: &str = "/public-prefixes";
-/// The admin API's limit on a request body.
-const DOCUMENT_BYTES_MAX: u64 = 64 << 10;
 
 pub(super) async fn run(client: &Client, output: Output, command: BucketAccessCommand) -> ClientResult<()> {
     match command {
@@ -150,9 +148,7 @@ async fn configure(client: &Client, output: Output, command: ConfigCommand) -> C
         ConfigCommand::Get(config) => (client.get(&path(&config)).await?, config),
         ConfigCommand::Delete(config) => (client.delete(&path(&config)).await?, config),
         ConfigCommand::Set { config, file } => {
-            let document = cairn_config::file::read_text(&file, DOCUMENT_BYTES_MAX)
-                .map_err(|error| Failure { code: FailureCode::Invalid, message: error.to_string() })?;
-            (client.post(&path(&config), &SetBucketConfig { document: document.to_string() }).await?, config)
+            (client.post(&path(&config), &SetBucketConfig { document: read_document(&file)? }).await?, config)
         }
     };
     output.result(&found, || match &found.document {

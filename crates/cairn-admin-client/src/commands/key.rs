@@ -7,16 +7,16 @@ use std::path::PathBuf;
 use cairn_admin_api::{
     Access, CreatedKey, Credentials, Empty, Failure, FailureCode, Grant, Key, KeyScope, List, NewKey, Scope, Secret,
 };
+use cairn_config::file::{Cause, before_comment, decode};
 use clap::{ArgGroup, Args, Subcommand};
+use zeroize::Zeroizing;
 
-use super::filters;
+use super::{filters, read_document};
 use crate::output::Output;
 use crate::{Client, ClientResult, encode, render};
 
 /// The size limit of a secret on standard input.
 const SECRET_BYTES_MAX: u64 = 4096;
-/// The size limit of a policy file. The gateway applies the limit of policies; UTF-16 takes twice the space.
-const POLICY_FILE_BYTES_MAX: u64 = 48 << 10;
 
 /// The subcommands of `cairn admin key`.
 #[derive(Debug, Clone, Subcommand)]
@@ -133,19 +133,29 @@ impl fmt::Debug for SecretArgument {
 }
 
 impl SecretArgument {
-    /// Returns the argument, or the first line of `input` if the argument is `-`.
+    /// Returns the argument, or for `-` the first line of `input` that is neither blank nor a comment.
     fn read(self, input: impl Read) -> ClientResult<Secret> {
         if self.0 != "-" {
             return Ok(Secret(self.0));
         }
-        let mut line = String::new();
-        let read = io::BufReader::new(input.take(SECRET_BYTES_MAX)).read_line(&mut line);
-        read.map_err(|error| invalid(&format!("the secret could not be read from standard input: {error}")))?;
-        let secret = line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
-        if secret.is_empty() {
-            return Err(invalid("there is no secret on standard input"));
+        let unreadable = |cause: Cause| invalid(&format!("the secret on standard input {cause}"));
+        let (mut input, mut bytes) = (io::BufReader::new(input.take(SECRET_BYTES_MAX)), Zeroizing::new(Vec::new()));
+        // A terminal sends no end of file after the secret, so this reads one line at a time.
+        loop {
+            let is_end = input.read_until(b'\n', &mut bytes).map_err(|error| unreadable(error.into()))? == 0;
+            let text = match decode(&bytes) {
+                // A line of UTF-16 can end in the middle of a character.
+                Err(_) if !is_end => continue,
+                text => text.map_err(unreadable)?,
+            };
+            // A secret can start with `#`, but has no white space.
+            let is_comment = |line: &str| line == "#" || line.starts_with('#') && line.contains(char::is_whitespace);
+            match text.lines().map(str::trim).find(|line| !line.is_empty() && !is_comment(line)) {
+                Some(line) => return Ok(Secret(before_comment(line).to_owned())),
+                None if is_end => return Err(invalid("there is no secret on standard input")),
+                None => {}
+            }
         }
-        Ok(Secret(secret.to_owned()))
     }
 }
 
@@ -164,8 +174,8 @@ impl Permissions {
     }
 
     pub(super) fn scope(&self) -> ClientResult<KeyScope> {
-        let policy = self.policy.as_deref().map(|file| cairn_config::file::read_text(file, POLICY_FILE_BYTES_MAX)).transpose();
-        let policy = policy.map_err(|error| invalid(&format!("--policy: {error}")))?.map(|text| text.trim().to_owned());
+        let policy = self.policy.as_deref().map(read_document).transpose();
+        let policy = policy.map_err(|error| invalid(&format!("--policy: {}", error.message)))?.map(|text| text.trim().to_owned());
         Ok(KeyScope { prefix: self.prefix.clone(), no_delete: self.no_delete, allow_delete: self.allow_delete.clone(), policy })
     }
 }

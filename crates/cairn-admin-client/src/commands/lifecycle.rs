@@ -1,18 +1,14 @@
 //! `cairn admin lifecycle`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use cairn_admin_api::{Failure, FailureCode, LifecycleCounts, LifecyclePreview, LifecycleStatus, List, PreviewLifecycle};
+use cairn_admin_api::{LifecycleCounts, LifecyclePreview, LifecycleStatus, List, PreviewLifecycle};
 use clap::Subcommand;
-use serde_json::Value;
 
-use super::filters;
+use super::{filters, read_document};
 use crate::output::Output;
 use crate::render::{bytes, count, minute, number, row, table};
 use crate::{Client, ClientResult, encode};
-
-/// The size limit of a file of rules. The admin API limits their compact XML further.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The subcommands of `cairn admin lifecycle`.
 #[derive(Debug, Clone, Subcommand)]
@@ -21,7 +17,7 @@ pub enum LifecycleCommand {
     Preview {
         /// The bucket's name
         bucket: String,
-        /// The rules, in the JSON of the AWS CLI and `mc ilm rule export`, or in S3's XML [default: the bucket's rules]
+        /// The rules, in the JSON of the AWS CLI and `mc ilm rule export`, or in S3's XML; - reads standard input [default: the bucket's rules]
         file: Option<PathBuf>,
         /// The tenant [default: the default tenant]
         #[arg(long)]
@@ -36,7 +32,7 @@ pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> 
     match command {
         LifecycleCommand::Preview { bucket, file, tenant } => {
             let path = format!("/v1/buckets/{}/lifecycle-preview?{}", encode(&bucket), filters(&[("tenant", tenant)]));
-            let mut request = PreviewLifecycle { configuration: file.as_deref().map(read_rules).transpose()?, after: None };
+            let mut request = PreviewLifecycle { configuration: file.as_deref().map(read_document).transpose()?, after: None };
             let mut total = LifecyclePreview::default();
             loop {
                 let part: LifecyclePreview = client.post(&path, &request).await?;
@@ -53,47 +49,6 @@ pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> 
             output.result(&List { items: items.clone(), next: None }, || status(&items))
         }
     }
-}
-
-fn read_rules(path: &Path) -> ClientResult<String> {
-    let invalid = |message| Failure { code: FailureCode::Invalid, message };
-    // The AWS CLI takes the same file as `file://rules.json`.
-    let path = path.to_str().and_then(|text| text.strip_prefix("file://")).map_or(path, Path::new);
-    let text = cairn_config::file::read_text(path, FILE_BYTES_MAX).map_err(|error| invalid(error.to_string()))?;
-    to_xml(&text).map_err(|reason| invalid(format!("{} is neither XML nor JSON with a list of Rules: {reason}", path.display())))
-}
-
-/// Converts the JSON form of a configuration to XML. The gateway validates the result.
-fn to_xml(text: &str) -> Result<String, String> {
-    if text.trim_start().starts_with('<') {
-        return Ok(text.to_owned());
-    }
-    let Value::Object(mut fields) = serde_json::from_str(text).map_err(|error| error.to_string())? else {
-        return Err("it is not an object".to_owned());
-    };
-    // Other fields, such as `TransitionDefaultMinimumObjectSize` in the output of the AWS CLI, do not affect the result.
-    let mut xml = String::from("<LifecycleConfiguration>");
-    write_element(&mut xml, "Rules", &fields.remove("Rules").ok_or("it has no Rules")?)?;
-    Ok(xml + "</LifecycleConfiguration>")
-}
-
-fn write_element(xml: &mut String, name: &str, value: &Value) -> Result<(), String> {
-    if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphabetic()) {
-        return Err(format!("unknown field {name:?}"));
-    }
-    let mut content = String::new();
-    match value {
-        // A list repeats its element, whose name is singular.
-        Value::Array(items) => {
-            return items.iter().try_for_each(|item| write_element(xml, name.strip_suffix('s').unwrap_or(name), item));
-        }
-        Value::Null => return Ok(()),
-        Value::Object(fields) => fields.iter().try_for_each(|(name, value)| write_element(&mut content, name, value))?,
-        Value::String(text) => content = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),
-        other => content = other.to_string(),
-    }
-    xml.extend(["<", name, ">", &content, "</", name, ">"]);
-    Ok(())
 }
 
 fn preview(bucket: &str, counts: &LifecycleCounts) -> String {
@@ -136,24 +91,4 @@ fn status(items: &[LifecycleStatus]) -> String {
         ""
     };
     table(&rows) + paused
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn json_rules_become_xml() {
-        let json = r#"{"TransitionDefaultMinimumObjectSize": "all_storage_classes_128K", "Rules": [
-            {"Filter": {"And": {"Prefix": "<a&b>", "Tags": [{"Key": "k"}, {"Key": "l"}]}}}, {"Transitions": [{"Days": 3}]}]}"#;
-        assert_eq!(
-            to_xml(json).unwrap(),
-            "<LifecycleConfiguration><Rule><Filter><And><Prefix>&lt;a&amp;b&gt;</Prefix><Tag><Key>k</Key></Tag><Tag><Key>l</Key></Tag>\
-             </And></Filter></Rule><Rule><Transition><Days>3</Days></Transition></Rule></LifecycleConfiguration>"
-        );
-        assert_eq!(to_xml("\n<a/>").unwrap(), "\n<a/>");
-        for invalid in ["", "[]", "{}", r#"{"Rules": [{"a><b": 1}]}"#] {
-            assert!(to_xml(invalid).is_err(), "{invalid}");
-        }
-    }
 }

@@ -39,3 +39,18 @@ mod tests {
         );
     }
 }
+
+/// Reads a configuration or a policy. The gateway limits its size further. `-` is standard input.
+fn read_document(path: &std::path::Path) -> crate::ClientResult<String> {
+    /// Twice the admin API's limit, because UTF-16 takes twice the space.
+    const FILE_BYTES_MAX: u64 = 4 << 20;
+    let text = match path.to_str() {
+        Some("-") => cairn_config::file::read_standard_input(FILE_BYTES_MAX),
+        // The AWS CLI takes the same file as `file://rules.json`.
+        name => {
+            let path = name.and_then(|name| name.strip_prefix("file://")).map_or(path, std::path::Path::new);
+            cairn_config::file::read_text(path, FILE_BYTES_MAX)
+        }
+    };
+    text.map(|text| text.to_string()).map_err(|error| key::invalid(&error.to_string()))
+}

@@ -27,7 +27,7 @@ pub async fn set(
 ) -> ApiResult<BucketConfigDocument> {
     let (kind, mut bucket) = find(open, tenant, path).await?;
     let change = match document {
-        Some(document) => (kind.parse)(&bucket, document.as_bytes()).map_err(|error| rejected(kind, &error))?,
+        Some(document) => kind.import(&bucket, document).map_err(|error| rejected(kind.name, &error))?,
         None => (kind.delete)(),
     };
     open.front.change_bucket_config(bucket.id, change.clone()).await?;
@@ -54,11 +54,8 @@ fn view(kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<BucketConfigDocumen
     Ok(BucketConfigDocument { document: document.map(|writer| String::from_utf8_lossy(&writer.finish()).into_owned()) })
 }
 
-fn rejected(kind: &ConfigDocument, error: &S3Error) -> ApiError {
-    let cause = error.to_string();
-    ApiError::invalid(format!(
-        "the {} configuration is invalid: {}. Nothing was changed.",
-        kind.name,
-        cause.trim_end_matches('.')
-    ))
+pub(super) fn rejected(kind: &str, error: &S3Error) -> ApiError {
+    let cause = error.message();
+    let end = if cause.ends_with(['.', '?']) { "" } else { "." };
+    ApiError::invalid(format!("the {kind} configuration is invalid: {cause}{end} Nothing was changed."))
 }

@@ -258,6 +258,7 @@ pub(super) fn stored_scope(scope: KeyScope) -> ApiResult<KeyScopeRecord> {
             )));
         }
     }
+    let policy = policy.map(|text| cairn_policy::exported_policy(&text).into_owned());
     let record = KeyScopeRecord { prefix, no_delete, deletable_prefix: allow_delete, policy };
     key_scope(&record).map_err(|why| ApiError::invalid(format!("the policy cannot be used: {why}")))?;
     Ok(record)
@@ -302,15 +303,16 @@ fn stored_access(access: Access) -> records::Access {
 }
 
 fn existing(given: &api::Credentials) -> ApiResult<Credentials> {
-    let secret = &given.secret_access_key.0;
+    // Pasted values often have white space around them.
+    let (access_key_id, secret) = (given.access_key_id.trim(), given.secret_access_key.0.trim());
     if secret.chars().any(|character| character.is_control() || character.is_whitespace()) {
         return Err(ApiError::invalid("a secret access key must not contain white space or control characters"));
     }
-    if given.access_key_id.contains(['/', ',']) {
+    if access_key_id.contains(['/', ',']) {
         // These are separators in a SigV4 `Authorization` header.
         return Err(ApiError::invalid("an access key ID must not contain '/' or ',', because it could not sign requests"));
     }
-    Ok(Credentials::existing(&given.access_key_id, secret)?)
+    Ok(Credentials::existing(access_key_id, secret)?)
 }
 
 async fn refuse_taken(store: &Store, credentials: &Credentials) -> ApiResult<()> {

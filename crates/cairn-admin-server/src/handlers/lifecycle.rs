@@ -4,12 +4,16 @@ use std::time::Duration;
 
 use cairn_admin_api::{LifecycleCounts, LifecyclePass, LifecyclePreview, LifecycleStatus, List, PreviewLifecycle};
 use cairn_disk::{Clock, SystemClock};
+use cairn_s3::operation::imported_lifecycle;
 use cairn_s3::text::base64;
+use cairn_s3::xml::documents;
+use cairn_s3::xml::import::Imported;
 use cairn_store::api::StoreError;
 use cairn_types::codec::Record;
 use cairn_types::records::{self, LifecycleCursor, LifecycleRecord};
 use cairn_types::{BucketId, WallTime};
 
+use super::bucket_config::rejected;
 use super::buckets::find_bucket;
 use super::directory::{TenantNames, find_tenant, iso8601};
 use crate::Database;
@@ -56,7 +60,8 @@ pub async fn preview(
 ) -> ApiResult<LifecyclePreview> {
     let bucket = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?.id;
     let rules = if let Some(document) = request.configuration {
-        cairn_s3::operation::parse_lifecycle(document.as_bytes()).map_err(|error| ApiError::invalid(error.message()))?
+        let rules = Imported::read(&documents::LIFECYCLE, &document).and_then(|imported| imported_lifecycle(&imported));
+        rules.map_err(|error| rejected("lifecycle", &error))?
     } else {
         let config = open.front.bucket_config(bucket).await?;
         let stored = config.get::<LifecycleRecord>().map_err(StoreError::from)?.cloned();

@@ -46,9 +46,9 @@ pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {
         "unpublish" => (with_prefix(&current, bucket.name, prefix, false)?, "Unpublished."),
         "policy" => {
             rules::check_revision(fields, &current)?;
-            let text = fields.typed("document");
-            text.map(parse).transpose()?;
-            (text.map(str::to_owned), "Policy saved.")
+            let text = fields.typed("document").map(cairn_policy::exported_policy);
+            text.as_deref().map(parse).transpose()?;
+            (text.map(String::from), "Policy saved.")
         }
         _ => return Err(Problem::no_page()),
     };

@@ -1,9 +1,12 @@
-//! The editors of CORS and lifecycle rules. A form adds the common kinds of rule, and the XML document allows the rest.
+//! The editors of CORS and lifecycle rules. A form adds the common kinds of rule, and a document in XML or JSON allows the rest.
 
 use cairn_admin_api::{LifecycleCounts, PreviewLifecycle};
 use cairn_admin_server::TenantNames;
 use cairn_policy::Action;
+use cairn_s3::xml::documents;
+use cairn_s3::xml::import::Imported;
 use cairn_s3::xml::reader::{self, Element};
+use cairn_s3::xml::schema::Schema;
 use http::{Method, StatusCode};
 use md5::{Digest, Md5};
 use serde_json::json;
@@ -25,7 +28,7 @@ static PREVIEWS: Semaphore = Semaphore::const_new(2);
 /// A bucket configuration that is a list of rules.
 pub struct Rules {
     subresource: &'static str,
-    root: &'static str,
+    schema: Schema,
     template: &'static str,
     action: Action,
     rule_of: fn(&Fields) -> Outcome<Element>,
@@ -33,7 +36,7 @@ pub struct Rules {
 
 pub const CORS: Rules = Rules {
     subresource: "cors",
-    root: "CORSConfiguration",
+    schema: documents::CORS,
     template: "user/cors.html",
     action: Action::PutBucketCors,
     rule_of: cors_rule,
@@ -41,7 +44,7 @@ pub const CORS: Rules = Rules {
 
 pub const LIFECYCLE: Rules = Rules {
     subresource: "lifecycle",
-    root: "LifecycleConfiguration",
+    schema: documents::LIFECYCLE,
     template: "user/lifecycle.html",
     action: Action::PutLifecycleConfiguration,
     rule_of: lifecycle_rule,
@@ -56,9 +59,8 @@ impl Rules {
     }
 
     pub async fn change(&self, bucket: &InBucket<'_>, action: &str) -> Outcome {
-        let (document, minimum_size) = self.read(bucket).await?;
-        let document = self.edit(document, bucket.fields, action)?;
-        let request = if document.children.is_empty() && document.text.trim().is_empty() {
+        let (document, minimum_size) = self.edit(bucket, action).await?;
+        let request = if document.children.is_empty() {
             bucket.request(Method::DELETE)
         } else {
             bucket.request(Method::PUT).header(MINIMUM_SIZE, minimum_size.as_deref()).document(&document)
@@ -70,41 +72,31 @@ impl Rules {
     async fn read(&self, bucket: &InBucket<'_>) -> Outcome<(Element, Option<String>)> {
         let response = bucket.request(Method::GET).subresource(self.subresource).send().await;
         let response = if bucket.found.is_some() { optional(response)? } else { Some(response?) };
-        let Some(response) = response else { return Ok((node(self.root, []), None)) };
+        let Some(response) = response else { return Ok((node(self.schema.name, []), None)) };
         let minimum_size = s3::header(response.headers(), MINIMUM_SIZE).map(str::to_owned);
-        Ok((reader::parse(&s3::collect(response).await?, self.root)?, minimum_size))
+        Ok((reader::parse(&s3::collect(response).await?, self.schema.name)?, minimum_size))
     }
 
-    fn edit(&self, mut document: Element, fields: &Fields, action: &str) -> Outcome<Element> {
+    /// Returns the edited document and its value of [`MINIMUM_SIZE`].
+    async fn edit(&self, bucket: &InBucket<'_>, action: &str) -> Outcome<(Element, Option<String>)> {
+        let ((mut document, minimum_size), fields) = (self.read(bucket).await?, bucket.fields);
         if action == "add" {
             document.children.push((self.rule_of)(fields)?);
-            return Ok(document);
+            return Ok((document, minimum_size));
         }
         check_revision(fields, &xml::write(&document))?;
         match (action, fields.count("index")?, fields.typed("document")) {
             ("remove", Some(index), _) if index < document.children.len() as u64 => {
                 document.children.remove(index as usize);
             }
-            ("replace", _, Some(text)) => return reader::parse(text.as_bytes(), self.root).map_err(|_| self.malformed(text)),
+            ("replace", _, Some(text)) => {
+                let imported = Imported::read(&self.schema, text).map_err(|error| Problem::invalid(error.message()))?;
+                return Ok((imported.root, imported.minimum_size.or(minimum_size)));
+            }
             ("replace", _, None) => document.children.clear(),
             _ => return Err(Problem::no_page()),
         }
-        Ok(document)
-    }
-
-    /// S3's error does not say where a document is malformed.
-    fn malformed(&self, text: &str) -> Problem {
-        let mut reader = quick_xml::Reader::from_str(text);
-        Problem::invalid(loop {
-            match reader.read_event() {
-                Ok(quick_xml::events::Event::Eof) => break format!("The document must be one complete <{}> element.", self.root),
-                Ok(_) => {}
-                Err(error) => {
-                    let line = text.get(..reader.error_position() as usize).unwrap_or(text).split('\n').count();
-                    break format!("Line {line}: {error}");
-                }
-            }
-        })
+        Ok((document, minimum_size))
     }
 }
 
@@ -172,7 +164,7 @@ pub async fn preview_lifecycle(bucket: &InBucket<'_>, action: &str) -> Outcome {
         return Err(Problem::forbidden("A preview needs a key that may set lifecycle rules and list the whole bucket."));
     }
     let _permit = PREVIEWS.try_acquire().map_err(|_| Problem::unavailable("Other previews are running. Try again in 10 s."))?;
-    let document = xml::write(&LIFECYCLE.edit(LIFECYCLE.read(bucket).await?.0, bucket.fields, action)?);
+    let document = xml::write(&LIFECYCLE.edit(bucket, action).await?.0);
     cairn_s3::operation::parse_lifecycle(document.as_bytes())?;
     let database = bucket.user.visit.database()?;
     // The admin API's errors can name servers.

@@ -10,11 +10,11 @@ const REPEATED: [&str; 7] =
     ["Tag", "Transition", "NoncurrentVersionTransition", "AllowedOrigin", "AllowedMethod", "AllowedHeader", "ExposeHeader"];
 
 pub fn leaf(name: &str, text: impl std::fmt::Display) -> Element {
-    Element { name: name.to_owned(), text: text.to_string(), children: Vec::new() }
+    Element { name: name.to_owned(), text: text.to_string(), ..Element::default() }
 }
 
 pub fn node(name: &str, children: impl IntoIterator<Item = Element>) -> Element {
-    Element { name: name.to_owned(), text: String::new(), children: children.into_iter().collect() }
+    Element { name: name.to_owned(), children: children.into_iter().collect(), ..Element::default() }
 }
 
 /// Writes an indented document.
@@ -24,7 +24,7 @@ pub fn write(root: &Element) -> String {
     out
 }
 
-fn write_element(out: &mut String, Element { name, text, children }: &Element, indent: &str) {
+fn write_element(out: &mut String, Element { name, text, children, .. }: &Element, indent: &str) {
     let _ = write!(out, "{indent}<{name}>");
     // A text area would change literal line endings.
     out.push_str(&quick_xml::escape::partial_escape(text).replace('\r', "&#13;").replace('\n', "&#10;"));

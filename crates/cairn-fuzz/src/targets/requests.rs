@@ -137,6 +137,10 @@ fn xml() -> Vec<Vec<u8>> {
          </NoncurrentVersionTransition></Rule></LifecycleConfiguration>",
         "<CORSConfiguration><CORSRule><ID>x</ID><AllowedOrigin>https://*.example</AllowedOrigin><AllowedMethod>PUT</AllowedMethod>\
          <AllowedHeader>*</AllowedHeader><ExposeHeader>ETag</ExposeHeader><MaxAgeSeconds>3000</MaxAgeSeconds></CORSRule></CORSConfiguration>",
+        r#"{"status":"success","config":{"Rules":[{"Status":"Enabled","Filter":{"And":{"Tags":[{"Key":"k"}]}},"Expiration":{"Days":1}}]}}"#,
+        r#"[{"AllowedOrigins":["*"],"AllowedMethods":["GET"],"AllowedHeader":null,"MaxAgeSeconds":0}]"#,
+        r#"{"IndexDocument":{"Suffix":"i"},"RoutingRules":[{"Redirect":{"HostName":"a.example"}}]}"#,
+        r#"{"encryption":{"algorithm":"aws:kms","keyId":"a"}}"#,
     ])
 }
 

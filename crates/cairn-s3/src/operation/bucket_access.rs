@@ -10,7 +10,9 @@ use http::StatusCode;
 use super::{Call, ConfigDocument};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, S3Response};
+use crate::xml::documents;
 use crate::xml::reader::{self, Element};
+use crate::xml::schema::invalid;
 use crate::xml::writer::XmlWriter;
 
 /// Returns the bucket with its configuration as the catalog has it now. The cached copy can lag behind another gateway (R3).
@@ -48,7 +50,7 @@ pub(super) async fn delete_block(call: &Call<'_>, bucket: &Bucket) -> S3Result<S
 
 /// Parses a `PublicAccessBlockConfiguration`. Missing settings are false.
 pub fn parse_public_access_block(document: &[u8]) -> S3Result<PublicAccessBlock> {
-    let root = reader::parse(document, "PublicAccessBlockConfiguration")?;
+    let root = documents::PUBLIC_ACCESS_BLOCK.parse(document)?;
     if root.children.is_empty() {
         return Err(S3Error::invalid_request("Must specify at least one configuration."));
     }
@@ -82,8 +84,9 @@ const OWNERSHIPS: &[(&str, ObjectOwnership)] = &[
 /// Administrators see only the setting that is in effect, and can disable ACLs whatever the bucket's ACL grants.
 pub(super) const OWNERSHIP_DOCUMENT: ConfigDocument = ConfigDocument {
     name: "ownership",
+    schema: documents::OWNERSHIP,
     read: |bucket| if bucket.config.get::<OwnershipRecord>() == Ok(None) { Ok(None) } else { ownership_document(bucket) },
-    parse: |_, document| Ok(BucketConfigChange::put(&OwnershipRecord { ownership: parse_ownership_controls(document)? })),
+    parse: |imported| Ok(BucketConfigChange::put(&OwnershipRecord { ownership: parse_ownership_controls(&imported.to_xml())? })),
     delete: BucketConfigChange::delete::<OwnershipRecord>,
 };
 
@@ -125,10 +128,13 @@ pub fn ownership_document(bucket: &Bucket) -> S3Result<Option<XmlWriter>> {
 
 /// Parses `OwnershipControls`.
 pub fn parse_ownership_controls(document: &[u8]) -> S3Result<ObjectOwnership> {
-    let root = reader::parse(document, "OwnershipControls")?;
+    let root = documents::OWNERSHIP.parse(document)?;
     let rules: Vec<_> = root.children_named("Rule").map(|rule| rule.child_text("ObjectOwnership")).collect();
-    let [Some(name)] = rules.as_slice() else { return Err(reader::malformed()) };
-    ownership_named(name).ok_or_else(reader::malformed)
+    let [Some(name)] = rules.as_slice() else {
+        return Err(invalid("The configuration must have exactly one rule, with an ObjectOwnership"));
+    };
+    ownership_named(name)
+        .ok_or_else(|| invalid("ObjectOwnership must be BucketOwnerEnforced, BucketOwnerPreferred or ObjectWriter"))
 }
 
 /// Sets a bucket's Object Ownership. As on AWS, ACLs cannot be disabled while the bucket's ACL grants access to others.

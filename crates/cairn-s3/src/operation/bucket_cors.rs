@@ -3,10 +3,13 @@
 use cairn_store::api::{Bucket, BucketConfigChange, CorsMethod, CorsRecord, CorsRule, StoreError};
 use http::{HeaderName, StatusCode};
 
+use super::config_document::xml_within;
 use super::{Call, ConfigDocument};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, S3Response};
-use crate::xml::reader::{self, Element};
+use crate::xml::documents;
+use crate::xml::reader::Element;
+use crate::xml::schema::invalid;
 use crate::xml::writer::XmlWriter;
 
 /// AWS's limit on the number of rules.
@@ -18,8 +21,9 @@ pub const ID_CHARACTERS_MAX: usize = 255;
 
 pub(super) const DOCUMENT: ConfigDocument = ConfigDocument {
     name: "cors",
+    schema: documents::CORS,
     read: |bucket| Ok(rules(bucket)?.map(document)),
-    parse: |_, document| Ok(BucketConfigChange::put(&parse_cors(document)?)),
+    parse: |imported| Ok(BucketConfigChange::put(&parse_cors(&xml_within(imported, DOCUMENT_BYTES_MAX)?)?)),
     delete: BucketConfigChange::delete::<CorsRecord>,
 };
 
@@ -74,10 +78,10 @@ pub(super) async fn delete(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Respo
 
 /// Parses a `CORSConfiguration`.
 pub fn parse_cors(document: &[u8]) -> S3Result<CorsRecord> {
-    let root = reader::parse(document, "CORSConfiguration")?;
+    let root = documents::CORS.parse(document)?;
     let rules: Vec<CorsRule> = root.children_named("CORSRule").take(RULES_MAX + 1).map(parse_rule).collect::<S3Result<_>>()?;
     if rules.is_empty() || rules.len() > RULES_MAX {
-        return Err(reader::malformed());
+        return Err(invalid(format_args!("The configuration must have 1 to {RULES_MAX} rules")));
     }
     Ok(CorsRecord { rules })
 }
@@ -109,7 +113,7 @@ fn parse_rule(rule: &Element) -> S3Result<CorsRule> {
         })
         .collect::<S3Result<Vec<_>>>()?;
     if allowed_origins.is_empty() || allowed_methods.is_empty() {
-        return Err(reader::malformed());
+        return Err(invalid("A rule needs at least one AllowedOrigin and one AllowedMethod"));
     }
     let expose_headers = texts("ExposeHeader");
     for header in &expose_headers {
@@ -125,7 +129,10 @@ fn parse_rule(rule: &Element) -> S3Result<CorsRule> {
     let max_age_seconds = match rule.child_text("MaxAgeSeconds") {
         None | Some("") => None,
         // AWS stores a signed 32-bit integer.
-        Some(text) => Some(text.parse().ok().filter(|seconds| i32::try_from(*seconds).is_ok()).ok_or_else(reader::malformed)?),
+        Some(text) => {
+            let seconds = text.parse().ok().filter(|seconds| i32::try_from(*seconds).is_ok());
+            Some(seconds.ok_or_else(|| invalid(format_args!("MaxAgeSeconds must be an integer from 0 to {}", i32::MAX)))?)
+        }
     };
     Ok(CorsRule { id, allowed_origins, allowed_methods, allowed_headers, expose_headers, max_age_seconds })
 }

@@ -9,17 +9,20 @@ use super::{Call, ConfigDocument};
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::http::response::{self, S3Response};
-use crate::xml::reader::{self, Element};
+use crate::xml::documents;
+use crate::xml::reader::Element;
+use crate::xml::schema::invalid;
 use crate::xml::writer::XmlWriter;
 
-const ROOT: &str = "ServerSideEncryptionConfiguration";
+const ROOT: &str = documents::ENCRYPTION.name;
 /// AWS's limit on the length of a KMS key's ID or ARN.
 const KEY_ID_LENGTH_MAX: usize = 2048;
 
 pub(super) const DOCUMENT: ConfigDocument = ConfigDocument {
     name: "encryption",
+    schema: documents::ENCRYPTION,
     read: |bucket| Ok(bucket.config.get().map_err(StoreError::from)?.map(write)),
-    parse: |_, document| Ok(BucketConfigChange::put(&parse_encryption(document)?)),
+    parse: |imported| Ok(BucketConfigChange::put(&parse_encryption(&imported.to_xml())?)),
     delete: BucketConfigChange::delete::<EncryptionRecord>,
 };
 
@@ -76,13 +79,15 @@ fn write(record: &EncryptionRecord) -> XmlWriter {
 
 /// Parses a `ServerSideEncryptionConfiguration`. Like AWS, it does not check that the KMS key exists.
 pub fn parse_encryption(document: &[u8]) -> S3Result<EncryptionRecord> {
-    let root = reader::parse(document, ROOT)?;
+    let root = documents::ENCRYPTION.parse(document)?;
     let mut rules = root.children_named("Rule");
-    let (Some(rule), None) = (rules.next(), rules.next()) else { return Err(reader::malformed()) };
+    let (Some(rule), None) = (rules.next(), rules.next()) else {
+        return Err(invalid("The configuration must have exactly one rule"));
+    };
     let default = rule.child("ApplyServerSideEncryptionByDefault").map(parse_default).transpose()?;
     let bucket_key = match rule.child("BucketKeyEnabled").map(Element::word) {
         Some(word) if word.eq_ignore_ascii_case("true") => true,
-        Some(word) if !word.eq_ignore_ascii_case("false") => return Err(reader::malformed()),
+        Some(word) if !word.eq_ignore_ascii_case("false") => return Err(invalid("BucketKeyEnabled must be true or false")),
         _ => false,
     };
     let blocked = rule.child("BlockedEncryptionTypes").into_iter().flat_map(|types| types.children_named("EncryptionType"));
@@ -90,27 +95,28 @@ pub fn parse_encryption(document: &[u8]) -> S3Result<EncryptionRecord> {
         [] => None,
         ["NONE"] => Some(false),
         ["SSE-C"] => Some(true),
-        _ => return Err(reader::malformed()),
+        _ => return Err(invalid("BlockedEncryptionTypes must have one EncryptionType: SSE-C or NONE")),
     };
     if default.is_none() && blocks_customer_keys.is_none() {
-        return Err(reader::malformed());
+        return Err(invalid("The rule needs ApplyServerSideEncryptionByDefault or BlockedEncryptionTypes"));
     }
     Ok(EncryptionRecord { default, bucket_key, blocks_customer_keys })
 }
 
 fn parse_default(element: &Element) -> S3Result<DefaultEncryption> {
-    let invalid = |message| S3Error::with_message(&code::INVALID_ARGUMENT, message).field("ArgumentName", element.name.as_str());
+    let invalid_key =
+        |message| S3Error::with_message(&code::INVALID_ARGUMENT, message).field("ArgumentName", element.name.as_str());
     let key = element.child("KMSMasterKeyID").map(Element::word).filter(|key| !key.is_empty());
     match (element.child("SSEAlgorithm").map(Element::word), key) {
         (Some("AES256"), None) => Ok(DefaultEncryption::Store),
         (Some("AES256"), Some(_)) => {
-            Err(invalid("a KMSMasterKeyID is not applicable if the default sse algorithm is not aws:kms or aws:kms:dsse"))
+            Err(invalid_key("a KMSMasterKeyID is not applicable if the default sse algorithm is not aws:kms or aws:kms:dsse"))
         }
         (Some("aws:kms"), Some(key)) if key.len() > KEY_ID_LENGTH_MAX || key_name(key).is_err() => {
-            Err(invalid("KMSMasterKeyID must be the name, alias or ARN of a key from `cairn admin kms create`"))
+            Err(invalid_key("KMSMasterKeyID must be the name, alias or ARN of a key from `cairn admin kms create`"))
         }
         (Some("aws:kms"), key) => Ok(DefaultEncryption::Kms(key.map(str::to_owned))),
         (Some("aws:kms:dsse"), _) => Err(S3Error::not_implemented("The algorithm aws:kms:dsse", &feature::OTHER_ENCRYPTION)),
-        _ => Err(reader::malformed()),
+        _ => Err(invalid("SSEAlgorithm must be AES256 or aws:kms")),
     }
 }

@@ -7,8 +7,8 @@ use super::Call;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::http::response::{self, S3Response};
-use crate::xml::reader;
 use crate::xml::writer::XmlWriter;
+use crate::xml::{documents, reader};
 
 pub(super) fn get(bucket: &Bucket) -> S3Response {
     let mut writer = XmlWriter::new(160);
@@ -31,8 +31,8 @@ pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
 
 /// Parses a `VersioningConfiguration`.
 pub fn parse_versioning(document: &[u8]) -> S3Result<Versioning> {
-    let root = reader::parse(document, "VersioningConfiguration")?;
-    if root.child_text("MfaDelete").is_some_and(|text| !matches!(text, "" | "Disabled")) {
+    let root = documents::VERSIONING.parse(document)?;
+    if ["MfaDelete", "MFADelete"].iter().filter_map(|name| root.child_text(name)).any(|text| !matches!(text, "" | "Disabled")) {
         return Err(S3Error::not_implemented("MfaDelete", &feature::MFA_DELETE));
     }
     if root.child("ExcludedPrefixes").is_some() || root.child("ExcludeFolders").is_some() {

@@ -5,11 +5,14 @@ use cairn_types::ObjectKey;
 use cairn_types::records::{Protocol, Redirect, RoutingRule, Site, WebsiteRecord};
 use http::StatusCode;
 
+use super::config_document::xml_within;
 use super::{Call, ConfigDocument};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::origin::parse_host;
 use crate::http::response::{self, S3Response};
-use crate::xml::reader::{self, Element};
+use crate::xml::documents;
+use crate::xml::reader::Element;
+use crate::xml::schema::invalid;
 use crate::xml::writer::XmlWriter;
 
 /// AWS's limit on the number of routing rules.
@@ -21,8 +24,9 @@ const HOST_LENGTH_MAX: usize = 253 + ":65535".len();
 
 pub(super) const DOCUMENT: ConfigDocument = ConfigDocument {
     name: "website",
+    schema: documents::WEBSITE,
     read: |bucket| Ok(configuration(bucket)?.map(document)),
-    parse: |_, document| Ok(BucketConfigChange::put(&parse_website(document)?)),
+    parse: |imported| Ok(BucketConfigChange::put(&parse_website(&xml_within(imported, DOCUMENT_BYTES_MAX)?)?)),
     delete: BucketConfigChange::delete::<WebsiteRecord>,
 };
 
@@ -101,16 +105,15 @@ fn write_group(writer: &mut XmlWriter, name: &str, fields: &[(&str, Option<&str>
 
 /// Parses a `WebsiteConfiguration`.
 pub fn parse_website(document: &[u8]) -> S3Result<WebsiteRecord> {
-    let root = reader::parse(document, "WebsiteConfiguration")?;
-    let [all, index, error, rules] =
-        children(&root, ["RedirectAllRequestsTo", "IndexDocument", "ErrorDocument", "RoutingRules"])?;
+    let root = documents::WEBSITE.parse(document)?;
+    let [all, index, error, rules] = children(&root, ["RedirectAllRequestsTo", "IndexDocument", "ErrorDocument", "RoutingRules"]);
     if let Some(all) = all {
         if root.children.len() > 1 {
             let message = "RedirectAllRequestsTo cannot be provided in conjunction with other Routing Rules.";
             return Err(S3Error::invalid_argument("RedirectAllRequestsTo", "not null", message));
         }
-        let [host, protocol] = children(all, ["HostName", "Protocol"])?;
-        let host_name = parse_host_name(host.ok_or_else(reader::malformed)?)?;
+        let [host, protocol] = children(all, ["HostName", "Protocol"]);
+        let host_name = parse_host_name(host.ok_or_else(|| invalid("RedirectAllRequestsTo needs HostName"))?)?;
         return Ok(WebsiteRecord::RedirectAll { host_name, protocol: protocol.map(parse_protocol).transpose()? });
     }
     let Some(index) = index else {
@@ -121,23 +124,24 @@ pub fn parse_website(document: &[u8]) -> S3Result<WebsiteRecord> {
     if index_suffix.parse::<ObjectKey>().is_err() || index_suffix.contains('/') {
         return Err(S3Error::invalid_argument("IndexDocument", index_suffix, "The IndexDocument Suffix is not well formed"));
     }
-    let error_key = error.map(|error| error.child("Key").ok_or_else(reader::malformed)).transpose()?.map(|key| key.text.clone());
+    let error_key = error
+        .map(|error| error.child("Key").ok_or_else(|| invalid("ErrorDocument needs Key")))
+        .transpose()?
+        .map(|key| key.text.clone());
     if let Some(key) = error_key.as_ref().filter(|key| key.parse::<ObjectKey>().is_err()) {
         return Err(S3Error::invalid_argument("ErrorDocument", key, "The ErrorDocument Key is not well formed"));
     }
     Ok(WebsiteRecord::Site(Site { index_suffix, error_key, rules: rules.map(parse_rules).transpose()?.unwrap_or_default() }))
 }
 
-/// Returns the children with these names. Any other child is an error: a misspelled condition would redirect every request.
-fn children<'a, const COUNT: usize>(parent: &'a Element, names: [&str; COUNT]) -> S3Result<[Option<&'a Element>; COUNT]> {
-    let found = names.map(|name| parent.child(name));
-    if found.iter().flatten().count() == parent.children.len() { Ok(found) } else { Err(reader::malformed()) }
+fn children<'a, const COUNT: usize>(parent: &'a Element, names: [&str; COUNT]) -> [Option<&'a Element>; COUNT] {
+    names.map(|name| parent.child(name))
 }
 
 fn parse_rules(rules: &Element) -> S3Result<Vec<RoutingRule>> {
     let count = rules.children.len();
-    if count == 0 || rules.children_named("RoutingRule").count() != count {
-        return Err(reader::malformed());
+    if count == 0 {
+        return Err(invalid("RoutingRules needs at least one RoutingRule"));
     }
     if count > RULES_MAX {
         return Err(S3Error::invalid_request(format!(
@@ -148,7 +152,7 @@ fn parse_rules(rules: &Element) -> S3Result<Vec<RoutingRule>> {
 }
 
 fn parse_rule(rule: &Element) -> S3Result<RoutingRule> {
-    let [condition, redirect] = children(rule, ["Condition", "Redirect"])?;
+    let [condition, redirect] = children(rule, ["Condition", "Redirect"]);
     let [key_prefix, error_status] = match condition {
         None => [None, None],
         Some(condition) if condition.children.is_empty() => {
@@ -156,11 +160,13 @@ fn parse_rule(rule: &Element) -> S3Result<RoutingRule> {
                 "Condition cannot be empty. To redirect all requests without a condition, the condition element shouldn't be present.",
             ));
         }
-        Some(condition) => children(condition, ["KeyPrefixEquals", "HttpErrorCodeReturnedEquals"])?,
+        Some(condition) => children(condition, ["KeyPrefixEquals", "HttpErrorCodeReturnedEquals"]),
     };
-    let redirect = redirect.filter(|redirect| !redirect.children.is_empty()).ok_or_else(reader::malformed)?;
+    let redirect = redirect
+        .filter(|redirect| !redirect.children.is_empty())
+        .ok_or_else(|| invalid("A routing rule needs a Redirect that is not empty"))?;
     let [protocol, host, replace_prefix, replace_key, status] =
-        children(redirect, ["Protocol", "HostName", "ReplaceKeyPrefixWith", "ReplaceKeyWith", "HttpRedirectCode"])?;
+        children(redirect, ["Protocol", "HostName", "ReplaceKeyPrefixWith", "ReplaceKeyWith", "HttpRedirectCode"]);
     if replace_prefix.is_some() && replace_key.is_some() {
         return Err(S3Error::invalid_request("You can only define ReplaceKeyPrefix or ReplaceKey but not both."));
     }
@@ -186,7 +192,7 @@ fn parse_key_text(element: &Element) -> S3Result<String> {
 }
 
 fn parse_status(element: &Element, valid: std::ops::RangeInclusive<u32>, kind: &str, valid_text: &str) -> S3Result<u32> {
-    let status: u32 = element.word().trim().parse().map_err(|_| reader::malformed())?;
+    let status: u32 = element.word().trim().parse().map_err(|_| invalid(format_args!("{} must be a number", element.name)))?;
     if !valid.contains(&status) {
         let message = format!("The provided HTTP {kind} code ({status}) is not valid. Valid codes are {valid_text}.");
         return Err(S3Error::invalid_request(message));

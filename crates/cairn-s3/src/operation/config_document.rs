@@ -1,9 +1,11 @@
-//! The kinds of bucket configuration that have an XML document, for the admin API. It accepts exactly what the S3 API accepts.
+//! The kinds of bucket configuration that administrators set from a file. The S3 API's own parsers validate the values.
 
 use cairn_store::api::{Bucket, BucketConfigChange};
 
 use super::{bucket_access, bucket_cors, bucket_website};
-use crate::error::S3Result;
+use crate::error::{S3Error, S3Result};
+use crate::xml::import::Imported;
+use crate::xml::schema::Schema;
 use crate::xml::writer::XmlWriter;
 
 /// One kind of bucket configuration, as the S3 API reads and writes it.
@@ -11,10 +13,12 @@ use crate::xml::writer::XmlWriter;
 pub struct ConfigDocument {
     /// Its name in the admin API.
     pub name: &'static str,
+    /// The structure of its document.
+    pub schema: Schema,
     /// Returns the bucket's document, or `None` if it has none.
     pub read: fn(&Bucket) -> S3Result<Option<XmlWriter>>,
-    /// Validates a document for a bucket, and returns the change that stores it.
-    pub parse: fn(&Bucket, &[u8]) -> S3Result<BucketConfigChange>,
+    /// Validates a document, and returns the change that stores it.
+    pub parse: fn(&Imported) -> S3Result<BucketConfigChange>,
     /// Returns the change that deletes it.
     pub delete: fn() -> BucketConfigChange,
 }
@@ -28,4 +32,20 @@ impl ConfigDocument {
         bucket_website::DOCUMENT,
         super::bucket_encryption::DOCUMENT,
     ];
+
+    /// Validates a file for a bucket, and returns the change that stores it.
+    pub fn import(&self, bucket: &Bucket, text: &str) -> S3Result<BucketConfigChange> {
+        let mut imported = Imported::read(&self.schema, text)?;
+        imported.complete(&self.schema, || (self.read)(bucket))?;
+        (self.parse)(&imported)
+    }
+}
+
+/// Returns a configuration's XML. The S3 API's size limit applies, so that a client can send it back.
+pub(super) fn xml_within(imported: &Imported, bytes_max: usize) -> S3Result<bytes::Bytes> {
+    let xml = imported.to_xml();
+    if xml.len() > bytes_max {
+        return Err(S3Error::invalid_request(format!("It has {} bytes as XML, and the limit is {bytes_max}.", xml.len())));
+    }
+    Ok(xml)
 }

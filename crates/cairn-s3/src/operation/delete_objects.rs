@@ -10,6 +10,7 @@ use crate::checksum::headers::DeclaredDigests;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::condition::{parse_etag, size_condition, time_condition};
 use crate::http::response::{self, S3Response};
+use crate::xml::documents;
 use crate::xml::reader::{self, Element};
 use crate::xml::writer::XmlWriter;
 
@@ -130,7 +131,7 @@ pub fn parse_delete(document: &[u8]) -> S3Result<DeleteRequest> {
     if document.is_empty() {
         return Err(S3Error::new(&code::MISSING_REQUEST_BODY));
     }
-    let root = reader::parse(document, "Delete")?;
+    let root = documents::DELETE.parse(document)?;
     let is_quiet = match root.child_text("Quiet") {
         None => false,
         Some(text) if text.eq_ignore_ascii_case("true") => true,

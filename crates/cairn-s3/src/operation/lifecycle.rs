@@ -9,14 +9,18 @@ use cairn_types::{ObjectKey, WallTime};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
 use super::Call;
+use super::config_document::xml_within;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, S3Response};
 use crate::text::{date, percent};
+use crate::xml::documents;
+use crate::xml::import::Imported;
 
 pub(super) const DOCUMENT: super::ConfigDocument = super::ConfigDocument {
     name: "lifecycle",
+    schema: documents::LIFECYCLE,
     read: |bucket| Ok(bucket.config.get().map_err(StoreError::from)?.map(document::write_lifecycle)),
-    parse: |_, bytes| Ok(BucketConfigChange::put(&document::parse_lifecycle(bytes)?)),
+    parse: |imported| Ok(BucketConfigChange::put(&imported_lifecycle(imported)?)),
     delete: BucketConfigChange::delete::<LifecycleRecord>,
 };
 
@@ -35,14 +39,22 @@ pub(super) fn get(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     Ok(with_minimum_size(response::xml(document::write_lifecycle(record)), record))
 }
 
+/// Validates the rules from a file or a form.
+pub fn imported_lifecycle(imported: &Imported) -> S3Result<LifecycleRecord> {
+    let minimum_size_varies = minimum_size_varies(imported.minimum_size.as_deref())?;
+    Ok(LifecycleRecord { minimum_size_varies, ..document::parse_lifecycle(&xml_within(imported, DOCUMENT_BYTES_MAX)?)? })
+}
+
+fn minimum_size_varies(value: Option<&str>) -> S3Result<bool> {
+    match value {
+        None | Some(SAME_FOR_ALL) => Ok(false),
+        Some(VARIES) => Ok(true),
+        Some(other) => Err(S3Error::invalid_request(format!("Invalid TransitionDefaultMinimumObjectSize found: {other:.64}"))),
+    }
+}
+
 pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    let minimum_size_varies = match call.header(MINIMUM_SIZE).map(String::from_utf8_lossy).as_deref() {
-        None | Some(SAME_FOR_ALL) => false,
-        Some(VARIES) => true,
-        Some(other) => {
-            return Err(S3Error::invalid_request(format!("Invalid TransitionDefaultMinimumObjectSize found: {other}")));
-        }
-    };
+    let minimum_size_varies = minimum_size_varies(call.header(MINIMUM_SIZE).map(String::from_utf8_lossy).as_deref())?;
     let document = call.document(DOCUMENT_BYTES_MAX.min(call.limits().xml_bytes_max)).await?;
     let record = LifecycleRecord { minimum_size_varies, ..document::parse_lifecycle(&document)? };
     call.store().change_bucket_config(bucket.id, BucketConfigChange::put(&record)).await?;

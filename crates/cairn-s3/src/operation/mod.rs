@@ -79,6 +79,7 @@ pub(crate) use delete_objects::DeniedEntry;
 pub use delete_objects::parse_delete;
 pub use encryption::{KMS_KEY, kms_key_of_write};
 pub use lifecycle::document::{parse_lifecycle, write_lifecycle};
+pub use lifecycle::imported_lifecycle;
 pub use object_lock::{parse_legal_hold, parse_lock_configuration, parse_retention};
 pub use route::route;
 pub use table::{Operation, OperationLabel};

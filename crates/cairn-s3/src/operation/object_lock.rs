@@ -16,6 +16,7 @@ use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::http::response::{self, S3Response};
 use crate::text::date;
+use crate::xml::documents;
 use crate::xml::reader::{self, Element};
 use crate::xml::writer::XmlWriter;
 
@@ -56,7 +57,7 @@ pub(super) async fn put_configuration(call: &mut Call<'_>, bucket: &Bucket) -> S
 
 /// Parses an `ObjectLockConfiguration`.
 pub fn parse_lock_configuration(document: &[u8]) -> S3Result<LockConfiguration> {
-    let root = reader::parse(document, "ObjectLockConfiguration")?;
+    let root = documents::OBJECT_LOCK.parse(document)?;
     if root.child_text("ObjectLockEnabled") != Some("Enabled") {
         return Err(reader::malformed());
     }
@@ -129,7 +130,7 @@ pub(super) async fn put_retention(call: &mut Call<'_>, bucket: &Bucket) -> S3Res
 
 /// Parses a `Retention`. An empty document removes the retention.
 pub fn parse_retention(document: &[u8]) -> S3Result<Option<Retention>> {
-    let root = reader::parse(document, "Retention")?;
+    let root = documents::RETENTION.parse(document)?;
     if root.children.is_empty() {
         return Ok(None);
     }
@@ -159,7 +160,7 @@ pub(super) async fn put_legal_hold(call: &mut Call<'_>, bucket: &Bucket) -> S3Re
 
 /// Parses a `LegalHold` and returns whether it is on.
 pub fn parse_legal_hold(document: &[u8]) -> S3Result<bool> {
-    match reader::parse(document, "LegalHold")?.child_text("Status") {
+    match documents::LEGAL_HOLD.parse(document)?.child_text("Status") {
         Some("ON") => Ok(true),
         Some("OFF") => Ok(false),
         _ => Err(reader::malformed()),

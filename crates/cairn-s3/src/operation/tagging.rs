@@ -10,8 +10,8 @@ use crate::auth::authorizer::Action;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::query::Query;
 use crate::http::response::{self, S3Response};
-use crate::xml::reader;
 use crate::xml::writer::XmlWriter;
+use crate::xml::{documents, reader};
 
 /// AWS's limit on the number of tags per object.
 pub const OBJECT_TAGS_MAX: usize = 10;
@@ -146,7 +146,7 @@ pub(super) fn write_tag_set(writer: &mut XmlWriter, element: &str, tags: &Tags) 
 
 /// Parses a `Tagging` document.
 pub fn parse_tagging(document: &[u8], of: TagTarget) -> S3Result<Tags> {
-    let root = reader::parse(document, "Tagging")?;
+    let root = documents::TAGGING.parse(document)?;
     // AWS treats a missing `TagSet` as empty.
     root.child("TagSet").map_or_else(|| Ok(Tags::new()), |set| parse_tag_set(set, of))
 }

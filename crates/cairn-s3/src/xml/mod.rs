@@ -1,4 +1,7 @@
 //! Reads and writes S3's XML documents.
 
+pub mod documents;
+pub mod import;
 pub mod reader;
+pub mod schema;
 pub mod writer;

@@ -13,15 +13,27 @@ pub const ATTRIBUTES_MAX: usize = 8;
 /// The element limit. It fits 10,000 parts, each with a number, an ETag and up to 6 checksums.
 pub const ELEMENTS_MAX: usize = 90_000;
 
-/// An XML element. Namespaces and attributes are dropped, because clients send S3's namespace, another one, or none.
+/// Other names that SDKs give a root element, and that AWS accepts. They are the names of the type and of the field in the API model.
+const ROOT_ALIASES: [(&str, &str); 6] = [
+    ("BucketLifecycleConfiguration", "LifecycleConfiguration"),
+    ("CompletedMultipartUpload", "CompleteMultipartUpload"),
+    ("MultipartUpload", "CompleteMultipartUpload"),
+    ("NotificationConfigurationDeprecated", "NotificationConfiguration"),
+    ("ObjectLockLegalHold", "LegalHold"),
+    ("ObjectLockRetention", "Retention"),
+];
+
+/// An XML element. Namespaces are dropped, because clients send S3's namespace, another one, or none.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Element {
     /// The local name.
     pub name: String,
-    /// The exact text content. Empty if the element has children.
+    /// The exact text content. Empty if the element has children with only white space between them.
     pub text: String,
     /// The child elements, in document order.
     pub children: Vec<Element>,
+    /// The name of the first attribute that has nothing to do with namespaces.
+    pub attribute: Option<String>,
 }
 
 impl Element {
@@ -61,11 +73,33 @@ pub fn malformed() -> S3Error {
 /// Parses a document whose root element is `root`.
 pub fn parse(document: &[u8], root: &str) -> Result<Element, S3Error> {
     let element = parse_any(document).ok_or_else(malformed)?;
-    if element.name == root { Ok(element) } else { Err(malformed()) }
+    if is_root(&element.name, root) { Ok(element) } else { Err(malformed()) }
+}
+
+/// Whether `name` is `root` or one of its aliases.
+pub(super) fn is_root(name: &str, root: &str) -> bool {
+    name == root || ROOT_ALIASES.contains(&(name, root))
+}
+
+/// Explains to the author of a document why [`parse_any`] rejects it.
+pub(super) fn describe_error(document: &str) -> String {
+    let mut reader = Reader::from_str(document);
+    let line = |offset: u64| document.get(..offset as usize).unwrap_or(document).split('\n').count();
+    loop {
+        let problem = match reader.read_event() {
+            Ok(Event::Eof) => return "The XML must be one complete element, with no text around it".to_owned(),
+            Ok(Event::Start(start) | Event::Empty(start)) if begin(&start).is_none() => "an attribute is not valid",
+            Ok(Event::GeneralRef(reference)) if resolve(&reference).is_none() => "unknown entity; write & as &amp;",
+            Ok(Event::PI(_) | Event::DocType(_)) => "processing instructions and DOCTYPE are not allowed",
+            Ok(_) => continue,
+            Err(error) => return format!("Line {}: {:.200}", line(reader.error_position()), error.to_string()),
+        };
+        return format!("Line {}: {problem}", line(reader.buffer_position()));
+    }
 }
 
 /// Parses a document. Returns `None` if it is invalid or exceeds a limit.
-fn parse_any(document: &[u8]) -> Option<Element> {
+pub(super) fn parse_any(document: &[u8]) -> Option<Element> {
     // quick-xml does not validate UTF-8.
     let document = std::str::from_utf8(document).ok()?;
     let document = document.strip_prefix('\u{feff}').unwrap_or(document);
@@ -108,19 +142,22 @@ fn parse_any(document: &[u8]) -> Option<Element> {
 }
 
 fn begin(start: &BytesStart<'_>) -> Option<Element> {
+    let mut plain = None;
     for (count, attribute) in start.attributes().enumerate() {
         if count == ATTRIBUTES_MAX {
             return None;
         }
-        attribute.ok()?;
+        let name = attribute.ok()?.key.into_inner();
+        if plain.is_none() && name != b"xmlns" && !name.contains(&b':') {
+            plain = Some(String::from_utf8_lossy(name).into_owned());
+        }
     }
     let name = std::str::from_utf8(start.local_name().into_inner()).ok()?.to_owned();
-    Some(Element { name, ..Element::default() })
+    Some(Element { name, attribute: plain, ..Element::default() })
 }
 
 fn end(mut element: Element, open: &mut [Element], root: &mut Option<Element>) {
-    // Text between child elements is ignored.
-    if !element.children.is_empty() {
+    if !element.children.is_empty() && element.text.trim().is_empty() {
         element.text = String::new();
     }
     match open.last_mut() {

@@ -9,6 +9,7 @@ mod configuration;
 mod connections;
 mod control;
 mod cors;
+mod documents;
 mod forms;
 mod lifecycle;
 mod listings;

@@ -5,6 +5,7 @@ mod audit_log;
 mod certificates;
 mod command_line;
 mod doctor;
+mod documents;
 mod encryption;
 mod explain;
 mod metrics;

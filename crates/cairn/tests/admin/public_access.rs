@@ -68,7 +68,11 @@ async fn a_domain_follows_one_bucket_and_a_restored_bucket_is_private() {
     let file = service.data.join("website.xml");
     let document = "\u{feff}<WebsiteConfiguration>\r\n<IndexDocument>\r\n<Suffix>index.html</Suffix></IndexDocument></WebsiteConfiguration>\r\n";
     std::fs::write(&file, document).unwrap();
-    assert_refused(&service, &format!("bucket config set assets cors {} --tenant acme", file.display()), "MalformedXML");
+    assert_refused(
+        &service,
+        &format!("bucket config set assets cors {} --tenant acme", file.display()),
+        "must be CORSConfiguration",
+    );
     service.text(&format!("bucket config set assets website {} --tenant acme", file.display()));
     service.text("bucket publish assets --tenant acme --all");
     for (domain, cause) in

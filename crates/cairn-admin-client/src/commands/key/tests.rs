@@ -52,6 +52,21 @@ fn a_secret_comes_from_an_argument_or_stdin_and_is_redacted() {
 }
 
 #[test]
+fn a_secret_on_stdin_may_have_comments_and_white_space_in_any_encoding() {
+    for (text, secret) in [
+        (" s3cr3t \t\r\n", "s3cr3t"),
+        ("\n# the backup job\n#\ns3cr3t # since May\nrest", "s3cr3t"),
+        ("#s3#cr3t\nrest", "#s3#cr3t"),
+        ("s3cr3t", "s3cr3t"),
+    ] {
+        let utf16 = |order: fn(u16) -> [u8; 2]| format!("\u{feff}{text}").encode_utf16().flat_map(order).collect::<Vec<_>>();
+        for input in [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            assert_eq!(SecretArgument("-".to_owned()).read(input.as_slice()).unwrap().0, secret, "{text:?}");
+        }
+    }
+}
+
+#[test]
 fn flags_map_to_a_scope_for_created_and_imported_keys() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("policy.json");

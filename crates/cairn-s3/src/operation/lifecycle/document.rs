@@ -1,7 +1,4 @@
 //! Parses and writes the `LifecycleConfiguration` document.
-//!
-//! The parser is stricter than the others: an unknown or repeated element is an error, because ignoring a misspelt condition
-//! would apply the rule to the whole bucket.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +11,9 @@ use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::operation::tagging::{OBJECT_TAGS_MAX, TAG_KEY_CHARACTERS_MAX, TAG_VALUE_CHARACTERS_MAX};
 use crate::text::date;
-use crate::xml::reader::{self, Element};
+use crate::xml::documents;
+use crate::xml::reader::Element;
+use crate::xml::schema::invalid;
 use crate::xml::writer::XmlWriter;
 
 /// AWS's limit on the number of rules.
@@ -35,44 +34,19 @@ const ABORT: &str = "AbortIncompleteMultipartUpload";
 const NONCURRENT_EXPIRATION: &str = "NoncurrentVersionExpiration";
 const NONCURRENT_TRANSITION: &str = "NoncurrentVersionTransition";
 
-fn malformed(reason: impl std::fmt::Display) -> S3Error {
-    S3Error::with_message(&code::MALFORMED_XML, format!("The lifecycle configuration is not valid: {reason}."))
-}
-
-/// Checks that an element has no text and only these children. Those in `single` may appear once.
-fn check_children(element: &Element, single: &[&str], repeated: &[&str]) -> S3Result<()> {
-    let parent = &element.name;
-    if !element.text.trim().is_empty() {
-        return Err(malformed(format_args!("{parent} must contain elements, not text")));
-    }
-    let mut seen = BTreeSet::new();
-    for name in element.children.iter().map(|child| child.name.as_str()).filter(|name| !repeated.contains(name)) {
-        if !single.contains(&name) {
-            return Err(malformed(format_args!("{parent} cannot contain {name:.64}")));
-        }
-        if !seen.insert(name) {
-            return Err(malformed(format_args!("{parent} contains {name} twice")));
-        }
-    }
-    Ok(())
-}
-
 /// The exact text of a child. Whitespace is significant in prefixes and tags.
-fn text<'a>(parent: &'a Element, name: &str) -> S3Result<Option<&'a str>> {
-    match parent.child(name) {
-        Some(child) if !child.children.is_empty() => Err(malformed(format_args!("{name} must contain text, not elements"))),
-        child => Ok(child.map(|child| child.text.as_str())),
-    }
+fn text<'a>(parent: &'a Element, name: &str) -> Option<&'a str> {
+    parent.child(name).map(|child| child.text.as_str())
 }
 
 fn required<T>(value: Option<T>, parent: &Element, name: &str) -> S3Result<T> {
-    value.ok_or_else(|| malformed(format_args!("{} needs {name}", parent.name)))
+    value.ok_or_else(|| invalid(format_args!("{} needs {name}", parent.name)))
 }
 
 /// A child's integer value, which must be at least `min` (0 or 1).
 fn integer<T: TryFrom<i64>>(parent: &Element, name: &'static str, min: i64) -> S3Result<Option<T>> {
-    let Some(text) = text(parent, name)?.map(str::trim) else { return Ok(None) };
-    let not_integer = || malformed(format_args!("{name} must be an integer within AWS's range"));
+    let Some(text) = text(parent, name).map(str::trim) else { return Ok(None) };
+    let not_integer = || invalid(format_args!("{name} must be an integer within AWS's range"));
     let value: i64 = text.parse().map_err(|_| not_integer())?;
     if value < min {
         let kind = if min == 0 { "nonnegative" } else { "positive" };
@@ -92,12 +66,20 @@ fn count(parent: &Element, name: &'static str, min: i64) -> S3Result<Option<u32>
 
 /// Parses a `LifecycleConfiguration`. A rule without an ID gets one that depends only on the document.
 pub fn parse_lifecycle(document: &[u8]) -> S3Result<LifecycleRecord> {
-    let root = reader::parse(document, "LifecycleConfiguration")?;
-    check_children(&root, &[], &["Rule"])?;
+    let root = documents::LIFECYCLE.parse(document)?;
     if !(1..=RULES_MAX).contains(&root.children.len()) {
-        return Err(malformed(format_args!("it must have 1 to {RULES_MAX} rules")));
+        return Err(invalid(format_args!("The configuration must have 1 to {RULES_MAX} rules")));
     }
-    let mut rules: Vec<LifecycleRule> = root.children.iter().map(parse_rule).collect::<S3Result<_>>()?;
+    let parse = |(position, rule): (usize, &Element)| {
+        parse_rule(rule).map_err(|error| match error.code() {
+            // Other errors keep AWS's wording.
+            found if *found == code::MALFORMED_XML => {
+                S3Error::with_message(found, format!("Rule {position}: {}", error.message()))
+            }
+            _ => error,
+        })
+    };
+    let mut rules: Vec<LifecycleRule> = (1..).zip(&root.children).map(parse).collect::<S3Result<_>>()?;
     let mut ids = BTreeSet::new();
     if let Some(rule) = rules.iter().find(|rule| !rule.id.is_empty() && !ids.insert(rule.id.clone())) {
         return Err(S3Error::invalid_argument("ID", &rule.id, "Rule ID must be unique. Found same ID for more than one rule"));
@@ -110,42 +92,35 @@ pub fn parse_lifecycle(document: &[u8]) -> S3Result<LifecycleRecord> {
 }
 
 fn parse_rule(element: &Element) -> S3Result<LifecycleRule> {
-    let single = ["ID", "Status", "Prefix", "Filter", "Expiration", NONCURRENT_EXPIRATION, ABORT];
-    check_children(element, &single, &["Transition", NONCURRENT_TRANSITION])?;
-    let id = text(element, "ID")?.unwrap_or_default().to_owned();
+    let id = text(element, "ID").unwrap_or_default().to_owned();
     if id.chars().count() > ID_CHARACTERS_MAX {
         return Err(S3Error::invalid_argument("ID", id, "ID length should not exceed allowed limit of 255"));
     }
-    let is_enabled = match text(element, "Status")?.map(str::trim) {
+    let is_enabled = match text(element, "Status").map(str::trim) {
         Some("Enabled") => true,
         Some("Disabled") => false,
-        _ => return Err(malformed("Status must be Enabled or Disabled")),
+        _ => return Err(invalid("Status must be Enabled or Disabled")),
     };
     let mut rule = LifecycleRule { id, is_enabled, filter: parse_filter(element)?, ..LifecycleRule::default() };
     if let Some(expiration) = element.child("Expiration") {
-        check_children(expiration, &["Days", "Date", MARKERS], &[])?;
         rule.expiration = parse_schedule(expiration, 1)?;
-        rule.removes_markers = match (text(expiration, MARKERS)?.map(str::trim), rule.expiration) {
+        rule.removes_markers = match (text(expiration, MARKERS).map(str::trim), rule.expiration) {
             (None, Some(_)) => None,
             (Some("false"), _) => Some(false),
             (Some("true"), None) => Some(true),
-            _ => return Err(malformed(format_args!("Expiration needs one of Days, Date and {MARKERS} (true or false)"))),
+            _ => return Err(invalid(format_args!("Expiration needs one of Days, Date and {MARKERS} (true or false)"))),
         };
     }
     for transition in element.children_named("Transition") {
-        check_children(transition, &["Days", "Date", "StorageClass"], &[])?;
         rule.transitions.push((required(parse_schedule(transition, 0)?, transition, "Days or Date")?, parse_class(transition)?));
     }
     if let Some(expiration) = element.child(NONCURRENT_EXPIRATION) {
-        check_children(expiration, &["NoncurrentDays", NEWER], &[])?;
         rule.noncurrent_expiration = Some(parse_noncurrent(expiration, 1, rule.filter.form)?);
     }
     for transition in element.children_named(NONCURRENT_TRANSITION) {
-        check_children(transition, &["NoncurrentDays", NEWER, "StorageClass"], &[])?;
         rule.noncurrent_transitions.push((parse_noncurrent(transition, 0, rule.filter.form)?, parse_class(transition)?));
     }
     if let Some(abort) = element.child(ABORT) {
-        check_children(abort, &["DaysAfterInitiation"], &[])?;
         rule.abort_after_days = Some(required(count(abort, "DaysAfterInitiation", 1)?, abort, "DaysAfterInitiation")?);
     }
     check_actions(&rule)?;
@@ -156,28 +131,23 @@ fn parse_filter(rule: &Element) -> S3Result<LifecycleFilter> {
     let (form, conditions) = match (rule.child("Prefix"), rule.child("Filter")) {
         (Some(_), None) => (FilterForm::Rule, rule),
         (None, Some(filter)) => {
-            check_children(filter, &["Prefix", "Tag", LARGER, SMALLER, "And"], &[])?;
             if filter.children.len() > 1 {
-                return Err(malformed("several conditions in a Filter must be wrapped in And"));
+                return Err(invalid("several conditions in a Filter must be wrapped in And"));
             }
             match filter.child("And") {
-                Some(and) => {
-                    check_children(and, &["Prefix", LARGER, SMALLER], &["Tag"])?;
-                    (FilterForm::And, and)
-                }
+                Some(and) => (FilterForm::And, and),
                 None => (FilterForm::Filter, filter),
             }
         }
-        _ => return Err(malformed("a Rule needs either Filter or Prefix; an empty Filter selects all objects")),
+        _ => return Err(invalid("a Rule needs either Filter or Prefix; an empty Filter selects all objects")),
     };
-    let prefix = text(conditions, "Prefix")?.map(str::to_owned);
+    let prefix = text(conditions, "Prefix").map(str::to_owned);
     if prefix.as_ref().is_some_and(|prefix| prefix.len() > PREFIX_BYTES_MAX) {
         return Err(S3Error::invalid_request("The maximum size of a prefix is 1024"));
     }
     let mut tags: Vec<(String, String)> = Vec::new();
     for tag in conditions.children_named("Tag") {
-        check_children(tag, &["Key", "Value"], &[])?;
-        let (key, value) = (required(text(tag, "Key")?, tag, "Key")?, text(tag, "Value")?.unwrap_or_default());
+        let (key, value) = (required(text(tag, "Key"), tag, "Key")?, text(tag, "Value").unwrap_or_default());
         if !(1..=TAG_KEY_CHARACTERS_MAX).contains(&key.chars().count()) || value.chars().count() > TAG_VALUE_CHARACTERS_MAX {
             return Err(S3Error::invalid_request("A Tag's Key must have 1 to 128 characters, and its Value at most 256."));
         }
@@ -197,14 +167,14 @@ fn parse_filter(rule: &Element) -> S3Result<LifecycleFilter> {
 }
 
 fn parse_schedule(action: &Element, days_min: i64) -> S3Result<Option<Schedule>> {
-    match (count(action, "Days", days_min)?, text(action, "Date")?.map(str::trim)) {
+    match (count(action, "Days", days_min)?, text(action, "Date").map(str::trim)) {
         (days, None) => Ok(days.map(Schedule::Days)),
         (None, Some(text)) => match date::parse_iso8601(text).or_else(|| date::parse_iso8601(&format!("{text}T00:00:00Z"))) {
             Some(time) if time.is_multiple_of(DAY_MS) => Ok(Some(Schedule::Date(time))),
             Some(_) => Err(S3Error::invalid_argument("Date", text, "'Date' must be at midnight GMT")),
-            None => Err(malformed("Date must be an ISO 8601 date such as 2030-01-01T00:00:00Z")),
+            None => Err(invalid("Date must be an ISO 8601 date such as 2030-01-01T00:00:00Z")),
         },
-        (Some(_), Some(_)) => Err(malformed(format_args!("{} cannot have both Days and Date", action.name))),
+        (Some(_), Some(_)) => Err(invalid(format_args!("{} cannot have both Days and Date", action.name))),
     }
 }
 
@@ -222,13 +192,13 @@ fn parse_noncurrent(action: &Element, days_min: i64, form: FilterForm) -> S3Resu
 }
 
 fn parse_class(transition: &Element) -> S3Result<StorageClass> {
-    let name = required(text(transition, "StorageClass")?, transition, "StorageClass")?.trim();
+    let name = required(text(transition, "StorageClass"), transition, "StorageClass")?.trim();
     if matches!(name, "GLACIER" | "DEEP_ARCHIVE") {
         return Err(S3Error::not_implemented(format_args!("A transition to {name}"), &feature::ARCHIVE));
     }
     TRANSITION_CLASSES.into_iter().find(|class| class.name() == name).ok_or_else(|| {
         let accepted = TRANSITION_CLASSES.map(StorageClass::name).join(", ");
-        malformed(format_args!("a transition cannot lead to the storage class {name:.64}; use one of {accepted}"))
+        invalid(format_args!("a transition cannot lead to the storage class {name:.64}; use one of {accepted}"))
     })
 }
 

@@ -1,0 +1,129 @@
+//! The schemas of request documents, with the names from the S3 API reference.
+
+use super::schema::{Content, Schema};
+
+const fn word(name: &'static str) -> Schema {
+    Schema::new(name, Content::Word)
+}
+
+const fn exact(name: &'static str) -> Schema {
+    Schema::new(name, Content::Exact)
+}
+
+const fn group(name: &'static str, children: &'static [Schema]) -> Schema {
+    Schema::new(name, Content::Elements(children))
+}
+
+const fn unchecked(name: &'static str) -> Schema {
+    Schema::new(name, Content::Unchecked)
+}
+
+const TAG: Schema = group("Tag", &[exact("Key"), exact("Value")]);
+
+const PREFIX: Schema = exact("Prefix").restriction();
+const LARGER: Schema = word("ObjectSizeGreaterThan").restriction();
+const SMALLER: Schema = word("ObjectSizeLessThan").restriction();
+const NEWER: Schema = word("NewerNoncurrentVersions").restriction();
+const AND: Schema = group("And", &[PREFIX, TAG.restriction().repeated().json("Tags"), LARGER, SMALLER]).restriction();
+
+const LIFECYCLE_RULE: &[Schema] = &[
+    exact("ID"),
+    word("Status"),
+    group("Filter", &[PREFIX, TAG.restriction(), LARGER, SMALLER, AND]).restriction(),
+    PREFIX,
+    group("Expiration", &[word("Days"), word("Date"), word("ExpiredObjectDeleteMarker")]),
+    group("Transition", &[word("Days"), word("Date"), word("StorageClass")]).repeated().json("Transitions"),
+    group("NoncurrentVersionExpiration", &[word("NoncurrentDays"), NEWER]),
+    group("NoncurrentVersionTransition", &[word("NoncurrentDays"), NEWER, word("StorageClass")])
+        .repeated()
+        .json("NoncurrentVersionTransitions"),
+    group("AbortIncompleteMultipartUpload", &[word("DaysAfterInitiation")]),
+];
+
+/// The body of `PutBucketLifecycleConfiguration`.
+pub const LIFECYCLE: Schema = group("LifecycleConfiguration", &[group("Rule", LIFECYCLE_RULE).repeated().json("Rules")]);
+
+const CORS_RULE: &[Schema] = &[
+    exact("ID"),
+    word("AllowedOrigin").repeated().json("AllowedOrigins"),
+    word("AllowedMethod").repeated().json("AllowedMethods"),
+    word("AllowedHeader").repeated().json("AllowedHeaders"),
+    word("ExposeHeader").repeated().json("ExposeHeaders"),
+    word("MaxAgeSeconds"),
+];
+
+/// The body of `PutBucketCors`.
+pub const CORS: Schema = group("CORSConfiguration", &[group("CORSRule", CORS_RULE).repeated().json("CORSRules")]);
+
+const ROUTING_RULE: &[Schema] = &[
+    group("Condition", &[exact("KeyPrefixEquals").restriction(), word("HttpErrorCodeReturnedEquals").restriction()])
+        .restriction(),
+    group(
+        "Redirect",
+        &[word("Protocol"), word("HostName"), exact("ReplaceKeyPrefixWith"), exact("ReplaceKeyWith"), word("HttpRedirectCode")],
+    ),
+];
+
+/// The body of `PutBucketWebsite`.
+pub const WEBSITE: Schema = group(
+    "WebsiteConfiguration",
+    &[
+        group("IndexDocument", &[exact("Suffix")]),
+        group("ErrorDocument", &[exact("Key")]),
+        group("RoutingRules", &[group("RoutingRule", ROUTING_RULE).repeated()]),
+        group("RedirectAllRequestsTo", &[word("HostName"), word("Protocol")]),
+    ],
+);
+
+const ENCRYPTION_RULE: &[Schema] = &[
+    group("ApplyServerSideEncryptionByDefault", &[word("SSEAlgorithm"), word("KMSMasterKeyID").restriction()]),
+    word("BucketKeyEnabled"),
+    group("BlockedEncryptionTypes", &[word("EncryptionType").repeated()]),
+];
+
+/// The body of `PutBucketEncryption`.
+pub const ENCRYPTION: Schema =
+    group("ServerSideEncryptionConfiguration", &[group("Rule", ENCRYPTION_RULE).repeated().json("Rules")]);
+
+/// The body of `PutBucketOwnershipControls`.
+pub const OWNERSHIP: Schema = group("OwnershipControls", &[group("Rule", &[word("ObjectOwnership")]).repeated().json("Rules")]);
+
+/// The body of `PutPublicAccessBlock`.
+pub const PUBLIC_ACCESS_BLOCK: Schema = group(
+    "PublicAccessBlockConfiguration",
+    &[word("BlockPublicAcls"), word("IgnorePublicAcls"), word("BlockPublicPolicy"), word("RestrictPublicBuckets")],
+);
+
+/// The body of `PutBucketVersioning`. MinIO's SDKs send the last three elements.
+pub const VERSIONING: Schema = group(
+    "VersioningConfiguration",
+    &[
+        word("Status"),
+        word("MfaDelete"),
+        unchecked("MFADelete"),
+        unchecked("ExcludedPrefixes").repeated(),
+        unchecked("ExcludeFolders"),
+    ],
+);
+
+/// The body of `PutBucketTagging` and `PutObjectTagging`.
+pub const TAGGING: Schema = group("Tagging", &[group("TagSet", &[TAG.repeated()])]);
+
+const DEFAULT_RETENTION: Schema =
+    group("DefaultRetention", &[word("Mode"), word("Days"), word("Years"), unchecked("DefaultEventHold")]);
+
+/// The body of `PutObjectLockConfiguration`.
+pub const OBJECT_LOCK: Schema =
+    group("ObjectLockConfiguration", &[word("ObjectLockEnabled"), group("Rule", &[DEFAULT_RETENTION])]);
+
+/// The body of `PutObjectRetention`.
+pub const RETENTION: Schema =
+    group("Retention", &[word("Mode"), word("RetainUntilDate"), unchecked("EventHold"), unchecked("EventHoldDuration")]);
+
+/// The body of `PutObjectLegalHold`.
+pub const LEGAL_HOLD: Schema = group("LegalHold", &[word("Status")]);
+
+const DELETED_OBJECT: &[Schema] = &[exact("Key"), word("VersionId"), word("ETag"), word("LastModifiedTime"), word("Size")];
+
+/// The body of `DeleteObjects`.
+pub const DELETE: Schema = group("Delete", &[group("Object", DELETED_OBJECT).repeated(), word("Quiet")]);
