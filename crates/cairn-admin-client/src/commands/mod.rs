@@ -27,19 +27,6 @@ fn filters(parameters: &[(&str, Option<String>)]) -> String {
     given.map(|(name, value)| format!("{name}={}", encode(value))).collect::<Vec<_>>().join("&")
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn filters_are_encoded_and_absent_ones_left_out() {
-        assert_eq!(
-            filters(&[("tenant", Some("a&b".to_owned())), ("account", None), ("bucket", Some("c".to_owned()))]),
-            "tenant=a%26b&bucket=c"
-        );
-    }
-}
-
 /// Reads a configuration or a policy. The gateway limits its size further. `-` is standard input.
 fn read_document(path: &std::path::Path) -> crate::ClientResult<String> {
     /// Twice the admin API's limit, because UTF-16 takes twice the space.
@@ -53,4 +40,17 @@ fn read_document(path: &std::path::Path) -> crate::ClientResult<String> {
         }
     };
     text.map(|text| text.to_string()).map_err(|error| key::invalid(&error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filters_are_encoded_and_absent_ones_left_out() {
+        assert_eq!(
+            filters(&[("tenant", Some("a&b".to_owned())), ("account", None), ("bucket", Some("c".to_owned()))]),
+            "tenant=a%26b&bucket=c"
+        );
+    }
 }

@@ -20,6 +20,7 @@ const fn unchecked(name: &'static str) -> Schema {
 
 const TAG: Schema = group("Tag", &[exact("Key"), exact("Value")]);
 
+const DATE: Schema = Schema::new("Date", Content::Date);
 const PREFIX: Schema = exact("Prefix").restriction();
 const LARGER: Schema = word("ObjectSizeGreaterThan").restriction();
 const SMALLER: Schema = word("ObjectSizeLessThan").restriction();
@@ -31,8 +32,8 @@ const LIFECYCLE_RULE: &[Schema] = &[
     word("Status"),
     group("Filter", &[PREFIX, TAG.restriction(), LARGER, SMALLER, AND]).restriction(),
     PREFIX,
-    group("Expiration", &[word("Days"), word("Date"), word("ExpiredObjectDeleteMarker")]),
-    group("Transition", &[word("Days"), word("Date"), word("StorageClass")]).repeated().json("Transitions"),
+    group("Expiration", &[word("Days"), DATE, word("ExpiredObjectDeleteMarker")]),
+    group("Transition", &[word("Days"), DATE, word("StorageClass")]).repeated().json("Transitions"),
     group("NoncurrentVersionExpiration", &[word("NoncurrentDays"), NEWER]),
     group("NoncurrentVersionTransition", &[word("NoncurrentDays"), NEWER, word("StorageClass")])
         .repeated()

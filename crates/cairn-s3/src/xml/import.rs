@@ -53,11 +53,14 @@ impl Imported {
                 let value = cairn_policy::parse_json(text).map_err(|error| invalid(format_args!("Invalid JSON: {error}")))?;
                 Self::from_json(schema, value)?
             }
-            Some(_) => return Err(invalid("The document is neither JSON nor XML")),
+            Some(first) => {
+                let reason = "Remove any comment or other text before the first {, [ or <";
+                return Err(invalid(format_args!("The document is neither JSON nor XML: it starts with {first:?}. {reason}")));
+            }
             None => return Err(invalid("The document is empty")),
         };
         schema.check(&imported.root, &Path::root(schema.name))?;
-        trim_words(schema, &mut imported.root);
+        normalize(schema, &mut imported.root);
         Ok(imported)
     }
 
@@ -179,8 +182,11 @@ fn element(schema: &Schema, value: &Value, path: &Path<'_>) -> S3Result<Element>
         }
         (Content::Elements(_), _) => return Err(invalid(format_args!("{path} must be a JSON object"))),
         (_, Value::String(text)) => found.text.clone_from(text),
+        // Some tools write 30 as 30.0.
+        (Content::Word, Value::Bool(_) | Value::Number(_)) => {
+            value.to_string().trim_end_matches(".0").clone_into(&mut found.text);
+        }
         // A fraction is not accepted as a prefix, because 1.10 would become the wider 1.1.
-        (Content::Word, Value::Bool(_) | Value::Number(_)) => found.text = value.to_string(),
         (_, Value::Number(number)) if number.is_u64() => found.text = number.to_string(),
         (Content::Word, _) => return Err(invalid(format_args!("{path} must be a string, a number or a boolean"))),
         _ => return Err(invalid(format_args!("{path} must be a string"))),
@@ -210,14 +216,18 @@ fn add_member(siblings: &mut Vec<Element>, schema: &Schema, name: &str, value: &
     Ok(())
 }
 
-/// Removes the indentation that editors put around values, except where it could be part of a key.
-fn trim_words(schema: &Schema, element: &mut Element) {
-    if matches!(schema.content, Content::Word | Content::Elements(_)) {
+/// Removes the indentation that editors put around values, except where it could be part of a key. Also converts the
+/// dates that Python and `date` print, such as `2030-01-01 00:00:00+0000`.
+fn normalize(schema: &Schema, element: &mut Element) {
+    if matches!(schema.content, Content::Word | Content::Date | Content::Elements(_)) {
         element.text = element.text.trim().to_owned();
+    }
+    if matches!(schema.content, Content::Date) {
+        element.text = element.text.replacen(' ', "T", 1).replace("+0000", "Z");
     }
     for child in &mut element.children {
         if let Some(known) = schema.children().iter().find(|known| known.name == child.name) {
-            trim_words(known, child);
+            normalize(known, child);
         }
     }
 }

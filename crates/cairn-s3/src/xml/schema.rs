@@ -30,6 +30,8 @@ pub struct Schema {
 pub(super) enum Content {
     /// A keyword, a number or a name. White space around it has no meaning.
     Word,
+    /// A date, with or without a time.
+    Date,
     /// An object key, a prefix or a tag. Every character counts.
     Exact,
     Elements(&'static [Schema]),
@@ -72,8 +74,10 @@ impl Schema {
         }
         let known = match self.content {
             Content::Unchecked => return Ok(()),
-            Content::Word | Content::Exact if element.children.is_empty() => return Ok(()),
-            Content::Word | Content::Exact => return Err(invalid(format_args!("{path} must contain text, not elements"))),
+            Content::Word | Content::Date | Content::Exact if element.children.is_empty() => return Ok(()),
+            Content::Word | Content::Date | Content::Exact => {
+                return Err(invalid(format_args!("{path} must contain text, not elements")));
+            }
             Content::Elements(_) if !element.text.trim().is_empty() => {
                 return Err(invalid(format_args!("{path} must contain elements, not text")));
             }

@@ -81,7 +81,9 @@ async fn each_kind_is_read_as_the_tools_export_it() {
     };
     let of_aws = rule("Transitions", json!([{ "Date": "2030-01-01T00:00:00+00:00", "StorageClass": "STANDARD_IA" }]));
     let of_mc = rule("Transition", json!({ "Date": "2030-01-01T00:00:00Z", "StorageClass": "STANDARD_IA", "Days": null }));
+    let of_python = rule("Transitions", json!([{ "Date": "2030-01-01 00:00:00+0000", "StorageClass": "STANDARD_IA" }]));
     let forms = [
+        json!({ "ResponseMetadata": { "HTTPStatusCode": 200 }, "Rules": of_python }).to_string().replace(":9", ":9.0").into(),
         json!({ "status": "success", "target": "a/b", "config": { "Rules": of_mc }, "updatedAt": "0001-01-01T00:00:00Z" }),
         json!({ "TransitionDefaultMinimumObjectSize": "varies_by_storage_class", "Rules": of_aws }),
     ];
