@@ -118,7 +118,7 @@ impl Patroni {
         let PatroniSettings { endpoints, namespace, scope, tls, user, voting_zone } = settings;
         Ok(Self {
             etcd: Etcd::new(&endpoints, tls.as_ref(), user)?,
-            prefix: format!("/{}/{scope}/", namespace.trim_matches('/')),
+            prefix: key_prefix(&namespace, &scope),
             lease: Mutex::default(),
             was_paused: AtomicBool::new(false),
             voting_zone,
@@ -196,6 +196,14 @@ impl std::fmt::Debug for Patroni {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Patroni").field("prefix", &self.prefix).finish_non_exhaustive()
     }
+}
+
+/// The prefix of Patroni's keys. Patroni joins the two settings and merges repeated slashes. It then adds one more, even after a
+/// scope that ends with a slash.
+fn key_prefix(namespace: &str, scope: &str) -> String {
+    let mut path: Vec<char> = format!("/{namespace}/{scope}").chars().collect();
+    path.dedup_by(|next, previous| *next == '/' && *previous == '/');
+    path.into_iter().chain(['/']).collect()
 }
 
 /// Parses the response to the query of [`Patroni::state`]. Fails if no member holds the lock, or if Patroni is paused.

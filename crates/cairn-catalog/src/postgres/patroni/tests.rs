@@ -48,6 +48,20 @@ fn reads_the_holder_of_the_leader_lock() {
     assert_eq!(read(&response(Some("one"), r#"{"pause":false}"#, &[ONE]), PREFIX).expect("a leader").timeline, Some(3));
 }
 
+#[test]
+fn keys_have_the_prefix_that_patroni_uses() {
+    for (namespace, scope, prefix) in [
+        ("service", "cairn", PREFIX),
+        ("/service/", "/cairn", PREFIX),
+        ("/", "cairn", "/cairn/"),
+        ("", "cairn", "/cairn/"),
+        ("//db//eu/", "15//main", "/db/eu/15/main/"),
+        ("service", "cairn/", "/service/cairn//"),
+    ] {
+        assert_eq!(key_prefix(namespace, scope), prefix);
+    }
+}
+
 /// P4.
 #[test]
 fn confirms_no_leader_without_an_enforced_lock() {
