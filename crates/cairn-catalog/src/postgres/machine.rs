@@ -23,7 +23,7 @@ use super::primary_monitor::NOT_PROVEN;
 use super::row_cache::RowCache;
 use super::rows::{Fetches, Parameters, Prepared, Purpose, fetch_missing, in_order};
 use super::sessions::Sessions;
-use super::settings::{PostgresSettings, ServerInstance};
+use super::settings::{PostgresSettings, Replication, ServerInstance};
 use super::writes::{commit, statements};
 use crate::state::quota::growing_bucket;
 use crate::state::reader::{Overlay, Table, Write};
@@ -82,6 +82,13 @@ impl PostgresMachine {
     /// Whether the standbys could serve reads in place of a primary at some time in the last `period` (P6).
     pub fn were_standbys_readable_within(&self, period: Duration) -> bool {
         self.inner.pool.monitor().were_standbys_readable_within(period)
+    }
+
+    /// Why reads could not use the standbys (P6), and no early failover could start (P7), if the primary were lost now. `None` if
+    /// replication is waived.
+    pub fn standby_reads_disabled(&self) -> Option<String> {
+        let is_required = self.inner.pool.settings().replication == Replication::Required;
+        self.inner.pool.monitor().standby_reads_disabled().filter(|_| is_required)
     }
 
     /// The timeline of the verified primary (P4).
@@ -621,7 +628,10 @@ impl Inner {
         for is_prefetch_only in [true, false] {
             let mut prefetched = prefetch::of_query(query, &self.limits);
             cache = RowCache::default();
-            self.pause_gc_if_unfenced(&mut cache, &mut prefetched);
+            // A lost commit cannot make a blob look deleted, so such a store still frees the space of deleted objects.
+            if !matches!(query, Query::BlobsPendingDeletion(_)) {
+                self.pause_gc_if_unfenced(&mut cache, &mut prefetched);
+            }
             let Prefetch { points, ranges } = prefetched;
             if is_prefetch_only && points.is_empty() && ranges.is_empty() {
                 continue;

@@ -12,6 +12,27 @@ use super::settings::Witness;
 /// The age at which the last heartbeat starts an outage. The witness must confirm the standbys' position before the election.
 const OVERDUE: Duration = HEARTBEAT_INTERVAL.saturating_mul(2);
 
+/// How long standby reads must be disabled before that is logged. A standby's restart takes less.
+const WARN_AFTER: Duration = Duration::from_secs(30);
+
+/// Logs when standby reads and early failover become unavailable, and when they return. Runs until the monitor stops.
+pub(super) async fn report_readiness(monitor: Arc<PrimaryMonitor>) {
+    let (mut enabled_at, mut logged) = (Instant::now(), None);
+    while !monitor.is_stopped() {
+        sleep(HEARTBEAT_INTERVAL).await;
+        let reason = monitor.standby_reads_disabled();
+        if reason.is_none() {
+            enabled_at = Instant::now();
+            if logged.take().is_some() {
+                tracing::info!("standby reads and early failover are available again");
+            }
+        } else if reason != logged && enabled_at.elapsed() >= WARN_AFTER {
+            tracing::warn!(reason, "standby reads and early failover are disabled");
+            logged = reason;
+        }
+    }
+}
+
 /// Runs until the monitor stops.
 pub(super) async fn run(monitor: Arc<PrimaryMonitor>, witness: Option<Arc<dyn Witness>>) {
     let early_failover = witness.as_deref().and_then(Witness::early_failover);

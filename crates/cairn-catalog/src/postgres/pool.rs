@@ -16,7 +16,7 @@ use super::connection::{Connection, ExpectedServer, is_dns_name, target_for};
 use super::failure::Failure;
 use super::primary_monitor::{HEARTBEAT_INTERVAL, PrimaryMonitor, poll_until};
 use super::probes;
-use super::settings::{PostgresSettings, Primary};
+use super::settings::{PostgresSettings, Primary, Replication};
 use super::standbys::Standbys;
 use crate::{CatalogError, CatalogResult};
 
@@ -69,6 +69,9 @@ impl Pool {
                 probes::spawn(monitor.clone(), settings.clone(), host);
             }
             tokio::spawn(super::outage::run(monitor.clone(), settings.witness.clone()));
+        }
+        if settings.replication == Replication::Required {
+            tokio::spawn(super::outage::report_readiness(monitor.clone()));
         }
         Self { settings, monitor, idle: Mutex::default(), free }
     }

@@ -335,6 +335,7 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
             all.lost_commits();
             all.blobs(places.iter().map(|place| place.chunk.blob));
         }
+        Query::BlobsPendingDeletion(_) => all.lost_commits(),
         Query::Sessions(()) => all.sessions(),
         Query::Note(name) => all.point(tables::NOTES, Bytes::copy_from_slice(name.as_bytes())),
         Query::Zones(()) => {

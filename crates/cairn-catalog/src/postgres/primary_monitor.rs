@@ -45,11 +45,14 @@ const DEMOTION_CONFIRMED_AFTER: Duration = Duration::from_mins(1);
 /// How often a waiting task checks the results of the probes.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Whether a standby has the heartbeat (P3), the fence (U2), and the fields of a [`Membership`].
+/// Whether a standby has the heartbeat (P3), the fence (U2), and the columns that [`membership`] reads: the replication clients
+/// that `synchronous_standby_names` matches, the other physical standbys, the quorum, and whether one of it is enough.
 const REPLICATION: &str = "SELECT was_awaited(), (SELECT format FROM fence), \
-    count(*) FILTER (WHERE sync_state <> 'async' OR replay_lsn IS NOT NULL), \
-    count(*) FILTER (WHERE sync_state = 'quorum' AND current_setting('synchronous_standby_names') ~* '^ *ANY +1 *[(]') \
-    FROM pg_stat_replication";
+    count(*) FILTER (WHERE sync_state <> 'async'), \
+    count(*) FILTER (WHERE sync_state = 'async' AND replay_lsn IS NOT NULL \
+        AND NOT EXISTS (SELECT FROM pg_replication_slots s WHERE s.active_pid = r.pid AND s.slot_type = 'logical')), \
+    count(*) FILTER (WHERE sync_state = 'quorum'), current_setting('synchronous_standby_names') ~* '^ *ANY +1 *[(]' \
+    FROM pg_stat_replication r";
 
 pub(super) const NOT_PROVEN: &str = "the catalog database has not recently proven that it is the primary (P4)";
 const NO_STANDBY: &str = "the catalog database acknowledged a commit without a synchronous standby (P3)";
@@ -134,7 +137,7 @@ pub(super) async fn poll_until(mut condition: impl FnMut() -> bool) {
 fn membership(row: &tokio_postgres::Row) -> Option<Membership> {
     let count = |column| usize::try_from(row.get::<_, i64>(column)).ok();
     let is_finalized = StoreFormat(row.get::<_, i32>(1).cast_unsigned()) > StoreFormat::V1;
-    is_finalized.then_some(Membership { connected: count(2)?, sufficient: count(3)? })
+    is_finalized.then_some(Membership::new(count(2)?, count(3)?, count(4)?, row.get(5)))
 }
 
 /// Waits until the primary shows every commit that a gateway may have read from a standby (P6). Such a commit has been running
@@ -294,9 +297,23 @@ impl PrimaryMonitor {
     pub(super) fn standbys(&self, overdue: Duration) -> Option<(Primary, Standbys<Link>)> {
         let beat = self.last.borrow().as_ref().filter(|beat| beat.sent.elapsed() >= overdue).cloned()?;
         let membership = beat.membership.filter(|_| !self.has_no_standby.load(Ordering::Acquire))?;
-        let standbys = self.servers.lock().standbys(&beat.primary, membership, beat.sent)?;
+        let standbys = self.servers.lock().standbys(&beat.primary, membership, beat.sent).ok()?;
         // A successor that is none of these standbys may be committing.
         (!beat.is_revoked || standbys.promoted().next().is_some()).then(|| ((*beat.primary).clone(), standbys))
+    }
+
+    /// Why [`Self::standbys`] would fail if the primary were lost now. `None` before the first heartbeat.
+    pub(super) fn standby_reads_disabled(&self) -> Option<String> {
+        let beat = self.last.borrow().clone()?;
+        if self.has_no_standby.load(Ordering::Acquire) {
+            return Some("synchronous_standby_names was empty; correct it and restart the gateway".to_owned());
+        }
+        let Some(membership) = beat.membership else {
+            return Some("the store has format 1; run `cairn admin upgrade finalize`".to_owned());
+        };
+        // A standby that was first seen after the last heartbeat counts from the next one on.
+        let heartbeat = if beat.has_lease() { Instant::now() } else { beat.sent };
+        self.servers.lock().standbys(&beat.primary, membership, heartbeat).err().map(|obstacle| obstacle.to_string())
     }
 
     /// Whether a primary is on a later timeline than the last heartbeat.

@@ -4,6 +4,7 @@
 //! cluster is *quiescent*: no gateway uses a primary, and the most advanced standby has every acknowledged commit.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -36,9 +37,48 @@ pub(super) struct StandbyStatus {
 /// The standbys that a primary reported with a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Membership {
+    /// How many replication clients can acknowledge a commit, now or when the cluster manager next changes the settings.
     pub connected: usize,
     /// How many of them can each acknowledge a commit alone (`ANY 1`).
     pub sufficient: usize,
+}
+
+impl Membership {
+    /// `named` clients match `synchronous_standby_names`, `quorum` of them as members of a quorum. `asynchronous` counts the
+    /// other physical standbys.
+    pub(super) fn new(named: usize, asynchronous: usize, quorum: usize, is_any_one: bool) -> Self {
+        // A cluster manager lists all its candidates in a quorum. Without one, it may name any standby next.
+        let candidates = if quorum >= STANDBYS_MIN { 0 } else { asynchronous };
+        Self { connected: named + candidates, sufficient: if is_any_one { quorum } else { 0 } }
+    }
+}
+
+/// Why the probed standbys may not include every server that can acknowledge a commit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    NotStreaming(Endpoint),
+    Replaced(Endpoint),
+    TooFew,
+    Unlisted { reported: usize, probed: usize },
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotStreaming(Endpoint { host, port, .. }) => {
+                write!(formatter, "{host}:{port} does not respond as a streaming standby")
+            }
+            Self::Replaced(Endpoint { host, port, .. }) => {
+                write!(formatter, "{host}:{port} has restarted since the last heartbeat, or belongs to another cluster")
+            }
+            Self::TooFew => write!(formatter, "the connection string reaches fewer than {STANDBYS_MIN} standbys"),
+            Self::Unlisted { reported, probed } => write!(
+                formatter,
+                "{reported} replication clients can acknowledge commits, but the connection string reaches {probed} standbys. \
+                 List every standby in it, and name only those in synchronous_standby_names; `*` also matches backup tools"
+            ),
+        }
+    }
 }
 
 /// A standby, and the connection on which it was probed.
@@ -124,15 +164,21 @@ impl<Link: Clone> Servers<Link> {
         self.durable = Some((primary, position));
     }
 
-    /// The standbys of the primary that acknowledged the heartbeat sent at `heartbeat`. Returns `None` unless they include every
+    /// The standbys of the primary that acknowledged the heartbeat sent at `heartbeat`. Fails unless they include every
     /// server that can have acknowledged a commit since.
-    pub(super) fn standbys(&self, primary: &Primary, membership: Membership, heartbeat: Instant) -> Option<Standbys<Link>> {
+    pub(super) fn standbys(
+        &self,
+        primary: &Primary,
+        membership: Membership,
+        heartbeat: Instant,
+    ) -> Result<Standbys<Link>, Obstacle> {
         let (mut all, mut processes) = (Vec::new(), BTreeSet::new());
-        for (_, server) in self.all.iter().filter(|(endpoint, _)| **endpoint != primary.endpoint) {
-            let standby = server.standby.as_ref().filter(|_| server.is_current)?;
+        for (endpoint, server) in self.all.iter().filter(|(endpoint, _)| **endpoint != primary.endpoint) {
+            let standby = server.standby.as_ref().filter(|_| server.is_current);
+            let standby = standby.ok_or_else(|| Obstacle::NotStreaming(endpoint.clone()))?;
             // A later process may have been rebuilt from a backup, or may have been a primary in between.
             if standby.first_seen > heartbeat || standby.status.instance.system != primary.instance.system {
-                return None;
+                return Err(Obstacle::Replaced(endpoint.clone()));
             }
             // One server may have several addresses.
             if processes.insert(standby.status.instance.started_us) {
@@ -142,7 +188,11 @@ impl<Link: Clone> Servers<Link> {
         all.sort_by_key(|standby| std::cmp::Reverse((standby.status.received, standby.status.replayed)));
         let durable = self.durable.filter(|(of, _)| *of == primary.instance).map(|(_, position)| position);
         let is_any_sufficient = all.len() == membership.sufficient;
-        (all.len() >= membership.connected.max(STANDBYS_MIN)).then_some(Standbys { all, is_any_sufficient, durable })
+        match all.len() {
+            ..STANDBYS_MIN => Err(Obstacle::TooFew),
+            probed if probed < membership.connected => Err(Obstacle::Unlisted { reported: membership.connected, probed }),
+            _ => Ok(Standbys { all, is_any_sufficient, durable }),
+        }
     }
 }
 

@@ -276,7 +276,9 @@ pub(super) fn pending_deletion(
 ) -> CatalogResult<BlobPage<PendingDeletionPosition>> {
     let limit = request.limit.clamp(1, limit_max) as usize;
     let read = |key: &[u8]| read_pending_deletion_key(key).map(|position| (position.blob, position));
+    // The original of a restored catalog, or a later backup of it, may still reference what this one has deleted (P5).
+    let is_paused = super::sessions::has_unreviewed_loss(reader)?;
     // The rows are sorted by due time.
-    let due = |position: &PendingDeletionPosition| position.due <= now;
+    let due = |position: &PendingDeletionPosition| !is_paused && position.due <= now;
     indexed_blobs(reader, PENDING_DELETION, request.zones, request.from.map(pending_deletion_key).as_deref(), limit, read, due)
 }

@@ -30,7 +30,7 @@ async fn pass(server: &Server, schema: &str, duration: Duration) {
     server.connect().await.batch_execute(&change).await.expect("a later time");
 }
 
-fn blob(session: SessionId, counter: u64) -> NewBlob {
+pub fn blob(session: SessionId, counter: u64) -> NewBlob {
     let id = BlobId { session, counter };
     let replicas = [0, 1, 2].map(|zone| Some(replica(1, &format!("{id:?}@{zone}"))));
     let chunks = vec![ChunkRecord { data_length: 1 << 20, replicas }];

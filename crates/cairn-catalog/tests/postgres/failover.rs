@@ -9,8 +9,10 @@ use cairn_catalog::postgres::{
     ConnectionString, PostgresCatalog, PostgresSettings, Primary, Replication, ServerInstance, Witness, migrate,
 };
 use cairn_catalog::prelude::*;
-use cairn_catalog::{CatalogError, CloseSilentSessions, CreateTenant, OpenSession, WriteCondition};
-use cairn_types::records::Versioning;
+use cairn_catalog::{
+    CatalogError, CloseSilentSessions, CreateTenant, ListPendingDeletion, NewContent, OpenSession, PutVersion, WriteCondition,
+};
+use cairn_types::records::{Versioning, ZoneSet};
 use cairn_types::{BucketId, SessionId};
 use futures::future::{BoxFuture, join_all};
 use tokio::sync::watch;
@@ -434,7 +436,7 @@ async fn a_server_that_does_not_wait_for_standbys_is_refused() {
     until("the setting", async || observer.query_one(is_set, &[]).await.expect("a setting").get::<_, bool>(0)).await;
     observer.batch_execute("CREATE TABLE alone ()").await.expect("a commit that does not wait");
     let impatient = gateway(PostgresSettings { wait_max: Duration::from_secs(4), ..strict.clone() });
-    let tenant = || CreateTenant { name: "default".parse().expect("a name"), uid: None };
+    let tenant = || CreateTenant { name: "another".parse().expect("a name"), uid: None };
     match impatient.create_tenant(tenant()).await {
         Err(CatalogError::Unavailable(_)) => {}
         answer => panic!("{answer:?} from a server without a standby"),
@@ -450,6 +452,16 @@ async fn a_server_that_does_not_wait_for_standbys_is_refused() {
     watched.close_session(session).await.expect("a close");
     assert!(watched.sessions().await.expect("a view").is_closed(session));
     assert!(!patient.sessions().await.expect("a view").is_closed(session), "garbage is collected without a witness or watchdog");
+    // The chunks of replaced objects are deleted nevertheless.
+    let (bucket, session) = prepare(&patient, Versioning::Unversioned).await;
+    let small = put(bucket, session, "replaced", 1, WriteCondition::None);
+    let large = PutVersion { content: NewContent::Blobs(vec![crate::background::blob(session, 1)]), ..small.clone() };
+    for request in [large, small] {
+        patient.put_version(request).await.expect("a write");
+    }
+    observer.batch_execute("UPDATE catalog.blobs SET due_ms = 0").await.expect("the end of the grace period");
+    let due = patient.blobs_pending_deletion(ListPendingDeletion { zones: ZoneSet::ALL, from: None, limit: 2 }).await;
+    assert_eq!(due.expect("a page").blobs.len(), 1);
     // An ordinary role needs a grant to see the state of the standbys.
     let make = "CREATE ROLE ordinary LOGIN; GRANT USAGE ON SCHEMA catalog TO ordinary; GRANT ALL ON ALL TABLES IN SCHEMA catalog TO ordinary; \
                 GRANT ALL ON ALL SEQUENCES IN SCHEMA catalog TO ordinary";

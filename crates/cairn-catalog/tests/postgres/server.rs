@@ -80,7 +80,7 @@ impl Server {
         let mut make = program(&home, "initdb");
         make.args(["--auth=trust", "--username=cairn", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync", "--pgdata=data"]);
         assert!(make.status().expect("initdb").success(), "initdb failed");
-        Self::serve(directory, &home, &["-c", "fsync=on"].map(str::to_owned))
+        Self::serve(directory, &home, &["-c", "fsync=on", "-c", "wal_level=logical"].map(str::to_owned))
     }
 
     /// A server that accepts only TLS on `127.0.0.1`, with this PEM certificate and key. Also returns its port.
@@ -162,8 +162,19 @@ impl Server {
         String::from_utf8_lossy(&std::fs::read(self.directory.path().join("log")).expect("a log")).into_owned()
     }
 
+    /// Starts `pg_receivewal` or `pg_recvlogical` on this server. It ends with the server.
+    pub fn replication_client(&self, name: &str, arguments: &[&str]) -> Child {
+        let home = self.directory.path().join("home");
+        program(&home, name).arg("-h").arg(&home).args(["-U", "cairn", "--no-loop"]).args(arguments).spawn().expect("a client")
+    }
+
     /// Starts a standby of this server.
     pub fn standby(&self) -> Self {
+        self.standby_named("")
+    }
+
+    /// Starts a standby with this `application_name`, or with the default if it is empty.
+    pub fn standby_named(&self, name: &str) -> Self {
         let (directory, home) = Self::home();
         let mut copy = program(&home, "pg_basebackup");
         copy.arg("-h").arg(self.directory.path().join("home")).args([
@@ -177,7 +188,7 @@ impl Server {
             "stream",
         ]);
         assert!(copy.args(["-c", "fast"]).status().expect("pg_basebackup").success(), "pg_basebackup failed");
-        Self::serve(directory, &home, &[])
+        Self::serve(directory, &home, &["-c".to_owned(), format!("cluster_name={name}")])
     }
 
     /// Promotes a standby.

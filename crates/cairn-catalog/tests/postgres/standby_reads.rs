@@ -241,6 +241,7 @@ async fn reads_continue_after_a_promotion_until_the_first_heartbeat() {
 #[ignore = "needs PostgreSQL"]
 async fn an_unfinalized_upgrade_disables_standby_reads_and_votes() {
     let cluster = Cluster::start(1).await;
+    assert!(cluster.catalog.machine().standby_reads_disabled().is_some_and(|reason| reason.contains("upgrade finalize")));
     cluster.primary.crash();
     assert_waits(&mut cluster.read("first"), "a gateway of 0.1.0 may be running").await;
     assert_eq!(cluster.manager.releases.load(Ordering::SeqCst), 0);
@@ -278,5 +279,36 @@ async fn a_delayed_heartbeat_takes_no_lease_behind_a_fence() {
     for _ in 0..200 {
         assert_eq!(cluster.catalog.machine().verified_primary(), None);
         sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// P6, P7: a backup tool, a logical subscriber and an asynchronous replica matter only if they can acknowledge commits.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
+async fn other_replication_clients_do_not_disable_standby_reads() {
+    let cluster = Cluster::start(2).await;
+    let (primary, machine) = (&cluster.primary, cluster.catalog.machine());
+    let observer = primary.connect().await;
+    assert_eq!(machine.standby_reads_disabled(), None);
+    let _replica = primary.standby_named("reporting");
+    let mut clients = [
+        primary.replication_client("pg_receivewal", &["--synchronous", "--directory=."]),
+        primary.replication_client(
+            "pg_recvlogical",
+            &["--dbname=postgres", "--slot=changes", "--create-slot", "--start", "--file=-", "--status-interval=1"],
+        ),
+    ];
+    let is_reported = async || machine.standby_reads_disabled().is_some_and(|reason| reason.starts_with("5 replication clients"));
+    until("a report that `*` matches all three", is_reported).await;
+
+    primary.set(&observer, "synchronous_standby_names", "ANY 1 (walreceiver)").await;
+    until("standby reads are available", async || machine.standby_reads_disabled().is_none()).await;
+    let connected = observer.query_one("SELECT count(*) FROM pg_stat_replication", &[]).await.expect("a count");
+    assert_eq!(connected.get::<_, i64>(0), 5);
+    primary.crash();
+    assert_found(cluster.read("first")).await;
+    until("a vote", async || cluster.manager.releases.load(Ordering::SeqCst) > 0).await;
+    for client in &mut clients {
+        client.wait().expect("the client ends with its server");
     }
 }

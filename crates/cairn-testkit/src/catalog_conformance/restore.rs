@@ -1,6 +1,7 @@
 //! The behaviour of a catalog that may have lost commits (rule P5).
 
-use cairn_catalog::{CatalogError, ChunkLocation, Generations, MoveLocatorsBatch, OpenSession};
+use cairn_catalog::{CatalogError, ChunkLocation, Generations, ListPendingDeletion, MoveLocatorsBatch, OpenSession};
+use cairn_types::records::ZoneSet;
 use cairn_types::{BlobId, ChunkId, ZoneIndex};
 
 use super::{World, replica};
@@ -11,9 +12,17 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     let catalog = &world.catalog;
     let new = catalog.generations().await.unwrap();
     assert!(!new.has_unreviewed_loss(), "{new:?}: a new catalog has lost nothing");
+    world.put_blobs("deleted", 1, &[5]).await;
+    world.delete("deleted", None).await.unwrap();
+    world.subject.pass(catalog.limits().garbage_grace * 2).await;
+    let due = async || {
+        let request = ListPendingDeletion { zones: ZoneSet::ALL, from: None, limit: 2 };
+        catalog.blobs_pending_deletion(request).await.unwrap().blobs.len()
+    };
+    assert_eq!(due().await, 1);
     catalog.close_session(world.session).await.unwrap();
     assert!(catalog.sessions().await.unwrap().is_closed(world.session));
-    let chunk = ChunkId { blob: BlobId { session: world.session, counter: 1 }, ordinal: 0 };
+    let chunk = ChunkId { blob: BlobId { session: world.session, counter: u64::MAX }, ordinal: 0 };
     let place = ChunkLocation { chunk, zone: ZoneIndex(0), replica: replica(1, "somewhere") };
     assert_eq!(catalog.are_referenced(vec![place.clone()]).await, Ok(vec![false]));
     match catalog.note_restored().await {
@@ -31,6 +40,7 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     for _ in 0..2 {
         assert!(!catalog.sessions().await.unwrap().is_closed(world.session));
         assert_eq!(catalog.are_referenced(vec![place.clone()]).await, Ok(vec![true]), "every chunk must count as referenced");
+        assert_eq!(due().await, 0, "the original may still reference the deleted object");
         // A review of the earlier generation has no effect.
         catalog.note_reviewed(new).await.unwrap();
     }
@@ -44,5 +54,6 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     assert!(!catalog.generations().await.unwrap().has_unreviewed_loss());
     assert!(catalog.sessions().await.unwrap().is_closed(world.session));
     assert_eq!(catalog.are_referenced(vec![place]).await, Ok(vec![false]));
+    assert_eq!(due().await, 1);
     catalog.move_locators(nothing).await.unwrap();
 }

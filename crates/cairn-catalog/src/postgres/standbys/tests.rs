@@ -51,7 +51,7 @@ impl Cluster {
     }
 
     fn standbys(&self) -> Option<Standbys<()>> {
-        self.servers.standbys(&Primary { endpoint: endpoint("p"), instance: PRIMARY }, self.membership, self.heartbeat)
+        self.servers.standbys(&Primary { endpoint: endpoint("p"), instance: PRIMARY }, self.membership, self.heartbeat).ok()
     }
 
     fn reader(&self) -> Option<String> {
@@ -140,4 +140,12 @@ fn reads_outlast_a_promotion_only_if_the_new_primary_has_everything() {
         cluster.probe(1, statuses);
         assert_eq!(cluster.reader().as_deref(), reader);
     }
+}
+
+/// P6.
+#[test]
+fn an_asynchronous_standby_counts_only_without_a_quorum() {
+    assert_eq!(Membership::new(2, 1, 2, true), Membership { connected: 2, sufficient: 2 });
+    assert_eq!(Membership::new(1, 2, 0, false), Membership { connected: 3, sufficient: 0 });
+    assert_eq!(Membership::new(1, 2, 1, true), Membership { connected: 3, sufficient: 1 });
 }
