@@ -31,6 +31,10 @@ tests:
         values: 1+0x119 0+0x120
       - series: 'cairn_zone_unsupported_servers{job="cairn", zone="a"}'
         values: 0+0x119 1+0x120
+      - series: 'cairn_catalog_needs_review{job="cairn"}'
+        values: 0+0x119 1+0x120
+      - series: 'cairn_catalog_standby_reads_disabled{job="cairn"}'
+        values: 0+0x59 1+0x9 0+0x49 1+0x120
       - series: 'cairn_lifecycle_lag_seconds{job="cairn"}'
         values: 600+0x119 90000+0x120
       - series: 'cairn_tls_not_after_seconds{job="cairn", listener="s3"}'
@@ -67,6 +71,8 @@ tests:
           - {labels: '{alertname="CairnSpaceShort"}', value: 1}
           - {labels: '{alertname="CairnZoneTakesNoWrites"}', value: 1}
           - {labels: '{alertname="CairnUnsupportedVolumeServer"}', value: 1}
+          - {labels: '{alertname="CairnCatalogNeedsReview"}', value: 1}
+          - {labels: '{alertname="CairnStandbyReadsDisabled"}', value: 1}
           - {labels: '{alertname="CairnLifecycleLag"}', value: 1}
           - {labels: '{alertname="CairnCertificate"}', value: 1}
           - {labels: '{alertname="CairnSlowsDown"}', value: 1}

@@ -50,6 +50,16 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "Zone {{ $labels.zone }} has a SeaweedFS volume server whose writes may not be durable."}
+      - alert: CairnCatalogNeedsReview
+        expr: max by (namespace, job) (cairn_catalog_needs_review{job="cairn"}) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "The catalog may have lost writes, and garbage collection is paused."}
+      - alert: CairnStandbyReadsDisabled
+        expr: cairn_catalog_standby_reads_disabled{job="cairn"} == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations: {summary: "If the PostgreSQL primary is lost, reads will wait for a full failover."}
       - alert: CairnLifecycleLag
         expr: max by (namespace, job) (cairn_lifecycle_lag_seconds{job="cairn"}) > 86400
         for: 1h

@@ -324,7 +324,7 @@ pub struct CatalogStatus {
     /// The verified PostgreSQL primary. Absent in embedded mode, or while there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<CatalogPrimary>,
-    /// Whether a possible loss awaits review. Until then, garbage collection of orphaned chunks is paused.
+    /// Whether a possible loss awaits review. Until then, garbage collection is paused.
     pub may_lack: bool,
     /// The number of times that the catalog was rolled back.
     pub generation: i64,
@@ -333,6 +333,12 @@ pub struct CatalogStatus {
     /// The latest PostgreSQL timeline that no gateway could confirm to hold all acknowledged writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unattested: Option<i64>,
+    /// Whether a zone's SeaweedFS cluster does not match this catalog, because one of the two is a copy or was restored.
+    #[serde(default)]
+    pub zones_differ: bool,
+    /// Why reads could not use the standbys, and no early failover could start, if the PostgreSQL primary were lost now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby_reads_disabled: Option<String>,
     /// Set if the status is unknown because the database is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,

@@ -120,7 +120,7 @@ pub enum Mode {
         /// The catalog.
         catalog: Arc<PostgresCatalog>,
         /// Each zone's cluster.
-        states: [Arc<dyn Cluster>; ZONE_COUNT],
+        states: [Arc<ClusterState>; ZONE_COUNT],
     },
 }
 
@@ -162,7 +162,7 @@ impl Backend {
                 supervisor::ZonePhase::Offline(reason) => api::ZonePhase::Away { reason: reason.clone() },
                 supervisor::ZonePhase::Refused(reason) => api::ZonePhase::Refused { reason: reason.clone() },
             },
-            Mode::Clusters { states, .. } => states[zone.get()].phase(),
+            Mode::Clusters { states, .. } => Cluster::phase(&*states[zone.get()]),
         }
     }
 
@@ -172,12 +172,25 @@ impl Backend {
         matches!(&self.form, Mode::Clusters { catalog, .. } if catalog.machine().were_standbys_readable_within(PAUSE_MAX))
     }
 
+    /// Why reads could not use the standbys if the PostgreSQL primary were lost now (P6). `None` in embedded mode.
+    pub fn standby_reads_disabled(&self) -> Option<String> {
+        match &self.form {
+            Mode::Directories(_) => None,
+            Mode::Clusters { catalog, .. } => catalog.machine().standby_reads_disabled(),
+        }
+    }
+
+    /// Whether some SeaweedFS cluster lacks seals that the catalog has recorded (P8).
+    pub fn differs_from_catalog(&self) -> bool {
+        matches!(&self.form, Mode::Clusters { states, .. } if states.iter().any(|state| state.differs_from_catalog()))
+    }
+
     /// Whether at least two clusters are writable. Always true in embedded mode, where the store's own readiness covers the
     /// zones.
     pub fn has_two_zones(&self) -> bool {
         match &self.form {
             Mode::Directories(_) => true,
-            Mode::Clusters { states, .. } => states.iter().filter(|state| state.phase() == api::ZonePhase::Serving).count() >= 2,
+            Mode::Clusters { states, .. } => states.iter().filter(|state| state.phase() == Phase::Serving).count() >= 2,
         }
     }
 

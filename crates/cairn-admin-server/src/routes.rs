@@ -67,7 +67,7 @@ fn zone_routes(routes: Routes) -> Routes {
         )
         .post(
             "/v1/catalog/restored",
-            operation("noteRestored", "Record a restore from a backup. This pauses the garbage collection of orphaned chunks."),
+            operation("noteRestored", "Record a restore from a backup. This pauses garbage collection and takes over the zones."),
             "record a catalog restore",
             async |call: WithBody<RestoredCatalog>| clusters::restored(call.admin.open()?, call.body).await,
         )

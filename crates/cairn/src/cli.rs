@@ -72,6 +72,7 @@ pub enum Command {
 
 /// The options of a gateway.
 #[derive(Debug, Clone, Args)]
+#[allow(clippy::struct_excessive_bools, reason = "each is an independent flag")]
 pub struct ServeOptions {
     /// TOML configuration file. Flags and environment variables override it
     #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE", help_heading = STORE)]
@@ -105,6 +106,11 @@ pub struct ServeOptions {
     /// migration as complete.
     #[arg(long, alias = "serve-moved", help_heading = STORE, hide_short_help = true)]
     pub serve_migrated: bool,
+    /// Serve a restored copy of a PostgreSQL catalog without changing the SeaweedFS clusters
+    ///
+    /// Objects can be read and audited while the original store keeps running.
+    #[arg(long, help_heading = STORE, hide_short_help = true)]
+    pub test_backup: bool,
 
     /// Address of the S3 API
     #[arg(id = "s3.listen", long = "listen", env = "CAIRN_LISTEN", value_name = "ADDR:PORT", help_heading = S3)]
@@ -409,7 +415,7 @@ pub struct PostgresqlOptions {
     #[arg(id = "patroni.scope", long = "patroni-scope", env = "CAIRN_PATRONI_SCOPE", value_name = "NAME")]
     #[arg(default_value = "cairn", hide_short_help = true)]
     pub patroni_scope: String,
-    /// Patroni's namespace in etcd
+    /// Patroni's namespace in etcd, as in its own configuration; / for none
     #[arg(id = "patroni.namespace", long = "patroni-namespace", env = "CAIRN_PATRONI_NAMESPACE", value_name = "NAME")]
     #[arg(default_value = "service", hide_short_help = true)]
     pub patroni_namespace: String,

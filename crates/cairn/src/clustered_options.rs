@@ -27,6 +27,13 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Returns `None` in embedded mode. Reads files but contacts no server.
 pub fn settings(options: &ServeOptions, limits: Limits) -> Result<Option<ClusteredSettings>, ServeError> {
+    if options.test_backup && options.postgresql.connection.is_none() {
+        return Err(ServeError(
+            "--test-backup is for a copy of a PostgreSQL catalog. To test a backup of an embedded store, serve a copy of its \
+             directories without this option (docs/operations/backup-and-restore.md)"
+                .to_owned(),
+        ));
+    }
     let Some(connection) = &options.postgresql.connection else { return Ok(None) };
     let zones = options.file_zones.iter().map(zone).collect::<Result<Vec<_>, _>>()?;
     let zones = <[ClusteredZone; ZONE_COUNT]>::try_from(zones).map_err(|_| {
@@ -51,6 +58,7 @@ pub fn settings(options: &ServeOptions, limits: Limits) -> Result<Option<Cluster
         keys: master_keys(key_file)?,
         chunks: Settings::default(),
         probe_interval: PROBE_INTERVAL,
+        is_backup_test: options.test_backup,
     }))
 }
 

@@ -78,7 +78,9 @@ fn scrape(suite: &mut Suite<'_, '_>, port: u16) -> anyhow::Result<String> {
     suite.output(&mut page::shell(suite, &[&programs], script))?;
     // A gateway omits the values that it could not read in time, which happens on a busy machine.
     let is_complete = |text: &String| {
-        ["cairn_bucket_bytes{", "cairn_zone_free_bytes{", "cairn_repair_known 1"].iter().all(|name| text.contains(name))
+        ["cairn_bucket_bytes{", "cairn_zone_free_bytes{", "cairn_repair_known 1", "cairn_catalog_needs_review 0"]
+            .iter()
+            .all(|name| text.contains(name))
     };
     for _ in 0..60 {
         if let Some(response) = http::ask(port, "/metrics").filter(is_complete) {

@@ -15,8 +15,9 @@ pub enum CatalogCommand {
     Status,
     /// Record that the database was restored from a backup; run this right after the restore
     ///
-    /// Garbage collection of orphaned chunks is paused until you run `cairn admin catalog reviewed`. This keeps the data of
-    /// objects that were written after the backup.
+    /// The restored catalog takes over the SeaweedFS clusters, unless another copy of it still uses them. That check takes up to
+    /// a minute. Garbage collection is paused until you run `cairn admin catalog reviewed`, which keeps the data of objects that
+    /// were written after the backup.
     Restored {
         /// The catalog database, numbered from 0; required if the store has several
         #[arg(long)]
@@ -68,19 +69,34 @@ fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
     if let Some(primary) = &status.primary {
         let _ = writeln!(text, "PostgreSQL primary: {}:{}, timeline {}", primary.host, primary.port, primary.timeline);
     }
+    if let Some(reason) = &status.standby_reads_disabled {
+        let _ = writeln!(text, "Standby reads and early failover are disabled: {reason}.");
+    }
+    let database = number.map_or_else(String::new, |number| format!(" --database {number}"));
+    if status.zones_differ {
+        let _ = write!(
+            text,
+            "ATTENTION: a SeaweedFS cluster does not match this catalog, so no chunk is deleted. `cairn admin zone status` \
+             shows which.\n\
+             If one zone was restored or cloned, Cairn repairs it as soon as no other store writes to it.\n\
+             If this catalog is a copy for a test, do nothing.\n\
+             If it was restored and replaces the original, stop the original's gateways, and take over the clusters:\n\
+             \n  cairn admin catalog restored{database}\n"
+        );
+        return text;
+    }
     if !status.may_lack {
         text.push_str("The catalog needs no review.\n");
         return text;
     }
     let timeline = status.unattested.map_or_else(String::new, |timeline| format!(" --timeline {timeline}"));
-    let database = number.map_or_else(String::new, |number| format!(" --database {number}"));
     let _ = write!(
         text,
         "ATTENTION: the catalog may have lost acknowledged writes. It was restored from a backup, or a lagging standby was \
          promoted.\n\
-         Garbage collection of orphaned chunks is paused so that their data can still be recovered. Disk usage may grow.\n\
+         Garbage collection is paused so that their data can still be recovered. Disk usage may grow.\n\
          Check whether objects are missing, and that no gateway still uses another copy of this database\n\
-         (docs/operations/backup-and-restore.md). Then resume garbage collection:\n\
+         (docs/operations/clustered-backup.md). Then resume garbage collection:\n\
          \n  cairn admin catalog reviewed {}{timeline}{database}\n",
         status.generation
     );
@@ -99,11 +115,15 @@ mod tests {
             generation: 3,
             reviewed: 2,
             unattested: Some(7),
+            zones_differ: false,
+            standby_reads_disabled: None,
             problem: None,
             further: Vec::new(),
         };
         assert!(text(&status).ends_with("\n  cairn admin catalog reviewed 3 --timeline 7\n"), "{}", text(&status));
         let well = CatalogStatus { may_lack: false, unattested: None, ..status.clone() };
+        let copy = CatalogStatus { zones_differ: true, ..status.clone() };
+        assert!(text(&copy).ends_with("\n  cairn admin catalog restored\n"), "{}", text(&copy));
         let several = CatalogStatus { further: vec![status], ..well.clone() };
         let output = text(&several);
         assert!(output.starts_with("Catalog database 0. The catalog needs no review."), "{output}");

@@ -2,10 +2,10 @@
 //! that are permanently lost (L7).
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::{Generations, RetireIncarnation};
+use cairn_engines::clustered::take_over;
 use cairn_types::{Incarnation, ZoneIndex};
 
 use crate::error::{ApiError, ApiResult};
@@ -26,6 +26,8 @@ pub async fn catalog(open: &Database) -> ApiResult<CatalogStatus> {
             generation: 0,
             reviewed: 0,
             unattested: None,
+            zones_differ: false,
+            standby_reads_disabled: None,
             problem: Some(error.to_string()),
             further: Vec::new(),
         }));
@@ -50,6 +52,8 @@ async fn catalog_of(open: &Database) -> ApiResult<CatalogStatus> {
         generation: now,
         reviewed,
         unattested,
+        zones_differ: open.below.differs_from_catalog(),
+        standby_reads_disabled: open.below.standby_reads_disabled(),
         problem: None,
         further: Vec::new(),
     })
@@ -71,9 +75,13 @@ fn database(open: &Database, number: Option<usize>) -> ApiResult<&Database> {
     }
 }
 
-/// `POST /v1/catalog/restored`.
+/// `POST /v1/catalog/restored`: pauses garbage collection (P5), and then takes over the clusters (P8).
 pub async fn restored(open: &Database, request: RestoredCatalog) -> ApiResult<CatalogStatus> {
-    database(open, request.database)?.catalog.note_restored().await.map_err(failed)?;
+    let restored = database(open, request.database)?;
+    restored.catalog.note_restored().await.map_err(failed)?;
+    if let Mode::Clusters { states, .. } = &restored.below.form {
+        take_over(states).await.map_err(|reason| ApiError::new(FailureCode::InUse, reason))?;
+    }
     catalog(open).await
 }
 
@@ -81,7 +89,11 @@ pub async fn restored(open: &Database, request: RestoredCatalog) -> ApiResult<Ca
 pub async fn reviewed(open: &Database, request: ReviewedCatalog) -> ApiResult<CatalogStatus> {
     let ReviewedCatalog { generation, unattested, database: number } = request;
     let seen = Generations { now: generation, reviewed: 0, unattested };
-    database(open, number)?.catalog.note_reviewed(seen).await.map_err(failed)?;
+    let reviewed = database(open, number)?;
+    if reviewed.below.differs_from_catalog() {
+        return refused("the SeaweedFS clusters do not match this catalog; see `cairn admin catalog status`");
+    }
+    reviewed.catalog.note_reviewed(seen).await.map_err(failed)?;
     catalog(open).await
 }
 
@@ -97,12 +109,12 @@ fn failed(error: cairn_catalog::CatalogError) -> ApiError {
 const OUTAGE_MIN: Duration = Duration::from_secs(60);
 
 /// Finds a zone and its cluster by name.
-fn find<'a>(admin: &Admin, open: &'a Database, name: &str) -> ApiResult<(ZoneIndex, &'a Arc<dyn Cluster>)> {
+fn find<'a>(admin: &Admin, open: &'a Database, name: &str) -> ApiResult<(ZoneIndex, &'a dyn Cluster)> {
     let place = admin.places.iter().position(|(zone, _)| zone.as_str() == name);
     let zone = place.and_then(|place| ZoneIndex::ALL.get(place).copied());
     let zone = zone.ok_or_else(|| ApiError::not_found(format!("there is no zone {name:?}")))?;
     match &open.below.form {
-        Mode::Clusters { states, .. } => Ok((zone, &states[zone.get()])),
+        Mode::Clusters { states, .. } => Ok((zone, &*states[zone.get()])),
         Mode::Directories(_) => Err(ApiError::invalid(
             "this command is for SeaweedFS zones. An embedded zone is rebuilt automatically when its directory is empty",
         )),

@@ -7,10 +7,13 @@
 mod cluster_record;
 mod identity;
 mod membership;
+mod ownership;
 pub mod settings;
 mod supervisor;
+mod takeover;
 
 pub use identity::record_master_key;
+pub use takeover::take_over;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,6 +124,11 @@ impl Engines {
                     "additional catalog database {number} is empty, but it held store {listed_store}. Nothing was changed. Restore it, or \
                      correct its connection string."
                 ))),
+                None if settings.is_backup_test => Err(ServeError(
+                    "--test-backup is set, but the catalog database holds no store. Restore the backup into it, or correct the \
+                     connection string and the schema."
+                        .to_owned(),
+                )),
                 None => ensure_no_other_store(environment, zones, known).await,
             }
         };
@@ -137,7 +145,7 @@ impl Engines {
         let stop = watch::Sender::new(false);
         let serving = watch::Sender::new(None);
         let slots = ZoneIndex::ALL.map(|_| Arc::new(ZoneSlot::new("seaweedfs", chunks.chunk_bytes_max)));
-        let states = ZoneIndex::ALL.map(|_| Arc::new(ClusterState::default()));
+        let states = ZoneIndex::ALL.map(|_| Arc::new(ClusterState::new(settings.is_backup_test)));
         let mut supervisors: Vec<_> = ZoneIndex::ALL
             .into_iter()
             .zip(zones)
@@ -153,6 +161,11 @@ impl Engines {
                     catalog: catalog.clone(),
                     slot: slots[zone.get()].clone(),
                     state: states[zone.get()].clone(),
+                    others: ZoneIndex::ALL
+                        .iter()
+                        .filter(|other| **other != zone)
+                        .map(|other| states[other.get()].clone())
+                        .collect(),
                     serving: serving.subscribe(),
                 };
                 tokio::spawn(supervisor.run(incarnations.clone(), stop.subscribe()))

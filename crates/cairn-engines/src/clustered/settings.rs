@@ -44,4 +44,6 @@ pub struct ClusteredSettings {
     pub chunks: Settings,
     /// How often each cluster is probed.
     pub probe_interval: Duration,
+    /// The catalog is a copy, so nothing in the clusters may change (P8).
+    pub is_backup_test: bool,
 }

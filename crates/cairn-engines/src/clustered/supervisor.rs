@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_catalog::CatalogResult;
 use cairn_catalog::postgres::PostgresCatalog;
 use cairn_catalog::prelude::*;
 use cairn_disk::Environment;
@@ -12,19 +13,25 @@ use cairn_replica::jobs::leases::Work;
 use cairn_store::Store;
 use cairn_types::{Incarnation, StoreId, ZoneIndex, ZoneName};
 use cairn_zone::ZoneError;
-use cairn_zone::seaweedfs::{Cluster, Opening, ProbeResult, SeaweedZone, Settings};
+use cairn_zone::seaweedfs::{Access, Cluster, Opening, ProbeResult, SeaweedZone, Settings};
 use parking_lot::RwLock;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::Incarnations;
 use super::cluster_record::ClusterRecord;
+use super::ownership::{Decision, Ownership, Seals};
+use super::takeover::Takeover;
 use crate::embedded::ZoneSlot;
 
 /// The delay before a failed open is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The most volumes that a notice lists by number.
 const VOLUMES_LISTED_MAX: usize = 10;
+/// Why a cluster is read-only (P8).
+const BACKUP_TEST: &str = "the gateway runs with --test-backup";
+const OTHER_CATALOG: &str = "another copy of the catalog has written to this cluster. If you restored the catalog and no other \
+    copy is in use, run `cairn admin catalog restored`. Otherwise check the database and the zone's masters in the configuration";
 
 /// The result of the latest probe of a zone's cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -41,9 +48,13 @@ pub enum Phase {
 }
 
 /// The state of a zone's cluster, shared with the admin API.
-pub struct ClusterState(RwLock<Observation>);
+pub struct ClusterState(pub(super) RwLock<Observation>, Notify);
 
-struct Observation {
+pub(super) struct Observation {
+    pub ownership: Ownership,
+    /// An administrator's request, until the supervisor has carried it out.
+    pub takeover: Option<Takeover>,
+    pub is_backup_test: bool,
     phase: Phase,
     /// When the phase began.
     since: Instant,
@@ -52,14 +63,31 @@ struct Observation {
     zone: Option<SeaweedZone>,
 }
 
-impl Default for ClusterState {
-    fn default() -> Self {
-        let (phase, since) = (Phase::Opening, Instant::now());
-        Self(RwLock::new(Observation { phase, since, notices: Vec::new(), missing: BTreeSet::new(), zone: None }))
-    }
-}
-
 impl ClusterState {
+    pub(super) fn new(is_backup_test: bool) -> Self {
+        let observation = Observation {
+            ownership: Ownership::default(),
+            takeover: None,
+            is_backup_test,
+            phase: Phase::Opening,
+            since: Instant::now(),
+            notices: Vec::new(),
+            missing: BTreeSet::new(),
+            zone: None,
+        };
+        Self(RwLock::new(observation), Notify::new())
+    }
+
+    pub(super) fn request(&self, takeover: Takeover) {
+        self.0.write().takeover = Some(takeover);
+        self.1.notify_one();
+    }
+
+    /// Whether some volume lacks the seal that the catalog has recorded, and is not quarantined yet (P8).
+    pub fn differs_from_catalog(&self) -> bool {
+        self.0.read().ownership.seals() == Seals::Differ
+    }
+
     /// The result of the latest probe.
     pub fn phase(&self) -> Phase {
         self.0.read().phase.clone()
@@ -171,6 +199,8 @@ pub struct ClusterSupervisor {
     pub catalog: Arc<PostgresCatalog>,
     pub slot: Arc<ZoneSlot>,
     pub state: Arc<ClusterState>,
+    /// The states of the other two zones.
+    pub others: Vec<Arc<ClusterState>>,
     pub serving: watch::Receiver<Option<Arc<Store>>>,
 }
 
@@ -190,7 +220,7 @@ impl ClusterSupervisor {
             let incarnation = incarnations.borrow_and_update()[self.zone.get()];
             match self.open(incarnation).await {
                 Ok((zone, memory)) => {
-                    self.state.0.write().zone = Some(zone.clone());
+                    self.start_observing(&zone);
                     tokio::select! {
                         () = self.probe_forever(&zone, &memory) => {}
                         changed = incarnations.wait_for(|incarnations| incarnations[self.zone.get()] != incarnation) => {
@@ -227,44 +257,102 @@ impl ClusterSupervisor {
         Ok((SeaweedZone::open(opening).await?, memory))
     }
 
-    /// Probes the cluster forever. The zone is in use after the first probe, whatever its result, because the engine itself
-    /// decides which volumes may be written.
-    async fn probe_forever(&self, zone: &SeaweedZone, memory: &ClusterRecord) {
-        loop {
-            let probe = zone.probe(self.renews_seals().await).await;
-            if let Ok(probe) = &probe {
-                self.detect_catalog_rollback(zone, probe).await;
-            }
-            // A catalog failure says nothing about the cluster, so the previous state stays.
-            if probe.is_ok() || !memory.has_failed() {
-                self.state.record_probe(&self.name, probe);
-            }
-            self.slot.fill(Arc::new(zone.clone()));
-            zone.wait_for_next_probe(self.probe_interval).await;
+    fn start_observing(&self, zone: &SeaweedZone) {
+        let mut seen = self.state.0.write();
+        (seen.zone, seen.ownership, seen.takeover) = (Some(zone.clone()), Ownership::default(), None);
+        if seen.is_backup_test {
+            zone.set_access(Access::ReadOnly(BACKUP_TEST.to_owned()));
+        } else if zone.is_new() {
+            seen.ownership.confirm();
+        } else {
+            zone.set_access(Access::AppendOnly);
         }
     }
 
-    /// A volume that is ahead of its record proves that the catalog was rolled back, whatever else suggests otherwise. Garbage
-    /// collection then pauses until an administrator has reviewed the catalog (P5). The volumes are quarantined, so that each of
-    /// their chunks is verified and they are sealed again.
-    async fn detect_catalog_rollback(&self, zone: &SeaweedZone, probe: &ProbeResult) {
-        let ahead: BTreeSet<u32> = probe.ahead.difference(&probe.quarantined_volumes).copied().collect();
-        if ahead.is_empty() {
-            return;
+    /// Probes the cluster forever. The zone is in use after the first probe, whatever its result, because the engine itself
+    /// decides which volumes may be written.
+    async fn probe_forever(&self, zone: &SeaweedZone, memory: &ClusterRecord) {
+        let mut has_renewed = false;
+        loop {
+            let takeover = self.state.0.read().takeover;
+            if let Some(takeover) = takeover {
+                self.take_over(zone, takeover).await;
+            }
+            let (had_full_access, renews) = (zone.has_full_access(), self.renews_seals().await || zone.is_new());
+            let mut probe = if renews { zone.probe_and_renew().await } else { zone.probe(false).await };
+            // A catalog failure says nothing about the cluster, so the previous state stays.
+            if probe.is_ok() || !memory.has_failed() {
+                match &mut probe {
+                    Ok(probe) if probe.unverified.is_none() => probe.unverified = self.limit_access(zone, probe).await,
+                    _ => self.state.0.write().ownership.probe_failed(),
+                }
+                self.state.record_probe(&self.name, probe);
+            }
+            self.slot.fill(Arc::new(zone.clone()));
+            if takeover.is_some() {
+                self.state.0.write().takeover = None;
+            }
+            // Two renewals right after the observation outdate a copy of the catalog whose gateway started just after this one,
+            // before that gateway has finished its own observation.
+            let is_first_renewal = had_full_access && renews && !std::mem::replace(&mut has_renewed, true);
+            if is_first_renewal || (!had_full_access && zone.has_full_access()) {
+                continue;
+            }
+            tokio::select! {
+                () = zone.wait_for_next_probe(self.probe_interval) => {}
+                () = self.state.1.notified() => {}
+            }
         }
-        tracing::error!(zone = %self.name, volumes = ?ahead, "the catalog is older than the zone's data; garbage collection is paused until you run `cairn admin catalog reviewed`");
-        let noted = match self.catalog.generations().await {
-            Ok(generations) if generations.has_unreviewed_loss() => Ok(()),
-            Ok(_) => self.catalog.note_restored().await,
-            Err(error) => Err(error),
+    }
+
+    /// Sets the access that a probe justifies (P8). Returns the reason if the cluster is read-only.
+    async fn limit_access(&self, zone: &SeaweedZone, probe: &ProbeResult) -> Option<String> {
+        let others: Vec<Seals> = self.others.iter().map(|other| other.0.read().ownership.seals()).collect();
+        let (decision, unsealed, is_backup_test) = {
+            let mut seen = self.state.0.write();
+            (seen.ownership.decide(probe, &others), seen.ownership.unsealed(), seen.is_backup_test)
         };
-        // The rollback must be recorded first: once the volumes are quarantined, no gateway reports it again.
-        let probe_requested = match noted {
-            Ok(()) => zone.suspect(&ahead, "the catalog was rolled back").await.map_err(|error| error.to_string()),
-            Err(error) => Err(error.to_string()),
+        let reason = if is_backup_test { Some(BACKUP_TEST) } else { (decision == Decision::Refuse).then_some(OTHER_CATALOG) };
+        zone.set_access(match (reason, decision) {
+            (Some(reason), _) => Access::ReadOnly(reason.to_owned()),
+            (None, Decision::Own) => Access::Full,
+            (None, _) => Access::AppendOnly,
+        });
+        let recorded = match decision {
+            Decision::Refuse => self.pause_garbage_collection(&unsealed).await.map_err(|error| error.to_string()),
+            Decision::Quarantine if !is_backup_test => {
+                tracing::error!(zone = %self.name, volumes = ?unsealed, "volumes have lost durable data and are quarantined: they take no writes until their chunks are verified");
+                zone.suspect(&unsealed, "its latest seal is missing").await.map_err(|error| error.to_string())
+            }
+            _ => Ok(()),
         };
-        if let Err(why) = probe_requested {
-            tracing::warn!(zone = %self.name, error = why, "cannot record the catalog's rollback; retrying with the next probe");
+        if let Err(error) = recorded {
+            tracing::warn!(zone = %self.name, error, "cannot record that the zone differs from the catalog; retrying with the next probe");
+        }
+        reason.map(str::to_owned)
+    }
+
+    /// The catalog may be the outdated side, so an administrator must review it (P5).
+    async fn pause_garbage_collection(&self, volumes: &BTreeSet<u32>) -> CatalogResult<()> {
+        if self.catalog.generations().await?.has_unreviewed_loss() {
+            return Ok(());
+        }
+        tracing::error!(zone = %self.name, ?volumes, "the catalog may be older than the zone's data; garbage collection is paused, see `cairn admin catalog status`");
+        self.catalog.note_restored().await
+    }
+
+    /// A volume that cannot be resealed stays quarantined. After any other failure, the next probe finds the same difference.
+    async fn take_over(&self, zone: &SeaweedZone, takeover: Takeover) {
+        let volumes = self.state.0.read().ownership.unsealed();
+        if let Err(error) = zone.suspect(&volumes, "the catalog was restored").await {
+            return tracing::warn!(zone = %self.name, %error, "cannot take over the SeaweedFS cluster");
+        }
+        self.state.0.write().ownership.confirm();
+        zone.set_access(Access::Full);
+        for volume in volumes.into_iter().filter(|_| takeover == Takeover::Reseal) {
+            if let Err(error) = zone.release_quarantine(volume).await {
+                tracing::warn!(zone = %self.name, volume, %error, "cannot seal a volume for the restored catalog; it stays quarantined");
+            }
         }
     }
 
@@ -292,6 +380,8 @@ mod tests {
             unknown: BTreeMap::from([(3, why()), (4, why())]),
             quarantined_volumes: (1..=12).collect(),
             ahead: BTreeSet::new(),
+            unsealed: BTreeSet::new(),
+            sizes: BTreeMap::new(),
         };
         let notices = notices(&probe);
         assert_eq!(notices.len(), 3, "{notices:?}");

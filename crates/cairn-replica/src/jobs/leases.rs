@@ -63,8 +63,9 @@ impl Work {
 
     fn zone(self) -> Option<ZoneIndex> {
         match self {
-            Self::PendingDeletion(zone) | Self::Compact(zone) | Self::Seal(zone) | Self::Quarantine(zone) => Some(zone),
-            Self::Repair | Self::Collect | Self::Scrub | Self::Trash | Self::Lifecycle => None,
+            Self::PendingDeletion(zone) | Self::Compact(zone) | Self::Quarantine(zone) => Some(zone),
+            // Seals are tiny, and a pause in their renewal hides this catalog from its copies (P8).
+            Self::Repair | Self::Collect | Self::Scrub | Self::Trash | Self::Lifecycle | Self::Seal(_) => None,
         }
     }
 }

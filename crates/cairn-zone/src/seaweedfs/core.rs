@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
+use super::access::Access;
 use super::assignments::Assignments;
 use super::connect::Failures;
 use super::format::{self, Fid};
@@ -57,6 +58,7 @@ pub struct Core {
     pub record_cache: Arc<RecordCache>,
     /// Which volumes are verified for writing.
     pub trust: Trust,
+    pub access: Mutex<Access>,
     /// Set once probing has stopped.
     pub closed: AtomicBool,
     /// Requests an early probe.
@@ -71,6 +73,7 @@ pub struct Core {
     pub assignments: Arc<Assignments>,
     pub scans: Scans,
     keys: SigningKeys,
+    first_counter: u64,
     counter: AtomicU64,
     permits: Semaphore,
     syncs: Mutex<HashMap<(u32, String), Arc<Sync>>>,
@@ -98,6 +101,8 @@ impl Core {
         let grpc = Arc::new(GrpcClient::new(cluster, &settings, failures.clone()));
         let masters = Arc::new(Masters::new(cluster, &settings, &collection, grpc.clone()));
         let record_cache = Arc::new(RecordCache::new(memory, Memory::new(store, zone, incarnation), settings.master_timeout));
+        // A random start keeps keys apart even if two processes wrongly share a session.
+        let first_counter = environment.random.next_u64();
         Self {
             http: HttpClient::new(cluster, &settings, failures.clone()),
             volumes: Volumes::new(masters.clone(), record_cache.clone(), settings.clone()),
@@ -106,8 +111,9 @@ impl Core {
             unsupported: UnsupportedServers::default(),
             scans: Scans::default(),
             keys: cluster.keys.clone(),
-            // A random start keeps keys apart even if two processes wrongly share a session.
-            counter: AtomicU64::new(environment.random.next_u64()),
+            first_counter,
+            counter: AtomicU64::new(first_counter),
+            access: Mutex::default(),
             permits: Semaphore::new(settings.requests_max),
             syncs: Mutex::default(),
             grpc,
@@ -134,6 +140,12 @@ impl Core {
         let key = format::key(session, self.counter.fetch_add(1, Ordering::Relaxed));
         let cookie = (self.environment.random.next_u64() as u32).max(1);
         Fid { volume, key, cookie }
+    }
+
+    /// Whether the key's counter is one that [`Core::new_fid`] has used.
+    pub fn has_generated(&self, fid: Fid) -> bool {
+        let used = self.counter.load(Ordering::Relaxed).wrapping_sub(self.first_counter);
+        fid.key.wrapping_sub(self.first_counter) & ((1 << format::COUNTER_BITS) - 1) < used
     }
 
     /// The authorization header for one needle, if the cluster uses signing keys.

@@ -19,6 +19,7 @@ impl Core {
     pub async fn delete(&self, chunks: &[(Locator, ChunkId)]) -> Vec<Result<(), ZoneError>> {
         let mut responses: Vec<Option<Result<(), ZoneError>>> = Vec::with_capacity(chunks.len());
         let mut wanted: Vec<Fid> = Vec::new();
+        let access = self.require_full_access();
         for (locator, id) in chunks {
             let (response, fid) = match Place::decode(locator) {
                 None => (Some(Err(foreign())), None),
@@ -27,6 +28,7 @@ impl Core {
                 Some(place) if place.id != *id => {
                     (Some(Err(ZoneError::Mismatch(format!("found {:?}, expected {id:?}", place.id)))), None)
                 }
+                Some(place) if access.is_err() && !self.has_generated(place.fid) => (Some(access.clone()), None),
                 Some(place) => (None, Some(place.fid)),
             };
             responses.push(response);

@@ -11,6 +11,7 @@
 //! and any number of them may open a zone at once. It starts no background task: the caller must probe the cluster
 //! ([`SeaweedZone::watch`]), or writes stop.
 
+mod access;
 mod assignments;
 mod connect;
 mod core;
@@ -48,6 +49,7 @@ use cairn_types::{ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex};
 use futures::future::{BoxFuture, FutureExt};
 
 pub use self::core::collection;
+pub use access::Access;
 pub use probe::ProbeResult;
 pub use settings::{Cluster, IndexSync, Settings, SigningKeys, Tls};
 pub use vacuum_reserve::VacuumReserve;

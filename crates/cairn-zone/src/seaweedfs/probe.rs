@@ -37,6 +37,20 @@ pub struct ProbeResult {
     pub quarantined_volumes: BTreeSet<u32>,
     /// Volumes with newer seals than the record. The record, and the catalog with it, has been rolled back (P5).
     pub ahead: BTreeSet<u32>,
+    /// Volumes that lack their latest seal and are not quarantined, including those that are ahead (P8).
+    pub unsealed: BTreeSet<u32>,
+    /// The size of each of the incarnation's volumes as the master reports it, whether recorded or not.
+    pub sizes: BTreeMap<u32, u64>,
+}
+
+/// Which seals a probe renews.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Renewal {
+    Nothing,
+    /// Those of the volumes that have changed.
+    Changed,
+    /// Also that of one unchanged volume.
+    AtLeastOne,
 }
 
 /// A probe's result for one recorded volume.
@@ -77,7 +91,16 @@ impl SeaweedZone {
     /// [`ZoneError::Offline`] if no master responds or the record is unavailable. Nothing changes then, and writes stop after
     /// [`super::Settings::probe_age_max`]. [`ZoneError::Full`] if a new incarnation finds no free volume slot.
     pub async fn probe(&self, sealing: bool) -> Result<ProbeResult, ZoneError> {
-        self.core.probe(sealing).await
+        self.core.probe(if sealing { Renewal::Changed } else { Renewal::Nothing }).await
+    }
+
+    /// Probes with `sealing`, and renews one seal even if no volume has changed. Two such probes delete a seal that every earlier
+    /// copy of the cluster record lists, so a gateway on such a copy notices that it is out of date (P8).
+    ///
+    /// # Errors
+    /// As for [`SeaweedZone::probe`].
+    pub async fn probe_and_renew(&self) -> Result<ProbeResult, ZoneError> {
+        self.core.probe(Renewal::AtLeastOne).await
     }
 
     /// Waits for `interval`, or less after a server failure. Keeps the assigned volumes verified meanwhile.
@@ -180,6 +203,7 @@ impl SeaweedZone {
     /// [`ZoneError::Refused`] if the volume is not quarantined; [`ZoneError::Offline`] if it cannot be sealed or recorded.
     pub async fn release_quarantine(&self, volume: u32) -> Result<(), ZoneError> {
         let core = &self.core;
+        core.require_full_access()?;
         let recorded = core.record_cache.load().await?;
         let Some(known) = recorded.memory.volumes.get(&volume).filter(|known| known.suspect.is_some()) else {
             return Err(ZoneError::Refused(format!("volume {volume} is not quarantined")));
@@ -203,6 +227,10 @@ impl SeaweedZone {
         for server in servers.iter() {
             marks.push(core.mark(volume, server).await?);
         }
+        // A copy of the catalog that recorded one of these must not find the volume unchanged (P8). They are listed before the
+        // new seal is recorded, so none of them can become this catalog's latest seal.
+        let mut unrecorded = core.seals_in(volume).await?;
+        unrecorded.retain(|seal| *seal != known.birth && *seal != known.seal);
         let fresh = core.trust.fresh(volume);
         let seal = core.put_seal(volume, &servers).await?;
         let acquitted = core
@@ -221,6 +249,7 @@ impl SeaweedZone {
             return Err(ZoneError::Offline(format!("the record of volume {volume} changed concurrently")));
         }
         core.trust.forget(&fresh);
+        let _ = core.remove(&unrecorded.iter().map(|seal| seal.fid(volume)).collect::<Vec<_>>()).await;
         Ok(())
     }
 }
@@ -230,8 +259,9 @@ impl Core {
         listing.collections.iter().filter_map(|name| incarnation_of(self.store, name)).collect()
     }
 
-    async fn probe(&self, sealing: bool) -> Result<ProbeResult, ZoneError> {
+    async fn probe(&self, renewal: Renewal) -> Result<ProbeResult, ZoneError> {
         let _looking = self.trust.looking.lock().await;
+        let renewal = if self.require_full_access().is_ok() { renewal } else { Renewal::Nothing };
         let began = Instant::now();
         let mut recorded = self.record_cache.load().await?;
         let mut listing = self.volumes.list_cluster().await?;
@@ -242,9 +272,11 @@ impl Core {
             unknown: BTreeMap::new(),
             quarantined_volumes: BTreeSet::new(),
             ahead: BTreeSet::new(),
+            unsealed: BTreeSet::new(),
+            sizes: listing.volumes.iter().map(|(volume, found)| (*volume, found.size)).collect(),
         };
         let begins = recorded.memory.expected().next().is_none();
-        if let Some(why) = self.whose(&listing, begins) {
+        if let Some(why) = self.whose(&listing, begins).or_else(|| self.read_only_reason().filter(|_| begins)) {
             return Ok(self.unverified(probed, why));
         }
         if begins {
@@ -260,10 +292,11 @@ impl Core {
             .expected()
             .map(|(volume, known)| (volume, known.clone(), listing.volumes.get(&volume).cloned()))
             .collect();
-        let silent = &silent;
+        let (silent, always_renewed) = (&silent, always_renewed(&recorded.memory, &listing));
         let seen: Vec<(u32, VolumeResult)> = stream::iter(expected)
             .map(|(volume, known, found)| async move {
-                (volume, self.probe_volume(volume, &known, found.as_ref(), sealing, silent).await)
+                let renewal = if always_renewed == Some(volume) { renewal } else { renewal.min(Renewal::Changed) };
+                (volume, self.probe_volume(volume, &known, found.as_ref(), renewal, silent).await)
             })
             .buffer_unordered(self.settings.parallelism.max(1))
             .collect()
@@ -332,7 +365,7 @@ impl Core {
         volume: u32,
         known: &Known,
         found: Option<&Volume>,
-        sealing: bool,
+        renewal: Renewal,
         silent: &Mutex<BTreeSet<String>>,
     ) -> VolumeResult {
         let Some(found) = found else { return VolumeResult::Missing };
@@ -386,7 +419,8 @@ impl Core {
             covered: Vec::new(),
         });
         let moved = names(servers) != known.servers;
-        if moved || marks.iter().any(|mark| *mark != known.mark) {
+        let sealing = renewal != Renewal::Nothing;
+        if moved || renewal == Renewal::AtLeastOne || marks.iter().any(|mark| *mark != known.mark) {
             // A server does not sync a volume that it has copied. The replica counts only after a sync.
             if let Err(error) = self.sync(volume, servers).await {
                 return VolumeResult::Unknown(error.to_string(), true);
@@ -443,8 +477,8 @@ impl Core {
             Sealed::Partly(0, why) => return VolumeResult::Unknown(why, false),
             Sealed::Everywhere | Sealed::Partly(..) => {}
         }
-        let numbers = match self.seal_numbers(volume).await {
-            Ok(numbers) => numbers,
+        let seals = match self.seals_in(volume).await {
+            Ok(seals) => seals,
             Err(error) => return VolumeResult::Unknown(error.to_string(), true),
         };
         let revision = match self.record_cache.load().await {
@@ -452,7 +486,7 @@ impl Core {
             Err(error) => return VolumeResult::Unknown(error.to_string(), true),
         };
         // Another gateway may be writing a seal for the next revision right now.
-        if numbers.into_iter().any(|number| number > revision + 1) {
+        if seals.iter().any(|seal| seal.number > revision + 1) {
             return VolumeResult::Ahead;
         }
         VolumeResult::Behind("its latest seal is missing".to_owned(), false)
@@ -469,6 +503,7 @@ impl Core {
         let mut verified = Vec::new();
         let mut behind = Vec::new();
         let mut missed = self.trust.missed.lock().clone();
+        let has_full_access = self.require_full_access().is_ok();
         for (volume, seen) in seen {
             match seen {
                 VolumeResult::Verified(found) => {
@@ -478,12 +513,19 @@ impl Core {
                 }
                 VolumeResult::Missing => drop(probed.missing.insert(volume)),
                 VolumeResult::Unknown(why, _) => drop(probed.unknown.insert(volume, why)),
-                VolumeResult::Ahead => drop(probed.ahead.insert(volume)),
+                VolumeResult::Ahead => {
+                    probed.ahead.insert(volume);
+                    probed.unsealed.insert(volume);
+                }
                 // One miss can be transient, for example while a volume loads. Two in a row are not.
-                VolumeResult::Behind(why, beyond_doubt) if beyond_doubt || missed.contains(&volume) => behind.push((volume, why)),
+                VolumeResult::Behind(why, beyond_doubt) if beyond_doubt || (has_full_access && missed.contains(&volume)) => {
+                    behind.push((volume, why));
+                }
                 VolumeResult::Behind(why, _) => {
-                    missed.insert(volume);
-                    self.probe_requested.notify_one();
+                    if missed.insert(volume) || has_full_access {
+                        self.probe_requested.notify_one();
+                    }
+                    probed.unsealed.insert(volume);
                     probed.unknown.insert(volume, why);
                 }
             }
@@ -525,9 +567,31 @@ impl Core {
         let now = self.record_cache.seen();
         probed.quarantined_volumes =
             now.memory.expected().filter(|(_, known)| known.suspect.is_some()).map(|(volume, _)| volume).collect();
+        // A seal is also missing if another gateway has replaced it during this probe.
+        let seal_of = |memory: &Memory, volume: &u32| memory.volumes.get(volume).map(|known| known.seal);
+        probed.unsealed.retain(|volume| {
+            !probed.quarantined_volumes.contains(volume) && seal_of(&now.memory, volume) == seal_of(recorded, volume)
+        });
         self.trust.set_verdict(Verdict::Own(probed.began));
         Ok(probed)
     }
+}
+
+/// The volume whose seal is renewed even if it has not changed. It is the oldest suitable one, which most copies of the record
+/// list. A first seal is never deleted, so a volume that has no other reveals nothing to a copy.
+fn always_renewed(recorded: &Memory, listing: &Listing) -> Option<u32> {
+    let is_writable = |volume: &u32, known: &Known| {
+        let found = listing.volumes.get(volume);
+        known.suspect.is_none()
+            && found.is_some_and(|found| {
+                !found.read_only
+                    && !found.erasure_coded
+                    && found.servers.len() >= known.copies
+                    && (listing.volume_bytes_max == 0 || found.size < listing.volume_bytes_max)
+            })
+    };
+    let writable = recorded.expected().filter(|(volume, known)| is_writable(volume, known));
+    writable.min_by_key(|(volume, known)| (known.seal == known.birth, known.birth.number, *volume)).map(|(volume, _)| volume)
 }
 
 /// Why the cluster cannot be verified as this zone's. One volume with a recorded seal is enough to verify it.

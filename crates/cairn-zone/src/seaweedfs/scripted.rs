@@ -1,5 +1,6 @@
 //! Tests of the engine against a scripted SeaweedFS, for responses that real processes give only in rare races.
 
+mod access;
 mod fake;
 mod gateways;
 mod probes;

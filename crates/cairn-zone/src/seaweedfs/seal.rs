@@ -221,19 +221,24 @@ impl Core {
         known.ok_or_else(|| ZoneError::Offline(format!("volume {volume} is not in the cluster record")))
     }
 
-    /// The numbers of all seals in a volume, found through its index.
-    pub async fn seal_numbers(&self, volume: u32) -> Result<Vec<u64>, ZoneError> {
+    /// All seals in a volume, found through its index.
+    pub async fn seals_in(&self, volume: u32) -> Result<Vec<Seal>, ZoneError> {
         let below = first_key(SessionId(0));
         let window = self.window(volume, 1).await?;
-        let mut numbers = Vec::new();
+        let mut seals = Vec::new();
         for needle in window.needles.iter().take_while(|needle| needle.key < below) {
-            let Ok(Some((_, data))) = self.opened(&window, *needle).await else { continue };
+            let Ok(Some((opening, data))) = self.opened(&window, *needle).await else { continue };
             let head = data.get(..HEAD_BYTES).and_then(SealHead::decode);
             let ours = head.filter(|head| {
                 (head.store, head.zone, head.incarnation, head.volume) == (self.store, self.zone, self.incarnation, volume)
             });
-            numbers.extend(ours.map(|head| head.number));
+            seals.extend(ours.map(|SealHead { number, nonce, .. }| Seal {
+                key: opening.key,
+                cookie: opening.cookie,
+                number,
+                nonce,
+            }));
         }
-        Ok(numbers)
+        Ok(seals)
     }
 }

@@ -198,6 +198,9 @@ impl Core {
         if self.closed.load(Ordering::SeqCst) {
             return Err(ZoneError::Refused("the zone was closed".to_owned()));
         }
+        if let Some(reason) = self.read_only_reason() {
+            return Err(ZoneError::Refused(reason));
+        }
         let age_max = self.settings.probe_age_max;
         match &*self.trust.verdict.lock() {
             Verdict::Own(since) if since.elapsed() <= age_max => Ok(()),

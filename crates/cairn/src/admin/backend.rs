@@ -21,7 +21,7 @@ pub fn embedded_backend(engines: &embedded::Engines) -> Backend {
 
 /// The admin server's view of one catalog database and its SeaweedFS clusters.
 pub fn clustered_backend(engines: &clustered::Engines) -> Backend {
-    let states = engines.states.clone().map(|state| state as _);
+    let states = engines.states.clone();
     let form = Mode::Clusters { store: engines.store, catalog: engines.catalog.clone(), states };
     Backend { slots: engines.slots.clone().map(|slot| slot as _), form, key_shares: None }
 }

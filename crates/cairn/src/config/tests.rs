@@ -48,7 +48,7 @@ fn every_option_has_a_key_and_a_variable_named_after_its_flag() {
     let keyed = read::keyed_options();
     let all = Cli::command().find_subcommand("serve").unwrap().get_arguments().cloned().collect::<Vec<_>>();
     let without: Vec<_> = all.iter().filter(|arg| !keyed.contains(arg)).map(|arg| arg.get_id().as_str()).collect();
-    assert_eq!(without, ["config", "zones", "serve_migrated"]);
+    assert_eq!(without, ["config", "zones", "serve_migrated", "test_backup"]);
     for arg in keyed {
         let expected = format!("CAIRN_{}", arg.get_long().unwrap().to_uppercase().replace('-', "_"));
         assert_eq!(arg.get_env().unwrap().to_str().unwrap(), expected);

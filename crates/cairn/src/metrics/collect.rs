@@ -57,6 +57,7 @@ pub async fn collect(
             let stores: Vec<_> = open.databases().map(|database| database.store.status()).collect();
             zones(&mut text, open, &status, &stores);
             catalog(&mut text, open);
+            review(&mut text, open).await;
             store(&mut text, &stores, &status.repair);
         }
     }
@@ -274,6 +275,8 @@ fn zones(text: &mut Exposition, open: &Database, status: &api::StoreStatus, stor
 
 fn catalog(text: &mut Exposition, open: &Database) {
     text.single(&CATALOG_PRIMARY, u8::from(open.has_primaries()));
+    let is_disabled = open.databases().any(|database| database.below.standby_reads_disabled().is_some());
+    text.single(&CATALOG_STANDBY_READS_DISABLED, u8::from(is_disabled));
     let Some(log) = open.below.log() else { return };
     let statistics = log.statistics();
     text.family(&CATALOG_COMMANDS).histogram(&[], &statistics.batch_commands.snapshot(), 1);
@@ -282,6 +285,18 @@ fn catalog(text: &mut Exposition, open: &Database) {
     text.single(&CATALOG_BATCH, statistics.last_batch.get());
     text.single(&CATALOG_KEPT, log.kept_batches());
     text.single(&CATALOG_EPOCH, log.epoch());
+}
+
+async fn review(text: &mut Exposition, open: &Database) {
+    // The query would wait for a primary.
+    if !open.has_primaries() {
+        return;
+    }
+    let queries: Vec<_> = open.databases().map(|database| database.catalog.generations()).collect();
+    if let Ok(Ok(all)) = tokio::time::timeout(USAGE_TIMEOUT, futures::future::try_join_all(queries)).await {
+        let differs = open.databases().any(|database| database.below.differs_from_catalog());
+        text.single(&CATALOG_NEEDS_REVIEW, u8::from(differs || all.iter().any(cairn_catalog::Generations::has_unreviewed_loss)));
+    }
 }
 
 /// Sums a value over all catalog databases.

@@ -87,6 +87,10 @@ families! {
     CATALOG_EPOCH = "cairn_catalog_epoch" Gauge [] "The catalog log's epoch; it increases with every start.";
     CATALOG_PRIMARY = "cairn_catalog_has_primary" Gauge []
         "1 if the gateway has a verified primary for every catalog database; otherwise requests wait. Always 1 in embedded mode.";
+    CATALOG_STANDBY_READS_DISABLED = "cairn_catalog_standby_reads_disabled" Gauge []
+        "1 if standby reads and early failover would not work if a PostgreSQL primary were lost now. Always 0 in embedded mode.";
+    CATALOG_NEEDS_REVIEW = "cairn_catalog_needs_review" Gauge []
+        "1 while garbage collection is paused because the catalog may have lost writes or differs from a zone. Absent if unknown.";
 
     REPAIR_KNOWN = "cairn_repair_known" Gauge []
         "1 if the repair backlog could be read from the catalog; otherwise the rebuilding and incomplete_blobs metrics are absent.";

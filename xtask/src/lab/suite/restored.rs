@@ -1,4 +1,4 @@
-//! Restores the catalog database from a backup, as docs/operations/backup-and-restore.md describes, after the clusters have taken
+//! Restores the catalog database from a backup, as docs/operations/clustered-backup.md describes, after the clusters have taken
 //! later writes.
 
 use std::time::Duration;
@@ -32,9 +32,7 @@ impl Suite<'_, '_> {
                 database::run(lab.name(), Place::Client, Target::Primary, administrator, statement, timeout).map(drop)
             })?;
         }
-        Zone::ALL.into_iter().try_for_each(|zone| lab.heal(zone))?;
-        life::wait_until("the gateways are back", RECOVERY_SECONDS_MAX, || lab.balancer_is_up())?;
-        Ok(())
+        Zone::ALL.into_iter().try_for_each(|zone| lab.heal(zone))
     }
 
     /// Writes an object filled with this byte through the load balancer.
@@ -58,6 +56,7 @@ impl Suite<'_, '_> {
         self.aws(&["s3", "mb", "s3://restored"])?;
         self.put_large("before", 1)?;
         self.with_gateways_stopped(&[&format!("CREATE DATABASE backup OWNER {user} TEMPLATE {user}")])?;
+        self.wait_until_healthy()?;
         for key in ["after", "later"] {
             self.put_large(key, 2)?;
         }
@@ -65,8 +64,13 @@ impl Suite<'_, '_> {
             &format!("DROP DATABASE {user} WITH (FORCE)"),
             &format!("CREATE DATABASE {user} OWNER {user} TEMPLATE backup"),
         ])?;
+        // A gateway whose catalog is outdated is not ready until the takeover (P8).
+        life::wait_until("the gateway has opened the store", RECOVERY_SECONDS_MAX, || {
+            self.administer(Zone::Geneva, &["catalog", "status"]).map(drop)
+        })?;
         let report = self.administer(Zone::Geneva, &["catalog", "restored"])?;
         ensure!(report["mayLack"] == true, "{report}");
+        self.wait_until_healthy()?;
         self.is_as_put("before")?;
         let later = self.aws(&["s3api", "head-object", "--bucket", "restored", "--key", "later"]);
         ensure!(later.is_err(), "an object written after the backup exists");

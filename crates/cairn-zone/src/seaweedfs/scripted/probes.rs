@@ -8,7 +8,7 @@ fn numbers(volumes: &[u32]) -> BTreeSet<u32> {
     volumes.iter().copied().collect()
 }
 
-fn expect_unavailable<T: std::fmt::Debug>(response: Result<T, ZoneError>) -> String {
+pub fn expect_unavailable<T: std::fmt::Debug>(response: Result<T, ZoneError>) -> String {
     match response {
         Err(ZoneError::Offline(why) | ZoneError::VolumeUnavailable(why)) => why,
         other => panic!("expected an unavailable zone, got {other:?}"),

@@ -1,0 +1,202 @@
+//! Decides from the probes whether this catalog is the one that may change a zone's cluster (P8, ADR 35). No I/O.
+//!
+//! A catalog that is in use keeps replacing a seal in each cluster. A volume that lacks its recorded seal therefore means that
+//! either the volume or the catalog is a copy. The other two zones show which.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use cairn_zone::seaweedfs::ProbeResult;
+use tokio::time::Instant;
+
+/// How long a cluster is observed before the gateway concludes that no other catalog uses it. Such a catalog renews a seal every
+/// 10 s, and the second renewal deletes the seal that this catalog has recorded.
+pub const OBSERVATION_PERIOD: Duration = Duration::from_secs(25);
+
+/// Whether a cluster has the seals that the catalog has recorded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Seals {
+    /// The cluster is unreachable or unverified.
+    #[default]
+    Unknown,
+    Match,
+    Differ,
+}
+
+/// What the gateway may do with a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Decision {
+    /// Use it without limits.
+    Own,
+    /// Add chunks, but delete nothing and renew no seal.
+    Observe,
+    /// Change nothing, and pause garbage collection.
+    Refuse,
+    /// The zone is an old or foreign copy that is not in use, so its volumes are verified and repaired (L7).
+    Quarantine,
+}
+
+/// What a gateway knows about one cluster.
+#[derive(Debug, Default)]
+pub struct Ownership {
+    seals: Seals,
+    is_confirmed: bool,
+    matches_since: Option<Instant>,
+    mismatch: Option<Mismatch>,
+}
+
+#[derive(Debug)]
+struct Mismatch {
+    volumes: BTreeSet<u32>,
+    is_ahead: bool,
+    is_refused: bool,
+    sizes: BTreeMap<u32, u64>,
+    /// How many probes have found writes that are not this catalog's, and when the last one did.
+    foreign_writes: u32,
+    unchanged_since: Instant,
+    is_idle: bool,
+}
+
+impl Ownership {
+    /// Skips the observation, because the catalog has just started the incarnation or taken the cluster over.
+    pub fn confirm(&mut self) {
+        (self.is_confirmed, self.seals, self.mismatch) = (true, Seals::Match, None);
+    }
+
+    pub fn seals(&self) -> Seals {
+        self.seals
+    }
+
+    /// The volumes that lack their recorded seal.
+    pub fn unsealed(&self) -> BTreeSet<u32> {
+        self.mismatch.as_ref().map(|mismatch| mismatch.volumes.clone()).unwrap_or_default()
+    }
+
+    /// Whether the seals differ and no other catalog has written to the cluster for [`OBSERVATION_PERIOD`].
+    pub fn is_idle(&self) -> bool {
+        self.mismatch.as_ref().is_some_and(|mismatch| mismatch.is_idle)
+    }
+
+    /// How many probes have found another catalog's writes.
+    pub fn foreign_writes(&self) -> u32 {
+        self.mismatch.as_ref().map_or(0, |mismatch| mismatch.foreign_writes)
+    }
+
+    /// Records a probe that could not verify the cluster.
+    pub fn probe_failed(&mut self) {
+        (self.seals, self.matches_since, self.mismatch) = (Seals::Unknown, None, None);
+    }
+
+    /// Records a probe of a verified cluster. `others` are the results of the other zones.
+    pub fn decide(&mut self, probe: &ProbeResult, others: &[Seals]) -> Decision {
+        let (now, before) = (probe.began, self.mismatch.take());
+        let another_differs = others.contains(&Seals::Differ);
+        // A volume that cannot be checked now has not regained its seal.
+        let unchecked = before.iter().flat_map(|before| &before.volumes).filter(|volume| probe.unknown.contains_key(volume));
+        let volumes: BTreeSet<u32> =
+            unchecked.chain(&probe.unsealed).filter(|volume| !probe.quarantined_volumes.contains(volume)).copied().collect();
+        if volumes.is_empty() {
+            self.seals = Seals::Match;
+            self.is_confirmed |= now - *self.matches_since.get_or_insert(now) >= OBSERVATION_PERIOD && !another_differs;
+            // The other zone may be the first to show that this catalog is a copy.
+            return if self.is_confirmed && !another_differs { Decision::Own } else { Decision::Observe };
+        }
+        let is_ahead = !probe.ahead.is_disjoint(&volumes) || before.as_ref().is_some_and(|before| before.is_ahead);
+        // One missed seal can be transient, for example while a volume loads. A gateway that has just started does not wait for a
+        // second, because it would commit locators of chunks in the wrong clusters meanwhile.
+        let is_disputed = (is_ahead && others.iter().any(|other| *other != Seals::Match))
+            || (another_differs && (before.is_some() || !self.is_confirmed));
+        // This catalog's gateways write to the remaining volumes unless the cluster is refused.
+        let has_grown = before.as_ref().is_some_and(|before| {
+            let mut watched = probe.sizes.iter().filter(|(volume, _)| before.is_refused || before.volumes.contains(volume));
+            watched.any(|(volume, size)| before.sizes.get(volume).is_none_or(|earlier| size > earlier))
+        });
+        let unchanged_since = before.as_ref().filter(|_| !has_grown).map_or(now, |before| before.unchanged_since);
+        let foreign_writes = before.map_or(0, |before| before.foreign_writes) + u32::from(has_grown);
+        let (is_idle, is_refused) = (now - unchanged_since >= OBSERVATION_PERIOD, is_ahead || is_disputed);
+        let sizes = probe.sizes.clone();
+        self.mismatch = Some(Mismatch { volumes, is_ahead, is_refused, sizes, foreign_writes, unchanged_since, is_idle });
+        (self.seals, self.matches_since) = (Seals::Differ, None);
+        self.is_confirmed &= !is_refused;
+        match (is_idle && !is_disputed, is_refused) {
+            (true, _) => Decision::Quarantine,
+            (false, true) => Decision::Refuse,
+            (false, false) => Decision::Observe,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Decision::{Observe, Own, Quarantine, Refuse};
+    use super::Seals::{Differ, Match, Unknown};
+    use super::*;
+
+    /// The state of volume 1.
+    #[derive(Clone, Copy, PartialEq)]
+    enum Volume {
+        Sealed,
+        Behind,
+        Ahead,
+        Unchecked,
+    }
+
+    /// Probes every 10 s. Each step has the state of volume 1 and its size.
+    fn decisions(ownership: &mut Ownership, others: [Seals; 2], steps: &[(Volume, u64)]) -> Vec<Decision> {
+        let start = Instant::now();
+        let one_if = |condition: bool| condition.then_some(1).into_iter().collect::<BTreeSet<u32>>();
+        let probes = (0..).zip(steps).map(|(step, (volume, size))| ProbeResult {
+            began: start + Duration::from_secs(10 * step),
+            unverified: None,
+            missing: BTreeSet::new(),
+            unknown: one_if(*volume == Volume::Unchecked).into_iter().map(|volume| (volume, String::new())).collect(),
+            quarantined_volumes: BTreeSet::new(),
+            ahead: one_if(*volume == Volume::Ahead),
+            unsealed: one_if(matches!(volume, Volume::Behind | Volume::Ahead)),
+            sizes: BTreeMap::from([(1, *size)]),
+        });
+        probes.map(|probe| ownership.decide(&probe, &others)).collect()
+    }
+
+    fn at_startup(others: [Seals; 2], steps: &[(Volume, u64)]) -> Vec<Decision> {
+        decisions(&mut Ownership::default(), others, steps)
+    }
+
+    /// P8.
+    #[test]
+    fn a_starting_gateway_observes_before_it_deletes() {
+        let sealed = [(Volume::Sealed, 1); 4];
+        assert_eq!(at_startup([Match, Unknown], &sealed), [Observe, Observe, Observe, Own]);
+        assert_eq!(at_startup([Match, Differ], &sealed), [Observe; 4], "the original may not have renewed this seal yet");
+        let mut running = Ownership::default();
+        running.confirm();
+        assert_eq!(decisions(&mut running, [Differ, Match], &sealed), [Observe; 4]);
+        let fresh_copy = [(Volume::Sealed, 1), (Volume::Sealed, 2), (Volume::Ahead, 3), (Volume::Unchecked, 4)];
+        assert_eq!(at_startup([Match, Match], &fresh_copy), [Observe, Observe, Refuse, Refuse]);
+    }
+
+    /// P8.
+    #[test]
+    fn a_catalog_that_differs_from_two_zones_never_takes_over_by_itself() {
+        assert_eq!(at_startup([Differ, Differ], &[(Volume::Ahead, 1); 5]), [Refuse; 5]);
+        assert_eq!(at_startup([Match, Unknown], &[(Volume::Ahead, 1); 5]), [Refuse; 5]);
+        // A clone that ran for longer has the higher seal numbers.
+        assert_eq!(at_startup([Differ, Unknown], &[(Volume::Behind, 1); 5]), [Refuse; 5]);
+        let mut running = Ownership::default();
+        running.confirm();
+        assert_eq!(decisions(&mut running, [Differ, Match], &[(Volume::Behind, 1); 4]), [Observe, Refuse, Refuse, Refuse]);
+        assert!(running.is_idle() && !running.is_confirmed);
+    }
+
+    /// L7, P8.
+    #[test]
+    fn one_differing_zone_is_repaired_unless_another_catalog_uses_it() {
+        assert_eq!(at_startup([Match, Unknown], &[(Volume::Behind, 1); 4]), [Observe, Observe, Observe, Quarantine]);
+        assert_eq!(at_startup([Match, Match], &[(Volume::Ahead, 1); 4]), [Refuse, Refuse, Refuse, Quarantine]);
+        for volume in [Volume::Behind, Volume::Ahead] {
+            let (mut ownership, growing) = (Ownership::default(), [1, 2, 3, 4, 5].map(|size| (volume, size)));
+            assert!(!decisions(&mut ownership, [Match, Match], &growing).contains(&Quarantine));
+            assert_eq!((ownership.foreign_writes(), ownership.is_idle()), (4, false));
+        }
+    }
+}
