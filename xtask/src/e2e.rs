@@ -7,6 +7,7 @@
 mod aws;
 mod boto3;
 mod browser;
+pub mod catalog_copies;
 mod certificate;
 pub mod console;
 pub mod guides;

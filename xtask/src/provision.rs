@@ -129,6 +129,10 @@ pub const POSTGRESQL: Tool = Tool {
     recipe: Recipe::Debian { packages: &["postgresql-15"], program: "/usr/lib/postgresql/15/bin/pg_dump" },
 };
 
+/// The major version of PostgreSQL that the chart deploys. Its other programs are in the same directory.
+pub const POSTGRESQL_18: Tool =
+    Tool { name: "postgresql-18", recipe: Recipe::Conda { packages: &["postgresql==18.6"], program: "pg_dump" } };
+
 /// PgBouncer, a connection pooler that Cairn must recognize.
 pub const PGBOUNCER: Tool =
     Tool { name: "pgbouncer", recipe: Recipe::Debian { packages: &["pgbouncer"], program: "/usr/sbin/pgbouncer" } };

@@ -217,6 +217,15 @@ pub const STEPS: &[Step] = &[
         run: |context| cargo::seaweedfs(context, &provision::SEAWEEDFS_RECENT),
     },
     Step {
+        name: "catalog-copies",
+        what: "a catalog backup is tested and restored as documented without harm to the store; --long adds clones and shards",
+        needs: e2e::catalog_copies::TOOLS,
+        load: Load::Light,
+        minutes_max: 30,
+        run: e2e::catalog_copies::run,
+        ..SUITE
+    },
+    Step {
         name: "patroni",
         what: "Patroni hangs: gateways leave its primary before the leader lease expires, and no write is lost",
         needs: &[&provision::POSTGRESQL, &provision::ETCD, &provision::PATRONI],
@@ -271,6 +280,14 @@ pub const STEPS: &[Step] = &[
         needs: &[&provision::POSTGRESQL, &provision::PGBOUNCER],
         after: &[],
         run: cargo::postgres,
+        ..SUITE
+    },
+    Step {
+        name: "postgres-18",
+        what: "the core of the postgres suite on the chart's version of PostgreSQL; with --long, all of it and Patroni",
+        needs: &[&provision::POSTGRESQL_18, &provision::POSTGRESQL, &provision::PGBOUNCER, &provision::ETCD, &provision::PATRONI],
+        after: &[],
+        run: cargo::postgres_18,
         ..SUITE
     },
     Step {

@@ -5,7 +5,7 @@ use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use serde_json::Value;
 
 use super::{Context, Counts};
@@ -129,22 +129,45 @@ pub fn postgres(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     if !context.long {
         chosen.push("--skip=long_");
     }
-    on_postgres(context, &chosen)
+    on_postgres(context, &programs_of(context, &provision::POSTGRESQL), &chosen)
+}
+
+/// The tests of the SQL, and of each system view and function that the catalog reads.
+const POSTGRES_CORE: &[&str] =
+    &["conforms", "schema::", "inspect::", "fence::", "other_replication_clients", "after_a_promotion"];
+
+/// Tests the catalog against the version of PostgreSQL that the chart deploys.
+pub fn postgres_18(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    // Under root the servers run as the user `postgres`, who may not be able to read the checkout.
+    let copy = std::env::temp_dir().join(format!("cairn-postgresql-18-{}", std::process::id()));
+    let installed = programs_of(context, &provision::POSTGRESQL_18).join("..");
+    context.run(Command::new("cp").args(["--archive", "--no-target-directory"]).arg(installed).arg(&copy))?;
+    let mut chosen = vec!["--test-threads=4", "--skip=measures_"];
+    if !context.long {
+        chosen.push("--skip=long_");
+        chosen.extend(POSTGRES_CORE);
+    }
+    let counts = on_postgres(context, &copy.join("bin"), &chosen);
+    std::fs::remove_dir_all(copy)?;
+    counts
+}
+
+fn programs_of(context: &Context<'_>, postgresql: &provision::Tool) -> PathBuf {
+    postgresql.program(&context.workspace.tools()).with_file_name("")
 }
 
 /// Runs the catalog tests that also need Patroni and etcd.
 pub fn patroni(context: &mut Context<'_>) -> anyhow::Result<Counts> {
-    on_postgres(context, &["patroni::"])
+    on_postgres(context, &programs_of(context, &provision::POSTGRESQL), &["patroni::"])
 }
 
-fn on_postgres(context: &mut Context<'_>, chosen: &[&str]) -> anyhow::Result<Counts> {
+fn on_postgres(context: &mut Context<'_>, programs: &Path, chosen: &[&str]) -> anyhow::Result<Counts> {
     let tools = context.workspace.tools();
-    let programs = provision::POSTGRESQL.program(&tools);
     let mut command = tests(context, &["--test", "postgres"])?;
     command
         .args(["--", "--ignored"])
         .args(chosen)
-        .env("CAIRN_POSTGRES_PROGRAMS", programs.parent().context("a directory of PostgreSQL's programs")?)
+        .env("CAIRN_POSTGRES_PROGRAMS", programs)
         .env("CAIRN_PGBOUNCER_PROGRAM", provision::PGBOUNCER.program(&tools))
         .env("CAIRN_ETCD_PROGRAM", provision::ETCD.program(&tools))
         .env("CAIRN_PATRONI_PROGRAM", provision::PATRONI.program(&tools));
