@@ -127,7 +127,11 @@ clusters:
     # `-rw` Service, and reads wait during a failover. `auto` is true unless `spec.certificates.serverTLSSecret` is set:
     # add the DNS name `NAME-instances` to that certificate, and then set true.
     witness: auto
+    # Whether the chart shortens the Cluster's `primaryLease` to 5 s, which needs CloudNativePG 1.30. `auto` is true
+    # unless the chart finds an older version. Set false for an older version under a plain `helm template`.
+    primaryLease: auto
     # Merged over the Cluster's spec. Configure backups here. `bootstrap.recovery` replaces the chart's `initdb`.
+    # Without `imageName` or `imageCatalogRef`, a new Cluster gets PostgreSQL 18 and an existing one keeps its image.
     spec: {}
 
 # The gateways, which serve S3.

@@ -28,6 +28,9 @@ certificate that the administrator supplies.
 {{- define "cairn.databaseSpec" -}}
 {{- $spec := mergeOverwrite (include "cairn.databaseDefaults" . | fromYaml) (deepCopy .Values.clusters.cloudNativePG.spec) -}}
 {{- $_ := set $spec "bootstrap" (include "cairn.bootstrap" . | fromYaml) -}}
+{{- if not (or $spec.imageName $spec.imageCatalogRef) -}}
+  {{- $spec = mergeOverwrite $spec (include "cairn.databaseImage" . | fromYaml) -}}
+{{- end -}}
 {{- $certificates := $spec.certificates | default dict -}}
 {{- if not $certificates.serverTLSSecret -}}
   {{- $names := append ($certificates.serverAltDNSNames | default list) (printf "%s-instances" (include "cairn.databaseName" .)) -}}
@@ -80,11 +83,59 @@ probes:
   # The operator fails over only from an unready pod, and standbys reach only a ready primary.
   readiness: {periodSeconds: 2, failureThreshold: 5}
 smartShutdownTimeout: 0
-{{- if and (include "cairn.hasWitness" $) (hasKey (include "cairn.clusterFields" $ | fromJson) "primaryLease") (not .spec.primaryLease) }}
+{{- if and (include "cairn.hasWitness" $) (include "cairn.setsPrimaryLease" $) (not .spec.primaryLease) }}
 # A failover waits for this Lease, which must only outlast a gateway's lease of 3 s.
 primaryLease: {leaseDurationSeconds: 5, renewDeadlineSeconds: 4, retryPeriodSeconds: 1}
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{- /*
+The image fields for values that name no image. CloudNativePG treats a new image as an upgrade of PostgreSQL, so an existing Cluster
+keeps its own, and a restored one gets that of the Cluster that it replaces. Only a new, empty Cluster gets the pinned image.
+
+Argo CD reports the cluster's APIs, but cannot look anything up and renders every sync as an installation. The Cluster may exist
+then, so the chart leaves the image to CloudNativePG, which chooses it once.
+*/ -}}
+{{- define "cairn.databaseImage" -}}
+{{- $hasApi := .Capabilities.APIVersions.Has "postgresql.cnpg.io/v1" -}}
+{{- $existing := dict -}}
+{{- $isNew := and .Release.IsInstall (not $hasApi) -}}
+{{- if $hasApi -}}
+  {{- range $name := list (include "cairn.databaseName" .) (include "cairn.databaseInUse" .) | compact -}}
+    {{- $existing = $existing | default (lookup "postgresql.cnpg.io/v1" "Cluster" $.Release.Namespace $name) -}}
+  {{- end -}}
+  {{- $isNew = or (include "cairn.clusterFields" . | fromJson) (lookup "v1" "ConfigMap" .Release.Namespace "kube-root-ca.crt") -}}
+{{- end -}}
+{{- if $existing -}}
+  {{- toYaml (pick $existing.spec "imageName" "imageCatalogRef") -}}
+{{- else if and $isNew (hasKey (include "cairn.bootstrap" . | fromYaml) "initdb") -}}
+imageName: ghcr.io/cloudnative-pg/postgresql:18.7-system-trixie
+{{- end -}}
+{{- end }}
+
+{{- /*
+Whether the Cluster gets primaryLease, which CloudNativePG has from 1.30 on. If the CRD cannot be read, the kind DatabaseRole, which
+the same version added, stands for it. A plain `helm template` knows no kinds and assumes a current version.
+*/ -}}
+{{- define "cairn.setsPrimaryLease" -}}
+{{- $choice := dig "primaryLease" "auto" .Values.clusters.cloudNativePG | toString -}}
+{{- $fields := include "cairn.clusterFields" . | fromJson -}}
+{{- $kinds := .Capabilities.APIVersions -}}
+{{- if ne $choice "auto" -}}
+  {{- if eq $choice "true" }}yes{{ end -}}
+{{- else if $fields -}}
+  {{- if hasKey $fields "primaryLease" }}yes{{ end -}}
+{{- else if or ($kinds.Has "postgresql.cnpg.io/v1/DatabaseRole") (not ($kinds.Has "postgresql.cnpg.io/v1/Cluster")) -}}
+yes
+{{- end -}}
+{{- end }}
+
+{{- /* The Cluster that the installed release's gateways connect to, if any. */ -}}
+{{- define "cairn.databaseInUse" -}}
+{{- $config := dig "data" "cairn.toml" "" (lookup "v1" "ConfigMap" .Release.Namespace (include "cairn.name" .)) -}}
+{{- $host := "host=([a-z0-9-]+)-(rw|instances) port=5432 " -}}
+{{- regexReplaceAll $host (regexFind $host $config) "${1}" -}}
 {{- end }}
 
 {{- /* CloudNativePG accepts one bootstrap method, and each method defaults to a database and an owner named "app". */ -}}
@@ -158,9 +209,7 @@ with only namespaced resources gets none.
   {{- if and (not $isEmpty) (dig "spec" "bootstrap" "initdb" dict $existing) -}}
     {{- fail (printf "the Cluster %s already exists, so CloudNativePG would ignore the restore. Set clusters.cloudNativePG.name to a new name. %s" $name $guide) -}}
   {{- end -}}
-  {{- $config := dig "data" "cairn.toml" "" (lookup "v1" "ConfigMap" .Release.Namespace (include "cairn.name" .)) -}}
-  {{- $host := "host=([a-z0-9-]+)-(rw|instances) port=5432 " -}}
-  {{- $inUse := regexReplaceAll $host (regexFind $host $config) "${1}" -}}
+  {{- $inUse := include "cairn.databaseInUse" . -}}
   {{- if and $inUse (ne $inUse $name) -}}
     {{- if and $isEmpty (not $existing) -}}
       {{- fail (printf "clusters.cloudNativePG.name: %s would be an empty catalog in place of %s. Set clusters.cloudNativePG.spec.bootstrap.recovery. %s" $name $inUse $guide) -}}

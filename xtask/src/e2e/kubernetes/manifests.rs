@@ -7,8 +7,10 @@ use super::super::Suite;
 use super::chart::NAMESPACE;
 use super::fixture::Fixture;
 use crate::process::capture;
-use crate::provision::{CLOUDNATIVEPG, PROMETHEUS_OPERATOR};
+use crate::provision::{CLOUDNATIVEPG, POSTGRESQL_18, PROMETHEUS_OPERATOR};
 
+/// The image that the chart gives a new Cluster.
+pub const POSTGRESQL_IMAGE: &str = "ghcr.io/cloudnative-pg/postgresql:18.7-system-trixie";
 const GRACE_PERIOD: &str = "/spec/template/spec/terminationGracePeriodSeconds";
 const WAL_LIMIT: &str = "/spec/postgresql/parameters/max_slot_wal_keep_size";
 const REQUIRED_ANTI_AFFINITY: &str =
@@ -89,6 +91,9 @@ pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
     suite.check("no upgrade or eviction restarts two zones, and vacuum has a reserve", |suite| seaweedfs(fixture, suite))?;
     suite.check("timeouts follow the wait for a primary", |suite| primary_wait(fixture, suite))?;
     suite.check("the Cluster spec keeps the administrator's settings", |suite| cluster_overrides(fixture, suite))?;
+    suite.check("without cluster access, the Cluster gets its lease and no image that could upgrade it", |suite| {
+        without_lookups(fixture, suite)
+    })?;
     suite.check("the gateway gets its options, and the cluster's token only for the API server", |suite| {
         options(fixture, suite)
     })?;
@@ -250,6 +255,31 @@ fn options(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
         ensure!(found == expected, "{example} with {settings:?}: {found:?}");
         expect(gateway, "/spec/template/spec/serviceAccountName", Value::Null)?;
     }
+    Ok(())
+}
+
+/// Renders the chart as `helm template` and Argo CD do. Argo CD passes the cluster's API versions.
+fn without_lookups(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
+    let argo_1_29 = "--api-versions postgresql.cnpg.io/v1,postgresql.cnpg.io/v1/Cluster";
+    let argo_1_30 = format!("{argo_1_29},postgresql.cnpg.io/v1/DatabaseRole");
+    let catalog = r#"--set-json 'clusters.cloudNativePG.spec.imageCatalogRef={"apiGroup": "postgresql.cnpg.io", "kind": "ImageCatalog", "name": "own", "major": 17}'"#;
+    for (arguments, image, lease) in [
+        ("", Some(POSTGRESQL_IMAGE), Some(5)),
+        ("--is-upgrade", None, Some(5)),
+        (&argo_1_30, None, Some(5)),
+        (argo_1_29, None, None),
+        (catalog, None, Some(5)),
+        ("--set clusters.cloudNativePG.spec.bootstrap.recovery.backup.name=nightly", None, Some(5)),
+        ("--set clusters.cloudNativePG.spec.imageName=own:16,clusters.cloudNativePG.primaryLease=false", Some("own:16"), None),
+    ] {
+        let values = format!("--values chart/ci/trial-values.yaml --set admin.tlsSecret=admin {arguments}");
+        let manifests = Manifests::render(fixture, suite, &values)?;
+        let cluster = manifests.get("Cluster", "-catalog")?;
+        expect(cluster, "/spec/imageName", image).context(arguments.to_owned())?;
+        expect(cluster, "/spec/primaryLease/leaseDurationSeconds", lease).context(arguments.to_owned())?;
+    }
+    let tested = POSTGRESQL_18.version().and_then(|version| version.split('.').next()).context("the tested version")?;
+    ensure!(POSTGRESQL_IMAGE.contains(&format!(":{tested}.")), "the tests do not run the chart's major version of PostgreSQL");
     Ok(())
 }
 

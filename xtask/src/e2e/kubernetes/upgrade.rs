@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::super::Suite;
 use super::fixture::{Fixture, page};
-use super::manifests::{Manifests, expect};
+use super::manifests::{Manifests, POSTGRESQL_IMAGE, expect};
 use crate::pages::Kind;
 
 const NAMESPACE: &str = "upgraded";
@@ -16,6 +16,7 @@ const VARIABLES: &str = "RELEASE=clusters NAMESPACE=upgraded CHART=chart";
 pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("releases of chart 0.1.0 upgrade with their old values", |suite| from_released(fixture, suite))?;
     suite.check("releases of chart 0.2.0 upgrade with their old values", |suite| from_previous(fixture, suite))?;
+    suite.check("a new Cluster gets the pinned image, and an upgrade keeps an existing one's", |suite| images(fixture, suite))?;
     suite.check("the documented restore switches to a recovered catalog", |suite| restore(fixture, suite))?;
     suite.check("a CloudNativePG without failoverQuorum is refused", |suite| {
         // This makes the CRD look like that of 1.27. No later scenario uses it.
@@ -78,6 +79,21 @@ fn from_previous(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
     Ok(())
 }
 
+fn images(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let cluster = "clusters.postgresql.cnpg.io clusters-cairn-catalog";
+    expect(&fixture.get(suite, NAMESPACE, cluster)?, "/spec/imageName", Value::Null)?;
+    // CloudNativePG's webhook writes its default image into a Cluster that names none.
+    let script = format!(
+        r#"kubectl --namespace {NAMESPACE} patch {cluster} --type=merge --patch '{{"spec": {{"imageName": "older:16"}}}}'
+           helm upgrade clusters chart --namespace {NAMESPACE} --reuse-values
+           helm install new chart --namespace {NAMESPACE} --values chart/ci/trial-values.yaml --set admin.tlsSecret=admin,crd.install=false"#
+    );
+    fixture.shell(suite, &script)?;
+    expect(&fixture.get(suite, NAMESPACE, cluster)?, "/spec/imageName", "older:16")?;
+    let new = fixture.get(suite, NAMESPACE, "clusters.postgresql.cnpg.io new-cairn-catalog")?;
+    expect(&new, "/spec/imageName", POSTGRESQL_IMAGE)
+}
+
 fn restore(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let blocks = page(suite, "how-to/restore-on-kubernetes.md")?;
     let step = |name: &str| {
@@ -102,6 +118,7 @@ fn restore(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let restored = get(suite, "clusters.postgresql.cnpg.io catalog-2")?;
     let bootstrap = json!({ "recovery": { "backup": { "name": "nightly" }, "database": "cairn", "owner": "cairn" } });
     expect(&restored, "/spec/bootstrap", bootstrap)?;
+    expect(&restored, "/spec/imageName", old["spec"]["imageName"].clone())?;
     expect(&restored, "/spec/postgresql", old["spec"]["postgresql"].clone())?;
     fixture.shell(suite, &step("start the gateways")?)?;
     let gateway = get(suite, "deployment clusters-cairn-geneva")?;
