@@ -58,7 +58,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
             "configuration" => configuration::scenarios(&mut fixture, suite),
             "cozystack" => cozystack::scenarios(&fixture, suite),
             "identity" => identity::scenarios(&fixture, suite),
-            "manifests" => manifests::scenarios(&fixture, suite),
+            "manifests" => manifests::scenarios(&fixture, suite).and_then(|()| upgrade::scenarios(&fixture, suite)),
             _ => anyhow::bail!("{ONLY}: unknown group {group:?}; expected configuration, cozystack, identity or manifests"),
         });
     }
