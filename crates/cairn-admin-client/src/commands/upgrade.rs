@@ -32,9 +32,13 @@ fn text(status: &UpgradeStatus) -> String {
     if status.finalized {
         return format!("The store uses format {format}, the latest. The upgrade is finalized.\n");
     }
-    let state = if status.can_roll_back {
-        "The upgrade is not finalized, so it can be rolled back.\n\
-         When every gateway is upgraded and you no longer need to roll back, run `cairn admin upgrade finalize`.\n"
+    // An earlier release may have raised the fence without finishing its own upgrade.
+    let required = status.databases.iter().map(|database| database.oldest_allowed_format).fold(*format, u32::max);
+    let state: &str = if status.can_roll_back {
+        &format!(
+            "The upgrade is not finalized, so it can be rolled back to a release that supports format {required}.\n\
+             When every gateway is upgraded and you no longer need to roll back, run `cairn admin upgrade finalize`.\n"
+        )
     } else {
         "Finalizing has started but not finished, so the upgrade can no longer be rolled back.\n\
          Run `cairn admin upgrade finalize` again to complete it.\n"
@@ -46,6 +50,20 @@ fn text(status: &UpgradeStatus) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rollback_is_offered_only_to_releases_that_are_not_locked_out() {
+        let fenced = cairn_admin_api::DatabaseFormat { database: 0, format: 1, oldest_allowed_format: 2, older_gateways: false };
+        let status = UpgradeStatus {
+            format: 1,
+            latest_format: 3,
+            finalized: false,
+            can_roll_back: true,
+            older_gateways: false,
+            databases: vec![fenced],
+        };
+        assert!(text(&status).contains("rolled back to a release that supports format 2."), "{}", text(&status));
+    }
 
     #[test]
     fn each_state_names_the_next_step() {
