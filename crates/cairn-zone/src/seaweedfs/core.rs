@@ -24,7 +24,7 @@ use super::memory::{ClusterRecordStore, Memory, RecordCache};
 use super::settings::{Cluster, Settings, SigningKeys};
 use super::token;
 use super::trust::Trust;
-use super::unsupported::UnsupportedServers;
+use super::unsupported::{KindsInUse, UnsupportedServers};
 use super::versions::Versions;
 use super::volumes::Volumes;
 use super::wire::{Call, CopyFileRequest};
@@ -69,6 +69,7 @@ pub struct Core {
     pub grpc: Arc<GrpcClient>,
     pub versions: Versions,
     pub unsupported: UnsupportedServers,
+    pub kinds_in_use: KindsInUse,
     pub volumes: Volumes,
     pub assignments: Arc<Assignments>,
     pub scans: Scans,
@@ -109,6 +110,7 @@ impl Core {
             assignments: Arc::new(Assignments::new(masters, settings.clone())),
             versions: Versions::new(cluster.skip_index_sync),
             unsupported: UnsupportedServers::default(),
+            kinds_in_use: cluster.kinds_in_use.reopened(store),
             scans: Scans::default(),
             keys: cluster.keys.clone(),
             first_counter,

@@ -52,6 +52,7 @@ pub use self::core::collection;
 pub use access::Access;
 pub use probe::ProbeResult;
 pub use settings::{Cluster, IndexSync, Settings, SigningKeys, Tls};
+pub use unsupported::KindsInUse;
 pub use vacuum_reserve::VacuumReserve;
 
 use self::core::Core;

@@ -101,14 +101,14 @@ async fn open_with(fake: &Fake, settings: Settings, kept: &SharedRecord) -> Seaw
 }
 
 async fn opened(fake: &Fake, settings: Settings, kept: &SharedRecord) -> Result<SeaweedZone, ZoneError> {
-    opened_on(Cluster::new(vec![fake.grpc.clone()]), settings, kept).await
+    opened_on(Cluster::new(vec![fake.grpc.clone()]), StoreId(1), settings, kept).await
 }
 
-async fn opened_on(cluster: Cluster, settings: Settings, kept: &SharedRecord) -> Result<SeaweedZone, ZoneError> {
+async fn opened_on(cluster: Cluster, store: StoreId, settings: Settings, kept: &SharedRecord) -> Result<SeaweedZone, ZoneError> {
     let opening = Opening {
         environment: Environment::real(),
         cluster,
-        store: StoreId(1),
+        store,
         zone: ZoneIndex(0),
         incarnation: Incarnation(1),
         memory: Arc::new(kept.clone()),
@@ -229,7 +229,7 @@ async fn by_default_every_version_gets_a_sync_request() {
 async fn with_skip_index_sync_only_an_old_version_gets_a_sync_request() {
     let fake = Fake::start().await;
     let cluster = Cluster { skip_index_sync: true, ..Cluster::new(vec![fake.grpc.clone()]) };
-    let zone = opened_on(cluster, Settings::default(), &SharedRecord::default()).await.expect("opening");
+    let zone = opened_on(cluster, StoreId(1), Settings::default(), &SharedRecord::default()).await.expect("opening");
     zone.probe(true).await.expect("a probe");
     let (recent, old) = (Put::Server("SeaweedFS Volume 30GB 4.53"), Put::Server("SeaweedFS Volume 30GB 4.48"));
     let requests_of = async |counter, puts: &[Put]| {

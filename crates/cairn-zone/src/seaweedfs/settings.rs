@@ -7,6 +7,8 @@ use std::time::Duration;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
+use super::unsupported::KindsInUse;
+
 /// The configuration of one SeaweedFS cluster.
 #[derive(Debug, Clone)]
 pub struct Cluster {
@@ -28,6 +30,8 @@ pub struct Cluster {
     pub grpc_tls: Option<Tls>,
     /// TLS for the volume servers' HTTP (`[https.volume]`).
     pub http_tls: Option<Tls>,
+    /// What the zones that were opened with clones of this configuration have found out about the cluster.
+    pub kinds_in_use: KindsInUse,
 }
 
 impl Cluster {
@@ -44,6 +48,7 @@ impl Cluster {
             keys: SigningKeys::default(),
             grpc_tls: None,
             http_tls: None,
+            kinds_in_use: KindsInUse::default(),
         }
     }
 }

@@ -1,11 +1,13 @@
 //! Detects volume servers whose durability Cairn cannot vouch for (traps 26 and 27).
 //!
-//! A zone adopts no volume on such a server. The exception is a zone that already has recorded volumes on one: earlier releases
-//! accepted these servers, and refusing them afterwards could stop all writes of a store. Such a zone keeps working and reports
-//! its servers. Reads and deletions are never refused.
+//! A zone adopts no volume on such a server. The exception is a zone that already has recorded volumes on a server of that
+//! kind: earlier releases accepted these servers, and refusing them afterwards could stop all writes of a store. Such a zone
+//! keeps working and reports its servers. Reads and deletions are never refused.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use cairn_types::StoreId;
 use futures::future::join_all;
 use http::{HeaderMap, Method};
 use parking_lot::Mutex;
@@ -51,6 +53,23 @@ struct Finding {
     is_recorded: bool,
 }
 
+/// The unsupported kinds of server on which a zone has data. Each catalog database opens the zone under its own store ID, and
+/// clones share this state, so a database that is added later may use the servers that the others use.
+#[derive(Debug, Clone, Default)]
+pub struct KindsInUse(Arc<Mutex<BTreeMap<u128, Vec<Kind>>>>);
+
+impl KindsInUse {
+    /// Forgets what an earlier incarnation of this store's zone used.
+    pub(super) fn reopened(&self, store: StoreId) -> Self {
+        self.0.lock().remove(&store.0);
+        self.clone()
+    }
+
+    fn contains(&self, kind: Kind) -> bool {
+        self.0.lock().values().any(|kinds| kinds.contains(&kind))
+    }
+}
+
 /// The unsupported servers that this gateway knows of.
 #[derive(Default)]
 pub struct UnsupportedServers(Mutex<BTreeMap<Server, Finding>>);
@@ -61,8 +80,8 @@ impl UnsupportedServers {
         self.0.lock().iter().map(|(server, finding)| finding.kind.describe(server)).collect()
     }
 
-    fn are_in_use(&self) -> bool {
-        self.0.lock().values().any(|finding| finding.is_recorded)
+    fn kinds_in_use(&self) -> Vec<Kind> {
+        self.0.lock().values().filter(|finding| finding.is_recorded).map(|finding| finding.kind).collect()
     }
 
     fn record(&self, zone: u8, server: &Server, finding: Finding) {
@@ -82,11 +101,8 @@ impl UnsupportedServers {
 impl Core {
     /// Why an unrecorded volume must not be adopted, or `None` if it may be.
     pub async fn refusal(&self, volume: u32, servers: &[Server]) -> Result<Option<String>, ZoneError> {
-        if self.unsupported.are_in_use() {
-            return Ok(None);
-        }
         for server in servers {
-            if let Some(kind) = self.inspect(server, volume).await? {
+            if let Some(kind) = self.inspect(server, volume).await?.filter(|kind| !self.kinds_in_use.contains(*kind)) {
                 self.unsupported.record(self.zone.0, server, Finding { kind, volume, is_recorded: false });
                 self.assignments.avoid_volume(volume);
                 return Ok(Some(kind.describe(server)));
@@ -122,6 +138,8 @@ impl Core {
             }
         }))
         .await;
+        let kinds = self.unsupported.kinds_in_use();
+        self.kinds_in_use.0.lock().insert(self.store.0, kinds);
     }
 
     async fn inspect(&self, server: &Server, volume: u32) -> Result<Option<Kind>, ZoneError> {

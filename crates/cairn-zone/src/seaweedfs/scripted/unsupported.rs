@@ -55,6 +55,23 @@ async fn a_zone_with_data_on_an_unsupported_server_keeps_working_and_reports_it(
 }
 
 #[tokio::test]
+async fn an_additional_database_may_use_only_the_kind_of_server_that_the_first_one_uses() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    open_with(&fake, Settings::default(), &kept).await;
+    fake.run_as(ServerKind::LevelDb);
+    let cluster = Cluster::new(vec![fake.grpc.clone()]);
+    let first = opened_on(cluster.clone(), StoreId(1), Settings::default(), &kept).await.expect("opening");
+    first.probe(true).await.expect("a probe");
+    for (number, kind, is_refused) in [(8, ServerKind::LevelDb, false), (9, ServerKind::Rust, true)] {
+        fake.run_as(kind);
+        fake.assign(number);
+        let added = opened_on(cluster.clone(), StoreId(number.into()), Settings::default(), &SharedRecord::default()).await;
+        let refusal = added.expect("opening").probe(true).await.expect("a probe").unverified;
+        assert_eq!(refusal.is_some(), is_refused, "{kind:?}: {refusal:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_go_server_with_status_codes_is_not_taken_for_the_rust_server() {
     let fake = Fake::start().await;
     fake.run_as(ServerKind::GoWithStatusCodes);
