@@ -108,7 +108,12 @@ then, so the chart leaves the image to CloudNativePG, which chooses it once.
   {{- $isNew = or (include "cairn.clusterFields" . | fromJson) (lookup "v1" "ConfigMap" .Release.Namespace "kube-root-ca.crt") -}}
 {{- end -}}
 {{- if $existing -}}
-  {{- toYaml (pick $existing.spec "imageName" "imageCatalogRef") -}}
+  {{- /* An image that CloudNativePG's webhook chose has no field manager. Claiming it would make a rollback remove it. */ -}}
+  {{- $managers := $existing.metadata.managedFields -}}
+  {{- $isDefaulted := and $managers (not (regexMatch "f:image(Name|CatalogRef)" (toJson $managers))) -}}
+  {{- if not (and $isDefaulted (eq $existing.metadata.name (include "cairn.databaseName" .))) -}}
+    {{- toYaml (pick $existing.spec "imageName" "imageCatalogRef") -}}
+  {{- end -}}
 {{- else if and $isNew (hasKey (include "cairn.bootstrap" . | fromYaml) "initdb") -}}
 imageName: ghcr.io/cloudnative-pg/postgresql:18.7-system-trixie
 {{- end -}}

@@ -218,6 +218,11 @@ impl Replicator {
         self.leases.check(&*self.catalog, work, session, self.config.preference[0], self.zones.now()).await
     }
 
+    /// Releases the job's lease if this gateway holds it.
+    pub async fn declines(&self, work: Work) -> PortResult<()> {
+        self.leases.check(&*self.catalog, work, None, self.config.preference[0], self.zones.now()).await.map(drop)
+    }
+
     /// Whether a test has disabled this rule.
     #[cfg_attr(not(test), allow(clippy::unused_self, reason = "only tests disable a rule"))]
     pub(crate) fn disables(&self, rule: DisabledRule) -> bool {

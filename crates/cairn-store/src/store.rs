@@ -234,6 +234,11 @@ impl Store {
         self.core.replicator.does(work).await.unwrap_or(false)
     }
 
+    /// Leaves a background job to the other gateways. If the catalog is unavailable, the next call releases the lease.
+    pub async fn declines(&self, work: Work) {
+        let _ = self.core.replicator.declines(work).await;
+    }
+
     /// Keeps the write freeze for the rest of the process.
     pub(crate) fn keep_frozen(&self, standstill: WriteFreeze) {
         *self.write_freeze.lock() = Some(standstill);

@@ -45,13 +45,12 @@ const DEMOTION_CONFIRMED_AFTER: Duration = Duration::from_mins(1);
 /// How often a waiting task checks the results of the probes.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Whether a standby has the heartbeat (P3), the fence (U2), and the columns that [`membership`] reads: the replication clients
-/// that `synchronous_standby_names` matches, the other physical standbys, the quorum, and whether one of it is enough.
+/// Whether a standby has the heartbeat (P3), the fence (U2), and the fields of a [`Membership`]. An asynchronous client counts
+/// only if it is a physical standby, which a cluster manager may make synchronous next.
 const REPLICATION: &str = "SELECT was_awaited(), (SELECT format FROM fence), \
-    count(*) FILTER (WHERE sync_state <> 'async'), \
-    count(*) FILTER (WHERE sync_state = 'async' AND replay_lsn IS NOT NULL \
-        AND NOT EXISTS (SELECT FROM pg_replication_slots s WHERE s.active_pid = r.pid AND s.slot_type = 'logical')), \
-    count(*) FILTER (WHERE sync_state = 'quorum'), current_setting('synchronous_standby_names') ~* '^ *ANY +1 *[(]' \
+    count(*) FILTER (WHERE sync_state <> 'async' OR (replay_lsn IS NOT NULL \
+        AND NOT EXISTS (SELECT FROM pg_replication_slots s WHERE s.active_pid = r.pid AND s.slot_type = 'logical'))), \
+    count(*) FILTER (WHERE sync_state = 'quorum' AND current_setting('synchronous_standby_names') ~* '^ *ANY +1 *[(]') \
     FROM pg_stat_replication r";
 
 pub(super) const NOT_PROVEN: &str = "the catalog database has not recently proven that it is the primary (P4)";
@@ -137,7 +136,7 @@ pub(super) async fn poll_until(mut condition: impl FnMut() -> bool) {
 fn membership(row: &tokio_postgres::Row) -> Option<Membership> {
     let count = |column| usize::try_from(row.get::<_, i64>(column)).ok();
     let is_finalized = StoreFormat(row.get::<_, i32>(1).cast_unsigned()) > StoreFormat::V1;
-    is_finalized.then_some(Membership::new(count(2)?, count(3)?, count(4)?, row.get(5)))
+    is_finalized.then_some(Membership { connected: count(2)?, sufficient: count(3)? })
 }
 
 /// Waits until the primary shows every commit that a gateway may have read from a standby (P6). Such a commit has been running

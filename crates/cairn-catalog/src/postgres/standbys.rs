@@ -43,16 +43,6 @@ pub(super) struct Membership {
     pub sufficient: usize,
 }
 
-impl Membership {
-    /// `named` clients match `synchronous_standby_names`, `quorum` of them as members of a quorum. `asynchronous` counts the
-    /// other physical standbys.
-    pub(super) fn new(named: usize, asynchronous: usize, quorum: usize, is_any_one: bool) -> Self {
-        // A cluster manager lists all its candidates in a quorum. Without one, it may name any standby next.
-        let candidates = if quorum >= STANDBYS_MIN { 0 } else { asynchronous };
-        Self { connected: named + candidates, sufficient: if is_any_one { quorum } else { 0 } }
-    }
-}
-
 /// Why the probed standbys may not include every server that can acknowledge a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Obstacle {
@@ -74,8 +64,8 @@ impl fmt::Display for Obstacle {
             Self::TooFew => write!(formatter, "the connection string reaches fewer than {STANDBYS_MIN} standbys"),
             Self::Unlisted { reported, probed } => write!(
                 formatter,
-                "{reported} replication clients can acknowledge commits, but the connection string reaches {probed} standbys. \
-                 List every standby in it, and name only those in synchronous_standby_names; `*` also matches backup tools"
+                "{reported} replication clients can acknowledge commits or may be chosen to, but the connection string reaches {probed} \
+                 standbys. List every standby in it, and name them in synchronous_standby_names; `*` also matches backup tools"
             ),
         }
     }

@@ -282,7 +282,7 @@ async fn a_delayed_heartbeat_takes_no_lease_behind_a_fence() {
     }
 }
 
-/// P6, P7: a backup tool, a logical subscriber and an asynchronous replica matter only if they can acknowledge commits.
+/// P6, P7: a backup tool and a logical subscriber count only if they can acknowledge commits. Another standby always counts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn other_replication_clients_do_not_disable_standby_reads() {
@@ -290,7 +290,7 @@ async fn other_replication_clients_do_not_disable_standby_reads() {
     let (primary, machine) = (&cluster.primary, cluster.catalog.machine());
     let observer = primary.connect().await;
     assert_eq!(machine.standby_reads_disabled(), None);
-    let _replica = primary.standby_named("reporting");
+    let replica = primary.standby_named("reporting");
     let mut clients = [
         primary.replication_client("pg_receivewal", &["--synchronous", "--directory=."]),
         primary.replication_client(
@@ -298,13 +298,15 @@ async fn other_replication_clients_do_not_disable_standby_reads() {
             &["--dbname=postgres", "--slot=changes", "--create-slot", "--start", "--file=-", "--status-interval=1"],
         ),
     ];
-    let is_reported = async || machine.standby_reads_disabled().is_some_and(|reason| reason.starts_with("5 replication clients"));
-    until("a report that `*` matches all three", is_reported).await;
+    let reports = |clients: &str| machine.standby_reads_disabled().is_some_and(|reason| reason.starts_with(clients));
+    until("a report that `*` matches all three", async || reports("5 replication clients")).await;
 
     primary.set(&observer, "synchronous_standby_names", "ANY 1 (walreceiver)").await;
+    until("a report of the unlisted standby", async || reports("3 replication clients")).await;
+    drop(replica);
     until("standby reads are available", async || machine.standby_reads_disabled().is_none()).await;
     let connected = observer.query_one("SELECT count(*) FROM pg_stat_replication", &[]).await.expect("a count");
-    assert_eq!(connected.get::<_, i64>(0), 5);
+    assert_eq!(connected.get::<_, i64>(0), 4);
     primary.crash();
     assert_found(cluster.read("first")).await;
     until("a vote", async || cluster.manager.releases.load(Ordering::SeqCst) > 0).await;

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::Incarnations;
 use super::cluster_record::ClusterRecord;
-use super::ownership::{Decision, Ownership, Seals};
+use super::ownership::{Decision, OBSERVATION_PERIOD, Ownership, Seals};
 use super::takeover::Takeover;
 use crate::embedded::ZoneSlot;
 
@@ -264,6 +264,7 @@ impl ClusterSupervisor {
             zone.set_access(Access::ReadOnly(BACKUP_TEST.to_owned()));
         } else if zone.is_new() {
             seen.ownership.confirm();
+            zone.set_access(Access::FullUntil(Instant::now()));
         } else {
             zone.set_access(Access::AppendOnly);
         }
@@ -278,7 +279,9 @@ impl ClusterSupervisor {
             if let Some(takeover) = takeover {
                 self.take_over(zone, takeover).await;
             }
-            let (had_full_access, renews) = (zone.has_full_access(), self.renews_seals().await || zone.is_new());
+            let had_full_access = zone.has_full_access();
+            let can_renew = had_full_access && self.state.0.read().ownership.seals() == Seals::Match;
+            let renews = self.renews_seals(can_renew).await || zone.is_new();
             let mut probe = if renews { zone.probe_and_renew().await } else { zone.probe(false).await };
             // A catalog failure says nothing about the cluster, so the previous state stays.
             if probe.is_ok() || !memory.has_failed() {
@@ -315,7 +318,7 @@ impl ClusterSupervisor {
         let reason = if is_backup_test { Some(BACKUP_TEST) } else { (decision == Decision::Refuse).then_some(OTHER_CATALOG) };
         zone.set_access(match (reason, decision) {
             (Some(reason), _) => Access::ReadOnly(reason.to_owned()),
-            (None, Decision::Own) => Access::Full,
+            (None, Decision::Own) => Access::FullUntil(probe.began + OBSERVATION_PERIOD),
             (None, _) => Access::AppendOnly,
         });
         let recorded = match decision {
@@ -348,7 +351,7 @@ impl ClusterSupervisor {
             return tracing::warn!(zone = %self.name, %error, "cannot take over the SeaweedFS cluster");
         }
         self.state.0.write().ownership.confirm();
-        zone.set_access(Access::Full);
+        zone.set_access(Access::FullUntil(Instant::now()));
         for volume in volumes.into_iter().filter(|_| takeover == Takeover::Reseal) {
             if let Err(error) = zone.release_quarantine(volume).await {
                 tracing::warn!(zone = %self.name, volume, %error, "cannot seal a volume for the restored catalog; it stays quarantined");
@@ -357,12 +360,13 @@ impl ClusterSupervisor {
     }
 
     /// Whether this gateway renews the zone's seals for all gateways. It is harmless if none or two do so for a while.
-    async fn renews_seals(&self) -> bool {
-        let store = self.serving.borrow().clone();
-        match store {
-            Some(store) => store.does(Work::Seal(self.zone)).await,
-            None => false,
+    /// A gateway that cannot renew them leaves the lease to another.
+    async fn renews_seals(&self, can_renew: bool) -> bool {
+        let Some(store) = self.serving.borrow().clone() else { return false };
+        if !can_renew {
+            store.declines(Work::Seal(self.zone)).await;
         }
+        can_renew && store.does(Work::Seal(self.zone)).await
     }
 }
 

@@ -1,5 +1,7 @@
 //! Limits what this process may change in a cluster that another copy of the catalog may be using (P8).
 
+use tokio::time::Instant;
+
 use super::SeaweedZone;
 use super::core::Core;
 use crate::ZoneError;
@@ -10,6 +12,8 @@ pub enum Access {
     /// Everything.
     #[default]
     Full,
+    /// Everything, but deletes only until this time. Another catalog may take the cluster over while the probes fail.
+    FullUntil(Instant),
     /// It may add chunks and volumes, which harms no other catalog. It deletes nothing and renews no seal. A volume that lacks
     /// its latest seal is reported, and the caller decides whether to quarantine it.
     AppendOnly,
@@ -23,7 +27,7 @@ impl SeaweedZone {
         *self.core.access.lock() = access;
     }
 
-    /// Whether the access is [`Access::Full`].
+    /// Whether seals may be renewed.
     #[must_use]
     pub fn has_full_access(&self) -> bool {
         self.core.require_full_access().is_ok()
@@ -41,14 +45,22 @@ impl Core {
     pub fn read_only_reason(&self) -> Option<String> {
         match &*self.access.lock() {
             Access::ReadOnly(reason) => Some(reason.clone()),
-            Access::Full | Access::AppendOnly => None,
+            Access::Full | Access::FullUntil(_) | Access::AppendOnly => None,
         }
     }
 
-    /// Fails unless the access is [`Access::Full`].
+    /// Fails unless other processes' chunks may be deleted now.
+    pub fn may_delete(&self) -> Result<(), ZoneError> {
+        if matches!(*self.access.lock(), Access::FullUntil(until) if Instant::now() >= until) {
+            return Err(ZoneError::Offline("no recent probe has shown that this catalog still uses the cluster".to_owned()));
+        }
+        self.require_full_access()
+    }
+
+    /// Fails unless seals may be renewed.
     pub fn require_full_access(&self) -> Result<(), ZoneError> {
         match &*self.access.lock() {
-            Access::Full => Ok(()),
+            Access::Full | Access::FullUntil(_) => Ok(()),
             Access::AppendOnly => {
                 Err(ZoneError::Offline("the gateway is checking that no other catalog uses this cluster".to_owned()))
             }

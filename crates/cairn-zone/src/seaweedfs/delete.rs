@@ -19,7 +19,7 @@ impl Core {
     pub async fn delete(&self, chunks: &[(Locator, ChunkId)]) -> Vec<Result<(), ZoneError>> {
         let mut responses: Vec<Option<Result<(), ZoneError>>> = Vec::with_capacity(chunks.len());
         let mut wanted: Vec<Fid> = Vec::new();
-        let access = self.require_full_access();
+        let access = self.may_delete();
         for (locator, id) in chunks {
             let (response, fid) = match Place::decode(locator) {
                 None => (Some(Err(foreign())), None),

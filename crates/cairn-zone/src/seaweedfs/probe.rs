@@ -400,6 +400,16 @@ impl Core {
         if known.suspect.is_some() {
             return VolumeResult::Unknown(format!("volume {volume} is quarantined"), true);
         }
+        // First seals are never deleted, so a record that has no others cannot be outdated by a missing seal (P8).
+        if marks.iter().any(|mark| *mark != known.mark)
+            && self.record_cache.seen().memory.expected().all(|(_, known)| known.seal == known.birth)
+        {
+            match self.has_newer_seals(volume).await {
+                Ok(true) => return VolumeResult::Ahead,
+                Ok(false) => {}
+                Err(error) => return VolumeResult::Unknown(error.to_string(), true),
+            }
+        }
         if marks.iter().all(|mark| mark.is_behind(known.mark)) {
             let (now, then) = (marks.iter().max().map_or(0, |mark| mark.bytes), known.mark.bytes);
             return VolumeResult::Behind(format!("it ends at byte {now}, but byte {then} was durable"), true);
@@ -477,19 +487,19 @@ impl Core {
             Sealed::Partly(0, why) => return VolumeResult::Unknown(why, false),
             Sealed::Everywhere | Sealed::Partly(..) => {}
         }
-        let seals = match self.seals_in(volume).await {
-            Ok(seals) => seals,
-            Err(error) => return VolumeResult::Unknown(error.to_string(), true),
-        };
-        let revision = match self.record_cache.load().await {
-            Ok(recorded) => recorded.revision,
-            Err(error) => return VolumeResult::Unknown(error.to_string(), true),
-        };
-        // Another gateway may be writing a seal for the next revision right now.
-        if seals.iter().any(|seal| seal.number > revision + 1) {
-            return VolumeResult::Ahead;
+        match self.has_newer_seals(volume).await {
+            Ok(true) => VolumeResult::Ahead,
+            Ok(false) => VolumeResult::Behind("its latest seal is missing".to_owned(), false),
+            Err(error) => VolumeResult::Unknown(error.to_string(), true),
         }
-        VolumeResult::Behind("its latest seal is missing".to_owned(), false)
+    }
+
+    /// Whether a volume has a seal that no gateway of this catalog can have written yet.
+    async fn has_newer_seals(&self, volume: u32) -> Result<bool, ZoneError> {
+        let seals = self.seals_in(volume).await?;
+        let revision = self.record_cache.load().await?.revision;
+        // Another gateway may be writing a seal for the next revision right now.
+        Ok(seals.iter().any(|seal| seal.number > revision + 1))
     }
 
     /// Saves a probe's results and enables writes to the verified volumes. The results refer to the record at the start of the

@@ -141,11 +141,3 @@ fn reads_outlast_a_promotion_only_if_the_new_primary_has_everything() {
         assert_eq!(cluster.reader().as_deref(), reader);
     }
 }
-
-/// P6.
-#[test]
-fn an_asynchronous_standby_counts_only_without_a_quorum() {
-    assert_eq!(Membership::new(2, 1, 2, true), Membership { connected: 2, sufficient: 2 });
-    assert_eq!(Membership::new(1, 2, 0, false), Membership { connected: 3, sufficient: 0 });
-    assert_eq!(Membership::new(1, 2, 1, true), Membership { connected: 3, sufficient: 1 });
-}

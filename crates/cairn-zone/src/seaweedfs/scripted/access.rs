@@ -84,3 +84,29 @@ async fn the_oldest_volume_stays_the_one_that_is_renewed() {
     }
     assert_eq!(copy.probe(false).await.expect("a probe").unsealed, BTreeSet::from([VOLUME]));
 }
+
+/// P8.
+#[tokio::test]
+async fn a_copy_with_only_first_seals_is_outdated_too() {
+    let (fake, record) = (Fake::start().await, SharedRecord::default());
+    let original = open_with(&fake, short_timeouts(), &record).await;
+    assert!(record.memory().expected().all(|(_, known)| known.seal == known.birth));
+    let copy = open_copy(&fake, &record, Access::AppendOnly).await;
+    for _ in 0..2 {
+        original.probe_and_renew().await.expect("a probe");
+    }
+    assert_eq!(copy.probe(false).await.expect("a probe").ahead, BTreeSet::from([VOLUME]));
+}
+
+/// P8.
+#[tokio::test]
+async fn the_right_to_delete_expires() {
+    let (fake, record) = (Fake::start().await, SharedRecord::default());
+    let writer = open_with(&fake, short_timeouts(), &record).await;
+    let chunk = [(write(&writer, 1).await.expect("writing").locator, id(1))];
+    let (zone, now) = (open_with(&fake, short_timeouts(), &record).await, tokio::time::Instant::now());
+    zone.set_access(Access::FullUntil(now));
+    assert!(zone.delete(&chunk).await[0].is_err());
+    zone.set_access(Access::FullUntil(now + Duration::from_hours(1)));
+    assert!(zone.delete(&chunk).await[0].is_ok());
+}
