@@ -37,9 +37,11 @@ pub fn decide(request: &Request<'_>) -> Decision {
     // its own that could be compared.
     let temporary = request.identity.key().filter(|key| key.session.is_some() && key.role().is_none());
     match (own, temporary) {
-        (Decision::Deny(_), _) | (_, None) => own,
+        (Decision::Deny(Reason::DenyStatement(..)), _) | (_, None) => own,
         (_, Some(key)) => match decide(&Request { identity: Identity::Key(KeyFacts { session: None, ..*key }), ..*request }) {
-            Decision::Allow(_) => own,
+            // Callers tell an explicit Deny from other denials.
+            denied @ Decision::Deny(Reason::DenyStatement(..)) => denied,
+            of_parent if of_parent.is_allowed() || matches!(own, Decision::Deny(_)) => own,
             of_parent => of_parent,
         },
     }

@@ -136,7 +136,7 @@ pub struct Session {
     pub policy: Option<Arc<Policy>>,
     /// The values of `aws:PrincipalTag`. The client chose them, and they cannot add to what the parent is allowed (A4).
     pub tags: Vec<(String, String)>,
-    /// Whether `GetFederationToken` issued the credentials. Only the ARN that STS reports depends on it.
+    /// Whether `GetFederationToken` issued the credentials.
     pub is_federated: bool,
 }
 

@@ -2,9 +2,9 @@
 
 use std::sync::LazyLock;
 
-use super::PolicyKind;
 use super::parse::{quote, unknown};
 use super::pattern::Pattern;
+use super::{Effect, PolicyKind};
 use crate::Action;
 
 /// Actions that AWS has and Cairn never checks. A policy may name them, with no effect.
@@ -49,11 +49,32 @@ pub(super) fn parse(patterns: &[&str], is_negated: bool) -> Result<u128, String>
     Ok(if is_negated { !set } else { set })
 }
 
+/// The actions of S3 Control, each with the S3 action that has the same effect. Release 0.2.0 accepted them with no effect.
+const CONTROL: [(Action, Action); 3] = [
+    (Action::ListTagsForResource, Action::GetBucketTagging),
+    (Action::TagResource, Action::PutBucketTagging),
+    (Action::UntagResource, Action::PutBucketTagging),
+];
+
+/// Removes the actions of S3 Control from a set.
+pub(super) fn without_control(set: u128) -> u128 {
+    CONTROL.iter().fold(set, |set, (action, _)| set & !action.bit())
+}
+
+/// Keeps an action of S3 Control in an `Allow` only if the statement names it or allows its equivalent. Otherwise a stored
+/// wildcard or `NotAction` would open tags that it withheld.
+pub(super) fn limit_allowed(set: u128, names: &[&str]) -> u128 {
+    let is_named = |action: Action| names.iter().any(|name| name.eq_ignore_ascii_case(action.name()));
+    let withheld = CONTROL.iter().filter(|(action, equivalent)| set & equivalent.bit() == 0 && !is_named(*action));
+    withheld.fold(set, |set, (action, _)| set & !action.bit())
+}
+
 /// Whether this is the prefix of another AWS service. One that is a single edit away from `s3` counts as a misspelling.
 pub(super) fn is_other_service(service: &str) -> bool {
     (1..=64).contains(&service.len())
         && service.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
         && strsim::osa_distance(&service.to_ascii_lowercase(), "s3") > 1
+        && !["s3api", "aws", "cairn"].iter().any(|mistake| service.eq_ignore_ascii_case(mistake))
 }
 
 /// The service of an action such as `kms:Decrypt`, unless it is S3.
@@ -61,10 +82,17 @@ pub(super) fn other_service(action: &str) -> Option<&str> {
     action.split_once(':').filter(|(service, name)| is_other_service(service) && !name.is_empty()).map(|(service, _)| service)
 }
 
-/// An action of another service has no effect. Rejects a `Deny` of something that Cairn does without checking that action.
-pub(super) fn check_other(text: &str, kind: PolicyKind, is_denied: bool) -> Result<(), String> {
-    let pattern = Pattern::glob(&text.to_ascii_lowercase());
-    let denies = |names: [&str; 3]| is_denied && names.iter().any(|name| pattern.matches_fixed(name));
+/// An action of another service has no effect. Rejects a `Deny` of something that Cairn does without checking that action,
+/// and a restriction that looks like an S3 action with the wrong prefix.
+pub(super) fn check_other(text: &str, kind: PolicyKind, effect: Effect, is_negated: bool) -> Result<(), String> {
+    let lower = text.to_ascii_lowercase();
+    // Services such as `s3express` have actions with S3's names, and many services have the tagging actions.
+    let of_s3 = lower.rsplit(':').next().and_then(Action::parse).filter(|action| without_control(action.bit()) != 0);
+    if let Some(action) = of_s3.filter(|_| (effect == Effect::Deny) != is_negated && !lower.starts_with("s3")) {
+        return Err(format!("unknown action {}; did you mean \"{action}\"?", quote(text)));
+    }
+    let pattern = Pattern::glob(&lower);
+    let denies = |names: [&str; 3]| effect == Effect::Deny && !is_negated && names.iter().any(|name| pattern.matches_fixed(name));
     if denies(["kms:decrypt", "kms:encrypt", "kms:generatedatakey"]) {
         return Err(format!(
             "Cairn cannot deny {}, because KMS keys have no permissions; deny the S3 actions instead",

@@ -244,8 +244,8 @@ impl Condition {
                 let compare = if matches!(self.test, Test::Text(_)) { Pattern::matches } else { Pattern::equals_ignoring_case };
                 let value = value.into_text();
                 let object = Some(&*value).filter(|_| self.key == Key::Header(COPY_SOURCE)).and_then(spelling::without_version);
-                let numbered = Some(&*value).filter(|_| self.key.names_account()).and_then(spelling::with_account_number);
-                Truth::any([&*value].into_iter().chain(object).chain(numbered.as_deref()).map(|value| {
+                let other = self.key.other_spelling(&value, input);
+                Truth::any([&*value].into_iter().chain(object).chain(other.as_deref()).map(|value| {
                     let text = Text::new(value, budget);
                     Truth::any(patterns.iter().map(|pattern| compare(pattern, &text, input).into()))
                 }))

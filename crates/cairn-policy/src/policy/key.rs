@@ -216,6 +216,16 @@ impl Key {
         matches!(self, Self::PrincipalArn | Self::PrincipalAccount | Self::ResourceAccount)
     }
 
+    /// Returns a second spelling of the value. A federated user also has the ID and the type that AWS gives it.
+    pub fn other_spelling(&self, value: &str, input: &Input<'_>) -> Option<String> {
+        let federated = input.principal.and_then(|key| Some((key, key.session.filter(|session| session.is_federated)?)));
+        match self {
+            Self::UserId => federated.map(|(key, session)| format!("{}:{}", key.account.number(), session.name)),
+            Self::PrincipalType => federated.map(|_| "FederatedUser".to_owned()),
+            _ => Some(value).filter(|_| self.names_account()).and_then(spelling::with_account_number),
+        }
+    }
+
     /// The text that the value is made from.
     fn text<'a>(&self, input: &Input<'a>) -> Option<Cow<'a, str>> {
         let (context, principal) = (input.request.context, input.principal);

@@ -8,7 +8,6 @@ use super::pattern::PatternParser;
 use super::principal::Principal;
 use super::resource::{Resource, split_arn};
 use super::{Effect, Policy, PolicyKind, Selection, Statement, actions, condition};
-use crate::Action;
 
 const STATEMENT_ELEMENTS: &[&str] =
     &["Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction", "Resource", "NotResource", "Condition"];
@@ -90,8 +89,9 @@ fn statement(
         .strings("Action")?
         .into_iter()
         .partition(|text| kind != PolicyKind::Bucket && actions::other_service(text).is_some());
-    of_others.iter().try_for_each(|text| actions::check_other(text, kind, effect == Effect::Deny && !is_negated))?;
+    of_others.iter().try_for_each(|text| actions::check_other(text, kind, effect, is_negated))?;
     let actions = actions::parse(&of_s3, is_negated)?;
+    let actions = if effect == Effect::Allow { actions::limit_allowed(actions, &of_s3) } else { actions };
 
     let (json, is_negated) = either(members, "Resource")?.ok_or("Resource or NotResource is missing")?;
     let mut resources = json.strings("Resource")?;
@@ -108,9 +108,8 @@ fn statement(
 
     let conditions = members.get("Condition").map(|json| condition::parse_all(json, patterns)).transpose()?.unwrap_or_default();
 
-    // Release 0.2.0 accepted these actions with any resource and condition, and such policies must stay valid.
-    let is_checked =
-        actions & !(Action::ListTagsForResource.bit() | Action::TagResource.bit() | Action::UntagResource.bit()) != 0;
+    // Release 0.2.0 accepted S3 Control's actions with any resource and condition, and such policies must stay valid.
+    let is_checked = actions::without_control(actions) != 0;
     // A statement that can never apply is a mistake, and a dangerous one in a Deny. AWS rejects these too.
     if let Some(bucket) = bucket
         && is_checked

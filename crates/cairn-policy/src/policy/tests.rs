@@ -146,6 +146,8 @@ fn actions_of_other_services_have_no_effect_and_hide_no_mistake() {
         (json!({"Effect": "Deny", "Action": "kms:De*"}), "KMS keys have no permissions"),
         (json!({"Effect": "Deny", "Action": "sts:AssumeRole"}), "binds the key's sessions"),
         (json!({"Effect": "Deny", "Action": "s4:GetObject"}), "only S3 actions"),
+        (json!({"Effect": "Deny", "Action": "s3api:Delete*"}), "only S3 actions"),
+        (json!({"NotAction": "storage:DeleteObject"}), "did you mean \"s3:DeleteObject\"?"),
         (json!({"Effect": "Deny", "Action": "*:GetObject"}), "only S3 actions"),
         (json!({"Effect": "Deny", "Action": "s3:GetObject", "Resource": KEY}), "invalid resource"),
     ] {
@@ -181,6 +183,36 @@ fn matches_actions_and_resources() {
         let mut case = guest().with_policy(&changed(&changes));
         case.context.headers.push(("user-agent".into(), "*".into()));
         assert_eq!(case.allows(action, key), expected, "{changes} {action} {key}");
+    }
+}
+
+#[test]
+fn a_wildcard_opens_tags_to_s3_control_only_with_the_s3_action() {
+    for (changes, expected) in [
+        (json!({"Action": "s3:*"}), [true; 3]),
+        (json!({"Action": "s3:List*"}), [false; 3]),
+        (json!({"Action": ["s3:ListTagsForResource", "s3:tagresource"]}), [true, true, false]),
+        (json!({"Action": null, "NotAction": "s3:Put*"}), [true, false, false]),
+        (json!({"Action": null, "NotAction": "s3:TagResource"}), [true, false, true]),
+    ] {
+        let case = guest().with_policy(&changed(&changes));
+        let actions = [Action::ListTagsForResource, Action::TagResource, Action::UntagResource];
+        assert_eq!(actions.map(|action| case.allows(action, "")), expected, "{changes}");
+    }
+}
+
+#[test]
+fn a_federated_user_is_denied_by_either_identity() {
+    let case = Case { session: Some(Session { name: "ann".into(), is_federated: true, ..Session::default() }), ..guest() };
+    for (key, value, is_denied) in [
+        ("aws:userid", format!("{}:ann", GUEST.number()), true),
+        ("aws:userid", format!("{}:bob", GUEST.number()), false),
+        ("aws:userid", "KEY:ann".into(), true),
+        ("aws:PrincipalType", "FederatedUser".into(), true),
+        ("aws:PrincipalType", "AssumedRole".into(), true),
+    ] {
+        let policy = json!([changed(&json!({})), statement("Deny", "*", &json!({"StringEquals": {key: value}}))]);
+        assert_eq!(case.with_policy(&policy).allows(GetObject, "k"), !is_denied, "{policy}");
     }
 }
 

@@ -353,3 +353,18 @@ async fn session_tags_narrow_and_never_widen() {
         assert_eq!(world.assume(&world.root, &tags).await.code(), expected, "{count}");
     }
 }
+
+/// A4.
+#[tokio::test]
+async fn a_session_cannot_change_bucket_tags_that_its_parent_is_denied() {
+    let world = World::new(&[]).await;
+    let issued = world.assume(&world.root, &[("Policy", &ANYTHING.replace("s3:*", "s3:TagResource"))]).await;
+    let account = issued.element("Arn").unwrap().split(':').nth(4).unwrap().to_owned();
+    let add =
+        S3Request { headers: Vec::new(), ..crate::control::tag("bucket", &[("a", "b")]) }.header("x-amz-account-id", account);
+    assert_eq!(world.s3(&Signer::issued(&issued), add.clone()).await.status, 204);
+    let policy = json!({"Statement": {"Effect": "Deny", "Principal": "*", "Action": "s3:PutBucketTagging",
+        "Resource": "arn:aws:s3:::bucket", "Condition": {"StringEquals": {"aws:userid": world.root.id}}}});
+    assert_eq!(world.s3(&world.root, put("/bucket").query("policy", "").body(policy.to_string())).await.status, 204);
+    assert_eq!(world.s3(&Signer::issued(&issued), add).await.status, 403);
+}
