@@ -9,6 +9,7 @@ use tracing::{Level, field};
 
 use crate::call::{Call, Input};
 use crate::caller::Caller;
+use crate::connections::BODY_BYTES_MAX;
 use crate::error::ApiResult;
 
 /// A mutation that is about to run.
@@ -157,6 +158,10 @@ fn log_value(value: &Value) -> Option<Box<dyn field::Value>> {
         Value::Bool(flag) => Box::new(*flag),
         Value::Number(number) if number.is_u64() => Box::new(number.as_u64()?),
         Value::Number(number) => Box::new(number.as_i64()?),
+        // Only a bucket configuration can be this long.
+        Value::String(long) if long.len() > BODY_BYTES_MAX => {
+            Box::new(format!("{}… ({} bytes)", &long[..long.floor_char_boundary(BODY_BYTES_MAX)], long.len()))
+        }
         other => Box::new(text(other)),
     })
 }

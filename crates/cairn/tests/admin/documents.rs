@@ -167,6 +167,7 @@ async fn a_rule_without_a_filter_covers_the_bucket_and_a_thousand_rules_fit() {
     assert_eq!(service.json(&format!("lifecycle preview files {file}"))["counts"]["deleted"], 0);
     let outcome = Outcome::of(service.command("bucket config set files lifecycle -").stdin(File::open(file).unwrap()));
     assert_eq!(outcome.output.matches("<Rule>").count(), 1000, "{}", outcome.error);
+    assert!(service.log().lines().all(|line| line.len() < 100_000), "the audit log shortens the document");
 
     let origins: Vec<_> = (0..2000).map(|number| format!("https://{number}.example")).collect();
     let outcome = set(&service, "cors", json!([{ "AllowedOrigins": origins, "AllowedMethods": ["GET"] }]).to_string());
