@@ -154,7 +154,7 @@ fn new_algorithm(head: &ObjectHead, asked: Option<ChecksumAlgorithm>) -> Option<
     asked.filter(|asked| head.checksum.is_none_or(|own| !has(own, *asked)))
 }
 
-/// Returns the source's checksum, or computes the requested one.
+/// Returns the source's checksum, or computes the requested one. Fails if the source is unreadable.
 async fn checksum(
     call: &Call<'_>,
     source: &Source,
@@ -163,7 +163,7 @@ async fn checksum(
 ) -> Result<Option<Checksum>, StoreError> {
     match new_algorithm(head, algorithm) {
         Some(algorithm) => Ok(source.digest(call, head, 0..head.length, algorithm).await?.checksum),
-        None => Ok(head.checksum),
+        None => source.check_readable(call, head).await.map(|()| head.checksum),
     }
 }
 

@@ -4,9 +4,12 @@ use std::ops::{Deref, Range};
 use std::sync::Arc;
 
 use cairn_policy::{Decision, Object};
-use cairn_store::api::{Bucket, Digests, GetObject, ObjectBodyExt as _, ObjectHead, SourceVersion, StoreError, Versioning};
+use cairn_store::api::{
+    Bucket, Digests, GetObject, ObjectBodyExt as _, ObjectContent, ObjectHead, SourceVersion, StoreError, Versioning,
+};
 use cairn_store::encryption::DataKey;
 use cairn_types::{BucketName, ChecksumAlgorithm, VersionId};
+use futures::TryStreamExt as _;
 use http::HeaderMap;
 use http::header::HeaderName;
 
@@ -23,6 +26,9 @@ use crate::http::target::{self, parse_copy_source};
 
 /// How many times a copy is attempted if its source changes concurrently.
 pub(super) const ATTEMPTS: u32 = 3;
+
+/// A copy by reference reads a source of up to this size.
+const VERIFIED_BYTES_MAX: u64 = 1 << 20;
 
 /// The object that a copy reads from.
 pub(super) struct Source {
@@ -148,14 +154,8 @@ impl Source {
         SourceVersion { bucket: self.bucket.id, key: self.name.key.clone(), version_id: head.version_id, revision: head.revision }
     }
 
-    /// Opens a range of the plaintext of the exact revision that `head` describes.
-    pub(super) async fn body(
-        &self,
-        call: &Call<'_>,
-        head: &SourceHead,
-        range: Range<u64>,
-        algorithm: ChecksumAlgorithm,
-    ) -> Result<Box<SourceBody>, StoreError> {
+    /// Opens the plaintext of the exact revision that `head` describes.
+    async fn open(&self, call: &Call<'_>, head: &SourceHead) -> Result<ObjectContent, StoreError> {
         let open = call.store().get_object(self.request(Some(head.version_id))).await.map_err(|error| match error {
             StoreError::NoSuchKey | StoreError::NoSuchVersion | StoreError::IsDeleteMarker { .. } => StoreError::SourceChanged,
             other => other,
@@ -164,7 +164,31 @@ impl Source {
             return Err(StoreError::SourceChanged);
         }
         let key = head.encryption.open(call.store(), &open.head.metadata).await?;
-        Ok(SourceBody::new(encryption::decrypt(key, open.content)?, range, algorithm))
+        encryption::decrypt(key, open.content)
+    }
+
+    /// Opens a range of the plaintext as the body of a write.
+    pub(super) async fn body(
+        &self,
+        call: &Call<'_>,
+        head: &SourceHead,
+        range: Range<u64>,
+        algorithm: ChecksumAlgorithm,
+    ) -> Result<Box<SourceBody>, StoreError> {
+        Ok(SourceBody::new(self.open(call, head).await?, range, algorithm))
+    }
+
+    /// Verifies a small source, or the start of a large one, so that a copy by reference does not report success for lost data.
+    pub(super) async fn check_readable(&self, call: &Call<'_>, head: &SourceHead) -> Result<(), StoreError> {
+        let length = match head.length {
+            0 => return Ok(()),
+            length @ ..=VERIFIED_BYTES_MAX => length,
+            _ => 1,
+        };
+        match self.open(call, head).await?.stream(0..length).try_for_each(|_| std::future::ready(Ok(()))).await {
+            Err(StoreError::NoSuchVersion) => Err(StoreError::SourceChanged),
+            outcome => outcome,
+        }
     }
 
     /// Reads a range to compute its digests. The data is not written again, because the store references it.

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use cairn_store::api::{Bucket, GetObject, ObjectContent, ObjectHead, StoreError};
+use futures::StreamExt as _;
 use http::header::{
     CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_RANGE, CONTENT_TYPE, EXPIRES, HeaderName,
     RANGE,
@@ -118,7 +119,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, wants: Wants) -> S3Res
     let length = range.end - range.start;
     response::set_content_length(headers, length);
     if let Some(content) = content {
-        *response.body_mut() = body(content, range, length)?;
+        *response.body_mut() = body(content, range, length).await?;
     }
     Ok(response)
 }
@@ -190,7 +191,9 @@ fn set_checksum(call: &Call<'_>, headers: &mut HeaderMap, head: &ObjectHead, is_
     }
 }
 
-fn body(content: ObjectContent, range: Range<u64>, length: u64) -> S3Result<ResponseBody> {
+/// Reads the first piece before the status is sent, so that data without a valid copy gets an error and not a truncated 200. The
+/// store reads up to 1 MiB as one piece.
+async fn body(content: ObjectContent, range: Range<u64>, length: u64) -> S3Result<ResponseBody> {
     Ok(match content {
         _ if length == 0 => ResponseBody::empty(),
         ObjectContent::Inline(bytes) => {
@@ -202,6 +205,14 @@ fn body(content: ObjectContent, range: Range<u64>, length: u64) -> S3Result<Resp
             let bytes: Bytes = bytes.slice(start..end);
             ResponseBody::whole(bytes)
         }
-        content => ResponseBody::stream(content.stream(range), length),
+        content => {
+            let mut rest = content.stream(range);
+            let first = rest.next().await.transpose().map_err(|error| match error {
+                // The key may have a newer version, so this is no 404.
+                StoreError::NoSuchVersion => StoreError::Unavailable("the object was changed during the request".to_owned()),
+                other => other,
+            })?;
+            ResponseBody::stream(futures::stream::iter(first.map(Ok)).chain(rest).boxed(), length)
+        }
     })
 }

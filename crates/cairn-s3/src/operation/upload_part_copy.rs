@@ -88,6 +88,7 @@ async fn digests(
 ) -> Result<Digests, StoreError> {
     let known = head.checksum.filter(|checksum| checksum.algorithm() == algorithm && checksum.part_count() == 0);
     if range == (0..head.length) && head.etag.part_count == 0 && known.is_some() {
+        source.check_readable(call, head).await?;
         return Ok(Digests { etag: head.etag, checksum: known });
     }
     source.digest(call, head, range, algorithm).await
