@@ -138,6 +138,10 @@ def differences(recorded: Any, found: Any, path: str) -> Iterator[str]:
     elif isinstance(recorded, list) and isinstance(found, list) and len(recorded) == len(found):
         for index, (old, new) in enumerate(zip(recorded, found, strict=True)):
             yield from differences(old, new, f"{path}[{index}]")
+    elif "/v1/keys" in path and path.endswith("> expires") and not HAS_FORMAT_2:
+        # A key of format 1 expires by catalog time alone, so the time that the store spent in its archive postpones the date.
+        if not found.endswith("Z") or found < recorded:
+            yield f"{path}: recorded {recorded!r}, found {found!r}"
     elif recorded != found:
         yield f"{path}: recorded {recorded!r}, found {found!r}"
 

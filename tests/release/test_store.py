@@ -47,10 +47,10 @@ class ReleasedStore(StoreTest):
         put("locked", "new", 10)
         head = s3().head_object(Bucket="locked", Key="new")
         self.assertEqual("GOVERNANCE", head["ObjectLockMode"])
-        # The period starts at catalog time, which resumes from the moment when the fixture was written.
+        # Catalog time resumes from the moment when the fixture was written, but the period starts at Last-Modified.
         old = s3().head_object(Bucket="locked", Key="default-retention")
-        later_by = head["ObjectLockRetainUntilDate"] - old["ObjectLockRetainUntilDate"]
-        self.assertTrue(datetime.timedelta() < later_by < datetime.timedelta(days=1), later_by)
+        new_period, old_period = (each["ObjectLockRetainUntilDate"] - each["LastModified"] for each in (head, old))
+        self.assertLess(abs(new_period - old_period), datetime.timedelta(minutes=1))
         self.assert_refused("AccessDenied", s3().delete_object, **current_version("locked", "new"))
 
     def test_keys_keep_their_grants(self) -> None:

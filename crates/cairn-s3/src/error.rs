@@ -345,6 +345,20 @@ fn lock_error(refusal: LockRefusal) -> S3Error {
         LockRefusal::Locked { .. } => {
             S3Error::with_message(&code::ACCESS_DENIED, "Access Denied because object protected by object lock.")
         }
+        LockRefusal::PeriodNotOver { remaining } => S3Error::with_message(
+            &code::ACCESS_DENIED,
+            format!(
+                "Access Denied because object protected by object lock. The retain-until date has passed by the server's clock, \
+                 but the store was stopped or its clock was changed, and that time does not count towards the retention \
+                 period. The lock ends in about {}.",
+                match remaining.as_secs() + 1 {
+                    seconds @ ..120 => format!("{seconds} s"),
+                    seconds @ ..7200 => format!("{} minutes", seconds.div_ceil(60)),
+                    seconds @ ..172_800 => format!("{} hours", seconds.div_ceil(3600)),
+                    seconds => format!("{} days", seconds.div_ceil(86_400)),
+                }
+            ),
+        ),
     }
 }
 

@@ -78,6 +78,7 @@ pub(crate) fn source(source: api::SourceVersion) -> catalog::SourceVersion {
 
 pub(crate) fn head(found: catalog::FoundVersion) -> (api::ObjectHead, Option<catalog::FoundContent>) {
     let catalog::FoundVersion { version, versioning: bucket_versioning, part, content } = found;
+    let lock = version.lock();
     let records::VersionRecord { summary, details } = version;
     let head = api::ObjectHead {
         version_id: summary.id,
@@ -89,7 +90,7 @@ pub(crate) fn head(found: catalog::FoundVersion) -> (api::ObjectHead, Option<cat
         checksum: summary.checksum,
         metadata: details.metadata,
         tags: details.tags,
-        lock: details.lock,
+        lock,
         part: part.as_ref().map(part_extent),
         storage_class: summary.storage_class,
     };

@@ -24,3 +24,6 @@ pub use object::{
     UploadId, VersionId,
 };
 pub use time::{CatalogTime, Now, WallTime};
+
+/// The log target of the audit log, which is written at every log level.
+pub const AUDIT_LOG: &str = "cairn_audit";

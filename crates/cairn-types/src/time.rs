@@ -1,11 +1,10 @@
 //! The catalog's two clocks.
 //!
-//! [`CatalogTime`] does not jump (T1), and measures grace periods, retention, lifecycle and expiry. After a month of downtime it
-//! is a month behind, and catches up by one hour per day.
+//! [`CatalogTime`] does not jump (T1), and measures how much of a period has passed. After a month of downtime it is a month
+//! behind, and catches up by one hour per day, so it is never shown as a date.
 //!
-//! [`WallTime`] is the system clock. Clients see it as `Last-Modified`, and no decision about data depends on it. If clients
-//! saw catalog time, tools that compare it with local files (`aws s3 sync`) would keep uploading the same files until it had
-//! caught up. Credentials expire by whichever clock reaches their deadline first.
+//! [`WallTime`] is the system clock. Every date that a client sees or sends is wall-clock time. Data is removed only when both
+//! clocks allow it, and credentials expire by whichever clock reaches their deadline first.
 
 use std::time::Duration;
 
@@ -13,43 +12,63 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct CatalogTime(pub u64);
 
-/// System time in milliseconds since 1970-01-01T00:00:00Z, for display and the expiry of credentials.
+/// System time in milliseconds since 1970-01-01T00:00:00Z.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct WallTime(pub u64);
 
 /// Both times at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Now {
-    /// The time for decisions.
+    /// The time that measures periods.
     pub catalog: CatalogTime,
-    /// The time for display.
+    /// The time for dates.
     pub wall: WallTime,
 }
 
-impl CatalogTime {
-    /// This time plus a duration.
-    #[must_use]
-    pub fn after(self, duration: Duration) -> Self {
-        Self(self.0.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
-    }
-
-    /// The time elapsed since `earlier`, or zero if that is later.
-    #[must_use]
-    pub fn since(self, earlier: Self) -> Duration {
-        Duration::from_millis(self.0.saturating_sub(earlier.0))
-    }
-}
+/// Catalog time gains at most one part in this many on real time.
+const SLEW: u32 = 24;
 
 impl Now {
-    /// The expiry, by each clock, of credentials that last for `lifetime` (T1).
-    ///
-    /// Catalog time that is behind gains up to one hour per day. Its deadline allows for that gain, so that the credentials do
-    /// not end before the wall time that their owner was told.
+    /// A difference between the two clocks up to this is normal, for example after a restart.
+    pub const TOLERANCE: Duration = Duration::from_secs(60);
+
+    /// How far catalog time is behind the wall clock; zero if it is ahead.
     #[must_use]
-    pub fn deadline(self, lifetime: Duration) -> Self {
-        let wall = CatalogTime(self.wall.0);
-        let gain = wall.since(self.catalog).min(lifetime / 24);
-        Self { catalog: self.catalog.after(lifetime).after(gain), wall: WallTime(wall.after(lifetime).0) }
+    pub fn lag(self) -> Duration {
+        Duration::from_millis(self.wall.0.saturating_sub(self.catalog.0))
+    }
+
+    /// How far catalog time is ahead of the wall clock; zero if it is behind.
+    #[must_use]
+    pub fn lead(self) -> Duration {
+        Duration::from_millis(self.catalog.0.saturating_sub(self.wall.0))
+    }
+
+    /// How much catalog time gains on real time in `period` while it closes the present lag.
+    #[must_use]
+    pub fn gain(self, period: Duration) -> Duration {
+        self.lag().min(period / SLEW)
+    }
+
+    /// The end, by each clock, of a period that starts now (T1).
+    ///
+    /// The catalog deadline allows for catalog time that catches up, so it does not come before the wall-clock deadline.
+    #[must_use]
+    pub fn deadline(self, period: Duration) -> Self {
+        Self { catalog: self.catalog.after(period).after(self.gain(period)), wall: self.wall.after(period) }
+    }
+
+    /// The date on which catalog time will reach `deadline`, if the store keeps running. A deadline that has passed is returned
+    /// as it is.
+    #[must_use]
+    pub fn date_of(self, deadline: CatalogTime) -> WallTime {
+        let remaining = deadline.since(self.catalog);
+        if remaining.is_zero() || self.lag().max(self.lead()) <= Self::TOLERANCE {
+            return WallTime(deadline.0);
+        }
+        let lag_left = self.lag().saturating_sub(remaining / (SLEW + 1));
+        let lead_left = self.lead().saturating_sub(remaining / (SLEW - 1));
+        WallTime(deadline.0).after(lag_left).before(lead_left)
     }
 }
 
@@ -57,6 +76,26 @@ crate::codec::fields!(Now { catalog, wall });
 
 macro_rules! milliseconds {
     ($type:ident) => {
+        impl $type {
+            /// This time plus a duration.
+            #[must_use]
+            pub fn after(self, duration: Duration) -> Self {
+                Self(self.0.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
+            }
+
+            /// This time minus a duration.
+            #[must_use]
+            pub fn before(self, duration: Duration) -> Self {
+                Self(self.0.saturating_sub(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
+            }
+
+            /// The time elapsed since `earlier`, or zero if that is later.
+            #[must_use]
+            pub fn since(self, earlier: Self) -> Duration {
+                Duration::from_millis(self.0.saturating_sub(earlier.0))
+            }
+        }
+
         impl crate::codec::Field for $type {
             fn write(&self, out: &mut Vec<u8>) {
                 crate::codec::Field::write(&self.0, out);
@@ -87,5 +126,19 @@ mod tests {
         assert_eq!(deadline(1000, 1040), (3440, 3440));
         assert_eq!(deadline(1000, 9000), (3500, 11_400));
         assert_eq!(deadline(1000, 0), (3400, 2400));
+    }
+
+    #[test]
+    fn a_catalog_deadline_is_shown_as_the_date_on_which_it_arrives() {
+        const HOUR: u64 = 3_600_000;
+        let date = |catalog: u64, wall: u64, deadline: u64| {
+            Now { catalog: CatalogTime(catalog * HOUR), wall: WallTime(wall * HOUR) }.date_of(CatalogTime(deadline * HOUR)).0
+                / HOUR
+        };
+        assert_eq!(date(100, 100, 125), 125);
+        assert_eq!(date(100, 148, 125), 148 + 24, "25 hours of catalog time take a day while it catches up");
+        assert_eq!(date(100, 101, 200), 200, "the lag is closed before the deadline");
+        assert_eq!(date(100, 50, 123), 50 + 24);
+        assert_eq!(date(100, 148, 90), 90);
     }
 }

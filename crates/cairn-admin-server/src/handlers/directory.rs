@@ -35,6 +35,11 @@ impl TenantNames {
     }
 }
 
+/// The gateway's wall clock.
+pub fn wall_time() -> cairn_types::WallTime {
+    cairn_types::WallTime(cairn_disk::Environment::real().clock.wall().as_millis() as u64)
+}
+
 /// Formats milliseconds since the Unix epoch as ISO 8601.
 pub fn iso8601(milliseconds: u64) -> String {
     String::from_utf8_lossy(&cairn_s3::text::date::iso8601(milliseconds)).into_owned()

@@ -10,7 +10,7 @@ use cairn_store::administration::Tenant;
 use cairn_store::api::StoreSettings;
 use cairn_store::encryption::{NamedKey, StoreEncryptionRecord};
 
-use super::directory::{find_tenant, iso8601, list};
+use super::directory::{find_tenant, iso8601, list, wall_time};
 use crate::Database;
 use crate::call::Call;
 use crate::error::{ApiError, ApiResult};
@@ -77,7 +77,7 @@ pub fn routes(routes: Routes) -> Routes {
             async |call: WithBody<NewKmsKey>| {
                 let store = &call.admin.open()?.store;
                 let tenant = find_tenant(store, call.body.tenant.as_deref()).await?;
-                Ok(kms_key(store.create_named_key(tenant.id, &call.body.name).await?, &tenant))
+                Ok(kms_key(store.create_named_key(tenant.id, &call.body.name, wall_time()).await?, &tenant))
             },
         )
         .post(
@@ -87,7 +87,7 @@ pub fn routes(routes: Routes) -> Routes {
             async |call: OfKmsKey| {
                 let store = &call.admin.open()?.store;
                 let tenant = find_tenant(store, call.query.tenant.as_deref()).await?;
-                Ok(kms_key(store.rotate_named_key(tenant.id, &call.path.name).await?, &tenant))
+                Ok(kms_key(store.rotate_named_key(tenant.id, &call.path.name, wall_time()).await?, &tenant))
             },
         )
         .post(

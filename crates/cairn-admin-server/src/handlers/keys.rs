@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cairn_disk::Environment;
 use cairn_store::Store;
 use cairn_store::administration::{
     AccessKeyChange, AccessKeyInfo, AdministrationError, Credentials, NewAccessKey, Tenant, key_scope,
 };
 use cairn_store::api::StoreError;
 use cairn_types::records::{self, KeyDetails, KeyScopeRecord};
-use cairn_types::{AccountId, BucketId, Now, TenantId, WallTime};
+use cairn_types::{AccountId, BucketId, Now, TenantId};
 
 use super::buckets::find_bucket;
 use super::directory::{TenantNames, check_line, default_account, find_account, find_tenant, iso8601};
@@ -68,6 +67,11 @@ impl Names {
         }
         let KeyDetails { own_buckets, scope, expires_wall, last_used, role: _ } = found.details;
         let KeyScopeRecord { prefix, no_delete, deletable_prefix, policy } = scope;
+        // An expiry that was set in store format 1 has only a deadline in catalog time.
+        let expires = match (expires_wall, found.expires) {
+            (None, Some(deadline)) => Some(now(open).await?.date_of(deadline)),
+            (date, _) => date,
+        };
         Ok(Key {
             own_buckets,
             scope: KeyScope { prefix, no_delete, allow_delete: deletable_prefix, policy },
@@ -78,7 +82,7 @@ impl Names {
             account_id: found.account.to_string(),
             grants,
             enabled: found.enabled,
-            expires: expires_wall.map(|time| time.0).or(found.expires.map(|time| time.0)).map(iso8601),
+            expires: expires.map(|time| iso8601(time.0)),
             description: found.description,
             created: iso8601(found.created_ms),
         })
@@ -277,9 +281,10 @@ fn check_prefix(prefix: &str) -> ApiResult<()> {
     Ok(())
 }
 
-async fn now(open: &Database) -> ApiResult<Now> {
+/// Reads both clocks.
+pub(super) async fn now(open: &Database) -> ApiResult<Now> {
     let catalog = open.catalog.time().await.map_err(AdministrationError::from)?;
-    Ok(Now { catalog, wall: WallTime(Environment::real().clock.wall().as_millis() as u64) })
+    Ok(Now { catalog, wall: super::directory::wall_time() })
 }
 
 fn deadline(now: Now, text: &str) -> ApiResult<Now> {

@@ -454,7 +454,7 @@ pub(super) fn delete_bucket(transaction: &mut Transaction<'_>, request: DeleteBu
     transaction.settings_changed()
 }
 
-/// An upper bound on the retention of the bucket's versions. A legal hold counts as the end of time.
+/// An upper bound on the retention of the bucket's versions, in catalog time. A legal hold counts as the end of time.
 fn retained_until(transaction: &Transaction<'_>, id: BucketId) -> CatalogResult<Option<CatalogTime>> {
     rows_with_prefix(transaction, RETAINED, &bucket_key(id)).next().map(|row| read_retained_key(&row?.0)).transpose()
 }
@@ -469,7 +469,7 @@ pub(super) fn trash_bucket(transaction: &mut Transaction<'_>, id: BucketId) -> C
     }
     let holds_something = any(transaction, CURRENT, &bucket_key(id))? || any(transaction, NONCURRENT, &bucket_key(id))?;
     if holds_something && let Some(until) = retained_until(transaction, id)?.filter(|until| *until > transaction.now().catalog) {
-        let until = Some(until).filter(|until| until.0 != u64::MAX);
+        let until = (until.0 != u64::MAX).then(|| transaction.now().date_of(until));
         return Err(LockRefusal::Locked { until }.into());
     }
     let name = format!("trash-{}", id.0).parse().map_err(|_| CatalogError::Refused("invalid bucket id".to_owned()))?;

@@ -10,7 +10,7 @@ use cairn_types::lifecycle::{Action, Moment, Standing};
 use cairn_types::records::{
     LifecycleCounts, LifecyclePass, LifecycleProgress, LifecycleRecord, OfBucket, Registered, VersionRow, Versioning,
 };
-use cairn_types::{BucketId, CatalogTime, ObjectKey, UploadId, VersionId};
+use cairn_types::{BucketId, CatalogTime, Now, ObjectKey, UploadId, VersionId};
 
 use super::directory::bucket_record;
 use super::reader::{StateReader, queue_with_prefix, record};
@@ -132,10 +132,10 @@ fn is_deleted_by_expiry(id: VersionId, versioning: Versioning) -> bool {
 }
 
 /// Whether Object Lock forbids this action. Lifecycle never bypasses governance retention (E3).
-fn is_locked(row: &VersionRow, action: Action, versioning: Versioning, now: CatalogTime) -> bool {
+fn is_locked(row: &VersionRow, action: Action, versioning: Versioning, now: Now) -> bool {
     let VersionRow::Version(version) = row else { return false };
     let deletes = action == Action::Remove || (action == Action::Expire && is_deleted_by_expiry(version.summary.id, versioning));
-    deletes && version.details.lock.is_some_and(|lock| lock.check_removal(now, false).is_err())
+    deletes && version.check_removal(now, false).is_err()
 }
 
 /// Adds the effect of one action to the counts.
@@ -196,7 +196,7 @@ impl Batch {
         };
         let Some((row, standing)) = found else { return Ok(false) };
         let is_due = self.rules.action(key, &row, standing, self.moment) == Some(action) || !holds(Rule::E1);
-        if !is_due || is_locked(&row, action, self.versioning, self.moment.now.catalog) {
+        if !is_due || is_locked(&row, action, self.versioning, self.moment.now) {
             return Ok(false);
         }
         count(&mut self.counts, &row, action, self.versioning);

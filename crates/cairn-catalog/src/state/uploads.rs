@@ -72,7 +72,7 @@ pub(super) fn found(bucket: BucketId, key: ObjectKey, number: u64, upload: Uploa
 
 pub(super) fn create(transaction: &mut Transaction<'_>, request: CreateUpload) -> CatalogResult<UploadId> {
     let CreateUpload { bucket, key, initiator, nonce, attributes } = request;
-    ObjectLock::check_new(attributes.lock, bucket_record(transaction, bucket)?.lock, transaction.now().catalog)?;
+    ObjectLock::check_new(attributes.lock, bucket_record(transaction, bucket)?.lock, transaction.now().wall)?;
     let number = transaction.next_sequence()?;
     let upload = UploadRecord { nonce, initiator: initiator.0, initiated: transaction.now(), attributes };
     transaction.put_record(UPLOADS, upload_key(bucket, key.as_bytes(), number), &upload);

@@ -148,7 +148,7 @@ pub(super) fn put(transaction: &mut Transaction<'_>, request: PutVersion) -> Cat
     let PutVersion { session, bucket, key, content, attributes, condition } = request;
     let settings = bucket_record(transaction, bucket)?;
     check_open(transaction, session)?;
-    ObjectLock::check_new(attributes.lock, settings.lock, transaction.now().catalog)?;
+    ObjectLock::check_new(attributes.lock, settings.lock, transaction.now().wall)?;
     let target = Target::prepare(transaction, bucket, settings, key, &condition)?;
     check_encryption(&attributes.metadata, content.encryption().is_some())?;
     let Content { extents, length } = commit_content(transaction, session, content)?;
@@ -190,7 +190,7 @@ pub(super) fn copy(transaction: &mut Transaction<'_>, request: CopyVersion) -> C
     let CopyVersion { session, source: from, bucket, key, attributes, condition } = request;
     let settings = bucket_record(transaction, bucket)?;
     check_open(transaction, session)?;
-    ObjectLock::check_new(attributes.lock, settings.lock, transaction.now().catalog)?;
+    ObjectLock::check_new(attributes.lock, settings.lock, transaction.now().wall)?;
     let version = source(transaction, &from)?;
     check_encryption(&attributes.metadata, is_encrypted(&version.details.metadata)?)?;
     let target = Target::prepare(transaction, bucket, settings, key, &condition)?;
@@ -259,13 +259,12 @@ impl Target {
         };
         let VersionAttributes { etag, checksum, metadata, tags, storage_class, lock } = attributes;
         let now = transaction.now();
-        let lock = ObjectLock::of_new(lock, settings.lock, now.catalog);
-        record_retention(transaction, bucket, lock)?;
+        let lock = ObjectLock::of_new(lock, settings.lock, now.wall);
         let summary =
             VersionSummary { sequence, id, last_modified: now.wall, created: now.catalog, length, etag, checksum, storage_class };
-        let details = VersionDetails { body, metadata, tags, lock };
-        let row = VersionRow::Version(VersionRecord { summary, details });
-        transaction.put_record(CURRENT, current_key(bucket, key.as_bytes()), &row);
+        let mut version = VersionRecord { summary, details: VersionDetails { body, metadata, tags, lock: None } };
+        set_lock(transaction, bucket, &mut version, lock)?;
+        transaction.put_record(CURRENT, current_key(bucket, key.as_bytes()), &VersionRow::Version(version));
         change_usage(transaction, bucket, |usage| {
             usage.objects += 1;
             usage.object_bytes += length;
@@ -367,7 +366,8 @@ pub(super) fn remove_current(
     version: VersionRecord,
     bypasses_governance: bool,
 ) -> CatalogResult<()> {
-    check_removable(&version, transaction.now().catalog, bypasses_governance)?;
+    // Every removal of a version passes this check before it writes anything (K3).
+    version.check_removal(transaction.now(), bypasses_governance)?;
     let length = version.summary.length;
     transaction.delete(CURRENT, current_key(bucket, key));
     change_usage(transaction, bucket, |usage| {
@@ -385,7 +385,7 @@ pub(super) fn remove_noncurrent(
     bypasses_governance: bool,
 ) -> CatalogResult<()> {
     if let VersionRow::Version(version) = &row {
-        check_removable(version, transaction.now().catalog, bypasses_governance)?;
+        version.check_removal(transaction.now(), bypasses_governance)?;
     }
     let (sequence, id) = match &row {
         VersionRow::Version(version) => (version.summary.sequence, version.summary.id),
@@ -414,7 +414,6 @@ pub(super) fn remove_noncurrent(
 pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeVersion) -> CatalogResult<Changed> {
     let ChangeVersion { bucket, key, version_id, change, expected } = request;
     let settings = bucket_record(transaction, bucket)?;
-    let now = transaction.now().catalog;
     let key = key.as_bytes();
     let current = current(transaction, bucket, key)?;
     let (mut version, is_current) = match (version_id, current) {
@@ -436,8 +435,8 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeVersion) 
         VersionChange::Tags(tags) => version.details.tags = tags,
         VersionChange::Attribute(change) => version.details.metadata.attributes.apply(change),
         change => {
-            version.details.lock = ObjectLock::changed(version.details.lock, &change, settings.lock, now)?;
-            record_retention(transaction, bucket, version.details.lock)?;
+            let lock = ObjectLock::changed(version.lock(), &change, settings.lock, version.written(), transaction.now())?;
+            set_lock(transaction, bucket, &mut version, lock)?;
         }
     }
     let VersionSummary { sequence, id, .. } = version.summary;
@@ -460,22 +459,25 @@ pub(super) fn not_a_marker(row: VersionRow) -> CatalogResult<VersionRecord> {
     }
 }
 
-/// Records until when the bucket holds a locked version. `trash_bucket` checks this.
-fn record_retention(transaction: &mut Transaction<'_>, bucket: BucketId, lock: Option<ObjectLock>) -> CatalogResult<()> {
+/// Sets a version's lock, and records until what catalog time the bucket holds a locked version. `trash_bucket` checks this.
+fn set_lock(
+    transaction: &mut Transaction<'_>,
+    bucket: BucketId,
+    version: &mut VersionRecord,
+    lock: Option<ObjectLock>,
+) -> CatalogResult<()> {
+    let now = transaction.now();
+    version.set_lock(lock, now);
     let Some(ObjectLock { retention, legal_hold }) = lock else { return Ok(()) };
     let held = (legal_hold == LegalHold::On).then_some(CatalogTime(u64::MAX));
-    for until in held.into_iter().chain(retention.map(|retention| retention.until)) {
+    let end = retention.map(|retention| retention.period_end(version.written()));
+    for until in held.into_iter().chain(end.map(|end| end.after(now.gain(end.since(version.summary.created))))) {
         let key = retained_key(bucket, until);
         if transaction.get(RETAINED, &key)?.is_none() {
             transaction.put(RETAINED, key, Bytes::new());
         }
     }
     Ok(())
-}
-
-/// Every removal of a version passes this check before it writes anything (K3).
-fn check_removable(version: &VersionRecord, now: CatalogTime, bypasses_governance: bool) -> CatalogResult<()> {
-    Ok(version.details.lock.unwrap_or_default().check_removal(now, bypasses_governance)?)
 }
 
 /// Releases the data of a removed version.

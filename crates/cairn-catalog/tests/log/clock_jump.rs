@@ -74,7 +74,7 @@ async fn stays_locked(catalog: &LogCatalog, bucket: BucketId, written: &Written,
     let version_id = Some(written.version_id);
     let target = DeleteTarget { key: key("a"), version_id, condition: WriteCondition::None, bypasses_governance: true };
     match catalog.delete_version(DeleteVersion { bucket, target }).await {
-        Err(CatalogError::ObjectLock(LockRefusal::Locked { until: Some(_) })) => {}
+        Err(CatalogError::ObjectLock(LockRefusal::Locked { until: Some(_) } | LockRefusal::PeriodNotOver { .. })) => {}
         other => panic!("locked, not {other:?}"),
     }
     let passed = catalog.time().await.expect("a time").since(since);

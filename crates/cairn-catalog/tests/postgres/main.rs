@@ -4,6 +4,7 @@
 
 mod background;
 mod cloudnativepg;
+mod downtime;
 mod failover;
 mod fence;
 mod gateways;
@@ -57,6 +58,23 @@ impl OnPostgres {
             Arc::new(PostgresCatalog::new(PostgresMachine::new(settings, Limits::default(), Environment::real().clock)));
         Self { server, schema, catalog }
     }
+
+    /// Moves catalog time and the database's wall clock. The schema's functions are redefined to read a later wall clock.
+    async fn advance(&self, catalog: Duration, wall: Duration) {
+        let (schema, catalog_ms, wall_ms) = (&self.schema, catalog.as_millis(), wall.as_millis());
+        let change = format!(
+            "SET search_path = {schema};
+             UPDATE clock SET catalog_ms = catalog_ms + {catalog_ms};
+             DO $do$ DECLARE definition text; BEGIN
+                 FOR definition IN SELECT pg_get_functiondef(oid) FROM pg_proc
+                     WHERE pronamespace = '{schema}'::regnamespace AND prosrc LIKE '%wall_ms := %'
+                 LOOP
+                     EXECUTE replace(definition, 'wall_ms := ', 'wall_ms := {wall_ms} + ');
+                 END LOOP;
+             END $do$"
+        );
+        self.server.connect().await.batch_execute(&change).await.expect("a later time");
+    }
 }
 
 /// The violations of the row invariants.
@@ -78,11 +96,7 @@ impl Subject for OnPostgres {
     }
 
     fn pass(&self, duration: Duration) -> BoxFuture<'_, ()> {
-        async move {
-            let change = format!("UPDATE {}.clock SET catalog_ms = catalog_ms + {}", self.schema, duration.as_millis());
-            self.server.connect().await.batch_execute(&change).await.expect("a later time");
-        }
-        .boxed()
+        self.advance(duration, duration).boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

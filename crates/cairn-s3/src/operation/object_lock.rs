@@ -5,7 +5,7 @@ use cairn_store::api::{
     Bucket, DefaultRetention, LegalHold, LockConfiguration, LockRefusal, ObjectHead, ObjectLock, Retention, RetentionMode,
     RetentionPeriod, StoreError, VersionChange,
 };
-use cairn_types::{CatalogTime, ObjectKey};
+use cairn_types::{ObjectKey, WallTime};
 use http::header::HeaderName;
 use http::{HeaderMap, HeaderValue, StatusCode};
 
@@ -139,7 +139,7 @@ pub fn parse_retention(document: &[u8]) -> S3Result<Option<Retention>> {
     }
     let mode = root.child_text("Mode").and_then(RetentionMode::parse).ok_or_else(reader::malformed)?;
     let until = root.child_text("RetainUntilDate").and_then(date::parse_iso8601).ok_or_else(reader::malformed)?;
-    Ok(Some(Retention { mode, until: CatalogTime(until) }))
+    Ok(Some(Retention { mode, until: WallTime(until) }))
 }
 
 pub(super) async fn get_legal_hold(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
@@ -199,7 +199,7 @@ pub(super) fn parse_for_write(call: &Call<'_>, bucket: &Bucket) -> S3Result<Opti
                 || S3Error::invalid_argument(UNTIL, &until, "The retain until date must be provided in ISO 8601 format");
             call.require(Action::PutObjectRetention, Some(bucket), key)?;
             let mode = RetentionMode::parse(&mode).ok_or_else(unknown)?;
-            Some(Retention { mode, until: CatalogTime(date::parse_iso8601(&until).ok_or_else(no_date)?) })
+            Some(Retention { mode, until: WallTime(date::parse_iso8601(&until).ok_or_else(no_date)?) })
         }
         (mode, _) => {
             let missing = if mode.is_none() { MODE } else { UNTIL };

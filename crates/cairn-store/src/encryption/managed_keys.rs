@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use cairn_catalog::StoreSettingName;
-use cairn_types::TenantId;
 use cairn_types::codec::Record as _;
 use cairn_types::records::{KeyRecord, KeyVersion, OfStore, Registered};
+use cairn_types::{TenantId, WallTime};
 use futures::future::BoxFuture;
 use zeroize::Zeroizing;
 
@@ -131,11 +131,16 @@ impl Store {
     }
 
     /// Generates a version. The caller holds `changing_secrets` until it is committed, so that its master key is not destroyed.
-    pub(super) async fn new_version(&self, setting: &str) -> StoreResult<KeyVersion> {
+    pub(super) async fn new_version(&self, setting: &str, created: WallTime) -> StoreResult<KeyVersion> {
         let (id, key) = (random()?, Zeroizing::new(random::<KEY_LENGTH>()?));
-        let created_ms = self.core.query(|catalog| catalog.time()).await?.0;
         let sealed = self.sealing_ring().await?.seal(key.as_slice(), &binding(setting, id), &*self.core.random);
-        Ok(KeyVersion { id, created_ms, sealed: sealed.map_err(unusable)? })
+        Ok(KeyVersion { id, created_ms: created.0, sealed: sealed.map_err(unusable)? })
+    }
+
+    /// Generates a version of the store key. Its date is never shown, so catalog time is close enough.
+    pub(super) async fn new_store_key_version(&self) -> StoreResult<KeyVersion> {
+        let now = self.core.query(|catalog| catalog.time()).await?;
+        self.new_version(STORE_KEY, WallTime(now.0)).await
     }
 
     /// Creates the store key unless it exists. Errors: [`StoreError::UpgradeRequired`].
@@ -144,7 +149,7 @@ impl Store {
         if self.current_setting::<KeyRecord>(STORE_KEY).await?.is_some() {
             return Ok(());
         }
-        let record = KeyRecord { enabled: true, versions: vec![self.new_version(STORE_KEY).await?] };
+        let record = KeyRecord { enabled: true, versions: vec![self.new_store_key_version().await?] };
         match self.put_setting(STORE_KEY, &record, SettingCondition::Absent).await {
             Ok(()) => tracing::warn!("created the store's encryption key; losing the master key now loses encrypted objects"),
             // Another gateway has created it.
@@ -192,13 +197,13 @@ impl Store {
     }
 
     /// Creates a named key. Errors: [`AdministrationError::Invalid`], [`AdministrationError::Exists`].
-    pub async fn create_named_key(&self, tenant: TenantId, name: &str) -> AdministrationResult<NamedKey> {
+    pub async fn create_named_key(&self, tenant: TenantId, name: &str, now: WallTime) -> AdministrationResult<NamedKey> {
         if !is_key_name(name) {
             let rule = "a key's name must have 1 to 128 characters of A-Z, a-z, 0-9, '-', '_' and '.'";
             return Err(AdministrationError::Invalid(rule.to_owned()));
         }
         let (_guard, setting) = (self.changing_secrets.lock().await, setting_name(tenant, name));
-        let record = KeyRecord { enabled: true, versions: vec![self.new_version(&setting).await?] };
+        let record = KeyRecord { enabled: true, versions: vec![self.new_version(&setting, now).await?] };
         match self.put_setting(&setting, &record, SettingCondition::Absent).await {
             Err(StoreError::PreconditionFailed) => Err(AdministrationError::Exists("KMS key")),
             result => Ok(result.map(|()| NamedKey::new(name, &record))?),
@@ -207,9 +212,9 @@ impl Store {
 
     /// Adds a version, which wraps the data keys of new objects. Errors: [`AdministrationError::NotFound`],
     /// [`AdministrationError::Invalid`] at [`KEY_VERSIONS_MAX`].
-    pub async fn rotate_named_key(&self, tenant: TenantId, name: &str) -> AdministrationResult<NamedKey> {
+    pub async fn rotate_named_key(&self, tenant: TenantId, name: &str, now: WallTime) -> AdministrationResult<NamedKey> {
         let _guard = self.changing_secrets.lock().await;
-        let version = self.new_version(&setting_name(tenant, name)).await?;
+        let version = self.new_version(&setting_name(tenant, name), now).await?;
         self.change_named_key(tenant, name, |record| {
             if record.versions.len() >= KEY_VERSIONS_MAX {
                 let full = format!("the key has {KEY_VERSIONS_MAX} versions, which is the limit; create another key");

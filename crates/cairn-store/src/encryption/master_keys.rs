@@ -179,7 +179,7 @@ impl Store {
 
     /// The store key also gets a version, so that new objects do not depend on anything that the retired key encrypted.
     async fn rewrap_key(&self, name: &str, ring: &KeyRing) -> AdministrationResult<()> {
-        let added = if name == STORE_KEY { Some(self.new_version(name).await?) } else { None };
+        let added = if name == STORE_KEY { Some(self.new_store_key_version().await?) } else { None };
         let change = |found: Option<KeyRecord>| {
             let before = found.ok_or(AdministrationError::NotFound("KMS key"))?;
             let mut after = rewrap(name, &before, &before.versions, (ring, ring), &*self.core.random)?;

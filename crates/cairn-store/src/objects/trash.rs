@@ -50,11 +50,8 @@ impl Trash {
                 if *shutdown.borrow() {
                     return outcome;
                 }
-                let is_due = bucket
-                    .record
-                    .trashed
-                    .as_ref()
-                    .is_some_and(|trashed| now.since(trashed.since.catalog) >= self.config.keep_for);
+                let trashed = bucket.record.trashed.as_ref();
+                let is_due = trashed.is_some_and(|trashed| now >= trashed.since.deadline(self.config.keep_for).catalog);
                 if is_due && let Err(error) = self.remove(bucket, shutdown).await {
                     tracing::warn!(bucket = bucket.id.0, %error, "cannot purge a bucket from the trash");
                     outcome = outcome.and(Err(error));
@@ -82,8 +79,16 @@ impl Trash {
         }
         let request = DeleteBucket { bucket: bucket.id, abort_uploads: true };
         match with_timeout(self.deadline, self.catalog.delete_bucket(request)).await {
+            Ok(()) => {
+                let (name, trash_id) = (bucket.record.trashed.as_ref().map(|trashed| trashed.name.as_str()), &bucket.record.name);
+                tracing::info!(
+                    target: cairn_types::AUDIT_LOG, job = "trash", action = "purge a bucket from the trash", bucket = name,
+                    trash_id = trash_id.as_str(), "administration: done"
+                );
+                Ok(())
+            }
             // Whatever is left is deleted in the next round.
-            Ok(()) | Err(CatalogError::NoSuchBucket | CatalogError::BucketNotEmpty) => Ok(()),
+            Err(CatalogError::NoSuchBucket | CatalogError::BucketNotEmpty) => Ok(()),
             Err(error) => Err(error),
         }
     }

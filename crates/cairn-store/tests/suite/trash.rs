@@ -9,7 +9,7 @@ use cairn_catalog::state::Command;
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::{ChangeObject, CreateBucket, ObjectStore, PutObject, StoreError};
 use cairn_types::records::{LockConfiguration, LockRefusal, Retention, RetentionMode, VersionChange};
-use cairn_types::{BucketId, TenantId};
+use cairn_types::{BucketId, TenantId, WallTime};
 
 const HOUR: Duration = Duration::from_hours(1);
 const DAY: Duration = Duration::from_hours(24);
@@ -26,7 +26,7 @@ async fn put(world: &World, bucket: BucketId, name: &str) {
 
 /// Locks an existing version for this long.
 async fn retain(world: &World, bucket: BucketId, name: &str, duration: Duration) {
-    let until = world.catalog.time().await.unwrap().after(duration);
+    let until = WallTime(world.catalog.time().await.unwrap().0).after(duration);
     let retention = Some(Retention { mode: RetentionMode::Compliance, until });
     let change = VersionChange::Retention { retention, bypasses_governance: false };
     world.store.change_object(ChangeObject { bucket, key: key(name), version_id: None, change, expected: None }).await.unwrap();

@@ -246,7 +246,7 @@ pub async fn decides_again_in_the_commit(world: &World<'_>) {
     let request = propose(world, 1000).await;
     assert_eq!(request.scan.targets.len(), 9);
 
-    let until = world.catalog.time().await.unwrap().after(Duration::from_hours(24));
+    let until = cairn_types::WallTime(world.catalog.time().await.unwrap().0).after(Duration::from_hours(24));
     let retention = Some(Retention { mode: RetentionMode::Governance, until });
     change(world, "n/held", Some(old[0].0), VersionChange::LegalHold(true)).await;
     world.delete("n/promoted", Some(old[1].1)).await.unwrap();

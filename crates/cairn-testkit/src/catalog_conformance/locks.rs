@@ -12,7 +12,7 @@ use cairn_types::records::{
     DefaultRetention, LegalHold, LockConfiguration, LockRefusal, ObjectLock, ObjectOwnership, Quota, Retention, RetentionMode,
     RetentionPeriod, UploadAttributes, VersionChange, Versioning,
 };
-use cairn_types::{BucketId, CatalogTime, TenantId, VersionId};
+use cairn_types::{BucketId, TenantId, VersionId, WallTime};
 
 use super::{World, attributes, etag, expect_error, key};
 
@@ -75,11 +75,10 @@ pub async fn keeps_locked_versions_until_their_retention_ends(world: &World<'_>)
     let copied = world.catalog.copy_version(copy).await.unwrap();
     let uploaded = upload(&world, "d").await.unwrap();
     let all = [("a", &first), ("b", &blobs), ("c", &copied), ("d", &uploaded)];
-    let now = world.catalog.time().await.unwrap();
-    for (name, _) in all {
+    for (name, written) in all {
         let Retention { mode, until } = lock_of(&world, name).await.and_then(|lock| lock.retention).expect(name);
         assert_eq!(mode, RetentionMode::Compliance);
-        assert!(until.since(now) <= DAY && until > now.after(DAY / 2), "{name} until {until:?}, and it is {now:?}");
+        assert_eq!(until, written.last_modified.after(DAY), "{name}");
     }
     // A newer version and a delete marker remove nothing.
     world.put("a", 4, "second").await;
@@ -100,7 +99,7 @@ pub async fn keeps_locked_versions_until_their_retention_ends(world: &World<'_>)
         is_locked(outcome);
     }
     assert_eq!(world.version_names().await, before, "a rejected request changed something");
-    world.subject.pass(DAY + Duration::from_secs(1)).await;
+    world.subject.pass(DAY + Duration::from_secs(60)).await;
     for (name, written) in all {
         assert!(delete(&world, name, written.version_id, false).await.unwrap().changed, "{name}");
     }
@@ -145,13 +144,13 @@ pub async fn validates_changes_of_locks(world: &World<'_>) {
     world.put("a", 1, "x").await;
     let none = CatalogError::ObjectLock(LockRefusal::NotEnabled);
     expect_error(change(world, "a", VersionChange::LegalHold(true)).await, &none);
-    expect_error(change(world, "a", retention(RetentionMode::Governance, CatalogTime(u64::MAX))).await, &none);
+    expect_error(change(world, "a", retention(RetentionMode::Governance, WallTime(u64::MAX))).await, &none);
     let mut locked = world.put_request("a", 1, NewContent::Inline(Bytes::from_static(b"y")));
     locked.attributes.lock = Some(ObjectLock { legal_hold: LegalHold::On, ..ObjectLock::default() });
     expect_error(world.catalog.put_version(locked).await, &none);
 
     let world = world.in_bucket(make_bucket(world, LockConfiguration::default()).await);
-    let now = world.catalog.time().await.unwrap();
+    let now = WallTime(world.catalog.time().await.unwrap().0).before(Duration::from_secs(1));
     let (hour, day) = (now.after(Duration::from_hours(1)), now.after(DAY));
     let mut request = world.put_request("a", 1, NewContent::Inline(Bytes::from_static(b"y")));
     let own =

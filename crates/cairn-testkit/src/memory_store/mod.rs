@@ -19,7 +19,9 @@ use cairn_store::api::{
     UploadName, UploadPage, UploadPart, UploadState, VersionChange, VersionPage, Versioning, WriteCondition, Written,
 };
 use cairn_store::api::{ChangeStoreSetting, Kind};
-use cairn_types::{AccountId, BucketId, CatalogTime, Checksum, ETag, ObjectKey, ObjectMetadata, TenantId, UploadId, VersionId};
+use cairn_types::{
+    AccountId, BucketId, CatalogTime, Checksum, ETag, Now, ObjectKey, ObjectMetadata, TenantId, UploadId, VersionId, WallTime,
+};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use parking_lot::Mutex;
@@ -182,7 +184,7 @@ impl MemoryStore {
     ) -> StoreResult<Written> {
         let (version_id, now) = (VersionId::Id(self.random_id()), self.now_ms());
         self.with_bucket(id, |bucket, sequence| {
-            ObjectLock::check_new(object.1.lock, bucket.bucket.lock, CatalogTime(now))?;
+            ObjectLock::check_new(object.1.lock, bucket.bucket.lock, WallTime(now))?;
             bucket.check_quota(Some(key), object.0.length)?;
             bucket.write(key, object, condition, version_id, now, sequence)
         })
@@ -339,7 +341,7 @@ impl BucketState {
     ) -> StoreResult<Written> {
         self.check(key, None, condition)?;
         let (etag, checksum) = (object.etag, object.checksum);
-        beside.lock = ObjectLock::of_new(beside.lock, self.bucket.lock, CatalogTime(now));
+        beside.lock = ObjectLock::of_new(beside.lock, self.bucket.lock, WallTime(now));
         let version_id = self.push(key, Some(Arc::new(object)), beside, new_id, now, sequence);
         Ok(Written { version_id, versioning: self.bucket.versioning, last_modified_ms: now, etag, checksum })
     }
@@ -352,7 +354,7 @@ impl BucketState {
             };
             let at = versions.iter().position(|version| version.version_id == version_id);
             if let Some(lock) = at.and_then(|at| versions[at].beside.lock) {
-                lock.check_removal(CatalogTime(now), target.bypasses_governance)?;
+                lock.check_removal(both_clocks(now), both_clocks(now), target.bypasses_governance)?;
             }
             let is_delete_marker = at.is_some_and(|at| versions.remove(at).object.is_none());
             if versions.is_empty() {
@@ -597,7 +599,7 @@ impl ObjectStore for MemoryStore {
 
     fn change_object(&self, request: ChangeObject) -> BoxFuture<'_, StoreResult<Changed>> {
         Box::pin(async move {
-            let now = CatalogTime(self.now_ms());
+            let now = both_clocks(self.now_ms());
             let ChangeObject { bucket, key, version_id, change, expected } = request;
             let (head, _) = self.find(&GetObject { bucket, key: key.clone(), version_id, part_number: None })?;
             if expected.is_some_and(|state| !state.matches(head.revision, &head.tags, &head.metadata)) {
@@ -607,7 +609,7 @@ impl ObjectStore for MemoryStore {
                 let versions = bucket.objects.get_mut(&key).ok_or(StoreError::NoSuchKey)?;
                 let version = versions.iter_mut().find(|version| version.version_id == head.version_id);
                 let StoredVersion { beside, object, .. } = version.ok_or(StoreError::NoSuchVersion)?;
-                beside.lock = ObjectLock::changed(beside.lock, &change, bucket.bucket.lock, now)?;
+                beside.lock = ObjectLock::changed(beside.lock, &change, bucket.bucket.lock, now, now)?;
                 match (change, object) {
                     (VersionChange::Tags(tags), _) => beside.tags = tags,
                     (VersionChange::Attribute(change), Some(object)) => Arc::make_mut(object).metadata.attributes.apply(change),
@@ -713,4 +715,9 @@ impl ObjectStore for MemoryStore {
     fn list_uploads(&self, request: ListUploads) -> BoxFuture<'_, StoreResult<UploadPage>> {
         Box::pin(async move { self.with_bucket(request.bucket, |bucket, _| Ok(listing::uploads(bucket, &request))) })
     }
+}
+
+/// This store has one clock, so only the date of a retention matters.
+fn both_clocks(milliseconds: u64) -> Now {
+    Now { catalog: CatalogTime(milliseconds), wall: WallTime(milliseconds) }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cairn_store::api::{
     CompleteUpload, CreateUpload, Digests, ObjectLock, Part, StoreError, StoreResult, Upload, UploadName, UploadState, Written,
 };
-use cairn_types::{CatalogTime, UploadId, VersionId};
+use cairn_types::{UploadId, VersionId, WallTime};
 
 use super::{BucketState, MemoryStore, Metadata, Object, StoredPart};
 
@@ -29,7 +29,7 @@ impl BucketState {
 pub(super) fn create(store: &MemoryStore, request: CreateUpload) -> StoreResult<UploadId> {
     let (upload_id, now) = (UploadId(store.random_id()), store.now_ms());
     store.with_bucket(request.bucket, |bucket, sequence| {
-        ObjectLock::check_new(request.lock, bucket.bucket.lock, CatalogTime(now))?;
+        ObjectLock::check_new(request.lock, bucket.bucket.lock, WallTime(now))?;
         *sequence += 1;
         let beside = Metadata { tags: request.tags, lock: request.lock, storage_class: request.storage_class };
         let upload = Arc::new(Upload {

@@ -1,13 +1,19 @@
 //! Object Lock: how long a version is protected, and which changes to that are allowed (AWS, "Locking objects with Object Lock";
-//! K3).
+//! K3; ADR 36).
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::bucket_settings::Tags;
+use super::version::VersionRecord;
 use crate::codec::{Field, Problem, fields, numbered, take_byte};
-use crate::time::CatalogTime;
+use crate::time::{CatalogTime, Now, WallTime};
+
+const DAY: Duration = Duration::from_hours(24);
+
+/// A wall clock that is further behind catalog time than this was probably reset, and no client shares it.
+const RESET_CLOCK_LEAD: Duration = Duration::from_hours(30 * 24);
 
 /// How strictly a version is retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -43,17 +49,99 @@ impl RetentionMode {
 pub struct Retention {
     /// The retention mode.
     pub mode: RetentionMode,
-    /// The end of the retention, in catalog time (T1, K3).
-    pub until: CatalogTime,
+    /// The retain-until date. Read a stored one through [`VersionRecord::lock`].
+    pub until: WallTime,
+}
+
+fn is_whole_days(period: Duration) -> bool {
+    !period.is_zero() && period.as_millis().is_multiple_of(DAY.as_millis())
 }
 
 impl Retention {
-    /// Whether it may be replaced by `other`, or removed, at this time. Any caller may extend a retention or replace an expired
-    /// one. A caller that bypasses governance may change a governance retention freely.
+    /// The catalog time at which the period from `start` to the retain-until date has passed, if catalog time gains nothing.
     #[must_use]
-    pub fn may_become(self, other: Option<Self>, now: CatalogTime, bypasses_governance: bool) -> bool {
-        let is_longer = other.is_some_and(|other| other.mode == self.mode && other.until >= self.until);
-        self.until <= now || is_longer || (self.mode == RetentionMode::Governance && bypasses_governance)
+    pub fn period_end(self, start: Now) -> CatalogTime {
+        let period = self.until.since(start.wall);
+        // Measured from a reset clock, a date that a client chose by a correct clock could lock the version for decades. A default
+        // retention is a number of days, whatever the clock showed.
+        if start.lead() > RESET_CLOCK_LEAD && self.until.0 > start.catalog.0 && !is_whole_days(period) {
+            return CatalogTime(self.until.0);
+        }
+        start.catalog.after(period)
+    }
+
+    /// Checks that the retention of a version that was `written` then has ended by both clocks (K3).
+    fn check_ended(self, written: Now, now: Now) -> Result<(), LockRefusal> {
+        if now.wall < self.until {
+            return Err(LockRefusal::Locked { until: Some(self.until) });
+        }
+        // Catalog time that is behind now may have been catching up for the whole period.
+        let end = self.period_end(written);
+        match end.after(now.gain(end.since(written.catalog))).since(now.catalog) {
+            Duration::ZERO => Ok(()),
+            remaining => Err(LockRefusal::PeriodNotOver { remaining }),
+        }
+    }
+
+    /// Checks that it may be replaced by `other`, or removed. Any caller may extend a retention or replace one that has ended. A
+    /// caller that bypasses governance may change a governance retention freely.
+    fn check_change(self, other: Option<Self>, written: Now, now: Now, bypasses_governance: bool) -> Result<(), LockRefusal> {
+        let is_longer = other.is_some_and(|other| {
+            other.mode == self.mode && other.until >= self.until && other.period_end(written) >= self.period_end(written)
+        });
+        if is_longer || (self.mode == RetentionMode::Governance && bypasses_governance) {
+            return Ok(());
+        }
+        self.check_ended(written, now)
+    }
+
+    /// Releases 0.1.0 and 0.2.0 added a default period to catalog time. Returns the date that they should have stored, if the
+    /// stored one has that form and is noticeably early.
+    fn corrected_date(self, written: Now) -> Option<WallTime> {
+        let period = CatalogTime(self.until.0).since(written.catalog);
+        (written.lag() > Now::TOLERANCE && is_whole_days(period)).then(|| written.wall.after(period))
+    }
+}
+
+impl VersionRecord {
+    /// When the version was written.
+    #[must_use]
+    pub fn written(&self) -> Now {
+        Now { catalog: self.summary.created, wall: self.summary.last_modified }
+    }
+
+    /// The lock that is in force and that clients see.
+    #[must_use]
+    pub fn lock(&self) -> Option<ObjectLock> {
+        let mut lock = self.details.lock?;
+        if let Some(retention) = &mut lock.retention {
+            retention.until = retention.corrected_date(self.written()).unwrap_or(retention.until);
+        }
+        Some(lock)
+    }
+
+    /// Stores a lock that the caller has validated.
+    ///
+    /// A retention is measured from the version's creation. If the clock was ahead then or is behind now, that period would end
+    /// too soon, so the creation moves to a later catalog time.
+    pub fn set_lock(&mut self, lock: Option<ObjectLock>, now: Now) {
+        let before = self.lock().and_then(|lock| lock.retention);
+        self.details.lock = lock;
+        let Some(retention) = lock.and_then(|lock| lock.retention) else { return };
+        let with_gain = |start: Now| start.deadline(retention.period_end(start).since(start.catalog)).catalog;
+        if before != Some(retention) && with_gain(now).since(with_gain(self.written())) > Now::TOLERANCE {
+            let created = with_gain(now).before(retention.until.since(self.summary.last_modified));
+            self.summary.created = self.summary.created.max(created);
+        }
+        // A correct date must not have the form of a wrong one by chance.
+        if retention.corrected_date(self.written()).is_some() {
+            self.summary.created = self.summary.created.after(Duration::from_millis(1));
+        }
+    }
+
+    /// Checks that the version may be deleted now (K3).
+    pub fn check_removal(&self, now: Now, bypasses_governance: bool) -> Result<(), LockRefusal> {
+        self.lock().unwrap_or_default().check_removal(self.written(), now, bypasses_governance)
     }
 }
 
@@ -148,26 +236,28 @@ pub enum LockRefusal {
     #[error("the version is locked")]
     Locked {
         /// The end of its retention, or `None` for a legal hold.
-        until: Option<CatalogTime>,
+        until: Option<WallTime>,
+    },
+    /// The retain-until date has passed by the wall clock, but catalog time has not measured the whole retention period.
+    #[error("the version is locked until its whole retention period has passed")]
+    PeriodNotOver {
+        /// The catalog time that is left.
+        remaining: Duration,
     },
 }
 
 impl ObjectLock {
-    /// Checks that a version may be deleted at this time (K3). Errors: [`LockRefusal::Locked`].
-    pub fn check_removal(self, now: CatalogTime, bypasses_governance: bool) -> Result<(), LockRefusal> {
+    /// Checks that a version that was `written` then may be deleted now (K3). Errors: [`LockRefusal::Locked`],
+    /// [`LockRefusal::PeriodNotOver`].
+    pub fn check_removal(self, written: Now, now: Now, bypasses_governance: bool) -> Result<(), LockRefusal> {
         if self.legal_hold == LegalHold::On {
             return Err(LockRefusal::Locked { until: None });
         }
-        match self.retention {
-            Some(retention) if !retention.may_become(None, now, bypasses_governance) => {
-                Err(LockRefusal::Locked { until: Some(retention.until) })
-            }
-            _ => Ok(()),
-        }
+        self.retention.map_or(Ok(()), |retention| retention.check_change(None, written, now, bypasses_governance))
     }
 
     /// Checks that the bucket accepts a new version with this lock.
-    pub fn check_new(own: Option<Self>, bucket: Option<LockConfiguration>, now: CatalogTime) -> Result<(), LockRefusal> {
+    pub fn check_new(own: Option<Self>, bucket: Option<LockConfiguration>, now: WallTime) -> Result<(), LockRefusal> {
         match own {
             Some(_) if bucket.is_none() => Err(LockRefusal::NotEnabled),
             Some(Self { retention: Some(retention), .. }) if retention.until <= now => Err(LockRefusal::InThePast),
@@ -177,12 +267,12 @@ impl ObjectLock {
 
     /// The lock of a new version: its own, with the bucket's default retention if it specifies none.
     #[must_use]
-    pub fn of_new(own: Option<Self>, bucket: Option<LockConfiguration>, now: CatalogTime) -> Option<Self> {
+    pub fn of_new(own: Option<Self>, bucket: Option<LockConfiguration>, now: WallTime) -> Option<Self> {
         let default = bucket?.default_retention;
         let mut lock = own.unwrap_or_default();
         lock.retention = lock.retention.or_else(|| {
             let DefaultRetention { mode, period } = default?;
-            Some(Retention { mode, until: now.after(Duration::from_hours(24 * u64::from(period.days()))) })
+            Some(Retention { mode, until: now.after(DAY * period.days()) })
         });
         lock.if_any()
     }
@@ -192,19 +282,20 @@ impl ObjectLock {
         lock: Option<Self>,
         change: &VersionChange,
         bucket: Option<LockConfiguration>,
-        now: CatalogTime,
+        written: Now,
+        now: Now,
     ) -> Result<Option<Self>, LockRefusal> {
         let mut lock = lock.unwrap_or_default();
         match change {
             VersionChange::Tags(_) | VersionChange::Attribute(_) => {}
             VersionChange::LegalHold(is_on) => {
-                Self::check_new(Some(Self::default()), bucket, now)?;
+                Self::check_new(Some(Self::default()), bucket, now.wall)?;
                 lock.legal_hold = if *is_on { LegalHold::On } else { LegalHold::Off };
             }
             VersionChange::Retention { retention, bypasses_governance } => {
-                Self::check_new(Some(Self { retention: *retention, ..Self::default() }), bucket, now)?;
-                if let Some(old) = lock.retention.filter(|old| !old.may_become(*retention, now, *bypasses_governance)) {
-                    return Err(LockRefusal::Locked { until: Some(old.until) });
+                Self::check_new(Some(Self { retention: *retention, ..Self::default() }), bucket, now.wall)?;
+                if let Some(old) = lock.retention {
+                    old.check_change(*retention, written, now, *bypasses_governance)?;
                 }
                 lock.retention = *retention;
             }
@@ -244,53 +335,4 @@ impl Field for RetentionPeriod {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const NOW: CatalogTime = CatalogTime(50);
-
-    fn until(mode: RetentionMode, until: u64) -> Retention {
-        Retention { mode, until: CatalogTime(until) }
-    }
-
-    #[test]
-    fn retention_can_be_extended_or_bypassed_in_governance_mode() {
-        let (governance, compliance) = (until(RetentionMode::Governance, 100), until(RetentionMode::Compliance, 100));
-        for old in [governance, compliance] {
-            assert!(old.may_become(Some(until(old.mode, 101)), NOW, false));
-            assert!(!old.may_become(Some(until(old.mode, 99)), NOW, false));
-            assert!(!old.may_become(None, CatalogTime(99), false));
-            assert!(old.may_become(None, CatalogTime(100), false));
-        }
-        assert!(!governance.may_become(Some(until(RetentionMode::Compliance, 200)), NOW, false));
-        assert!(governance.may_become(Some(compliance), NOW, true));
-        assert!(!compliance.may_become(Some(until(RetentionMode::Governance, 200)), NOW, true));
-        assert!(!compliance.may_become(None, NOW, true));
-    }
-
-    #[test]
-    fn legal_hold_always_blocks_removal() {
-        let lock = |legal_hold| ObjectLock { retention: Some(until(RetentionMode::Governance, 100)), legal_hold };
-        assert_eq!(lock(LegalHold::On).check_removal(CatalogTime(1000), true), Err(LockRefusal::Locked { until: None }));
-        assert_eq!(lock(LegalHold::Off).check_removal(NOW, true), Ok(()));
-        let retained = LockRefusal::Locked { until: Some(CatalogTime(100)) };
-        assert_eq!(lock(LegalHold::Never).check_removal(NOW, false), Err(retained));
-    }
-
-    #[test]
-    fn requested_lock_overrides_the_default() {
-        let day = 24 * 3600 * 1000;
-        let default = DefaultRetention { mode: RetentionMode::Compliance, period: RetentionPeriod::Years(1) };
-        let bucket = Some(LockConfiguration { default_retention: Some(default) });
-        let by_default = until(RetentionMode::Compliance, 50 + 365 * day);
-        let of_new = |own| ObjectLock::of_new(own, bucket, NOW);
-        assert_eq!(of_new(None).unwrap().retention, Some(by_default));
-        let held = ObjectLock { legal_hold: LegalHold::On, ..ObjectLock::default() };
-        assert_eq!(of_new(Some(held)), Some(ObjectLock { retention: Some(by_default), ..held }));
-        let own = ObjectLock { retention: Some(until(RetentionMode::Governance, 60)), ..ObjectLock::default() };
-        assert_eq!(of_new(Some(own)), Some(own));
-        assert_eq!(ObjectLock::of_new(None, Some(LockConfiguration::default()), NOW), None);
-        assert_eq!(ObjectLock::check_new(Some(own), None, NOW), Err(LockRefusal::NotEnabled));
-        assert_eq!(ObjectLock::check_new(Some(own), bucket, CatalogTime(60)), Err(LockRefusal::InThePast));
-    }
-}
+mod tests;

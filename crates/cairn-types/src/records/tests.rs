@@ -49,7 +49,7 @@ fn version() -> VersionRecord {
             metadata: metadata(),
             tags: vec![("team".to_owned(), "alps".to_owned())],
             lock: Some(ObjectLock {
-                retention: Some(Retention { mode: RetentionMode::Compliance, until: CatalogTime(1_900_000_000_000) }),
+                retention: Some(Retention { mode: RetentionMode::Compliance, until: WallTime(1_900_000_000_000) }),
                 legal_hold: LegalHold::On,
             }),
         },

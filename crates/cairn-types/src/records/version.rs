@@ -158,7 +158,7 @@ pub struct VersionDetails {
     pub metadata: ObjectMetadata,
     /// Its tags in the order of their names.
     pub tags: Vec<(String, String)>,
-    /// Its Object Lock state.
+    /// Its Object Lock state as stored; see [`VersionRecord::lock`].
     pub lock: Option<ObjectLock>,
 }
 

@@ -177,7 +177,7 @@ impl Client {
             55..72 => self.change(bucket, name, id, VersionChange::Tags(tags)).await,
             72..78 => self.change(bucket, name, id, VersionChange::LegalHold(random.random_bool(0.3))).await,
             78..84 => {
-                let until = catalog.time().await?.after(DAY * random.random_range(1..30));
+                let until = WallTime(catalog.time().await?.0).after(DAY * random.random_range(1..30));
                 let retention = Some(Retention { mode: RetentionMode::ALL[random.random_range(0..2)], until });
                 self.change(bucket, name, id, VersionChange::Retention { retention, bypasses_governance: false }).await
             }
@@ -201,6 +201,8 @@ impl Client {
                 let now = self.observed.now().await?;
                 let error = (now.wall.0.cast_signed() - now.catalog.0.cast_signed()) / 1000;
                 let wrong = random.random_range(-10 * YEAR_SECONDS..10 * YEAR_SECONDS);
+                // A clock that is behind by less than a month prolongs a lock by as much, which outlasts the run (K3).
+                let wrong = if wrong < 0 { wrong.min(-YEAR_SECONDS / 10) } else { wrong };
                 self.observed.clock.jump_wall(if error.abs() < 60 && random.random_bool(0.4) { wrong } else { -error });
                 Ok(())
             }

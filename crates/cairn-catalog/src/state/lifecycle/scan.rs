@@ -134,7 +134,13 @@ impl Scanner<'_> {
         let standing = newer
             .map_or(Standing::Current, |newer| Standing::Noncurrent { since: newer.since, newer_versions: newer.newer_versions });
         let Some(action) = self.request.rules.action(key, row, standing, self.moment) else { return Ok(None) };
-        if is_locked(row, action, self.versioning, self.moment.now.catalog) {
+        // Without a wall clock, the scan assumes that the retain-until date has just arrived. The commit checks that.
+        let until = match row {
+            VersionRow::Version(version) => version.lock().and_then(|lock| lock.retention).map(|retention| retention.until),
+            VersionRow::Marker(_) => None,
+        };
+        let now = Now { wall: self.request.wall.or(until).unwrap_or_default(), ..self.moment.now };
+        if is_locked(row, action, self.versioning, now) {
             self.found.counts.locked += 1;
             return Ok(None);
         }

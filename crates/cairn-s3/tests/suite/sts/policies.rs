@@ -30,7 +30,7 @@ async fn a_policy_sees_the_kms_key_that_encrypts_the_object() {
     let world = World::new(&[]).await;
     world.store.ensure_store_key().await.unwrap();
     for name in ["app", "other"] {
-        world.store.create_named_key(TenantId::DEFAULT, name).await.unwrap();
+        world.store.create_named_key(TenantId::DEFAULT, name, cairn_types::WallTime(1)).await.unwrap();
     }
     let status = async |request: S3Request| world.s3(&world.root, request).await.status;
     let set_default = async |id: &str| {

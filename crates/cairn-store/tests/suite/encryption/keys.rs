@@ -9,7 +9,7 @@ use cairn_store::api::StoreError;
 use cairn_store::encryption::{EncryptionMode, KeyRefusal, NewKey, WrappingKey};
 use cairn_store::secrets::{KeyRing, MasterKey, SecretError};
 use cairn_testkit::sim_environment::SimRandom;
-use cairn_types::TenantId;
+use cairn_types::{TenantId, WallTime};
 
 use crate::common::faulty_catalog::Fault;
 use crate::common::{Body, World, sample};
@@ -31,15 +31,15 @@ async fn a_named_key_keeps_its_versions_and_can_be_disabled_on_every_gateway() {
     let (store, other) = (&world.store, world.another_gateway());
     let missing = StoreError::Key(KeyRefusal::NotFound("app".to_owned()));
     assert_eq!(NewKey::generate(mode.clone(), WrappingKey::Managed(&*other)).await.unwrap_err(), missing);
-    store.create_named_key(TenantId::DEFAULT, "app").await.unwrap();
-    assert_eq!(store.create_named_key(TenantId::DEFAULT, "app").await, Err(AdministrationError::Exists("KMS key")));
+    store.create_named_key(TenantId::DEFAULT, "app", WallTime(1)).await.unwrap();
+    assert_eq!(store.create_named_key(TenantId::DEFAULT, "app", WallTime(1)).await, Err(AdministrationError::Exists("KMS key")));
     assert_eq!(world.new_key(named(TenantId(5), "app")).await.unwrap_err(), missing, "another tenant");
 
     // No time passes, so the other gateway's cache lacks the key and then its second version.
     for (name, versions) in [("first", 2), ("second", 3)] {
         world.put_encrypted(name, mode.clone(), Body::new(&bytes)).await.unwrap();
         assert_eq!(world.decrypt(&other, name, None).await.unwrap(), bytes);
-        assert_eq!(store.rotate_named_key(TenantId::DEFAULT, "app").await.unwrap().versions, versions);
+        assert_eq!(store.rotate_named_key(TenantId::DEFAULT, "app", WallTime(1)).await.unwrap().versions, versions);
     }
     store.enable_named_key(TenantId::DEFAULT, "app", false).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -73,7 +73,7 @@ async fn a_rotation_can_stop_at_any_commit() {
         [Fault::UnknownUndone, Fault::UnknownDone].into_iter().flat_map(|fault| (0..4).map(move |at| (fault, at)))
     {
         let mut world = World::finalized().await;
-        world.store.create_named_key(TenantId::DEFAULT, "app").await.unwrap();
+        world.store.create_named_key(TenantId::DEFAULT, "app", WallTime(1)).await.unwrap();
         world.put_encrypted("s3", EncryptionMode::Store, Body::new(&bytes)).await.unwrap();
         world.put_encrypted("kms", named(TenantId::DEFAULT, "app"), Body::new(&bytes)).await.unwrap();
         world.store.set_keys(both.clone());
@@ -111,8 +111,8 @@ async fn every_gateway_encrypts_with_the_master_key_that_the_catalog_names() {
     assert_eq!(world.store.select_master_key().await.unwrap().current, old.id(), "the order of the keys is irrelevant");
     prepared.set_keys(KeyRing::with_former(old, vec![new.clone()]));
     world.store.rotate_master_key(new.id()).await.unwrap();
-    prepared.create_named_key(TenantId::DEFAULT, "late").await.unwrap();
+    prepared.create_named_key(TenantId::DEFAULT, "late", WallTime(1)).await.unwrap();
     assert_eq!(prepared.forget_master_key(new.id()).await, Err(AdministrationError::InUse("master key")));
-    assert!(unprepared.create_named_key(TenantId::DEFAULT, "lost").await.is_err());
+    assert!(unprepared.create_named_key(TenantId::DEFAULT, "lost", WallTime(1)).await.is_err());
     assert_eq!(world.store.master_keys().await.unwrap().in_use.into_keys().collect::<Vec<_>>(), [new.id()]);
 }

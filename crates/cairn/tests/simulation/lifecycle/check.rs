@@ -103,7 +103,7 @@ pub fn explain(before: &Snapshot, after: &Snapshot, now: Now, day: Duration) -> 
             return fail("not due for a delete marker");
         }
         for (index, row) in rows.iter().enumerate().filter(|(_, row)| !left.contains(row)) {
-            if row.lock.legal_hold == LegalHold::On || row.lock.retention.is_some_and(|retention| retention.until > now.catalog) {
+            if row.lock.legal_hold == LegalHold::On || row.lock.retention.is_some_and(|retention| retention.until > now.wall) {
                 return fail("locked");
             }
             let is_due = match (index, row.is_marker) {
