@@ -3,6 +3,7 @@
 //! Only the inputs listed here are logged, so a secret in a request cannot reach the log (invariant 7). Text is logged as a
 //! string value, which both log formats escape, so a name cannot forge a line.
 
+use cairn_types::AUDIT_LOG;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use tracing::{Level, field};
@@ -36,12 +37,13 @@ macro_rules! logged_inputs {
                 let (status, error) = error.map(|error| (error.status().as_u16(), error.message.as_str())).unzip();
                 if error.is_none() {
                     tracing::event!(
-                        Level::INFO, uid, pid, from, token, certificate, operation, action, $($field,)* "administration: done"
+                        target: AUDIT_LOG, Level::INFO, uid, pid, from, token, certificate, operation, action, $($field,)*
+                        "administration: done"
                     );
                 } else {
                     tracing::event!(
-                        Level::WARN, uid, pid, from, token, certificate, operation, action, $($field,)* status, error,
-                        "administration: not done"
+                        target: AUDIT_LOG, Level::WARN, uid, pid, from, token, certificate, operation, action, $($field,)*
+                        status, error, "administration: not done"
                     );
                 }
             }

@@ -3,12 +3,18 @@
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{IsTerminal, Write};
 
+use cairn_types::AUDIT_LOG;
 use clap::ValueEnum;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 const DEFAULT_FILTER: &str = "info,lsm_tree=warn";
+
+/// A quieter log level keeps the audit log, unless the filter names it.
+fn with_audit_log(filter: &str) -> String {
+    if filter.contains(AUDIT_LOG) { filter.to_owned() } else { format!("{filter},{AUDIT_LOG}=info") }
+}
 
 /// The format of everything that a gateway or the operator prints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -20,7 +26,7 @@ pub enum LogFormat {
 impl LogFormat {
     /// Starts logging to standard error, filtered by `CAIRN_LOG`.
     pub fn install(self) {
-        let filter = cairn_config::variable("CAIRN_LOG").map(EnvFilter::try_new).transpose();
+        let filter = cairn_config::variable("CAIRN_LOG").map(|filter| EnvFilter::try_new(with_audit_log(&filter))).transpose();
         let invalid = filter.as_ref().err().map(ToString::to_string);
         let filter = filter.ok().flatten().unwrap_or_else(|| DEFAULT_FILTER.into());
         let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_target(false);

@@ -6,6 +6,7 @@
 mod abort_multipart_upload;
 mod accounts;
 mod acl;
+mod audit_log;
 mod authorize;
 mod bucket_access;
 mod bucket_cors;
@@ -171,7 +172,12 @@ pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
             "The value of x-amz-content-sha256 header is invalid: only PutObject and UploadPart can be streamed.",
         ));
     }
-    operation.dispatch(&mut call, info, cors_bucket).await
+    let change = audit_log::BucketChange::begin(&call, operation);
+    let outcome = operation.dispatch(&mut call, info, cors_bucket).await;
+    if let Some(change) = change {
+        change.finish(&outcome);
+    }
+    outcome
 }
 
 impl Call<'_> {

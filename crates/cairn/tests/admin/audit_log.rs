@@ -1,8 +1,9 @@
 //! The audit log of the real binary.
 
+use cairn_testkit::s3_client::S3Request;
 use serde_json::{Value, json};
 
-use crate::service::Service;
+use crate::service::{Service, status};
 
 const SECRET: &str = "hunter2-hunter2";
 
@@ -57,4 +58,28 @@ fn the_text_log_has_no_debug_output_and_no_forged_line() {
     for unwanted in ["Some(", "None", " { ", "\nbreak", SECRET] {
         assert!(!log.contains(unwanted), "{unwanted:?} in {log}");
     }
+}
+
+#[tokio::test]
+async fn changes_to_buckets_through_s3_are_recorded_at_any_log_level() {
+    let service = Service::start_with(&["--log-format", "json"], &[("CAIRN_LOG", "error")]);
+    let client = service.key("--whole-tenant");
+    let (bucket, object) = (|method| S3Request::new(method, "/photos"), |method| S3Request::new(method, "/photos/a"));
+    for (request, expected) in [
+        (bucket("PUT"), 200),
+        (bucket("DELETE").query("policy", ""), 204),
+        (object("PUT"), 200),
+        (bucket("DELETE"), 409),
+        (bucket("GET"), 200),
+        (object("DELETE"), 204),
+        (bucket("DELETE"), 204),
+    ] {
+        assert_eq!(status(&client, &request).await, expected, "{request:?}");
+    }
+    let log = service.log();
+    let entries: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let operations: Vec<_> = entries.iter().filter_map(|entry| entry["operation"].as_str()).collect();
+    assert_eq!(operations, ["createKey", "CreateBucket", "DeleteBucketPolicy", "DeleteBucket"], "{log}");
+    let deletion = ["message", "caller_key", "caller_account", "from", "bucket"].map(|name| &entries.last().unwrap()[name]);
+    assert_eq!(deletion, ["administration: done", &client.access_key_id, "root", "127.0.0.1", "photos"]);
 }
