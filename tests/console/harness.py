@@ -45,9 +45,9 @@ def eventually(probe: Callable[[], Any]) -> Any:
 
 
 class Gateway:
-    def __init__(self, name: str, *options: str) -> None:
+    def __init__(self, name: str, *options: str, wrapper: tuple[str, ...] = ()) -> None:
         self.name, self.log = name, Path(f"{name}.log")
-        command = [BINARY, "serve", "--config=cairn.toml", f"--data={name}", "--listen=127.0.0.1:0", *options]
+        command = [*wrapper, BINARY, "serve", "--config=cairn.toml", f"--data={name}", "--listen=127.0.0.1:0", *options]
         variables = {"CAIRN_ROOT_ACCESS_KEY_ID": ROOT["key"], "CAIRN_ROOT_SECRET_ACCESS_KEY": ROOT["secret"]}
         with self.log.open("w") as log:
             self.process = subprocess.Popen(command, env=variables, stdout=log, stderr=log)

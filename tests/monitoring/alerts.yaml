@@ -53,6 +53,8 @@ tests:
         values: 0+10x240
       - series: 'cairn_zone_catalog_sync_seconds_bucket{job="cairn", zone="a", le="+Inf"}'
         values: 0+10x240
+      - series: 'cairn_catalog_time_lag_seconds{job="cairn"}'
+        values: 90+0x119 -7200+0x120
       - series: 'process_open_fds{job="cairn"}'
         values: 100+0x119 900+0x120
       - series: 'process_max_fds{job="cairn"}'
@@ -74,6 +76,7 @@ tests:
           - {labels: '{alertname="CairnCatalogNeedsReview"}', value: 1}
           - {labels: '{alertname="CairnStandbyReadsDisabled"}', value: 1}
           - {labels: '{alertname="CairnLifecycleLag"}', value: 1}
+          - {labels: '{alertname="CairnCatalogTimeLag"}', value: 1}
           - {labels: '{alertname="CairnCertificate"}', value: 1}
           - {labels: '{alertname="CairnSlowsDown"}', value: 1}
           - {labels: '{alertname="CairnServerErrors"}', value: 1}

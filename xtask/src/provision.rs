@@ -241,6 +241,10 @@ pub const CLOUDNATIVEPG_MANAGER: Tool = Tool {
     },
 };
 
+/// faketime, which sets the wall clock of one gateway.
+pub const FAKETIME: Tool =
+    Tool { name: "faketime", recipe: Recipe::Debian { packages: &["faketime"], program: "/usr/bin/faketime" } };
+
 /// wget, which the chart's SeaweedFS probes call.
 pub const WGET: Tool = Tool { name: "wget", recipe: Recipe::Debian { packages: &["wget"], program: "/usr/bin/wget" } };
 

@@ -65,6 +65,11 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations: {summary: "A bucket's lifecycle rules have not been fully applied for a day."}
+      - alert: CairnCatalogTimeLag
+        expr: max by (namespace, job) (abs(cairn_catalog_time_lag_seconds{job="cairn"})) > 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "Catalog time and the clock differ by over an hour: a clock is wrong, or the store was stopped."}
       - alert: CairnCertificate
         expr: cairn_tls_stale{job="cairn"} == 1 or cairn_tls_not_after_seconds{job="cairn"} - time() < 7 * 86400
         for: 10m

@@ -9,6 +9,7 @@
 //!
 //! The doc comments of these types are published in the OpenAPI document, and their names are its schema names.
 
+mod audit;
 mod buckets;
 mod console;
 mod encryption;
@@ -26,6 +27,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use audit::{Audit, AuditState, AuditedObjects, AuditedZone, DamagedObject, NewAudit};
 pub use buckets::{
     Bucket, DefaultRetention, NewBucket, ObjectLock, Quota, RestoreBucket, RetentionMode, SetVersioning, TrashedBucket, Usage,
     Versioning,
@@ -134,6 +136,9 @@ pub struct StoreStatus {
     pub zones: Vec<Zone>,
     /// The progress of repair.
     pub repair: Repair,
+    /// How far catalog time is behind this gateway's clock, in seconds. Negative if it is ahead, and absent if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catalog_time_lag_seconds: Option<i64>,
 }
 
 impl StoreStatus {
@@ -146,11 +151,11 @@ impl StoreStatus {
 }
 
 impl Zone {
-    /// Whether the zone is online, serves reads and writes, and reports no problem with its volumes.
+    /// Whether the zone is online, serves reads and writes, is not being rebuilt, and reports no problem with its volumes.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         let is_online = matches!(self.phase, ZonePhase::Voting | ZonePhase::Serving) && self.chunks.is_some();
-        is_online && self.takes_writes && self.takes_reads && self.notices.is_empty()
+        is_online && self.takes_writes && self.takes_reads && self.notices.is_empty() && self.rebuild.is_none()
     }
 }
 
@@ -183,9 +188,24 @@ pub struct Zone {
     pub takes_writes: bool,
     /// Whether the gateway sends reads to the zone.
     pub takes_reads: bool,
-    /// Whether the zone rejected the last write for lack of space.
+    /// Whether the zone rejects writes for lack of space.
     #[serde(default)]
     pub is_full: bool,
+    /// Set while the zone is online and the chunks that it lost are being copied back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebuild: Option<Rebuild>,
+}
+
+/// The progress of a zone's rebuild, estimated from the sizes of the zones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Rebuild {
+    /// The bytes that the zone has.
+    pub copied_bytes: u64,
+    /// The bytes that the fullest zone has.
+    pub total_bytes: u64,
+    /// The share that is done, from 0 to 99.
+    pub percent: u64,
 }
 
 /// The state of a zone's catalog log (embedded mode) or of its SeaweedFS cluster (clustered mode).
@@ -208,7 +228,7 @@ pub enum ZonePhase {
         /// Rows copied so far.
         rows: u64,
     },
-    /// Healthy (embedded mode): the zone takes part in every commit.
+    /// Online (embedded mode): the zone takes part in every commit.
     Voting,
     /// Offline (embedded mode). The gateway keeps retrying.
     Away {
@@ -220,7 +240,7 @@ pub enum ZonePhase {
         /// Why the directory was rejected.
         reason: String,
     },
-    /// Healthy (clustered mode): the cluster is verified and in use.
+    /// Online (clustered mode): the cluster is verified and in use.
     Serving,
     /// Offline (clustered mode). The gateway keeps retrying.
     Unreachable {
@@ -380,114 +400,6 @@ pub struct ReviewedCatalog {
     /// The number of the catalog database, from 0. Required if the store has several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub database: Option<usize>,
-}
-
-// -- the audit ------------------------------------------------------------------------------------------------------------------
-
-/// A request to start an audit, which verifies every object and every copy of every chunk.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct NewAudit {
-    /// The read rate limit for all zones together. Defaults to 64 MiB per second.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1))]
-    pub bytes_per_second: Option<u64>,
-    /// The wait before findings are rechecked. Defaults to 60. A short wait can report writes in progress as problems.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(max = 3600))]
-    pub settle_seconds: Option<u64>,
-}
-
-/// The current step of an audit, or its outcome.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub enum AuditState {
-    /// Checking that the data of each object is recorded in the catalog.
-    Objects,
-    /// Reading every copy of every chunk.
-    Copies,
-    /// Checking that each copy in the zones is referenced.
-    Zones,
-    /// Waiting, then rechecking the findings.
-    SecondLook,
-    /// The audit is complete.
-    Done,
-    /// An administrator stopped the audit.
-    Stopped,
-    /// An error ended the audit.
-    Failed,
-}
-
-/// The running audit, or the most recent one since the gateway started.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Audit {
-    /// The current step, or the outcome.
-    pub state: AuditState,
-    /// Why the audit failed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// The elapsed time in seconds.
-    pub seconds: u64,
-    /// Whether the audit is complete and found all data intact in all three zones.
-    pub whole: bool,
-    /// The objects checked, including noncurrent versions.
-    pub objects: AuditedObjects,
-    /// The number of referenced chunks.
-    pub chunks: u64,
-    /// Referenced chunks with no intact copy in any reachable zone. Any value above 0 needs an administrator.
-    pub chunks_without_copy: u64,
-    /// The results for each zone.
-    pub zones: Vec<AuditedZone>,
-    /// Descriptions of the first problems found.
-    pub findings: Vec<String>,
-}
-
-/// The objects that an audit checked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct AuditedObjects {
-    /// The number of buckets.
-    pub buckets: u64,
-    /// The number of current and noncurrent versions.
-    pub versions: u64,
-    /// Their size in bytes.
-    pub bytes: u64,
-    /// Versions that refer to missing data.
-    pub broken: u64,
-}
-
-/// The results of an audit for one zone.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct AuditedZone {
-    /// The zone's name.
-    pub name: String,
-    /// Copies that were read and are intact.
-    pub good: u64,
-    /// Their stored size in bytes.
-    pub good_bytes: u64,
-    /// Chunks that have no copy in this zone.
-    pub absent: u64,
-    /// Copies that are corrupt, or missing from their recorded location.
-    pub damaged: u64,
-    /// Corrupt copies that repair replaced during the audit.
-    pub replaced: u64,
-    /// Copies that could not be read because the zone was unavailable.
-    pub unread: u64,
-    /// All copies in the zone's listing, including those pending deletion. Absent if the listing was incomplete.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub listed: Option<u64>,
-    /// Their stored size in bytes.
-    pub listed_bytes: u64,
-    /// Listed copies that are unreferenced while their writer's session is still open: writes in progress, or failed writes.
-    pub waiting: u64,
-    /// Their stored size in bytes.
-    pub waiting_bytes: u64,
-    /// Listed copies that are orphaned. The next full garbage collection removes them.
-    pub left_over: u64,
-    /// Their stored size in bytes.
-    pub left_over_bytes: u64,
 }
 
 // -- tenants, accounts ----------------------------------------------------------------------------------------------------------

@@ -21,6 +21,7 @@ use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 
 use self::endpoint::Endpoint;
+pub use self::render::catalog_time_notice;
 pub use self::render::next::step as zone_advice;
 pub use self::render::{bytes, count, minute, number, opens as key_permissions};
 pub use cairn_admin_api::encode;

@@ -5,8 +5,8 @@ pub mod next;
 use std::fmt::Write;
 
 use cairn_admin_api::{
-    Access, Account, Bucket, Chunks, CreatedKey, Grant, Key, KeyScope, Repair, Role, Scope, StoreStatus, Tenant, Versioning,
-    Zone, ZonePhase,
+    Access, Account, Bucket, Chunks, CreatedKey, Grant, Key, KeyScope, Rebuild, Repair, Role, Scope, StoreStatus, Tenant,
+    Versioning, Zone, ZonePhase,
 };
 
 /// The number of a key's grants that a table row shows.
@@ -117,14 +117,41 @@ pub fn store_status(status: &StoreStatus) -> String {
             zone.path
         );
     }
+    if let Some(notice) = catalog_time_notice(status) {
+        let _ = writeln!(text, "{notice}");
+    }
     text + &next::steps(status)
+}
+
+/// Explains a difference of more than five minutes between catalog time and the gateway's clock.
+pub fn catalog_time_notice(status: &StoreStatus) -> Option<String> {
+    let lag = status.catalog_time_lag_seconds.filter(|lag| lag.unsigned_abs() > 300)?;
+    let span = |seconds: u64| match seconds {
+        ..7200 => count((seconds + 30) / 60, "minute", "minutes"),
+        7200..259_200 => count((seconds + 1800) / 3600, "hour", "hours"),
+        _ => count((seconds + 43_200) / 86_400, "day", "days"),
+    };
+    let (difference, catching_up) = (span(lag.unsigned_abs()), span(lag.unsigned_abs().saturating_mul(24)));
+    Some(if lag > 0 {
+        format!(
+            "Catalog time is {difference} behind the clock: the store was stopped, or the clock is ahead. It catches up in \
+             {catching_up}. Until then, older locks, lifecycle rules and the trash end late."
+        )
+    } else {
+        format!("Catalog time is {difference} ahead of the clock. Check the clock: it is behind now, or it was ahead earlier.")
+    })
 }
 
 fn zone(zone: &Zone) -> Vec<String> {
     let (state, message) = match &zone.phase {
         ZonePhase::Voting | ZonePhase::Serving => {
             let (name, incarnation) = (zone.name.clone(), format!("incarnation {}", zone.incarnation));
-            let state = if zone.phase == ZonePhase::Voting { "voting" } else { "serving" }.to_owned();
+            let state = match zone.phase {
+                _ if zone.rebuild.is_some() => "rebuilding",
+                ZonePhase::Voting => "voting",
+                _ => "serving",
+            }
+            .to_owned();
             if let Some(chunks) = &zone.chunks {
                 return vec![name, state, incarnation, self::chunks(*chunks, zone), zone.path.clone()];
             }
@@ -150,7 +177,9 @@ fn zone(zone: &Zone) -> Vec<String> {
 
 fn chunks(chunks: Chunks, zone: &Zone) -> String {
     let free = chunks.free_bytes.map_or_else(String::new, |free| format!(", {} free", bytes(free)));
-    let held = format!("{}, {}{free}", count(chunks.count, "chunk", "chunks"), bytes(chunks.bytes));
+    let of_total = |rebuild: Rebuild| format!(" of {} copied ({}%)", bytes(rebuild.total_bytes), rebuild.percent);
+    let progress = zone.rebuild.map(of_total).unwrap_or_default();
+    let held = format!("{}, {}{progress}{free}", count(chunks.count, "chunk", "chunks"), bytes(chunks.bytes));
     match (zone.takes_writes, zone.takes_reads) {
         (true, true) => held,
         (false, _) if zone.is_full => format!("{held}, full: skipped for writes"),

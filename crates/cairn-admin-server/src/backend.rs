@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use cairn_catalog::Catalog;
@@ -15,9 +16,11 @@ use cairn_engines::embedded::ZoneSlot;
 use cairn_engines::master_key::ShareSupervisor;
 use cairn_store::Store;
 use cairn_types::ids::ZONE_COUNT;
+use cairn_types::records::ZoneSet;
 use cairn_types::{StoreId, ZoneIndex};
 use cairn_zone::Zone;
 use futures::future::BoxFuture;
+use tokio::sync::watch;
 
 use cairn_admin_api as api;
 
@@ -107,6 +110,10 @@ pub struct Backend {
     pub form: Mode,
     /// The shares of the master keys, in embedded mode.
     pub key_shares: Option<Arc<ShareSupervisor>>,
+    /// The zones whose lack of space makes the catalog reject writes, in embedded mode.
+    pub full_zones: Option<watch::Receiver<ZoneSet>>,
+    /// The last incarnation in which this gateway has seen each zone fully replicated.
+    pub rebuilt: [AtomicU64; ZONE_COUNT],
 }
 
 /// The deployment mode and its engines.
@@ -164,6 +171,11 @@ impl Backend {
             },
             Mode::Clusters { states, .. } => Cluster::phase(&*states[zone.get()]),
         }
+    }
+
+    /// Whether a zone is voting or serving.
+    pub fn is_online(&self, zone: ZoneIndex) -> bool {
+        matches!(self.phase(zone), api::ZonePhase::Voting | api::ZonePhase::Serving)
     }
 
     /// Whether reads use PostgreSQL's standbys (P6). It stays true during the short pauses after new WAL and after a promotion.

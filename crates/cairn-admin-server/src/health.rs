@@ -1,7 +1,7 @@
 //! The health checks, over plain HTTP. The admin API is never served on this address (K2).
 //!
-//! `/healthz` succeeds while the process responds. `/readyz` succeeds while the gateway accepts writes, or serves reads from
-//! PostgreSQL's standbys. Otherwise it gives the reason.
+//! `/healthz` succeeds while the process responds. `/readyz` succeeds while the gateway accepts writes, is only out of space, or
+//! serves reads from PostgreSQL's standbys. Otherwise it gives the reason.
 
 use std::sync::Arc;
 
@@ -41,7 +41,10 @@ fn respond(admin: &Admin, method: &Method, path: &str) -> HttpResponse {
     }
     match (path, admin.readiness()) {
         ("/healthz", _) => connections::text(StatusCode::OK, "alive\n"),
-        (_, Ok(())) => connections::text(StatusCode::OK, "ready\n"),
+        (_, Ok(())) => match admin.space_shortage() {
+            None => connections::text(StatusCode::OK, "ready\n"),
+            Some(reason) => connections::text(StatusCode::OK, format!("ready for reads and deletions only: {reason}\n")),
+        },
         (_, Err(reason)) if admin.serves_reads_without_a_primary() => {
             connections::text(StatusCode::OK, format!("ready for reads only: {reason}\n"))
         }

@@ -47,7 +47,7 @@ pub use self::endpoints::{Endpoints, PublicUrl};
 pub use self::error::{ApiError, ApiResult};
 pub use self::handlers::directory::TenantNames;
 pub use self::handlers::zones::status as zone_status;
-use self::handlers::{migration, zones};
+use self::handlers::{migration, space, zones};
 pub use self::probes::Probes;
 
 /// Handles to one open catalog database and the store on it.
@@ -161,7 +161,12 @@ impl Admin {
         self.open.get().ok_or_else(|| ApiError::unavailable(STARTING))
     }
 
-    /// Succeeds if the gateway accepts writes, and otherwise explains why not.
+    /// Explains why clients get 507, if they do. The gateway stays ready then, because clients must reach it to delete objects.
+    pub fn space_shortage(&self) -> Option<String> {
+        self.open.get()?.databases().find_map(|database| space::shortage(self, database, space::full_zones(database)))
+    }
+
+    /// Succeeds if the gateway accepts writes, apart from a lack of space, and otherwise explains why not.
     pub fn readiness(&self) -> Result<(), String> {
         if self.stopping.load(Ordering::Relaxed) {
             return Err("the gateway is shutting down".to_owned());

@@ -49,7 +49,10 @@ impl Health for Probes {
                 Probe::Live => true,
                 Probe::Ready => self.admin.readiness().is_ok() || self.admin.serves_reads_without_a_primary(),
                 Probe::Write => {
-                    self.admin.readiness().is_ok() && open.has_primaries() && open.databases().all(Database::is_ready)
+                    self.admin.readiness().is_ok()
+                        && open.has_primaries()
+                        && open.databases().all(Database::is_ready)
+                        && self.admin.space_shortage().is_none()
                 }
                 Probe::Read => {
                     (open.has_primaries() || open.below.reads_from_standbys()) && open.databases().all(has_read_quorum)

@@ -105,19 +105,19 @@ fn audit_routes(routes: Routes) -> Routes {
             operation("startAudit", "Start verifying every object and every chunk copy. Repair replaces corrupt copies.")
                 .fails(&[Exists]),
             "start an audit",
-            async |call: WithBody<NewAudit>| audit::start(&call.admin, call.admin.open()?, &call.body),
+            async |call: WithBody<NewAudit>| audit::start(&call.admin, call.admin.open()?, &call.body).await,
         )
         .get(
             "/v1/audit",
             operation("getAudit", "Get the running or most recent audit. Findings are provisional until it ends.")
                 .fails(&[NotFound]),
-            async |call: Call| audit::get(&call.admin, call.admin.open()?),
+            async |call: Call| audit::get(&call.admin, call.admin.open()?).await,
         )
         .delete(
             "/v1/audit",
             operation("stopAudit", "Stop the running audit, if there is one.").fails(&[NotFound]),
             "stop an audit",
-            async |call: Call| audit::stop(&call.admin, call.admin.open()?),
+            async |call: Call| audit::stop(&call.admin, call.admin.open()?).await,
         )
 }
 

@@ -4,6 +4,7 @@
 //! 2. Every copy of every chunk is read and verified ([`cairn_replica::audit`]).
 //! 3. Every copy that a zone lists is referenced by a record, or belongs to a write in progress.
 //! 4. Suspected problems are checked again after a delay, because clients keep writing meanwhile.
+//! 5. If chunks have no good copy, the versions are scanned again to name those that need them.
 //!
 //! One audit runs at a time, and it does not survive a restart. Its findings so far can be read at any time.
 
@@ -17,11 +18,11 @@ use cairn_catalog::{
     Catalog, CatalogError, CatalogFuture, CatalogResult, FoundContent, FoundExtents, GetVersion, ListEntry, ListPosition,
     ListRows, ListScope, ListVersions, ListedRow, ListedVersion, ManifestParts, ManifestPosition, VersionPosition,
 };
-use cairn_replica::audit::{Audit, AuditFindings};
+use cairn_replica::audit::{Audit, AuditFindings, Loss};
 use cairn_replica::catalog_port::{PortResult, SessionView};
 use cairn_types::codec::Record;
 use cairn_types::records::{BlobRecord, BucketRecord, Extent, ManifestId, ObjectEncryptionRecord, encrypted_length};
-use cairn_types::{BlobId, BucketId};
+use cairn_types::{BlobId, BucketId, BucketName, ChunkId, ObjectKey, TenantId, VersionId};
 use futures::stream::{self, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -40,7 +41,7 @@ pub enum AuditStep {
     Copies,
     /// Checking that every copy that the zones list is referenced.
     Zones,
-    /// Checking suspected problems again.
+    /// Checking suspected problems again, and naming the versions that they affect.
     SecondLook,
 }
 
@@ -66,6 +67,25 @@ pub struct ObjectFindings {
     pub bytes: u64,
     /// The number of versions whose records do not account for all their data.
     pub broken: u64,
+    /// The number of versions that cannot be read in full: the broken ones, and those that need a chunk without a good copy.
+    pub damaged: u64,
+}
+
+/// A version that cannot be read in full.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DamagedVersion {
+    /// The bucket's tenant.
+    pub tenant: TenantId,
+    /// The bucket's name. For a bucket in the trash, the name that it had before.
+    pub bucket: BucketName,
+    /// The bucket's ID in the trash, if it is there.
+    pub trash_id: Option<BucketName>,
+    /// The object key.
+    pub key: ObjectKey,
+    /// The version ID.
+    pub version_id: VersionId,
+    /// What is wrong.
+    pub problem: String,
 }
 
 /// The progress or result of an audit.
@@ -83,6 +103,10 @@ pub struct AuditReport {
     pub copies: AuditFindings,
     /// The first problems that were found.
     pub wrong: Vec<Problem>,
+    /// The first [`DAMAGED_LISTED_MAX`] damaged versions.
+    pub damaged: Vec<DamagedVersion>,
+    /// Whether `damaged` omits versions because of a limit.
+    pub is_truncated: bool,
 }
 
 impl AuditReport {
@@ -98,7 +122,12 @@ struct Progress {
     end: Option<(AuditEnd, Duration)>,
     objects: ObjectFindings,
     wrong: Vec<Problem>,
+    damaged: Vec<DamagedVersion>,
+    is_truncated: bool,
 }
+
+/// The chunks without a good copy. It is empty during the first scan of the versions.
+type LostChunks = BTreeMap<ChunkId, Loss>;
 
 /// One audit.
 pub(crate) struct AuditRun {
@@ -111,6 +140,8 @@ pub(crate) struct AuditRun {
 
 /// The maximum number of object problems in [`AuditReport::wrong`].
 const PROBLEMS_MAX: usize = 100;
+/// The maximum length of [`AuditReport::damaged`].
+pub const DAMAGED_LISTED_MAX: usize = 10_000;
 /// The page size for versions.
 const VERSIONS_PAGE: u32 = 500;
 /// The page size for parts.
@@ -121,7 +152,14 @@ const BUCKETS_PAGE: u32 = 1000;
 impl AuditRun {
     pub(crate) fn new(core: Arc<Core>, config: AuditConfig) -> Self {
         let audit = Audit::new(Arc::clone(&core.replicator), config.clone());
-        let progress = Progress { step: AuditStep::Objects, end: None, objects: ObjectFindings::default(), wrong: Vec::new() };
+        let progress = Progress {
+            step: AuditStep::Objects,
+            end: None,
+            objects: ObjectFindings::default(),
+            wrong: Vec::new(),
+            damaged: Vec::new(),
+            is_truncated: false,
+        };
         Self { core, config, audit, began: Instant::now(), progress: Mutex::new(progress) }
     }
 
@@ -135,7 +173,16 @@ impl AuditRun {
         let end = progress.end.clone();
         let took = end.as_ref().map_or_else(|| self.began.elapsed(), |(_, took)| *took);
         let wrong = progress.wrong.iter().chain(&copies.wrong).cloned().collect();
-        AuditReport { step: progress.step, end: end.map(|(end, _)| end), took, objects: progress.objects, copies, wrong }
+        AuditReport {
+            step: progress.step,
+            end: end.map(|(end, _)| end),
+            took,
+            objects: progress.objects,
+            copies,
+            wrong,
+            damaged: progress.damaged.clone(),
+            is_truncated: progress.is_truncated,
+        }
     }
 
     /// Records how the audit ended. Later calls are ignored.
@@ -156,13 +203,17 @@ impl AuditRun {
     }
 
     async fn run_phases(&self) -> Result<(), String> {
-        self.objects().await.map_err(|error| error.to_string())?;
+        self.objects(&LostChunks::new()).await.map_err(|error| error.to_string())?;
         self.progress.lock().step = AuditStep::Copies;
         self.audit.read_copies().await.map_err(|error| error.to_string())?;
         self.progress.lock().step = AuditStep::Zones;
         self.audit.list_zones().await.map_err(|error| error.to_string())?;
         self.progress.lock().step = AuditStep::SecondLook;
-        self.audit.recheck(|| self.sessions()).await.map_err(|error| error.to_string())
+        self.audit.recheck(|| self.sessions()).await.map_err(|error| error.to_string())?;
+        // A blob does not record the versions that reference it.
+        let (lost, without_copy) = (self.audit.take_lost_chunks(), self.audit.findings().without_copy);
+        self.progress.lock().is_truncated |= without_copy > lost.len() as u64;
+        if lost.is_empty() { Ok(()) } else { self.objects(&lost).await.map_err(|error| error.to_string()) }
     }
 
     async fn sessions(&self) -> PortResult<SessionView> {
@@ -185,15 +236,37 @@ impl AuditRun {
         }
     }
 
-    fn broken(&self, words: String) {
+    /// Records a version whose records do not account for its data. The second scan does not count it again.
+    fn broken(&self, bucket: &BucketRecord, listed: &ListedVersion, lost: &LostChunks, problem: String) {
+        if !lost.is_empty() {
+            return;
+        }
         let mut progress = self.progress.lock();
         progress.objects.broken += 1;
         if progress.wrong.len() < PROBLEMS_MAX {
-            progress.wrong.push(Problem { zone: None, words });
+            progress.wrong.push(Problem { zone: None, words: format!("object {}/{}: {problem}", bucket.name, listed.key) });
         }
+        drop(progress);
+        self.damaged(bucket, listed, problem);
     }
 
-    async fn objects(&self) -> CatalogResult<()> {
+    fn damaged(&self, bucket: &BucketRecord, listed: &ListedVersion, problem: String) {
+        let mut progress = self.progress.lock();
+        progress.objects.damaged += 1;
+        if progress.damaged.len() >= DAMAGED_LISTED_MAX {
+            progress.is_truncated = true;
+            return;
+        }
+        let (tenant, name, trash_id) = match &bucket.trashed {
+            Some(trashed) => (trashed.tenant, &trashed.name, Some(bucket.name.clone())),
+            None => (bucket.tenant, &bucket.name, None),
+        };
+        let (key, version_id) = (listed.key.clone(), listed.row.version_id());
+        progress.damaged.push(DamagedVersion { tenant, bucket: name.clone(), trash_id, key, version_id, problem });
+    }
+
+    /// Scans all versions. It checks and counts them if `lost` is empty, and otherwise finds those that need a lost chunk.
+    async fn objects(&self, lost: &LostChunks) -> CatalogResult<()> {
         let mut after: Option<Bytes> = None;
         loop {
             let page = self
@@ -206,8 +279,8 @@ impl AuditRun {
                 if id.database() != self.core.config.database {
                     continue;
                 }
-                self.progress.lock().objects.buckets += 1;
-                match self.versions(id, record.name.as_str()).await {
+                self.progress.lock().objects.buckets += u64::from(lost.is_empty());
+                match self.versions(id, &record, lost).await {
                     // The bucket was deleted meanwhile.
                     Err(CatalogError::NoSuchBucket) => {}
                     result => result?,
@@ -220,7 +293,7 @@ impl AuditRun {
         }
     }
 
-    async fn versions(&self, bucket: BucketId, name: &str) -> CatalogResult<()> {
+    async fn versions(&self, bucket: BucketId, record: &BucketRecord, lost: &LostChunks) -> CatalogResult<()> {
         let mut after: Option<VersionPosition> = None;
         loop {
             let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit: VERSIONS_PAGE };
@@ -232,7 +305,7 @@ impl AuditRun {
                 ListEntry::Prefix(_) => None,
             });
             let checks = stream::iter(listed);
-            checks.try_for_each_concurrent(self.config.at_once, |version| self.version(bucket, name, version)).await?;
+            checks.try_for_each_concurrent(self.config.at_once, |version| self.version(bucket, record, version, lost)).await?;
             after = page.entries.last().map(|entry| match entry {
                 ListEntry::Item(version) => VersionPosition::Version(version.key.clone(), version.row.version_id()),
                 ListEntry::Prefix(prefix) => VersionPosition::Name(ListPosition::Prefix(prefix.clone())),
@@ -245,7 +318,13 @@ impl AuditRun {
         }
     }
 
-    async fn version(&self, bucket: BucketId, name: &str, listed: &ListedVersion) -> CatalogResult<()> {
+    async fn version(
+        &self,
+        bucket: BucketId,
+        record: &BucketRecord,
+        listed: &ListedVersion,
+        lost: &LostChunks,
+    ) -> CatalogResult<()> {
         let ListedRow::Version(summary) = &listed.row else { return Ok(()) };
         let request =
             GetVersion { bucket, key: listed.key.clone(), version_id: Some(summary.id), part_number: None, with_content: true };
@@ -254,7 +333,7 @@ impl AuditRun {
             // The version was deleted or replaced meanwhile.
             Err(CatalogError::NoSuchKey | CatalogError::NoSuchVersion | CatalogError::IsDeleteMarker { .. }) => return Ok(()),
             Err(CatalogError::Corrupt(why)) => {
-                self.broken(format!("object {name}/{}: its record cannot be read: {why}", listed.key));
+                self.broken(record, listed, lost, format!("its record cannot be read: {why}"));
                 return Ok(());
             }
             Err(error) => return Err(error),
@@ -264,11 +343,15 @@ impl AuditRun {
         let is_ciphertext = !matches!(found.content, Some(FoundContent::Manifest(_)))
             && found.version.details.metadata.attributes.get::<ObjectEncryptionRecord>() != Ok(None);
         let expected = if is_ciphertext { encrypted_length(length) } else { length };
+        let mut loss = None;
         let stored_bytes = match found.content {
             None => Ok(0),
             Some(FoundContent::Inline(bytes)) => Ok(bytes.len() as u64),
-            Some(FoundContent::Extents(extents)) => stored_bytes(&extents, &extents.blobs),
-            Some(FoundContent::Manifest(manifest)) => match self.manifest(manifest).await {
+            Some(FoundContent::Extents(extents)) => {
+                loss = worst_loss(&extents, &extents.blobs, lost);
+                stored_bytes(&extents, &extents.blobs)
+            }
+            Some(FoundContent::Manifest(manifest)) => match self.manifest(manifest, lost, &mut loss).await {
                 Ok(stored_bytes) => stored_bytes,
                 // The manifest's last version was deleted meanwhile.
                 Err(CatalogError::NoSuchVersion) => return Ok(()),
@@ -276,23 +359,34 @@ impl AuditRun {
                 Err(error) => return Err(error),
             },
         };
-        {
+        if lost.is_empty() {
             let objects = &mut self.progress.lock().objects;
             objects.versions += 1;
             objects.bytes += length;
         }
         match stored_bytes {
-            Ok(stored_bytes) if stored_bytes == expected => {}
+            Ok(stored_bytes) if stored_bytes == expected => match loss {
+                None => {}
+                Some(Loss::Corrupt) => self.damaged(record, listed, "a chunk has no intact copy".to_owned()),
+                Some(Loss::Unreachable) => {
+                    self.damaged(record, listed, "a chunk has no intact copy in the zones that respond".to_owned());
+                }
+            },
             Ok(stored_bytes) => {
-                self.broken(format!("object {name}/{}: only {stored_bytes} of its {expected} bytes are stored", listed.key));
+                self.broken(record, listed, lost, format!("only {stored_bytes} of its {expected} bytes are stored"));
             }
-            Err(why) => self.broken(format!("object {name}/{}: {why}", listed.key)),
+            Err(why) => self.broken(record, listed, lost, why),
         }
         Ok(())
     }
 
-    /// The number of stored bytes in a manifest's parts, or the first problem.
-    async fn manifest(&self, manifest: ManifestId) -> CatalogResult<Result<u64, String>> {
+    /// The number of stored bytes in a manifest's parts, or the first problem. `loss` receives the parts' worst loss.
+    async fn manifest(
+        &self,
+        manifest: ManifestId,
+        lost: &LostChunks,
+        loss: &mut Option<Loss>,
+    ) -> CatalogResult<Result<u64, String>> {
         let (mut bytes, mut ordinal) = (0, 0);
         loop {
             let from = ManifestPosition::Ordinal(ordinal);
@@ -301,6 +395,7 @@ impl AuditRun {
                 .await?;
             for part in &page.parts {
                 ordinal = part.span.ordinal.saturating_add(1);
+                *loss = worst_loss(&part.content, &page.blobs, lost).max(*loss);
                 let expected = if part.salt.is_some() { encrypted_length(part.span.length) } else { part.span.length };
                 match stored_bytes(&part.content, &page.blobs) {
                     Ok(stored_bytes) if stored_bytes == expected => bytes += part.span.length,
@@ -348,6 +443,23 @@ fn stored_bytes(extents: &FoundExtents, blobs: &[(BlobId, BlobRecord)]) -> Resul
         bytes = bytes.saturating_add(extent.length());
     }
     Ok(bytes)
+}
+
+/// The worst loss among the chunks that these extents cover. A copied part may use only a range of its blob.
+fn worst_loss(extents: &FoundExtents, blobs: &[(BlobId, BlobRecord)], lost: &LostChunks) -> Option<Loss> {
+    let mut worst = None;
+    for extent in &extents.extents {
+        let Extent::Blob { id, offset, length } = *extent else { continue };
+        for (chunk, loss) in lost.range(ChunkId { blob: id, ordinal: 0 }..=ChunkId { blob: id, ordinal: u32::MAX }) {
+            let Some((_, blob)) = blobs.iter().find(|(other, _)| *other == id) else { break };
+            let mut lengths = blob.content.chunks.iter().map(|chunk| u64::from(chunk.data_length));
+            let start: u64 = lengths.by_ref().take(chunk.ordinal as usize).sum();
+            if start < offset.saturating_add(length) && offset < start + lengths.next().unwrap_or(0) {
+                worst = worst.max(Some(*loss));
+            }
+        }
+    }
+    worst
 }
 
 /// A store's running or most recent audit.

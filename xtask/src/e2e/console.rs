@@ -7,11 +7,11 @@ use anyhow::Context as _;
 use super::release::store::{Mode, Store};
 use super::{boto3, certificate};
 use crate::process::{self, Streams};
-use crate::provision::{AXE, CHROMIUM, PLAYWRIGHT, POSTGRESQL, SEAWEEDFS, Tool};
+use crate::provision::{AXE, CHROMIUM, FAKETIME, PLAYWRIGHT, POSTGRESQL, SEAWEEDFS, Tool};
 use crate::steps::{Context, Counts};
 
 /// The tools that the suite needs.
-pub const TOOLS: &[&Tool] = &[&CHROMIUM, &PLAYWRIGHT, &AXE, &POSTGRESQL, &SEAWEEDFS];
+pub const TOOLS: &[&Tool] = &[&CHROMIUM, &PLAYWRIGHT, &AXE, &FAKETIME, &POSTGRESQL, &SEAWEEDFS];
 
 /// Runs every test. A store's directory is kept only after a failure.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {

@@ -104,7 +104,7 @@ fn progress(audit: &Audit) -> String {
             format!("Reading copies: {} read, {} so far.", bytes(read), count(audit.chunks, "chunk", "chunks"))
         }
         AuditState::Zones => "Searching the zones for orphaned copies.".to_owned(),
-        _ => "Waiting for writes in progress to finish before rechecking the findings.".to_owned(),
+        _ => "Waiting for writes in progress to finish, then rechecking the findings.".to_owned(),
     }
 }
 
@@ -163,10 +163,39 @@ pub fn text(audit: &Audit) -> String {
     if !audit.findings.is_empty() {
         text.push('\n');
         for finding in &audit.findings {
-            let _ = writeln!(text, "{finding}");
+            let _ = writeln!(text, "{}", printable(finding));
         }
     }
-    text
+    text + &damaged_objects(audit)
+}
+
+/// Escapes the characters of an object key that would break a line or control the terminal.
+fn printable(text: &str) -> String {
+    let escape = |character: char| match character {
+        '"' | '\'' => character.to_string(),
+        _ => character.escape_debug().to_string(),
+    };
+    text.chars().map(escape).collect()
+}
+
+/// A row for each version that cannot be read, and the next step.
+fn damaged_objects(audit: &Audit) -> String {
+    if audit.damaged_objects.is_empty() {
+        let is_unused = audit.state == AuditState::Done && audit.chunks_without_copy > 0 && !audit.damaged_objects_truncated;
+        let text = "\nNo object was found that needs the lost chunks. They may belong to incomplete multipart uploads.\n";
+        return if is_unused { text.to_owned() } else { String::new() };
+    }
+    let mut rows = vec![row(["TENANT", "BUCKET", "KEY", "VERSION", "PROBLEM"])];
+    rows.extend(audit.damaged_objects.iter().map(|object| {
+        let trash = object.trash_id.as_ref().map(|id| format!(" ({id})")).unwrap_or_default();
+        row([&object.tenant, &(object.bucket.clone() + &trash), &printable(&object.key), &object.version_id, &object.problem])
+    }));
+    let damaged = count(audit.damaged_object_count, "object version", "object versions");
+    let mut text = format!("\n{damaged} cannot be read in full:\n{}", table(&rows));
+    if audit.damaged_objects_truncated {
+        text.push_str("The list is incomplete. Restore or delete these versions, then run the audit again.\n");
+    }
+    text + "If all zones are online, upload these objects again or restore a backup (docs/operations/runbooks.md).\n"
 }
 
 #[cfg(test)]

@@ -74,7 +74,10 @@ pub fn step(zone: &Zone, online: usize) -> Option<String> {
         ZonePhase::Voting | ZonePhase::Serving if !zone.takes_writes || !zone.takes_reads => {
             format!("is slow or failing. Cairn uses it again when it recovers. If this persists, check its {hardware}.")
         }
-        ZonePhase::Voting | ZonePhase::Serving => return None,
+        ZonePhase::Voting | ZonePhase::Serving => format!(
+            "is being rebuilt from the other zones: about {}% of its chunks are copied. No action is needed.",
+            zone.rebuild?.percent
+        ),
     })
 }
 

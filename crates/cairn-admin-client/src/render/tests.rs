@@ -14,12 +14,21 @@ pub fn voting(name: &str, count: u64, bytes: u64) -> Zone {
         takes_writes: true,
         takes_reads: true,
         is_full: false,
+        rebuild: None,
     }
 }
 
 pub fn status(zones: Vec<Zone>) -> StoreStatus {
     let repair = Repair { known: true, ..Repair::default() };
-    StoreStatus { store: "0".repeat(32), ready: true, reason: None, notices: Vec::new(), zones, repair }
+    StoreStatus {
+        store: "0".repeat(32),
+        ready: true,
+        reason: None,
+        notices: Vec::new(),
+        zones,
+        repair,
+        catalog_time_lag_seconds: Some(0),
+    }
 }
 
 #[test]
@@ -43,6 +52,16 @@ Do not take another zone offline until all three are healthy and repair has fini
 "
     );
     assert!(store_status(&status(vec![voting("geneva", 1, 2)])).ends_with("Repair: nothing to repair.\n"));
+}
+
+#[test]
+fn a_zone_whose_chunks_are_being_copied_is_not_shown_as_healthy() {
+    let rebuild = Some(Rebuild { copied_bytes: 1024, total_bytes: 4096, percent: 25 });
+    let gland = Zone { rebuild, ..voting("gland", 1, 1024) };
+    assert!(!gland.is_healthy());
+    let text = store_status(&status(vec![gland]));
+    assert!(text.starts_with("gland  rebuilding  incarnation 1  1 chunk, 1.0 KiB of 4.0 KiB copied (25%)"), "{text}");
+    assert!(text.contains("Zone gland is being rebuilt from the other zones: about 25%"), "{text}");
 }
 
 #[test]

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use cairn_store::audit::{AuditConfig, AuditEnd, AuditReport, AuditStep, Problem, ZoneFindings};
+use cairn_store::audit::{AuditConfig, AuditEnd, AuditReport, AuditStep, DAMAGED_LISTED_MAX, Problem, ZoneFindings};
 
+use super::directory::TenantNames;
 use crate::error::{ApiError, ApiResult};
 use crate::{Admin, Database};
 use cairn_admin_api::{self as api, AuditState, FailureCode, NewAudit};
@@ -11,8 +12,11 @@ use cairn_admin_api::{self as api, AuditState, FailureCode, NewAudit};
 /// The longest wait before findings are rechecked.
 const SETTLE_SECONDS_MAX: u64 = 3600;
 
+/// The deadline for the names of all tenants in a report.
+const NAMES_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// `POST /v1/audit`.
-pub fn start(admin: &Admin, open: &Database, request: &NewAudit) -> ApiResult<api::Audit> {
+pub async fn start(admin: &Admin, open: &Database, request: &NewAudit) -> ApiResult<api::Audit> {
     let mut config = AuditConfig::default();
     match request.bytes_per_second {
         Some(0) => return Err(ApiError::invalid("bytesPerSecond must be at least 1")),
@@ -33,16 +37,32 @@ pub fn start(admin: &Admin, open: &Database, request: &NewAudit) -> ApiResult<ap
     for database in open.databases() {
         database.store.start_audit(config.clone());
     }
-    get(admin, open)
+    get(admin, open).await
 }
 
 /// `GET /v1/audit`.
-pub fn get(admin: &Admin, open: &Database) -> ApiResult<api::Audit> {
+pub async fn get(admin: &Admin, open: &Database) -> ApiResult<api::Audit> {
     let none = || ApiError::new(FailureCode::NotFound, "no audit has run since the gateway started");
     let names: Vec<String> = admin.places.iter().map(|(name, _)| name.to_string()).collect();
-    let mut reports = open.databases().filter_map(|database| database.store.audit()).map(|report| shown(&report, &names));
-    let mut all = reports.next().ok_or_else(none)?;
-    reports.for_each(|additional| merge(&mut all, additional));
+    let reports: Vec<_> = open.databases().filter_map(|database| database.store.audit()).collect();
+    let mut summaries = reports.iter().map(|report| shown(report, &names));
+    let mut all = summaries.next().ok_or_else(none)?;
+    summaries.for_each(|additional| merge(&mut all, additional));
+    let (mut tenants, until) = (TenantNames::default(), tokio::time::Instant::now() + NAMES_TIMEOUT);
+    for damaged in reports.into_iter().flat_map(|report| report.damaged).take(DAMAGED_LISTED_MAX) {
+        // The report must stay readable while the catalog is unavailable.
+        let tenant = tokio::time::timeout_at(until, tenants.name(&open.store, damaged.tenant)).await;
+        all.damaged_objects.push(api::DamagedObject {
+            tenant: tenant.ok().and_then(Result::ok).unwrap_or_else(|| format!("#{}", damaged.tenant.0)),
+            bucket: damaged.bucket.to_string(),
+            trash_id: damaged.trash_id.map(|id| id.to_string()),
+            key: damaged.key.to_string(),
+            version_id: damaged.version_id.to_string(),
+            problem: damaged.problem,
+        });
+    }
+    all.damaged_objects.sort();
+    all.damaged_objects_truncated |= all.damaged_object_count > all.damaged_objects.len() as u64;
     Ok(all)
 }
 
@@ -60,6 +80,8 @@ fn merge(all: &mut api::Audit, additional: api::Audit) {
     all.objects.versions += additional.objects.versions;
     all.objects.bytes += additional.objects.bytes;
     all.objects.broken += additional.objects.broken;
+    all.damaged_object_count += additional.damaged_object_count;
+    all.damaged_objects_truncated |= additional.damaged_objects_truncated;
     all.chunks += additional.chunks;
     all.chunks_without_copy += additional.chunks_without_copy;
     all.findings.extend(additional.findings);
@@ -80,9 +102,9 @@ fn merge(all: &mut api::Audit, additional: api::Audit) {
 }
 
 /// `DELETE /v1/audit`.
-pub fn stop(admin: &Admin, open: &Database) -> ApiResult<api::Audit> {
+pub async fn stop(admin: &Admin, open: &Database) -> ApiResult<api::Audit> {
     open.databases().for_each(|database| database.store.stop_audit());
-    get(admin, open)
+    get(admin, open).await
 }
 
 fn shown(report: &AuditReport, names: &[String]) -> api::Audit {
@@ -132,5 +154,8 @@ fn shown(report: &AuditReport, names: &[String]) -> api::Audit {
         chunks_without_copy: report.copies.without_copy,
         zones: names.iter().zip(&report.copies.zones).map(zone).collect(),
         findings: report.wrong.iter().map(wrong).collect(),
+        damaged_object_count: objects.damaged,
+        damaged_objects: Vec::new(),
+        damaged_objects_truncated: report.is_truncated,
     }
 }

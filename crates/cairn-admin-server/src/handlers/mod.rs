@@ -14,6 +14,7 @@ pub mod migration;
 pub mod private;
 pub mod public_access;
 pub mod roles;
+pub mod space;
 pub mod trash;
 pub mod upgrade;
 pub mod zones;

@@ -1,12 +1,15 @@
 //! The status of the zones and of repair.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_catalog::ListIncomplete;
 use cairn_store::StoreStatus;
 use cairn_types::ZoneIndex;
+use cairn_types::records::ZoneSet;
 
+use super::space;
 use crate::error::ApiResult;
 use crate::{Admin, Database};
 use cairn_admin_api::{self as api, ZonePhase};
@@ -18,6 +21,8 @@ const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// Under-replicated blobs are counted up to this number.
 const INCOMPLETE_COUNTED_MAX: u32 = 1000;
+/// With less free space than this, a zone that has rejected a write is still full: the largest chunk may not fit.
+const FREE_BYTES_MIN: u64 = 16 << 20;
 
 /// `GET /v1/zones`, combined over all catalog databases.
 pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
@@ -28,7 +33,17 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
         let reason = (!additional.is_ready()).then(|| why_not_ready(admin, additional));
         merge(&mut status, number, status_of(admin, additional, reason).await);
     }
+    let total_bytes = largest_size(&status.zones);
+    for zone in status.zones.iter_mut().filter(|zone| zone.rebuild.is_some()) {
+        let copied_bytes = zone.chunks.map_or(0, |chunks| chunks.bytes);
+        let percent = copied_bytes.saturating_mul(100).checked_div(total_bytes).unwrap_or(0).min(99);
+        zone.rebuild = Some(api::Rebuild { copied_bytes, total_bytes, percent });
+    }
     Ok(status)
+}
+
+fn largest_size(zones: &[api::Zone]) -> u64 {
+    zones.iter().filter_map(|zone| Some(zone.chunks?.bytes)).max().unwrap_or(0)
 }
 
 /// Adds the status of an additional database to that of the first.
@@ -49,7 +64,10 @@ fn merge(all: &mut api::StoreStatus, number: usize, additional: api::StoreStatus
         zone.takes_writes &= other.takes_writes;
         zone.takes_reads &= other.takes_reads;
         zone.is_full |= other.is_full;
+        zone.rebuild = zone.rebuild.or(other.rebuild);
     }
+    let lags = all.catalog_time_lag_seconds.into_iter().chain(additional.catalog_time_lag_seconds);
+    all.catalog_time_lag_seconds = lags.max_by_key(|lag| lag.unsigned_abs());
     let (repair, other) = (&mut all.repair, additional.repair);
     repair.known &= other.known;
     repair.rebuilding |= other.rebuilding;
@@ -65,7 +83,7 @@ fn merge(all: &mut api::StoreStatus, number: usize, additional: api::StoreStatus
 
 async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> api::StoreStatus {
     let status = open.store.status();
-    let mut zones = Vec::new();
+    let (mut zones, mut full) = (Vec::new(), space::full_zones(open));
     for (index, (name, path)) in ZoneIndex::ALL.into_iter().zip(&admin.places) {
         let (chunks, chunks_reason) = match chunks(open, index).await {
             Ok(chunks) => (Some(chunks), None),
@@ -76,6 +94,10 @@ async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> ap
         let phase = open.below.phase(index);
         // The circuit breaker does not show this until a write has been attempted.
         let is_unwritable = matches!(phase, api::ZonePhase::Unproven { .. } | api::ZonePhase::Unreachable { .. });
+        let free_bytes = chunks.and_then(|chunks| chunks.free_bytes);
+        if free_bytes.is_some_and(|free| free == 0 || (health.is_full && free < FREE_BYTES_MIN)) {
+            full = full.with(index);
+        }
         zones.push(api::Zone {
             name: name.to_string(),
             path: path.clone(),
@@ -85,14 +107,30 @@ async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> ap
             chunks_reason,
             kept_aside: open.below.slots[index.get()].retired_directories(),
             notices: open.below.notices(index),
-            takes_writes: is_open && health.writes_pass && !is_unwritable,
+            takes_writes: is_open && health.writes_pass && !is_unwritable && !full.contains(index),
             takes_reads: is_open && health.reads_pass,
-            is_full: is_open && health.is_full,
+            is_full: is_open && (health.is_full || full.contains(index)),
+            rebuild: None,
         });
     }
-    let repair = repair(open, &status).await;
+    let (backlog, catalog_time_lag_seconds) = tokio::join!(backlog(open), catalog_time_lag(open));
+    let fullest = largest_size(&zones);
+    for (index, zone) in ZoneIndex::ALL.into_iter().zip(&mut zones) {
+        // A zone that is as large as the others lacks only stragglers.
+        let is_smaller = zone.chunks.is_none_or(|chunks| chunks.bytes < fullest - fullest / 100);
+        let lacks_data = |backlog: Backlog| backlog.scanning.contains(index) || (is_smaller && backlog.refilling.contains(index));
+        zone.rebuild = (open.below.is_online(index) && backlog.is_some_and(lacks_data)).then(api::Rebuild::default);
+    }
+    let repair = repair(&status, backlog);
+    let reason = reason.or_else(|| space::shortage(admin, open, full));
     let store = open.below.store().to_string();
-    api::StoreStatus { store, ready: reason.is_none(), reason, notices: Vec::new(), zones, repair }
+    api::StoreStatus { store, ready: reason.is_none(), reason, notices: Vec::new(), zones, repair, catalog_time_lag_seconds }
+}
+
+/// How many seconds catalog time is behind the wall clock (T1).
+async fn catalog_time_lag(open: &Database) -> Option<i64> {
+    let now = tokio::time::timeout(CATALOG_TIMEOUT, super::keys::now(open)).await.ok()?.ok()?;
+    Some(now.lag().as_secs().cast_signed() - now.lead().as_secs().cast_signed())
 }
 
 async fn chunks(open: &Database, zone: ZoneIndex) -> Result<api::Chunks, String> {
@@ -104,29 +142,49 @@ async fn chunks(open: &Database, zone: ZoneIndex) -> Result<api::Chunks, String>
     }
 }
 
+/// The work that repair has left.
+#[derive(Clone, Copy)]
+struct Backlog {
+    /// The zones whose lost copies are still being searched for.
+    scanning: ZoneSet,
+    /// The zones that have lost their data and that this gateway has not seen complete since.
+    refilling: ZoneSet,
+    incomplete_blobs: u64,
+}
+
 /// Queries the catalog for a rebuild in progress and for under-replicated blobs (B2).
 ///
 /// Repair's own count is only as fresh as its last scan. Before the first scan, or just after a zone has lost its data, it would
 /// report nothing to repair, and an administrator might take the next zone offline.
-async fn incomplete(open: &Database) -> Option<(bool, u64)> {
-    let zones = ZoneIndex::ALL.into_iter().collect();
+async fn backlog(open: &Database) -> Option<Backlog> {
+    let incomplete = |zones, limit| open.catalog.incomplete_blobs(ListIncomplete { zones, from: None, limit });
     let query = async {
         let view = open.catalog.zones().await.ok()?;
-        let rebuilding = view.zones.iter().any(|zone| zone.rebuild.is_some());
-        let request = ListIncomplete { zones, from: None, limit: INCOMPLETE_COUNTED_MAX };
-        let page = open.catalog.incomplete_blobs(request).await.ok()?;
-        Some((rebuilding, page.blobs.len() as u64))
+        let incomplete_blobs = incomplete(ZoneSet::ALL, INCOMPLETE_COUNTED_MAX).await.ok()?.blobs.len() as u64;
+        let (mut scanning, mut refilling) = (ZoneSet::EMPTY, ZoneSet::EMPTY);
+        for ((index, zone), rebuilt) in ZoneIndex::ALL.into_iter().zip(&view.zones).zip(&open.below.rebuilt) {
+            if zone.rebuild.is_some() {
+                scanning = scanning.with(index);
+            } else if zone.incarnation.0 > rebuilt.load(Ordering::Relaxed).max(1) {
+                // The scan ends long before the copying does.
+                if incomplete(ZoneSet::EMPTY.with(index), 1).await.ok()?.blobs.is_empty() {
+                    rebuilt.store(zone.incarnation.0, Ordering::Relaxed);
+                } else {
+                    refilling = refilling.with(index);
+                }
+            }
+        }
+        Some(Backlog { scanning, refilling, incomplete_blobs })
     };
     tokio::time::timeout(CATALOG_TIMEOUT, query).await.ok().flatten()
 }
 
-async fn repair(open: &Database, status: &StoreStatus) -> api::Repair {
+fn repair(status: &StoreStatus, backlog: Option<Backlog>) -> api::Repair {
     let progress = &status.repair;
-    let incomplete = incomplete(open).await;
     api::Repair {
-        known: incomplete.is_some(),
-        rebuilding: incomplete.is_some_and(|(rebuilding, _)| rebuilding),
-        incomplete_blobs: incomplete.map_or(0, |(_, blobs)| blobs),
+        known: backlog.is_some(),
+        rebuilding: backlog.is_some_and(|backlog| !backlog.scanning.is_empty()),
+        incomplete_blobs: backlog.map_or(0, |backlog| backlog.incomplete_blobs),
         copies_made: progress.copies_made,
         copied_bytes: progress.bytes_copied,
         copies_failed: progress.copies_failed,
@@ -140,10 +198,9 @@ async fn repair(open: &Database, status: &StoreStatus) -> api::Repair {
 /// Explains why the store does not accept writes. `/readyz` serves this without authentication, so it must not contain paths.
 pub fn why_not_ready(admin: &Admin, open: &Database) -> String {
     let status = open.store.status();
-    let is_online = |index| matches!(open.below.phase(index), ZonePhase::Voting | ZonePhase::Serving);
     let takes = |index: &ZoneIndex| {
         let health = &status.zones[index.get()];
-        health.incarnation.is_some() && health.writes_pass && is_online(*index)
+        health.incarnation.is_some() && health.writes_pass && open.below.is_online(*index)
     };
     let taking = ZoneIndex::ALL.iter().filter(|index| takes(index)).count();
     if taking >= 2 {

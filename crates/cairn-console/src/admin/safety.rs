@@ -38,13 +38,13 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome {
     let (status, catalog) = (status?, catalog.ok().and_then(Result::ok));
     let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).collect();
     let online = status.zones.iter().filter(|zone| is_online(zone)).count();
-    let describe =
-        |zone| json!({ "status": zone, "healthy": is_healthy(zone), "advice": cairn_admin_client::zone_advice(zone, online) });
+    let describe = |zone: &Zone| json!({ "status": zone, "healthy": zone.is_healthy(), "advice": cairn_admin_client::zone_advice(zone, online) });
     // Repair cannot finish while a zone is offline.
     let backlog = backlog(&status).filter(|_| online == status.zones.len());
     let values = json!({
         "verdict": verdict(&status, &databases), "zones": status.zones.iter().map(describe).collect::<Vec<_>>(),
         "store": status, "databases": databases, "clustered": administrator.visit.database()?.catalog.is_shared(),
+        "time_notice": cairn_admin_client::catalog_time_notice(&status),
         "weak_points": weak_points, "repairing": status.repair.is_at_work(), "counted_max": COUNTED_MAX,
         "progress": console.repair.observe(backlog, console.now()), "traffic": console.traffic.plots(),
     });
@@ -55,8 +55,9 @@ fn is_online(zone: &Zone) -> bool {
     matches!(zone.phase, ZonePhase::Voting | ZonePhase::Serving)
 }
 
-fn is_healthy(zone: &Zone) -> bool {
-    is_online(zone) && zone.chunks.is_some() && zone.takes_reads && zone.takes_writes && zone.notices.is_empty()
+/// Whether the zone is healthy, or needs only repair to become so.
+fn is_in_service(zone: &Zone) -> bool {
+    Zone { rebuild: None, ..zone.clone() }.is_healthy()
 }
 
 fn verdict(status: &StoreStatus, databases: &[&CatalogStatus]) -> Verdict {
@@ -68,7 +69,7 @@ fn verdict(status: &StoreStatus, databases: &[&CatalogStatus]) -> Verdict {
         Verdict::Unknown
     } else if databases.iter().any(|database| database.may_lack) {
         Verdict::Review
-    } else if !status.zones.iter().all(is_healthy) {
+    } else if !status.zones.iter().all(is_in_service) {
         Verdict::Degraded
     } else if status.repair.is_at_work() {
         Verdict::Repairing

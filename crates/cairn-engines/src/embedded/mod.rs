@@ -17,12 +17,14 @@ use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, R
 use cairn_disk::Environment;
 use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
+use cairn_types::records::ZoneSet;
 use cairn_zone::Zone;
 use tokio::sync::{oneshot, watch};
 
 use crate::ServeError;
 use crate::master_key::ShareSupervisor;
 pub use slot::ZoneSlot;
+pub use space::DELETION_RESERVE_BYTES;
 
 /// The settings of all engines.
 #[derive(Clone)]
@@ -64,7 +66,7 @@ impl Default for EngineSettings {
             reads: ReadSettings::default(),
             segments: cairn_zone::embedded::Settings::default(),
             supervision: Supervision { check_interval: Duration::from_millis(200), retry_after: Duration::from_secs(1) },
-            free_bytes_min: space::DELETION_RESERVE_BYTES,
+            free_bytes_min: DELETION_RESERVE_BYTES,
         }
     }
 }
@@ -79,6 +81,8 @@ pub struct Engines {
     pub slots: [Arc<ZoneSlot>; ZONE_COUNT],
     /// The shares of the master keys. [`crate::master_key::load_or_make`] starts their supervision.
     pub key_shares: Arc<ShareSupervisor>,
+    /// The zones whose lack of space makes the catalog reject everything but deletions. Empty while it accepts writes.
+    pub full_zones: watch::Receiver<ZoneSet>,
     stop: watch::Sender<bool>,
     supervisors: Vec<tokio::task::JoinHandle<()>>,
 }
@@ -111,12 +115,14 @@ impl Engines {
         };
         let slots = ZoneIndex::ALL.map(|_| Arc::new(ZoneSlot::new("embedded", segments.chunk_bytes_max)));
         let stop = watch::Sender::new(false);
+        let (full_sender, full_zones) = watch::channel(ZoneSet::EMPTY);
         let watching = space::watch(
             environment.clone(),
             places.clone(),
             log.zones().clone(),
             free_bytes_min,
             catalog.has_free_space().clone(),
+            full_sender,
             stop.subscribe(),
         );
         let watching = tokio::spawn(watching);
@@ -151,7 +157,7 @@ impl Engines {
             };
             tokio::spawn(retired.run(stop.subscribe()))
         }));
-        Ok(Self { log, catalog, slots, key_shares, stop, supervisors })
+        Ok(Self { log, catalog, slots, key_shares, full_zones, stop, supervisors })
     }
 
     /// The zones, as the replication layer takes them.

@@ -11,7 +11,9 @@ pub use cairn_catalog::embedded::keyvalue::lsm_tree::DELETION_RESERVE_BYTES;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_catalog::embedded::log::supervisor::{ZonePhase, ZoneStatus};
 use cairn_disk::Environment;
+use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
+use cairn_types::records::ZoneSet;
 use tokio::sync::watch;
 
 use super::blocking;
@@ -26,28 +28,36 @@ fn has_free_space(free_bytes: &[u64], free_bytes_min: u64) -> bool {
     short == 0 || free_bytes.len() - short >= 2
 }
 
-/// Keeps `accepts_writes` up to date until `stop` is true.
+/// Keeps `accepts_writes` and `full_zones` up to date until `stop` is true.
 pub async fn watch(
     environment: Environment,
     places: [ZoneLocation; ZONE_COUNT],
     zones: [watch::Receiver<ZoneStatus>; ZONE_COUNT],
     free_bytes_min: u64,
     accepts_writes: Arc<AtomicBool>,
+    full_zones: watch::Sender<ZoneSet>,
     mut stop: watch::Receiver<bool>,
 ) {
     loop {
         let mut free_bytes = Vec::with_capacity(ZONE_COUNT);
-        for (place, zone) in places.iter().zip(&zones) {
+        let mut short = Vec::new();
+        for (index, (place, zone)) in ZoneIndex::ALL.into_iter().zip(places.iter().zip(&zones)) {
             if zone.borrow().phase != ZonePhase::Voting {
                 continue;
             }
             let (disk, path) = (environment.disk.clone(), place.path.clone());
             tokio::select! {
                 _ = stop.wait_for(|stop| *stop) => return,
-                free = blocking(&environment, async move { disk.free_bytes(&path).await }) => free_bytes.extend(free),
+                free = blocking(&environment, async move { disk.free_bytes(&path).await }) => {
+                    if free.as_ref().is_ok_and(|free| *free < free_bytes_min) {
+                        short.push(index);
+                    }
+                    free_bytes.extend(free);
+                }
             }
         }
         let has = has_free_space(&free_bytes, free_bytes_min);
+        full_zones.send_replace(if has { ZoneSet::EMPTY } else { short.into_iter().collect() });
         match (accepts_writes.swap(has, Ordering::Relaxed), has) {
             (true, false) => {
                 tracing::error!(

@@ -119,6 +119,15 @@ pub struct Problem {
     pub words: String,
 }
 
+/// Why a chunk has no good copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Loss {
+    /// A zone that may have a good copy did not respond.
+    Unreachable,
+    /// Every copy is corrupt or missing.
+    Corrupt,
+}
+
 /// The maximum length of [`AuditFindings::wrong`].
 const WRONG_MAX: usize = 100;
 
@@ -161,6 +170,7 @@ pub struct Audit {
     /// Chunks that failed the first check in some zone, with its results.
     anomalies: Mutex<BTreeMap<ChunkId, PerZone<CopyState>>>,
     unreferenced: Mutex<Vec<Unreferenced>>,
+    lost: Mutex<BTreeMap<ChunkId, Loss>>,
 }
 
 impl Audit {
@@ -175,6 +185,7 @@ impl Audit {
             findings: Mutex::default(),
             anomalies: Mutex::default(),
             unreferenced: Mutex::default(),
+            lost: Mutex::default(),
         }
     }
 
@@ -182,6 +193,12 @@ impl Audit {
     #[must_use]
     pub fn findings(&self) -> AuditFindings {
         self.findings.lock().clone()
+    }
+
+    /// Takes the chunks that have no good copy, at most [`AuditConfig::anomalies_max`].
+    #[must_use]
+    pub fn take_lost_chunks(&self) -> BTreeMap<ChunkId, Loss> {
+        std::mem::take(&mut self.lost.lock())
     }
 
     /// Whether any anomaly awaits the recheck.
@@ -300,6 +317,11 @@ impl Audit {
         }
         if checks.iter().all(|(check, _)| *check != CopyState::Good) {
             findings.without_copy += 1;
+            let mut lost = self.lost.lock();
+            if lost.len() < self.config.anomalies_max {
+                let is_unreachable = checks.iter().any(|(check, _)| *check == CopyState::Unread);
+                lost.insert(id, if is_unreachable { Loss::Unreachable } else { Loss::Corrupt });
+            }
             findings.report(None, format!("chunk {} has NO GOOD COPY in any reachable zone", chunk_name(id)));
         }
     }

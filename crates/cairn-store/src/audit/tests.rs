@@ -43,3 +43,14 @@ fn bytes_in_the_catalog_are_counted_too() {
     assert_eq!(stored_bytes(&inline(b"abc"), &[(ID, blob(10))]), Ok(13));
     assert_eq!(stored_bytes(&inline(b"ab"), &[(ID, blob(10))]), Err("the catalog has 2 of 3 inline bytes".to_owned()));
 }
+
+#[test]
+fn a_lost_chunk_affects_only_the_extents_that_cover_it() {
+    let mut three_chunks = blob(10);
+    three_chunks.content.chunks = vec![three_chunks.content.chunks[0].clone(); 3];
+    let blobs = [(ID, three_chunks)];
+    let lost = LostChunks::from([(ChunkId { blob: ID, ordinal: 1 }, Loss::Corrupt)]);
+    for (offset, length, is_affected) in [(0, 10, false), (0, 11, true), (19, 1, true), (20, 10, false), (0, 30, true)] {
+        assert_eq!(worst_loss(&run(offset, length), &blobs, &lost).is_some(), is_affected, "{length} from {offset}");
+    }
+}

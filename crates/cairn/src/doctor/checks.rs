@@ -383,7 +383,7 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
         Some(reason) => Finding::problem(
             "service",
             format!("The gateway refuses writes: {reason}."),
-            "Clients get 503 responses and must retry.",
+            "Uploads fail.",
             "Run `cairn admin zone status`, which shows the next step for each zone.",
         ),
     }];
@@ -391,7 +391,8 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
         let is_healthy = matches!(zone.phase, ZonePhase::Voting | ZonePhase::Serving)
             && zone.chunks.is_some()
             && zone.takes_writes
-            && zone.takes_reads;
+            && zone.takes_reads
+            && zone.rebuild.is_none();
         findings.push(if is_healthy {
             Finding::good("zoneState", format!("Zone {} is online and accepts reads and writes.", zone.name))
         } else {

@@ -43,7 +43,7 @@ pub async fn collect(
 ) -> String {
     let mut text = Exposition::new();
     text.family(&INFO).sample(&[env!("CARGO_PKG_VERSION")], 1);
-    text.single(&READY, u8::from(admin.readiness().is_ok()));
+    text.single(&READY, u8::from(admin.readiness().is_ok() && admin.space_shortage().is_none()));
     if let Some(service) = service {
         requests(&mut text, service);
     }
@@ -58,6 +58,9 @@ pub async fn collect(
             zones(&mut text, open, &status, &stores);
             catalog(&mut text, open);
             review(&mut text, open).await;
+            if let Some(lag) = status.catalog_time_lag_seconds {
+                text.single(&CATALOG_TIME_LAG, lag);
+            }
             store(&mut text, &stores, &status.repair);
         }
     }
@@ -223,6 +226,7 @@ fn zones(text: &mut Exposition, open: &Database, status: &api::StoreStatus, stor
     each(&ZONE_INCARNATION, &|zone| Some(zone.incarnation));
     each(&ZONE_TAKES_WRITES, &|zone| Some(zone.takes_writes.into()));
     each(&ZONE_TAKES_READS, &|zone| Some(zone.takes_reads.into()));
+    each(&ZONE_REBUILDING, &|zone| Some((zone.rebuild.is_some() || matches!(zone.phase, ZonePhase::Rebuilding { .. })).into()));
     each(&ZONE_CHUNKS, &|zone| zone.chunks.map(|chunks| chunks.count));
     each(&ZONE_STORED, &|zone| zone.chunks.map(|chunks| chunks.bytes));
     each(&ZONE_FREE, &|zone| zone.chunks.and_then(|chunks| chunks.free_bytes));

@@ -63,6 +63,8 @@ families! {
         "The zone's incarnation number; it increases when the zone has lost its data.";
     ZONE_TAKES_WRITES = "cairn_zone_takes_writes" Gauge ["zone"] "1 if the gateway sends writes to the zone normally.";
     ZONE_TAKES_READS = "cairn_zone_takes_reads" Gauge ["zone"] "1 if the gateway sends reads to the zone normally.";
+    ZONE_REBUILDING = "cairn_zone_rebuilding" Gauge ["zone"]
+        "1 while the zone's catalog or chunks are being rebuilt from the other zones.";
     ZONE_CHUNKS = "cairn_zone_chunks" Gauge ["zone"] "Live chunks in the zone; absent while its chunk store is offline.";
     ZONE_STORED = "cairn_zone_stored_bytes" Gauge ["zone"] "Stored bytes of the zone's live chunks.";
     ZONE_FREE = "cairn_zone_free_bytes" Gauge ["zone"] "Free space in the zone.";
@@ -91,6 +93,8 @@ families! {
         "1 if standby reads and early failover would not work if a PostgreSQL primary were lost now. Always 0 in embedded mode.";
     CATALOG_NEEDS_REVIEW = "cairn_catalog_needs_review" Gauge []
         "1 while garbage collection is paused because the catalog may have lost writes or differs from a zone. Absent if unknown.";
+    CATALOG_TIME_LAG = "cairn_catalog_time_lag_seconds" Gauge []
+        "How far catalog time is behind the gateway's clock, for example after downtime; negative if it is ahead.";
 
     REPAIR_KNOWN = "cairn_repair_known" Gauge []
         "1 if the repair backlog could be read from the catalog; otherwise the rebuilding and incomplete_blobs metrics are absent.";

@@ -9,6 +9,8 @@ use serde_json::{Value, json};
 use crate::operations::Scene;
 use crate::service::{Service, status};
 
+const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
+
 /// The number of objects. Each has one chunk.
 const OBJECTS: u64 = 3;
 
@@ -109,7 +111,7 @@ async fn corruption_is_repaired_and_one_audit_runs_at_a_time() {
 async fn a_lost_chunk_is_reported_and_fails_the_command() {
     let service = filled().await;
     // With all three copies corrupt, repair has no source.
-    for zone in ["geneva", "gland", "lucerne"] {
+    for zone in ZONES {
         corrupt(&service.data.join(zone), 1);
     }
     let found = audit(&service, 1);
@@ -128,4 +130,88 @@ async fn a_lost_chunk_is_reported_and_fails_the_command() {
         outcome.output
     );
     assert!(outcome.output.contains("NO GOOD COPY") && outcome.error.contains("The audit found problems"), "{outcome:?}");
+}
+
+/// Returns the tenant, bucket, key and version of each object that a report names.
+fn named(report: &Value) -> Vec<String> {
+    let fields = |object: &Value| ["tenant", "bucket", "key", "versionId"].map(|name| object[name].as_str().unwrap()).join(" ");
+    report["damagedObjects"].as_array().unwrap().iter().map(fields).collect()
+}
+
+#[tokio::test]
+async fn every_version_that_needs_a_lost_chunk_is_named() {
+    let service = filled().await;
+    service.text("tenant create acme");
+    let client = service.key("--tenant acme --whole-tenant");
+    let send = async |request: S3Request| {
+        let response = client.send(&request).await.unwrap();
+        assert_eq!(response.status, 200, "{}", response.text());
+        response
+    };
+    let element = |text: String, name: &str| text.split(&format!("{name}>")).nth(1).unwrap().trim_end_matches("</").to_owned();
+    send(S3Request::new("PUT", path("videos", ""))).await;
+    let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    send(S3Request::new("PUT", path("videos", "")).query("versioning", "").body(enabled)).await;
+    let key = path("videos", "two\nlines");
+    let upload = element(send(S3Request::new("POST", &key).query("uploads", "")).await.text(), "UploadId");
+    let part = send(S3Request::new("PUT", &key).query("uploadId", &upload).query("partNumber", "1").body(body(7))).await;
+    let etag = part.header("etag").unwrap();
+    let parts =
+        format!("<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>");
+    let completed = send(S3Request::new("POST", &key).query("uploadId", &upload).body(parts)).await;
+    let version = completed.header("x-amz-version-id").unwrap();
+    send(S3Request::new("PUT", &key).body(body(8))).await;
+    service.text("zone wait");
+    for zone in ZONES {
+        corrupt(&service.data.join(zone), 0);
+        corrupt(&service.data.join(zone), 7);
+    }
+
+    let found = audit(&service, 1);
+    let noncurrent = format!("acme videos two\nlines {version}");
+    assert_eq!(named(&found), [&noncurrent, "default films 0 null", "default films copy null"], "{found:#}");
+    assert_eq!((&found["damagedObjectCount"], &found["damagedObjectsTruncated"]), (&json!(3), &json!(false)));
+    assert_eq!(found["objects"]["versions"], OBJECTS + 1 + 3 + 2, "the second scan counts nothing");
+    let text = service.run("audit --show").output;
+    assert!(text.contains("3 object versions cannot be read in full"), "{text}");
+    assert!(text.contains(&format!("acme     videos  two\\nlines  {version}  a chunk has no intact copy\n")), "{text}");
+}
+
+/// Flips bits of the first chunk in a zone, after its first frame. A second call restores them.
+pub fn flip_bits(zone: &Path) {
+    for entry in std::fs::read_dir(zone.join("segments")).unwrap() {
+        let segment = std::fs::File::options().read(true).write(true).open(entry.unwrap().path()).unwrap();
+        for at in (100_000..150_000).step_by(4096) {
+            let mut byte = [0];
+            if segment.read_exact_at(&mut byte, at).is_ok() {
+                segment.write_all_at(&[byte[0] ^ 1], at).unwrap();
+            }
+        }
+    }
+}
+
+/// B1: the status is sent only after the first data is verified.
+#[tokio::test]
+async fn data_without_a_valid_copy_gets_an_error_status() {
+    for is_encrypted in [false, true] {
+        let service = Service::start_with(&["--encrypt-new-store", &is_encrypted.to_string()], &[]);
+        assert_eq!(status(&service.root, &S3Request::new("PUT", path("films", ""))).await, 200);
+        assert_eq!(status(&service.root, &S3Request::new("PUT", path("films", "lost")).body(body(1))).await, 200);
+        service.text("zone wait");
+        for zone in ZONES {
+            flip_bits(&service.data.join(zone));
+        }
+        let get = S3Request::new("GET", path("films", "lost"));
+        for request in [
+            get.clone(),
+            get.clone().header("range", "bytes=100000-110000"),
+            get.clone().query("partNumber", "1"),
+            S3Request::new("PUT", path("films", "copy")).header("x-amz-copy-source", "/films/lost"),
+        ] {
+            let response = service.root.send(&request).await.unwrap();
+            assert_eq!(response.status, 500, "{request:?}");
+            assert!(response.text().contains("<Code>InternalError</Code>"), "{}", response.text());
+        }
+        assert_eq!(status(&service.root, &get.header("range", "bytes=0-999")).await, 206, "the first frame is intact");
+    }
 }

@@ -19,6 +19,7 @@ mod service;
 mod shutdown;
 mod upgrade;
 mod usage;
+mod zone_status;
 
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -393,7 +394,11 @@ async fn zone_status_and_health_checks_explain_failures() {
         let status = service.json("zone status");
         let zones = status["zones"].as_array().unwrap();
         assert!(zones.iter().all(|zone| zone["name"] == "gland" || zone["incarnation"] == 1), "{status}");
-        (zones[1]["incarnation"] == 2 && zones[1]["phase"] == "voting" && zones[1]["chunks"]["count"] == 1).then_some(status)
+        (zones[1]["incarnation"] == 2
+            && zones[1]["phase"] == "voting"
+            && zones[1]["chunks"]["count"] == 1
+            && zones[1]["rebuild"].is_null())
+        .then_some(status)
     });
     assert_eq!(rebuilt.await["ready"], true);
     assert!(

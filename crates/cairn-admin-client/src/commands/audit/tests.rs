@@ -17,6 +17,9 @@ fn audit() -> Audit {
         chunks_without_copy: 0,
         zones: ["geneva", "gland", "lucerne"].map(zone).into(),
         findings: Vec::new(),
+        damaged_object_count: 0,
+        damaged_objects: Vec::new(),
+        damaged_objects_truncated: false,
     }
 }
 

@@ -58,6 +58,7 @@ fn remaining(status: &StoreStatus) -> (String, Option<u64>) {
             ZonePhase::Rebuilding { rows, .. } => {
                 (format!("Rebuilding the catalog of {name}: {} so far.", count(*rows, "row", "rows")), None)
             }
+            _ if zone.rebuild.is_some() => (format!("Rebuilding the chunks of {name}."), zone.rebuild.map(|done| done.percent)),
             _ => (format!("Waiting for zone {name}; see `cairn admin zone status`."), None),
         };
     }

@@ -1,0 +1,138 @@
+//! The audit, which verifies all stored data.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A request to start an audit, which verifies every object and every copy of every chunk.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NewAudit {
+    /// The read rate limit for all zones together. Defaults to 64 MiB per second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub bytes_per_second: Option<u64>,
+    /// The wait before findings are rechecked. Defaults to 60. A short wait can report writes in progress as problems.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = 3600))]
+    pub settle_seconds: Option<u64>,
+}
+
+/// The current step of an audit, or its outcome.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum AuditState {
+    /// Checking that the data of each object is recorded in the catalog.
+    Objects,
+    /// Reading every copy of every chunk.
+    Copies,
+    /// Checking that each copy in the zones is referenced.
+    Zones,
+    /// Waiting, then rechecking the findings and naming the damaged objects.
+    SecondLook,
+    /// The audit is complete.
+    Done,
+    /// An administrator stopped the audit.
+    Stopped,
+    /// An error ended the audit.
+    Failed,
+}
+
+/// The running audit, or the most recent one since the gateway started.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Audit {
+    /// The current step, or the outcome.
+    pub state: AuditState,
+    /// Why the audit failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The elapsed time in seconds.
+    pub seconds: u64,
+    /// Whether the audit is complete and found all data intact in all three zones.
+    pub whole: bool,
+    /// The objects checked, including noncurrent versions.
+    pub objects: AuditedObjects,
+    /// The number of referenced chunks.
+    pub chunks: u64,
+    /// Referenced chunks with no intact copy in any reachable zone. Any value above 0 needs an administrator.
+    pub chunks_without_copy: u64,
+    /// The results for each zone.
+    pub zones: Vec<AuditedZone>,
+    /// Descriptions of the first problems found.
+    pub findings: Vec<String>,
+    /// The number of versions that cannot be read in full.
+    #[serde(default)]
+    pub damaged_object_count: u64,
+    /// Those versions, at most 10,000, sorted by tenant, bucket and key.
+    #[serde(default)]
+    pub damaged_objects: Vec<DamagedObject>,
+    /// Whether more versions may be damaged than are listed.
+    #[serde(default)]
+    pub damaged_objects_truncated: bool,
+}
+
+/// An object version that cannot be read in full.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DamagedObject {
+    /// The tenant's name.
+    pub tenant: String,
+    /// The bucket's name.
+    pub bucket: String,
+    /// The bucket's ID in the trash, if it is there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trash_id: Option<String>,
+    /// The object key.
+    pub key: String,
+    /// The version ID, which is `null` for an object that was written without versioning.
+    pub version_id: String,
+    /// What is wrong.
+    pub problem: String,
+}
+
+/// The objects that an audit checked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuditedObjects {
+    /// The number of buckets.
+    pub buckets: u64,
+    /// The number of current and noncurrent versions.
+    pub versions: u64,
+    /// Their size in bytes.
+    pub bytes: u64,
+    /// Versions that refer to missing data.
+    pub broken: u64,
+}
+
+/// The results of an audit for one zone.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuditedZone {
+    /// The zone's name.
+    pub name: String,
+    /// Copies that were read and are intact.
+    pub good: u64,
+    /// Their stored size in bytes.
+    pub good_bytes: u64,
+    /// Chunks that have no copy in this zone.
+    pub absent: u64,
+    /// Copies that are corrupt, or missing from their recorded location.
+    pub damaged: u64,
+    /// Corrupt copies that repair replaced during the audit.
+    pub replaced: u64,
+    /// Copies that could not be read because the zone was unavailable.
+    pub unread: u64,
+    /// All copies in the zone's listing, including those pending deletion. Absent if the listing was incomplete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listed: Option<u64>,
+    /// Their stored size in bytes.
+    pub listed_bytes: u64,
+    /// Listed copies that are unreferenced while their writer's session is still open: writes in progress, or failed writes.
+    pub waiting: u64,
+    /// Their stored size in bytes.
+    pub waiting_bytes: u64,
+    /// Listed copies that are orphaned. The next full garbage collection removes them.
+    pub left_over: u64,
+    /// Their stored size in bytes.
+    pub left_over_bytes: u64,
+}
