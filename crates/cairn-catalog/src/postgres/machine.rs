@@ -492,6 +492,7 @@ impl Inner {
         let session = super::sessions::of(command)
             .and_then(|session| Some((tables::session_key(session).to_vec(), self.sessions.lock().lane(session)?)));
         let (now, steady) = begin(connection, locks, number, session, prefetched, &mut cache).await?;
+        let now = self.pool.limit_wall_time(now);
         let mut command = command.clone();
         if let Command::CloseSilentSessions(CloseSilentSessions { silent_for }) = &mut command
             && steady < *silent_for

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_disk::Clock;
+use cairn_types::{Now, WallTime};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -24,6 +25,8 @@ use crate::{CatalogError, CatalogResult};
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 /// An idle connection is closed after this long, because a firewall or NAT may have dropped it.
 const IDLE_MAX: Duration = Duration::from_mins(1);
+/// The same limit as for a client's clock.
+const SERVER_CLOCK_LEAD_MAX: Duration = Duration::from_mins(15);
 
 const TIMED_OUT: &str = "the catalog database did not respond in time on this connection";
 const STANDBYS_CHANGED: &str = "the standbys of the catalog database changed during the read (P6)";
@@ -44,6 +47,7 @@ pub(super) struct Pool {
     /// Idle connections with the time of their last use, oldest first.
     idle: Mutex<Vec<(Instant, Connection)>>,
     free: Arc<Semaphore>,
+    clock: Arc<dyn Clock>,
 }
 
 /// A connection in use. Dropping it without [`Pool::release`] closes it, and the server aborts its transaction.
@@ -61,7 +65,7 @@ impl Pool {
     pub(super) fn new(settings: PostgresSettings, clock: Arc<dyn Clock>) -> Self {
         let free = Arc::new(Semaphore::new(settings.connections_max.max(1)));
         let monitor = PrimaryMonitor::new(&settings);
-        tokio::spawn(super::heartbeat::run(monitor.clone(), settings.clone(), clock));
+        tokio::spawn(super::heartbeat::run(monitor.clone(), settings.clone(), clock.clone()));
         // The heartbeat task reports an invalid connection string. A single server needs no probes.
         let hosts = super::connection::hosts(&settings).unwrap_or_default();
         if hosts.len() > 1 || hosts.iter().any(is_dns_name) {
@@ -73,7 +77,13 @@ impl Pool {
         if settings.replication == Replication::Required {
             tokio::spawn(super::outage::report_readiness(monitor.clone()));
         }
-        Self { settings, monitor, idle: Mutex::default(), free }
+        Self { settings, monitor, idle: Mutex::default(), free, clock }
+    }
+
+    /// Limits how far the server's wall clock is ahead of the gateway's. A client chooses a retain-until date by a clock that is
+    /// close to the gateway's, so a later one would shorten the period (K3).
+    pub(super) fn limit_wall_time(&self, now: Now) -> Now {
+        Now { wall: now.wall.min(WallTime(0).after(self.clock.wall() + SERVER_CLOCK_LEAD_MAX)), ..now }
     }
 
     /// Awaits a response, and accepts it only if the server's lease is still valid afterwards (P4,

@@ -15,7 +15,7 @@ use cairn_types::records::{
     AbandonedRecord, Body, BucketRecord, Extent, LegalHold, ManifestId, ManifestRecord, MarkerRecord, ObjectLock, UsageRecord,
     VersionChange, VersionDetails, VersionRecord, VersionRow, VersionSummary, Versioning,
 };
-use cairn_types::{BucketId, CatalogTime, ObjectKey, VersionId};
+use cairn_types::{BucketId, CatalogTime, Now, ObjectKey, StoreFormat, VersionId, WallTime};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::blobs::{Content, check_encryption, commit_content, is_encrypted, release, share};
@@ -259,7 +259,10 @@ impl Target {
         };
         let VersionAttributes { etag, checksum, metadata, tags, storage_class, lock } = attributes;
         let now = transaction.now();
-        let lock = ObjectLock::of_new(lock, settings.lock, now.wall);
+        // Older gateways compare the date with catalog time, so under a clock that is behind they would release it early.
+        let is_early_for_older =
+            settings.lock.is_some() && now.lead() > Now::TOLERANCE && super::upgrade::format(transaction)? < StoreFormat::V3;
+        let lock = ObjectLock::of_new(lock, settings.lock, if is_early_for_older { WallTime(now.catalog.0) } else { now.wall });
         let summary =
             VersionSummary { sequence, id, last_modified: now.wall, created: now.catalog, length, etag, checksum, storage_class };
         let mut version = VersionRecord { summary, details: VersionDetails { body, metadata, tags, lock: None } };
@@ -470,8 +473,7 @@ fn set_lock(
     version.set_lock(lock, now);
     let Some(ObjectLock { retention, legal_hold }) = lock else { return Ok(()) };
     let held = (legal_hold == LegalHold::On).then_some(CatalogTime(u64::MAX));
-    let end = retention.map(|retention| retention.period_end(version.written()));
-    for until in held.into_iter().chain(end.map(|end| end.after(now.gain(end.since(version.summary.created))))) {
+    for until in held.into_iter().chain(retention.map(|retention| retention.deadline(version.written(), now))) {
         let key = retained_key(bucket, until);
         if transaction.get(RETAINED, &key)?.is_none() {
             transaction.put(RETAINED, key, Bytes::new());

@@ -30,7 +30,7 @@ use cairn_catalog::embedded::keyvalue::model::Model;
 use cairn_catalog::embedded::keyvalue::{Applied, KeyValue, Write};
 use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresMachine, PostgresSettings, migrate};
 use cairn_catalog::{Catalog, Limits};
-use cairn_disk::Environment;
+use cairn_disk::{Clock, SystemClock};
 use cairn_testkit::catalog_conformance::{self, Subject, World, objects};
 use cairn_testkit::catalog_invariants;
 use futures::FutureExt;
@@ -44,6 +44,29 @@ struct OnPostgres {
     server: Arc<Server>,
     schema: String,
     catalog: Arc<PostgresCatalog>,
+    clock: Arc<LaterClock>,
+}
+
+/// A gateway's clock whose wall time can be moved ahead.
+struct LaterClock {
+    clock: SystemClock,
+    by: parking_lot::Mutex<Duration>,
+}
+
+impl LaterClock {
+    fn new() -> Arc<Self> {
+        Arc::new(Self { clock: SystemClock::new(), by: parking_lot::Mutex::default() })
+    }
+}
+
+impl Clock for LaterClock {
+    fn monotonic(&self) -> Duration {
+        self.clock.monotonic()
+    }
+
+    fn wall(&self) -> Duration {
+        self.clock.wall() + *self.by.lock()
+    }
 }
 
 static NEXT_SCHEMA: AtomicU64 = AtomicU64::new(1);
@@ -54,13 +77,19 @@ impl OnPostgres {
         let schema = format!("catalog_{}", NEXT_SCHEMA.fetch_add(1, Ordering::SeqCst));
         let settings = server.settings(&schema);
         migrate(&settings).await.expect("a schema");
-        let catalog =
-            Arc::new(PostgresCatalog::new(PostgresMachine::new(settings, Limits::default(), Environment::real().clock)));
-        Self { server, schema, catalog }
+        let clock = LaterClock::new();
+        let catalog = Arc::new(PostgresCatalog::new(PostgresMachine::new(settings, Limits::default(), clock.clone())));
+        Self { server, schema, catalog, clock }
     }
 
-    /// Moves catalog time and the database's wall clock. The schema's functions are redefined to read a later wall clock.
+    /// Moves catalog time, and the wall clocks of the gateway and the database.
     async fn advance(&self, catalog: Duration, wall: Duration) {
+        *self.clock.by.lock() += wall;
+        self.advance_database(catalog, wall).await;
+    }
+
+    /// The schema's functions are redefined to read a later wall clock.
+    async fn advance_database(&self, catalog: Duration, wall: Duration) {
         let (schema, catalog_ms, wall_ms) = (&self.schema, catalog.as_millis(), wall.as_millis());
         let change = format!(
             "SET search_path = {schema};
@@ -125,8 +154,9 @@ async fn orders_keys_by_their_bytes_whatever_the_locale() {
             let connection = ConnectionString::new(connection.clone());
             let settings = PostgresSettings { connection, ..server.settings(&schema) };
             migrate(&settings).await.expect("a schema");
-            let machine = PostgresMachine::new(settings, Limits::default(), Environment::real().clock);
-            OnPostgres { server: server.clone(), schema, catalog: Arc::new(PostgresCatalog::new(machine)) }
+            let clock = LaterClock::new();
+            let machine = PostgresMachine::new(settings, Limits::default(), clock.clone());
+            OnPostgres { server: server.clone(), schema, catalog: Arc::new(PostgresCatalog::new(machine)), clock }
         }
         .boxed()
     };

@@ -15,6 +15,9 @@ const DAY: Duration = Duration::from_hours(24);
 /// A wall clock that is further behind catalog time than this was probably reset, and no client shares it.
 const RESET_CLOCK_LEAD: Duration = Duration::from_hours(30 * 24);
 
+/// A lag of more than this comes from a clock that was ahead, and not from downtime.
+const DOWNTIME_MAX: Duration = Duration::from_hours(365 * 24);
+
 /// How strictly a version is retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RetentionMode {
@@ -59,15 +62,27 @@ fn is_whole_days(period: Duration) -> bool {
 
 impl Retention {
     /// The catalog time at which the period from `start` to the retain-until date has passed, if catalog time gains nothing.
-    #[must_use]
-    pub fn period_end(self, start: Now) -> CatalogTime {
+    fn period_end(self, start: Now) -> CatalogTime {
         let period = self.until.since(start.wall);
         // Measured from a reset clock, a date that a client chose by a correct clock could lock the version for decades. A default
         // retention is a number of days, whatever the clock showed.
         if start.lead() > RESET_CLOCK_LEAD && self.until.0 > start.catalog.0 && !is_whole_days(period) {
             return CatalogTime(self.until.0);
         }
+        // The clock was far ahead at the write, and the date was chosen by a correct one.
+        if start.lag() > DOWNTIME_MAX && period.is_zero() {
+            return CatalogTime(self.until.0);
+        }
         start.catalog.after(period)
+    }
+
+    /// The catalog time at which the retention of a version that was `written` then ends. Catalog time that was behind then, or
+    /// is behind now, may have been catching up for the whole period.
+    #[must_use]
+    pub fn deadline(self, written: Now, now: Now) -> CatalogTime {
+        let end = self.period_end(written);
+        let period = end.since(written.catalog);
+        end.after(written.gain(period).max(now.gain(period)))
     }
 
     /// Checks that the retention of a version that was `written` then has ended by both clocks (K3).
@@ -75,9 +90,7 @@ impl Retention {
         if now.wall < self.until {
             return Err(LockRefusal::Locked { until: Some(self.until) });
         }
-        // Catalog time that is behind now may have been catching up for the whole period.
-        let end = self.period_end(written);
-        match end.after(now.gain(end.since(written.catalog))).since(now.catalog) {
+        match self.deadline(written, now).since(now.catalog) {
             Duration::ZERO => Ok(()),
             remaining => Err(LockRefusal::PeriodNotOver { remaining }),
         }
@@ -99,7 +112,7 @@ impl Retention {
     /// stored one has that form and is noticeably early.
     fn corrected_date(self, written: Now) -> Option<WallTime> {
         let period = CatalogTime(self.until.0).since(written.catalog);
-        (written.lag() > Now::TOLERANCE && is_whole_days(period)).then(|| written.wall.after(period))
+        ((Now::TOLERANCE..=DOWNTIME_MAX).contains(&written.lag()) && is_whole_days(period)).then(|| written.wall.after(period))
     }
 }
 
@@ -128,7 +141,7 @@ impl VersionRecord {
         let before = self.lock().and_then(|lock| lock.retention);
         self.details.lock = lock;
         let Some(retention) = lock.and_then(|lock| lock.retention) else { return };
-        let with_gain = |start: Now| start.deadline(retention.period_end(start).since(start.catalog)).catalog;
+        let with_gain = |start: Now| retention.deadline(start, start);
         if before != Some(retention) && with_gain(now).since(with_gain(self.written())) > Now::TOLERANCE {
             let created = with_gain(now).before(retention.until.since(self.summary.last_modified));
             self.summary.created = self.summary.created.max(created);

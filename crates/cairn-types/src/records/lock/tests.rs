@@ -123,7 +123,8 @@ fn a_clock_that_was_wrong_at_the_write_or_the_lock_releases_nothing_early() {
         (at(-200, -200), at(0, -50)),
         (at(-1, -1), at(0, -10 * YEAR)),
         (at(-200, -100), at(0, 0)),
-        (at(-200, 10 * YEAR), at(0, 0)),
+        (at(0, 10 * YEAR), at(0, 0)),
+        (at(-200, 100), at(0, 0)),
     ] {
         let mut version = version(written);
         let retention = Retention { mode: RetentionMode::Compliance, until: locked.wall.after(DAY) };
@@ -152,4 +153,20 @@ fn a_default_retention_of_an_earlier_release_gets_its_full_period() {
     assert!(!is_released(&old, at(24, 73)) && is_released(&old, at(25, 74)));
     // The same numbers from a client are its own date.
     assert_eq!(retained(at(0, 50), at(0, 50), 72).lock(), Some(compliance(72)));
+}
+
+#[test]
+fn a_lag_that_has_closed_since_the_write_does_not_count_towards_the_period() {
+    let version = retained(at(-2000, -1952), at(0, 0), 12);
+    assert!(!is_released(&version, at(0, 12)) && is_released(&version, at(12, 12)));
+    let retention = version.lock().unwrap().retention.unwrap();
+    assert_eq!(retention.deadline(version.written(), at(0, 0)), at(12, 12).catalog, "the trash relies on this");
+}
+
+#[test]
+fn an_old_default_retention_under_a_clock_that_was_years_ahead_keeps_its_date() {
+    let mut old = version(at(0, 10 * YEAR));
+    old.details.lock = Some(compliance(24));
+    assert_eq!(old.lock(), Some(compliance(24)));
+    assert!(!is_released(&old, at(23, 100)) && is_released(&old, at(25, 25)));
 }
