@@ -60,6 +60,18 @@ impl SimEngine {
         self.model.open(&name(number)).ok()
     }
 
+    /// Like [`SimDisk::backup`], but each store among the files is a copy with a future of its own.
+    #[must_use]
+    pub fn backup(&self, disk: &SimDisk, path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+        let mut files = disk.backup(path);
+        for (_, contents) in files.iter_mut().filter(|(file, _)| file.ends_with(FILE)) {
+            let number = self.number_next.fetch_add(1, Ordering::Relaxed);
+            self.model.copy(Path::new(&*String::from_utf8_lossy(contents)), &name(number));
+            *contents = number.to_string().into_bytes();
+        }
+        files
+    }
+
     /// The directories below `path` that hold a store.
     #[must_use]
     pub fn directories(&self, path: &Path) -> Vec<PathBuf> {

@@ -68,10 +68,11 @@ impl SimDisk {
         if matches!(operation, Operation::Write | Operation::Sync | Operation::Name) {
             let mut machine = self.machine.lock();
             machine.operations += 1;
-            if let Some(countdown) = machine.crash_countdown.as_mut() {
+            if let Some((countdown, end)) = machine.crash_countdown.as_mut() {
                 *countdown -= 1;
                 if *countdown == 0 {
-                    machine.crash();
+                    let end = *end;
+                    end(&mut machine);
                     return Err(dead());
                 }
             }

@@ -89,6 +89,8 @@ pub struct SimDisk {
     process: u64,
 }
 
+type End = fn(&mut Machine);
+
 struct Machine {
     state: State,
     process: u64,
@@ -96,8 +98,8 @@ struct Machine {
     fault_next: u64,
     locks: BTreeMap<PathBuf, u64>,
     lock_next: u64,
-    /// Counts down with each write, sync or directory change. The power fails at 0.
-    crash_countdown: Option<u64>,
+    /// Counts down with each write, sync or directory change. The function ends the process at 0.
+    crash_countdown: Option<(u64, End)>,
     operations: u64,
     /// The longest delay of a call, in virtual time.
     delay_max: Duration,
@@ -153,7 +155,12 @@ impl SimDisk {
 
     /// Schedules a power loss at the `operations`-th write, sync or directory change from now (1 is the next).
     pub fn crash_after(&self, operations: u64) {
-        self.machine.lock().crash_countdown = Some(operations.max(1));
+        self.machine.lock().crash_countdown = Some((operations.max(1), Machine::crash));
+    }
+
+    /// Like [`SimDisk::crash_after`], but for `kill -9`.
+    pub fn kill_after(&self, operations: u64) {
+        self.machine.lock().crash_countdown = Some((operations.max(1), Machine::end_process));
     }
 
     /// Cancels [`SimDisk::crash_after`].

@@ -81,13 +81,19 @@ impl ModelEngine {
             state.apply(&writes, applied);
         }
         drop(contents);
-        let fresh = Contents { medium: Medium { persisted: state.clone(), pending: Vec::new() }, current: state };
-        directories.insert(directory.to_owned(), Arc::new(Model { contents: RwLock::new(fresh) }));
+        directories.insert(directory.to_owned(), Model::persisted(state));
     }
 
     /// The number of batches in a directory that a crash could lose.
     pub fn pending(&self, directory: &Path) -> usize {
         self.directories.lock().get(directory).map_or(0, |model| model.contents.read().medium.pending.len())
+    }
+
+    /// Copies the store of a directory, with all batches that it has applied.
+    pub fn copy(&self, from: &Path, to: &Path) {
+        let mut directories = self.directories.lock();
+        let Some(state) = directories.get(from).map(|model| model.contents.read().current.clone()) else { return };
+        directories.insert(to.to_owned(), Model::persisted(state));
     }
 
     /// Removes the store of a directory.
@@ -106,6 +112,13 @@ impl KeyValueEngine for ModelEngine {
 #[derive(Debug, Default)]
 pub struct Model {
     contents: RwLock<Contents>,
+}
+
+impl Model {
+    fn persisted(state: State) -> Arc<Self> {
+        let contents = Contents { medium: Medium { persisted: state.clone(), pending: Vec::new() }, current: state };
+        Arc::new(Self { contents: RwLock::new(contents) })
+    }
 }
 
 impl KeyValue for Model {
