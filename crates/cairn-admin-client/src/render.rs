@@ -107,15 +107,25 @@ pub fn store_status(status: &StoreStatus) -> String {
             let _ = writeln!(text, "{}: {notice}.", zone.name);
         }
     }
-    for zone in status.zones.iter().filter(|zone| !zone.kept_aside.is_empty()) {
-        let _ = writeln!(
-            text,
-            "{}: data from before the rebuild is kept in {} under {}. Cairn deletes it when the zone is fully replicated or \
-             low on space.",
-            zone.name,
-            zone.kept_aside.join(", "),
-            zone.path
-        );
+    for Zone { name, path, kept_aside, .. } in &status.zones {
+        let (diverged, retired): (Vec<&str>, Vec<&str>) =
+            kept_aside.iter().map(String::as_str).partition(|directory| directory.starts_with("diverged-"));
+        if !retired.is_empty() {
+            let _ = writeln!(
+                text,
+                "{name}: data from before the rebuild is kept in {} under {path}. Cairn deletes it when the zone is fully \
+                 replicated or low on space.",
+                retired.join(", ")
+            );
+        }
+        if !diverged.is_empty() {
+            let _ = writeln!(
+                text,
+                "{name}: another history of the store is kept in {} under {path}. Delete it when you are sure that you do not \
+                 need it.",
+                diverged.join(", ")
+            );
+        }
     }
     if let Some(notice) = catalog_time_notice(status) {
         let _ = writeln!(text, "{notice}");

@@ -5,6 +5,8 @@
 //! [`ZoneDirectory::check_present`] implements L6: after a sync, it verifies that a restart would find the directory that was
 //! written to.
 
+mod aside;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,6 +18,7 @@ use cairn_types::{Incarnation, StoreId, ZoneName};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+pub use self::aside::{Keep, diverged, remove_retired, retire_contents, retired, set_aside};
 use crate::{Disk, File, LockGuard, OpenMode};
 
 /// The newest format in an identity file that this build accepts.
@@ -24,9 +27,9 @@ pub const IDENTITY_FORMAT: u32 = cairn_types::StoreFormat::CURRENT.0;
 const IDENTITY_LENGTH_MAX: usize = 64 * 1024;
 /// What a zone directory may contain besides its identity. Anything else makes it foreign.
 const OWN_NAMES: [&str; 3] = ["lock", "segments", "identity.new"];
-const OWN_PREFIXES: [&str; 4] = ["log-", "checkpoint-", "key-share-", RETIRED];
-/// The prefix of the directories that hold the contents of earlier incarnations.
-const RETIRED: &str = "retired-";
+const OWN_PREFIXES: [&str; 5] = ["log-", "checkpoint-", KEY_SHARE, aside::RETIRED, aside::DIVERGED];
+/// The prefix of the files that hold the zone's shares of the master keys (K1).
+pub const KEY_SHARE: &str = "key-share-";
 
 /// Whether the zone may vote and serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +65,18 @@ pub struct Identity {
     /// The number N of the current catalog, in the directories `log-N` and `checkpoint-N`. A copy is built under the next number,
     /// and updating this field switches to it atomically.
     pub catalog: u64,
+    /// The directory in which the zone last served (L12). A store that was copied or moved has none until its three zones have
+    /// all voted there. Releases before 0.3.0 ignore this field, and drop it when they open the zone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
+}
+
+/// Identifies a directory. A copy of the directory has another inode, and a moved one has another path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    path: String,
+    /// The inode of the lock file, which Cairn never replaces.
+    inode: u64,
 }
 
 /// What is found at a zone's path.
@@ -106,6 +121,11 @@ impl ZoneLock {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// Identifies the locked directory, which is at `path`.
+    pub fn origin(&self, path: &Path) -> Origin {
+        Origin { path: path.to_string_lossy().into_owned(), inode: self.inode }
     }
 
     /// Whether this lock belongs to the directory that is now at this path.
@@ -304,6 +324,11 @@ impl ZoneDirectory {
         &self.lock
     }
 
+    /// Identifies this directory.
+    pub fn origin(&self) -> Origin {
+        self.lock.origin(&self.path)
+    }
+
     /// The zone's path.
     pub fn path(&self) -> &Path {
         &self.path
@@ -374,59 +399,4 @@ impl ZoneDirectory {
         }
         Ok(())
     }
-}
-
-/// Moves a zone's old contents into a `retired-…` subdirectory. A rebuild then starts empty, and nothing is destroyed before the
-/// zone is fully replicated again.
-pub async fn retire_contents(disk: &dyn Disk, path: &Path, label: &str) -> io::Result<()> {
-    let names = match disk.read_directory(path).await {
-        Ok(names) => names,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(error),
-    };
-    let mut number = 0;
-    let target = loop {
-        let candidate = path.join(format!("{RETIRED}{label}-{number}"));
-        match disk.metadata(&candidate).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => break candidate,
-            Err(error) => return Err(error),
-            Ok(_) => number += 1,
-        }
-    };
-    // Move the identity first, because without it the rest cannot vote.
-    let mut moved: Vec<&String> = names.iter().filter(|name| *name == "identity").collect();
-    let rest = |name: &&String| is_own(name) && !name.starts_with(RETIRED) && *name != "lock" && *name != "identity.new";
-    moved.extend(names.iter().filter(rest));
-    if moved.is_empty() {
-        return Ok(());
-    }
-    disk.create_subdirectory(&target).await?;
-    for name in moved {
-        disk.rename(&path.join(name), &target.join(name)).await?;
-    }
-    disk.sync_directory(&target).await?;
-    disk.sync_directory(path).await
-}
-
-/// The directories created by [`retire_contents`], oldest first.
-pub async fn retired(disk: &dyn Disk, path: &Path) -> io::Result<Vec<String>> {
-    let mut names = match disk.read_directory(path).await {
-        Ok(names) => names,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(error),
-    };
-    names.retain(|name| name.starts_with(RETIRED));
-    // Sort numerically: `retired-10-0` is newer than `retired-9-1`.
-    let age = |name: &String| name.split('-').skip(1).map(|part| part.parse::<u64>().unwrap_or(0)).collect::<Vec<_>>();
-    names.sort_by_key(age);
-    Ok(names)
-}
-
-/// Deletes one of the [`retired`] directories. If interrupted, it leaves a remainder under the same name.
-pub async fn remove_retired(disk: &dyn Disk, path: &Path, name: &str) -> io::Result<()> {
-    if !name.starts_with(RETIRED) {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{name:?} is not a retired directory")));
-    }
-    disk.remove_directory_all(&path.join(name)).await?;
-    disk.sync_directory(path).await
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::embedded::log::replicated::Replicated;
+use cairn_catalog::embedded::log::replicated::{Replicated, ZoneLocation};
 use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::ZoneDirectory;
@@ -13,9 +13,9 @@ use cairn_store::Store;
 use cairn_store::encryption::master_keys_in_use;
 use cairn_store::key_shares::{KeyShare, read_shares, recover, removable, remove_share, split, write_share};
 use cairn_store::secrets::{KeyRing, MasterKey, MasterKeyId};
-use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::ZoneSet;
+use cairn_types::{ZoneIndex, ZoneName};
 
 use crate::ServeError;
 use crate::embedded::Engines;
@@ -73,11 +73,31 @@ fn next_generation(found: &[KeyShare]) -> u64 {
     found.iter().map(|share| share.generation).max().unwrap_or(0) + 1
 }
 
-/// Whether every zone holds its share of the newest generation.
+/// Whether every zone holds its share of the newest generation. Two histories of a store may each have issued that generation
+/// (L12), so the shares must also fit together.
 fn is_in_every_zone(found: &[KeyShare]) -> bool {
-    let newest = found.iter().map(|share| share.generation).max();
-    let zones: ZoneSet = found.iter().filter(|share| Some(share.generation) == newest).map(|share| share.zone).collect();
-    zones == ZoneSet::ALL
+    recover(found).is_ok_and(|recovered| recovered.generation + 1 == next_generation(found) && recovered.zones == ZoneSet::ALL)
+}
+
+/// Checks that the shares in a stopped store's directories yield every master key that `zone` has a share of.
+pub async fn check_recoverable(
+    environment: &Environment,
+    zones: &[ZoneLocation; ZONE_COUNT],
+    zone: &ZoneName,
+) -> Result<(), ServeError> {
+    let mut found = Vec::new();
+    for (index, location) in ZoneIndex::ALL.into_iter().zip(zones) {
+        let shares = read_shares(&*environment.disk, &location.path).await.unwrap_or_default();
+        found.extend(shares.into_iter().filter_map(|(_, share)| share.ok()).filter(|share| share.zone == index));
+    }
+    let mut own = found.iter().filter(|share| zones[share.zone.get()].name == *zone);
+    let checked = own.try_for_each(|share| recover(&shares_of(&found, share.key_id)).map(drop)).and_then(|()| recover(&found));
+    checked.map(drop).map_err(|reason| {
+        ServeError(format!(
+            "A master key of the history in zone {zone} cannot be reconstructed: {reason}. Copy another zone's key-share-N file \
+             of that generation from a backup into that zone's directory, and run the command again. Nothing was changed."
+        ))
+    })
 }
 
 /// Keeps the shares of the current and the retired master keys in the zones.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_admin_server::Backend;
 use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions};
-use cairn_catalog::embedded::log::replicated::ZoneLocation;
+use cairn_catalog::embedded::log::replicated::{StartError, ZoneLocation};
 use cairn_catalog::embedded::machine::ReadSettings;
 use cairn_catalog::{Catalog, Limits};
 use cairn_disk::Environment;
@@ -20,7 +20,7 @@ use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_zone::Zone;
 
-use crate::admin::{clustered_backend, embedded_backend};
+use crate::admin::{choose, clustered_backend, embedded_backend};
 use crate::cli::ServeOptions;
 use crate::{clustered_options, data_directory, memory};
 
@@ -81,7 +81,7 @@ impl Foundation {
         match self {
             Self::Directories(places, settings) => match embedded::Engines::open(environment, &places, *settings).await {
                 Ok(engines) => Ok(Engines::Directories(engines)),
-                Err(error) => Err(with_free_space(environment, &places, error).await),
+                Err(error) => Err(with_free_space(environment, &places, start_error(&places, &error)).await),
             },
             Self::Clusters(settings) => {
                 let keys = settings.keys.clone();
@@ -177,6 +177,17 @@ pub(crate) fn clustered_store_config(primary_wait: Duration) -> StoreConfig {
     config.session_silence_max = SILENCE_MIN.max(primary_wait + SILENCE_MARGIN);
     config.replicator.chunk_cache_memory = memory::for_chunks(memory::usable());
     config
+}
+
+/// Adds the next step to the reason why an embedded store does not start.
+fn start_error(places: &[ZoneLocation; ZONE_COUNT], error: &StartError) -> ServeError {
+    ServeError(match error {
+        StartError::Refused(refusal) if refusal.histories.is_empty() => {
+            format!("{refusal}\nFor each zone that is missing, mount its disk or put its directory back. Then start Cairn again.")
+        }
+        StartError::Refused(refusal) => format!("{refusal}\n{}", choose::advice(places, &refusal.histories).trim_end()),
+        StartError::Failed(reason) => format!("cannot start the store: {reason}"),
+    })
 }
 
 /// Adds the zones that are low on space to a startup error, since that may be its cause.

@@ -1,5 +1,6 @@
 //! The embedded backend: the catalog's state machine on the replicated log.
 
+mod changes;
 mod permits;
 mod reads;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use self::permits::{HangDetector, PendingRead, Progress, StorePermits};
 pub use self::reads::Unreadable;
 use self::reads::{MonitoredSnapshot, PointReadPool, ScanPool, is_point_read};
 use super::keyvalue::{KeyValue, KeyValueError, Write};
+use super::log::outline::Change;
 use super::log::replicated::Replicated;
 use super::log::sequencer::{Context, Machine, Unavailable};
 use super::log::writes::encoded_length;
@@ -108,6 +110,10 @@ impl Machine for CatalogMachine {
 
     fn finish(&self, batch: PendingBatch) -> Vec<Write> {
         batch.pending.into_writes()
+    }
+
+    fn find_change(writes: &[Write], time_ms: u64) -> Option<Change> {
+        changes::find(writes, time_ms)
     }
 }
 

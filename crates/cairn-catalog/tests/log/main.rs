@@ -12,6 +12,7 @@ mod clock_jump;
 mod drills;
 mod faults;
 mod fence;
+mod histories;
 mod listing_cost;
 mod machine;
 mod mutations;

@@ -598,6 +598,7 @@ fn the_data_directory_itself_is_durable() {
                 state: ZoneState::Formed,
                 promise: 1,
                 catalog: 0,
+                origin: None,
             };
             drop(ZoneDirectory::create(shared, &path(0), identity).await.unwrap());
             let disk = disk.crash();
@@ -656,6 +657,7 @@ fn corruption_in_a_rewritten_file_is_not_a_torn_tail() {
             state: ZoneState::Formed,
             promise: 1,
             catalog: 0,
+            origin: None,
         };
         let own = LogSettings { file_bytes: 64 << 10, spare_files: 1, nonce_seed: 1 };
         shared.create_directory(Path::new("/data")).await.unwrap();

@@ -63,7 +63,7 @@ pub fn settings() -> Settings {
 }
 
 /// The responses that clients received.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Responses {
     /// For each acknowledged number: its list, and the list's previous contents.
     acknowledged: BTreeMap<u32, (u8, Vec<u32>)>,
@@ -246,7 +246,7 @@ impl World {
     /// The directories of the zone's key-value stores.
     fn checkpoints(&self, zone: usize) -> Vec<PathBuf> {
         let mut directories = self.engine.boot(&self.disk).directories(&path(zone));
-        directories.retain(|directory| !directory.to_string_lossy().contains("retired"));
+        directories.retain(|directory| !["retired", "diverged"].iter().any(|old| directory.to_string_lossy().contains(old)));
         directories
     }
 

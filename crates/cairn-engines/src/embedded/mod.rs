@@ -21,7 +21,6 @@ use cairn_types::records::ZoneSet;
 use cairn_zone::Zone;
 use tokio::sync::{oneshot, watch};
 
-use crate::ServeError;
 use crate::master_key::ShareSupervisor;
 pub use slot::ZoneSlot;
 pub use space::DELETION_RESERVE_BYTES;
@@ -93,24 +92,18 @@ impl Engines {
         environment: &Environment,
         places: &[ZoneLocation; ZONE_COUNT],
         settings: EngineSettings,
-    ) -> Result<Self, ServeError> {
+    ) -> Result<Self, StartError> {
         let EngineSettings { key_value, log, limits, wait_max, reads, segments, supervision, free_bytes_min } = settings;
         let machine = CatalogMachine::new(limits.clone());
         // The future is large. Unboxed, every future that opens a store would contain it.
         let log = Box::pin(Replicated::open(environment.clone(), places.clone(), log, key_value, machine)).await;
-        let log = Arc::new(log.map_err(|error| match error {
-            StartError::Refused(refusal) => ServeError(format!(
-                "{}\nFor each zone that is missing, mount its disk or put its directory back. Then start Cairn again.",
-                refusal.to_string().trim_end()
-            )),
-            StartError::Failed(reason) => ServeError(format!("cannot start the store: {reason}")),
-        })?);
+        let log = Arc::new(log?);
         let machine = LogMachine::new(log.clone(), limits, wait_max, reads, environment.executor.clone()).await;
         let catalog = match machine {
             Ok(catalog) => catalog,
             Err(error) => {
                 log.stop().await;
-                return Err(ServeError(format!("cannot open the catalog: {error}")));
+                return Err(StartError::Failed(format!("cannot open the catalog: {error}")));
             }
         };
         let slots = ZoneIndex::ALL.map(|_| Arc::new(ZoneSlot::new("embedded", segments.chunk_bytes_max)));

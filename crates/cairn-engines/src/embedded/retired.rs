@@ -5,7 +5,8 @@
 //! valid copies, so the old contents stay until the rebuild cursor has finished and no blob lacks this zone. Cairn never reads
 //! them. They are there for an administrator, in case another zone is lost in the meantime.
 //!
-//! They must not keep the rebuild from finishing. When space runs short, the oldest are deleted first, with a warning.
+//! They must not keep the rebuild from finishing. When space runs short, the oldest are deleted first, with a warning. The
+//! directories of diverged histories (L12) are listed here too, but never deleted.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -88,8 +89,10 @@ impl RetiredContents {
             return Ok(());
         }
         let (disk, path) = (self.environment.disk.clone(), self.path.clone());
-        let kept = blocking(&self.environment, async move { zone_directory::retired(&*disk, &path).await }).await?;
-        self.slot.set_kept_aside(kept.clone());
+        let listing =
+            async move { Ok((zone_directory::diverged(&*disk, &path).await?, zone_directory::retired(&*disk, &path).await?)) };
+        let (diverged, kept) = blocking(&self.environment, listing).await?;
+        self.slot.set_kept_aside([&diverged[..], &kept].concat());
         if kept.is_empty() {
             return Ok(());
         }
@@ -100,7 +103,7 @@ impl RetiredContents {
             prune(&*disk, &path, (store, &name), kept, is_replicated, free_bytes_min).await
         })
         .await?;
-        self.slot.set_kept_aside(kept);
+        self.slot.set_kept_aside([diverged, kept].concat());
         Ok(())
     }
 

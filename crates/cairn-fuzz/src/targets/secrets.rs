@@ -59,6 +59,7 @@ fn identity_seeds() -> Vec<Vec<u8>> {
         state: ZoneState::Formed,
         promise: 4,
         catalog: 5,
+        origin: None,
     };
     vec![[&[0; 4][..], &document(&identity)].concat()]
 }

@@ -30,7 +30,7 @@ const FORMAT: u8 = 1;
 /// The size of a share file in bytes.
 pub const FILE_LENGTH: usize = 8 + 1 + 16 + 1 + 8 + 8 + 1 + MASTER_KEY_LENGTH + 4;
 /// The prefix of share file names in a zone directory. The generation follows it.
-pub const FILE_PREFIX: &str = "key-share-";
+pub const FILE_PREFIX: &str = cairn_disk::zone_directory::KEY_SHARE;
 /// The number of shares that recover the key.
 pub const THRESHOLD: usize = 2;
 

@@ -17,6 +17,7 @@ use cairn_admin_server::openapi;
 use clap::{Args, Subcommand};
 
 use super::adopt::{self, AdoptOptions};
+use super::choose::{self, ChooseOptions};
 
 const CONNECTION: &str = "Connection";
 const OUTPUT: &str = "Output";
@@ -135,6 +136,11 @@ pub enum ZoneCommand {
     /// Cairn rejects such a directory, because the usual cause is a failed mount. Use this command if you moved the zone on
     /// purpose. Stop the gateway first. Without --confirm, this is a dry run.
     AdoptDirectory(AdoptOptions),
+    /// Choose which history to keep when the zone directories disagree
+    ///
+    /// Zones disagree when some are from a backup or a copy of the store. The command sets the other zones' contents aside, and
+    /// the next start rebuilds those zones. Stop the gateway first. Without --confirm, this is a dry run.
+    ChooseHistory(ChooseOptions),
 }
 
 /// Runs a command.
@@ -173,6 +179,11 @@ fn client(options: &AdminOptions) -> ClientResult<Client> {
     }
 }
 
+fn only_local(command: &str) -> Failure {
+    let message = format!("{command} works only on local directories; remove --admin-endpoint. Nothing was changed.");
+    Failure { code: FailureCode::Invalid, message }
+}
+
 async fn dispatch(options: AdminOptions) -> ClientResult<()> {
     if matches!(options.command, AdminCommand::Openapi) {
         return options.output.result(&openapi::document(), openapi::text);
@@ -182,10 +193,14 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
     match command {
         AdminCommand::Zone(ZoneCommand::Online(command)) => zone::run(&client, output, command).await,
         // A command aimed at another machine must not change this one.
-        AdminCommand::Zone(ZoneCommand::AdoptDirectory(_)) if admin_endpoint.is_some() => Err(Failure {
-            code: FailureCode::Invalid,
-            message: "adopt-directory works only on local directories; remove --admin-endpoint. Nothing was changed.".to_owned(),
-        }),
+        AdminCommand::Zone(ZoneCommand::AdoptDirectory(_)) if admin_endpoint.is_some() => Err(only_local("adopt-directory")),
+        AdminCommand::Zone(ZoneCommand::ChooseHistory(_)) if admin_endpoint.is_some() => Err(only_local("choose-history")),
+        AdminCommand::Zone(ZoneCommand::ChooseHistory(mut options)) => {
+            if options.zones.is_empty() {
+                options.zones = crate::data_directory::directories(&data, &file_zones);
+            }
+            choose::run(&data, options, output).await
+        }
         AdminCommand::Zone(ZoneCommand::AdoptDirectory(mut options)) => {
             if options.zones.is_empty() {
                 options.zones = crate::data_directory::directories(&data, &file_zones);

@@ -2,6 +2,7 @@
 
 mod adopt;
 mod backend;
+pub mod choose;
 pub mod command;
 pub mod network;
 

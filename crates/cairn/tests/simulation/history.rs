@@ -164,7 +164,7 @@ pub enum UploadState {
 }
 
 /// All operations and their responses.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct History {
     pub made: BTreeMap<Number, WrittenVersion>,
     pub uploads: Vec<UploadNote>,

@@ -7,6 +7,7 @@
 //! `CAIRN_LONG=1` runs 2,000 seeds, and `CAIRN_SIMULATION_SECONDS=n` runs as many as fit.
 
 mod body;
+mod copies;
 mod healing;
 mod history;
 mod lifecycle;

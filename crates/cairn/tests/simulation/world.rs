@@ -14,7 +14,7 @@ use cairn_store::api::{CreateBucket, ObjectOwnership, ObjectStore, StoreError, V
 use cairn_store::{Store, StoreParts};
 use cairn_testkit::sim_disk::{FaultId, IsIgnored, Operation, SimDisk};
 use cairn_testkit::sim_engine::SimEngine;
-use cairn_testkit::sim_environment::{SimClock, SimExecutor, environment_with};
+use cairn_testkit::sim_environment::{SimClock, SimExecutor, environment_with, simulate};
 use cairn_types::{AccountId, BucketId, TenantId};
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
@@ -45,7 +45,7 @@ impl Outcome {
 pub struct World {
     pub random: ChaCha8Rng,
     pub disk: SimDisk,
-    engine: SimEngine,
+    pub engine: SimEngine,
     history: Arc<Mutex<History>>,
     seed: u64,
     process: u64,
@@ -57,6 +57,8 @@ pub struct World {
     is_mounted: bool,
     /// Active faults that lose no data, with their end times.
     faults: Vec<(Fault, tokio::time::Instant)>,
+    /// The next calm run replaces this zone's directory with these files once it serves.
+    pub restore_while_serving: Option<(usize, BTreeMap<PathBuf, Vec<u8>>)>,
 }
 
 enum Fault {
@@ -137,8 +139,41 @@ impl World {
             victim: random.random_range(0..3),
             is_mounted,
             faults: Vec::new(),
+            restore_while_serving: None,
             random,
         }
+    }
+
+    /// The first world from this seed on whose zone directories can be replaced.
+    pub fn unmounted(seed: u64) -> Self {
+        (0..u64::MAX).map(|attempt| Self::new(seed + (attempt << 16), None)).find(|world| !world.is_mounted).unwrap()
+    }
+
+    /// A copy of the stopped store on another machine, with clients that know what the original has acknowledged.
+    pub fn copy(&self) -> Self {
+        let mut copy = Self::unmounted(self.seed + (1 << 24));
+        (0..3).for_each(|zone| copy.disk.restore(&path(zone), &self.engine.backup(&self.disk, &path(zone))));
+        copy.engine = self.engine.boot(&copy.disk);
+        copy.history = Arc::new(Mutex::new(self.history.lock().clone()));
+        copy.wall = self.wall;
+        copy
+    }
+
+    /// Runs the process for a few seconds without clients.
+    pub fn run_idle(&mut self) -> Result<(), String> {
+        self.process += 1;
+        simulate(async {
+            let _process = self.start(&Arc::new(SimClock::new())).await?;
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            Ok::<_, String>(())
+        })?;
+        self.disk = self.disk.kill();
+        Ok(())
+    }
+
+    /// The environment of a command that an administrator runs.
+    pub fn environment(&self) -> Environment {
+        environment_with(&self.disk, Arc::new(SimClock::new()), self.seed, SimExecutor::default())
     }
 
     fn live(&mut self) -> Result<(), String> {
@@ -154,7 +189,7 @@ impl World {
     }
 
     /// Runs the process once. A calm run has no faults and must heal the store.
-    fn run_process(&mut self, calm: bool) -> Result<(), String> {
+    pub fn run_process(&mut self, calm: bool) -> Result<(), String> {
         self.process += 1;
         let process = self.process;
         self.history.lock().trace(&format!("run {process}, calm: {calm}"));
@@ -260,6 +295,11 @@ impl World {
         let process = self.start(clock).await.map_err(|error| Ended::Bug(format!("it did not start: {error}")))?;
         if let Err(unanswered) = process.front.check_all(&mut self.random).await {
             return Err(Ended::Bug(format!("{unanswered} requests got no response although there are no faults")));
+        }
+        if let Some((zone, files)) = self.restore_while_serving.take() {
+            self.disk.restore(&path(zone), &files);
+            // The zone counts as healthy until its next check.
+            tokio::time::sleep(Duration::from_secs(1)).await;
         }
         let mut random = ChaCha8Rng::seed_from_u64(self.random.random());
         Client { front: process.front.clone(), random: random.clone(), operations_max: 10, patience: 1000 }.run().await;

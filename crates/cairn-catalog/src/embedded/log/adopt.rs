@@ -23,14 +23,15 @@ use cairn_disk::zone_directory::ZoneDirectory;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ZoneIndex, ZoneName};
 
-use super::decide::{Found, Role, Start, decide};
+use super::decide::{DIVERGED, Found, Role, Start, decide};
 use super::location::{Location, Probed};
+use super::outline::any_write;
 use super::replicated::ZoneLocation;
 use super::start::probe_all;
 use super::zone_log::LogSettings;
 
 /// How long a zone may take to respond.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why the adoption was refused. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -75,14 +76,10 @@ pub async fn examine(
         return no(format!("The store has no zone {foreign}; its zones are {known}."));
     }
     let waived = ZoneIndex::ALL.map(|zone| adopted.contains(&names[zone.get()]));
-    let places = ZoneIndex::ALL.map(|zone| Location {
-        zone,
-        names: names.clone(),
-        path: places[zone.get()].path.clone(),
-        environment: environment.clone(),
-        log_settings: LogSettings::default(),
-        mount_waived: waived[zone.get()],
-    });
+    let mut places = Location::all(environment, places, LogSettings::default(), any_write);
+    for (place, waived) in places.iter_mut().zip(waived) {
+        place.mount_waived = waived;
+    }
     let (probed, remembered) = probe_all(&places, Default::default(), PROBE_TIMEOUT).await;
     for zone in ZoneIndex::ALL.into_iter().filter(|zone| waived[zone.get()]) {
         let (name, path) = (&names[zone.get()], places[zone.get()].path.display());
@@ -112,6 +109,7 @@ pub async fn examine(
             }
             (Role::Voter, _) => {}
             (_, Found::Empty) if waived[zone.get()] => zones.push((zone, Adopted::Empty)),
+            (Role::Diverged(_), _) => message.push(format!("\n  {name}: {DIVERGED}")),
             (Role::Lost(reason) | Role::RebuildCatalog(reason) | Role::Out(reason), _) => {
                 message.push(format!("\n  {name}: {reason}"));
             }

@@ -1,11 +1,13 @@
-//! Decides what startup does with the zones that it finds (L2, L3, L7 to L9). The function is pure, so every combination can be
-//! tested.
+//! Decides what startup does with the zones that it finds (L2, L3, L7 to L9, L12). The function is pure, so every combination
+//! can be tested.
 
-use cairn_disk::zone_directory::{Identity, ZoneState};
+use cairn_disk::zone_directory::{Identity, Keep, ZoneState};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{StoreId, ZoneIndex, ZoneName};
 
 use super::batch::{Marks, Position};
+use super::divergence::{History, Logs, Resolution};
+use super::outline::Outline;
 use super::rules::{Rule, holds};
 
 /// What startup found at a zone's path.
@@ -20,7 +22,7 @@ pub enum Found {
     /// A directory that must not be modified: it is foreign, or its file system is not mounted (L9).
     Refused(String),
     /// A zone whose log can be read.
-    Member(Member),
+    Member(Box<Member>),
     /// A zone that cannot vote because it is corrupt or not yet rebuilt.
     Voteless(Identity, String),
 }
@@ -36,6 +38,10 @@ pub struct Member {
     pub cut_epoch: u64,
     /// The marks that its last batch carries.
     pub marks: Marks,
+    /// The summary of its log.
+    pub outline: Outline,
+    /// Whether it is in the directory where it last served, in a store whose three zones had all served there (L12).
+    pub is_in_place: bool,
 }
 
 /// What happens to a zone once the store is serving.
@@ -45,6 +51,8 @@ pub enum Role {
     Voter,
     /// It has lost its data: it gets a new incarnation and is rebuilt from the other zones (L7).
     Lost(String),
+    /// It has another history: its contents are set aside, and it is rebuilt like a zone that has lost its data (L12).
+    Diverged(Keep),
     /// Keeps its incarnation and chunks, but its catalog is rebuilt from the others (L5).
     RebuildCatalog(String),
     /// It is not modified until it becomes usable.
@@ -81,6 +89,8 @@ pub struct Refusal {
     pub reason: String,
     /// A description of each zone.
     pub zones: Vec<(ZoneName, String)>,
+    /// The histories that an administrator can choose from (L12). Empty unless the zones conflict.
+    pub histories: Vec<History>,
 }
 
 impl std::fmt::Display for Refusal {
@@ -94,7 +104,7 @@ impl std::fmt::Display for Refusal {
 }
 
 impl Found {
-    fn identity(&self) -> Option<&Identity> {
+    pub(super) fn identity(&self) -> Option<&Identity> {
         match self {
             Self::Member(member) => Some(&member.identity),
             Self::Voteless(identity, _) => Some(identity),
@@ -102,7 +112,7 @@ impl Found {
         }
     }
 
-    fn description(&self) -> String {
+    pub(super) fn description(&self) -> String {
         match self {
             Self::Empty => "empty".to_owned(),
             Self::DataLost(reason) => format!("has lost its data: {reason}"),
@@ -115,10 +125,17 @@ impl Found {
     }
 }
 
-fn refuse(reason: String, names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> Start {
+fn refusal(reason: String, names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> Refusal {
     let zones = names.iter().cloned().zip(found.iter().map(Found::description)).collect();
-    Start::Refuse(Refusal { reason, zones })
+    Refusal { reason, zones, histories: Vec::new() }
 }
+
+fn refuse(reason: String, names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> Start {
+    Start::Refuse(refusal(reason, names, found))
+}
+
+/// The reason that is reported for a zone with the role [`Role::Diverged`].
+pub const DIVERGED: &str = "its history is not that of the other zones; it may be from a copy of the store that was started";
 
 /// Decides what startup does. `names` are the configured zones.
 #[must_use]
@@ -135,7 +152,8 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
     }
     // Some zones are initialized, others are not, and none has a batch: initialization was interrupted in its second phase.
     let young = |found: &Found| match found {
-        Found::Member(member) => member.last.index == 0,
+        // A later incarnation without a batch is waiting for the history that an administrator chose.
+        Found::Member(member) => member.last.index == 0 && member.identity.incarnation.0 == 1,
         _ => false,
     };
     // Every quorum includes one of any two zones. If two zones hold no batch, nothing was acknowledged, so a wiped zone held
@@ -148,26 +166,31 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
     let Some(store) = identities.first().map(|identity| identity.store) else {
         return refuse("The zone directories are not all empty, but none holds a readable zone.".to_owned(), names, &found);
     };
-    let lost = ZoneIndex::ALL.map(|zone| lost_data(&found, zone, names));
+    let logs = Logs::of(&found);
+    let resolution = logs.resolve();
+    let loser = if let Resolution::Loser(zone, keep) = resolution { Some((zone, keep)) } else { None };
+    let lost = ZoneIndex::ALL.map(|zone| lost_data(&found, zone, loser.map(|(loser, _)| loser)));
     let votes = |zone: ZoneIndex| match &found[zone.get()] {
-        Found::Member(member) if member.identity.state == ZoneState::Formed && lost[zone.get()].is_none() => Some(member),
-        Found::Member(member) if !holds(Rule::L8) && lost[zone.get()].is_none() => Some(member),
+        _ if lost[zone.get()].is_some() || loser.is_some_and(|(loser, _)| loser == zone) => None,
+        Found::Member(member) if member.identity.state == ZoneState::Formed || !holds(Rule::L8) => Some(&**member),
         _ => None,
     };
     let voters: Vec<(ZoneIndex, &Member)> =
         ZoneIndex::ALL.iter().filter_map(|zone| votes(*zone).map(|member| (*zone, member))).collect();
     let source = voters.iter().max_by_key(|(_, member)| rank(member.last)).map(|(zone, _)| *zone);
+    let histories = if resolution == Resolution::Ambiguous { logs.histories() } else { Vec::new() };
+    if resolution == Resolution::Ambiguous && (logs.have_diverged() || voters.len() >= 2) {
+        let reason = "The zones hold different histories of the store, and Cairn cannot tell which one is right.".to_owned();
+        return Start::Refuse(Refusal { histories, ..refusal(reason, names, &found) });
+    }
     let (Some(source), 2..) = (source, voters.len()) else {
-        let reason = format!("The store needs two zones that can vote, and {} can.", voters.len());
-        let mut start = refuse(reason, names, &found);
-        if let Start::Refuse(refusal) = &mut start {
-            for (index, reason) in lost.iter().enumerate() {
-                if let Some(reason) = reason {
-                    refusal.zones[index].1 = format!("has lost its data: {reason}");
-                }
+        let mut refusal = refusal(format!("The store needs two zones that can vote, and {} can.", voters.len()), names, &found);
+        for ((_, description), reason) in refusal.zones.iter_mut().zip(&lost) {
+            if let Some(reason) = reason {
+                *description = format!("has lost its data: {reason}");
             }
         }
-        return start;
+        return Start::Refuse(Refusal { histories, ..refusal });
     };
     // L8: without any batch, no process has seen all three zones initialized. The third may still be initializing.
     let formed = |found: &Found| found.identity().is_some_and(|identity| identity.state == ZoneState::Formed);
@@ -178,7 +201,7 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
     let promised = identities.iter().map(|identity| identity.promise).max().unwrap_or(0);
     let written = voters.iter().map(|(_, member)| member.last.epoch).max().unwrap_or(0);
     let epoch = if holds(Rule::L2) { promised.max(written) + 1 } else { written + 1 };
-    let roles = ZoneIndex::ALL.map(|zone| match (&found[zone.get()], &lost[zone.get()]) {
+    let mut roles = ZoneIndex::ALL.map(|zone| match (&found[zone.get()], &lost[zone.get()]) {
         (_, Some(reason)) => Role::Lost(reason.clone()),
         (Found::Member(member), None) if member.identity.state == ZoneState::Formed => Role::Voter,
         (Found::Member(_), None) => Role::RebuildCatalog("its initialization was not finished".to_owned()),
@@ -187,6 +210,9 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
         (Found::DataLost(reason), None) => Role::Lost(reason.clone()),
         (Found::Offline(reason) | Found::Refused(reason), None) => Role::Out(reason.clone()),
     });
+    if let Some((zone, keep)) = loser {
+        roles[zone.get()] = Role::Diverged(keep);
+    }
     Start::Serve { store, source, epoch, roles }
 }
 
@@ -196,7 +222,7 @@ pub(super) fn rank(last: Position) -> (u64, u64) {
 }
 
 /// Marks zones as refused if they have the wrong name or belong to another store than the majority (L9).
-fn refuse_foreign_zones(names: &[ZoneName; ZONE_COUNT], found: &mut [Found; ZONE_COUNT]) {
+pub(super) fn refuse_foreign_zones(names: &[ZoneName; ZONE_COUNT], found: &mut [Found; ZONE_COUNT]) {
     if !holds(Rule::L9) {
         return;
     }
@@ -226,29 +252,30 @@ pub(super) fn majority(stores: &[StoreId]) -> Option<StoreId> {
     stores.iter().copied().max_by_key(|store| stores.iter().filter(|other| *other == store).count())
 }
 
-/// L7: describes what this zone lacks according to another zone's marks, if anything.
-fn lost_data(found: &[Found; ZONE_COUNT], zone: ZoneIndex, names: &[ZoneName; ZONE_COUNT]) -> Option<String> {
+/// L7: describes what this zone lacks according to any other zone's marks. Those of a zone with another history prove nothing.
+fn lost_data(found: &[Found; ZONE_COUNT], zone: ZoneIndex, diverged: Option<ZoneIndex>) -> Option<String> {
+    let member = |zone: ZoneIndex| if let Found::Member(member) = &found[zone.get()] { Some(&**member) } else { None };
     let identity = found[zone.get()].identity()?;
+    let mut witnesses = ZoneIndex::ALL.into_iter().filter(|other| *other != zone && Some(*other) != diverged).filter_map(member);
+    witnesses.find_map(|witness| missing_data(zone, identity, member(zone), witness))
+}
+
+/// L7: describes what a zone lacks according to the marks of `witness`. `member` is the zone's log, if it has one.
+pub(super) fn missing_data(zone: ZoneIndex, identity: &Identity, member: Option<&Member>, witness: &Member) -> Option<String> {
     if !holds(Rule::L7) {
         return None;
     }
-    for (other, witness) in found.iter().enumerate().filter(|(other, _)| *other != zone.get()) {
-        let Found::Member(witness) = witness else { continue };
-        let mark = witness.marks[zone.get()];
-        let name = &names[other];
-        if mark.incarnation > identity.incarnation.0 {
-            let (old, new) = (identity.incarnation, mark.incarnation);
-            return Some(format!("it has incarnation {old}, but {name} recorded incarnation {new}"));
-        }
-        let Found::Member(member) = &found[zone.get()] else { continue };
-        // A truncation in a later epoch may have removed what an older batch recorded.
-        let superseded = member.last.epoch.max(member.cut_epoch) > witness.last.epoch;
-        if mark.incarnation == identity.incarnation.0 && mark.log_index > member.last.index && !superseded {
-            let (has, had) = (member.last.index, mark.log_index);
-            return Some(format!("its log ends with batch {has}, but {name} recorded batch {had} for it; it may be an old copy"));
-        }
+    let (mark, name) = (witness.marks[zone.get()], &witness.identity.zone);
+    if mark.incarnation > identity.incarnation.0 {
+        let (old, new) = (identity.incarnation, mark.incarnation);
+        return Some(format!("it has incarnation {old}, but {name} recorded incarnation {new}"));
     }
-    None
+    let member = member?;
+    // A truncation in a later epoch may have removed what an older batch recorded.
+    let superseded = member.last.epoch.max(member.cut_epoch) > witness.last.epoch;
+    let (has, had) = (member.last.index, mark.log_index);
+    (mark.incarnation == identity.incarnation.0 && had > has && !superseded)
+        .then(|| format!("its log ends with batch {has}, but {name} recorded batch {had} for it; it may be an old copy"))
 }
 
 #[cfg(test)]

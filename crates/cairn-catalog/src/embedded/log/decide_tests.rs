@@ -2,6 +2,7 @@ use cairn_disk::zone_directory::{IDENTITY_FORMAT, Identity, ZoneState};
 use cairn_types::{Incarnation, StoreId, ZoneIndex, ZoneName};
 
 use super::super::batch::{Marks, Position, ZoneMark};
+use super::super::outline::Outline;
 use super::{Found, Member, Role, Start, decide};
 
 const STORE: StoreId = StoreId(1);
@@ -21,6 +22,7 @@ fn identity(zone: usize) -> Identity {
         state: ZoneState::Formed,
         promise: 4,
         catalog: 0,
+        origin: None,
     }
 }
 
@@ -28,10 +30,11 @@ fn mark(incarnation: u64, log_index: u64) -> ZoneMark {
     ZoneMark { incarnation, log_index, segment_position: 0 }
 }
 
-fn member(zone: usize, epoch: u64, index: u64) -> Member {
+#[allow(clippy::unnecessary_box_returns, reason = "Found holds a box")]
+fn member(zone: usize, epoch: u64, index: u64) -> Box<Member> {
     let last = Position { index, epoch, checksum: u128::from(index * 1000 + epoch) };
     let marks: Marks = [mark(1, index.saturating_sub(1)); 3];
-    Member { identity: identity(zone), last, cut_epoch: 0, marks }
+    Box::new(Member { identity: identity(zone), last, cut_epoch: 0, marks, outline: Outline::default(), is_in_place: true })
 }
 
 fn members(ends: [(u64, u64); 3]) -> [Found; 3] {

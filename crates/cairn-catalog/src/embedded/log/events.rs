@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use super::applier::Applier;
 use super::batch::{Batch, Marks, Position};
+use super::outline::{Change, any_write};
 use super::statistics::Statistics;
 use super::worker::{LogWorker, Report};
 use super::zone_log::Base;
@@ -50,6 +51,10 @@ pub trait Machine: Send + Sync + 'static {
     fn size_bytes(&self, batch: &Self::Batch) -> usize;
     /// The batch's writes.
     fn finish(&self, batch: Self::Batch) -> Vec<Write>;
+    /// See [`super::outline::FindChange`].
+    fn find_change(writes: &[Write], time_ms: u64) -> Option<Change> {
+        any_write(writes, time_ms)
+    }
 }
 
 /// Why a command has no outcome.
@@ -218,6 +223,8 @@ pub(super) struct Shared {
     pub incarnations: [Mutex<IncarnationState>; ZONE_COUNT],
     /// The store format that each zone must record in its identity file (U2).
     pub format: tokio::sync::watch::Sender<StoreFormat>,
+    /// Whether all three zones have voted since the store came to these directories. Each zone then records its origin (L12).
+    pub is_in_place: tokio::sync::watch::Sender<bool>,
     /// For monitoring.
     pub statistics: Arc<Statistics>,
 }

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use super::decide::{Found, Member};
 use super::mounts::MountPoints;
+use super::outline::FindChange;
 use super::rules::{Rule, holds};
 use super::zone_log::{LogFound, LogSettings, OpenError, ZoneLog};
 
@@ -28,6 +29,16 @@ pub(super) struct Location {
     pub log_settings: LogSettings,
     /// Skips the mount check, to test whether an administrator may adopt the directory.
     pub mount_waived: bool,
+    pub find_change: FindChange,
+}
+
+/// A zone's name and directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ZoneLocation {
+    /// The name.
+    pub name: ZoneName,
+    /// The directory.
+    pub path: PathBuf,
 }
 
 /// The result of probing a zone.
@@ -45,6 +56,24 @@ impl Probed {
 }
 
 impl Location {
+    pub(super) fn all(
+        environment: &Environment,
+        zones: &[ZoneLocation; ZONE_COUNT],
+        log_settings: LogSettings,
+        find_change: FindChange,
+    ) -> [Self; ZONE_COUNT] {
+        let log_settings = LogSettings { nonce_seed: environment.random.next_u64(), ..log_settings };
+        ZoneIndex::ALL.map(|zone| Self {
+            zone,
+            names: zones.each_ref().map(|zone| zone.name.clone()),
+            path: zones[zone.get()].path.clone(),
+            environment: environment.clone(),
+            log_settings,
+            mount_waived: false,
+            find_change,
+        })
+    }
+
     pub(super) async fn inspect(&self) -> io::Result<Inspection> {
         zone_directory::inspect(&*self.environment.disk, &self.path).await
     }
@@ -70,7 +99,7 @@ impl Location {
                 }
             }
         };
-        match self.probe_locked(store, was_mount_point, progress).await {
+        match self.probe_locked(store, was_mount_point, lock.as_deref(), progress).await {
             Ok((found, log)) => Probed { found, lock, log },
             Err(error) => Probed { found: Found::Offline(error.to_string()), lock, log: None },
         }
@@ -110,6 +139,7 @@ impl Location {
         &self,
         store: Option<StoreId>,
         was_mount_point: bool,
+        lock: Option<&ZoneLock>,
         progress: &AtomicU64,
     ) -> io::Result<(Found, Option<LogFound>)> {
         let only = |found| Ok((found, None));
@@ -136,14 +166,20 @@ impl Location {
             // The caller refuses it because of its identity (L9). Its log must not be opened.
             return only(Found::Voteless(identity, "it is another zone or belongs to another store".to_owned()));
         }
+        let is_in_place = lock.is_some_and(|lock| identity.origin == Some(lock.origin(&self.path)));
+        if lock.is_some() && identity.origin.is_some() && !is_in_place && disk.metadata(&self.path.join("lock")).await?.links > 1
+        {
+            let reason = "it is a copy made of hard links, so writing to it would change the original. Copy it with `cp -a`";
+            return only(Found::Refused(reason.to_owned()));
+        }
         if identity.state == ZoneState::Rebuilding {
             return only(Found::Voteless(identity, "its rebuild was not finished".to_owned()));
         }
         let path = self.path.join(format!("log-{}", identity.catalog));
-        match ZoneLog::scan(disk, path, identity.store, progress).await {
-            Ok(log) => {
-                let member = Member { identity, last: log.last(), cut_epoch: log.cut_epoch(), marks: log.last_marks() };
-                Ok((Found::Member(member), Some(log)))
+        match ZoneLog::scan(disk, path, identity.store, self.find_change, progress).await {
+            Ok((log, outline)) => {
+                let (last, cut_epoch, marks) = (log.last(), log.cut_epoch(), log.last_marks());
+                Ok((Found::Member(Box::new(Member { identity, last, cut_epoch, marks, outline, is_in_place })), Some(log)))
             }
             Err(OpenError::Io(error)) => Err(error),
             Err(error) => only(Found::Voteless(identity, error.to_string())),

@@ -1,13 +1,16 @@
-//! The log of the embedded catalog: batches committed by a quorum of three zones (rules L1 to L11).
+//! The log of the embedded catalog: batches committed by a quorum of three zones (rules L1 to L12).
 
 pub mod adopt;
 pub mod applier;
 pub mod batch;
 pub mod catalog_time;
+pub mod choose;
 pub mod decide;
+pub mod divergence;
 pub mod events;
 mod location;
 mod mounts;
+pub mod outline;
 pub mod replicated;
 pub mod rules;
 pub mod sequencer;

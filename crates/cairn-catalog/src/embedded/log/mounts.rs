@@ -1,10 +1,11 @@
-//! Keeps the store-wide facts in a zone's identity file current: which zones are mount points (L9), and the store format (U2).
+//! Keeps the store-wide facts in a zone's identity file current: which zones are mount points (L9), whether the store is in
+//! place (L12), and the store format (U2).
 //!
 //! Each zone records the mount points of all three, because a zone whose mount is missing cannot report its own.
 
 use std::time::Duration;
 
-use cairn_disk::zone_directory::ZoneDirectory;
+use cairn_disk::zone_directory::{Identity, ZoneDirectory};
 use cairn_types::StoreFormat;
 use cairn_types::ids::ZONE_COUNT;
 use tokio::sync::{oneshot, watch};
@@ -23,6 +24,7 @@ pub async fn recording<T>(
     directory: &ZoneDirectory,
     mut known: watch::Receiver<MountPoints>,
     mut format: watch::Receiver<StoreFormat>,
+    mut is_in_place: watch::Receiver<bool>,
     participation: impl Future<Output = T>,
 ) -> T {
     let (ending, mut ended) = oneshot::channel::<()>();
@@ -40,13 +42,19 @@ pub async fn recording<T>(
                 _ = &mut ended => return,
                 changed = known.changed() => if changed.is_err() { return },
                 changed = format.changed() => if changed.is_err() { return },
+                changed = is_in_place.changed() => if changed.is_err() { return },
             }
             let stored = directory.identity();
-            let wanted = (*known.borrow_and_update(), format.borrow_and_update().0.max(stored.format));
-            if (stored.mount_points, stored.format) == wanted {
+            let wanted = Identity {
+                mount_points: *known.borrow_and_update(),
+                format: format.borrow_and_update().0.max(stored.format),
+                origin: is_in_place.borrow_and_update().then(|| directory.origin()).or_else(|| stored.origin.clone()),
+                ..stored.clone()
+            };
+            if stored == wanted {
                 continue;
             }
-            if let Err(error) = directory.update(|identity| (identity.mount_points, identity.format) = wanted).await {
+            if let Err(error) = directory.update(|identity| *identity = wanted).await {
                 tracing::warn!(%error, "could not update a zone's identity file; retrying");
                 known.mark_changed();
                 tokio::select! {

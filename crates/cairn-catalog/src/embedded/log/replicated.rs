@@ -1,20 +1,21 @@
 //! The public interface of the replicated log: opens three zone directories, accepts commands and returns their outcomes.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_disk::Environment;
+use cairn_disk::zone_directory::Keep;
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::{Incarnation, StoreFormat, StoreId, ZoneIndex, ZoneName};
+use cairn_types::{Incarnation, StoreFormat, StoreId, ZoneIndex};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::applier::ApplierSettings;
-use super::decide::{Found, Refusal, Role, Start, decide};
+use super::decide::{DIVERGED, Found, Refusal, Role, Start, decide};
 use super::events::{Event, IncarnationState, Machine, SequencerSettings, Shared, Unavailable};
+pub use super::location::ZoneLocation;
 use super::location::{Location, Probed};
 use super::sequencer::{Dependencies, Sequencer};
 use super::start::{Ready, form, make_ready, newest, probe_all};
@@ -23,15 +24,6 @@ use super::supervisor::{Supervisor, SupervisorSettings, Task, ZonePhase, ZoneSta
 use super::watchdog::{Slot, watch as run_watchdog};
 use super::zone_log::{Base, LogSettings};
 use crate::embedded::keyvalue::{KeyValue, KeyValueEngine};
-
-/// A zone's name and directory.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ZoneLocation {
-    /// The name.
-    pub name: ZoneName,
-    /// The directory.
-    pub path: PathBuf,
-}
 
 /// The settings of the log.
 #[derive(Debug, Clone, Default)]
@@ -89,18 +81,9 @@ impl<M: Machine> Replicated<M> {
         let machine = Arc::new(machine);
         let mut excluded = [false; ZONE_COUNT];
         loop {
-            let mut settings = settings.clone();
-            settings.log.nonce_seed = environment.random.next_u64();
-            let names = places.each_ref().map(|place| place.name.clone());
-            let places = ZoneIndex::ALL.map(|zone| Location {
-                zone,
-                names: names.clone(),
-                path: places[zone.get()].path.clone(),
-                environment: environment.clone(),
-                log_settings: settings.log,
-                mount_waived: false,
-            });
-            let decided = Decided::find(&environment, &places, &settings, excluded).await?;
+            let places = Location::all(&environment, &places, settings.log, M::find_change);
+            let names = places[0].names.clone();
+            let decided = Box::pin(Decided::find(&environment, &places, &settings, excluded)).await?;
             let (source, others) = (decided.source, decided.ready.iter().flatten().count() - 1);
             let replicated = Self::spawn(&environment, places, &settings, &engine, machine.clone(), decided);
             match replicated.establish(source, others >= 2, settings.supervisor.probe_timeout).await {
@@ -140,6 +123,9 @@ impl<M: Machine> Replicated<M> {
             time_ms: AtomicU64::new(history.time_ms),
             incarnations,
             format: watch::Sender::new(format.map_or(StoreFormat::V1, StoreFormat)),
+            is_in_place: watch::Sender::new(
+                ready.iter().flatten().any(|(zone, _)| zone.identity().origin == Some(zone.origin())),
+            ),
             statistics: Arc::new(Statistics::starting_at(history.position.index)),
         });
         let (commands, command_receiver) = mpsc::channel(settings.queue_length.unwrap_or(QUEUE_LENGTH));
@@ -167,6 +153,7 @@ impl<M: Machine> Replicated<M> {
             let name = format!("keep {}", place.names[place.zone.get()]);
             let lock = ready.as_ref().map(|(directory, _)| directory.lock().clone()).or(probed.lock);
             let task = first_task(&probed.found, ready, role);
+            let committed_index = if let Found::Member(member) = &probed.found { member.outline.committed().index } else { 0 };
             let supervisor = Supervisor {
                 place,
                 store,
@@ -179,6 +166,7 @@ impl<M: Machine> Replicated<M> {
                 mount_points: mount_points.clone(),
                 link: 0,
                 trusted_index: None,
+                committed_index,
                 lock,
                 empty_since: None,
                 logged_reason: None,
@@ -435,7 +423,15 @@ impl Decided {
                 }
             }
         }
+        // Zones that an administrator has emptied for another history have a later incarnation than their own logs record.
+        let is_waiting = |history: &Base| {
+            let incarnations = ready.iter().map(|ready| ready.as_ref().map(|(directory, _)| directory.identity().incarnation.0));
+            incarnations.zip(history.marks).any(|(incarnation, mark)| incarnation > Some(mark.incarnation))
+        };
         match newest(&ready) {
+            Some((_, history)) if is_waiting(&history) => {
+                Err(StartError::Failed("only one zone holds the chosen history so far, and it is not available".to_owned()))
+            }
             Some((source, history)) if ready.iter().flatten().count() >= 2 => {
                 Ok(Self { store, epoch, source, history, roles, probed, ready, mount_points })
             }
@@ -452,7 +448,8 @@ fn first_task(found: &Found, ready: Option<Ready>, role: Role) -> Task {
         (Role::Lost(reason), _) if matches!(found, Found::Empty | Found::DataLost(_)) => {
             Task::Reprobe(ZonePhase::Offline(reason))
         }
-        (Role::Lost(reason), _) => Task::NewIncarnation(reason, None),
+        (Role::Lost(reason), _) => Task::NewIncarnation(reason, None, Keep::Nothing),
+        (Role::Diverged(keep), _) => Task::NewIncarnation(DIVERGED.to_owned(), None, keep),
         (Role::RebuildCatalog(reason), _) => Task::NewCatalog(reason),
         (Role::Out(reason), _) if matches!(found, Found::Refused(_)) => Task::Reprobe(ZonePhase::Refused(reason)),
         (Role::Out(reason), _) => Task::Reprobe(ZonePhase::Offline(reason)),

@@ -22,6 +22,8 @@ pub enum Rule {
     L8,
     /// A foreign or unmounted zone is refused.
     L9,
+    /// A committed batch is never discarded in favour of another history.
+    L12,
     /// The commit that applies a lifecycle action decides again.
     E1,
     /// Appended batches are synced before they count.

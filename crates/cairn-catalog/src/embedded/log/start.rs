@@ -141,6 +141,7 @@ async fn form_now(
             state: ZoneState::Forming,
             promise: 0,
             catalog: 0,
+            origin: None,
         };
         let directory = Arc::new(ZoneDirectory::create_with(disk.clone(), &place.path, identity, lock.take()).await?);
         *lock = Some(directory.lock().clone());

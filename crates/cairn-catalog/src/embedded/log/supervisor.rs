@@ -2,9 +2,10 @@
 //! failure.
 //!
 //! It distinguishes a zone that was offline (same incarnation, catches up), one that lost its data (new incarnation, rebuilt from
-//! the others, L7) and one that must not be modified (L9). A zone votes only once its log is complete and its identity records
-//! that.
+//! the others, L7), one with another history (L12) and one that must not be modified (L9). A zone votes only once its log is
+//! complete and its identity records that.
 
+mod compare;
 mod copying;
 
 use std::io;
@@ -13,12 +14,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use cairn_disk::zone_directory::{self, Identity, Inspection, ZoneDirectory, ZoneLock, ZoneState};
+use cairn_disk::zone_directory::{self, Identity, Inspection, Keep, ZoneDirectory, ZoneLock, ZoneState};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Backoff, Incarnation, StoreId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use self::compare::{check_history, common_position, matches_log};
 use self::copying::Old;
 use super::applier::{Applier, ApplierEvent, ApplierSettings, Parts};
 use super::batch::{Batch, Position};
@@ -29,7 +31,7 @@ use super::mounts;
 use super::rules::{Rule, holds};
 use super::worker::{LogWorker, Report};
 use super::zone_log::{OpenError, ZoneLog};
-use crate::embedded::keyvalue::{Applied, KeyValue, KeyValueEngine, KeyValueError};
+use crate::embedded::keyvalue::{KeyValue, KeyValueEngine, KeyValueError};
 
 /// The state of a zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,7 +110,7 @@ impl Default for SupervisorSettings {
 pub(super) enum Task {
     Join(Arc<ZoneDirectory>, ZoneLog),
     /// The zone lost its data and needs a new incarnation, which is given if the old one is already retired.
-    NewIncarnation(String, Option<Incarnation>),
+    NewIncarnation(String, Option<Incarnation>, Keep),
     /// The zone keeps its incarnation and gets a new catalog. It cannot vote until then.
     NewCatalog(String),
     /// The zone keeps its incarnation and its vote, and gets a newer catalog: its rows are corrupt, or the batches that it missed
@@ -132,6 +134,8 @@ pub(super) struct Supervisor<M: Machine> {
     pub link: u64,
     /// The last index whose sync this process saw succeed.
     pub trusted_index: Option<u64>,
+    /// The last index that the zone's log proves to be committed. It is never truncated (L12).
+    pub committed_index: u64,
     /// Excludes other processes while this one supervises the zone (L10).
     pub lock: Option<Arc<ZoneLock>>,
     /// Since when the directory has been found empty.
@@ -168,6 +172,8 @@ impl From<OpenError> for Failure {
     }
 }
 
+const NO_LOG_TO_COMPARE: &str = "no other zone's log is available for comparison";
+
 fn gone<E>(_: E) -> Failure {
     Failure::Retry("the service is stopping".to_owned())
 }
@@ -183,9 +189,9 @@ impl<M: Machine> Supervisor<M> {
             let zone = self.place.names[self.place.zone.get()].clone();
             let result = match task {
                 Task::Join(directory, log) => self.join(directory, log).await,
-                Task::NewIncarnation(reason, begun) => {
+                Task::NewIncarnation(reason, begun, keep) => {
                     tracing::warn!(%zone, %reason, "the zone has lost its data; rebuilding it from the other zones");
-                    self.new_incarnation(&reason, begun).await
+                    self.new_incarnation(&reason, begun, keep).await
                 }
                 Task::NewCatalog(reason) => {
                     tracing::warn!(%zone, %reason, "rebuilding the zone's catalog from the other zones");
@@ -206,7 +212,7 @@ impl<M: Machine> Supervisor<M> {
             let mut rebuild = None;
             match result {
                 Ok(Ended::Retired(next)) => {
-                    rebuild = Some(Task::NewIncarnation("its segments have lost data".to_owned(), Some(next)));
+                    rebuild = Some(Task::NewIncarnation("its segments have lost data".to_owned(), Some(next), Keep::Nothing));
                 }
                 Ok(Ended::Offline(reason)) => {
                     if began.elapsed() >= backoff.max {
@@ -252,13 +258,14 @@ impl<M: Machine> Supervisor<M> {
         let progress = AtomicU64::new(0);
         let Probed { found, lock, log } = self.place.probe(Some(self.store), was_mount_point, self.lock.take(), &progress).await;
         self.lock = lock;
-        if !matches!(found, Found::Empty | Found::DataLost(_)) {
+        let is_unverifiable = matches!(&found, Found::Voteless(identity, _) if self.may_have_another_history(identity));
+        if !is_unverifiable && !matches!(found, Found::Empty | Found::DataLost(_)) {
             self.empty_since = None;
         }
         let mark = history.marks[index];
         let identity = match &found {
-            Found::Empty => return self.lost("its directory is empty").await,
-            Found::DataLost(reason) => return self.lost(reason).await,
+            Found::Empty => return self.lost("its directory is empty", Keep::Nothing).await,
+            Found::DataLost(reason) => return self.lost(reason, Keep::Nothing).await,
             Found::Offline(reason) => return Task::Reprobe(ZonePhase::Offline(reason.clone())),
             Found::Refused(reason) => return Task::Reprobe(ZonePhase::Refused(reason.clone())),
             Found::Member(member) => &member.identity,
@@ -277,21 +284,39 @@ impl<M: Machine> Supervisor<M> {
                 return Task::Reprobe(ZonePhase::Refused(message));
             }
         }
-        if identity.incarnation.0 < mark.incarnation && holds(Rule::L7) {
-            return Task::NewIncarnation(format!("its incarnation {} was retired", identity.incarnation), None);
+        if let (Found::Voteless(_, reason), true) = (&found, is_unverifiable) {
+            return self.lost(reason, Keep::Everything).await;
+        }
+        let lost = match &found {
+            _ if !holds(Rule::L7) => None,
+            _ if identity.incarnation.0 != mark.incarnation => {
+                Some(format!("its incarnation {} was retired", identity.incarnation))
+            }
+            Found::Member(member) if member.last.index < mark.log_index => {
+                let (has, had) = (member.last.index, mark.log_index);
+                Some(format!("its log ends with batch {has}, but it once had batch {had}; it may be an old copy"))
+            }
+            _ => None,
+        };
+        if let Found::Member(member) = &found
+            && holds(Rule::L12)
+        {
+            let is_in_place = *self.shared.is_in_place.borrow();
+            match check_history(&history, member, (mark, lost.is_some()), is_in_place, self.settings.source_timeout).await {
+                Ok(None) => self.committed_index = member.outline.committed().index,
+                Ok(Some(task)) => return task,
+                Err(_) => return Task::Reprobe(ZonePhase::Offline(NO_LOG_TO_COMPARE.to_owned())),
+            }
+        }
+        if let Some(reason) = lost {
+            return Task::NewIncarnation(reason, None, Keep::Nothing);
         }
         match (found, log) {
             (Found::Member(found), Some(log)) => {
-                if found.last.index < mark.log_index && holds(Rule::L7) {
-                    let (has, had) = (found.last.index, mark.log_index);
-                    return Task::NewIncarnation(
-                        format!("its log ends with batch {has}, but it once had batch {had}; it may be an old copy"),
-                        None,
-                    );
-                }
                 match self.place.take(&found.identity, self.lock.clone(), log, self.trusted_index).await {
                     Ok((directory, log)) => {
                         self.lock = Some(directory.lock().clone());
+                        self.committed_index = self.committed_index.min(log.last().index);
                         Task::Join(directory, log)
                     }
                     Err(OpenError::Io(error)) => Task::Reprobe(ZonePhase::Offline(error.to_string())),
@@ -303,9 +328,15 @@ impl<M: Machine> Supervisor<M> {
         }
     }
 
+    /// L12: whether this zone, whose log cannot be read, may not have served with the other two.
+    fn may_have_another_history(&self, identity: &Identity) -> bool {
+        let is_in_place = identity.origin == self.lock.as_ref().map(|lock| lock.origin(&self.place.path));
+        identity.origin.is_some() && !(is_in_place && *self.shared.is_in_place.borrow()) && holds(Rule::L12)
+    }
+
     /// Handles a zone without data. It is rebuilt only after a grace period during which the other two zones voted, because if
     /// two zones went missing together, the second may be about to return.
-    async fn lost(&mut self, reason: &str) -> Task {
+    async fn lost(&mut self, reason: &str, keep: Keep) -> Task {
         if !self.can_be_spared().await.unwrap_or(false) {
             self.empty_since = None;
             return Task::Reprobe(ZonePhase::Offline(reason.to_owned()));
@@ -315,7 +346,7 @@ impl<M: Machine> Supervisor<M> {
             return Task::Reprobe(ZonePhase::Offline(reason.to_owned()));
         }
         self.empty_since = None;
-        Task::NewIncarnation(reason.to_owned(), None)
+        Task::NewIncarnation(reason.to_owned(), None, keep)
     }
 
     /// Publishes the zone's status, and logs each new reason for being offline once.
@@ -364,7 +395,8 @@ impl<M: Machine> Supervisor<M> {
         self.publish(ZonePhase::Opening, None);
         self.directory = Some(directory.clone());
         let epoch = self.history().await?.epoch;
-        directory.update(|identity| identity.promise = identity.promise.max(epoch)).await?;
+        let origin = directory.identity().origin.filter(|origin| *origin == directory.origin());
+        directory.update(|identity| (identity.promise, identity.origin) = (identity.promise.max(epoch), origin)).await?;
         directory.remove_other_catalogs().await?;
         let state = self.open_state(&directory.checkpoint_path())?;
         let base = log.base_index();
@@ -517,7 +549,14 @@ impl<M: Machine> Supervisor<M> {
                     () = making_spares => Ok(Ended::Offline(String::new())),
                 }
             };
-            mounts::recording(directory, known, self.shared.format.subscribe(), participation).await
+            mounts::recording(
+                directory,
+                known,
+                self.shared.format.subscribe(),
+                self.shared.is_in_place.subscribe(),
+                participation,
+            )
+            .await
         }
         .await;
         if result.is_err() {
@@ -539,6 +578,9 @@ impl<M: Machine> Supervisor<M> {
         loop {
             let history = self.history().await?;
             let common = common_position(&history, worker, *last, self.settings.source_timeout).await?;
+            if common.index < self.committed_index && holds(Rule::L12) {
+                return Err(Failure::Retry("its committed batches could not be matched with the other zones' logs".to_owned()));
+            }
             if common.index < last.index {
                 if holds(Rule::L3) {
                     worker.cut_after(common.index, history.epoch).await?;
@@ -590,7 +632,7 @@ impl<M: Machine> Supervisor<M> {
     }
 
     /// Gives the zone a new, empty incarnation and rebuilds its catalog.
-    async fn new_incarnation(&mut self, reason: &str, begun: Option<Incarnation>) -> Result<Ended, Failure> {
+    async fn new_incarnation(&mut self, reason: &str, begun: Option<Incarnation>, keep: Keep) -> Result<Ended, Failure> {
         self.publish(ZonePhase::Rebuilding { reason: reason.to_owned(), rows: 0 }, None);
         self.wait_until_serving().await?;
         self.trusted_index = None;
@@ -608,7 +650,10 @@ impl<M: Machine> Supervisor<M> {
         };
         self.place.check_mount(&self.mount_points).await?;
         self.place.check_own(self.store).await?;
-        zone_directory::retire_contents(&*disk, &path, &old.to_string()).await?;
+        zone_directory::retire_contents(&*disk, &path, &old.to_string(), keep).await?;
+        if keep != Keep::Nothing {
+            tracing::warn!(directory = %path.display(), "the zone's other history is kept in a subdirectory named diverged-N-M");
+        }
         let format = self.shared.format.borrow().0;
         let identity = Identity {
             format,
@@ -620,6 +665,7 @@ impl<M: Machine> Supervisor<M> {
             state: ZoneState::Rebuilding,
             promise: history.epoch,
             catalog: 0,
+            origin: None,
         };
         let directory = Arc::new(ZoneDirectory::create_with(disk, &path, identity, self.lock.take()).await?);
         self.lock = Some(directory.lock().clone());
@@ -636,9 +682,15 @@ impl<M: Machine> Supervisor<M> {
         let Inspection::Identity(identity) = self.place.inspect().await? else {
             return Err(Failure::Retry("its identity file is missing".to_owned()));
         };
+        let History { epoch, marks, .. } = self.history().await?;
+        if identity.incarnation.0 != marks[self.place.zone.get()].incarnation && holds(Rule::L7) {
+            return Err(Failure::Retry(format!("its incarnation {} is not the current one", identity.incarnation)));
+        }
         let directory = Arc::new(ZoneDirectory::open_with(disk, &path, &identity, self.lock.take()).await?);
         self.lock = Some(directory.lock().clone());
-        let epoch = self.history().await?.epoch;
+        if self.may_have_another_history(&identity) {
+            return Err(Failure::Retry(reason.to_owned()));
+        }
         // The zone must not vote until the copy is complete, even after a crash.
         let no_vote = |identity: &mut Identity| {
             identity.state = ZoneState::Rebuilding;
@@ -689,71 +741,4 @@ impl<M: Machine> Supervisor<M> {
         }
         Ok(())
     }
-}
-
-/// Whether a store's last applied batch matches the log. A batch that has been trimmed cannot be checked.
-async fn matches_log(applied: Applied, history: &History, worker: &LogWorker) -> Result<bool, Failure> {
-    let known = match worker.position_at(applied.index).await? {
-        Some(position) => Some(position),
-        None => history.recent.iter().map(|batch| batch.position).find(|position| position.index == applied.index),
-    };
-    Ok(match known {
-        Some(known) => (known.epoch, known.checksum) == (applied.epoch, applied.checksum),
-        None => applied.index <= history.last.index,
-    })
-}
-
-/// The last position that the zone's log shares with the authoritative log.
-async fn common_position(history: &History, worker: &LogWorker, last: Position, timeout: Duration) -> Result<Position, Failure> {
-    let highest = last.index.min(history.last.index);
-    let shared = async |index: u64| -> Result<Option<Position>, Failure> {
-        let own = worker.position_at(index).await?;
-        let known = known_position(history, index, timeout).await?;
-        Ok(own.filter(|own| known == Some(own.checksum)))
-    };
-    // Logs that match at one index match at all earlier ones (L1). Only the tail can diverge, so search backwards in growing
-    // steps.
-    let (mut probe, mut step, mut differs) = (highest, 1, highest + 1);
-    let mut common = loop {
-        if let Some(position) = shared(probe).await? {
-            break position;
-        }
-        if probe == 0 {
-            // The other zones have trimmed committed batches that this zone lacks.
-            return Err(Failure::TooFarBehind);
-        }
-        differs = probe;
-        probe = highest.saturating_sub(step);
-        step *= 2;
-    };
-    while differs - common.index > 1 {
-        let middle = common.index + (differs - common.index) / 2;
-        match shared(middle).await? {
-            Some(position) => common = position,
-            None => differs = middle,
-        }
-    }
-    Ok(common)
-}
-
-/// The authoritative checksum at an index, from memory or a linked zone's log. `None` if neither has that batch.
-async fn known_position(history: &History, index: u64, timeout: Duration) -> Result<Option<u128>, Failure> {
-    for batch in &history.recent {
-        if batch.position.index == index {
-            return Ok(Some(batch.position.checksum));
-        }
-        if batch.position.index == index + 1 {
-            return Ok(Some(batch.previous));
-        }
-    }
-    let mut responded = false;
-    for (_, source) in &history.sources {
-        match tokio::time::timeout(timeout, source.position_at(index)).await {
-            Ok(Ok(Some(position))) => return Ok(Some(position.checksum)),
-            Ok(Ok(None)) => responded = true,
-            Ok(Err(_)) | Err(_) => {}
-        }
-    }
-    // If no zone responded, the result is unknown. That must not be mistaken for a missing batch.
-    if responded { Ok(None) } else { Err(Failure::Retry("no other zone's log is available for comparison".to_owned())) }
 }

@@ -14,6 +14,7 @@ enum Request {
     Append(Vec<Arc<Batch>>),
     Read { from: u64, bytes_max: u64, reply: oneshot::Sender<Result<Vec<Arc<Batch>>, OpenError>> },
     PositionAt { index: u64, reply: oneshot::Sender<Result<Option<Position>, OpenError>> },
+    Base { reply: oneshot::Sender<Result<Position, OpenError>> },
     CutAfter { index: u64, epoch: u64, reply: oneshot::Sender<Result<(), OpenError>> },
     Trim { index: u64 },
     Close,
@@ -77,6 +78,11 @@ impl LogWorker {
         self.call(|reply| Request::PositionAt { index, reply }).await
     }
 
+    /// See [`ZoneLog::base`].
+    pub async fn base(&self) -> Result<Position, OpenError> {
+        self.call(|reply| Request::Base { reply }).await
+    }
+
     /// See [`ZoneLog::cut_after`].
     pub async fn cut_after(&self, index: u64, epoch: u64) -> Result<(), OpenError> {
         self.call(|reply| Request::CutAfter { index, epoch, reply }).await
@@ -131,6 +137,9 @@ async fn run(
             }
             Request::PositionAt { index, reply } => {
                 let _ = reply.send(log.position_at(index).await);
+            }
+            Request::Base { reply } => {
+                let _ = reply.send(Ok(log.base()));
             }
             Request::CutAfter { index, epoch, reply } => {
                 let result = log.cut_after(index, epoch).await;

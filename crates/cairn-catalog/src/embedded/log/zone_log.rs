@@ -24,6 +24,7 @@ use cairn_types::StoreId;
 use super::batch::{
     Batch, FILE_HEADER_LENGTH, FRAME_ALIGNMENT, FRAME_HEADER_LENGTH, FileHeader, FrameHeader, Marks, Position, frame_length,
 };
+use super::outline::{FindChange, Outline, any_write};
 use super::rules::{Rule, holds};
 use super::spares::Spares;
 
@@ -222,12 +223,19 @@ impl ZoneLog {
         settings: LogSettings,
         trusted_index: Option<u64>,
     ) -> Result<Self, OpenError> {
-        let found = Self::scan(&**directory.disk(), directory.log_path(), directory.identity().store, &AtomicU64::new(0)).await?;
+        let (store, progress) = (directory.identity().store, AtomicU64::new(0));
+        let (found, _) = Self::scan(&**directory.disk(), directory.log_path(), store, any_write, &progress).await?;
         Self::take(directory, settings, trusted_index, found).await
     }
 
     /// Reads and verifies the log in this directory and changes nothing. `progress` increases while it reads.
-    pub async fn scan(disk: &dyn Disk, path: PathBuf, store: StoreId, progress: &AtomicU64) -> Result<LogFound, OpenError> {
+    pub async fn scan(
+        disk: &dyn Disk,
+        path: PathBuf,
+        store: StoreId,
+        find_change: FindChange,
+        progress: &AtomicU64,
+    ) -> Result<(LogFound, Outline), OpenError> {
         let names = match disk.read_directory(&path).await {
             Ok(names) => names,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(OpenError::Missing),
@@ -241,7 +249,7 @@ impl ZoneLog {
         for generation in generations.iter().copied() {
             let name = file_name(generation);
             let file = disk.open(&path.join(&name), OpenMode::Write).await?;
-            let scan = scan_file(file, name.clone(), generation, progress).await?;
+            let scan = scan_file(file, name.clone(), generation, find_change, progress).await?;
             // A crash during truncation can leave two files with the same base.
             if let Some(before) = scans.pop_if(|before| before.file.header.base.index >= scan.file.header.base.index) {
                 obsolete.push(before.file.name);
@@ -272,8 +280,10 @@ impl ZoneLog {
         let (last, last_time_ms, last_marks, stale) =
             (last_scan.end(), last_scan.time_ms, last_scan.marks, last_scan.stale_follows);
         let recorded_sync_index = last_scan.recorded_sync_index;
-        let files = scans.into_iter().map(|scan| scan.file).collect();
-        Ok(LogFound { path, files, last, last_time_ms, last_marks, stale, recorded_sync_index, generation_next, obsolete })
+        let (files, outlines): (_, Vec<_>) = scans.into_iter().map(|scan| (scan.file, scan.outline)).unzip();
+        let found =
+            LogFound { path, files, last, last_time_ms, last_marks, stale, recorded_sync_index, generation_next, obsolete };
+        Ok((found, outlines.into_iter().reduce(Outline::followed_by).unwrap_or_default()))
     }
 
     /// Opens a scanned log for writing: truncates a torn tail and makes the rest durable.
@@ -326,9 +336,14 @@ impl ZoneLog {
         self.last_marks
     }
 
+    /// The last trimmed batch.
+    pub fn base(&self) -> Position {
+        self.files.front().map(|file| file.header.base).unwrap_or_default()
+    }
+
     /// The index of the last trimmed batch.
     pub fn base_index(&self) -> u64 {
-        self.files.front().map_or(0, |file| file.header.base.index)
+        self.base().index
     }
 
     /// The highest index that is durable here.
@@ -625,6 +640,7 @@ async fn new_file(
 /// The result of scanning one file.
 struct Scan {
     file: LogFile,
+    outline: Outline,
     last: Position,
     time_ms: u64,
     marks: Marks,
@@ -644,7 +660,13 @@ impl Scan {
 const SCAN_BYTES: usize = 1 << 20;
 
 /// Reads a file's frames.
-async fn scan_file(file: Arc<dyn File>, name: String, generation: u64, progress: &AtomicU64) -> Result<Scan, OpenError> {
+async fn scan_file(
+    file: Arc<dyn File>,
+    name: String,
+    generation: u64,
+    find_change: FindChange,
+    progress: &AtomicU64,
+) -> Result<Scan, OpenError> {
     let length = file.metadata().await?.length;
     let header =
         FileHeader::decode(&file.read_at(0, FILE_HEADER_LENGTH as usize).await?).filter(|header| header.generation == generation);
@@ -659,6 +681,7 @@ async fn scan_file(file: Arc<dyn File>, name: String, generation: u64, progress:
     }
     let mut scan = Scan {
         file: LogFile { name, header, file: file.clone(), starts: Vec::new(), end: FILE_HEADER_LENGTH, length },
+        outline: Outline::new(header.base),
         last: header.base,
         time_ms: header.base_time_ms,
         marks: header.base_marks,
@@ -686,6 +709,7 @@ async fn scan_file(file: Arc<dyn File>, name: String, generation: u64, progress:
         }
         scan.file.starts.push((offset / FRAME_ALIGNMENT) as u32);
         scan.file.end += frame_length(frame.batch_length as usize);
+        scan.outline.push(&batch, find_change);
         scan.last = batch.position;
         scan.time_ms = batch.time_ms;
         scan.marks = batch.marks;

@@ -30,6 +30,7 @@ fn identity() -> Identity {
         state: ZoneState::Formed,
         promise: 1,
         catalog: 0,
+        origin: None,
     }
 }
 

@@ -53,6 +53,7 @@ async fn third_incarnation(store: StoreId) -> (SimDisk, Environment) {
         state: ZoneState::Formed,
         promise: 1,
         catalog: 0,
+        origin: None,
     };
     drop(ZoneDirectory::create(environment.disk.clone(), &path(1), identity).await.unwrap());
     let contents = |name: &str, length| (PathBuf::from(name), vec![1; length]);

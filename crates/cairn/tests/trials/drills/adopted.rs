@@ -7,17 +7,20 @@ use super::LENGTHS;
 use super::scene::{Fixture, contents, copy, replace, zone};
 use crate::service::{Service, TestDirectory, ZONES, remove};
 
-/// Marks these zones as mount points in an identity file, since a test cannot mount file systems.
-fn note_mounts(directory: &Path, mounted: &[usize]) {
+/// Changes a zone's identity file and keeps its checksum valid.
+pub fn edit_identity(directory: &Path, edit: impl FnOnce(&mut serde_json::Value)) {
     let path = directory.join("identity");
     let text = std::fs::read_to_string(&path).unwrap();
     let (body, _) = text.rsplit_once("\ncrc32c ").unwrap();
     let mut identity: serde_json::Value = serde_json::from_str(body).unwrap();
-    for zone in mounted {
-        identity["mount_points"][*zone] = true.into();
-    }
+    edit(&mut identity);
     let body = serde_json::to_string_pretty(&identity).unwrap();
     std::fs::write(&path, format!("{body}\ncrc32c {:08x}\n", crc32c::crc32c(body.as_bytes()))).unwrap();
+}
+
+/// Marks these zones as mount points in an identity file, since a test cannot mount file systems.
+fn note_mounts(directory: &Path, mounted: &[usize]) {
+    edit_identity(directory, |identity| mounted.iter().for_each(|zone| identity["mount_points"][*zone] = true.into()));
 }
 
 fn note_everywhere(home: &TestDirectory, mounted: &[usize]) {

@@ -3,6 +3,7 @@
 //! After every drill, all acknowledged objects are read back byte for byte and are in three zones again.
 
 mod adopted;
+mod diverged;
 mod scene;
 mod two_gone;
 

@@ -9,6 +9,7 @@
 
 use std::collections::VecDeque;
 
+use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Incarnation, ZoneIndex};
 use tokio::time::Instant;
 
@@ -21,6 +22,9 @@ impl<M: Machine> Sequencer<M> {
 
     /// Records whether there is a quorum. Call it whenever that may have changed.
     pub(super) fn update_quorum(&mut self) {
+        if self.voters() == ZONE_COUNT {
+            self.shared.is_in_place.send_if_modified(|is_in_place| !std::mem::replace(is_in_place, true));
+        }
         if self.voters() >= 2 {
             self.without_quorum_since = None;
         } else {

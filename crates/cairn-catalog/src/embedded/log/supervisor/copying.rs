@@ -82,7 +82,7 @@ impl<M: Machine> Supervisor<M> {
             directory.remove_other_catalogs().await?;
         }
         let (state, log) = made?;
-        self.trusted_index = None;
+        (self.trusted_index, self.committed_index) = (None, 0);
         // The switch updates one file, so a crash leaves either the old catalog or the new one in use.
         directory.update(|identity| identity.catalog = catalog).await?;
         directory.remove_other_catalogs().await?;

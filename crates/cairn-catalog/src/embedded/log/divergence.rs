@@ -1,0 +1,168 @@
+//! Recognizes zones whose histories conflict, and decides whether the right history is certain (L12). The functions are pure.
+//!
+//! A copy of a store that has been started has the same identity as the original, and batches of its own. L3 cannot order two such
+//! logs, because the copy's epochs were never promised by the original's zones. See docs/adr/0034-diverged-histories.md.
+
+use cairn_disk::zone_directory::Keep;
+use cairn_types::ids::ZONE_COUNT;
+use cairn_types::{ZoneIndex, ZoneName};
+
+use super::batch::{Position, ZoneMark};
+use super::decide::{Found, Member, missing_data, rank};
+use super::outline::{Change, Includes};
+use super::rules::{Rule, holds};
+
+/// Zones that agree with each other.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct History {
+    /// The zones, starting with the one whose log is the most recent.
+    pub zones: Vec<ZoneName>,
+    /// The last batch.
+    pub last: Position,
+    /// The last write, unless the logs no longer hold it.
+    pub last_change: Option<Change>,
+}
+
+/// What is known about a zone that conflicts with a quorum.
+pub(super) struct Evidence {
+    /// Whether the quorum includes the zone's committed batches, and whether L3 would make it keep them.
+    pub committed: Includes,
+    /// Whether the quorum includes the zone's last change.
+    pub changed: Includes,
+    /// See [`Member::is_in_place`].
+    pub is_in_place: bool,
+    /// The same for the quorum.
+    pub quorum_is_in_place: bool,
+}
+
+impl Evidence {
+    /// What to keep of the zone when it is rebuilt from the quorum. `None` if only an administrator can decide.
+    pub(super) fn verdict(&self) -> Option<Keep> {
+        let was_brought_here = self.quorum_is_in_place && !self.is_in_place;
+        match (self.committed, self.changed) {
+            _ if self.is_in_place && !self.quorum_is_in_place => None,
+            (Includes::Yes, _) => Some(Keep::Nothing),
+            (_, Includes::Yes) => Some(Keep::Catalog),
+            (Includes::Unknown, Includes::Unknown) => Some(if was_brought_here { Keep::Catalog } else { Keep::Everything }),
+            _ => was_brought_here.then_some(Keep::Everything),
+        }
+    }
+}
+
+/// Judges a zone whose committed batches precede the start of the quorum's log. The zone has another history if it holds batches
+/// that the quorum never recorded for it. The exception is a zone that has served with this quorum: its disk may have finished
+/// writing them after it was unlinked.
+pub(super) fn with_mark(committed: Includes, member: &Member, mark: ZoneMark, quorum_is_in_place: bool) -> Includes {
+    let is_ahead = member.identity.incarnation.0 >= mark.incarnation && member.outline.committed().index > mark.log_index;
+    let has_served_here = member.is_in_place && quorum_is_in_place;
+    if committed == Includes::Unknown && is_ahead && !has_served_here { Includes::No } else { committed }
+}
+
+/// What startup does about the zones' histories.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Resolution {
+    /// The zones have one history. L7 handles a zone that is an old copy of it.
+    OneHistory,
+    /// This zone is rebuilt from the other two.
+    Loser(ZoneIndex, Keep),
+    /// An administrator must choose.
+    Ambiguous,
+}
+
+/// The zones that have a log, least recent first.
+pub(super) struct Logs<'found>(Vec<Log<'found>>);
+
+type Log<'found> = (ZoneIndex, &'found Member);
+
+impl<'found> Logs<'found> {
+    pub(super) fn of(found: &'found [Found; ZONE_COUNT]) -> Self {
+        let member =
+            |zone: ZoneIndex| if let Found::Member(member) = &found[zone.get()] { Some((zone, &**member)) } else { None };
+        let mut logs: Vec<Log<'found>> = ZoneIndex::ALL.into_iter().rev().filter_map(member).collect();
+        logs.sort_by_key(|(_, member)| rank(member.last));
+        Self(logs)
+    }
+
+    /// The last batch of this log that is known to be committed. A batch is committed if two zones hold it and neither has
+    /// promised a later epoch, because every later quorum includes one of them (L2).
+    fn committed(&self, (zone, member): Log<'_>) -> Position {
+        let confirms =
+            |other: &Member| other.identity.promise == member.last.epoch && other.outline.includes(member.last) == Includes::Yes;
+        let is_confirmed = confirms(member) && self.0.iter().any(|(other_zone, other)| *other_zone != zone && confirms(other));
+        if is_confirmed { member.last } else { member.outline.committed() }
+    }
+
+    /// Whether L3 would discard a committed batch of one log in favour of the other. That never happens within one history.
+    fn diverge(&self, one: Log<'_>, other: Log<'_>) -> bool {
+        let discards = |(_, newer): Log<'_>, older: Log<'_>| {
+            let (committed, mark) = (newer.outline.includes(self.committed(older)), newer.marks[older.0.get()]);
+            rank(newer.last) >= rank(older.1.last) && with_mark(committed, older.1, mark, newer.is_in_place) == Includes::No
+        };
+        discards(one, other) || discards(other, one)
+    }
+
+    /// Whether two zones cannot form a quorum.
+    fn conflict(&self, one: Log<'_>, other: Log<'_>) -> bool {
+        let rejects = |(_, witness): Log<'_>, (zone, member): Log<'_>| {
+            missing_data(zone, &member.identity, Some(member), witness).is_some()
+        };
+        self.diverge(one, other) || rejects(one, other) || rejects(other, one)
+    }
+
+    /// Every pair of logs, with the less recent one first.
+    fn pairs(&self) -> impl Iterator<Item = (Log<'found>, Log<'found>)> {
+        self.0.iter().enumerate().flat_map(|(index, older)| self.0[index + 1..].iter().map(move |newer| (*older, *newer)))
+    }
+
+    pub(super) fn have_diverged(&self) -> bool {
+        self.pairs().any(|(older, newer)| self.diverge(older, newer))
+    }
+
+    pub(super) fn resolve(&self) -> Resolution {
+        if !holds(Rule::L12) || !self.pairs().any(|(older, newer)| self.conflict(older, newer)) {
+            return Resolution::OneHistory;
+        }
+        match self.0.iter().find_map(|log| Some((log.0, self.verdict(*log)?))) {
+            Some((_, Keep::Nothing)) => Resolution::OneHistory,
+            Some((zone, keep)) => Resolution::Loser(zone, keep),
+            None => Resolution::Ambiguous,
+        }
+    }
+
+    /// What to keep of this zone, if the other two certainly have the right history.
+    fn verdict(&self, log: Log<'_>) -> Option<Keep> {
+        let (zone, member) = log;
+        let (older, newer) = self.pairs().find(|(older, newer)| older.0 != zone && newer.0 != zone)?;
+        if self.conflict(older, newer) {
+            return None;
+        }
+        let outline = &newer.1.outline;
+        let evidence = Evidence {
+            committed: if self.have_diverged() { Includes::No } else { outline.includes(self.committed(log)) },
+            changed: outline.includes(member.outline.changed()),
+            is_in_place: member.is_in_place,
+            quorum_is_in_place: newer.1.is_in_place,
+        };
+        evidence.verdict()
+    }
+
+    /// The largest groups of zones that agree. A zone that ends before two histories part is in both groups.
+    pub(super) fn histories(&self) -> Vec<History> {
+        let agreeing = self.pairs().filter(|(older, newer)| !self.conflict(*older, *newer));
+        let mut groups: Vec<Vec<Log<'_>>> = agreeing.map(|(older, newer)| vec![newer, older]).collect();
+        if groups.len() == ZONE_COUNT {
+            groups = vec![self.0.iter().rev().copied().collect()];
+        }
+        for log in &self.0 {
+            if !groups.iter().flatten().any(|(zone, _)| *zone == log.0) {
+                groups.push(vec![*log]);
+            }
+        }
+        let history = |group: Vec<Log<'_>>| History {
+            zones: group.iter().map(|(_, member)| member.identity.zone.clone()).collect(),
+            last: group[0].1.last,
+            last_change: group.iter().find_map(|(_, member)| member.outline.last_change()).cloned(),
+        };
+        groups.into_iter().map(history).collect()
+    }
+}

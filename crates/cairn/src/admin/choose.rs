@@ -1,0 +1,182 @@
+//! `cairn admin zone choose-history`: resolves a conflict between the zone directories (L12). It works on the directories
+//! directly, so the gateway must be stopped (L10).
+
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+
+use cairn_admin_api::{Failure, FailureCode};
+use cairn_admin_client::ClientResult;
+use cairn_admin_client::output::Output;
+use cairn_catalog::embedded::log::choose::examine;
+use cairn_catalog::embedded::log::divergence::History;
+use cairn_catalog::embedded::log::replicated::ZoneLocation;
+use cairn_catalog::embedded::log::zone_log::LogSettings;
+use cairn_catalog::embedded::machine::CatalogMachine;
+use cairn_disk::Environment;
+use cairn_engines::master_key::check_recoverable;
+use cairn_s3::text::date::iso8601;
+use cairn_types::ZoneName;
+use cairn_types::ids::ZONE_COUNT;
+use clap::Args;
+use serde::Serialize;
+
+use crate::cli::parse_zone;
+use crate::data_directory::places;
+
+/// The options of `cairn admin zone choose-history`.
+#[derive(Debug, Clone, Args)]
+pub struct ChooseOptions {
+    /// A zone that holds the history to keep; omit it to list the histories
+    #[arg(value_name = "ZONE")]
+    pub name: Option<ZoneName>,
+    /// A zone's directory, as given to `cairn serve`; set all three or none
+    #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone)]
+    pub zones: Vec<(ZoneName, PathBuf)>,
+    /// Make the change instead of doing a dry run
+    #[arg(long, requires = "name")]
+    pub confirm: bool,
+}
+
+/// The output of the command.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Report {
+    done: bool,
+    histories: Vec<Summary>,
+    /// The directories that received the contents of the other zones.
+    kept_aside: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Summary {
+    zones: Vec<String>,
+    chosen: bool,
+    last_batch: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_write: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_object: Option<String>,
+}
+
+impl Summary {
+    fn of(history: &History, chosen: bool) -> Self {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let change = history.last_change.as_ref();
+        let mut zones: Vec<String> = history.zones.iter().map(ZoneName::to_string).collect();
+        zones.sort();
+        Self {
+            zones,
+            chosen,
+            last_batch: history.last.index,
+            last_write: change.map(|change| text(&iso8601(change.time_ms))),
+            last_object: change.and_then(|change| change.object.as_deref()).map(text),
+        }
+    }
+
+    fn line(&self) -> String {
+        let write = match (&self.last_write, &self.last_object) {
+            (Some(time), Some(key)) => format!("last write at {time}, to the object {key:?}"),
+            (Some(time), None) => format!("last write at {time} or later"),
+            (None, _) => "its last write is older than its log".to_owned(),
+        };
+        format!("History in {}: {write}.\n", self.zones.join(" and "))
+    }
+}
+
+/// Describes each history, with the command that chooses it.
+pub fn advice(zones: &[ZoneLocation; ZONE_COUNT], histories: &[History]) -> String {
+    let data = zones[0].path.parent().filter(|data| places(data, &[]).is_ok_and(|default| default == *zones));
+    let location = if let Some(data) = data {
+        format!(" --data {}", quoted(&data.to_string_lossy()))
+    } else {
+        zones.iter().flat_map(|zone| [" --zone ".to_owned(), quoted(&format!("{}={}", zone.name, zone.path.display()))]).collect()
+    };
+    let mut text = String::new();
+    for history in histories {
+        let is_only_here = |zone: &&ZoneName| histories.iter().filter(|other| other.zones.contains(zone)).count() == 1;
+        text += &Summary::of(history, false).line();
+        if let Some(zone) = history.zones.iter().filter(is_only_here).min() {
+            let _ = writeln!(text, "  To keep it: cairn admin zone choose-history {zone}{location} --confirm");
+        }
+    }
+    text + "The command sets the other zones' contents aside and deletes nothing. If a zone has the wrong directory, put the \
+            right one back instead.\n"
+}
+
+/// One word for a POSIX shell.
+fn quoted(word: &str) -> String {
+    let is_plain = word.chars().all(|character| character.is_alphanumeric() || "/._-=:+,@".contains(character));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+fn failed(message: impl std::fmt::Display) -> Failure {
+    Failure { code: FailureCode::Invalid, message: message.to_string() }
+}
+
+/// Lists the histories, or chooses one.
+pub async fn run(data: &Path, options: ChooseOptions, output: Output) -> ClientResult<()> {
+    let ChooseOptions { name, zones, confirm } = options;
+    let zones = places(&std::path::absolute(data).map_err(failed)?, &zones).map_err(failed)?;
+    let environment = Environment::real();
+    let candidates = examine::<CatalogMachine>(&environment, &zones, LogSettings::default()).await.map_err(failed)?;
+    let histories = candidates.histories.clone();
+    let chosen = name.map(|name| candidates.history_of(&name).cloned()).transpose().map_err(failed)?;
+    let summaries = histories.iter().map(|history| Summary::of(history, Some(history) == chosen.as_ref())).collect();
+    let mut report = Report { done: confirm, histories: summaries, kept_aside: Vec::new() };
+    let Some(chosen) = chosen else {
+        return output.result(&report, || match &report.histories[..] {
+            [only] if only.zones.len() > 1 => only.line() + "The zones agree, so there is nothing to choose.\n",
+            _ => advice(&zones, &histories),
+        });
+    };
+    if let [zone] = &chosen.zones[..] {
+        check_recoverable(&environment, &zones, zone).await.map_err(failed)?;
+    }
+    if confirm {
+        let kept = candidates.choose(&chosen).await.map_err(|error| Failure {
+            code: FailureCode::Internal,
+            message: format!("{error}. The chosen history is intact. Correct the cause, and run the command again."),
+        })?;
+        report.kept_aside = kept.iter().map(|path| path.display().to_string()).collect();
+    }
+    output.result(&report, || text(&report))
+}
+
+fn text(report: &Report) -> String {
+    let mut text = String::new();
+    for history in &report.histories {
+        let _ = write!(text, "{} {}", if history.chosen { "Keep:     " } else { "Set aside:" }, history.line());
+    }
+    if report.histories.iter().any(|history| history.chosen && history.zones.len() == 1) {
+        text += "Only one zone holds the kept history. Cairn cannot restore the chunks that this zone lacks.\n";
+    }
+    for directory in &report.kept_aside {
+        let _ = writeln!(text, "The old contents are in {directory}.");
+    }
+    text + if report.done {
+        "Done. Start the gateway, which rebuilds the other zones. Then run `cairn admin zone wait` and `cairn admin audit`.\n"
+    } else {
+        "Nothing was changed. To proceed, repeat the command with --confirm.\n"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_catalog::embedded::log::batch::Position;
+
+    use super::*;
+
+    #[test]
+    fn the_printed_command_names_the_directories_as_a_shell_needs_them() {
+        let name = |name: &str| name.parse::<ZoneName>().unwrap();
+        let history = |zones: [&str; 2]| History { zones: zones.map(name).into(), last: Position::default(), last_change: None };
+        let histories = [history(["gland", "geneva"]), history(["lucerne", "geneva"])];
+        let default = advice(&places(Path::new("/srv/it's here"), &[]).unwrap(), &histories);
+        assert!(default.contains(r"choose-history gland --data '/srv/it'\''s here' --confirm"), "{default}");
+        let own = ["geneva", "gland", "lucerne"].map(|zone| (name(zone), PathBuf::from(format!("/{zone}/z"))));
+        let own = advice(&places(Path::new("/srv"), &own).unwrap(), &histories);
+        let command = "choose-history lucerne --zone geneva=/geneva/z --zone gland=/gland/z --zone lucerne=/lucerne/z --confirm";
+        assert!(own.contains(command), "{own}");
+    }
+}
