@@ -44,6 +44,7 @@ const GUIDES: &[Guide] = &[
     Guide { page: "tools/opentofu.md", ..PLAIN },
     Guide { page: "how-to/keys-and-tenants.md", fixture: Some("keys.sh"), ..PLAIN },
     Guide { page: "how-to/workload-identity.md", options: super::TRUST_ISSUER, fixture: Some("workload-identity.sh") },
+    Guide { page: "operations/backup-and-restore.md", fixture: Some("backup.sh"), ..PLAIN },
     Guide { page: "how-to/websites.md", options: &["--website-domain", "web.localhost"], ..PLAIN },
     Guide { page: "how-to/lifecycle.md", options: &["--lifecycle-day", "10s"], ..PLAIN },
 ];
