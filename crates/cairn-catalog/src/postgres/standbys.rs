@@ -64,8 +64,9 @@ impl fmt::Display for Obstacle {
             Self::TooFew => write!(formatter, "the connection string reaches fewer than {STANDBYS_MIN} standbys"),
             Self::Unlisted { reported, probed } => write!(
                 formatter,
-                "{reported} replication clients can acknowledge commits or may be chosen to, but the connection string reaches {probed} \
-                 standbys. List every standby in it, and name them in synchronous_standby_names; `*` also matches backup tools"
+                "{reported} replication clients can acknowledge commits or may be chosen to, but the connection string \
+                 reaches {probed} standbys. List every standby in it, and name them in synchronous_standby_names; `*` also \
+                 matches backup tools"
             ),
         }
     }

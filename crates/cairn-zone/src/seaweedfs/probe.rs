@@ -400,6 +400,15 @@ impl Core {
         if known.suspect.is_some() {
             return VolumeResult::Unknown(format!("volume {volume} is quarantined"), true);
         }
+        if marks.iter().all(|mark| mark.is_behind(known.mark)) {
+            let (now, then) = (marks.iter().max().map_or(0, |mark| mark.bytes), known.mark.bytes);
+            return VolumeResult::Behind(format!("it ends at byte {now}, but byte {then} was durable"), true);
+        }
+        match self.check_recent_writes(volume, servers, &epochs).await {
+            Fresh::There => {}
+            Fresh::Lost(why) => return VolumeResult::Behind(why, true),
+            Fresh::Unknown(why) => return VolumeResult::Unknown(why, true),
+        }
         // First seals are never deleted, so a record that has no others cannot be outdated by a missing seal (P8).
         if marks.iter().any(|mark| *mark != known.mark)
             && self.record_cache.seen().memory.expected().all(|(_, known)| known.seal == known.birth)
@@ -409,15 +418,6 @@ impl Core {
                 Ok(false) => {}
                 Err(error) => return VolumeResult::Unknown(error.to_string(), true),
             }
-        }
-        if marks.iter().all(|mark| mark.is_behind(known.mark)) {
-            let (now, then) = (marks.iter().max().map_or(0, |mark| mark.bytes), known.mark.bytes);
-            return VolumeResult::Behind(format!("it ends at byte {now}, but byte {then} was durable"), true);
-        }
-        match self.check_recent_writes(volume, servers, &epochs).await {
-            Fresh::There => {}
-            Fresh::Lost(why) => return VolumeResult::Behind(why, true),
-            Fresh::Unknown(why) => return VolumeResult::Unknown(why, true),
         }
         let mut verified = Box::new(Verified {
             known: known.clone(),
