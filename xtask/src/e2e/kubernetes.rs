@@ -27,7 +27,8 @@ use crate::process::{Running, Streams, capture};
 use crate::steps::{Context, Counts};
 use crate::{clock, http, ports};
 
-/// Limits the suite to these comma-separated groups, which need no earlier scenario: `configuration`, `cozystack`, `identity`, `manifests`.
+/// Limits the suite to these comma-separated groups, which need no earlier scenario: `configuration`, `cozystack`,
+/// `identity`, `manifests`.
 const ONLY: &str = "CAIRN_KUBERNETES_ONLY";
 
 /// How many Buckets are applied at once.

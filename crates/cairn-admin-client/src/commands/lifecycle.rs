@@ -17,7 +17,7 @@ pub enum LifecycleCommand {
     Preview {
         /// The bucket's name
         bucket: String,
-        /// The rules, in the JSON of the AWS CLI and `mc ilm rule export`, or in S3's XML; - reads standard input [default: the bucket's rules]
+        /// The rules, in S3's XML or the JSON of the AWS CLI or mc; - reads standard input [default: the bucket's rules]
         file: Option<PathBuf>,
         /// The tenant [default: the default tenant]
         #[arg(long)]

@@ -13,7 +13,7 @@ pub const ATTRIBUTES_MAX: usize = 8;
 /// The element limit. It fits 10,000 parts, each with a number, an ETag and up to 6 checksums.
 pub const ELEMENTS_MAX: usize = 90_000;
 
-/// Other names that SDKs give a root element, and that AWS accepts. They are the names of the type and of the field in the API model.
+/// Other names that SDKs give a root element, and that AWS accepts. They name its type or its field in the API model.
 const ROOT_ALIASES: [(&str, &str); 6] = [
     ("BucketLifecycleConfiguration", "LifecycleConfiguration"),
     ("CompletedMultipartUpload", "CompleteMultipartUpload"),

@@ -1,7 +1,7 @@
 //! Checks the structure of a request document against its schema. [`super::documents`] has the schemas.
 //!
-//! Like AWS, the check rejects an unknown or repeated element. Ignoring one would change the meaning of the document: a misspelled
-//! condition would apply a lifecycle rule to the whole bucket.
+//! Like AWS, the check rejects an unknown or repeated element. Ignoring one would change the meaning of the document: a
+//! misspelled condition would apply a lifecycle rule to the whole bucket.
 
 use std::fmt;
 
