@@ -123,7 +123,12 @@ class Requests(unittest.TestCase):
             Bucket="deep", CORSConfiguration={"CORSRules": [{"AllowedOrigins": ["*"], "AllowedMethods": ["GET"]}] * 20}
         )
         session = Session(gateway, ROOT)
-        for path, status in [(f"?prefix=a{deep}", 200), (f"/object?key=a{deep}b", 200), (f"{deep}cors", 200), (f"?prefix={deep * 3}", 400)]:
+        for path, status in [
+            (f"?prefix=a{deep}", 200),
+            (f"/object?key=a{deep}b", 200),
+            (f"{deep}cors", 200),
+            (f"?prefix={deep * 3}", 400),
+        ]:
             page = session.send(f"/buckets/deep{path}")
             self.assertEqual(status, page.status, path[:20])
             self.assertLess(len(page.text), 120_000, path[:20])

@@ -33,8 +33,8 @@ pub fn decide(request: &Request<'_>) -> Decision {
     let decide =
         |request: &Request<'_>| evaluate(request, None).unwrap_or_else(|record| Decision::Deny(Reason::Unreadable(record)));
     let own = decide(request);
-    // A4: policies can tell temporary credentials from their parent key, so the key must be allowed too. A role sends no request of
-    // its own that could be compared.
+    // A4: policies can tell temporary credentials from their parent key, so the key must be allowed too. A role sends no request
+    // of its own that could be compared.
     let temporary = request.identity.key().filter(|key| key.session.is_some() && key.role().is_none());
     match (own, temporary) {
         (Decision::Deny(Reason::DenyStatement(..)), _) | (_, None) => own,

@@ -1,6 +1,7 @@
 //! One spelling for each header value that a client can write in several ways.
 //!
-//! Both the request's value and the policy's patterns are normalized, so a client cannot avoid a `Deny` by its choice of spelling.
+//! Both the request's value and the policy's patterns are normalized, so a client cannot avoid a `Deny` by its choice of
+//! spelling.
 
 use std::borrow::Cow;
 

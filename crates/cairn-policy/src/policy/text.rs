@@ -1,7 +1,8 @@
 //! Searches a text for the parts of a pattern, at a limited cost.
 //!
 //! The search is bit-parallel. The text is indexed once, with a bit set of the positions of each byte value. One step then
-//! compares one byte of a pattern with 128 positions, so all patterns of a policy together take at most 9 steps per byte for a key.
+//! compares one byte of a pattern with 128 positions, so all patterns of a policy together take at most 9 steps per byte for a
+//! key.
 
 use std::cell::{Cell, OnceCell};
 

@@ -130,8 +130,8 @@ pub(super) fn key_name(id: &str) -> Result<Option<String>, KeyRefusal> {
     }
 }
 
-/// Returns the KMS key that encrypts a write to `bucket` with these headers. As on AWS, policies see this key, whether the request
-/// or the bucket's default names it.
+/// Returns the KMS key that encrypts a write to `bucket` with these headers. As on AWS, policies see this key, whether the
+/// request or the bucket's default names it.
 pub fn kms_key_of_write<'a>(header: impl Fn(&str) -> Option<&'a [u8]>, bucket: Option<&Bucket>) -> Option<Cow<'a, str>> {
     let default = match (header(ALGORITHM), header(KMS_KEY)) {
         (_, Some(id)) => return Some(String::from_utf8_lossy(id)),

@@ -1,7 +1,7 @@
 //! Gives operations the headers of a request as its signature covers them.
 //!
-//! Several requests can have one signature: a value can be padded or split into two lines, and Signature Version 2 does not tell a
-//! header from a query parameter. All of these must have the same effect.
+//! Several requests can have one signature: a value can be padded or split into two lines, and Signature Version 2 does not tell
+//! a header from a query parameter. All of these must have the same effect.
 
 use std::borrow::Cow;
 
