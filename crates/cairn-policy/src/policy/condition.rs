@@ -146,8 +146,15 @@ fn parse_test(operator: Operator, key: &Key, values: &Json, patterns: &mut Patte
     let texts = texts.ok_or("the value must be a string, a number, a boolean or a non-empty array of them")?;
     let require =
         |value_type, what| if key.has_type(value_type) { Ok(()) } else { Err(format!("the key's value is not {what}")) };
-    let mut as_patterns =
-        |wildcards| texts.iter().map(|text| patterns.parse(&key.normalize(text), wildcards)).collect::<Result<Vec<_>, _>>();
+    let mut as_patterns = |wildcards: bool| -> Result<Vec<Pattern>, String> {
+        let mut parsed = Vec::new();
+        for text in &texts {
+            // The part that normalization removes must be valid too, because an older gateway parses it (U1).
+            PatternParser::clone(patterns).parse(text, wildcards)?;
+            parsed.push(patterns.parse(&key.normalize(text), wildcards)?);
+        }
+        Ok(parsed)
+    };
     Ok(match operator {
         Operator::Equals | Operator::EqualsIgnoreCase | Operator::Like
             if *key == Key::SourceIp && texts.iter().any(|text| text.contains('/')) =>

@@ -30,6 +30,7 @@ enum Piece<'a> {
 }
 
 /// Parses the patterns of one policy.
+#[derive(Clone)]
 pub(super) struct PatternParser {
     /// Policy version 2008-10-17 has no variables.
     has_variables: bool,

@@ -20,16 +20,37 @@ pub(super) fn of_value<'a>(header: &str, text: &'a str) -> Cow<'a, str> {
     }
 }
 
-/// Normalizes a pattern for the header's value. Variables stay as they are.
+/// Normalizes a pattern for the header's value. The text within a variable stays as it is.
 pub(super) fn of_pattern<'a>(header: &str, text: &'a str) -> Cow<'a, str> {
-    let fixed = text.split('$').next().unwrap_or_default();
-    let is_cut_short = text.starts_with("arn:") && text.ends_with('*') && !text.contains('/') && text.matches(':').count() < 5;
-    match header {
-        KMS_KEY if is_cut_short => "*".into(),
-        _ if fixed == text => of_value(header, text),
-        KMS_KEY | COPY_SOURCE => format!("{}{}", of_value(header, fixed), &text[fixed.len()..]).into(),
-        _ => text.into(),
+    /// Stands for a variable. No header has this character.
+    const MASK: char = '\0';
+    if text.contains(MASK) {
+        return text.into();
     }
+    let (mut masked, mut variables, mut rest) = (String::new(), Vec::new(), text);
+    while let Some(start) = rest.find("${")
+        && let Some(close) = rest[start..].find('}')
+    {
+        let (variable, after) = rest[start..].split_at(close + 1);
+        masked.push_str(&rest[..start]);
+        masked.push(MASK);
+        variables.push(variable);
+        rest = after;
+    }
+    masked.push_str(rest);
+    let is_cut_short = masked.starts_with("arn:") && !masked.contains('/') && masked.matches(':').count() < 5;
+    if header == KMS_KEY && is_cut_short && masked.ends_with('*') {
+        return "*".into();
+    }
+    let normalized = of_value(header, &masked);
+    // Only the start of a pattern can have been removed, so the last variables remain.
+    let mut remaining = variables.into_iter().rev().take(normalized.matches(MASK).count()).rev();
+    let mut pattern = String::new();
+    for part in normalized.split(MASK) {
+        pattern.push_str(part);
+        pattern.push_str(remaining.next().unwrap_or_default());
+    }
+    pattern.into()
 }
 
 /// Reduces `key/NAME` and `alias/NAME` to `NAME`. The rest of an ARN does not matter, because keys belong to the bucket's tenant.
