@@ -63,14 +63,14 @@ impl<'a> RequestContext<'a> {
     /// Returns how the signature covers the body. A presigned URL and a form need no header for that.
     fn content_sha256(&self) -> Option<Cow<'_, str>> {
         let Call { parts, authenticated, .. } = self.call;
-        let header = parts.headers.get(CONTENT_SHA256).and_then(|value| value.to_str().ok()).filter(|value| !value.is_empty());
-        match authenticated.payload {
-            PayloadMode::Sha256(digest) => Some(hex::encode(digest).into()),
-            PayloadMode::Unsigned if authenticated.key.is_some() => Some("UNSIGNED-PAYLOAD".into()),
-            _ => {
-                header.or(self.call.query.get("X-Amz-Content-Sha256").filter(|_| authenticated.key.is_some())).map(Cow::Borrowed)
-            }
-        }
+        Some(match authenticated.payload {
+            PayloadMode::Unsigned if authenticated.key.is_none() && !parts.headers.contains_key(CONTENT_SHA256) => return None,
+            PayloadMode::Unsigned => "UNSIGNED-PAYLOAD".into(),
+            PayloadMode::Sha256(digest) => hex::encode(digest).into(),
+            PayloadMode::StreamingSigned => "STREAMING-AWS4-HMAC-SHA256-PAYLOAD".into(),
+            PayloadMode::StreamingSignedTrailer => "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER".into(),
+            PayloadMode::StreamingUnsignedTrailer => "STREAMING-UNSIGNED-PAYLOAD-TRAILER".into(),
+        })
     }
 
     fn values(&self) -> impl Iterator<Item = &Values> {

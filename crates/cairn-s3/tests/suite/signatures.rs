@@ -113,4 +113,8 @@ async fn policies_see_the_age_and_the_payload_of_every_signature() {
         assert_eq!(fixture.status_with(&put, &[]).await, 403);
         assert_eq!(fixture.post(&fixture.signed("k", r#"["starts-with", "$key", ""]"#)).await.status, 403);
     }
+    let mode = [("x-amz-content-sha256", "STREAMING-UNSIGNED-PAYLOAD-TRAILER")];
+    let streaming = json!({"StringLike": {"s3:x-amz-content-sha256": "STREAMING-*"}});
+    fixture.set_policy(&[statement("Deny", "s3:PutObject", "/*", &streaming)]).await;
+    fixture.expect(&[(ANONYMOUS, with_query(fixture.presigned_v2(put, &mode), &mode), 403)]).await;
 }
