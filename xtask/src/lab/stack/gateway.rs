@@ -36,16 +36,13 @@ pub fn component(lab: &Name, shape: &Shape, zone: Zone, program: &Path) -> anyho
     let mut known = words(zone, &directory.to_string_lossy());
     known.push(("cairn".to_owned(), program.to_string_lossy().into_owned()));
     known.push(("master_key".to_owned(), master_key(&directory)?.to_string_lossy().into_owned()));
-    let (text, whose) = match &shape.gateway_config {
-        Some(path) => {
-            let text = std::fs::read_to_string(path).with_context(|| format!("{} cannot be read", path.display()))?;
-            (text, path.display().to_string())
-        }
-        None => {
-            let zone_table = if shape.skip_index_sync { "[[zones]]\nskip_index_sync = true" } else { "[[zones]]" };
-            let text = CONFIGURATION.replace("[[zones]]", zone_table) + &additional_databases(shape.databases);
-            (text, "the lab's own configuration".to_owned())
-        }
+    let (text, whose) = if let Some(path) = &shape.gateway_config {
+        let text = std::fs::read_to_string(path).with_context(|| format!("{} cannot be read", path.display()))?;
+        (text, path.display().to_string())
+    } else {
+        let zone_table = if shape.skip_index_sync { "[[zones]]\nskip_index_sync = true" } else { "[[zones]]" };
+        let text = CONFIGURATION.replace("[[zones]]", zone_table) + &additional_databases(shape.databases);
+        (text, "the lab's own configuration".to_owned())
     };
     let filled = fill(&text, &known).context(whose)?;
     known.push(("config".to_owned(), configure(lab, Home::Zone(zone), NAME, "cairn.toml", &filled)?));
