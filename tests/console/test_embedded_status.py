@@ -96,7 +96,8 @@ class Status(BrowserTest):
         disk = Path("disk").absolute()
         disk.mkdir()
         # The file system exists only in the gateway's mount namespace.
-        mount = ("/usr/bin/unshare", "--mount", "/bin/sh", "-c", '/bin/mount -t tmpfs -o size=4g none "$0" && exec "$@"', str(disk))
+        script = '/bin/mount -t tmpfs -o size=4g none "$0" && exec "$@"'
+        mount = ("/usr/bin/unshare", "--mount", "/bin/sh", "-c", script, str(disk))
         gateway = self.start("full", *(f"--zone={name}={disk / name}" for name in ["a", "b", "c"]), wrapper=mount)
         gateway.bucket("photos", "first")
         ready = gateway.announced("Health is").replace("/healthz", "/readyz")

@@ -38,7 +38,10 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome {
     let (status, catalog) = (status?, catalog.ok().and_then(Result::ok));
     let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).collect();
     let online = status.zones.iter().filter(|zone| is_online(zone)).count();
-    let describe = |zone: &Zone| json!({ "status": zone, "healthy": zone.is_healthy(), "advice": cairn_admin_client::zone_advice(zone, online) });
+    let describe = |zone: &Zone| {
+        let advice = cairn_admin_client::zone_advice(zone, online);
+        json!({ "status": zone, "healthy": zone.is_healthy(), "advice": advice })
+    };
     // Repair cannot finish while a zone is offline.
     let backlog = backlog(&status).filter(|_| online == status.zones.len());
     let values = json!({

@@ -64,8 +64,8 @@ impl Retention {
     /// The catalog time at which the period from `start` to the retain-until date has passed, if catalog time gains nothing.
     fn period_end(self, start: Now) -> CatalogTime {
         let period = self.until.since(start.wall);
-        // Measured from a reset clock, a date that a client chose by a correct clock could lock the version for decades. A default
-        // retention is a number of days, whatever the clock showed.
+        // Measured from a reset clock, a date that a client chose by a correct clock could lock the version for decades. A
+        // default retention is a number of days, whatever the clock showed.
         if start.lead() > RESET_CLOCK_LEAD && self.until.0 > start.catalog.0 && !is_whole_days(period) {
             return CatalogTime(self.until.0);
         }
