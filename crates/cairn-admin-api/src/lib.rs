@@ -178,8 +178,8 @@ pub struct Zone {
     /// Why the chunk store is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chunks_reason: Option<String>,
-    /// Directories with the data of earlier incarnations. Cairn deletes `retired-N-M` when the zone is fully replicated again, and
-    /// never deletes `diverged-N-M`.
+    /// Directories with the data of earlier incarnations. Cairn deletes `retired-N-M` when the zone is fully replicated again,
+    /// and never deletes `diverged-N-M`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_aside: Vec<String>,
     /// Problems with the zone's SeaweedFS volumes, such as missing or quarantined ones. One sentence each.

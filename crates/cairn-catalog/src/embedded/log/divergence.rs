@@ -1,7 +1,7 @@
 //! Recognizes zones whose histories conflict, and decides whether the right history is certain (L12). The functions are pure.
 //!
-//! A copy of a store that has been started has the same identity as the original, and batches of its own. L3 cannot order two such
-//! logs, because the copy's epochs were never promised by the original's zones. See docs/adr/0034-diverged-histories.md.
+//! A copy of a store that has been started has the same identity as the original, and batches of its own. L3 cannot order two
+//! such logs, because the original's zones never promised the copy's epochs. See docs/adr/0034-diverged-histories.md.
 
 use cairn_disk::zone_directory::Keep;
 use cairn_types::ids::ZONE_COUNT;
