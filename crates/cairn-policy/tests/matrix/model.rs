@@ -165,7 +165,15 @@ impl Case {
             Condition::NotTaggedPublic => !is_tagged,
             Condition::ListsImages => self.is_listing() && self.list_prefix.is_some_and(|prefix| prefix.starts_with("img/")),
         };
+        // A wildcard allows an action of S3 Control only together with the S3 action that has the same effect (ADR 37).
+        let equivalent = match self.name() {
+            "ListTagsForResource" => "s3:GetBucketTagging",
+            "TagResource" | "UntagResource" => "s3:PutBucketTagging",
+            _ => self.action.name(),
+        };
+        let is_named = statement.actions.patterns.iter().any(|pattern| pattern.eq_ignore_ascii_case(self.action.name()));
         statement.actions.cover(self.action.name())
+            && (statement.is_deny || is_named || statement.actions.cover(equivalent))
             && statement.resources.cover(&resource)
             && statement.condition.is_none_or(holds)
     }

@@ -253,7 +253,9 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
         };
         done(&format!("tenant create tenant-{way} --uid 1"));
         done(&format!("tenant create tenant-{way}"));
-        let account = done(&format!("account create team-{way} --tenant tenant-{way}")).lines().last().unwrap().to_owned();
+        let created = done(&format!("account create team-{way} --tenant tenant-{way}"));
+        let account = created.lines().last().unwrap().to_owned();
+        let number = cairn_types::AccountId::parse(&account).unwrap().number().to_string();
         let key = run(&format!("key create --whole-tenant --readonly --tenant tenant-{way} --output json"));
         let key: Value = serde_json::from_str(&key.output).unwrap_or_else(|_| panic!("{}", key.error));
         let id = key["accessKeyId"].as_str().unwrap().to_owned();
@@ -266,7 +268,7 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
         done(&format!("account delete {account}"));
         done(&format!("account delete {account}"));
         done("account delete 12");
-        let values = [format!("tenant-{way}"), format!("team-{way}"), format!("OLD-{way}"), account, id];
+        let values = [format!("tenant-{way}"), format!("team-{way}"), format!("OLD-{way}"), account, number, id];
         let lines = outcome.iter().map(|outcome| (outcome.code, plain(&outcome.output, &values), plain(&outcome.error, &values)));
         printed.push(lines.collect::<Vec<_>>());
     }
