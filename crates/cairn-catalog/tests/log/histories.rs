@@ -111,8 +111,9 @@ async fn recovers(world: &mut World) -> Result<(), String> {
 /// Whether every log file of `zone` is in a directory that Cairn never deletes.
 async fn is_kept(world: &World, zone: usize, files: &Files) -> bool {
     let directories = diverged(&world.disk, &path(zone)).await.unwrap();
-    let kept: Files = directories.iter().flat_map(|name| world.disk.backup(&path(zone).join(name))).collect();
-    files.iter().filter(|(name, _)| name.to_string_lossy().starts_with("log-")).all(|(name, bytes)| kept.get(name) == Some(bytes))
+    let logs = || files.iter().filter(|(name, _)| name.to_string_lossy().starts_with("log-"));
+    let mut kept = directories.iter().map(|name| world.disk.backup(&path(zone).join(name)));
+    kept.any(|kept| logs().all(|(name, bytes)| kept.get(name) == Some(bytes)))
 }
 
 /// Either history may be far ahead of the other, so that the logs have no batch in common.

@@ -35,7 +35,8 @@ async fn a_zone_is_shown_as_rebuilding_until_it_has_its_chunks() {
     let metrics = service.metrics().await.1;
     assert_eq!(["geneva", "gland"].map(|zone| metrics.value("cairn_zone_rebuilding", &[("zone", zone)]) > 0.5), [false, true]);
 
-    flip(&service.data);
+    // A restart spares the minute after which repair would try again.
+    let service = service.stop_and_restart(flip).unwrap_or_else(|(log, _)| panic!("{log}"));
     service.text("zone wait --timeout 2m");
     assert!(service.text("zone status").contains("gland    voting  incarnation 2  1 chunk, 1.0 MiB"));
 }
