@@ -343,3 +343,9 @@ fn an_interrupted_choice_or_rebuild_loses_neither_history() {
         }
     });
 }
+
+/// In this schedule a zone's syncs fail from its first start, and the other logs are trimmed before it returns.
+#[test]
+fn a_zone_that_failed_before_it_recorded_its_origin_has_not_diverged() {
+    assert_eq!(World::run(1001, 6), Ok(()));
+}
