@@ -131,16 +131,18 @@ def common_fields(recorded: Any, found: Any) -> Any:
     return recorded
 
 
-def differences(recorded: Any, found: Any, path: str) -> Iterator[str]:
+def differences(recorded: Any, found: Any, path: str, is_rollback: bool) -> Iterator[str]:
     if isinstance(recorded, dict) and isinstance(found, dict):
         for name, value in recorded.items():
-            yield from differences(value, found.get(name, "(missing)"), f"{path} > {name}")
+            yield from differences(value, found.get(name, "(missing)"), f"{path} > {name}", is_rollback)
     elif isinstance(recorded, list) and isinstance(found, list) and len(recorded) == len(found):
         for index, (old, new) in enumerate(zip(recorded, found, strict=True)):
-            yield from differences(old, new, f"{path}[{index}]")
+            yield from differences(old, new, f"{path}[{index}]", is_rollback)
     elif "/v1/keys" in path and path.endswith("> expires") and not HAS_FORMAT_2:
         # A key of format 1 expires by catalog time alone, so the time that the store spent in its archive postpones the date.
-        if not found.endswith("Z") or found < recorded:
+        # Releases before 0.3.0 show the date without that delay.
+        older, newer = (found, recorded) if is_rollback else (recorded, found)
+        if not found.endswith("Z") or newer < older:
             yield f"{path}: recorded {recorded!r}, found {found!r}"
     elif recorded != found:
         yield f"{path}: recorded {recorded!r}, found {found!r}"
@@ -156,7 +158,7 @@ def main(action: str, file: Path) -> None:
     recorded, found = json.loads(file.read_text()), json.loads(text)
     if action == "verify-rollback":
         recorded |= {name: common_fields(page, found.get(name)) for name, page in recorded.items() if name.startswith("/v1/")}
-    if problems := list(differences(recorded, found, file.name)):
+    if problems := list(differences(recorded, found, file.name, action == "verify-rollback")):
         sys.exit("\n".join(problems))
     print(f"{len(recorded)} responses match {file.name}")
 
