@@ -176,16 +176,13 @@ async fn key_shares(process: &Process) -> Result<(), Unhealthy> {
     let mut shares: Vec<Vec<KeyShare>> = Vec::new();
     for zone in 0..ZONE_COUNT {
         let read = read_shares(&*process.environment.disk, &path(zone)).await.map_err(|error| not_yet(error.to_string()))?;
-        let of_zone = |share: &KeyShare| share.zone == ZoneIndex::ALL[zone];
+        // An interrupted first start can leave an unused key, whose shares may be the newest.
+        let of_zone = |share: &KeyShare| share.zone == ZoneIndex::ALL[zone] && share.key_id == process.store.master_key_id();
         shares.push(read.into_iter().filter_map(|(_, share)| share.ok()).filter(of_zone).collect());
     }
     for away in 0..ZONE_COUNT {
         let two: Vec<KeyShare> = (0..ZONE_COUNT).filter(|zone| *zone != away).flat_map(|zone| shares[zone].clone()).collect();
-        let key = recover(&two)
-            .map_err(|reason| not_yet(format!("cannot reconstruct the master key without zone {away}: {reason}")))?;
-        if key.key.id() != process.store.master_key_id() {
-            return Err(Unhealthy::Broken("the zones hold the shares of another master key".to_owned()));
-        }
+        recover(&two).map_err(|reason| not_yet(format!("cannot reconstruct the master key without zone {away}: {reason}")))?;
     }
     Ok(())
 }
