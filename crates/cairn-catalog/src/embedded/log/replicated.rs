@@ -167,7 +167,6 @@ impl<M: Machine> Replicated<M> {
                 link: 0,
                 trusted_index: None,
                 committed_index,
-                written: None,
                 lock,
                 empty_since: None,
                 logged_reason: None,

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use cairn_disk::zone_directory::{self, Identity, Inspection, Keep, Origin, ZoneDirectory, ZoneLock, ZoneState};
+use cairn_disk::zone_directory::{self, Identity, Inspection, Keep, ZoneDirectory, ZoneLock, ZoneState};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Backoff, Incarnation, StoreId};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -24,7 +24,7 @@ use self::compare::{check_history, common_position, matches_log};
 use self::copying::Old;
 use super::applier::{Applier, ApplierEvent, ApplierSettings, Parts};
 use super::batch::{Batch, Position};
-use super::decide::{Found, Member};
+use super::decide::Found;
 use super::events::{Ended, Event, History, Linked, Linking, Machine, Reply, Shared};
 use super::location::{Location, Probed};
 use super::mounts;
@@ -136,8 +136,6 @@ pub(super) struct Supervisor<M: Machine> {
     pub trusted_index: Option<u64>,
     /// The last index that the zone's log proves to be committed. It is never truncated (L12).
     pub committed_index: u64,
-    /// The directory whose log this process last wrote.
-    pub written: Option<Origin>,
     /// Excludes other processes while this one supervises the zone (L10).
     pub lock: Option<Arc<ZoneLock>>,
     /// Since when the directory has been found empty.
@@ -300,17 +298,11 @@ impl<M: Machine> Supervisor<M> {
             }
             _ => None,
         };
-        // A zone may fail before it can record its origin. Its log is this history's if this process wrote it.
-        let was_written = self.written.is_some() && self.written == self.lock.as_ref().map(|lock| lock.origin(&self.place.path));
-        let is_own = was_written && identity.origin.is_none() && lost.is_none();
         if let Found::Member(member) = &found
             && holds(Rule::L12)
         {
             let is_in_place = *self.shared.is_in_place.borrow();
-            let member = Member { is_in_place: member.is_in_place || is_own, ..(**member).clone() };
-            match check_history(&history, &member, (mark, lost.is_some()), is_in_place || is_own, self.settings.source_timeout)
-                .await
-            {
+            match check_history(&history, member, (mark, lost.is_some()), is_in_place, self.settings.source_timeout).await {
                 Ok(None) => self.committed_index = member.outline.committed().index,
                 Ok(Some(task)) => return task,
                 Err(_) => return Task::Reprobe(ZonePhase::Offline(NO_LOG_TO_COMPARE.to_owned())),
@@ -403,7 +395,9 @@ impl<M: Machine> Supervisor<M> {
         self.publish(ZonePhase::Opening, None);
         self.directory = Some(directory.clone());
         let epoch = self.history().await?.epoch;
-        let origin = directory.identity().origin.filter(|origin| *origin == directory.origin());
+        // L12: a zone that appends batches without an origin could later be taken for a copy.
+        let is_in_place = *self.shared.is_in_place.borrow() || directory.identity().origin == Some(directory.origin());
+        let origin = is_in_place.then(|| directory.origin());
         directory.update(|identity| (identity.promise, identity.origin) = (identity.promise.max(epoch), origin)).await?;
         directory.remove_other_catalogs().await?;
         let state = self.open_state(&directory.checkpoint_path())?;
@@ -426,7 +420,6 @@ impl<M: Machine> Supervisor<M> {
         has_vote: bool,
     ) -> Result<Ended, Failure> {
         self.link += 1;
-        self.written = Some(directory.origin());
         let (zone, number) = (self.place.zone, self.link);
         let mut last = log.last();
         let spares = log.spares();
