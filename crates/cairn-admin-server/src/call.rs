@@ -164,8 +164,14 @@ impl<T: Serialize> IntoResponse for Reply<T> {
 impl<T: JsonSchema> OperationOutput for Reply<T> {
     type Inner = T;
 
-    fn inferred_responses(context: &mut GenContext, _: &mut openapi::Operation) -> Vec<(Option<u16>, openapi::Response)> {
+    fn inferred_responses(
+        context: &mut GenContext,
+        _: &mut openapi::Operation,
+    ) -> Vec<(Option<openapi::StatusCode>, openapi::Response)> {
         let content = json_content::<T>(context);
-        vec![(Some(200), openapi::Response { description: "Success.".to_owned(), content, ..openapi::Response::default() })]
+        vec![(
+            Some(openapi::StatusCode::Code(200)),
+            openapi::Response { description: "Success.".to_owned(), content, ..openapi::Response::default() },
+        )]
     }
 }

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::{Incarnation, StoreId, ZoneName};
+use cairn_types::{Incarnation, StoreId, ZoneName, crc};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -167,7 +167,7 @@ struct Versioned {
 impl Identity {
     fn encode(&self) -> io::Result<Bytes> {
         let mut text = serde_json::to_vec_pretty(self).map_err(io::Error::other)?;
-        let checksum = crc32c::crc32c(&text);
+        let checksum = crc::of(&text);
         text.extend_from_slice(format!("\ncrc32c {checksum:08x}\n").as_bytes());
         Ok(Bytes::from(text))
     }
@@ -178,7 +178,7 @@ impl Identity {
         let text = std::str::from_utf8(bytes).map_err(|_| unreadable("it is not text"))?;
         let (body, checksum) = text.rsplit_once("\ncrc32c ").ok_or_else(|| unreadable("its checksum is missing"))?;
         let expected = u32::from_str_radix(checksum.trim_end(), 16).map_err(|_| unreadable("its checksum is not a number"))?;
-        if crc32c::crc32c(body.as_bytes()) != expected {
+        if crc::of(body.as_bytes()) != expected {
             return Err(unreadable("its checksum does not match"));
         }
         let json = |error: serde_json::Error| IdentityError::Unreadable(error.to_string());

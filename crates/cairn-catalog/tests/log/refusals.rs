@@ -9,6 +9,7 @@ use cairn_catalog::embedded::log::replicated::StartError;
 use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_disk::zone_directory::Identity;
 use cairn_testkit::sim_environment::simulate;
+use cairn_types::crc;
 
 use crate::faults::{ALL, away};
 use crate::world::{World, append, path};
@@ -51,7 +52,7 @@ fn newer(files: &mut BTreeMap<PathBuf, Vec<u8>>) {
     let (body, _) = text.rsplit_once("\ncrc32c ").unwrap();
     let format = Identity::decode(text.as_bytes()).unwrap().format;
     let body = body.replace(&format!("\"format\": {format},"), "\"format\": 99,\n  \"of-later\": true,");
-    let text = format!("{body}\ncrc32c {:08x}\n", crc32c::crc32c(body.as_bytes()));
+    let text = format!("{body}\ncrc32c {:08x}\n", crc::of(body.as_bytes()));
     assert!(Identity::decode(text.as_bytes()).is_err());
     files.insert("identity".into(), text.into_bytes());
 }

@@ -24,7 +24,7 @@ use cairn_disk::zone_directory::{IDENTITY_FORMAT, Identity, ZoneDirectory, ZoneS
 use cairn_testkit::sim_disk::{Operation, SimDisk};
 use cairn_testkit::sim_engine::SimEngine;
 use cairn_testkit::sim_environment::{SimExecutor, environment_with, simulate};
-use cairn_types::{Incarnation, StoreId, ZoneIndex};
+use cairn_types::{Incarnation, StoreId, ZoneIndex, crc};
 use parking_lot::Mutex;
 
 /// A state machine that stores bodies, as the catalog does for small objects.
@@ -81,7 +81,7 @@ fn forged_header(generation: u64) -> Vec<u8> {
     out.extend_from_slice(&generation.to_le_bytes());
     out.extend_from_slice(&(1u64 << 60).to_le_bytes());
     out.extend_from_slice(&1000u32.to_le_bytes());
-    let checksum = crc32c::crc32c(&out);
+    let checksum = crc::of(&out);
     out.extend_from_slice(&checksum.to_le_bytes());
     out
 }

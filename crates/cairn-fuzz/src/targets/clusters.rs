@@ -1,7 +1,7 @@
 //! Clustered mode: responses from SeaweedFS, PostgreSQL and etcd, and the data stored in them.
 
 use cairn_catalog::postgres::fuzz as postgres;
-use cairn_types::{ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex};
+use cairn_types::{ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex, crc};
 use cairn_zone::seaweedfs::format::{Cursor, Fid, Head, Opening, Place, SealHead};
 use cairn_zone::seaweedfs::{collection, fuzz as seaweedfs, memory};
 
@@ -45,7 +45,7 @@ fn needles(input: &[u8]) {
 
 /// A value that decodes with a valid checksum survives a round trip, and a flipped bit is rejected.
 fn checked<T: PartialEq + std::fmt::Debug>(input: &[u8], decode: fn(&[u8]) -> Option<T>, encode: fn(&T) -> Vec<u8>) {
-    let checksum = crc32c::crc32c(input);
+    let checksum = crc::of(input);
     let _ = decode(input);
     if let Some(value) = decode(&[input, &checksum.to_be_bytes()].concat()) {
         let again = encode(&value);
@@ -68,7 +68,7 @@ fn needle_seeds() -> Vec<Vec<u8>> {
 /// The input is the gateways' record of a cluster, without its checksum.
 fn remembered(input: &[u8]) {
     let _ = memory::Memory::decode(input);
-    if let Ok(read) = memory::Memory::decode(&[input, format!("\n{:08x}\n", crc32c::crc32c(input)).as_bytes()].concat()) {
+    if let Ok(read) = memory::Memory::decode(&[input, format!("\n{:08x}\n", crc::of(input)).as_bytes()].concat()) {
         assert_eq!(memory::Memory::decode(&read.encode().expect("encoding failed")), Ok(read));
     }
 }

@@ -5,7 +5,7 @@ use cairn_catalog::embedded::log::batch::{
     Batch, FILE_HEADER_LENGTH, FRAME_ALIGNMENT, FRAME_HEADER_LENGTH, FileHeader, FrameHeader, Marks, Position, ZoneMark,
     frame_length,
 };
-use cairn_types::StoreId;
+use cairn_types::{StoreId, crc};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::reader::{Reader, with_bit_flipped};
@@ -70,7 +70,7 @@ fn frame(input: &[u8]) {
     let mut bytes: [u8; FRAME_HEADER_LENGTH] = reader.array();
     let _ = FrameHeader::decode(&bytes, nonce);
     let (fields, checksum) = bytes.split_at_mut(FRAME_HEADER_LENGTH - 4);
-    checksum.copy_from_slice(&crc32c::crc32c_append(crc32c::crc32c(&nonce.to_le_bytes()), fields).to_le_bytes());
+    checksum.copy_from_slice(&crc::append(crc::of(&nonce.to_le_bytes()), fields).to_le_bytes());
     if let Some(header) = FrameHeader::decode(&bytes, nonce) {
         assert!(frame_length(header.batch_length as usize).is_multiple_of(FRAME_ALIGNMENT));
         assert_eq!(FrameHeader::decode(&bytes, nonce.wrapping_add(1)), None, "another file's frame was accepted");
@@ -113,7 +113,7 @@ const FILE_HEADER_USED: usize = 172;
 fn file_header(input: &[u8]) {
     let _ = FileHeader::decode(input);
     if let Some((used, rest)) = input.split_at_checked(FILE_HEADER_USED) {
-        let with_checksum = [used, &crc32c::crc32c(used).to_le_bytes(), rest].concat();
+        let with_checksum = [used, &crc::of(used).to_le_bytes(), rest].concat();
         if let Some(header) = FileHeader::decode(&with_checksum) {
             assert_eq!(header.encode()[..FILE_HEADER_USED], *used, "a file's header has two encodings");
         }

@@ -10,7 +10,7 @@ use cairn_disk::Disk;
 use cairn_disk::zone_directory::{IDENTITY_FORMAT, Identity, Inspection, ZoneDirectory, ZoneState, inspect};
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::simulate;
-use cairn_types::{Incarnation, StoreId, ZoneName};
+use cairn_types::{Incarnation, StoreId, ZoneName, crc};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::edits::{Edited, Files, Source, edit};
@@ -241,7 +241,7 @@ fn reseal(bytes: &mut [u8], at: usize) {
         if let Some((used, rest)) = bytes.split_at_mut_checked(FILE_HEADER_USED)
             && let Some(checksum) = rest.first_chunk_mut::<4>()
         {
-            *checksum = crc32c::crc32c(used).to_le_bytes();
+            *checksum = crc::of(used).to_le_bytes();
         }
         return;
     }
@@ -252,7 +252,7 @@ fn reseal(bytes: &mut [u8], at: usize) {
     let length =
         header.get(24..).and_then(|rest| rest.first_chunk::<4>()).map_or(0, |length| u32::from_le_bytes(*length) as usize);
     let (fields, checksum) = header.split_at_mut(FRAME_HEADER_LENGTH - 4);
-    checksum.copy_from_slice(&crc32c::crc32c_append(crc32c::crc32c(&nonce), fields).to_le_bytes());
+    checksum.copy_from_slice(&crc::append(crc::of(&nonce), fields).to_le_bytes());
     if let Some((fields, checksum)) = batch.get_mut(..length).and_then(<[u8]>::split_last_chunk_mut::<16>) {
         *checksum = xxh3_128(fields).to_le_bytes();
     }

@@ -5,7 +5,7 @@ use cairn_disk::Random;
 use cairn_disk::zone_directory::{IDENTITY_FORMAT, Identity, ZoneState};
 use cairn_store::key_shares::{KeyShare, recover, split};
 use cairn_store::secrets::{KeyRing, MASTER_KEY_LENGTH, MasterKey};
-use cairn_types::{Incarnation, StoreId, ZoneName};
+use cairn_types::{Incarnation, StoreId, ZoneName, crc};
 use zeroize::Zeroizing;
 
 use crate::reader::{Reader, with_bit_flipped};
@@ -21,7 +21,7 @@ const PARTS: &[Part] = &[
 
 /// Appends the checksum line to a document.
 fn identity_file(document: &[u8]) -> Vec<u8> {
-    [document, format!("\ncrc32c {:08x}\n", crc32c::crc32c(document)).as_bytes()].concat()
+    [document, format!("\ncrc32c {:08x}\n", crc::of(document)).as_bytes()].concat()
 }
 
 fn document(identity: &Identity) -> Vec<u8> {
@@ -67,7 +67,7 @@ fn identity_seeds() -> Vec<Vec<u8>> {
 /// The input is a share file, also tried with a valid checksum. Two shares recover the key, and a modified share is rejected.
 fn key_share(input: &[u8]) {
     let _ = KeyShare::decode(input);
-    let with_checksum = [input, &crc32c::crc32c(input).to_le_bytes()].concat();
+    let with_checksum = [input, &crc::of(input).to_le_bytes()].concat();
     if let Ok(share) = KeyShare::decode(&with_checksum) {
         assert_eq!(*share.encode(), with_checksum, "a share has two encodings");
         assert!(recover(std::slice::from_ref(&share)).is_err(), "one share recovered the key");

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
-use cairn_types::{BlobId, ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex};
+use cairn_types::{BlobId, ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex, crc};
 use cairn_zone::embedded::format::index::INDEX_HEADER_BYTES;
 use cairn_zone::embedded::format::record::RECORD_HEADER_BYTES;
 use cairn_zone::embedded::format::{BLOCK_BYTES, Place};
@@ -276,7 +276,7 @@ fn reseal(bytes: &mut [u8], at: usize) {
     let length = bytes.len();
     let mut seal = |start: usize| {
         if let Some((body, checksum)) = bytes.get_mut(start..start + 512).and_then(<[u8]>::split_last_chunk_mut::<4>) {
-            *checksum = crc32c::crc32c(body).to_le_bytes();
+            *checksum = crc::of(body).to_le_bytes();
         }
     };
     if block == 0 {
@@ -292,7 +292,7 @@ fn reseal(bytes: &mut [u8], at: usize) {
         && header.starts_with(b"CAIRNREC")
     {
         let (fields, checksum) = header.split_at_mut(RECORD_HEADER_BYTES - 4);
-        checksum.copy_from_slice(&crc32c::crc32c_append(crc32c::crc32c(&fields[..8]), &fields[16..]).to_le_bytes());
+        checksum.copy_from_slice(&crc::append(crc::of(&fields[..8]), &fields[16..]).to_le_bytes());
     }
 }
 

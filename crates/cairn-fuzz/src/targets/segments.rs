@@ -1,7 +1,7 @@
 //! Chunk segments: file headers, records, indexes and locators.
 
 use bytes::Bytes;
-use cairn_types::{ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex};
+use cairn_types::{ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex, crc};
 use cairn_zone::embedded::format::index::{ENTRY_BYTES, INDEX_HEADER_BYTES, state_byte, state_from_byte};
 use cairn_zone::embedded::format::record::{RECORD_HEADER_BYTES, STATE_OFFSET, looks_like_record_of, punchable};
 use cairn_zone::embedded::format::{
@@ -27,7 +27,7 @@ const SECOND_COPY: usize = 2048;
 /// Writes a valid checksum into the last four bytes.
 fn sealed<const LENGTH: usize>(mut bytes: [u8; LENGTH]) -> [u8; LENGTH] {
     if let Some((body, checksum)) = bytes.split_last_chunk_mut::<4>() {
-        *checksum = crc32c::crc32c(body).to_le_bytes();
+        *checksum = crc::of(body).to_le_bytes();
     }
     bytes
 }
@@ -103,7 +103,7 @@ fn record(input: &[u8]) {
     let mut reader = Reader::new(input);
     let mut bytes: [u8; RECORD_HEADER_BYTES] = reader.array();
     let (fields, checksum) = bytes.split_at_mut(RECORD_HEADER_BYTES - 4);
-    checksum.copy_from_slice(&crc32c::crc32c_append(crc32c::crc32c(&fields[..8]), &fields[16..]).to_le_bytes());
+    checksum.copy_from_slice(&crc::append(crc::of(&fields[..8]), &fields[16..]).to_le_bytes());
     if let Ok((header, _)) = RecordHeader::parse(&bytes) {
         assert_eq!(RecordHeader::parse(&header.encode()), Ok((header, RecordState::Live)));
         assert!(header.record_bytes().is_multiple_of(BLOCK_BYTES));
@@ -203,7 +203,7 @@ fn index_seeds() -> Vec<Vec<u8>> {
         last_sequence: 3,
         offset: 2 * BLOCK_BYTES,
         payload_bytes: 100,
-        entries_crc: crc32c::crc32c(&entry.encode()),
+        entries_crc: crc::of(&entry.encode()),
         session_max: entry.session,
     };
     vec![header.encode().to_vec(), [&entry.encode()[..], &[state_byte(RecordState::Dead)]].concat()]

@@ -6,11 +6,10 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use lru::LruCache;
 use parking_lot::Mutex;
+use quick_cache::unsync::Cache;
 
 use super::data_key::WrappingCipher;
-use crate::identity::settings_cache::cache;
 use crate::secrets::KeyRing;
 
 const ENTRIES_MAX: usize = 1024;
@@ -30,11 +29,11 @@ struct Entry {
     key: Arc<OpenKey>,
 }
 
-pub(crate) struct KeyCache(Mutex<LruCache<Selector, Entry>>);
+pub(crate) struct KeyCache(Mutex<Cache<Selector, Entry>>);
 
 impl KeyCache {
     pub(crate) fn new() -> Self {
-        Self(Mutex::new(cache(ENTRIES_MAX)))
+        Self(Mutex::new(Cache::new(ENTRIES_MAX)))
     }
 
     pub(super) fn get(&self, selector: &Selector, record: &Bytes, ring: &Arc<KeyRing>) -> Option<Arc<OpenKey>> {
@@ -43,6 +42,6 @@ impl KeyCache {
     }
 
     pub(super) fn put(&self, selector: Selector, record: Bytes, ring: &Arc<KeyRing>, key: Arc<OpenKey>) {
-        self.0.lock().put(selector, Entry { record, ring: Arc::downgrade(ring), key });
+        self.0.lock().insert(selector, Entry { record, ring: Arc::downgrade(ring), key });
     }
 }

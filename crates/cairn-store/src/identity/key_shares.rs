@@ -20,7 +20,7 @@ use bytes::Bytes;
 use cairn_disk::{Disk, OpenMode, Random};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::ZoneSet;
-use cairn_types::{StoreId, ZoneIndex};
+use cairn_types::{StoreId, ZoneIndex, crc};
 use zeroize::Zeroizing;
 
 use crate::secrets::{MASTER_KEY_LENGTH, MasterKey, MasterKeyId};
@@ -199,7 +199,7 @@ impl KeyShare {
         file.extend_from_slice(&self.key_id.0);
         file.push(self.point);
         file.extend_from_slice(self.share.as_ref());
-        let checksum = crc32c::crc32c(&file);
+        let checksum = crc::of(&file);
         file.extend_from_slice(&checksum.to_le_bytes());
         file
     }
@@ -215,7 +215,7 @@ impl KeyShare {
             return Err(ShareError::File("wrong length"));
         }
         let (body, checksum) = file.split_last_chunk().ok_or(ShareError::File("the file is too short"))?;
-        if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
+        if crc::of(body) != u32::from_le_bytes(*checksum) {
             return Err(ShareError::File("checksum mismatch"));
         }
         let store = StoreId(u128::from_be_bytes(take(&mut rest)?));

@@ -9,16 +9,14 @@
 //! Missing keys and buckets are not cached, because random names from an attacker would evict the entries in use. Most store
 //! settings that requests need do not exist, so their absence is cached, separately for the same reason.
 
-use std::hash::Hash;
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::{AccessKeyName, FoundAccessKey, FoundBucket, StoreSettingName};
 use cairn_types::{BucketId, BucketName, CatalogTime, TenantId};
-use lru::LruCache;
 use parking_lot::Mutex;
+use quick_cache::unsync::Cache;
 use tokio::time::Instant;
 
 use super::administration::key_scope;
@@ -60,28 +58,21 @@ struct Entry<T> {
     value: T,
 }
 
-pub(crate) fn cache<Key: Hash + Eq, Value>(count_max: usize) -> LruCache<Key, Value> {
-    // `LruCache::new` would allocate the whole capacity at once.
-    let mut cache = LruCache::unbounded();
-    cache.resize(NonZeroUsize::new(count_max).unwrap_or(NonZeroUsize::MIN));
-    cache
-}
-
 struct State {
     confirmed: Option<Confirmed>,
     /// Counts local changes, so that a confirmation that was requested before a change is not used after it.
     changes: u64,
     /// The time of the last local change. Earlier confirmations are not used.
     changed: Option<Instant>,
-    access_keys: LruCache<Box<str>, Entry<CachedKey>>,
+    access_keys: Cache<Box<str>, Entry<CachedKey>>,
     /// Buckets by tenant and name.
-    buckets: LruCache<(TenantId, Box<str>), Entry<Arc<Bucket>>>,
+    buckets: Cache<(TenantId, Box<str>), Entry<Arc<Bucket>>>,
     /// Buckets whose names are in another database.
-    bodies: LruCache<BucketId, Entry<Arc<Bucket>>>,
-    buckets_by_id: LruCache<BucketId, Entry<Arc<Bucket>>>,
-    store_settings: LruCache<StoreSettingName, Entry<Bytes>>,
+    bodies: Cache<BucketId, Entry<Arc<Bucket>>>,
+    buckets_by_id: Cache<BucketId, Entry<Arc<Bucket>>>,
+    store_settings: Cache<StoreSettingName, Entry<Bytes>>,
     /// The epoch at which each of these settings did not exist.
-    missing_settings: LruCache<StoreSettingName, u64>,
+    missing_settings: Cache<StoreSettingName, u64>,
 }
 
 pub(crate) struct SettingsCache {
@@ -99,12 +90,12 @@ impl SettingsCache {
             confirmed: None,
             changes: 0,
             changed: None,
-            access_keys: cache(config.access_keys_max),
-            buckets: cache(config.buckets_max),
-            bodies: cache(config.buckets_max),
-            buckets_by_id: cache(config.buckets_max),
-            store_settings: cache(config.store_settings_max),
-            missing_settings: cache(config.store_settings_max),
+            access_keys: Cache::new(config.access_keys_max),
+            buckets: Cache::new(config.buckets_max),
+            bodies: Cache::new(config.buckets_max),
+            buckets_by_id: Cache::new(config.buckets_max),
+            store_settings: Cache::new(config.store_settings_max),
+            missing_settings: Cache::new(config.store_settings_max),
         };
         Self {
             config,
@@ -213,12 +204,12 @@ impl SettingsCache {
         // Read after the epoch. If the value is newer than that, the only cost is one extra read later.
         let found = core.query(|catalog| catalog.access_key(name.clone())).await?.filter(|found| found.record.enabled);
         let Some(found) = found else {
-            self.state.lock().access_keys.pop(access_key_id);
+            self.state.lock().access_keys.remove(access_key_id);
             return Ok(None);
         };
         let cached = CachedKey { expires: found.record.expires, key: self.unsealed(found)? };
         let entry = Entry { epoch: confirmed.epoch, value: cached.clone() };
-        self.state.lock().access_keys.put(access_key_id.into(), entry);
+        self.state.lock().access_keys.insert(access_key_id.into(), entry);
         Ok(Some(cached).filter(is_current).map(|cached| cached.key))
     }
 
@@ -256,11 +247,11 @@ impl SettingsCache {
             return Ok(Some(entry.value));
         }
         let Some(found) = core.query(|catalog| catalog.bucket_by_name(tenant, valid.clone())).await? else {
-            self.state.lock().buckets.pop(&key);
+            self.state.lock().buckets.remove(&key);
             return Ok(None);
         };
         let bucket = convert::bucket(found);
-        self.state.lock().buckets.put(key, Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) });
+        self.state.lock().buckets.insert(key, Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) });
         Ok(Some(bucket))
     }
 
@@ -271,11 +262,11 @@ impl SettingsCache {
             return Ok(Some(entry.value));
         }
         let Some(found) = core.query(|catalog| catalog.bucket(id)).await?.filter(|found| found.record.trashed.is_none()) else {
-            self.state.lock().buckets_by_id.pop(&id);
+            self.state.lock().buckets_by_id.remove(&id);
             return Ok(None);
         };
         let bucket = convert::bucket(found);
-        self.state.lock().buckets_by_id.put(id, Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) });
+        self.state.lock().buckets_by_id.insert(id, Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) });
         Ok(Some(bucket))
     }
 
@@ -286,7 +277,7 @@ impl SettingsCache {
         let epoch = self.confirmed(core).await?.epoch;
         let name = StoreSettingName { kind: kind.number, name: name.to_owned() };
         {
-            let mut state = self.state.lock();
+            let state = self.state.lock();
             if state.missing_settings.get(&name) == Some(&epoch) {
                 return Ok(None);
             }
@@ -298,11 +289,11 @@ impl SettingsCache {
         let found = core.query(|catalog| catalog.store_setting(name.clone())).await?.map(|value| Bytes::copy_from_slice(&value));
         let mut state = self.state.lock();
         if let Some(value) = found.clone() {
-            state.missing_settings.pop(&name);
-            state.store_settings.put(name, Entry { epoch, value });
+            state.missing_settings.remove(&name);
+            state.store_settings.insert(name, Entry { epoch, value });
         } else {
-            state.store_settings.pop(&name);
-            state.missing_settings.put(name, epoch);
+            state.store_settings.remove(&name);
+            state.missing_settings.insert(name, epoch);
         }
         Ok(found)
     }
@@ -318,12 +309,12 @@ impl SettingsCache {
         // A database that was rolled back may have reused the id for another bucket.
         let is_named = |found: &FoundBucket| found.record.tenant == named.tenant && found.record.name == named.name;
         let Some(found) = found.filter(is_named) else {
-            self.state.lock().bodies.pop(&named.id);
+            self.state.lock().bodies.remove(&named.id);
             return Ok(None);
         };
         // Only the first database has the accounts.
         let bucket = Arc::new(Bucket { owner_name: named.owner_name.clone(), ..Bucket::clone(&convert::bucket(found)) });
-        self.state.lock().bodies.put(named.id, Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) });
+        self.state.lock().bodies.insert(named.id, Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) });
         Ok(Some(bucket))
     }
 }

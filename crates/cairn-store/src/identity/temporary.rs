@@ -14,14 +14,13 @@ use cairn_types::codec::{Field, Problem};
 use cairn_types::records::Kind;
 use cairn_types::{Now, StoreFormat, WallTime};
 use futures::future::BoxFuture;
-use lru::LruCache;
 use parking_lot::Mutex;
+use quick_cache::unsync::Cache;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
 use super::administration::Credentials;
-use super::settings_cache::cache;
 use crate::api::{
     AccessKey, CredentialService, NewSession, SecretAccessKey, StoreError, StoreResult, TemporaryCredentials, TokenRefusal,
 };
@@ -122,7 +121,7 @@ struct OpenedToken {
 /// The state of a gateway's [`CredentialService`].
 pub(crate) struct CredentialState {
     /// Only authentic tokens enter, so a client without credentials cannot evict any.
-    tokens: Mutex<LruCache<Box<[u8]>, Arc<OpenedToken>>>,
+    tokens: Mutex<Cache<Box<[u8]>, Arc<OpenedToken>>>,
     /// Whether the store is known to have format 2. A format never falls (U1).
     is_finalized: AtomicBool,
     recordings: Arc<Semaphore>,
@@ -131,7 +130,7 @@ pub(crate) struct CredentialState {
 impl Default for CredentialState {
     fn default() -> Self {
         Self {
-            tokens: Mutex::new(cache(SESSIONS_CACHED_MAX)),
+            tokens: Mutex::new(Cache::new(SESSIONS_CACHED_MAX)),
             is_finalized: AtomicBool::new(false),
             recordings: Arc::new(Semaphore::new(RECORDINGS_MAX)),
         }
@@ -184,7 +183,7 @@ impl Store {
         let session = Arc::new(Session { name, role, policy, tags, is_federated });
         let opened =
             Arc::new(OpenedToken { parent_id, parent_fingerprint, secret: SecretAccessKey::new(&secret), session, expires });
-        tokens.lock().put(sealed.into(), Arc::clone(&opened));
+        tokens.lock().insert(sealed.into(), Arc::clone(&opened));
         Some(opened)
     }
 

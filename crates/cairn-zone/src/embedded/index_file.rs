@@ -4,6 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use cairn_disk::File;
+use cairn_types::crc;
 
 use super::format::index::{ENTRY_BYTES, INDEX_HEADER_BYTES, state_byte};
 use super::format::record::RECORD_HEADER_BYTES;
@@ -23,7 +24,7 @@ pub(super) async fn write(
     for entry in entries {
         body.extend_from_slice(&entry.encode());
     }
-    let entries_crc = crc32c::crc32c(&body);
+    let entries_crc = crc::of(&body);
     body.extend(entries.iter().map(|entry| state_byte(entry.state)));
     let header = IndexHeader {
         generation,
@@ -74,7 +75,7 @@ pub(super) async fn read_entries(file: &dyn File, header: &IndexHeader) -> io::R
         return Ok(None);
     }
     let states = entries.split_off(length);
-    if crc32c::crc32c(&entries) != header.entries_crc {
+    if crc::of(&entries) != header.entries_crc {
         return Ok(None);
     }
     let mut entries = Entry::decode_all(&entries, &states);

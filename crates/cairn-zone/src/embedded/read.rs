@@ -102,7 +102,7 @@ async fn read_verified(
         ))));
     }
     let verified = Verified { epoch, id: record.id, sequence: record.sequence, payload_length: record.payload_length };
-    shared.headers.lock().put(key, verified);
+    shared.headers.lock().insert(key, verified);
     let start = RECORD_HEADER_BYTES as u64 + offset;
     let bytes = match both {
         Some(both) => both.slice(both.len().min(start as usize)..),

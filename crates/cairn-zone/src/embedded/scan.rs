@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use cairn_disk::File;
+use cairn_types::crc;
 
 use super::OpenError;
 use super::format::record::{RECORD_HEADER_BYTES, looks_like_record_of};
@@ -164,6 +165,6 @@ pub(super) fn entry_of(record: &RecordHeader, state: RecordState) -> Entry {
 pub(super) async fn read_whole(file: &dyn File, entry: &Entry) -> io::Result<Option<Bytes>> {
     let length = RECORD_HEADER_BYTES + entry.payload_length as usize;
     let bytes = file.read_at(entry.offset, length).await?;
-    let whole = bytes.len() == length && bytes.get(RECORD_HEADER_BYTES..).map(crc32c::crc32c) == Some(entry.payload_crc);
+    let whole = bytes.len() == length && bytes.get(RECORD_HEADER_BYTES..).map(crc::of) == Some(entry.payload_crc);
     Ok(whole.then_some(bytes))
 }

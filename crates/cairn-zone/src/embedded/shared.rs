@@ -3,7 +3,6 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::future::Future;
 use std::io;
-use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -12,8 +11,8 @@ use bytes::Bytes;
 use cairn_disk::{Disk, Environment, File, OpenMode};
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
 use futures::future::BoxFuture;
-use lru::LruCache;
 use parking_lot::{Mutex, RwLock};
+use quick_cache::unsync::Cache;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 
 use super::Presence;
@@ -88,17 +87,13 @@ pub(super) struct Shared {
     pub(super) bytes: AtomicU64,
     /// Whether the file system supports hole punching. Assumed until it refuses.
     pub(super) can_punch: AtomicBool,
-    pub(super) headers: Mutex<LruCache<(u64, u64), Verified>>,
-    files: Mutex<LruCache<u32, Arc<dyn File>>>,
+    pub(super) headers: Mutex<Cache<(u64, u64), Verified>>,
+    files: Mutex<Cache<u32, Arc<dyn File>>>,
     position: watch::Sender<u64>,
     offline_reason: RwLock<Option<String>>,
     /// Permits for blocking threads, and for the listings among them.
     blocking_permits: Arc<Semaphore>,
     listing_permits: Arc<Semaphore>,
-}
-
-fn capacity(entries: usize) -> NonZeroUsize {
-    NonZeroUsize::new(entries).unwrap_or(NonZeroUsize::MIN)
 }
 
 impl Shared {
@@ -126,8 +121,8 @@ impl Shared {
             chunks: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             can_punch: AtomicBool::new(true),
-            headers: Mutex::new(LruCache::sparse(capacity(settings.header_cache_max))),
-            files: Mutex::new(LruCache::sparse(capacity(settings.open_files_max))),
+            headers: Mutex::new(Cache::new(settings.header_cache_max.max(1))),
+            files: Mutex::new(Cache::new(settings.open_files_max.max(1))),
             position: watch::Sender::new(position),
             offline_reason: RwLock::new(None),
             blocking_permits: Arc::new(Semaphore::new(settings.blocking_max)),
@@ -224,7 +219,7 @@ impl Shared {
             }
             Err(_) => self.check_present().await?,
         }
-        self.files.lock().put(slot, file.clone());
+        self.files.lock().insert(slot, file.clone());
         Ok(file)
     }
 
@@ -236,11 +231,11 @@ impl Shared {
     }
 
     pub(super) fn remember_file(&self, slot: u32, file: Arc<dyn File>) {
-        self.files.lock().put(slot, file);
+        self.files.lock().insert(slot, file);
     }
 
     pub(super) fn forget_file(&self, slot: u32) {
-        self.files.lock().pop(&slot);
+        self.files.lock().remove(&slot);
     }
 
     /// Syncs the file and checks that a restart would still find it (L6). After an error, everything since the last successful

@@ -13,7 +13,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use cairn_types::{BlobId, ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex};
+use cairn_types::{BlobId, ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex, crc};
 
 use crate::embedded::format::locator::{put_number, take_number};
 
@@ -69,7 +69,7 @@ impl Head {
         out.extend_from_slice(&self.incarnation.0.to_be_bytes());
         out.extend_from_slice(&self.session.0.to_be_bytes());
         out.extend_from_slice(&self.id.encode());
-        out.extend_from_slice(&crc32c::crc32c(&out).to_be_bytes());
+        out.extend_from_slice(&crc::of(&out).to_be_bytes());
         Bytes::from(out)
     }
 
@@ -78,7 +78,7 @@ impl Head {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; HEAD_BYTES] = bytes.try_into().ok()?;
         let (body, check) = bytes.split_last_chunk::<CHECK_BYTES>()?;
-        if crc32c::crc32c(body) != u32::from_be_bytes(*check) {
+        if crc::of(body) != u32::from_be_bytes(*check) {
             return None;
         }
         let (magic, rest) = body.split_first_chunk::<4>()?;
@@ -166,7 +166,7 @@ impl SealHead {
         out.extend_from_slice(&self.number.to_be_bytes());
         out.extend_from_slice(&self.volume.to_be_bytes());
         out.extend_from_slice(&self.nonce);
-        out.extend_from_slice(&crc32c::crc32c(&out).to_be_bytes());
+        out.extend_from_slice(&crc::of(&out).to_be_bytes());
         Bytes::from(out)
     }
 
@@ -175,7 +175,7 @@ impl SealHead {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; HEAD_BYTES] = bytes.try_into().ok()?;
         let (body, check) = bytes.split_last_chunk::<CHECK_BYTES>()?;
-        if crc32c::crc32c(body) != u32::from_be_bytes(*check) {
+        if crc::of(body) != u32::from_be_bytes(*check) {
             return None;
         }
         let (magic, rest) = body.split_first_chunk::<4>()?;
@@ -230,7 +230,7 @@ impl Place {
         ] {
             put_number(&mut out, number);
         }
-        out.extend_from_slice(&crc32c::crc32c(&out).to_be_bytes());
+        out.extend_from_slice(&crc::of(&out).to_be_bytes());
         // At most 1 + 12 + 5 + 5 + 3 * 10 + 5 + 4 = 62 of 64 bytes.
         Locator::new(Bytes::from(out)).unwrap_or_else(|| unreachable!("a locator of at most 62 bytes"))
     }
@@ -239,7 +239,7 @@ impl Place {
     #[must_use]
     pub fn decode(locator: &Locator) -> Option<Self> {
         let (body, check) = locator.as_bytes().split_last_chunk::<CHECK_BYTES>()?;
-        if crc32c::crc32c(body) != u32::from_be_bytes(*check) {
+        if crc::of(body) != u32::from_be_bytes(*check) {
             return None;
         }
         let (version, rest) = body.split_first()?;
@@ -280,7 +280,7 @@ impl Cursor {
         out.extend_from_slice(&self.walk.to_be_bytes());
         out.extend_from_slice(&self.volume.to_be_bytes());
         out.extend_from_slice(&self.key.to_be_bytes());
-        out.extend_from_slice(&crc32c::crc32c(&out).to_be_bytes());
+        out.extend_from_slice(&crc::of(&out).to_be_bytes());
         Bytes::from(out)
     }
 
@@ -289,7 +289,7 @@ impl Cursor {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (body, check) = bytes.split_last_chunk::<CHECK_BYTES>()?;
         let (version, rest) = body.split_first()?;
-        if crc32c::crc32c(body) != u32::from_be_bytes(*check) || *version != CURSOR_VERSION {
+        if crc::of(body) != u32::from_be_bytes(*check) || *version != CURSOR_VERSION {
             return None;
         }
         let (walk, rest) = rest.split_first_chunk()?;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_types::{Incarnation, StoreId, ZoneIndex};
+use cairn_types::{Incarnation, StoreId, ZoneIndex, crc};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
@@ -172,7 +172,7 @@ impl Memory {
     /// Not expected: every record serializes.
     pub fn encode(&self) -> Result<Bytes, serde_json::Error> {
         let mut text = serde_json::to_vec(self)?;
-        let check = crc32c::crc32c(&text);
+        let check = crc::of(&text);
         text.extend_from_slice(format!("\n{check:08x}\n").as_bytes());
         Ok(text.into())
     }
@@ -190,7 +190,7 @@ impl Memory {
         let text = bytes.strip_suffix(b"\n").ok_or_else(damaged)?;
         let end = text.iter().rposition(|byte| *byte == b'\n').ok_or_else(damaged)?;
         let (text, check) = (text.get(..end).unwrap_or_default(), text.get(end + 1..).unwrap_or_default());
-        if check != format!("{:08x}", crc32c::crc32c(text)).as_bytes() {
+        if check != format!("{:08x}", crc::of(text)).as_bytes() {
             return Err(damaged());
         }
         let Format { format } = serde_json::from_slice(text).map_err(|error| format!("{}: {error}", damaged()))?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use cairn_types::SessionId;
+use cairn_types::{SessionId, crc};
 use http::{HeaderValue, Method, StatusCode, header};
 
 use super::core::{Core, Purpose, away};
@@ -90,7 +90,7 @@ impl Core {
         })?;
         self.record_response(server);
         let stored = response.header(header::ETAG).map(|tag| tag.trim_matches('"').to_owned());
-        if response.status != StatusCode::CREATED || stored != Some(format!("{:08x}", crc32c::crc32c(&data))) {
+        if response.status != StatusCode::CREATED || stored != Some(format!("{:08x}", crc::of(&data))) {
             return Err(ZoneError::Offline(format!(
                 "{}: cannot write a seal to volume {volume}: {}",
                 server.http,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use cairn_disk::RealDisk;
 use cairn_disk::zone_directory::{IDENTITY_FORMAT, Inspection, ZoneDirectory, inspect};
+use cairn_types::crc;
 use serde_json::Value;
 
 use crate::service::{Outcome, Service, cairn};
@@ -98,7 +99,7 @@ fn note_mount_of_gland(identity: &Path) {
     let mut noted: Value = serde_json::from_str(body).unwrap();
     noted["mount_points"][1] = true.into();
     let body = serde_json::to_string_pretty(&noted).unwrap();
-    std::fs::write(identity, format!("{body}\ncrc32c {:08x}\n", crc32c::crc32c(body.as_bytes()))).unwrap();
+    std::fs::write(identity, format!("{body}\ncrc32c {:08x}\n", crc::of(body.as_bytes()))).unwrap();
 }
 
 #[tokio::test]

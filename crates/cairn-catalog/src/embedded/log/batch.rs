@@ -30,8 +30,8 @@
 //! | last 16 | XXH3-128 of all preceding bytes |
 
 use bytes::{BufMut, Bytes, BytesMut};
-use cairn_types::StoreId;
 use cairn_types::ids::ZONE_COUNT;
+use cairn_types::{StoreId, crc};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Frames start at multiples of this many bytes, so that writing one never touches another frame's sector.
@@ -271,7 +271,7 @@ impl FrameHeader {
 
 /// Includes the file's nonce, which no client knows, so stored data can never be mistaken for a frame.
 fn header_checksum(nonce: u64, header: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&nonce.to_le_bytes()), header)
+    crc::append(crc::of(&nonce.to_le_bytes()), header)
 }
 
 /// Length of a file header in bytes.
@@ -319,7 +319,7 @@ impl FileHeader {
         out.put_u64_le(self.cut_epoch);
         put_marks(&mut out, &self.base_marks);
         debug_assert_eq!(out.len(), FILE_HEADER_BYTES_USED);
-        let checksum = crc32c::crc32c(&out);
+        let checksum = crc::of(&out);
         out.put_u32_le(checksum);
         out.resize(FILE_HEADER_LENGTH as usize, 0);
         out.freeze()
@@ -331,7 +331,7 @@ impl FileHeader {
         let used = bytes.get(..FILE_HEADER_BYTES_USED)?;
         let checksum = Reader(bytes.get(FILE_HEADER_BYTES_USED..)?).u32()?;
         let mut reader = Reader(used);
-        if crc32c::crc32c(used) != checksum || reader.take::<8>()? != FILE_MAGIC || reader.u32()? != FILE_FORMAT {
+        if crc::of(used) != checksum || reader.take::<8>()? != FILE_MAGIC || reader.u32()? != FILE_FORMAT {
             return None;
         }
         Some(Self {

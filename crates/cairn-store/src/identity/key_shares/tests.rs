@@ -133,7 +133,7 @@ fn the_format_is_stable() {
         b"CAIRNSHR\x01\x01\x02\x03\x04\x05\x06\x07\x08\x09\x0a\x0b\x0c\x0d\x0e\x0f\x10\x02\0\0\0\0\0\0\0\x05key name\x03"
             .to_vec();
     expected.extend([0xab; 32]);
-    let checksum = crc32c::crc32c(&expected);
+    let checksum = crc::of(&expected);
     expected.extend(checksum.to_le_bytes());
     assert_eq!(*share.encode(), expected);
     assert_eq!(expected.len(), FILE_LENGTH);

@@ -3,6 +3,8 @@
 //! Everything here is a pure function of bytes. The parsers accept input of any length, never panic, and are fuzzed. Numbers are
 //! little-endian. Chunk IDs are big-endian, which preserves their order.
 
+use cairn_types::crc;
+
 pub mod index;
 pub mod locator;
 pub mod record;
@@ -108,13 +110,13 @@ impl<'a> Get<'a> {
 
 /// Whether the last four bytes are the CRC32C of the preceding bytes.
 pub(crate) fn ends_with_crc(bytes: &[u8]) -> bool {
-    bytes.split_last_chunk::<4>().is_some_and(|(body, stored)| crc32c::crc32c(body) == u32::from_le_bytes(*stored))
+    bytes.split_last_chunk::<4>().is_some_and(|(body, stored)| crc::of(body) == u32::from_le_bytes(*stored))
 }
 
 /// Stores the CRC32C of the preceding bytes in the last four bytes.
 pub(crate) fn seal_with_crc(bytes: &mut [u8]) {
     if let Some((body, stored)) = bytes.split_last_chunk_mut::<4>() {
-        *stored = crc32c::crc32c(body).to_le_bytes();
+        *stored = crc::of(body).to_le_bytes();
     }
 }
 

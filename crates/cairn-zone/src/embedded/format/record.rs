@@ -24,7 +24,7 @@
 //! use of a file and never leaves the disk. A client therefore cannot upload a payload that passes for a record, not even a copy
 //! of one of this store's own files.
 
-use cairn_types::{ChunkId, SessionId};
+use cairn_types::{ChunkId, SessionId, crc};
 
 use super::{BLOCK_BYTES, FORMAT_VERSION, Get, ParseError, Put, blocks_up};
 
@@ -186,5 +186,5 @@ pub fn looks_like_record_of(bytes: &[u8], generation: u64, nonce: u64) -> bool {
 fn header_crc(bytes: &[u8; RECORD_HEADER_BYTES]) -> u32 {
     let (body, _) = bytes.split_at(RECORD_HEADER_BYTES - 4);
     let (magic, rest) = body.split_at(8);
-    crc32c::crc32c_append(crc32c::crc32c(magic), rest.get(8..).unwrap_or_default())
+    crc::append(crc::of(magic), rest.get(8..).unwrap_or_default())
 }

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use cairn_types::crc;
 use futures::FutureExt as _;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::{Body, Frame};
@@ -499,7 +500,7 @@ async fn put(state: &State, volume: u32, fid: &str, bytes: &Bytes, query: Option
         assert_eq!(query, Some("fsync=true"), "a write that is not synced");
     }
     let (key, cookie) = parsed(fid).ok_or("no file id")?;
-    let sum = format!("\"{:08x}\"", crc32c::crc32c(bytes));
+    let sum = format!("\"{:08x}\"", crc::of(bytes));
     let kind = if key < FIRST_CHUNK { "seal" } else { "put" };
     state.note(format!("{kind} {volume},{fid}"));
     let next = if key < FIRST_CHUNK { None } else { state.puts.lock().pop_front() };

@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::Output;
 
+use cairn_types::crc;
+
 use super::LENGTHS;
 use super::scene::{Fixture, contents, copy, replace, zone};
 use crate::service::{Service, TestDirectory, ZONES, remove};
@@ -15,7 +17,7 @@ pub fn edit_identity(directory: &Path, edit: impl FnOnce(&mut serde_json::Value)
     let mut identity: serde_json::Value = serde_json::from_str(body).unwrap();
     edit(&mut identity);
     let body = serde_json::to_string_pretty(&identity).unwrap();
-    std::fs::write(&path, format!("{body}\ncrc32c {:08x}\n", crc32c::crc32c(body.as_bytes()))).unwrap();
+    std::fs::write(&path, format!("{body}\ncrc32c {:08x}\n", crc::of(body.as_bytes()))).unwrap();
 }
 
 /// Marks these zones as mount points in an identity file, since a test cannot mount file systems.
