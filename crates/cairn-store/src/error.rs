@@ -34,7 +34,7 @@ pub(crate) fn store_error(error: CatalogError) -> StoreError {
         CatalogError::Corrupt(why) => StoreError::Corrupt(why),
         // The client must send the data again, for a new session or new zone incarnations.
         CatalogError::SessionClosed | CatalogError::QuorumLost(_) => StoreError::Unavailable(error.to_string()),
-        // Callers validate these beforehand, against the same revisions, or handle them where they occur.
+        // Callers validate these beforehand, against the same sequence numbers, or handle them where they occur.
         CatalogError::InvalidPartOrder
         | CatalogError::EntityTooSmall { .. }
         | CatalogError::EntityTooLarge { .. }

@@ -15,7 +15,6 @@ pub mod api;
 pub mod audit;
 mod catalog_adapter;
 pub mod config;
-mod convert;
 mod core;
 pub mod encryption;
 mod error;

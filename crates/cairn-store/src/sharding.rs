@@ -25,14 +25,13 @@ use futures::future::BoxFuture;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::api::{
-    AccessKey, Bucket, BucketConfig, BucketConfigChange, ChangeObject, Changed, CompleteUpload, CopyObject, CopyPart,
-    CreateBucket, CreateUpload, DeleteObject, DeleteTarget, Deleted, FoundParts, GetObject, ListBuckets, ListObjects, ListParts,
-    ListUploads, ListVersions, LockConfiguration, ObjectBody, ObjectHead, ObjectOwnership, ObjectPage, ObjectParts, ObjectStore,
-    OpenObject, Page, Part, PublicAccessBlock, PutObject, Quota, StoreError, StoreResult, Tags, Upload, UploadName, UploadPage,
-    UploadPart, UploadState, VersionPage, Versioning, Written,
+    AccessKey, Bucket, BucketConfig, BucketSetting, ChangeStoreSetting, ChangeVersion, Changed, CompleteUpload, CopyObject,
+    CopyPart, CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, FoundParts, FoundUpload,
+    FoundUploadPart, GetObject, Kind, ListBuckets, ListObjects, ListParts, ListScope, ListUploads, ListVersions, ObjectBody,
+    ObjectHead, ObjectPage, ObjectParts, ObjectStore, OpenObject, Page, PutObject, StoreError, StoreResult, Tags, UploadName,
+    UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written,
 };
-use crate::api::{ChangeStoreSetting, Kind};
-use crate::convert;
+use crate::encryption::KeyService;
 use crate::store::Store;
 
 /// The page size for bucket records.
@@ -111,7 +110,7 @@ impl ShardedStore {
         let existing = first.core.query(|catalog| catalog.bucket_by_name(tenant, name.clone())).await?;
         if let Some(existing) = existing {
             let owner = existing.record.owner;
-            if !self.free_name_if_deleted(&convert::bucket(existing)).await? {
+            if !self.free_name_if_deleted(&existing.into()).await? {
                 return Err(StoreError::BucketExists { owner });
             }
         }
@@ -204,7 +203,7 @@ impl ShardedStore {
         }
         for (id, record) in names {
             let named =
-                convert::bucket(catalog::FoundBucket { id, record, config: BucketConfig::default(), owner_name: String::new() });
+                Bucket::from(catalog::FoundBucket { id, record, config: BucketConfig::default(), owner_name: String::new() });
             match self.free_name_if_deleted(&named).await {
                 Ok(is_free) => tidied.freed += u64::from(is_free),
                 Err(error) => tracing::warn!(name = %named.name, %error, "cannot determine whether this bucket was deleted"),
@@ -222,7 +221,8 @@ impl ShardedStore {
         has_lost_commits: bool,
         tidied: &mut Reconciled,
     ) -> StoreResult<()> {
-        let versions = ListVersions { bucket: id, prefix: String::new(), delimiter: None, after: None, limit: 1 };
+        let versions =
+            ListVersions { scope: ListScope { bucket: id, prefix: String::new(), delimiter: None, limit: 1 }, after: None };
         match self.of(id)?.list_versions(versions).await {
             Ok(page) if page.entries.is_empty() && !has_lost_commits => return Ok(()),
             Ok(_) => {}
@@ -288,16 +288,6 @@ pub(crate) async fn buckets_of(store: &Store) -> StoreResult<BTreeMap<BucketId, 
     }
 }
 
-impl Store {
-    /// Runs one of the two commits that create a bucket in an additional database.
-    async fn create_part(&self, request: &CreateBucket, part: BucketPart) -> StoreResult<Arc<Bucket>> {
-        let CreateBucket { tenant, name, owner, tags, config, object_ownership, lock } = request.clone();
-        let versioning = convert::first_versioning(lock.is_some());
-        let request = catalog::CreateBucket { tenant, name, owner, versioning, tags, config, object_ownership, lock, part };
-        self.change_settings(|catalog| catalog.create_bucket(request.clone())).await.map(convert::bucket)
-    }
-}
-
 macro_rules! forward {
     ($($method:ident($request:ident: $type:ty) by $bucket:expr => $result:ty;)*) => {
         $(
@@ -316,7 +306,7 @@ impl ObjectStore for ShardedStore {
         self.first.store.access_key(access_key_id)
     }
 
-    fn credentials(&self) -> Option<&dyn crate::api::CredentialService> {
+    fn credentials(&self) -> &dyn CredentialService {
         self.first.store.credentials()
     }
 
@@ -361,44 +351,28 @@ impl ObjectStore for ShardedStore {
         head_object(request: GetObject) by request.bucket => ObjectHead;
         get_object(request: GetObject) by request.bucket => OpenObject;
         object_parts(request: ObjectParts) by request.bucket => FoundParts;
-        change_object(request: ChangeObject) by request.bucket => Changed;
-        delete_object(request: DeleteObject) by request.bucket => Deleted;
-        list_objects(request: ListObjects) by request.bucket => ObjectPage;
-        list_versions(request: ListVersions) by request.bucket => VersionPage;
+        change_object(request: ChangeVersion) by request.bucket => Changed;
+        delete_object(request: DeleteVersion) by request.bucket => Deleted;
+        list_objects(request: ListObjects) by request.scope.bucket => ObjectPage;
+        list_versions(request: ListVersions) by request.scope.bucket => VersionPage;
         create_upload(request: CreateUpload) by request.bucket => UploadId;
-        upload(upload: UploadName) by upload.bucket => Arc<Upload>;
-        list_parts(request: ListParts) by request.upload.bucket => Page<Part>;
+        upload(upload: UploadName) by upload.bucket => FoundUpload;
+        list_parts(request: ListParts) by request.upload.bucket => Page<FoundUploadPart>;
         upload_for_completion(upload: UploadName) by upload.bucket => UploadState;
         complete_upload(request: CompleteUpload) by request.upload.bucket => Written;
         abort_upload(upload: UploadName) by upload.bucket => ();
-        list_uploads(request: ListUploads) by request.bucket => UploadPage;
+        list_uploads(request: ListUploads) by request.scope.bucket => UploadPage;
     }
 
-    fn change_bucket_config(&self, bucket: BucketId, change: BucketConfigChange) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(async move { self.of(bucket)?.change_bucket_config(bucket, change).await })
-    }
-
-    fn set_public_access_block(&self, bucket: BucketId, block: Option<PublicAccessBlock>) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(async move { self.of(bucket)?.set_public_access_block(bucket, block).await })
-    }
-
-    fn set_object_ownership(&self, bucket: BucketId, ownership: ObjectOwnership) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(async move { self.of(bucket)?.set_object_ownership(bucket, ownership).await })
-    }
-
-    fn set_object_lock(&self, bucket: BucketId, lock: LockConfiguration) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(async move { self.of(bucket)?.set_object_lock(bucket, lock).await })
-    }
-
-    fn set_quota(&self, bucket: BucketId, quota: Quota) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(async move { self.of(bucket)?.set_quota(bucket, quota).await })
+    fn configure_bucket(&self, bucket: BucketId, setting: BucketSetting) -> BoxFuture<'_, StoreResult<()>> {
+        Box::pin(async move { self.of(bucket)?.configure_bucket(bucket, setting).await })
     }
 
     fn set_versioning(&self, bucket: BucketId, versioning: Versioning) -> BoxFuture<'_, StoreResult<()>> {
         Box::pin(async move { self.of(bucket)?.set_versioning(bucket, versioning).await })
     }
 
-    fn key_service(&self) -> Option<&dyn crate::encryption::KeyService> {
+    fn key_service(&self) -> &dyn KeyService {
         self.first.store.key_service()
     }
 
@@ -422,14 +396,18 @@ impl ObjectStore for ShardedStore {
         Box::pin(async move { self.of(request.bucket)?.copy(self.of(request.source.bucket)?, request).await })
     }
 
-    fn upload_part<'a>(&'a self, request: UploadPart, body: &'a mut dyn ObjectBody) -> BoxFuture<'a, StoreResult<Part>> {
+    fn upload_part<'a>(
+        &'a self,
+        request: UploadPart,
+        body: &'a mut dyn ObjectBody,
+    ) -> BoxFuture<'a, StoreResult<FoundUploadPart>> {
         match self.of(request.upload.bucket) {
             Ok(store) => store.upload_part(request, body),
             Err(error) => Box::pin(std::future::ready(Err(error))),
         }
     }
 
-    fn copy_part(&self, request: CopyPart) -> BoxFuture<'_, StoreResult<Part>> {
+    fn copy_part(&self, request: CopyPart) -> BoxFuture<'_, StoreResult<FoundUploadPart>> {
         Box::pin(async move { self.of(request.upload.bucket)?.put_part_copy(self.of(request.source.bucket)?, request).await })
     }
 }

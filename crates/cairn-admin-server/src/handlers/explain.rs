@@ -184,10 +184,7 @@ async fn find_client(open: &Database, question: &Question, now: WallTime) -> Api
             )
         })?,
         (None, Some(name)) => {
-            let role = match open.front.credentials() {
-                Some(service) => service.role(tenant.name.as_str(), name).await?,
-                None => None,
-            };
+            let role = open.front.credentials().role(tenant.name.as_str(), name).await?;
             let role = role.ok_or_else(|| {
                 ApiError::not_found(format!("the tenant {} has no role {name:?}; see `cairn admin role list`", tenant.name))
             })?;

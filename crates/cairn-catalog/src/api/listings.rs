@@ -14,6 +14,14 @@ pub struct Page<T> {
     pub is_truncated: bool,
 }
 
+impl<T> Page<T> {
+    /// Converts each entry.
+    #[must_use]
+    pub fn map<U>(self, convert: impl FnMut(T) -> U) -> Page<U> {
+        Page { entries: self.entries.into_iter().map(convert).collect(), is_truncated: self.is_truncated }
+    }
+}
+
 /// One entry of a listing with a delimiter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListEntry<T> {

@@ -41,7 +41,8 @@ impl<'a> AccessRequest<'a> {
 #[must_use]
 pub fn key_facts<'a>(key: &'a AccessKey, bucket: Option<&Bucket>) -> KeyFacts<'a> {
     let covers = |scope| match scope {
-        GrantScope::Tenant => bucket.is_none_or(|bucket| bucket.tenant == key.tenant),
+        // Requests see only the key's own tenant. The store-wide scope matters only to the admin API.
+        GrantScope::Store | GrantScope::Tenant => bucket.is_none_or(|bucket| bucket.tenant == key.tenant),
         GrantScope::Bucket(id) => bucket.is_some_and(|bucket| bucket.tenant == key.tenant && bucket.id == id),
     };
     let level = key.grants.iter().filter(|grant| covers(grant.scope)).map(|grant| grant.access).max().map(|level| match level {

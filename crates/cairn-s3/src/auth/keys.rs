@@ -50,8 +50,8 @@ pub(super) async fn find_key(
         return key.ok_or_else(|| refused(&code::INVALID_ACCESS_KEY_ID));
     };
     let token = Some(token).filter(|token| token.len() <= TOKEN_LENGTH_MAX).and_then(|token| URL_SAFE_NO_PAD.decode(token).ok());
-    let (credentials, token) = store.credentials().zip(token).ok_or_else(|| refused(&code::INVALID_TOKEN))?;
-    credentials.resolve(access_key_id, &token, wall_time(now)).await?.map_err(|refusal| match refusal {
+    let token = token.ok_or_else(|| refused(&code::INVALID_TOKEN))?;
+    store.credentials().resolve(access_key_id, &token, wall_time(now)).await?.map_err(|refusal| match refusal {
         TokenRefusal::Invalid => refused(&code::INVALID_TOKEN),
         TokenRefusal::Expired => refused(&code::EXPIRED_TOKEN),
     })
@@ -59,9 +59,7 @@ pub(super) async fn find_key(
 
 /// Records that a key has signed a request. Call it only after the signature is verified.
 pub(super) fn record_use(store: &dyn ObjectStore, key: &AccessKey, now: u64) {
-    if let Some(credentials) = store.credentials() {
-        credentials.record_use(key, wall_time(now));
-    }
+    store.credentials().record_use(key, wall_time(now));
 }
 
 /// Returns the key that a request claims, without verifying the signature. It must not be used to authorize the request.

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use cairn_policy::{Authority, BucketFacts, Decision, Object, Reason, Unreadable, decide};
 use cairn_store::api::{
-    Bucket, ChangeObject, Changed, ExpectedVersion, GetObject, ObjectHead, PublicAccessBlock, StoreError, StoreResult,
+    Bucket, ChangeVersion, Changed, ExpectedVersion, GetObject, ObjectHead, PublicAccessBlock, StoreError, StoreResult,
     StoreSettings as _, VersionChange, alias_bucket_id,
 };
 use cairn_types::{BucketName, ObjectKey, TenantId};
@@ -280,7 +280,7 @@ impl Call<'_> {
             Decision::Allow(_) => {
                 self.authorization.set_pending(false);
                 let request =
-                    ChangeObject { bucket: bucket.id, key: key.clone(), version_id: self.version_id()?, change, expected: None };
+                    ChangeVersion { bucket: bucket.id, key: key.clone(), version_id: self.version_id()?, change, expected: None };
                 let changed = self.store().change_object(request).await;
                 if let Err(error) = &changed {
                     self.check_lookup(bucket, Err(error))?;
@@ -305,10 +305,10 @@ impl Call<'_> {
                 return Ok(Changed { version_id: head.version_id, versioning: head.versioning });
             };
             let expected =
-                Some(ExpectedVersion { sequence: head.revision, tags: head.tags, attributes: head.metadata.attributes });
+                Some(ExpectedVersion { sequence: head.sequence, tags: head.tags, attributes: head.metadata.attributes });
             match self
                 .store()
-                .change_object(ChangeObject { bucket: bucket.id, key: key.clone(), version_id, change, expected })
+                .change_object(ChangeVersion { bucket: bucket.id, key: key.clone(), version_id, change, expected })
                 .await
             {
                 Err(error) if error == StoreError::SourceChanged || is_missing(&error) => {}

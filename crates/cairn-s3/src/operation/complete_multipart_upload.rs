@@ -4,7 +4,9 @@
 //! AWS may send 200 and then an error in the body, because completion can take it minutes. Here completion is one commit whose
 //! cost depends only on the part count, so errors have their proper status.
 
-use cairn_store::api::{Bucket, CompleteUpload, Digests, GetObject, Part, StoreError, Upload, UploadName, UploadState, Written};
+use cairn_store::api::{
+    Bucket, CompleteUpload, Digests, FoundUpload, FoundUploadPart, GetObject, StoreError, UploadName, UploadState, Written,
+};
 use cairn_types::{Checksum, ChecksumAlgorithm, ChecksumType, ETag};
 use http::HeaderMap;
 
@@ -65,7 +67,7 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
         }
         let request = CompleteUpload {
             upload: upload_name.clone(),
-            parts: parts.iter().map(|part| (part.part_number, part.revision)).collect(),
+            parts: parts.iter().map(|part| (part.part_number, part.sequence)).collect(),
             digests,
             condition: condition.clone(),
         };
@@ -162,10 +164,10 @@ fn invalid_checksum(part_number: u32) -> S3Error {
 }
 
 /// Checks the request's checksum type against the upload's. An upload created without an algorithm has no type.
-fn check_kind(headers: &HeaderMap, upload: &Upload) -> S3Result<()> {
+fn check_kind(headers: &HeaderMap, upload: &FoundUpload) -> S3Result<()> {
     let Some(value) = headers.get("x-amz-checksum-type") else { return Ok(()) };
     let claimed = headers::parse_kind(value.as_bytes()).ok_or_else(|| headers::invalid_value("x-amz-checksum-type"))?;
-    let own = upload.checksum.map(|(_, kind)| kind);
+    let own = upload.attributes.checksum.map(|(_, kind)| kind);
     if own == Some(claimed) {
         return Ok(());
     }
@@ -176,8 +178,8 @@ fn check_kind(headers: &HeaderMap, upload: &Upload) -> S3Result<()> {
 }
 
 /// Checks the listed checksums against the upload's algorithm. A composite checksum requires one for every part, as on AWS.
-fn check_listed_checksums(listed: &[ListedPart], upload: &Upload) -> S3Result<()> {
-    let Some((algorithm, kind)) = upload.checksum else { return Ok(()) };
+fn check_listed_checksums(listed: &[ListedPart], upload: &FoundUpload) -> S3Result<()> {
+    let Some((algorithm, kind)) = upload.attributes.checksum else { return Ok(()) };
     for part in listed {
         match part.checksums.first() {
             Some(claimed) if claimed.algorithm() != algorithm => {
@@ -200,7 +202,7 @@ fn check_listed_checksums(listed: &[ListedPart], upload: &Upload) -> S3Result<()
 }
 
 /// Returns the stored parts that the client listed, after validating their ETags, checksums and sizes.
-fn select<'p>(call: &Call<'_>, listed: &[ListedPart], stored: &'p [Part]) -> S3Result<Vec<&'p Part>> {
+fn select<'p>(call: &Call<'_>, listed: &[ListedPart], stored: &'p [FoundUploadPart]) -> S3Result<Vec<&'p FoundUploadPart>> {
     let mut parts = Vec::with_capacity(listed.len());
     for name in listed {
         let invalid = || {
@@ -252,16 +254,16 @@ fn select<'p>(call: &Call<'_>, listed: &[ListedPart], stored: &'p [Part]) -> S3R
     Ok(parts)
 }
 
-fn digests(headers: &HeaderMap, upload: &Upload, parts: &[&Part]) -> S3Result<Digests> {
+fn digests(headers: &HeaderMap, upload: &FoundUpload, parts: &[&FoundUploadPart]) -> S3Result<Digests> {
     let etags: Vec<ETag> = parts.iter().map(|part| part.etag).collect();
     // If the upload selected no algorithm, every part has the default checksum.
-    let kind = upload.checksum.or(Some((DEFAULT_CHECKSUM, ChecksumType::FullObject)));
+    let kind = upload.attributes.checksum.or(Some((DEFAULT_CHECKSUM, ChecksumType::FullObject)));
     let known: Vec<_> = parts.iter().map(|part| (part.checksum, part.length)).collect();
     let checksum = kind.and_then(|(algorithm, kind)| multipart::combine_checksums(algorithm, kind, &known));
     if let Some((algorithm, value)) = headers::claimed(headers)? {
         let invalid = || headers::invalid_value(headers::header_name(algorithm));
         let (claimed, count) = parse_object_checksum(algorithm, value).ok_or_else(invalid)?;
-        if let Some((own, _)) = upload.checksum.filter(|(own, _)| *own != algorithm) {
+        if let Some((own, _)) = upload.attributes.checksum.filter(|(own, _)| *own != algorithm) {
             return Err(differs_from_computed(own));
         }
         // Derive a checksum of another algorithm from the parts if possible. Otherwise it cannot be verified, and AWS ignores it

@@ -170,7 +170,7 @@ async fn checksum(
 fn build_response(head: &ObjectHead, written: &Written, encryption: &Encryption) -> S3Response {
     let mut writer = XmlWriter::new(320);
     writer.open_root("CopyObjectResult");
-    writer.bytes("LastModified", &date::iso8601_whole_seconds(written.last_modified_ms));
+    writer.bytes("LastModified", &date::iso8601_whole_seconds(written.last_modified.0));
     writer.etag("ETag", written.etag);
     if let Some(checksum) = &written.checksum {
         writer.text(headers::element_name(checksum.algorithm()), &to_text(checksum));

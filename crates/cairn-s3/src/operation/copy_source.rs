@@ -138,7 +138,7 @@ impl Source {
         })?;
         let encryption = Encryption::of_source(call, &head)?;
         let key = encryption.unlock(call, &mut head, true).await?;
-        match evaluate_read(call.headers, &COPY_SOURCE_CONDITIONS, head.etag, head.last_modified_ms / 1000, call.now_seconds()) {
+        match evaluate_read(call.headers, &COPY_SOURCE_CONDITIONS, head.etag, head.last_modified.0 / 1000, call.now_seconds()) {
             PreconditionResult::Proceed => Ok(SourceHead { head, encryption, key }),
             PreconditionResult::PreconditionFailed(condition) => Err(precondition_failed(condition)),
             // A copy returns 412 instead of 304.
@@ -149,18 +149,18 @@ impl Source {
         }
     }
 
-    /// Identifies the exact revision that `head` describes, for the store to reference.
+    /// Identifies the exact version that `head` describes, for the store to reference.
     pub(super) fn version(&self, head: &ObjectHead) -> SourceVersion {
-        SourceVersion { bucket: self.bucket.id, key: self.name.key.clone(), version_id: head.version_id, revision: head.revision }
+        SourceVersion { bucket: self.bucket.id, key: self.name.key.clone(), version_id: head.version_id, sequence: head.sequence }
     }
 
-    /// Opens the plaintext of the exact revision that `head` describes.
+    /// Opens the plaintext of the exact version that `head` describes.
     async fn open(&self, call: &Call<'_>, head: &SourceHead) -> Result<ObjectContent, StoreError> {
         let open = call.store().get_object(self.request(Some(head.version_id))).await.map_err(|error| match error {
             StoreError::NoSuchKey | StoreError::NoSuchVersion | StoreError::IsDeleteMarker { .. } => StoreError::SourceChanged,
             other => other,
         })?;
-        if open.head.revision != head.revision {
+        if open.head.sequence != head.sequence {
             return Err(StoreError::SourceChanged);
         }
         let key = head.encryption.open(call.store(), &open.head.metadata).await?;

@@ -1,6 +1,6 @@
 //! `CreateMultipartUpload`.
 
-use cairn_store::api::{Bucket, CreateUpload};
+use cairn_store::api::{Bucket, CreateUpload, UploadAttributes};
 use http::HeaderValue;
 
 use super::encryption::Encryption;
@@ -33,19 +33,17 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
         }
     };
     let key = call.key()?.clone();
-    let mut request = CreateUpload {
-        bucket: bucket.id,
-        key: key.clone(),
+    let mut attributes = UploadAttributes {
         metadata: upload_access::keep_headers(call, bucket, acl::new_metadata(call, bucket).await?),
         tags: tagging::parse_for_write(call, bucket)?,
         checksum,
-        initiator,
         lock: object_lock::parse_for_write(call, bucket)?,
         storage_class: storage_class(call.headers),
     };
     let encryption = Encryption::of_write(call, bucket).await?;
-    encryption.new_key(call.store(), &mut request.metadata).await?;
-    let upload_id = call.store().create_upload(request).await?;
+    encryption.new_key(call.store(), &mut attributes.metadata).await?;
+    let upload_id =
+        call.store().create_upload(CreateUpload { bucket: bucket.id, key: key.clone(), initiator, attributes }).await?;
     let mut writer = XmlWriter::new(256 + key.as_bytes().len());
     writer.open_root("InitiateMultipartUploadResult");
     writer.text("Bucket", bucket.name.as_str());

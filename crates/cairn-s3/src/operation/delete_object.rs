@@ -1,6 +1,6 @@
 //! `DeleteObject`.
 
-use cairn_store::api::{Bucket, DeleteObject, DeleteTarget, Deleted};
+use cairn_store::api::{Bucket, DeleteTarget, DeleteVersion, Deleted};
 use http::header::HeaderName;
 use http::{HeaderMap, HeaderValue, StatusCode};
 
@@ -16,13 +16,13 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
         condition: call.authorize_precondition(bucket, call.key()?, delete_condition(call.headers)?).await?,
         bypasses_governance: object_lock::bypasses_governance(call, bucket, call.key()?, None),
     };
-    let deleted = call.store().delete_object(DeleteObject { bucket: bucket.id, target }).await?;
+    let deleted = call.store().delete_object(DeleteVersion { bucket: bucket.id, target }).await?;
     let mut response = response::empty(StatusCode::NO_CONTENT);
-    set_deleted(response.headers_mut(), deleted);
+    set_deleted(response.headers_mut(), &deleted);
     Ok(response)
 }
 
-fn set_deleted(headers: &mut HeaderMap, deleted: Deleted) {
+fn set_deleted(headers: &mut HeaderMap, deleted: &Deleted) {
     if let Some(version_id) = deleted.version_id {
         response::set(headers, HeaderName::from_static("x-amz-version-id"), version_id.to_string());
     }

@@ -76,7 +76,7 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
             },
         };
         match outcome {
-            Ok(deleted) if !is_quiet => write_deleted(&mut writer, key, version_id.as_deref(), deleted),
+            Ok(deleted) if !is_quiet => write_deleted(&mut writer, key, version_id.as_deref(), &deleted),
             Ok(_) => {}
             Err(error) => {
                 writer.open("Error");
@@ -113,7 +113,7 @@ async fn authorize_entry(
     Ok(DeleteTarget { condition, bypasses_governance, ..target })
 }
 
-fn write_deleted(writer: &mut XmlWriter, key: &str, named: Option<&str>, deleted: Deleted) {
+fn write_deleted(writer: &mut XmlWriter, key: &str, named: Option<&str>, deleted: &Deleted) {
     writer.open("Deleted");
     writer.text("Key", key);
     writer.optional("VersionId", named);

@@ -5,8 +5,8 @@
 use std::borrow::Cow;
 
 use cairn_store::api::{
-    Bucket, ObjectBody, ObjectContent, ObjectHead, ObjectStore, Part, PutObject, StoreError, StoreResult, StoreSettings, Upload,
-    UploadPart, Written,
+    Bucket, FoundUpload, FoundUploadPart, ObjectBody, ObjectContent, ObjectHead, ObjectStore, PutObject, StoreError, StoreResult,
+    StoreSettings, UploadPart, Written,
 };
 use cairn_store::encryption::{
     CustomerKey, DataKey, DefaultEncryption, EncryptionMode, EncryptionRecord, KeyRefusal, NewKey, ObjectEncryptionRecord,
@@ -268,8 +268,8 @@ impl Encryption {
     }
 
     /// The encryption of an upload that gets a part. Some clients repeat the upload's headers, which must then agree.
-    pub(super) fn of_part(call: &Call<'_>, upload: &Upload) -> S3Result<Self> {
-        let encryption = Self::of_stored(call, &upload.metadata, CUSTOMER, true)?;
+    pub(super) fn of_part(call: &Call<'_>, upload: &FoundUpload) -> S3Result<Self> {
+        let encryption = Self::of_stored(call, &upload.attributes.metadata, CUSTOMER, true)?;
         if call.header(ALGORITHM).is_some_and(|named| Some(named) != encryption.algorithm().map(str::as_bytes)) {
             return Err(invalid("x-amz-server-side-encryption header is not supported for this operation."));
         }
@@ -278,8 +278,8 @@ impl Encryption {
 
     /// The encryption of an upload that is listed or completed. As on AWS, the customer's key is needed only for checksums that
     /// the upload selected.
-    pub(super) fn of_upload(call: &Call<'_>, upload: &Upload) -> S3Result<Self> {
-        Self::of_stored(call, &upload.metadata, CUSTOMER, upload.checksum.is_some())
+    pub(super) fn of_upload(call: &Call<'_>, upload: &FoundUpload) -> S3Result<Self> {
+        Self::of_stored(call, &upload.attributes.metadata, CUSTOMER, upload.attributes.checksum.is_some())
     }
 
     /// The encryption of the version that an upload became.
@@ -303,12 +303,10 @@ impl Encryption {
         self.mode.is_none()
     }
 
-    fn wrapping_key<'a>(&'a self, store: &'a dyn ObjectStore) -> StoreResult<WrappingKey<'a>> {
+    fn wrapping_key<'a>(&'a self, store: &'a dyn ObjectStore) -> WrappingKey<'a> {
         match &self.customer {
-            Some(customer) => Ok(WrappingKey::Customer(&customer.key)),
-            None => {
-                store.key_service().map(WrappingKey::Managed).ok_or_else(|| StoreError::Internal("no key service".to_owned()))
-            }
+            Some(customer) => WrappingKey::Customer(&customer.key),
+            None => WrappingKey::Managed(store.key_service()),
         }
     }
 
@@ -316,7 +314,7 @@ impl Encryption {
     pub(super) async fn open(&self, store: &dyn ObjectStore, metadata: &ObjectMetadata) -> StoreResult<Option<DataKey>> {
         match record_of(metadata)? {
             Some(record) if record.mode != EncryptionMode::Customer || self.customer.is_some() => {
-                DataKey::open(record, self.wrapping_key(store)?).await.map(Some)
+                DataKey::open(record, self.wrapping_key(store)).await.map(Some)
             }
             _ => Ok(None),
         }
@@ -334,8 +332,13 @@ impl Encryption {
     }
 
     /// Like [`Self::open`], and decrypts the checksums of the upload's parts.
-    pub(super) async fn unlock_parts(&self, call: &Call<'_>, upload: &Upload, parts: &mut [Part]) -> S3Result<Option<DataKey>> {
-        let key = self.open(call.store(), &upload.metadata).await.map_err(upload_error)?;
+    pub(super) async fn unlock_parts(
+        &self,
+        call: &Call<'_>,
+        upload: &FoundUpload,
+        parts: &mut [FoundUploadPart],
+    ) -> S3Result<Option<DataKey>> {
+        let key = self.open(call.store(), &upload.attributes.metadata).await.map_err(upload_error)?;
         parts.iter_mut().try_for_each(|part| reveal(key.as_ref(), &mut part.checksum))?;
         Ok(key)
     }
@@ -343,7 +346,7 @@ impl Encryption {
     /// Generates the data key of a new version or upload, and adds it to the metadata.
     pub(super) async fn new_key(&self, store: &dyn ObjectStore, metadata: &mut ObjectMetadata) -> StoreResult<Option<NewKey>> {
         let Some(mode) = self.mode.clone() else { return Ok(None) };
-        let key = NewKey::generate(mode, self.wrapping_key(store)?).await?;
+        let key = NewKey::generate(mode, self.wrapping_key(store)).await?;
         key.attach(metadata);
         self.keep_key_arn(metadata)?;
         Ok(Some(key))
@@ -370,7 +373,7 @@ impl Encryption {
         if std::mem::discriminant(&mode) != std::mem::discriminant(&record.mode) || !is_same_customer {
             return Ok(None);
         }
-        Ok(Some(key.wrap(mode, self.wrapping_key(store)?).await?).filter(|own| own.key_version == record.key_version))
+        Ok(Some(key.wrap(mode, self.wrapping_key(store)).await?).filter(|own| own.key_version == record.key_version))
     }
 
     /// Writes an object. The result has the checksum of the plaintext.
@@ -387,7 +390,7 @@ impl Encryption {
     }
 
     /// Opens the key of an upload that gets a part.
-    pub(super) async fn part_key(&self, call: &Call<'_>, upload: &Upload) -> S3Result<Option<DataKey>> {
+    pub(super) async fn part_key(&self, call: &Call<'_>, upload: &FoundUpload) -> S3Result<Option<DataKey>> {
         self.unlock_parts(call, upload, &mut []).await
     }
 
@@ -429,11 +432,11 @@ pub(super) async fn put_part(
     key: Option<DataKey>,
     request: UploadPart,
     body: &mut dyn ObjectBody,
-) -> StoreResult<Part> {
+) -> StoreResult<FoundUploadPart> {
     let Some(key) = key else { return store.upload_part(request, body).await };
     let mut body = Box::new(key.encrypt_part(body, request.part_number)?);
     let part = store.upload_part(request, &mut *body).await?;
-    Ok(Part { checksum: body.checksum(), ..part })
+    Ok(FoundUploadPart { checksum: body.checksum(), ..part })
 }
 
 /// For an upload, AWS reports a wrong key as a bad request and not as a denial.

@@ -74,7 +74,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, wants: Wants) -> S3Res
     let key = encryption.unlock(call, &mut head, content.is_some() || wants_checksum(call)).await?;
     let content = content.map(|content| encryption::decrypt(key, content)).transpose()?;
 
-    match evaluate_read(call.headers, &READ_CONDITIONS, head.etag, head.last_modified_ms / 1000, call.now_seconds()) {
+    match evaluate_read(call.headers, &READ_CONDITIONS, head.etag, head.last_modified.0 / 1000, call.now_seconds()) {
         PreconditionResult::Proceed => {}
         PreconditionResult::PreconditionFailed(condition) => return Err(precondition_failed(condition)),
         PreconditionResult::NotModified => {
@@ -127,10 +127,10 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, wants: Wants) -> S3Res
 /// Returns the requested byte range, or `None` for the whole object.
 fn requested_range(call: &Call<'_>, head: &ObjectHead) -> S3Result<Option<Range<u64>>> {
     if let Some(part) = &head.part {
-        return Ok(Some(part.range.clone()));
+        return Ok(Some(part.span.offset..part.span.offset.saturating_add(part.span.length)));
     }
     let Some(value) = call.headers.get(RANGE) else { return Ok(None) };
-    if !range_applies(call.headers, head.etag, head.last_modified_ms / 1000) {
+    if !range_applies(call.headers, head.etag, head.last_modified.0 / 1000) {
         return Ok(None);
     }
     let Some(request) = RangeRequest::parse(value.as_bytes()) else { return Ok(None) };

@@ -89,7 +89,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     writer.close("GetObjectAttributesResponse");
     let mut response = response::xml(writer);
     let headers = response.headers_mut();
-    response::set_last_modified(headers, found.head.last_modified_ms);
+    response::set_last_modified(headers, found.head.last_modified.0);
     object_headers::set_version(headers, found.head.version_id, found.head.versioning);
     encryption.set_headers(headers);
     Ok(response)

@@ -91,7 +91,7 @@ fn set_expiry(headers: &mut HeaderMap, expiry: Option<(WallTime, &str)>) {
 /// Sets `x-amz-expiration` for a current version.
 pub(super) fn set_expiration(headers: &mut HeaderMap, bucket: &Bucket, key: &ObjectKey, head: &ObjectHead) {
     if let Some(rules) = rules(bucket) {
-        set_expiry(headers, rules.expiry(key.as_bytes(), head.length, &head.tags, WallTime(head.last_modified_ms)));
+        set_expiry(headers, rules.expiry(key.as_bytes(), head.length, &head.tags, head.last_modified));
     }
 }
 
@@ -111,12 +111,12 @@ pub(super) async fn with_expiration(
         let request = GetObject { bucket: bucket.id, key: key.clone(), version_id: Some(written.version_id), part_number: None };
         // The write has succeeded, so a failed read costs only the header.
         if let Ok(head) = store.head_object(request).await
-            && (head.etag, head.last_modified_ms) == (written.etag, written.last_modified_ms)
+            && (head.etag, head.last_modified) == (written.etag, written.last_modified)
         {
             set_expiration(response.headers_mut(), bucket, key, &head);
         }
     } else {
-        set_expiry(response.headers_mut(), rules.expiry(key.as_bytes(), 0, &[], WallTime(written.last_modified_ms)));
+        set_expiry(response.headers_mut(), rules.expiry(key.as_bytes(), 0, &[], written.last_modified));
     }
     response
 }

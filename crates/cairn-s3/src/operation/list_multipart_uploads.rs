@@ -1,11 +1,11 @@
 //! `ListMultipartUploads`.
 
-use cairn_store::api::{Bucket, ListEntry, ListUploads, Page, Upload, UploadPosition};
+use cairn_store::api::{Bucket, FoundUpload, ListEntry, ListUploads, Page, UploadPosition};
 use cairn_types::{AccountId, ObjectKey, UploadId};
 
 use super::Call;
 use super::accounts::{self, AccountNames};
-use super::listing::{Listing, write_checksum_kind};
+use super::listing::{Listing, items, write_checksum_kind};
 use crate::error::{S3Error, S3Result};
 use crate::http::response::{self, S3Response};
 use crate::text::date;
@@ -29,17 +29,10 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     let page = if listing.limit == 0 {
         Page { entries: Vec::new(), is_truncated: false }
     } else {
-        let request = ListUploads {
-            bucket: bucket.id,
-            prefix: listing.prefix.to_owned(),
-            delimiter: listing.delimiter.map(str::to_owned),
-            after,
-            limit: listing.limit,
-        };
-        call.store().list_uploads(request).await?
+        call.store().list_uploads(ListUploads { scope: listing.scope(bucket), after }).await?
     };
     let accounts = page.entries.iter().flat_map(|entry| match entry {
-        ListEntry::Item(upload) => [upload.initiator, accounts::owner(call, bucket, &upload.metadata)],
+        ListEntry::Item(upload) => [upload.initiator, accounts::owner(call, bucket, &upload.attributes.metadata)],
         ListEntry::Prefix(_) => [bucket.owner; 2],
     });
     let accounts = accounts.collect();
@@ -51,17 +44,13 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     writer.text("KeyMarker", &listing.show(key_marker.unwrap_or_default()));
     writer.text("UploadIdMarker", upload_marker.unwrap_or_default());
     // AWS sets the next markers to the last upload, even on the final page.
-    let mut uploads = page.entries.iter().filter_map(|entry| match entry {
-        ListEntry::Item(upload) => Some(upload),
-        ListEntry::Prefix(_) => None,
-    });
     match page.entries.last() {
         Some(ListEntry::Prefix(prefix)) if page.is_truncated => {
             writer.text("NextKeyMarker", &listing.show(prefix));
             writer.text("NextUploadIdMarker", "");
         }
         _ => {
-            let last = uploads.next_back().map(|upload| &upload.name);
+            let last = items(&page).next_back().map(|upload| &upload.name);
             writer.text("NextKeyMarker", &last.map(|name| listing.show(name.key.as_str())).unwrap_or_default());
             writer.text("NextUploadIdMarker", &last.map(|name| name.upload_id.to_string()).unwrap_or_default());
         }
@@ -72,16 +61,17 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     listing.write_delimiter(&mut writer);
     writer.value("MaxUploads", listing.limit);
     writer.value("IsTruncated", page.is_truncated);
-    for entry in &page.entries {
-        if let ListEntry::Item(upload) = entry {
-            write_upload(&mut writer, &listing, upload, accounts::owner(call, bucket, &upload.metadata), &names, acls_enabled);
-        }
+    for upload in items(&page) {
+        write_upload(
+            &mut writer,
+            &listing,
+            upload,
+            accounts::owner(call, bucket, &upload.attributes.metadata),
+            &names,
+            acls_enabled,
+        );
     }
-    for entry in &page.entries {
-        if let ListEntry::Prefix(prefix) = entry {
-            listing.write_common_prefix(&mut writer, prefix);
-        }
-    }
+    listing.write_common_prefixes(&mut writer, &page);
     writer.close("ListMultipartUploadsResult");
     Ok(response::xml(writer))
 }
@@ -89,7 +79,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
 fn write_upload(
     writer: &mut XmlWriter,
     listing: &Listing<'_>,
-    upload: &Upload,
+    upload: &FoundUpload,
     owner: AccountId,
     names: &AccountNames,
     acls_enabled: bool,
@@ -99,8 +89,8 @@ fn write_upload(
     writer.value("UploadId", upload.name.upload_id);
     names.write_initiator(writer, upload.initiator, acls_enabled);
     names.write(writer, "Owner", owner);
-    writer.text("StorageClass", upload.storage_class.name());
-    writer.bytes("Initiated", &date::iso8601_whole_seconds(upload.initiated_ms));
-    write_checksum_kind(writer, upload.checksum);
+    writer.text("StorageClass", upload.attributes.storage_class.name());
+    writer.bytes("Initiated", &date::iso8601_whole_seconds(upload.initiated.wall.0));
+    write_checksum_kind(writer, upload.attributes.checksum);
     writer.close("Upload");
 }

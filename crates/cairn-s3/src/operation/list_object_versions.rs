@@ -1,11 +1,11 @@
 //! `ListObjectVersions`.
 
-use cairn_store::api::{Bucket, ListEntry, ListVersions, Page, VersionPosition, VersionSummary};
+use cairn_store::api::{Bucket, ListEntry, ListVersions, ListedRow, ListedVersion, Page, VersionPosition};
 use cairn_types::{ObjectKey, VersionId};
 
 use super::Call;
 use super::accounts::Owners;
-use super::listing::{Listing, write_checksum_kind};
+use super::listing::{Listing, items, write_content};
 use crate::error::{S3Error, S3Result};
 use crate::http::response::{self, S3Response};
 use crate::text::date;
@@ -18,20 +18,12 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     let page = if listing.limit == 0 {
         Page { entries: Vec::new(), is_truncated: false }
     } else {
-        let request = ListVersions {
-            bucket: bucket.id,
-            prefix: listing.prefix.to_owned(),
-            delimiter: listing.delimiter.map(str::to_owned),
-            after: position(&listing, key_marker, version_marker)?,
-            limit: listing.limit,
-        };
-        call.store().list_versions(request).await?
+        call.store()
+            .list_versions(ListVersions { scope: listing.scope(bucket), after: position(&listing, key_marker, version_marker)? })
+            .await?
     };
-    let versions = page.entries.iter().filter_map(|entry| match entry {
-        ListEntry::Item(version) if version.object.is_some() => Some((&version.key, Some(version.version_id))),
-        _ => None,
-    });
-    let versions: Vec<_> = versions.collect();
+    let versions = items(&page).filter(|version| matches!(version.row, ListedRow::Version(_)));
+    let versions: Vec<_> = versions.map(|version| (&version.key, Some(version.row.version_id()))).collect();
     let owners = Owners::load(call, bucket, &versions).await?;
     let mut writer = XmlWriter::new(512 + page.entries.len() * 384);
     writer.open_root("ListVersionsResult");
@@ -43,7 +35,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
         match page.entries.last() {
             Some(ListEntry::Item(version)) => {
                 writer.text("NextKeyMarker", &listing.show(version.key.as_str()));
-                writer.value("NextVersionIdMarker", version.version_id);
+                writer.value("NextVersionIdMarker", version.row.version_id());
             }
             Some(ListEntry::Prefix(prefix)) => writer.text("NextKeyMarker", &listing.show(prefix)),
             None => {}
@@ -51,16 +43,10 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     }
     writer.value("MaxKeys", listing.limit);
     writer.value("IsTruncated", page.is_truncated);
-    for entry in &page.entries {
-        if let ListEntry::Item(version) = entry {
-            write_version(&mut writer, &listing, version, &owners);
-        }
+    for version in items(&page) {
+        write_version(&mut writer, &listing, version, &owners);
     }
-    for entry in &page.entries {
-        if let ListEntry::Prefix(prefix) = entry {
-            listing.write_common_prefix(&mut writer, prefix);
-        }
-    }
+    listing.write_common_prefixes(&mut writer, &page);
     writer.close("ListVersionsResult");
     Ok(response::xml(writer))
 }
@@ -84,19 +70,20 @@ fn position(listing: &Listing<'_>, key: Option<&str>, version: Option<&str>) -> 
     }
 }
 
-fn write_version(writer: &mut XmlWriter, listing: &Listing<'_>, version: &VersionSummary, owners: &Owners) {
-    let element = if version.object.is_some() { "Version" } else { "DeleteMarker" };
+fn write_version(writer: &mut XmlWriter, listing: &Listing<'_>, version: &ListedVersion, owners: &Owners) {
+    let (element, last_modified) = match &version.row {
+        ListedRow::Version(summary) => ("Version", summary.last_modified),
+        ListedRow::Marker(marker) => ("DeleteMarker", marker.last_modified),
+    };
     writer.open(element);
     writer.text("Key", &listing.show(version.key.as_str()));
-    writer.value("VersionId", version.version_id);
+    writer.value("VersionId", version.row.version_id());
     writer.value("IsLatest", version.is_latest);
-    writer.bytes("LastModified", &date::iso8601_whole_seconds(version.last_modified_ms));
-    if let Some(object) = &version.object {
-        writer.etag("ETag", object.etag);
-        write_checksum_kind(writer, object.checksum);
-        writer.value("Size", object.length);
-        writer.text("StorageClass", object.storage_class.name());
+    writer.bytes("LastModified", &date::iso8601_whole_seconds(last_modified.0));
+    if let ListedRow::Version(summary) = &version.row {
+        write_content(writer, summary);
+        writer.text("StorageClass", summary.storage_class.name());
     }
-    owners.write(writer, &version.key, Some(version.version_id));
+    owners.write(writer, &version.key, Some(version.row.version_id()));
     writer.close(element);
 }

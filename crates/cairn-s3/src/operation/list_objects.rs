@@ -1,10 +1,10 @@
 //! `ListObjects` and `ListObjectsV2`.
 
-use cairn_store::api::{Bucket, ListEntry, ListObjects, ListPosition, ObjectPage, ObjectSummary, Page};
+use cairn_store::api::{Bucket, ListEntry, ListObjects, ListPosition, ListedObject, Page};
 
 use super::Call;
 use super::accounts::Owners;
-use super::listing::{Listing, write_checksum_kind};
+use super::listing::{Listing, items, write_content};
 use crate::error::{S3Error, S3Result};
 use crate::http::response::{self, S3Response};
 use crate::text::{base64, date};
@@ -33,14 +33,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, version: Version) -> S
     let page = if listing.limit == 0 {
         Page { entries: Vec::new(), is_truncated: false }
     } else {
-        let request = ListObjects {
-            bucket: bucket.id,
-            prefix: listing.prefix.to_owned(),
-            delimiter: listing.delimiter.map(str::to_owned),
-            after,
-            limit: listing.limit,
-        };
-        call.store().list_objects(request).await?
+        call.store().list_objects(ListObjects { scope: listing.scope(bucket), after }).await?
     };
     let mut writer = XmlWriter::new(512 + page.entries.len() * 320);
     writer.open_root("ListBucketResult");
@@ -72,43 +65,30 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, version: Version) -> S
     };
     writer.value("MaxKeys", listing.limit);
     writer.value("IsTruncated", page.is_truncated);
-    let keys = page.entries.iter().filter_map(|entry| if let ListEntry::Item(object) = entry { Some(&object.key) } else { None });
-    let versions: Vec<_> = keys.filter(|_| has_owner).map(|key| (key, None)).collect();
+    let versions: Vec<_> = items(&page).filter(|_| has_owner).map(|object| (&object.key, None)).collect();
     let owners = Owners::load(call, bucket, &versions).await?;
-    write_entries(&mut writer, &listing, &page, has_owner.then_some(&owners));
+    for object in items(&page) {
+        write_object(&mut writer, &listing, object, has_owner.then_some(&owners));
+    }
+    listing.write_common_prefixes(&mut writer, &page);
     writer.close("ListBucketResult");
     Ok(response::xml(writer))
 }
 
-fn write_entries(writer: &mut XmlWriter, listing: &Listing<'_>, page: &ObjectPage, owners: Option<&Owners>) {
-    for entry in &page.entries {
-        if let ListEntry::Item(object) = entry {
-            write_object(writer, listing, object, owners);
-        }
-    }
-    for entry in &page.entries {
-        if let ListEntry::Prefix(prefix) = entry {
-            listing.write_common_prefix(writer, prefix);
-        }
-    }
-}
-
-fn write_object(writer: &mut XmlWriter, listing: &Listing<'_>, object: &ObjectSummary, owners: Option<&Owners>) {
+fn write_object(writer: &mut XmlWriter, listing: &Listing<'_>, object: &ListedObject, owners: Option<&Owners>) {
     writer.open("Contents");
     writer.text("Key", &listing.show(object.key.as_str()));
-    writer.bytes("LastModified", &date::iso8601_whole_seconds(object.last_modified_ms));
-    writer.etag("ETag", object.etag);
-    write_checksum_kind(writer, object.checksum);
-    writer.value("Size", object.length);
+    writer.bytes("LastModified", &date::iso8601_whole_seconds(object.version.last_modified.0));
+    write_content(writer, &object.version);
     if let Some(owners) = owners {
         owners.write(writer, &object.key, None);
     }
-    writer.text("StorageClass", object.storage_class.name());
+    writer.text("StorageClass", object.version.storage_class.name());
     writer.close("Contents");
 }
 
 /// Builds the continuation token for the page after `entry`: `k` and a key, or `p` and a common prefix, in Base64.
-fn token_after(entry: &ListEntry<ObjectSummary>) -> String {
+fn token_after(entry: &ListEntry<ListedObject>) -> String {
     let text = match entry {
         ListEntry::Item(object) => format!("k{}", object.key),
         ListEntry::Prefix(prefix) => format!("p{prefix}"),

@@ -31,10 +31,10 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     } else {
         call.store().list_parts(ListParts { upload: upload_name, after, limit }).await?
     };
-    if upload.checksum.is_some() {
+    if upload.attributes.checksum.is_some() {
         Encryption::of_upload(call, &upload)?.unlock_parts(call, &upload, &mut page.entries).await?;
     }
-    let owner = accounts::owner(call, bucket, &upload.metadata);
+    let owner = accounts::owner(call, bucket, &upload.attributes.metadata);
     let names = AccountNames::of_bucket(call, bucket, [upload.initiator, owner].into()).await?;
     let mut writer = XmlWriter::new(768 + page.entries.len() * 224);
     writer.open_root("ListPartsResult");
@@ -43,7 +43,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     writer.value("UploadId", upload.name.upload_id);
     names.write_initiator(&mut writer, upload.initiator, call.bucket_facts(bucket).acls_enabled()?);
     names.write(&mut writer, "Owner", owner);
-    writer.text("StorageClass", upload.storage_class.name());
+    writer.text("StorageClass", upload.attributes.storage_class.name());
     writer.value("PartNumberMarker", after);
     // AWS documents this only for truncated lists, and the JavaScript SDK keeps paginating while it is present.
     if let Some(last) = page.entries.last().filter(|_| page.is_truncated) {
@@ -51,21 +51,21 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     }
     writer.value("MaxParts", limit);
     writer.value("IsTruncated", page.is_truncated);
-    write_checksum_kind(&mut writer, upload.checksum);
+    write_checksum_kind(&mut writer, upload.attributes.checksum);
     for part in &page.entries {
         writer.open("Part");
         writer.value("PartNumber", part.part_number);
-        writer.bytes("LastModified", &date::iso8601_whole_seconds(part.last_modified_ms));
+        writer.bytes("LastModified", &date::iso8601_whole_seconds(part.last_modified.0));
         writer.etag("ETag", part.etag);
         writer.value("Size", part.length);
         // AWS reports no part checksums for an upload that was created without an algorithm.
-        if let Some(checksum) = part.checksum.as_ref().filter(|_| upload.checksum.is_some()) {
+        if let Some(checksum) = part.checksum.as_ref().filter(|_| upload.attributes.checksum.is_some()) {
             writer.text(headers::element_name(checksum.algorithm()), &to_text(checksum));
         }
         writer.close("Part");
     }
     writer.close("ListPartsResult");
     let mut response = response::xml(writer);
-    super::lifecycle::set_abort(response.headers_mut(), bucket, &upload.name.key, upload.initiated_ms);
+    super::lifecycle::set_abort(response.headers_mut(), bucket, &upload.name.key, upload.initiated.wall.0);
     Ok(response)
 }

@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use cairn_store::api::ListPosition;
-use cairn_types::ChecksumAlgorithm;
-use cairn_types::ChecksumType;
+use cairn_store::api::{Bucket, ListEntry, ListPosition, ListScope, Page};
+use cairn_types::records::VersionSummary;
+use cairn_types::{ChecksumAlgorithm, ChecksumType};
 
 use super::Call;
 use crate::error::{S3Error, S3Result};
@@ -43,6 +43,16 @@ impl<'a> Listing<'a> {
         })
     }
 
+    /// The store's parameters for this listing.
+    pub(super) fn scope(&self, bucket: &Bucket) -> ListScope {
+        ListScope {
+            bucket: bucket.id,
+            prefix: self.prefix.to_owned(),
+            delimiter: self.delimiter.map(str::to_owned),
+            limit: self.limit,
+        }
+    }
+
     /// Encodes a key or prefix according to `encoding-type`.
     pub(super) fn show<'t>(&self, text: &'t str) -> Cow<'t, str> {
         if self.is_encoded { percent::encode(text, true) } else { Cow::Borrowed(text) }
@@ -72,10 +82,14 @@ impl<'a> Listing<'a> {
         }
     }
 
-    pub(super) fn write_common_prefix(&self, writer: &mut XmlWriter, prefix: &str) {
-        writer.open("CommonPrefixes");
-        writer.text("Prefix", &self.show(prefix));
-        writer.close("CommonPrefixes");
+    pub(super) fn write_common_prefixes<T>(&self, writer: &mut XmlWriter, page: &Page<ListEntry<T>>) {
+        for entry in &page.entries {
+            if let ListEntry::Prefix(prefix) = entry {
+                writer.open("CommonPrefixes");
+                writer.text("Prefix", &self.show(prefix));
+                writer.close("CommonPrefixes");
+            }
+        }
     }
 }
 
@@ -97,4 +111,16 @@ pub(super) fn write_checksum_kind(writer: &mut XmlWriter, checksum: Option<(Chec
         writer.text("ChecksumAlgorithm", algorithm.name());
         writer.text("ChecksumType", kind.name());
     }
+}
+
+/// The entries of a page that are not common prefixes.
+pub(super) fn items<T>(page: &Page<ListEntry<T>>) -> impl DoubleEndedIterator<Item = &T> {
+    page.entries.iter().filter_map(|entry| if let ListEntry::Item(item) = entry { Some(item) } else { None })
+}
+
+/// Writes a version's ETag, checksum and size.
+pub(super) fn write_content(writer: &mut XmlWriter, version: &VersionSummary) {
+    writer.etag("ETag", version.etag);
+    write_checksum_kind(writer, version.checksum.map(|checksum| (checksum.algorithm(), checksum.checksum_type())));
+    writer.value("Size", version.length);
 }

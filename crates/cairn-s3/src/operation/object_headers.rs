@@ -51,7 +51,7 @@ pub(super) fn set_written(headers: &mut HeaderMap, written: &Written) {
 /// Sets the headers that a 304 response also has.
 pub(super) fn set_validators(headers: &mut HeaderMap, head: &ObjectHead) {
     set_etag(headers, head.etag);
-    set_last_modified(headers, head.last_modified_ms);
+    set_last_modified(headers, head.last_modified.0);
     set_version(headers, head.version_id, head.versioning);
     set_optional(headers, CACHE_CONTROL, head.metadata.cache_control.as_ref());
     set_optional(headers, EXPIRES, head.metadata.expires.as_ref());

@@ -81,7 +81,7 @@ pub(super) async fn is_allowed_by_upload(call: &Call<'_>, request: &AccessReques
     if needs_initiator && call.key_in(bucket).is_none_or(|key| key.account != upload.initiator) {
         return Ok(false);
     }
-    let kept = upload.metadata.attributes.get::<UploadHeadersRecord>().map_err(StoreError::from)?;
+    let kept = upload.attributes.metadata.attributes.get::<UploadHeadersRecord>().map_err(StoreError::from)?;
     let value = |name: &str| kept?.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value);
     let values = Values {
         tags: value(TAGGING).and_then(|value| tagging::parse_tagging_header(value.as_bytes()).ok()),

@@ -18,13 +18,13 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
     let upload_name = UploadName { bucket: bucket.id, key: call.key()?.clone(), upload_id: call.upload_id()? };
     let declared = DeclaredDigests::parse(call.headers)?;
     let upload = call.store().upload(upload_name.clone()).await?;
-    let wanted = upload.checksum.map(|(algorithm, _)| algorithm);
+    let wanted = upload.attributes.checksum.map(|(algorithm, _)| algorithm);
     if let (Some(expected), Some(actual)) = (wanted, declared.algorithm())
         && expected != actual
     {
         return Err(mismatch(expected, &actual.name().to_ascii_lowercase()));
     }
-    if let Some((algorithm, ChecksumType::Composite)) = upload.checksum
+    if let Some((algorithm, ChecksumType::Composite)) = upload.attributes.checksum
         && declared.algorithm().is_none()
     {
         return Err(mismatch(algorithm, "null"));

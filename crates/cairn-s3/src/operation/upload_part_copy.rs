@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use cairn_store::api::{Bucket, CopyPart, Digests, ObjectHead, Part, StoreError, UploadName, UploadPart};
+use cairn_store::api::{Bucket, CopyPart, Digests, FoundUploadPart, ObjectHead, StoreError, UploadName, UploadPart};
 use cairn_types::ChecksumAlgorithm;
 
 use super::copy_source::{ATTEMPTS, Source, SourceHead};
@@ -23,7 +23,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     let upload_name = UploadName { bucket: bucket.id, key: call.key()?.clone(), upload_id: call.upload_id()? };
     let requested = call.header("x-amz-copy-source-range").map(parse_range).transpose()?;
     let upload = call.store().upload(upload_name.clone()).await?;
-    let algorithm = upload.checksum.map_or(DEFAULT_CHECKSUM, |(algorithm, _)| algorithm);
+    let algorithm = upload.attributes.checksum.map_or(DEFAULT_CHECKSUM, |(algorithm, _)| algorithm);
     let encryption = Encryption::of_part(call, &upload)?;
     let mut attempt = 1;
     loop {
@@ -45,7 +45,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
             call.store().copy_part(request).await
         });
         match outcome.await {
-            Ok(part) => return Ok(build_response(&head, &part, upload.checksum.is_some(), &encryption)),
+            Ok(part) => return Ok(build_response(&head, &part, upload.attributes.checksum.is_some(), &encryption)),
             Err(StoreError::SourceChanged) if attempt < ATTEMPTS => attempt += 1,
             Err(error) => return Err(error.into()),
         }
@@ -94,10 +94,10 @@ async fn digests(
     source.digest(call, head, range, algorithm).await
 }
 
-fn build_response(head: &ObjectHead, part: &Part, reports_checksum: bool, encryption: &Encryption) -> S3Response {
+fn build_response(head: &ObjectHead, part: &FoundUploadPart, reports_checksum: bool, encryption: &Encryption) -> S3Response {
     let mut writer = XmlWriter::new(320);
     writer.open_root("CopyPartResult");
-    writer.bytes("LastModified", &date::iso8601_whole_seconds(part.last_modified_ms));
+    writer.bytes("LastModified", &date::iso8601_whole_seconds(part.last_modified.0));
     writer.etag("ETag", part.etag);
     if let Some(checksum) = part.checksum.as_ref().filter(|_| reports_checksum) {
         writer.text(headers::element_name(checksum.algorithm()), &to_text(checksum));

@@ -11,7 +11,7 @@ mod xml;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_store::api::{AccessKey, CredentialService, NewSession};
+use cairn_store::api::{AccessKey, NewSession};
 use cairn_types::records::RoleRecord;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
 use http::{Method, request::Parts};
@@ -119,11 +119,6 @@ impl Incoming<'_> {
         self.shared.clock.wall().as_secs()
     }
 
-    fn credentials(&self) -> S3Result<&dyn CredentialService> {
-        let missing = || S3Error::with_message(&code::INVALID_ACTION, "This store does not issue temporary credentials.");
-        self.shared.store.credentials().ok_or_else(missing)
-    }
-
     /// Reads the body before authentication, because the signature covers its hash and no header declares that.
     async fn read_body(&mut self) -> S3Result<Bytes> {
         let (shared, headers) = (self.shared, self.request.headers);
@@ -171,7 +166,7 @@ impl Incoming<'_> {
     async fn trusting_role(&mut self, role_arn: &str, claims: &Claims) -> S3Result<Arc<AccessKey>> {
         let (tenant, name) = parameters::split_role_arn(role_arn)
             .ok_or_else(|| parameters::invalid("RoleArn must have the form arn:aws:iam::TENANT:role/NAME."))?;
-        let credentials = self.credentials()?;
+        let credentials = self.shared.store.credentials();
         let role = credentials.role(tenant, name).await?;
         let role = role.filter(|key| key.role.as_deref().is_some_and(|role| trusts(role, claims))).ok_or_else(|| {
             let message = format!(
@@ -202,7 +197,7 @@ impl Incoming<'_> {
             lifetime: session.lifetime,
             now: auth::wall_time(self.now_seconds()),
         };
-        let issued = self.credentials()?.issue(request).await?;
+        let issued = self.shared.store.credentials().issue(request).await?;
         tracing::info!(
             request_id = self.request_id.as_str(),
             access_key_id = &*parent.access_key_id,

@@ -37,7 +37,7 @@ async fn a_version_beyond_the_limit_is_read_and_copied() {
     let lookup = GetObject { bucket, key: "k".parse().unwrap(), version_id: None, part_number: None };
     let head = fixture.store.head_object(lookup).await.unwrap();
     let old = CopyObject {
-        source: SourceVersion { bucket, key: "k".parse().unwrap(), version_id: head.version_id, revision: head.revision },
+        source: SourceVersion { bucket, key: "k".parse().unwrap(), version_id: head.version_id, sequence: head.sequence },
         bucket,
         key: "old".parse().unwrap(),
         metadata: ObjectMetadata { content_disposition: Some(long.clone().into()), ..head.metadata },

@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream, StreamExt};
 
-use super::{ObjectHead, StoreResult};
+use super::{ObjectHead, StoreError, StoreResult};
 use crate::encryption::DataKey;
 
 /// A version that is open for reading.
@@ -28,7 +28,7 @@ pub enum ObjectContent {
 
 /// The data of an encrypted version.
 pub trait EncryptedContent: Send {
-    /// Returns the plaintext, inline or as a reader. Data that fails authentication gives [`super::StoreError::Corrupt`].
+    /// Returns the plaintext, inline or as a reader. Data that fails authentication gives [`StoreError::Corrupt`].
     fn decrypt(self: Box<Self>, key: DataKey) -> StoreResult<ObjectContent>;
 }
 
@@ -36,7 +36,21 @@ impl ObjectContent {
     /// Streams a byte range. It fails for encrypted data.
     #[must_use]
     pub fn stream(self, range: Range<u64>) -> BoxStream<'static, StoreResult<Bytes>> {
-        crate::objects::read::stream(self, range)
+        match self {
+            Self::Inline(bytes) => {
+                let slice = usize::try_from(range.start)
+                    .ok()
+                    .zip(usize::try_from(range.end).ok())
+                    .filter(|(start, end)| start <= end && *end <= bytes.len())
+                    .map(|(start, end)| bytes.slice(start..end))
+                    .ok_or_else(|| range_error(&range, bytes.len() as u64));
+                stream::iter([slice]).boxed()
+            }
+            Self::Chunks(reader) => reader.read(range),
+            Self::Encrypted(_) => {
+                stream::iter([Err(StoreError::Internal("encrypted data cannot be read without its key".to_owned()))]).boxed()
+            }
+        }
     }
 }
 
@@ -45,4 +59,8 @@ pub trait ObjectReader: Send {
     /// Streams a byte range in order, in pieces of any size (usually 64 KiB frames). Each piece is verified before it is returned
     /// (rule B1). The stream ends after an error. Its read-ahead is bounded, so a slow consumer applies backpressure.
     fn read(self: Box<Self>, range: Range<u64>) -> BoxStream<'static, StoreResult<Bytes>>;
+}
+
+pub(crate) fn range_error(range: &Range<u64>, length: u64) -> StoreError {
+    StoreError::Internal(format!("the range {}..{} is outside an object of {length} bytes", range.start, range.end))
 }

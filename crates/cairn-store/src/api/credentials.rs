@@ -1,16 +1,17 @@
 //! Access keys as requests use them, and the temporary credentials that are derived from them (rule A4).
 
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_policy::{Scope, Session};
-use cairn_types::records::RoleRecord;
+use cairn_types::records::{Grant, RoleRecord};
 use cairn_types::{AccountId, TenantId, WallTime};
 use futures::future::BoxFuture;
 
-use super::{Grant, SecretAccessKey, StoreResult};
+use super::StoreResult;
 
 /// An access key with its permissions, or temporary credentials with the permissions of their parent.
 #[derive(Debug, Clone)]
@@ -161,4 +162,28 @@ pub enum TokenRefusal {
     Invalid,
     /// The token has expired.
     Expired,
+}
+
+/// A secret access key. Its `Debug` output omits the value.
+#[derive(Clone)]
+pub struct SecretAccessKey(Arc<[u8]>);
+
+impl SecretAccessKey {
+    /// Wraps a secret.
+    #[must_use]
+    pub fn new(secret: &str) -> Self {
+        Self(secret.as_bytes().into())
+    }
+
+    /// The secret, for signing. It must never appear in a log, an error, a metric or a response (invariant 7).
+    #[must_use]
+    pub fn expose(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl fmt::Debug for SecretAccessKey {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("SecretAccessKey(..)")
+    }
 }

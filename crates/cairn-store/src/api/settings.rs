@@ -1,9 +1,8 @@
 //! Typed access to store settings: records that belong to the store or a tenant, stored by kind and name.
 
+use cairn_catalog::{ChangeStoreSetting, SettingCondition};
 use cairn_types::TenantId;
 use cairn_types::records::{KindChange, OfStore, PublicBlockRecord, Registered};
-
-pub use cairn_catalog::{ChangeStoreSetting, SettingCondition};
 
 use super::{ObjectStore, PublicAccessBlock, StoreResult};
 
@@ -38,13 +37,7 @@ pub trait StoreSettings: ObjectStore {
         async move {
             let of_service = self.setting::<PublicBlockRecord>(&PublicBlockRecord::name(None)).await?;
             let of_tenant = self.setting::<PublicBlockRecord>(&PublicBlockRecord::name(Some(tenant))).await?;
-            let any = |flag: fn(PublicAccessBlock) -> bool| of_service.iter().chain(&of_tenant).any(|record| flag(record.block));
-            Ok(PublicAccessBlock {
-                block_public_acls: any(|block| block.block_public_acls),
-                ignore_public_acls: any(|block| block.ignore_public_acls),
-                block_public_policy: any(|block| block.block_public_policy),
-                restrict_public_buckets: any(|block| block.restrict_public_buckets),
-            })
+            Ok(of_service.iter().chain(&of_tenant).fold(PublicAccessBlock::NONE, |all, record| all.union(record.block)))
         }
     }
 }

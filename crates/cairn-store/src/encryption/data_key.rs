@@ -11,11 +11,12 @@ use bytes::Bytes;
 use cairn_types::codec::Field;
 use cairn_types::records::KindChange;
 use cairn_types::{Checksum, ETag, ObjectMetadata};
+use futures::future::BoxFuture;
 use zeroize::Zeroizing;
 
 use super::frames::{EncryptingBody, FrameKey};
-use super::{EncryptionMode, KeyRefusal, KeyService, ObjectEncryptionRecord, Salt, WrappedKey, cipher_failure, random};
-use crate::api::{Digests, ObjectBody, StoreError, StoreResult};
+use super::{EncryptionMode, ObjectEncryptionRecord, Salt};
+use crate::api::{Digests, KeyRefusal, ObjectBody, StoreError, StoreResult};
 
 /// The size of every key in bytes.
 pub const KEY_LENGTH: usize = 32;
@@ -48,6 +49,25 @@ impl WrappingCipher {
     pub(super) fn new(key: &[u8; KEY_LENGTH]) -> StoreResult<Self> {
         cipher(&AES_256_GCM_SIV, key).map(Self)
     }
+}
+
+/// Wraps and unwraps data keys with the keys that the service manages. An external KMS would implement this trait.
+pub trait KeyService: Send + Sync {
+    /// Wraps a data key with the current version of the key that `mode` selects. Errors: [`StoreError::Key`],
+    /// [`StoreError::UpgradeRequired`].
+    fn wrap_key<'a>(&'a self, mode: &'a EncryptionMode, data_key: &'a DataKey) -> BoxFuture<'a, StoreResult<WrappedKey>>;
+
+    /// Unwraps a version's data key. Errors: [`StoreError::Key`].
+    fn unwrap_key<'a>(&'a self, record: &'a ObjectEncryptionRecord) -> BoxFuture<'a, StoreResult<DataKey>>;
+}
+
+/// The result of [`KeyService::wrap_key`].
+#[derive(Debug, Clone)]
+pub struct WrappedKey {
+    /// The version of the wrapping key.
+    pub key_version: [u8; 8],
+    /// The wrapped data key.
+    pub bytes: Bytes,
 }
 
 /// What wraps a data key.
@@ -213,4 +233,14 @@ fn associated_data(mode: &EncryptionMode) -> Aad<Vec<u8>> {
 
 fn cipher(algorithm: &'static Algorithm, key: &[u8]) -> StoreResult<LessSafeKey> {
     UnboundKey::new(algorithm, key).map(LessSafeKey::new).map_err(cipher_failure)
+}
+
+pub(super) fn cipher_failure(_: aws_lc_rs::error::Unspecified) -> StoreError {
+    StoreError::Internal("the cryptographic library reported a failure".to_owned())
+}
+
+pub(super) fn random<const LENGTH: usize>() -> StoreResult<[u8; LENGTH]> {
+    let mut bytes = [0; LENGTH];
+    aws_lc_rs::rand::fill(&mut bytes).map_err(cipher_failure)?;
+    Ok(bytes)
 }

@@ -13,8 +13,9 @@ use futures::future::BoxFuture;
 use zeroize::Zeroizing;
 
 use super::data_key::WrappingCipher;
+use super::data_key::random;
 use super::key_cache::OpenKey;
-use super::{DataKey, EncryptionMode, KEY_LENGTH, KeyRefusal, KeyService, ObjectEncryptionRecord, WrappedKey, random};
+use super::{DataKey, EncryptionMode, KEY_LENGTH, KeyRefusal, KeyService, ObjectEncryptionRecord, WrappedKey};
 use crate::administration::{AdministrationError, AdministrationResult};
 use crate::api::{Page, SettingCondition, StoreError, StoreResult, StoreSettings};
 use crate::secrets::{KeyRing, SecretError};

@@ -13,51 +13,16 @@ pub(crate) mod key_cache;
 pub(crate) mod managed_keys;
 pub(crate) mod master_keys;
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
-
 pub use cairn_types::records::{
     DefaultEncryption, EncryptionMode, EncryptionRecord, ObjectEncryptionRecord, Salt, StoreEncryptionRecord,
 };
-pub use data_key::{CustomerKey, DataKey, KEY_LENGTH, NewKey, WrappingKey};
+pub use data_key::{CustomerKey, DataKey, KEY_LENGTH, KeyService, NewKey, WrappedKey, WrappingKey};
 pub use frames::EncryptingBody;
 pub use managed_keys::{KEY_VERSIONS_MAX, NamedKey, is_key_name};
 pub use master_keys::{MasterKeyUse, MasterKeys, master_keys_in_use};
 
-use crate::api::{StoreError, StoreResult};
-
-/// Wraps and unwraps data keys with the keys that the service manages. An external KMS would implement this trait.
-pub trait KeyService: Send + Sync {
-    /// Wraps a data key with the current version of the key that `mode` selects. Errors: [`StoreError::Key`],
-    /// [`StoreError::UpgradeRequired`].
-    fn wrap_key<'a>(&'a self, mode: &'a EncryptionMode, data_key: &'a DataKey) -> BoxFuture<'a, StoreResult<WrappedKey>>;
-
-    /// Unwraps a version's data key. Errors: [`StoreError::Key`].
-    fn unwrap_key<'a>(&'a self, record: &'a ObjectEncryptionRecord) -> BoxFuture<'a, StoreResult<DataKey>>;
-}
-
-/// The result of [`KeyService::wrap_key`].
-#[derive(Debug, Clone)]
-pub struct WrappedKey {
-    /// The version of the wrapping key.
-    pub key_version: [u8; 8],
-    /// The wrapped data key.
-    pub bytes: Bytes,
-}
-
-/// Why a key cannot be used.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum KeyRefusal {
-    /// The tenant has no key of this name.
-    #[error("the key {0} does not exist")]
-    NotFound(String),
-    /// The key of this name is disabled.
-    #[error("the key {0} is disabled")]
-    Disabled(String),
-    /// The customer's key is not the one that the object was written with.
-    #[error("the customer's key does not match")]
-    WrongCustomerKey,
-}
+pub use crate::api::KeyRefusal;
+use crate::api::StoreResult;
 
 /// Describes a body that yields ciphertext.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,14 +36,4 @@ pub struct BodyEncryption {
 /// Returns the encryption attribute of a version or upload; `None` for plaintext. An unreadable one is an error (C3).
 pub fn record_of(metadata: &cairn_types::ObjectMetadata) -> StoreResult<Option<&ObjectEncryptionRecord>> {
     Ok(metadata.attributes.get()?)
-}
-
-fn cipher_failure(_: aws_lc_rs::error::Unspecified) -> StoreError {
-    StoreError::Internal("the cryptographic library reported a failure".to_owned())
-}
-
-fn random<const LENGTH: usize>() -> StoreResult<[u8; LENGTH]> {
-    let mut bytes = [0; LENGTH];
-    aws_lc_rs::rand::fill(&mut bytes).map_err(cipher_failure)?;
-    Ok(bytes)
 }

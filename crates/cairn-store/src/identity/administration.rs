@@ -17,7 +17,6 @@ use zeroize::Zeroizing;
 
 pub use super::temporary::{ROLE_ID_PREFIX, role_id};
 use crate::api::{Bucket, SecretAccessKey, StoreError, StoreResult};
-use crate::convert;
 use crate::error::store_error;
 use crate::secrets::{KeyRing, MasterKeyId, SecretError};
 use crate::store::{InvalidateOnDrop, Store};
@@ -26,6 +25,9 @@ use crate::store::{InvalidateOnDrop, Store};
 pub const SECRET_LENGTH_MIN: usize = 8;
 /// The maximum length of an imported secret, in characters.
 pub const SECRET_LENGTH_MAX: usize = 256;
+
+/// The grant that makes a key a root key.
+const ROOT_GRANT: Grant = Grant { scope: GrantScope::Store, access: Access::Administer };
 
 /// Why an administrative operation failed. Except after [`StoreError::OutcomeUnknown`], nothing has changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -275,10 +277,6 @@ fn own_account_id(tenant: &Tenant, name: &str) -> AccountId {
     AccountId(Sha256::digest(text.as_bytes()).into())
 }
 
-fn query_error(error: StoreError) -> AdministrationError {
-    AdministrationError::Store(error)
-}
-
 impl Store {
     async fn administer<'a, T>(
         &'a self,
@@ -317,19 +315,19 @@ impl Store {
     /// Returns a tenant by name.
     pub async fn tenant_by_name(&self, name: &str) -> AdministrationResult<Option<Tenant>> {
         let found = self.core.query(|catalog| catalog.tenant_by_name(name.to_owned())).await;
-        Ok(found.map_err(query_error)?.map(tenant))
+        Ok(found?.map(tenant))
     }
 
     /// Returns a tenant by id.
     pub async fn tenant(&self, id: TenantId) -> AdministrationResult<Option<Tenant>> {
-        Ok(self.core.query(|catalog| catalog.tenant(id)).await.map_err(query_error)?.map(tenant))
+        Ok(self.core.query(|catalog| catalog.tenant(id)).await?.map(tenant))
     }
 
     /// Lists tenants by id.
     pub async fn list_tenants(&self, after: Option<TenantId>, limit: u32) -> AdministrationResult<Page<Tenant>> {
         let request = catalog::ListAfter { after, limit };
-        let page = self.core.query(|catalog| catalog.list_tenants(request.clone())).await.map_err(query_error)?;
-        Ok(convert::page(page, tenant))
+        let page = self.core.query(|catalog| catalog.list_tenants(request.clone())).await?;
+        Ok(page.map(tenant))
     }
 
     // -- accounts ---------------------------------------------------------------------------------------------------------------
@@ -403,14 +401,14 @@ impl Store {
 
     /// Returns an account by id.
     pub async fn account(&self, id: AccountId) -> AdministrationResult<Option<Account>> {
-        Ok(self.core.query(|catalog| catalog.account(id)).await.map_err(query_error)?.map(account))
+        Ok(self.core.query(|catalog| catalog.account(id)).await?.map(account))
     }
 
     /// Lists accounts by id.
     pub async fn list_accounts(&self, after: Option<AccountId>, limit: u32) -> AdministrationResult<Page<Account>> {
         let request = catalog::ListAfter { after, limit };
-        let page = self.core.query(|catalog| catalog.list_accounts(request.clone())).await.map_err(query_error)?;
-        Ok(convert::page(page, account))
+        let page = self.core.query(|catalog| catalog.list_accounts(request.clone())).await?;
+        Ok(page.map(account))
     }
 
     // -- access keys ------------------------------------------------------------------------------------------------------------
@@ -466,8 +464,12 @@ impl Store {
 
     /// Returns a key without its secret.
     pub async fn access_key_info(&self, access_key_id: &str) -> AdministrationResult<Option<AccessKeyInfo>> {
+        Ok(self.stored_key(access_key_id).await?.map(access_key))
+    }
+
+    async fn stored_key(&self, access_key_id: &str) -> StoreResult<Option<catalog::FoundAccessKey>> {
         let name = catalog::AccessKeyName { access_key_id: access_key_id.to_owned() };
-        Ok(self.core.query(|catalog| catalog.access_key(name.clone())).await.map_err(query_error)?.map(access_key))
+        self.core.query(|catalog| catalog.access_key(name.clone())).await
     }
 
     /// Lists the keys of one account or of all, by id and without secrets.
@@ -478,8 +480,8 @@ impl Store {
         limit: u32,
     ) -> AdministrationResult<Page<AccessKeyInfo>> {
         let request = catalog::ListAccessKeys { account, after, limit };
-        let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await.map_err(query_error)?;
-        Ok(convert::page(page, access_key))
+        let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await?;
+        Ok(page.map(access_key))
     }
 
     // -- initialization ---------------------------------------------------------------------------------------------------------
@@ -500,17 +502,15 @@ impl Store {
                 Err(error) => return Err(error),
             }
         }
-        let root = Grant { scope: GrantScope::Store, access: Access::Administer };
-        let name = catalog::AccessKeyName { access_key_id: credentials.access_key_id.clone() };
-        let found = self.core.query(|catalog| catalog.access_key(name.clone())).await.map_err(query_error)?;
+        let found = self.stored_key(&credentials.access_key_id).await?;
         let Some(found) = found else {
             let owner = self.account_named(TenantId::DEFAULT, account).await?.id;
             let (description, details) = ("root".to_owned(), KeyDetails::default());
-            let key = NewAccessKey { account: owner, grants: vec![root], expires: None, description, details };
+            let key = NewAccessKey { account: owner, grants: vec![ROOT_GRANT], expires: None, description, details };
             self.add_access_key(key, credentials).await?;
             return Ok(owner);
         };
-        if !found.record.grants.contains(&root) {
+        if !found.record.grants.contains(&ROOT_GRANT) {
             return Err(AdministrationError::Invalid(
                 "the root key's id belongs to an existing key that is not a root key".to_owned(),
             ));
@@ -537,12 +537,11 @@ impl Store {
     /// Whether an enabled root key exists.
     pub async fn has_root(&self) -> AdministrationResult<bool> {
         const PAGE: u32 = 1000;
-        let root = Grant { scope: GrantScope::Store, access: Access::Administer };
         let mut after = None;
         loop {
             let request = catalog::ListAccessKeys { account: None, after: after.take(), limit: PAGE };
-            let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await.map_err(query_error)?;
-            if page.entries.iter().any(|key| key.record.enabled && key.record.grants.contains(&root)) {
+            let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await?;
+            if page.entries.iter().any(|key| key.record.enabled && key.record.grants.contains(&ROOT_GRANT)) {
                 return Ok(true);
             }
             after = page.entries.last().map(|last| last.access_key_id.clone());
@@ -554,13 +553,11 @@ impl Store {
 
     /// Whether these credentials match an enabled root key.
     pub async fn is_root_key(&self, credentials: &Credentials) -> AdministrationResult<bool> {
-        let root = Grant { scope: GrantScope::Store, access: Access::Administer };
-        let name = catalog::AccessKeyName { access_key_id: credentials.access_key_id.clone() };
-        let found = self.core.query(|catalog| catalog.access_key(name.clone())).await.map_err(query_error)?;
+        let found = self.stored_key(&credentials.access_key_id).await?;
         Ok(found.is_some_and(|found| {
             let secret = self.settings.key_ring().open(&found.record.sealed_secret, &found.access_key_id);
             let is_it = secret.is_ok_and(|secret| secret.as_slice() == credentials.secret.expose());
-            is_it && found.record.enabled && found.record.grants.contains(&root)
+            is_it && found.record.enabled && found.record.grants.contains(&ROOT_GRANT)
         }))
     }
 
@@ -594,7 +591,7 @@ impl Store {
         let mut after = None;
         loop {
             let request = catalog::ListAccessKeys { account: None, after: after.take(), limit: PAGE };
-            let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await.map_err(query_error)?;
+            let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await?;
             after = page.entries.last().map(|last| last.access_key_id.clone());
             for key in page.entries {
                 match self.reseal(&key.access_key_id).await? {
@@ -611,9 +608,8 @@ impl Store {
     async fn reseal(&self, access_key_id: &str) -> AdministrationResult<ControlFlow<()>> {
         let _guard = self.changing_secrets.lock().await;
         let keys = self.settings.key_ring();
-        let name = catalog::AccessKeyName { access_key_id: access_key_id.to_owned() };
         // Read again, because the secret may have changed since the listing.
-        let found = self.core.query(|catalog| catalog.access_key(name.clone())).await.map_err(query_error)?;
+        let found = self.stored_key(access_key_id).await?;
         let Some(found) = found.filter(|found| keys.is_outdated(&found.record.sealed_secret)) else {
             return Ok(ControlFlow::Break(()));
         };
@@ -631,8 +627,8 @@ impl Store {
 
     /// Returns a bucket by name, bypassing the cache.
     pub async fn find_bucket(&self, tenant: TenantId, name: &BucketName) -> AdministrationResult<Option<Bucket>> {
-        let found = self.core.query(|catalog| catalog.bucket_by_name(tenant, name.clone())).await.map_err(query_error)?;
-        Ok(found.map(|found| Bucket::clone(&convert::bucket(found))))
+        let found = self.core.query(|catalog| catalog.bucket_by_name(tenant, name.clone())).await?;
+        Ok(found.map(Bucket::from))
     }
 
     /// Moves a bucket to the trash with its contents. Errors: [`AdministrationError::NotFound`], and [`StoreError::ObjectLock`]
@@ -647,14 +643,14 @@ impl Store {
     pub async fn restore_bucket(&self, bucket: BucketId, name: Option<BucketName>) -> AdministrationResult<Bucket> {
         let request = catalog::RestoreBucket { bucket, name };
         let found = self.administer(|catalog| catalog.restore_bucket(request.clone())).await?;
-        Ok(Bucket::clone(&convert::bucket(found)))
+        Ok(found.into())
     }
 
     /// Lists the restorable buckets in the trash. `after` is the previous entry's name in the trash.
     pub async fn trash(&self, after: Option<String>, limit: u32) -> AdministrationResult<Page<TrashedBucket>> {
         let mut request = catalog::ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit };
         loop {
-            let page = self.core.query(|catalog| catalog.list_buckets(request.clone())).await.map_err(query_error)?;
+            let page = self.core.query(|catalog| catalog.list_buckets(request.clone())).await?;
             request.after = page.entries.last().map(|last| last.record.name.to_string());
             let entries: Vec<_> = page.entries.into_iter().filter_map(trashed).collect();
             // A page with only buckets that are being purged would give the caller no position to resume from (R2).

@@ -23,7 +23,6 @@ use super::administration::key_scope;
 use super::temporary::CredentialState;
 use crate::api::{AccessKey, Bucket, Kind, StoreError, StoreResult};
 use crate::config::SettingsConfig;
-use crate::convert;
 use crate::core::Core;
 use crate::encryption::key_cache::KeyCache;
 use crate::secrets::KeyRing;
@@ -225,14 +224,13 @@ impl SettingsCache {
         // A policy that this version cannot evaluate makes the key unusable.
         let scope =
             key_scope(&details.scope).map_err(|why| StoreError::Internal(format!("access key {access_key_id}: {why}")))?;
-        let grants = record.grants.iter().map(convert::grant).collect();
         let key = AccessKey {
             own_buckets: details.own_buckets,
             scope: Arc::new(scope),
             created: record.created.wall,
             expires: details.expires_wall,
             role: details.role.map(Arc::new),
-            ..AccessKey::new(&access_key_id, secret, record.tenant, record.account, &account_name, grants)
+            ..AccessKey::new(&access_key_id, secret, record.tenant, record.account, &account_name, record.grants)
         };
         key.last_use.set(details.last_used.unwrap_or_default());
         Ok(Arc::new(key))
@@ -250,7 +248,7 @@ impl SettingsCache {
             self.state.lock().buckets.remove(&key);
             return Ok(None);
         };
-        let bucket = convert::bucket(found);
+        let bucket = Arc::new(Bucket::from(found));
         self.state.lock().buckets.insert(key, Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) });
         Ok(Some(bucket))
     }
@@ -265,7 +263,7 @@ impl SettingsCache {
             self.state.lock().buckets_by_id.remove(&id);
             return Ok(None);
         };
-        let bucket = convert::bucket(found);
+        let bucket = Arc::new(Bucket::from(found));
         self.state.lock().buckets_by_id.insert(id, Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) });
         Ok(Some(bucket))
     }
@@ -313,7 +311,7 @@ impl SettingsCache {
             return Ok(None);
         };
         // Only the first database has the accounts.
-        let bucket = Arc::new(Bucket { owner_name: named.owner_name.clone(), ..Bucket::clone(&convert::bucket(found)) });
+        let bucket = Arc::new(Bucket { owner_name: named.owner_name.clone(), ..Bucket::from(found) });
         self.state.lock().bodies.insert(named.id, Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) });
         Ok(Some(bucket))
     }

@@ -10,8 +10,8 @@ use cairn_types::records::{Extent, ManifestId, encrypted_length};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
-use super::read;
-use crate::api::{EncryptedContent, ObjectContent, ObjectHead, ObjectReader, StoreError, StoreResult};
+use super::read::{self, mismatch};
+use crate::api::{EncryptedContent, ObjectContent, ObjectHead, ObjectReader, StoreResult, range_error};
 use crate::core::Core;
 use crate::encryption::frames::{self, WHOLE_OBJECT};
 use crate::encryption::{DataKey, Salt, record_of};
@@ -41,10 +41,6 @@ pub(super) fn open(
     } else {
         read::open(core, version, length, content, began)
     })
-}
-
-pub(super) fn mismatch() -> StoreError {
-    StoreError::Corrupt("a version's stored data does not match its length and encryption".to_owned())
 }
 
 fn stored_length(found: &FoundExtents) -> u64 {
@@ -93,7 +89,7 @@ struct Reader {
 impl ObjectReader for Reader {
     fn read(self: Box<Self>, range: Range<u64>) -> Pieces {
         if range.start > range.end || range.end > self.version.length {
-            return stream::iter([Err(read::outside(&range, self.version.length))]).boxed();
+            return stream::iter([Err(range_error(&range, self.version.length))]).boxed();
         }
         let bodies = stream::try_unfold((self, range), |(mut reader, mut range)| async move {
             if range.is_empty() {
@@ -122,7 +118,7 @@ impl Reader {
         let length = own.end - own.start;
         let Version { core, name: version, began, .. } = &self.version;
         let ciphertext = read::open(core, version.clone(), encrypted_length(length), content, *began);
-        Ok(frames::decrypt(self.key.frame_key(name)?, length, within, |stored| read::stream(ciphertext, stored)))
+        Ok(frames::decrypt(self.key.frame_key(name)?, length, within, |stored| ciphertext.stream(stored)))
     }
 
     /// Fetches the parts from the one that holds this offset.

@@ -2,7 +2,7 @@
 
 mod decrypt;
 pub(crate) mod lifecycle;
-pub(crate) mod read;
+mod read;
 pub(crate) mod reaper;
 pub(crate) mod trash;
 mod write;
@@ -11,22 +11,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_catalog as catalog;
-use cairn_catalog::{CatalogError, VersionAttributes};
-use cairn_types::records::{Body, UploadAttributes};
-use cairn_types::{AccountId, BucketId, TenantId, UploadId};
+use cairn_catalog::{BucketPart, CatalogError, FoundVersion, VersionAttributes};
+use cairn_types::records::Body;
+use cairn_types::{AccountId, BucketId, ObjectKey, TenantId, UploadId};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use self::write::StoredBody;
 use crate::api::{
-    AccessKey, Bucket, BucketConfig, BucketConfigChange, ChangeObject, Changed, CompleteUpload, CopyObject, CopyPart,
-    CreateBucket, CreateUpload, DeleteObject, DeleteTarget, Deleted, FoundParts, GetObject, ListBuckets, ListObjects, ListParts,
-    ListUploads, ListVersions, LockConfiguration, ObjectBody, ObjectHead, ObjectOwnership, ObjectPage, ObjectParts, ObjectStore,
-    OpenObject, Page, Part, PublicAccessBlock, PutObject, Quota, SourceVersion, StoreError, StoreResult, Upload, UploadName,
-    UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written,
+    AccessKey, Bucket, BucketConfig, BucketSetting, ChangeStoreSetting, ChangeVersion, Changed, CompleteUpload, CopyObject,
+    CopyPart, CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, FoundParts, FoundUpload,
+    FoundUploadPart, GetObject, Kind, ListBuckets, ListObjects, ListParts, ListUploads, ListVersions, ObjectBody, ObjectHead,
+    ObjectPage, ObjectPart, ObjectParts, ObjectStore, OpenObject, Page, PutObject, SourceVersion, StoreError, StoreResult,
+    UploadName, UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written,
 };
-use crate::api::{ChangeStoreSetting, Kind};
-use crate::convert;
+use crate::encryption::KeyService;
 use crate::error::store_error;
 use crate::store::Store;
 
@@ -58,27 +57,27 @@ impl Store {
                 condition: condition.clone(),
             })
         });
-        written.await.map(convert::written).map_err(store_error)
+        written.await.map_err(store_error)
     }
 
     async fn get(&self, request: GetObject) -> StoreResult<OpenObject> {
         let began = Instant::now();
         let query = get_version(&request, true);
         let found = self.core.query(|catalog| catalog.get_version(query.clone())).await?;
-        let (head, content) = convert::head(found);
-        let content = content.ok_or_else(|| StoreError::Internal("the catalog returned no content".to_owned()))?;
-        let version = catalog::SourceVersion {
-            bucket: request.bucket,
-            key: request.key,
-            version_id: head.version_id,
-            sequence: head.revision,
-        };
+        self.open_version(request.bucket, request.key, found, began)
+    }
+
+    /// Opens a version that was read from the catalog, with its content, at `began`.
+    fn open_version(&self, bucket: BucketId, key: ObjectKey, mut found: FoundVersion, began: Instant) -> StoreResult<OpenObject> {
+        let content = found.content.take().ok_or_else(|| StoreError::Internal("the catalog returned no content".to_owned()))?;
+        let head = ObjectHead::from(found);
+        let version = SourceVersion { bucket, key, version_id: head.version_id, sequence: head.sequence };
         let content = decrypt::open(&self.core, version, &head, content, began)?;
         Ok(OpenObject { head, content })
     }
 
     /// Returns the source of a copy if it is unchanged since the caller read it.
-    async fn source(&self, source: &SourceVersion, with_content: bool) -> StoreResult<catalog::FoundVersion> {
+    async fn source(&self, source: &SourceVersion, with_content: bool) -> StoreResult<FoundVersion> {
         let query = catalog::GetVersion {
             bucket: source.bucket,
             key: source.key.clone(),
@@ -87,7 +86,7 @@ impl Store {
             with_content,
         };
         match self.core.query(|catalog| catalog.get_version(query.clone())).await {
-            Ok(found) if found.version.summary.sequence == source.revision => Ok(found),
+            Ok(found) if found.version.summary.sequence == source.sequence => Ok(found),
             // For a copy, any missing source counts as a changed source.
             Ok(_)
             | Err(
@@ -102,12 +101,11 @@ impl Store {
         let CopyObject { source, bucket, key, metadata, tags, checksum, condition, lock, storage_class } = request;
         let summary = from.source(&source, false).await?.version;
         let attributes = VersionAttributes { etag: summary.summary.etag, checksum, metadata, tags, storage_class, lock };
-        let shared = convert::source(source.clone());
         let by_reference = || {
             self.core.commit(|catalog, session| {
                 catalog.copy_version(catalog::CopyVersion {
                     session,
-                    source: shared.clone(),
+                    source: source.clone(),
                     bucket,
                     key: key.clone(),
                     attributes: attributes.clone(),
@@ -133,51 +131,47 @@ impl Store {
             }
             result => result,
         };
-        written.map(convert::written).map_err(store_error)
+        written.map_err(store_error)
     }
 
     /// Copies a range of a version's data, if it has too many extents to be shared or is in another database.
     async fn copy_bytes(&self, from: &Self, source: &SourceVersion, range: std::ops::Range<u64>) -> StoreResult<StoredBody> {
         let began = Instant::now();
-        let (head, content) = convert::head(from.source(source, true).await?);
-        let content = content.ok_or_else(|| StoreError::Internal("the catalog returned no content".to_owned()))?;
-        let opened = decrypt::open(&from.core, convert::source(source.clone()), &head, content, began)?;
+        let opened = from.open_version(source.bucket, source.key.clone(), from.source(source, true).await?, began)?;
         let length = range.end.saturating_sub(range.start);
-        self.core.take_stream(read::stream(opened, range), length).await.map_err(|error| match error {
+        self.core.take_stream(opened.content.stream(range), length).await.map_err(|error| match error {
             StoreError::NoSuchVersion => StoreError::SourceChanged,
             other => other,
         })
     }
 
-    async fn put_part(&self, request: UploadPart, body: &mut dyn ObjectBody) -> StoreResult<Part> {
+    async fn put_part(&self, request: UploadPart, body: &mut dyn ObjectBody) -> StoreResult<FoundUploadPart> {
         let (stored, digests) = self.core.take_body(body).await?;
         let encryption = body.encryption();
-        let upload = convert::upload_name(request.upload);
+        let UploadPart { upload, part_number } = request;
         let part = self.core.commit_body(stored, |catalog, session, content| {
             catalog.put_part(catalog::PutPart {
                 session,
                 upload: upload.clone(),
-                part_number: request.part_number,
+                part_number,
                 content: write::with_encryption(content, encryption),
                 etag: digests.etag,
                 checksum: digests.checksum,
             })
         });
-        part.await.map(convert::part).map_err(store_error)
+        part.await.map_err(store_error)
     }
 
     /// Like [`Store::copy`], for a part.
-    pub(crate) async fn put_part_copy(&self, from: &Self, request: CopyPart) -> StoreResult<Part> {
+    pub(crate) async fn put_part_copy(&self, from: &Self, request: CopyPart) -> StoreResult<FoundUploadPart> {
         let CopyPart { upload, part_number, source, range, digests } = request;
-        let upload = convert::upload_name(upload);
-        let shared = convert::source(source.clone());
         let by_reference = || {
             self.core.commit(|catalog, session| {
                 catalog.copy_part(catalog::CopyPart {
                     session,
                     upload: upload.clone(),
                     part_number,
-                    source: shared.clone(),
+                    source: source.clone(),
                     range: range.clone(),
                     etag: digests.etag,
                     checksum: digests.checksum,
@@ -202,18 +196,18 @@ impl Store {
             }
             result => result,
         };
-        part.map(convert::part).map_err(store_error)
+        part.map_err(store_error)
     }
 
     async fn complete(&self, request: CompleteUpload) -> StoreResult<Written> {
         let request = catalog::CompleteUpload {
-            upload: convert::upload_name(request.upload),
+            upload: request.upload,
             parts: request
                 .parts
                 .into_iter()
-                .map(|(part_number, revision)| catalog::ListedPart { part_number, sequence: revision })
+                .map(|(part_number, sequence)| catalog::ListedPart { part_number, sequence })
                 .collect(),
-            // The caller has validated the sizes of exactly these part revisions.
+            // The caller has validated the sizes of exactly these parts.
             part_length_min: 0,
             object_length_max: u64::MAX,
             etag: request.digests.etag,
@@ -225,7 +219,7 @@ impl Store {
             match self.core.change(|catalog| catalog.complete_upload(request.clone())).await {
                 // A completion is idempotent, so it is safe to retry.
                 Err(StoreError::OutcomeUnknown(_)) if retries.pause().await => {}
-                result => return result.map(convert::written),
+                result => return result,
             }
         }
     }
@@ -235,7 +229,7 @@ impl Store {
         let query = catalog::GetVersion { bucket, key, version_id, part_number: None, with_content: false };
         let found = self.core.query(|catalog| catalog.get_version(query.clone())).await?;
         let body = found.version.details.body.clone();
-        let (head, _) = convert::head(found);
+        let head = ObjectHead::from(found);
         let Body::Manifest { id: manifest, part_count } = body else {
             return Ok(FoundParts { head, part_count: 0, page: Page { entries: Vec::new(), is_truncated: false } });
         };
@@ -243,17 +237,25 @@ impl Store {
         let from = catalog::ManifestPosition::Ordinal(after);
         let query = catalog::ManifestParts { manifest, from, limit, with_content: false };
         let page = self.core.query(|catalog| catalog.manifest_parts(query.clone())).await?;
-        Ok(FoundParts { head, part_count, page: convert::object_parts(page) })
+        let entries = page.parts.into_iter().map(|part| ObjectPart {
+            part_number: part.span.ordinal.saturating_add(1),
+            length: part.span.length,
+            checksum: part.checksum,
+        });
+        Ok(FoundParts { head, part_count, page: Page { entries: entries.collect(), is_truncated: page.is_truncated } })
     }
 
-    async fn configure(&self, bucket: BucketId, setting: catalog::BucketSetting) -> StoreResult<()> {
-        let request = catalog::ConfigureBucket { bucket, setting };
-        self.change_settings(|catalog| catalog.configure_bucket(request.clone())).await.map(|_| ())
+    /// Creates a bucket, or runs one of the two commits that create it in an additional database.
+    pub(crate) async fn create_part(&self, request: &CreateBucket, part: BucketPart) -> StoreResult<Arc<Bucket>> {
+        let CreateBucket { tenant, name, owner, tags, config, object_ownership, lock } = request.clone();
+        // Object Lock requires versioning.
+        let versioning = if lock.is_some() { Versioning::Enabled } else { Versioning::Unversioned };
+        let request = catalog::CreateBucket { tenant, name, owner, versioning, tags, config, object_ownership, lock, part };
+        self.change_settings(|catalog| catalog.create_bucket(request.clone())).await.map(|found| Arc::new(found.into()))
     }
 
     async fn delete_some(&self, bucket: BucketId, targets: Vec<DeleteTarget>) -> StoreResult<Vec<StoreResult<Deleted>>> {
         let at_once = self.core.catalog.limits().delete_count_max.max(1);
-        let targets: Vec<catalog::DeleteTarget> = targets.into_iter().map(convert::delete_target).collect();
         let mut results = Vec::with_capacity(targets.len());
         for targets in targets.chunks(at_once) {
             let request = catalog::DeleteVersions { bucket, targets: targets.to_vec() };
@@ -261,14 +263,10 @@ impl Store {
             if deleted.len() != targets.len() {
                 return Err(StoreError::OutcomeUnknown("the catalog returned the wrong number of results".to_owned()));
             }
-            results.extend(deleted.into_iter().map(|result| result.map(|result| convert::deleted(&result)).map_err(store_error)));
+            results.extend(deleted.into_iter().map(|result| result.map_err(store_error)));
         }
         Ok(results)
     }
-}
-
-fn scope(bucket: BucketId, prefix: String, delimiter: Option<String>, limit: u32) -> catalog::ListScope {
-    catalog::ListScope { bucket, prefix, delimiter, limit }
 }
 
 impl ObjectStore for Store {
@@ -276,8 +274,8 @@ impl ObjectStore for Store {
         Box::pin(async move { Ok(self.settings.key_or_role(&self.core, access_key_id).await?.filter(|key| key.role.is_none())) })
     }
 
-    fn credentials(&self) -> Option<&dyn crate::api::CredentialService> {
-        Some(self)
+    fn credentials(&self) -> &dyn CredentialService {
+        self
     }
 
     fn store_setting<'a>(&'a self, kind: Kind, name: &'a str) -> BoxFuture<'a, StoreResult<Option<Bytes>>> {
@@ -304,13 +302,7 @@ impl ObjectStore for Store {
     }
 
     fn create_bucket(&self, request: CreateBucket) -> BoxFuture<'_, StoreResult<Arc<Bucket>>> {
-        Box::pin(async move {
-            let CreateBucket { tenant, name, owner, tags, config, object_ownership, lock } = request;
-            let part = catalog::BucketPart::Whole;
-            let versioning = convert::first_versioning(lock.is_some());
-            let request = catalog::CreateBucket { tenant, name, owner, versioning, tags, config, object_ownership, lock, part };
-            self.change_settings(|catalog| catalog.create_bucket(request.clone())).await.map(convert::bucket)
-        })
+        Box::pin(async move { self.create_part(&request, BucketPart::Whole).await })
     }
 
     fn delete_bucket(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<()>> {
@@ -330,10 +322,8 @@ impl ObjectStore for Store {
 
     fn list_buckets(&self, request: ListBuckets) -> BoxFuture<'_, StoreResult<Page<Arc<Bucket>>>> {
         Box::pin(async move {
-            let ListBuckets { tenant, prefix, after, limit } = request;
-            let request = catalog::ListBuckets { tenant, prefix, after, limit };
             let page = self.core.query(|catalog| catalog.list_buckets(request.clone())).await?;
-            Ok(convert::page(page, convert::bucket))
+            Ok(page.map(|found| Arc::new(found.into())))
         })
     }
 
@@ -343,35 +333,20 @@ impl ObjectStore for Store {
         )
     }
 
-    fn change_bucket_config(&self, bucket: BucketId, change: BucketConfigChange) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(self.configure(bucket, catalog::BucketSetting::Config(change)))
-    }
-
-    fn set_public_access_block(&self, bucket: BucketId, block: Option<PublicAccessBlock>) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(self.configure(bucket, catalog::BucketSetting::PublicAccessBlock(block)))
-    }
-
-    fn set_object_ownership(&self, bucket: BucketId, ownership: ObjectOwnership) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(self.configure(bucket, catalog::BucketSetting::ObjectOwnership(ownership)))
-    }
-
-    fn set_object_lock(&self, bucket: BucketId, lock: LockConfiguration) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(self.configure(bucket, catalog::BucketSetting::ObjectLock(lock)))
-    }
-
-    fn set_quota(&self, bucket: BucketId, quota: Quota) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(self.configure(bucket, catalog::BucketSetting::Quota(quota)))
+    fn configure_bucket(&self, bucket: BucketId, setting: BucketSetting) -> BoxFuture<'_, StoreResult<()>> {
+        let request = catalog::ConfigureBucket { bucket, setting };
+        Box::pin(async move { self.change_settings(|catalog| catalog.configure_bucket(request.clone())).await.map(drop) })
     }
 
     fn set_versioning(&self, bucket: BucketId, versioning: Versioning) -> BoxFuture<'_, StoreResult<()>> {
         Box::pin(async move {
-            let request = catalog::SetVersioning { bucket, versioning: convert::stored_versioning(versioning) };
+            let request = catalog::SetVersioning { bucket, versioning };
             self.change_settings(|catalog| catalog.set_versioning(request)).await.map(|_| ())
         })
     }
 
-    fn key_service(&self) -> Option<&dyn crate::encryption::KeyService> {
-        Some(self)
+    fn key_service(&self) -> &dyn KeyService {
+        self
     }
 
     fn put_object<'a>(&'a self, request: PutObject, body: &'a mut dyn ObjectBody) -> BoxFuture<'a, StoreResult<Written>> {
@@ -383,33 +358,20 @@ impl ObjectStore for Store {
     }
 
     fn head_object(&self, request: GetObject) -> BoxFuture<'_, StoreResult<ObjectHead>> {
-        Box::pin(async move {
-            let query = get_version(&request, false);
-            let found = self.core.query(|catalog| catalog.get_version(query.clone())).await?;
-            Ok(convert::head(found).0)
-        })
+        let query = get_version(&request, false);
+        Box::pin(async move { self.core.query(|catalog| catalog.get_version(query.clone())).await.map(ObjectHead::from) })
     }
 
     fn object_parts(&self, request: ObjectParts) -> BoxFuture<'_, StoreResult<FoundParts>> {
         Box::pin(self.parts(request))
     }
 
-    fn change_object(&self, request: ChangeObject) -> BoxFuture<'_, StoreResult<Changed>> {
-        Box::pin(async move {
-            let ChangeObject { bucket, key, version_id, change, expected } = request;
-            let request = catalog::ChangeVersion { bucket, key, version_id, change, expected };
-            let changed = self.core.change(|catalog| catalog.change_version(request.clone())).await?;
-            Ok(Changed { version_id: changed.version_id, versioning: convert::versioning(changed.versioning) })
-        })
+    fn change_object(&self, request: ChangeVersion) -> BoxFuture<'_, StoreResult<Changed>> {
+        Box::pin(self.core.change(move |catalog| catalog.change_version(request.clone())))
     }
 
-    fn delete_object(&self, request: DeleteObject) -> BoxFuture<'_, StoreResult<Deleted>> {
-        Box::pin(async move {
-            let DeleteObject { bucket, target } = request;
-            let request = catalog::DeleteVersion { bucket, target: convert::delete_target(target) };
-            let deleted = self.core.change(|catalog| catalog.delete_version(request.clone())).await?;
-            Ok(convert::deleted(&deleted))
-        })
+    fn delete_object(&self, request: DeleteVersion) -> BoxFuture<'_, StoreResult<Deleted>> {
+        Box::pin(self.core.change(move |catalog| catalog.delete_version(request.clone())))
     }
 
     fn delete_objects(
@@ -425,72 +387,44 @@ impl ObjectStore for Store {
     }
 
     fn list_objects(&self, request: ListObjects) -> BoxFuture<'_, StoreResult<ObjectPage>> {
-        Box::pin(async move {
-            let ListObjects { bucket, prefix, delimiter, after, limit } = request;
-            let request =
-                catalog::ListObjects { scope: scope(bucket, prefix, delimiter, limit), after: after.map(convert::position) };
-            let page = self.core.query(|catalog| catalog.list_objects(request.clone())).await?;
-            Ok(convert::entries(page, convert::listed_object))
-        })
+        Box::pin(self.core.query(move |catalog| catalog.list_objects(request.clone())))
     }
 
     fn list_versions(&self, request: ListVersions) -> BoxFuture<'_, StoreResult<VersionPage>> {
-        Box::pin(async move {
-            let ListVersions { bucket, prefix, delimiter, after, limit } = request;
-            let request = catalog::ListVersions {
-                scope: scope(bucket, prefix, delimiter, limit),
-                after: after.map(convert::version_position),
-            };
-            let page = self.core.query(|catalog| catalog.list_versions(request.clone())).await?;
-            Ok(convert::entries(page, convert::listed_version))
-        })
+        Box::pin(self.core.query(move |catalog| catalog.list_versions(request.clone())))
     }
 
     fn create_upload(&self, request: CreateUpload) -> BoxFuture<'_, StoreResult<UploadId>> {
         Box::pin(async move {
-            let CreateUpload { bucket, key, metadata, tags, checksum, initiator, lock, storage_class } = request;
+            let CreateUpload { bucket, key, initiator, attributes } = request;
             let nonce = self.core.random.next_u64().to_be_bytes();
-            let attributes = UploadAttributes { metadata, tags, checksum, storage_class, lock };
             let request = catalog::CreateUpload { bucket, key, initiator, nonce, attributes };
             self.core.change(|catalog| catalog.create_upload(request.clone())).await
         })
     }
 
-    fn upload(&self, upload: UploadName) -> BoxFuture<'_, StoreResult<Arc<Upload>>> {
-        Box::pin(async move {
-            let name = convert::upload_name(upload);
-            self.core.query(|catalog| catalog.upload(name.clone())).await.map(convert::upload)
-        })
+    fn upload(&self, upload: UploadName) -> BoxFuture<'_, StoreResult<FoundUpload>> {
+        Box::pin(self.core.query(move |catalog| catalog.upload(upload.clone())))
     }
 
-    fn upload_part<'a>(&'a self, request: UploadPart, body: &'a mut dyn ObjectBody) -> BoxFuture<'a, StoreResult<Part>> {
+    fn upload_part<'a>(
+        &'a self,
+        request: UploadPart,
+        body: &'a mut dyn ObjectBody,
+    ) -> BoxFuture<'a, StoreResult<FoundUploadPart>> {
         Box::pin(self.put_part(request, body))
     }
 
-    fn copy_part(&self, request: CopyPart) -> BoxFuture<'_, StoreResult<Part>> {
+    fn copy_part(&self, request: CopyPart) -> BoxFuture<'_, StoreResult<FoundUploadPart>> {
         Box::pin(self.put_part_copy(self, request))
     }
 
-    fn list_parts(&self, request: ListParts) -> BoxFuture<'_, StoreResult<Page<Part>>> {
-        Box::pin(async move {
-            let ListParts { upload, after, limit } = request;
-            let request = catalog::ListParts { upload: convert::upload_name(upload), after, limit };
-            let page = self.core.query(|catalog| catalog.list_parts(request.clone())).await?;
-            Ok(convert::page(page, convert::part))
-        })
+    fn list_parts(&self, request: ListParts) -> BoxFuture<'_, StoreResult<Page<FoundUploadPart>>> {
+        Box::pin(self.core.query(move |catalog| catalog.list_parts(request.clone())))
     }
 
     fn upload_for_completion(&self, upload: UploadName) -> BoxFuture<'_, StoreResult<UploadState>> {
-        Box::pin(async move {
-            let name = convert::upload_name(upload);
-            let state = self.core.query(|catalog| catalog.upload_for_completion(name.clone())).await?;
-            Ok(match state {
-                catalog::UploadState::Open(upload, parts) => {
-                    UploadState::Open(convert::upload(*upload), parts.into_iter().map(convert::part).collect())
-                }
-                catalog::UploadState::Completed(written) => UploadState::Completed(convert::written(written)),
-            })
-        })
+        Box::pin(self.core.query(move |catalog| catalog.upload_for_completion(upload.clone())))
     }
 
     fn complete_upload(&self, request: CompleteUpload) -> BoxFuture<'_, StoreResult<Written>> {
@@ -498,21 +432,10 @@ impl ObjectStore for Store {
     }
 
     fn abort_upload(&self, upload: UploadName) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(async move {
-            let name = convert::upload_name(upload);
-            self.core.change(|catalog| catalog.abort_upload(name.clone())).await
-        })
+        Box::pin(self.core.change(move |catalog| catalog.abort_upload(upload.clone())))
     }
 
     fn list_uploads(&self, request: ListUploads) -> BoxFuture<'_, StoreResult<UploadPage>> {
-        Box::pin(async move {
-            let ListUploads { bucket, prefix, delimiter, after, limit } = request;
-            let request = catalog::ListUploads {
-                scope: scope(bucket, prefix, delimiter, limit),
-                after: after.map(convert::upload_position),
-            };
-            let page = self.core.query(|catalog| catalog.list_uploads(request.clone())).await?;
-            Ok(convert::entries(page, convert::upload))
-        })
+        Box::pin(self.core.query(move |catalog| catalog.list_uploads(request.clone())))
     }
 }

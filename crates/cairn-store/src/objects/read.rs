@@ -18,7 +18,7 @@ use cairn_types::records::{BlobRecord, Extent, ManifestId};
 use futures::stream::{self, BoxStream, StreamExt};
 use tokio::time::Instant;
 
-use crate::api::{ObjectContent, ObjectReader, StoreError, StoreResult};
+use crate::api::{ObjectContent, ObjectReader, StoreError, StoreResult, range_error};
 use crate::catalog_adapter::{port_blob, port_error, with_timeout};
 use crate::core::{Core, RetryBudget};
 use crate::error::read_error;
@@ -54,34 +54,11 @@ pub(crate) fn open(
     ObjectContent::Chunks(Box::new(VersionReader { core: Arc::clone(core), version, length, began, layout }))
 }
 
-/// Streams a range of an opened version.
-pub(crate) fn stream(content: ObjectContent, range: Range<u64>) -> BoxStream<'static, StoreResult<Bytes>> {
-    match content {
-        ObjectContent::Inline(bytes) => {
-            let slice = usize::try_from(range.start)
-                .ok()
-                .zip(usize::try_from(range.end).ok())
-                .filter(|(start, end)| start <= end && *end <= bytes.len())
-                .map(|(start, end)| bytes.slice(start..end))
-                .ok_or_else(|| outside(&range, bytes.len() as u64));
-            stream::iter([slice]).boxed()
-        }
-        ObjectContent::Chunks(reader) => reader.read(range),
-        ObjectContent::Encrypted(_) => {
-            stream::iter([Err(StoreError::Internal("encrypted data cannot be read without its key".to_owned()))]).boxed()
-        }
-    }
-}
-
-pub(super) fn outside(range: &Range<u64>, length: u64) -> StoreError {
-    StoreError::Internal(format!("the range {}..{} is outside an object of {length} bytes", range.start, range.end))
-}
-
 impl ObjectReader for VersionReader {
     fn read(self: Box<Self>, range: Range<u64>) -> BoxStream<'static, StoreResult<Bytes>> {
         let Self { core, version, length, began, layout } = *self;
         if range.start > range.end || range.end > length {
-            return stream::iter([Err(outside(&range, length))]).boxed();
+            return stream::iter([Err(range_error(&range, length))]).boxed();
         }
         let recheck = recheck(&core, version);
         let mut reading = Reading {
@@ -240,7 +217,7 @@ impl Reading {
                 break;
             }
             if part.salt.is_some() {
-                return Err(super::decrypt::mismatch());
+                return Err(mismatch());
             }
             self.queue(&part.content.extents, &blobs, part.content.inline, part.span.offset)?;
         }
@@ -266,19 +243,19 @@ impl Reading {
             let within = from.saturating_sub(start)..to.saturating_sub(start);
             let segment = match extent {
                 Extent::Inline { .. } => {
-                    let bytes = inline.next().ok_or_else(|| damaged("an inline extent has no bytes"))?;
+                    let bytes = inline.next().ok_or_else(|| corrupt("an inline extent has no bytes"))?;
                     let slice = usize::try_from(within.start)
                         .ok()
                         .zip(usize::try_from(within.end).ok())
                         .filter(|(from, to)| from < to)
                         .map(|(from, to)| {
                             let fits = to <= bytes.len();
-                            fits.then(|| bytes.slice(from..to)).ok_or_else(|| damaged("an inline extent is too short"))
+                            fits.then(|| bytes.slice(from..to)).ok_or_else(|| corrupt("an inline extent is too short"))
                         });
                     slice.transpose()?.map(Segment::Inline)
                 }
                 Extent::Blob { id, offset, .. } if from < to => {
-                    let blob = blobs.get(id).ok_or_else(|| damaged("an extent references a missing blob"))?;
+                    let blob = blobs.get(id).ok_or_else(|| corrupt("an extent references a missing blob"))?;
                     Some(Segment::Blob(Arc::clone(blob), offset + within.start..offset + within.end))
                 }
                 Extent::Blob { .. } => None,
@@ -290,6 +267,10 @@ impl Reading {
     }
 }
 
-fn damaged(what: &str) -> StoreError {
+fn corrupt(what: &str) -> StoreError {
     StoreError::Corrupt(what.to_owned())
+}
+
+pub(super) fn mismatch() -> StoreError {
+    StoreError::Corrupt("a version's stored data does not match its length and encryption".to_owned())
 }

@@ -30,9 +30,9 @@ async fn many_parts_become_one_object() {
     let mut request = world.get_request("key");
     request.part_number = Some(500);
     let part = world.store.head_object(request).await.unwrap().part.unwrap();
-    assert_eq!((part.part_count, part.range.end - part.range.start), (1_000, 1_000 + 500 * 37));
+    assert_eq!((part.part_count, part.span.length), (1_000, 1_000 + 500 * 37));
     let content = world.open("key").await.unwrap().content;
-    assert!(read(content, part.range).await.unwrap() == sample(1_000 + 500 * 37, 500));
+    assert!(read(content, part.span.offset..part.span.offset + part.span.length).await.unwrap() == sample(1_000 + 500 * 37, 500));
     world.settled(Duration::from_secs(60)).await;
     world.delete("key", None).await;
     // The manifest is released after the grace period, and its blobs then become pending deletion.
@@ -53,7 +53,7 @@ async fn replaced_left_out_and_aborted_parts_leave_the_zones() {
     assert!(world.get("key").await.unwrap() == sample(MIB, 3));
     let other = world.begin("other").await;
     world.part(&other, 7, &sample(9 * MIB, 4)).await.unwrap();
-    let uploads = ListUploads { bucket: world.bucket.id, prefix: String::new(), delimiter: None, after: None, limit: 10 };
+    let uploads = ListUploads { scope: world.scope("", None, 10), after: None };
     assert_eq!(world.store.list_uploads(uploads.clone()).await.unwrap().entries.len(), 1);
     world.store.abort_upload(other.clone()).await.unwrap();
     assert_eq!(world.store.abort_upload(other.clone()).await.unwrap_err(), StoreError::NoSuchUpload);
@@ -242,7 +242,7 @@ async fn completion_makes_a_version_and_obeys_conditions() {
     let part = world.part(&upload, 1, &sample(MIB, 2)).await.unwrap();
     let mut request = cairn_store::api::CompleteUpload {
         upload: upload.clone(),
-        parts: vec![(1, part.revision)],
+        parts: vec![(1, part.sequence)],
         digests: Digests { etag: md5(b""), checksum: None },
         condition: WriteCondition::Absent,
     };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::common::{Body, End, KIB, MIB, World, md5, quick, read, sample};
-use cairn_store::api::{ObjectStore, StoreError, Versioning, WriteCondition};
+use cairn_store::api::{ListVersions, ObjectStore, StoreError, Versioning, WriteCondition};
 use cairn_testkit::faulty_zone::{Fault, Operation, Rule};
 use cairn_types::VersionId;
 
@@ -138,17 +138,7 @@ async fn versions_are_kept_hidden_and_removed() {
     assert!(read(opened.content, 0..MIB as u64).await.unwrap() == sample(MIB, 1));
     world.delete("key", Some(first.version_id)).await;
     assert_eq!(world.store.get_object(request).await.err(), Some(StoreError::NoSuchVersion));
-    let listed = world
-        .store
-        .list_versions(cairn_store::api::ListVersions {
-            bucket: world.bucket.id,
-            prefix: String::new(),
-            delimiter: None,
-            after: None,
-            limit: 10,
-        })
-        .await
-        .unwrap();
+    let listed = world.store.list_versions(ListVersions { scope: world.scope("", None, 10), after: None }).await.unwrap();
     assert_eq!(listed.entries.len(), 2);
     world.settled(Duration::from_secs(3_600)).await;
 }

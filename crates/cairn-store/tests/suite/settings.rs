@@ -7,16 +7,16 @@ use crate::common::{World, new_bucket};
 use cairn_catalog::prelude::*;
 use cairn_catalog::{AccessKeyName, ChangeStoreSetting, DeleteBucket, UpdateAccessKey};
 use cairn_store::administration::{AccessKeyChange, AdministrationError, Credentials, NewAccessKey, Resealed};
-use cairn_store::api::{Access, GrantScope, ListBuckets, ObjectStore, StoreError};
+use cairn_store::api::{ListBuckets, ObjectStore, StoreError};
 use cairn_store::api::{SettingCondition, StoreSettings};
 use cairn_store::secrets::{KeyRing, MasterKey, SecretError};
 use cairn_testkit::catalog_conformance::upgrade::{Motto, put_motto};
 use cairn_testkit::sim_environment::SimRandom;
-use cairn_types::records::{Access as StoredAccess, Grant, GrantScope as StoredScope, KeyDetails};
+use cairn_types::records::{Access, Grant, GrantScope, KeyDetails};
 use cairn_types::{CatalogTime, StoreFormat, TenantId};
 
 fn key_of(world: &World) -> NewAccessKey {
-    let grant = Grant { scope: StoredScope::Bucket(world.bucket.id), access: StoredAccess::Write };
+    let grant = Grant { scope: GrantScope::Bucket(world.bucket.id), access: Access::Write };
     NewAccessKey {
         account: world.account,
         grants: vec![grant],
@@ -142,7 +142,7 @@ async fn the_root_key_matches_the_configured_one() {
     assert_eq!(world.store.ensure_root(&name, "root", &root).await.unwrap(), world.account);
     let key = world.store.access_key("root").await.unwrap().unwrap();
     assert_eq!(key.secret.expose(), b"another secret");
-    assert_eq!((key.grants[0].scope, key.grants[0].access), (GrantScope::Tenant, Access::Administer));
+    assert_eq!((key.grants[0].scope, key.grants[0].access), (GrantScope::Store, Access::Administer));
     let epoch = world.catalog.settings_epoch().await.unwrap();
     world.store.ensure_root(&name, "root", &root).await.unwrap();
     assert_eq!(world.catalog.settings_epoch().await.unwrap(), epoch, "a repeated call changes nothing");

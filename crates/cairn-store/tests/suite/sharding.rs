@@ -8,7 +8,7 @@ use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_catalog::{InMemoryCatalog, RetireIncarnation};
 use cairn_store::api::{
-    Bucket, CopyObject, CopyPart, CreateBucket, CreateUpload, DeleteObject, DeleteTarget, Digests, GetObject, ListBuckets,
+    Bucket, CopyObject, CopyPart, CreateBucket, CreateUpload, DeleteTarget, DeleteVersion, Digests, GetObject, ListBuckets,
     ObjectOwnership, ObjectStore, PutObject, SourceVersion, StorageClass, StoreError, StoreResult, UploadName, Versioning,
     WriteCondition,
 };
@@ -92,7 +92,7 @@ impl Two {
     async fn source(&self, bucket: &Bucket, name: &str) -> SourceVersion {
         let request = GetObject { bucket: bucket.id, key: key(name), version_id: None, part_number: None };
         let head = self.front.head_object(request).await.unwrap();
-        SourceVersion { bucket: bucket.id, key: key(name), version_id: head.version_id, revision: head.revision }
+        SourceVersion { bucket: bucket.id, key: key(name), version_id: head.version_id, sequence: head.sequence }
     }
 }
 
@@ -121,7 +121,7 @@ async fn a_bucket_of_another_database_is_like_any_other() {
     let version = two.source(&made, "a").await.version_id;
     let target =
         DeleteTarget { key: key("a"), version_id: Some(version), condition: WriteCondition::None, bypasses_governance: false };
-    two.front.delete_object(DeleteObject { bucket: made.id, target }).await.unwrap();
+    two.front.delete_object(DeleteVersion { bucket: made.id, target }).await.unwrap();
     two.front.delete_bucket(made.id).await.unwrap();
     assert_eq!((two.find("far").await, two.listed().await), (None, vec!["bucket".to_owned()]));
     assert_eq!(two.put(&made, "b", &bytes).await, Err(StoreError::NoSuchBucket));

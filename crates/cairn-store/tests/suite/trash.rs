@@ -7,7 +7,7 @@ use crate::common::{Body, MIB, World, key, new_bucket, sample};
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_store::administration::AdministrationError;
-use cairn_store::api::{ChangeObject, CreateBucket, ObjectStore, PutObject, StoreError};
+use cairn_store::api::{ChangeVersion, CreateBucket, ObjectStore, PutObject, StoreError};
 use cairn_types::records::{LockConfiguration, LockRefusal, Retention, RetentionMode, VersionChange};
 use cairn_types::{BucketId, TenantId, WallTime};
 
@@ -29,7 +29,7 @@ async fn retain(world: &World, bucket: BucketId, name: &str, duration: Duration)
     let until = WallTime(world.catalog.time().await.unwrap().0).after(duration);
     let retention = Some(Retention { mode: RetentionMode::Compliance, until });
     let change = VersionChange::Retention { retention, bypasses_governance: false };
-    world.store.change_object(ChangeObject { bucket, key: key(name), version_id: None, change, expected: None }).await.unwrap();
+    world.store.change_object(ChangeVersion { bucket, key: key(name), version_id: None, change, expected: None }).await.unwrap();
 }
 
 /// Advances catalog time, which follows the wall clock here, and lets the store check its trash.

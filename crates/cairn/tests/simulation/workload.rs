@@ -7,9 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_store::Store;
 use cairn_store::api::{
-    CompleteUpload, CopyObject, CopyPart, CreateUpload, DeleteObject, DeleteTarget, Digests, GetObject, ListEntry, ListObjects,
-    ListParts, ListPosition, ListVersions, ObjectContent, ObjectHead, ObjectStore, Part, PutObject, SourceVersion, StorageClass,
-    StoreError, StoreResult, UploadName, UploadPart, UploadState as Found, WriteCondition,
+    CompleteUpload, CopyObject, CopyPart, CreateUpload, DeleteTarget, DeleteVersion, Digests, FoundUploadPart, GetObject,
+    ListEntry, ListObjects, ListParts, ListPosition, ListScope, ListVersions, ListedRow, ObjectContent, ObjectHead, ObjectStore,
+    PutObject, SourceVersion, StorageClass, StoreError, StoreResult, UploadAttributes, UploadName, UploadPart,
+    UploadState as Found, WriteCondition,
 };
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_types::{AccountId, BucketId, ETag, ObjectKey, ObjectMetadata, VersionId};
@@ -196,7 +197,8 @@ impl StoreHandle {
         loop {
             let begin = self.history.lock().tick();
             let position = after.clone().map(ListPosition::Key);
-            let request = ListObjects { bucket, prefix: String::new(), delimiter: None, after: position, limit };
+            let request =
+                ListObjects { scope: ListScope { bucket, prefix: String::new(), delimiter: None, limit }, after: position };
             let Reply::TestResponse(page) = self.classify(self.store.list_objects(request).await) else { return false };
             let mut history = self.history.lock();
             history.count("list");
@@ -206,7 +208,7 @@ impl StoreHandle {
                     history.violation(format!("a flat listing shows {entry:?}"));
                     return true;
                 };
-                shown.push((object.key.as_str().to_owned(), (object.etag, object.length)));
+                shown.push((object.key.as_str().to_owned(), (object.version.etag, object.version.length)));
             }
             let begins_behind = after.as_ref().is_none_or(|after| shown.first().is_none_or(|(key, _)| key > after));
             if !begins_behind || !shown.is_sorted_by(|one, two| one.0 < two.0) || shown.len() > limit as usize {
@@ -240,7 +242,8 @@ impl StoreHandle {
     pub async fn list_versions(&self, is_versioned: bool) -> bool {
         let bucket = if is_versioned { self.versioned } else { self.plain };
         let begin = self.history.lock().tick();
-        let request = ListVersions { bucket, prefix: String::new(), delimiter: None, after: None, limit: 5000 };
+        let request =
+            ListVersions { scope: ListScope { bucket, prefix: String::new(), delimiter: None, limit: 5000 }, after: None };
         let Reply::TestResponse(page) = self.classify(self.store.list_versions(request).await) else { return false };
         let mut history = self.history.lock();
         history.count("list versions");
@@ -254,7 +257,7 @@ impl StoreHandle {
             if version.is_latest != versions.is_empty() {
                 history.violation(format!("is_latest is wrong: {version:?}"));
             }
-            versions.push(version.object.as_ref().map(|object| (object.etag, object.length)));
+            versions.push(if let ListedRow::Version(row) = &version.row { Some((row.etag, row.length)) } else { None });
         }
         for (key, versions) in all {
             let place = ObjectName { is_versioned, key };
@@ -266,7 +269,7 @@ impl StoreHandle {
     }
 
     /// Checks an upload's parts against the history. Returns the parts and their contents if the upload is open.
-    async fn check_parts(&self, index: usize) -> Option<Vec<(Part, Content)>> {
+    async fn check_parts(&self, index: usize) -> Option<Vec<(FoundUploadPart, Content)>> {
         let note = self.history.lock().uploads[index].clone();
         let (found, is_listed) = if note.number.is_multiple_of(2) {
             let request = ListParts { upload: note.name.clone(), after: 0, limit: 1000 };
@@ -524,7 +527,7 @@ impl Client {
     }
 
     fn source(&self, from: &ObjectName, head: &ObjectHead) -> SourceVersion {
-        SourceVersion { bucket: self.front.bucket(from), key: key(from), version_id: head.version_id, revision: head.revision }
+        SourceVersion { bucket: self.front.bucket(from), key: key(from), version_id: head.version_id, sequence: head.sequence }
     }
 
     async fn delete(&mut self, place: &ObjectName) {
@@ -537,7 +540,7 @@ impl Client {
         };
         let target =
             DeleteTarget { key: key(place), version_id: None, condition: WriteCondition::None, bypasses_governance: false };
-        let request = DeleteObject { bucket: self.front.bucket(place), target };
+        let request = DeleteVersion { bucket: self.front.bucket(place), target };
         let store = self.front.store.clone();
         let reply = self.change(store.delete_object(request)).await;
         let mut history = self.front.history.lock();
@@ -565,7 +568,7 @@ impl Client {
         let target =
             DeleteTarget { key: key(place), version_id: Some(id), condition: WriteCondition::None, bypasses_governance: false };
         let store = self.front.store.clone();
-        let reply = self.change(store.delete_object(DeleteObject { bucket: self.front.bucket(place), target })).await;
+        let reply = self.change(store.delete_object(DeleteVersion { bucket: self.front.bucket(place), target })).await;
         let mut history = self.front.history.lock();
         match reply {
             Reply::TestResponse(_) => {
@@ -625,12 +628,14 @@ impl Client {
         let request = CreateUpload {
             bucket,
             key: key(place),
-            metadata,
-            tags: Vec::new(),
-            checksum: None,
             initiator,
-            lock: None,
-            storage_class: StorageClass::Standard,
+            attributes: UploadAttributes {
+                metadata,
+                tags: Vec::new(),
+                checksum: None,
+                lock: None,
+                storage_class: StorageClass::Standard,
+            },
         };
         let store = self.front.store.clone();
         let Reply::TestResponse(upload_id) = self.change(store.create_upload(request)).await else { return None };
@@ -653,7 +658,7 @@ impl Client {
         (number, content)
     }
 
-    fn end_part(&self, index: usize, part_number: u32, number: Number, reply: &Reply<Part>) -> bool {
+    fn end_part(&self, index: usize, part_number: u32, number: Number, reply: &Reply<FoundUploadPart>) -> bool {
         let mut history = self.front.history.lock();
         let parts = history.uploads[index].parts.entry(part_number).or_default();
         match reply {
@@ -731,7 +736,7 @@ impl Client {
         let content = Content(parts.iter().flat_map(|(_, content)| content.0.clone()).collect());
         let request = CompleteUpload {
             upload: note.name.clone(),
-            parts: parts.iter().map(|(part, _)| (part.part_number, part.revision)).collect(),
+            parts: parts.iter().map(|(part, _)| (part.part_number, part.sequence)).collect(),
             digests: Digests { etag, checksum: None },
             condition: asked,
         };

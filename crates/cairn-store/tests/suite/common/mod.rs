@@ -14,9 +14,9 @@ use cairn_catalog::prelude::*;
 use cairn_catalog::{InMemoryCatalog, Limits, ListBlobs, RetireIncarnation};
 use cairn_store::administration::Credentials;
 use cairn_store::api::{
-    BodyFailed, Bucket, CopyObject, CreateBucket, DeleteObject, DeleteTarget, Digests, GetObject, ObjectBody, ObjectContent,
-    ObjectOwnership, ObjectStore, OpenObject, PutObject, SourceVersion, StorageClass, StoreError, StoreResult, WriteCondition,
-    Written,
+    BodyFailed, Bucket, CopyObject, CreateBucket, DeleteTarget, DeleteVersion, Digests, GetObject, ListScope, ObjectBody,
+    ObjectContent, ObjectOwnership, ObjectStore, OpenObject, PutObject, SourceVersion, StorageClass, StoreError, StoreResult,
+    WriteCondition, Written,
 };
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
@@ -123,6 +123,10 @@ impl World {
         GetObject { bucket: self.bucket.id, key: key(name), version_id: None, part_number: None }
     }
 
+    pub fn scope(&self, prefix: &str, delimiter: Option<&str>, limit: u32) -> ListScope {
+        ListScope { bucket: self.bucket.id, prefix: prefix.to_owned(), delimiter: delimiter.map(str::to_owned), limit }
+    }
+
     pub async fn open(&self, name: &str) -> StoreResult<OpenObject> {
         self.store.get_object(self.get_request(name)).await
     }
@@ -135,12 +139,12 @@ impl World {
 
     pub async fn delete(&self, name: &str, version_id: Option<VersionId>) {
         let target = DeleteTarget { key: key(name), version_id, condition: WriteCondition::None, bypasses_governance: false };
-        self.store.delete_object(DeleteObject { bucket: self.bucket.id, target }).await.unwrap();
+        self.store.delete_object(DeleteVersion { bucket: self.bucket.id, target }).await.unwrap();
     }
 
     pub async fn source(&self, name: &str) -> StoreResult<SourceVersion> {
         let head = self.store.head_object(self.get_request(name)).await?;
-        Ok(SourceVersion { bucket: self.bucket.id, key: key(name), version_id: head.version_id, revision: head.revision })
+        Ok(SourceVersion { bucket: self.bucket.id, key: key(name), version_id: head.version_id, sequence: head.sequence })
     }
 
     pub async fn copy(&self, source: SourceVersion, to: &str) -> StoreResult<Written> {

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use cairn_store::api::{
-    CompleteUpload, CreateUpload, Digests, ObjectStore, Part, StorageClass, StoreResult, UploadName, UploadPart, WriteCondition,
-    Written,
+    CompleteUpload, CreateUpload, Digests, FoundUploadPart, ObjectStore, StorageClass, StoreResult, UploadAttributes, UploadName,
+    UploadPart, WriteCondition, Written,
 };
 use cairn_types::ObjectMetadata;
 
@@ -14,28 +14,30 @@ impl World {
         let request = CreateUpload {
             bucket: self.bucket.id,
             key: key(name),
-            metadata: ObjectMetadata::default(),
-            tags: Vec::new(),
-            checksum: None,
             initiator: self.account,
-            lock: None,
-            storage_class: StorageClass::Standard,
+            attributes: UploadAttributes {
+                metadata: ObjectMetadata::default(),
+                tags: Vec::new(),
+                checksum: None,
+                lock: None,
+                storage_class: StorageClass::Standard,
+            },
         };
         let upload_id = self.store.create_upload(request).await.unwrap();
         UploadName { bucket: self.bucket.id, key: key(name), upload_id }
     }
 
-    pub async fn part(&self, upload: &UploadName, part_number: u32, bytes: &Bytes) -> StoreResult<Part> {
+    pub async fn part(&self, upload: &UploadName, part_number: u32, bytes: &Bytes) -> StoreResult<FoundUploadPart> {
         let request = UploadPart { upload: upload.clone(), part_number };
         self.store.upload_part(request, &mut Body::new(bytes)).await
     }
 
-    pub async fn complete(&self, upload: &UploadName, parts: &[Part]) -> StoreResult<Written> {
+    pub async fn complete(&self, upload: &UploadName, parts: &[FoundUploadPart]) -> StoreResult<Written> {
         let mut etag = md5(b"");
         etag.part_count = u32::try_from(parts.len()).unwrap();
         let request = CompleteUpload {
             upload: upload.clone(),
-            parts: parts.iter().map(|part| (part.part_number, part.revision)).collect(),
+            parts: parts.iter().map(|part| (part.part_number, part.sequence)).collect(),
             digests: Digests { etag, checksum: None },
             condition: WriteCondition::None,
         };

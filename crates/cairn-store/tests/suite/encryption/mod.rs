@@ -11,8 +11,8 @@ use cairn_catalog::state::tables;
 use cairn_catalog::{Catalog, ListRows};
 use cairn_store::Store;
 use cairn_store::api::{
-    BodyFailed, CreateUpload, Digests, ObjectBody, ObjectBodyExt, ObjectContent, ObjectStore, Part, PutObject, StorageClass,
-    StoreError, StoreResult, UploadName, UploadPart, Written,
+    BodyFailed, CreateUpload, Digests, FoundUploadPart, ObjectBody, ObjectBodyExt, ObjectContent, ObjectStore, PutObject,
+    StorageClass, StoreError, StoreResult, UploadAttributes, UploadName, UploadPart, Written,
 };
 use cairn_store::encryption::{
     BodyEncryption, CustomerKey, DataKey, EncryptionMode, KeyRefusal, NewKey, ObjectEncryptionRecord, WrappingKey, record_of,
@@ -63,12 +63,8 @@ impl World {
         let request = CreateUpload {
             bucket,
             key: key(name),
-            metadata,
-            tags: Vec::new(),
-            checksum: None,
             initiator,
-            lock: None,
-            storage_class,
+            attributes: UploadAttributes { metadata, tags: Vec::new(), checksum: None, lock: None, storage_class },
         };
         UploadName { bucket, key: key(name), upload_id: self.store.create_upload(request).await.unwrap() }
     }
@@ -85,7 +81,7 @@ impl World {
         Ciphertext::of(&mut key.encrypt_part(&mut Body::new(bytes), part_number).unwrap()).await
     }
 
-    async fn store_part(&self, upload: &UploadName, part_number: u32, mut part: Ciphertext) -> Part {
+    async fn store_part(&self, upload: &UploadName, part_number: u32, mut part: Ciphertext) -> FoundUploadPart {
         self.store.upload_part(UploadPart { upload: upload.clone(), part_number }, &mut part).await.unwrap()
     }
 }
@@ -269,7 +265,7 @@ async fn a_part_of_another_number_upload_or_attempt_is_detected() {
 // C3
 #[tokio::test(start_paused = true)]
 async fn ciphertext_is_never_returned_or_shared_as_plaintext() {
-    use cairn_store::api::{ChangeObject, VersionChange};
+    use cairn_store::api::{ChangeVersion, VersionChange};
     let world = World::finalized().await;
     let upload = world.begin_encrypted("parts").await;
     assert!(world.part(&upload, 1, &sample(10, 1)).await.is_err(), "a plaintext part in an encrypted upload");
@@ -283,7 +279,7 @@ async fn ciphertext_is_never_returned_or_shared_as_plaintext() {
     for name in ["inline", "chunks", "parts"] {
         assert!(world.copy(world.source(name).await.unwrap(), "copy").await.is_err(), "{name}");
         let change = VersionChange::Attribute(KindChange::delete::<ObjectEncryptionRecord>());
-        let request = ChangeObject { expected: None, bucket: world.bucket.id, key: key(name), version_id: None, change };
+        let request = ChangeVersion { expected: None, bucket: world.bucket.id, key: key(name), version_id: None, change };
         world.store.change_object(request).await.unwrap();
         assert!(is_corrupt(&world.get(name).await), "{name}");
     }
