@@ -8,15 +8,15 @@ use std::time::Duration;
 use cairn_metrics::{Exposition, Family, Kind};
 use cairn_s3::observe::{AccessLog, AccessLogConfig, AccessLogFilter, AccessLogFormat};
 use cairn_s3::{Config, Limits, S3Service, serve_connection, serve_http2_connection};
-use cairn_store::api::{Access, AccessKey, Grant, GrantScope, ObjectStore};
+use cairn_store::api::ObjectStore;
 use cairn_testkit::exposition;
-use cairn_testkit::memory_store::MemoryStore;
 use cairn_testkit::s3_client::http2;
 use cairn_testkit::s3_client::{BodyMode, Checksum, S3Client, S3Request, TestResponse, read_response};
 use cairn_testkit::sim_environment::{SimClock, SimRandom, simulate};
-use cairn_types::{AccountId, TenantId};
+use cairn_testkit::test_store::{ROOT, SECRET, TestStore};
+use cairn_types::StoreFormat;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::sync::watch;
 
 use crate::reader::Reader;
@@ -32,8 +32,6 @@ const PARTS: &[Part] = &[
     Part { name: "conversation", run: conversation::run, seeds: conversation::seeds, memory: Memory::AtMost(64 << 20) },
 ];
 
-const KEY: &str = "AKIAIOSFODNN7EXAMPLE";
-const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 /// Longer than any request may take.
 const HANG_TIMEOUT: Duration = Duration::from_secs(600);
 /// Longer than any timeout of the service.
@@ -54,15 +52,7 @@ struct Fixture {
 impl Fixture {
     async fn new(form: AccessLogFormat) -> Self {
         let clock = Arc::new(SimClock::new());
-        let store = Arc::new(MemoryStore::new(clock.clone(), Arc::new(SimRandom::new(1))));
-        store.add_key(AccessKey::new(
-            KEY,
-            SECRET,
-            TenantId::DEFAULT,
-            AccountId([0x11; 32]),
-            "tester",
-            vec![Grant { scope: GrantScope::Tenant, access: Access::Administer }],
-        ));
+        let store = TestStore::with_root(clock.clone(), Arc::new(SimRandom::new(1)), StoreFormat::CURRENT).await.store;
         let mut fixture = Self::over(store, clock, form);
         let tag = "t=1";
         for request in [
@@ -74,15 +64,15 @@ impl Fixture {
             ),
             S3Request::new("POST", "/bucket/h").query("uploads", ""),
         ] {
-            let responses = fixture.exchange(&fixture.client.signed(&request)).await;
-            assert_eq!(responses.first().map(|response| response.status), Some(200));
-            fixture.upload = responses.first().and_then(|response| response.element("UploadId")).unwrap_or_default();
+            let response = fixture.send(request).await;
+            assert_eq!(response.status, 200);
+            fixture.upload = response.element("UploadId").unwrap_or_default();
         }
         fixture.lines.lock().clear();
         fixture
     }
 
-    /// Creates a service over a store that already knows [`KEY`].
+    /// Creates a service over a store that already knows [`ROOT`].
     fn over(store: Arc<dyn ObjectStore>, clock: Arc<SimClock>, form: AccessLogFormat) -> Self {
         // No threads, because simulated time would advance while a task waits for them.
         let sizes = Limits { part_bytes_min: 1, object_bytes_max: 1 << 20, put_bytes_max: 1 << 20, ..Limits::default() };
@@ -96,12 +86,30 @@ impl Fixture {
         let client = S3Client {
             address: ([127, 0, 0, 1], 80).into(),
             host: "s3.test".to_owned(),
-            access_key_id: KEY.to_owned(),
+            access_key_id: ROOT.to_owned(),
             secret_access_key: SECRET.to_owned(),
             region: "us-east-1".to_owned(),
             clock,
         };
         Self { service, client, lines, form, upload: String::new() }
+    }
+
+    async fn send(&self, request: S3Request) -> TestResponse {
+        self.exchange_one(&self.client.signed(&request), false).await
+    }
+
+    /// Sends one request on a new connection. Unlike [`Fixture::exchange`], it does not advance time, so the store's workers
+    /// do not run.
+    async fn exchange_one(&self, bytes: &[u8], is_head: bool) -> TestResponse {
+        let (mut near, far) = tokio::io::duplex(bytes.len().max(1 << 20));
+        near.write_all(bytes).await.expect("the request exceeds the buffer");
+        let (_stop, stopped) = watch::channel(false);
+        let serving = tokio::spawn(serve_connection(far, None, self.service.clone(), stopped));
+        let response = tokio::time::timeout(HANG_TIMEOUT, read_response(&mut BufReader::new(near), is_head)).await;
+        let response = response.expect("the connection hangs").expect("malformed response");
+        serving.await.expect("the service panicked");
+        assert!(response.status < 500 || response.status == 501, "server error without any fault: {}", response.text());
+        response
     }
 
     /// Sends bytes on a new connection and reads all responses.
@@ -257,8 +265,7 @@ fn signed(input: &[u8]) {
             }
         }
         // The service must still work.
-        let responses = fixture.exchange(&fixture.client.signed(&S3Request::new("GET", "/"))).await;
-        assert_eq!(responses.first().map(|response| response.status), Some(200), "the service stopped working");
+        assert_eq!(fixture.send(S3Request::new("GET", "/")).await.status, 200, "the service stopped working");
     });
 }
 
@@ -299,8 +306,7 @@ fn raw(input: &[u8]) {
         fixture.check(&responses);
         let is_refused = |response: &TestResponse| response.status >= 400 || input.windows(7).any(|window| window == b"OPTIONS");
         assert!(responses.iter().all(is_refused), "an unsigned request was served: {responses:?}");
-        let responses = fixture.exchange(&fixture.client.signed(&S3Request::new("GET", "/bucket/a"))).await;
-        assert_eq!(responses.first().map(TestResponse::text).as_deref(), Some("hello, world"), "the service stopped working");
+        assert_eq!(fixture.send(S3Request::new("GET", "/bucket/a")).await.text(), "hello, world", "the service stopped working");
     });
 }
 
@@ -312,8 +318,7 @@ fn raw_http2(input: &[u8]) {
         let received = fixture.send_http2(&[HTTP2_PREFACE, input].concat()).await;
         assert!(received.len() < 256 << 10, "received {} bytes for an input of {}", received.len(), input.len());
         fixture.check(&[]);
-        let responses = fixture.exchange(&fixture.client.signed(&S3Request::new("GET", "/bucket/a"))).await;
-        assert_eq!(responses.first().map(TestResponse::text).as_deref(), Some("hello, world"), "the service stopped working");
+        assert_eq!(fixture.send(S3Request::new("GET", "/bucket/a")).await.text(), "hello, world", "the service stopped working");
     });
 }
 

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_store::api::{Access, Grant, GrantScope, ObjectBodyExt as _};
-use cairn_testkit::memory_store::MemoryStore;
-use cairn_types::{AccountId, TenantId};
+use cairn_store::api::ObjectBodyExt as _;
+use cairn_testkit::test_store::{ROOT, SECRET, TestStore};
+use cairn_types::{AccountId, StoreFormat, TenantId};
 use http::{HeaderName, HeaderValue};
 use proptest::prelude::*;
 
@@ -15,25 +15,9 @@ use super::*;
 use crate::body::{Expectations, Inbound, VerifiedBody};
 use crate::checksum::headers::DeclaredDigests;
 
-const KEY: &str = "AKIAIOSFODNN7EXAMPLE";
-const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 /// 2013-05-24T00:00:00Z, the date of all the examples.
 const NOW: u64 = 1_369_353_600;
 const CREDENTIAL: &str = "AWS4-HMAC-SHA256 Credential=AKIAIOSFODNN7EXAMPLE/20130524/us-east-1/s3/aws4_request";
-
-fn store() -> MemoryStore {
-    let environment = cairn_disk::Environment::real();
-    let store = MemoryStore::new(environment.clock, environment.random);
-    store.add_key(AccessKey::new(
-        KEY,
-        SECRET,
-        TenantId::DEFAULT,
-        AccountId([1; 32]),
-        "a",
-        vec![Grant { scope: GrantScope::Tenant, access: Access::Read }],
-    ));
-    store
-}
 
 fn map(pairs: &[(&str, &str)]) -> HeaderMap {
     let mut headers = HeaderMap::new();
@@ -47,7 +31,9 @@ async fn check_at(now: u64, method: &str, target: &str, headers: &HeaderMap) -> 
     let (raw_path, query) = target.split_once('?').unwrap_or((target, ""));
     let query = Query::parse(query).unwrap();
     let request = Request { method, raw_path, query: &query, headers, virtual_bucket: None };
-    Authenticator::default().authenticate(&store(), &request, now).await
+    let environment = cairn_disk::Environment::real();
+    let store = TestStore::with_root(environment.clock, environment.random, StoreFormat::CURRENT).await.store;
+    Authenticator::default().authenticate(&*store, &request, now).await
 }
 
 async fn code(now: u64, method: &str, target: &str, headers: &[(&str, &str)]) -> &'static str {
@@ -169,7 +155,7 @@ fn version_2(text: impl AsRef<[u8]>, target: &str) -> String {
     let signature = crate::text::base64::encode(&state.finalize().into_bytes());
     let separator = if target.contains('?') { '&' } else { '?' };
     let signature = crate::text::percent::encode(&signature, false).into_owned();
-    format!("{target}{separator}AWSAccessKeyId={KEY}&Expires={}&Signature={signature}", NOW + 100)
+    format!("{target}{separator}AWSAccessKeyId={ROOT}&Expires={}&Signature={signature}", NOW + 100)
 }
 
 #[tokio::test]
@@ -186,7 +172,7 @@ async fn version_2_urls_are_accepted_only_if_fully_signed() {
         code(NOW, "GET", &good.replace(&expires.to_string(), &(expires + 1).to_string()), &[]).await,
         "SignatureDoesNotMatch"
     );
-    assert_eq!(code(NOW, "GET", &good.replace(KEY, "other"), &[]).await, "InvalidAccessKeyId");
+    assert_eq!(code(NOW, "GET", &good.replace(ROOT, "other"), &[]).await, "InvalidAccessKeyId");
     assert_eq!(code(NOW, "GET", &format!("{good}&versionId=null"), &[]).await, "SignatureDoesNotMatch");
     assert_eq!(code(NOW, "GET", &format!("{good}&list-type=2"), &[]).await, "InvalidArgument");
     assert_eq!(code(NOW, "GET", &format!("{good}&Expires=1"), &[]).await, "AccessDenied");
@@ -279,7 +265,7 @@ async fn malformed_headers_get_specific_errors() {
 async fn signature_may_name_any_region_and_covers_it() {
     for region in ["us-east-1", "minio", "garage", "eu-west-1", ""] {
         let request = client::Unsigned { method: "GET", host: "h", path: "/b/k", query: "" };
-        let signed = client::sign(&request, KEY, SECRET.as_bytes(), region, NOW);
+        let signed = client::sign(&request, ROOT, SECRET.as_bytes(), region, NOW);
         let mut headers = borrowed(&signed);
         headers.push(("host", "h"));
         assert_eq!(code(NOW, "GET", "/b/k", &headers).await, "", "{region}");
@@ -426,7 +412,7 @@ async fn the_published_trailer_is_accepted_and_no_other() {
 
 #[test]
 fn a_key_is_derived_again_when_its_secret_changes() {
-    let key = |secret: &str| Arc::new(AccessKey::new(KEY, secret, TenantId::DEFAULT, AccountId([1; 32]), "a", Vec::new()));
+    let key = |secret: &str| Arc::new(AccessKey::new(ROOT, secret, TenantId::DEFAULT, AccountId([1; 32]), "a", Vec::new()));
     let cache = SigningKeyCache::new();
     let sign = |secret: &str, date: &str| cache.get(&key(secret), date, "us-east-1").sign(b"x");
     let elsewhere = || cache.get(&key("a"), "20130524", "eu-west-1").sign(b"x");
@@ -483,7 +469,7 @@ fn date_header_accepts_all_signer_formats() {
 #[tokio::test]
 async fn latin1_header_values_may_be_signed_as_sent_or_as_utf8() {
     let names = "host;x-amz-content-sha256;x-amz-date;x-amz-meta-a";
-    let scope = CredentialScope { access_key_id: KEY, date: "20130524", region: "us-east-1", service: "s3", terminal: "" };
+    let scope = CredentialScope { access_key_id: ROOT, date: "20130524", region: "us-east-1", service: "s3", terminal: "" };
     for (signed, sent, is_valid) in [
         (&b"caf\xe9"[..], &b"caf\xe9"[..], true),
         ("café".as_bytes(), b"caf\xe9", true),

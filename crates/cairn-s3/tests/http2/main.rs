@@ -94,7 +94,7 @@ async fn requests_share_a_connection_and_a_slow_one_stops_none() {
 #[tokio::test]
 async fn continue_is_sent_only_after_authorization() {
     let fixture = Fixture::start().await;
-    fixture.add_key("READER", Vec::new());
+    fixture.add_key("READER", Vec::new()).await;
     let mut connection = open(&fixture).await;
     let put = object("PUT", "k").body("hello").header("expect", "100-continue");
     let (head, body) = request(&signed(&fixture, &put)).unwrap();

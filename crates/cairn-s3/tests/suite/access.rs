@@ -1,8 +1,11 @@
 //! Clients and requests for the tests of access control, and the tests that concern no single mechanism.
 
-use cairn_store::api::{Access, AccessKey, Grant, GrantScope, ObjectOwnership, ObjectStore as _, PublicAccessBlock};
+use cairn_s3::Config;
+use cairn_store::api::{Access, Grant, GrantScope, ObjectOwnership, ObjectStore as _, PublicAccessBlock};
 use cairn_testkit::s3_client::{Checksum, S3Request, TestResponse};
-use cairn_types::{AccountId, StoreFormat, TenantId};
+use cairn_testkit::test_store::{self, ACCOUNT};
+use cairn_types::records::KeyDetails;
+use cairn_types::{AccountId, StoreFormat};
 use serde_json::{Value, json};
 
 use crate::common::{Fixture, ROOT, bucket, object, refused};
@@ -26,23 +29,24 @@ impl Fixture {
     }
 
     pub(crate) async fn and_clients(self) -> Self {
-        self.derive_key(OWNER, |key| key.own_buckets = true).await;
-        self.derive_key(NEIGHBOUR, |key| {
-            (key.own_buckets, key.account, key.account_name) = (true, NEIGHBOUR_ID, "neighbour".into());
-        })
-        .await;
+        test_store::add_account(&self.catalog, NEIGHBOUR_ID, "neighbour").await;
+        self.add_account_key(OWNER, ACCOUNT).await;
+        self.add_account_key(NEIGHBOUR, NEIGHBOUR_ID).await;
+        self.and_keys_with_grants().await
+    }
+
+    /// Adds [`READER`] and [`WRITER`], which store format 1 allows too.
+    async fn and_keys_with_grants(self) -> Self {
         let scope = GrantScope::Bucket(self.bucket("bucket").await.id);
-        self.add_key(READER, vec![Grant { scope, access: Access::Read }]);
-        self.add_key(WRITER, vec![Grant { scope, access: Access::Write }]);
+        self.add_key(READER, vec![Grant { scope, access: Access::Read }]).await;
+        self.add_key(WRITER, vec![Grant { scope, access: Access::Write }]).await;
         self
     }
 
-    /// Adds a key of the owner's account that has no grants, after `change` has modified it.
-    pub(crate) async fn derive_key(&self, id: &str, change: impl FnOnce(&mut AccessKey)) {
-        let root = self.store.access_key(ROOT).await.unwrap().unwrap();
-        let mut key = AccessKey { access_key_id: id.into(), grants: Vec::new(), ..AccessKey::clone(&root) };
-        change(&mut key);
-        self.store.add_key(key);
+    /// Adds a key that has no grants and acts as its account.
+    pub(crate) async fn add_account_key(&self, id: &str, account: AccountId) {
+        test_store::add_key(&self.store, id, account, Vec::new(), KeyDetails { own_buckets: true, ..KeyDetails::default() })
+            .await;
     }
 
     pub(crate) async fn send_as(&self, client: &str, request: &S3Request) -> TestResponse {
@@ -113,7 +117,7 @@ pub(crate) fn delete_all(keys: &[&str]) -> S3Request {
 #[tokio::test]
 async fn nothing_widens_a_key_with_grants() {
     let fixture = Fixture::with_clients().await;
-    fixture.derive_key("EMPTY", |_| {}).await;
+    fixture.add_key("EMPTY", Vec::new()).await;
     fixture.set_ownership("ObjectWriter").await;
     fixture.set_policy(&[allow("s3:*", ""), allow("s3:*", "/*")]).await;
     let open = bucket("PUT").query("acl", "").header("x-amz-acl", "public-read-write");
@@ -138,8 +142,7 @@ async fn nothing_widens_a_key_with_grants() {
 /// U1: a bucket of store format 1 can have `ObjectWriter` and no block, and neither had an effect.
 #[tokio::test]
 async fn upgrade_makes_nothing_public_and_widens_no_key() {
-    let fixture = Fixture::with_clients().await;
-    fixture.store.set_format(StoreFormat::V1);
+    let fixture = Fixture::of_format(Config::default(), StoreFormat::V1).await.and_keys_with_grants().await;
     fixture.set_ownership("ObjectWriter").await;
     assert_eq!(fixture.bucket("bucket").await.object_ownership, ObjectOwnership::ObjectWriter);
     let create = |name: &str| S3Request::new("PUT", name).header("x-amz-object-ownership", "ObjectWriter");
@@ -154,7 +157,7 @@ async fn upgrade_makes_nothing_public_and_widens_no_key() {
         .await;
     let acl = |request: S3Request, name: &str| request.query("acl", "").header("x-amz-acl", name);
     for format in [StoreFormat::V1, StoreFormat::V2] {
-        fixture.store.set_format(format);
+        fixture.store.raise_format(format).await.unwrap();
         let reported = fixture.send(&bucket("GET").query("ownershipControls", "")).await.element("ObjectOwnership");
         assert_eq!(reported.as_deref(), Some("ObjectWriter"));
         fixture
@@ -181,7 +184,7 @@ async fn upgrade_makes_nothing_public_and_widens_no_key() {
 #[tokio::test]
 async fn account_key_creates_and_lists_its_own_buckets() {
     let fixture = Fixture::with_clients().await;
-    fixture.derive_key("FOREIGN", |key| (key.own_buckets, key.tenant) = (true, TenantId(77))).await;
+    fixture.add_account_key("FOREIGN", fixture.add_tenant().await.1).await;
     fixture
         .expect(&[
             (NEIGHBOUR, S3Request::new("PUT", "/theirs"), 200),
@@ -248,7 +251,7 @@ async fn comparing_an_etag_needs_the_permission_to_read() {
 #[tokio::test]
 async fn another_tenant_cannot_override_the_headers_of_a_public_object() {
     let fixture = Fixture::with_clients().await;
-    fixture.derive_key("FOREIGN", |key| (key.tenant, key.own_buckets) = (TenantId(77), true)).await;
+    fixture.add_account_key("FOREIGN", fixture.add_tenant().await.1).await;
     fixture.set_policy(&[allow("s3:GetObject", "/*")]).await;
     let get = S3Request::new("GET", format!("/{}/k", fixture.bucket("bucket").await.alias()));
     let as_html = get.clone().query("response-content-type", "text/html");
@@ -259,7 +262,7 @@ async fn another_tenant_cannot_override_the_headers_of_a_public_object() {
 #[tokio::test]
 async fn another_tenant_cannot_do_more_than_an_anonymous_client() {
     let fixture = Fixture::with_clients().await;
-    fixture.derive_key("FOREIGN", |key| (key.tenant, key.own_buckets) = (TenantId(77), true)).await;
+    fixture.add_account_key("FOREIGN", fixture.add_tenant().await.1).await;
     fixture.set_policy(&[allow("s3:PutObject", "/*"), allow("s3:GetBucketPolicy", "")]).await;
     let alias = fixture.bucket("bucket").await.alias();
     let begin = S3Request::new("POST", format!("/{alias}/k")).query("uploads", "");

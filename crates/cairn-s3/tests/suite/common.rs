@@ -5,12 +5,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_catalog::InMemoryCatalog;
 use cairn_disk::Environment;
 use cairn_s3::{Config, Handshake, HandshakeResult, Limits, Protocol, S3Service, Server};
-use cairn_store::api::{Access, AccessKey, Bucket, Grant, GrantScope, ObjectStore as _};
-use cairn_testkit::memory_store::MemoryStore;
+use cairn_store::Store;
+use cairn_store::api::{Bucket, Grant, ObjectStore as _};
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, http2, path};
-use cairn_types::{AccountId, TenantId};
+use cairn_testkit::test_store::{self, ACCOUNT, SECRET, TestStore};
+use cairn_types::records::KeyDetails;
+use cairn_types::{AccountId, StoreFormat, TenantId};
 use futures::future::BoxFuture;
 
 use tokio::io::AsyncWriteExt as _;
@@ -23,7 +26,9 @@ pub struct Fixture {
     /// A client with full access.
     pub client: S3Client,
     /// The server's store.
-    pub store: Arc<MemoryStore>,
+    pub store: Arc<Store>,
+    /// The store's catalog.
+    pub catalog: Arc<InMemoryCatalog>,
     /// The server's S3 service.
     pub service: S3Service,
     /// Stops the server.
@@ -32,9 +37,7 @@ pub struct Fixture {
     pub server: JoinHandle<()>,
 }
 
-/// The ID of the access key with full access.
-pub const ROOT: &str = "AKIAIOSFODNN7EXAMPLE";
-const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
+pub use cairn_testkit::test_store::ROOT;
 
 /// Whether this test program uses HTTP/2. `tests/http2` includes the modules of `tests/suite`.
 pub const IS_HTTP2: bool = matches!(env!("CARGO_CRATE_NAME").as_bytes(), b"http2");
@@ -70,9 +73,15 @@ impl Fixture {
 
     /// Starts a server with this configuration and creates the bucket `bucket`.
     pub async fn with(config: Config) -> Self {
+        Self::of_format(config, StoreFormat::CURRENT).await
+    }
+
+    /// Like [`Fixture::with`], for a store of this format.
+    pub async fn of_format(config: Config, format: StoreFormat) -> Self {
         let environment = Environment::real();
         let region = config.region.clone();
-        let store = Arc::new(MemoryStore::new(environment.clock.clone(), environment.random.clone()));
+        let TestStore { store, catalog } =
+            TestStore::with_root(environment.clock.clone(), environment.random.clone(), format).await;
         let service = S3Service::new(store.clone(), config, environment.clock.clone(), &*environment.random);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -91,15 +100,25 @@ impl Fixture {
             region,
             clock: environment.clock,
         };
-        let fixture = Self { client, store, service, stop, server };
-        fixture.add_key(ROOT, vec![Grant { scope: GrantScope::Tenant, access: Access::Administer }]);
+        let fixture = Self { client, store, catalog, service, stop, server };
         assert_eq!(fixture.send(&S3Request::new("PUT", "/bucket")).await.status, 200);
         fixture
     }
 
-    /// Adds an access key. All keys share one secret.
-    pub fn add_key(&self, id: &str, grants: Vec<Grant>) {
-        self.store.add_key(AccessKey::new(id, SECRET, TenantId::DEFAULT, AccountId([0x11; 32]), "tester", grants));
+    /// Adds an access key of the root key's account. All keys share one secret.
+    pub async fn add_key(&self, id: &str, grants: Vec<Grant>) {
+        self.add_key_of(ACCOUNT, id, grants).await;
+    }
+
+    /// Adds an access key of any account.
+    pub async fn add_key_of(&self, account: AccountId, id: &str, grants: Vec<Grant>) {
+        test_store::add_key(&self.store, id, account, grants, KeyDetails::default()).await;
+    }
+
+    /// Creates a second tenant with one account.
+    pub async fn add_tenant(&self) -> (TenantId, AccountId) {
+        let tenant = self.store.create_tenant("other".parse().unwrap(), None).await.unwrap().id;
+        (tenant, self.store.create_account(tenant, "foreign").await.unwrap().id)
     }
 
     /// Returns a client that signs with another access key.

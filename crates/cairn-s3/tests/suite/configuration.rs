@@ -129,7 +129,7 @@ async fn disabling_block_public_access_makes_nothing_public() {
 async fn configuration_changes_require_admin_access() {
     let fixture = Fixture::start().await;
     let own = fixture.bucket("bucket").await.id;
-    fixture.add_key("WRITER", vec![Grant { scope: GrantScope::Bucket(own), access: Access::Write }]);
+    fixture.add_key("WRITER", vec![Grant { scope: GrantScope::Bucket(own), access: Access::Write }]).await;
     let writer = fixture.client_of("WRITER");
     for request in [blocking(&[]), block("DELETE"), owned_by("BucketOwnerEnforced"), controls("DELETE")] {
         let response = writer.send(&request).await.unwrap();

@@ -117,7 +117,7 @@ async fn continue_is_sent_only_after_authorization() {
     let response = raw.response().await;
     assert_eq!((response.status, response.header("connection")), (200, None));
 
-    fixture.add_key("READER", Vec::new());
+    fixture.add_key("READER", Vec::new()).await;
     for client in [fixture.client.with_key("NOBODY", "x"), fixture.client_of("READER")] {
         let denied = request(&client, "hello");
         let mut raw = Raw::connect(&fixture).await;

@@ -1,20 +1,19 @@
 //! Bucket tags through the S3 Control API.
 
 use cairn_testkit::s3_client::{S3Client, S3Request};
+use cairn_testkit::test_store::ACCOUNT;
 use cairn_types::AccountId;
 use serde_json::Value;
 
 use crate::access::{ANONYMOUS, NEIGHBOUR, NEIGHBOUR_ID, OWNER, allow, statement};
 use crate::common::{Fixture, ROOT, bucket, refused};
 
-const OWNER_ID: AccountId = AccountId([0x11; 32]);
-
 fn request_as(account: AccountId, method: &str, path: &str) -> S3Request {
     S3Request::new(method, format!("/v20180820/{path}")).header("x-amz-account-id", account.number().to_string())
 }
 
 pub(crate) fn tags(method: &str, bucket: &str) -> S3Request {
-    request_as(OWNER_ID, method, &format!("tags/arn%3Aaws%3As3%3A%3A%3A{bucket}"))
+    request_as(ACCOUNT, method, &format!("tags/arn%3Aaws%3As3%3A%3A%3A{bucket}"))
 }
 
 fn elements(pairs: &[(&str, &str)]) -> String {
@@ -28,7 +27,7 @@ pub(crate) fn tag(bucket: &str, pairs: &[(&str, &str)]) -> S3Request {
 #[tokio::test]
 async fn tags_are_merged_listed_and_removed_under_any_host_name() {
     let fixture = Fixture::start().await;
-    let number = OWNER_ID.number();
+    let number = ACCOUNT.number();
     for host in
         ["s3.test".to_owned(), format!("{number}.s3.test"), format!("{number}.control.s3.test"), format!("{number}.other")]
     {
@@ -63,8 +62,8 @@ async fn invalid_requests_change_nothing() {
         (tags("PUT", "bucket"), 405, "MethodNotAllowed"),
         (tags("GET", "missing"), 404, "NoSuchBucket"),
         (tags("GET", "bucket/key"), 400, "InvalidRequest"),
-        (request_as(OWNER_ID, "GET", "tags/bucket"), 400, "InvalidRequest"),
-        (request_as(OWNER_ID, "PUT", "configuration/publicAccessBlock"), 501, "NotImplemented"),
+        (request_as(ACCOUNT, "GET", "tags/bucket"), 400, "InvalidRequest"),
+        (request_as(ACCOUNT, "PUT", "configuration/publicAccessBlock"), 501, "NotImplemented"),
         (request_as(NEIGHBOUR_ID, "GET", "tags/arn%3Aaws%3As3%3A%3A%3Abucket"), 403, "AccessDenied"),
     ] {
         let response = fixture.send(&request).await;

@@ -1,11 +1,9 @@
 //! CORS: storing rules, preflights and response headers.
 
 use crate::common::{Fixture, bucket, object, refused};
-use cairn_store::api::{
-    Access, AccessKey, BucketConfigChange, CorsRecord, CreateBucket, Grant, GrantScope, ObjectOwnership, ObjectStore as _,
-};
+use cairn_store::api::{BucketConfigChange, CorsRecord, ObjectStore as _};
 use cairn_testkit::s3_client::{S3Request, TestResponse};
-use cairn_types::{AccountId, TenantId};
+use cairn_testkit::test_store::FULL_ACCESS;
 
 const RULES: &str = "<CORSConfiguration>\
     <CORSRule><ID>app</ID><AllowedOrigin>https://*.app.example</AllowedOrigin><AllowedMethod>GET</AllowedMethod>\
@@ -144,31 +142,11 @@ async fn responses_have_cors_headers() {
 #[tokio::test]
 async fn presigned_preflight_uses_the_tenant_of_its_access_key() {
     let fixture = Fixture::start().await;
-    let tenant = TenantId(7);
-    let account = AccountId([0x22; 32]);
-    let grants = vec![Grant { scope: GrantScope::Tenant, access: Access::Administer }];
-    fixture.store.add_key(AccessKey::new(
-        "TENANTS",
-        "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY",
-        tenant,
-        account,
-        "tenant",
-        grants,
-    ));
-    let made = fixture
-        .store
-        .create_bucket(CreateBucket {
-            tenant,
-            name: "theirs".parse().unwrap(),
-            owner: account,
-            tags: Vec::new(),
-            config: Vec::new(),
-            object_ownership: ObjectOwnership::default(),
-            lock: None,
-        })
-        .await
-        .unwrap();
+    let (tenant, account) = fixture.add_tenant().await;
+    fixture.add_key_of(account, "TENANTS", vec![FULL_ACCESS]).await;
     let client = fixture.client_of("TENANTS");
+    assert_eq!(client.send(&S3Request::new("PUT", "/theirs")).await.unwrap().status, 200);
+    let made = fixture.store.bucket(tenant, "theirs").await.unwrap().unwrap();
     let set = S3Request::new("PUT", "/theirs").query("cors", "").body(RULES);
     assert_eq!(client.send(&set).await.unwrap().status, 200);
     let (origin, put) = (("origin", "https://a.app.example"), ("access-control-request-method", "PUT"));

@@ -268,7 +268,7 @@ async fn form_requires_a_valid_signature() {
     for (id, scope, access) in
         [("READER", own, Access::Read), ("STRANGER", other, Access::Administer), ("WRITER", own, Access::Write)]
     {
-        fixture.add_key(id, vec![Grant { scope: GrantScope::Bucket(scope), access }]);
+        fixture.add_key(id, vec![Grant { scope: GrantScope::Bucket(scope), access }]).await;
         let fields = fixture.client_of(id).form_fields(ANY_KEY, 60);
         let response = fixture.post(&Form { fields, ..Form::new(&[]) }.field("key", id)).await;
         let expected = if id == "WRITER" { (204, String::new()) } else { refused(403, "AccessDenied") };

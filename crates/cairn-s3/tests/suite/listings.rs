@@ -50,9 +50,9 @@ async fn bucket_key_lists_and_accesses_only_its_bucket() {
     assert_eq!(fixture.send(&S3Request::new("PUT", "/second")).await.status, 200);
     fixture.put("k", "v").await;
     let scope = GrantScope::Bucket(fixture.bucket("bucket").await.id);
-    fixture.add_key("READER", vec![Grant { scope, access: Access::Read }]);
-    fixture.add_key("WRITER", vec![Grant { scope, access: Access::Write }]);
-    fixture.add_key("NOBODY", Vec::new());
+    fixture.add_key("READER", vec![Grant { scope, access: Access::Read }]).await;
+    fixture.add_key("WRITER", vec![Grant { scope, access: Access::Write }]).await;
+    fixture.add_key("NOBODY", Vec::new()).await;
     let outcome = |id: &'static str, request: S3Request| {
         let client = fixture.client_of(id);
         async move {
@@ -100,7 +100,7 @@ async fn bucket_key_lists_and_accesses_only_its_bucket() {
         .header("x-amz-checksum-crc32", Checksum::Crc32.value(document.as_bytes()));
     assert_eq!(outcome("READER", delete).await, denied);
     assert_eq!(fixture.get("k").await.text(), "v");
-    fixture.store.remove_key("READER");
+    fixture.store.revoke_access_key("READER").await.unwrap();
     assert_eq!(outcome("READER", object("GET", "k")).await, refused(403, "InvalidAccessKeyId"));
     // A later bucket with the same name is a different bucket.
     for key in ["k", "copy"] {

@@ -113,7 +113,7 @@ async fn lock_headers_apply_to_new_versions() {
     }
     // Write access cannot bypass governance mode, and no access can bypass a legal hold.
     let own = fixture.bucket("locked").await.id;
-    fixture.add_key("WRITER", vec![Grant { scope: GrantScope::Bucket(own), access: Access::Write }]);
+    fixture.add_key("WRITER", vec![Grant { scope: GrantScope::Bucket(own), access: Access::Write }]).await;
     let delete = bypassing(locked("DELETE", "k").query("versionId", &id));
     assert_eq!(fixture.client_of("WRITER").send(&delete).await.unwrap().status, 403);
     assert_eq!(fixture.send(&delete).await.status, 204);

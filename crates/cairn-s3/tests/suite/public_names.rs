@@ -3,11 +3,9 @@
 use std::sync::Arc;
 
 use cairn_s3::Config;
-use cairn_store::api::{
-    Access, AccessKey, Bucket, BucketConfigChange, Grant, GrantScope, ObjectStore as _, PublicAccessBlock, SettingCondition,
-    StoreSettings as _,
-};
+use cairn_store::api::{Bucket, BucketConfigChange, ObjectStore as _, PublicAccessBlock, SettingCondition, StoreSettings as _};
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, path};
+use cairn_testkit::test_store::FULL_ACCESS;
 use cairn_types::TenantId;
 use cairn_types::records::{DomainRecord, PublicBlockRecord, PublicPrefixesRecord};
 
@@ -15,7 +13,6 @@ use crate::access::{OWNER, copy};
 use crate::common::{Fixture, ROOT, bucket, object, refused, small_limits};
 use crate::forms::Form;
 
-const TENANT: TenantId = TenantId(7);
 pub(crate) const CORS: &str = "<CORSConfiguration><CORSRule><AllowedOrigin>https://app.example</AllowedOrigin>\
     <AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>";
 
@@ -38,14 +35,13 @@ impl Fixture {
 
     /// Creates a bucket named `bucket` in another tenant, with the public object `img/a` and the private object `secret`.
     async fn tenants_bucket(&self) -> (S3Client, Arc<Bucket>) {
-        let root = self.store.access_key(ROOT).await.unwrap().unwrap();
-        let grants = vec![Grant { scope: GrantScope::Tenant, access: Access::Administer }];
-        self.store.add_key(AccessKey { access_key_id: "TENANT".into(), tenant: TENANT, grants, ..AccessKey::clone(&root) });
+        let (tenant, account) = self.add_tenant().await;
+        self.add_key_of(account, "TENANT", vec![FULL_ACCESS]).await;
         let client = self.client_of("TENANT");
         for request in [bucket("PUT"), object("PUT", "img/a").body("theirs"), object("PUT", "secret")] {
             assert_eq!(client.send(&request).await.unwrap().status, 200);
         }
-        let made = self.store.bucket(TENANT, "bucket").await.unwrap().unwrap();
+        let made = self.store.bucket(tenant, "bucket").await.unwrap().unwrap();
         self.publish(&made, "img/").await;
         (client, made)
     }
@@ -164,7 +160,7 @@ async fn a_block_covers_its_tenant_or_the_whole_service() {
     let (_, theirs) = fixture.tenants_bucket().await;
     fixture.put("img/a", "ours").await;
     fixture.publish(&*fixture.bucket("bucket").await, "").await;
-    for (level, expected) in [(Some(TENANT), [200, 403]), (Some(TenantId::DEFAULT), [403, 200]), (None, [403, 403])] {
+    for (level, expected) in [(Some(theirs.tenant), [200, 403]), (Some(TenantId::DEFAULT), [403, 200]), (None, [403, 403])] {
         let (name, record) = (PublicBlockRecord::name(level), PublicBlockRecord { block: PublicAccessBlock::ALL });
         fixture.store.put_setting(&name, &record, SettingCondition::None).await.unwrap();
         let status = async |name: &str| fixture.visit("s3.test", &get(path(name, "img/a"))).await.status;
@@ -177,7 +173,7 @@ async fn a_block_covers_its_tenant_or_the_whole_service() {
 #[tokio::test]
 async fn a_private_bucket_looks_like_a_missing_one() {
     let fixture = Fixture::with_domains().await;
-    fixture.add_key("EMPTY", Vec::new());
+    fixture.add_key("EMPTY", Vec::new()).await;
     let from_elsewhere = |request: S3Request| request.header("origin", "https://other.example");
     let requests = [
         get("/"),

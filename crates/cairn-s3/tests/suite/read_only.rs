@@ -4,9 +4,15 @@
 use crate::access::{ANONYMOUS, NEIGHBOUR};
 use crate::common::{Fixture, refused};
 use crate::control::{tag, tags};
+use cairn_catalog::prelude::*;
+use cairn_catalog::state::tables::ACCESS_KEYS;
+use cairn_catalog::{AccessKeyName, ImportRows, ImportedRow};
 use cairn_s3::observe::OperationLabel;
 use cairn_store::api::{Access, Grant, GrantScope};
 use cairn_testkit::s3_client::{Checksum, S3Request};
+use cairn_types::TenantId;
+use cairn_types::codec::Record as _;
+use cairn_types::records::AccessKeyRecord;
 
 /// Whether an operation reads or writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -128,7 +134,7 @@ async fn read_only_key_cannot_write() {
     let begun = fixture.send(&S3Request::new("POST", "/locked/k").query("uploads", "")).await;
     let upload = begun.element("UploadId").expect("an upload");
     let own = fixture.bucket("locked").await;
-    fixture.add_key("READER", vec![Grant { scope: GrantScope::Bucket(own.id), access: Access::Read }]);
+    fixture.add_key("READER", vec![Grant { scope: GrantScope::Bucket(own.id), access: Access::Read }]).await;
     let reader = fixture.client_of("READER");
     let state = async || {
         let mut all = Vec::new();
@@ -161,6 +167,16 @@ async fn read_only_key_cannot_write() {
     }
 }
 
+/// Moves unused keys to another tenant without their account. No command allows that, so it rewrites their rows.
+async fn forge_tenant(fixture: &Fixture, ids: [&'static str; 2], tenant: TenantId) {
+    for id in ids {
+        let key = fixture.catalog.access_key(AccessKeyName { access_key_id: id.to_owned() }).await.unwrap().unwrap();
+        let value = Some(AccessKeyRecord { tenant, ..key.record }.encode());
+        let rows = vec![ImportedRow::Plain { table: ACCESS_KEYS, key: id.into(), value }];
+        fixture.catalog.import_rows(ImportRows { session: fixture.store.status().session.unwrap(), rows }).await.unwrap();
+    }
+}
+
 /// A1. With ACLs enabled, the decision about an object is made in its handler, so this also finds a handler that omits it.
 #[tokio::test]
 async fn every_operation_is_denied_to_strangers_by_default() {
@@ -173,9 +189,9 @@ async fn every_operation_is_denied_to_strangers_by_default() {
         // The other tenant's keys claim the owner's account, and a grant on the bucket.
         let own = fixture.bucket("locked").await;
         let grants = [GrantScope::Tenant, GrantScope::Bucket(own.id)].map(|scope| Grant { scope, access: Access::Administer });
-        let tenant = cairn_types::TenantId(77);
-        fixture.derive_key("FOREIGN_ADMIN", |key| (key.tenant, key.grants) = (tenant, grants.to_vec())).await;
-        fixture.derive_key("FOREIGN_ACCOUNT", |key| (key.tenant, key.own_buckets) = (tenant, true)).await;
+        fixture.add_key("FOREIGN_ADMIN", grants.to_vec()).await;
+        fixture.add_account_key("FOREIGN_ACCOUNT", own.owner).await;
+        forge_tenant(&fixture, ["FOREIGN_ADMIN", "FOREIGN_ACCOUNT"], fixture.add_tenant().await.0).await;
         let state = async || {
             let mut all = Vec::new();
             for operation in OperationLabel::ALL {

@@ -158,9 +158,9 @@ async fn tagging_permissions_follow_the_access_level() {
     assert_eq!(fixture.send(&S3Request::new("PUT", "/other")).await.status, 200);
     let (own, other) = (fixture.bucket("bucket").await.id, fixture.bucket("other").await.id);
     let grant = |bucket, access| vec![Grant { scope: GrantScope::Bucket(bucket), access }];
-    fixture.add_key("READER", grant(own, Access::Read));
-    fixture.add_key("WRITER", grant(own, Access::Write));
-    fixture.add_key("STRANGER", grant(other, Access::Administer));
+    fixture.add_key("READER", grant(own, Access::Read)).await;
+    fixture.add_key("WRITER", grant(own, Access::Write)).await;
+    fixture.add_key("STRANGER", grant(other, Access::Administer)).await;
     let attributes = object("GET", "k").query("attributes", "").header("x-amz-object-attributes", "ETag");
     let document = || tagging(&[("a", "b")]);
     let set_object = object("PUT", "k").query("tagging", "").body(document());

@@ -9,7 +9,7 @@ use crate::common::{Body, KIB, MIB, World, limits, quick, sample};
 use bytes::Bytes;
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
-use cairn_catalog::{CatalogError, InMemoryCatalog, OpenSession, RetireIncarnation};
+use cairn_catalog::{CatalogError, InMemoryCatalog, OpenSession};
 use cairn_store::administration::{Credentials, NewAccessKey};
 use cairn_store::api::StoreError;
 use cairn_store::encryption::EncryptionMode;
@@ -19,7 +19,8 @@ use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::catalog_invariants::violations;
 use cairn_testkit::faulty_zone::{Fault, Operation, Rule};
 use cairn_testkit::sim_environment::SimRandom;
-use cairn_types::{Incarnation, ZoneIndex};
+use cairn_testkit::test_store::register_zones;
+use cairn_types::Incarnation;
 use cairn_zone::memory::MemoryZone;
 use cairn_zone::{Zone, ZoneError};
 use tokio::sync::watch;
@@ -34,10 +35,7 @@ struct Other {
 impl Other {
     async fn new(world: &World) -> Self {
         let catalog = Arc::new(InMemoryCatalog::in_memory_with_lag(limits(), world.clock.clone(), 3));
-        for zone in ZoneIndex::ALL {
-            let life = RetireIncarnation { zone, incarnation: Incarnation(5), spares_last_copies: false };
-            catalog.retire_incarnation(life).await.unwrap();
-        }
+        register_zones(&catalog, Incarnation(5)).await;
         let zone = |seed| cairn_testkit::faulty_zone::FaultyZone::new(Arc::new(MemoryZone::new(Incarnation(5))), seed);
         Self { catalog, zones: [11, 12, 13].map(zone), random: Arc::new(SimRandom::new(99)) }
     }

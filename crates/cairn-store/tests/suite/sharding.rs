@@ -4,22 +4,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use cairn_catalog::InMemoryCatalog;
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
-use cairn_catalog::{InMemoryCatalog, RetireIncarnation};
 use cairn_store::api::{
     Bucket, CopyObject, CopyPart, CreateBucket, CreateUpload, DeleteTarget, DeleteVersion, Digests, GetObject, ListBuckets,
-    ObjectOwnership, ObjectStore, PutObject, SourceVersion, StorageClass, StoreError, StoreResult, UploadName, Versioning,
-    WriteCondition,
+    ObjectOwnership, ObjectStore, PutObject, SourceVersion, StorageClass, StoreError, StoreResult, UploadAttributes, UploadName,
+    Versioning, WriteCondition,
 };
 use cairn_store::sharding::{Reconciled, Shard, ShardedStore};
 use cairn_store::{Store, StoreConfig};
 use cairn_testkit::faulty_zone::FaultyZone;
-use cairn_types::{Incarnation, ObjectMetadata, TenantId, ZoneIndex};
+use cairn_types::{Incarnation, ObjectMetadata, TenantId};
 use cairn_zone::memory::MemoryZone;
 
 use crate::common::faulty_catalog::{Fault, Faults};
 use crate::common::{Body, MIB, World, key, limits, md5, quick, read, sample, start};
+use cairn_testkit::test_store::register_zones;
 
 /// The first database, and a second one that gets all new buckets.
 struct Two {
@@ -34,10 +35,7 @@ impl Two {
     async fn new() -> Self {
         let first = World::new().await;
         let catalog = Arc::new(InMemoryCatalog::in_memory_with_lag(limits(), first.clock.clone(), 3));
-        for zone in ZoneIndex::ALL {
-            let life = RetireIncarnation { zone, incarnation: Incarnation(1), spares_last_copies: false };
-            catalog.retire_incarnation(life).await.unwrap();
-        }
+        register_zones(&catalog, Incarnation(1)).await;
         let zones = [4, 5, 6].map(|seed| FaultyZone::new(Arc::new(MemoryZone::new(Incarnation(1))), seed));
         let faults = Arc::new(Faults::default());
         let config = StoreConfig { database: 1, ..quick() };
@@ -71,15 +69,7 @@ impl Two {
     }
 
     async fn put(&self, bucket: &Bucket, name: &str, bytes: &Bytes) -> StoreResult<()> {
-        let request = PutObject {
-            bucket: bucket.id,
-            key: key(name),
-            metadata: ObjectMetadata::default(),
-            tags: Vec::new(),
-            condition: WriteCondition::None,
-            lock: None,
-            storage_class: StorageClass::Standard,
-        };
+        let request = PutObject { bucket: bucket.id, ..self.first.put_request(name) };
         self.front.put_object(request, &mut Body::new(bytes)).await.map(|_| ())
     }
 
@@ -137,30 +127,13 @@ async fn copies_between_databases_copy_the_bytes() {
     let bytes = sample(2 * MIB + 7, 2);
     for (from, to) in [(&near, &far), (&far, &near)] {
         two.put(from, "source", &bytes).await.unwrap();
-        let request = CopyObject {
-            source: two.source(from, "source").await,
-            bucket: to.id,
-            key: key("copy"),
-            metadata: ObjectMetadata::default(),
-            tags: Vec::new(),
-            checksum: None,
-            condition: WriteCondition::None,
-            lock: None,
-            storage_class: StorageClass::Standard,
-        };
+        let request = CopyObject { bucket: to.id, ..two.first.copy_request(two.source(from, "source").await, "copy") };
         assert_eq!(two.front.copy_object(request).await.unwrap().etag, md5(&bytes));
         assert_eq!(two.get(to, "copy").await.unwrap(), bytes);
 
-        let request = CreateUpload {
-            bucket: to.id,
-            key: key("parts"),
-            metadata: ObjectMetadata::default(),
-            tags: Vec::new(),
-            checksum: None,
-            initiator: two.first.account,
-            lock: None,
-            storage_class: StorageClass::Standard,
-        };
+        let (metadata, storage_class) = (ObjectMetadata::default(), StorageClass::Standard);
+        let attributes = UploadAttributes { metadata, tags: Vec::new(), checksum: None, lock: None, storage_class };
+        let request = CreateUpload { bucket: to.id, key: key("parts"), initiator: two.first.account, attributes };
         let upload_id = two.front.create_upload(request).await.unwrap();
         let range = 5..u64::try_from(MIB).unwrap();
         let part = CopyPart {

@@ -1,4 +1,4 @@
-//! Sequences of dependent requests through the S3 layer, the real store and the catalog state machine. They reach what no single
+//! Sequences of dependent requests through the S3 layer, the store and the catalog state machine. They reach what no single
 //! request can, such as completing an upload, paging through versions or locking.
 //!
 //! An input is text, as in `conversations.txt`. Each request starts with a line `> MODE METHOD path?query`; see
@@ -9,24 +9,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cairn_catalog::prelude::*;
-use cairn_catalog::{InMemoryCatalog, Limits, RetireIncarnation};
+use cairn_catalog::InMemoryCatalog;
 use cairn_s3::observe::AccessLogFormat;
-use cairn_s3::serve_connection;
+use cairn_store::StoreConfig;
 use cairn_store::administration::Credentials;
-use cairn_store::secrets::{KeyRing, MasterKey};
-use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::catalog_invariants::violations;
-use cairn_testkit::s3_client::{BodyMode, Checksum, S3Request, TestResponse, read_response};
+use cairn_testkit::s3_client::{BodyMode, Checksum, S3Request, TestResponse};
 use cairn_testkit::sim_environment::{SimClock, SimRandom, simulate};
+use cairn_testkit::test_store::{ROOT, SECRET, TestStore};
 use cairn_types::frame::FRAME_DATA_LENGTH;
-use cairn_types::{Incarnation, ZoneIndex};
-use cairn_zone::Zone;
-use cairn_zone::memory::MemoryZone;
-use tokio::io::{AsyncWriteExt as _, BufReader};
-use tokio::sync::watch;
 
-use super::{Fixture, HANG_TIMEOUT, KEY, SECRET, parse_request, with_checksum};
+use super::{Fixture, parse_request, with_checksum};
 
 /// The maximum number of requests per input.
 const REQUESTS_MAX: usize = 12;
@@ -66,7 +59,7 @@ async fn converse(text: &str) -> Vec<TestResponse> {
             "HEAD" => (false, true),
             _ => continue,
         };
-        let response = conversation.exchange(&conversation.bytes_of(mode, request), is_head).await;
+        let response = conversation.fixture.exchange_one(&conversation.bytes_of(mode, request), is_head).await;
         assert!(mode != "anonymous" || response.status >= 400 || rest.starts_with("OPTIONS"), "served without a key: {step}");
         if writes {
             let before = std::mem::replace(&mut listings, conversation.listings().await);
@@ -78,7 +71,7 @@ async fn converse(text: &str) -> Vec<TestResponse> {
     for (bucket, listing) in BUCKETS.iter().zip(listings) {
         conversation.read_versions(bucket, &listing).await;
     }
-    assert_eq!(conversation.ask(retained).await.text(), "retained");
+    assert_eq!(conversation.fixture.send(retained).await.text(), "retained");
     let rows = conversation.catalog.machine().snapshot().expect("cannot read the catalog");
     assert_eq!(violations(rows.as_ref()), [""; 0]);
     conversation.fixture.check(&responses);
@@ -95,20 +88,8 @@ struct Conversation {
 impl Conversation {
     async fn new() -> Self {
         let (clock, random) = (Arc::new(SimClock::new()), Arc::new(SimRandom::new(1)));
-        let catalog = Arc::new(InMemoryCatalog::in_memory(Limits::default(), clock.clone()));
-        let incarnation = Incarnation(1);
-        for zone in ZoneIndex::ALL {
-            let first = RetireIncarnation { zone, incarnation, spares_last_copies: false };
-            catalog.retire_incarnation(first).await.expect("cannot register a zone");
-        }
-        let store = Store::start(StoreParts {
-            catalog: catalog.clone(),
-            zones: ZoneIndex::ALL.map(|_| Arc::new(MemoryZone::new(incarnation)) as Arc<dyn Zone>),
-            keys: KeyRing::new(MasterKey::generate(&*random)),
-            random,
-            config: StoreConfig::default(),
-        });
-        let root = Credentials::existing(KEY, SECRET).expect("invalid credentials");
+        let TestStore { store, catalog } = TestStore::empty(clock.clone(), random, StoreConfig::default()).await;
+        let root = Credentials::existing(ROOT, SECRET).expect("invalid credentials");
         store
             .ensure_root(&"default".parse().expect("invalid tenant name"), "root", &root)
             .await
@@ -129,7 +110,7 @@ impl Conversation {
             .body("retained");
         for request in [plain, locked.header("x-amz-bucket-object-lock-enabled", "true"), with_checksum(object, Checksum::Crc32)]
         {
-            let response = self.ask(request).await;
+            let response = self.fixture.send(request).await;
             assert_eq!(response.status, 200, "{}", response.text());
             self.remember(&response);
         }
@@ -186,29 +167,12 @@ impl Conversation {
         S3Request::new(&request.method, request.path).header("content-type", "multipart/form-data; boundary=x").body(body)
     }
 
-    async fn ask(&self, request: S3Request) -> TestResponse {
-        self.exchange(&self.fixture.client.signed(&request), false).await
-    }
-
-    /// Sends one request on a new connection. Unlike [`Fixture::exchange`], it does not advance time, so the store's workers
-    /// do not run.
-    async fn exchange(&self, bytes: &[u8], is_head: bool) -> TestResponse {
-        let (mut near, far) = tokio::io::duplex(bytes.len().max(1 << 20));
-        near.write_all(bytes).await.expect("the request exceeds the buffer");
-        let (_stop, stopped) = watch::channel(false);
-        let serving = tokio::spawn(serve_connection(far, None, self.fixture.service.clone(), stopped));
-        let response = tokio::time::timeout(HANG_TIMEOUT, read_response(&mut BufReader::new(near), is_head)).await;
-        let response = response.expect("the connection hangs").expect("malformed response");
-        serving.await.expect("the service panicked");
-        assert!(response.status < 500 || response.status == 501, "server error without any fault: {}", response.text());
-        response
-    }
-
     /// Lists the versions in each bucket.
     async fn listings(&self) -> Vec<Vec<String>> {
         let mut listings = Vec::new();
         for bucket in BUCKETS {
-            let response = self.ask(S3Request::new("GET", bucket).query("versions", "").query("encoding-type", "url")).await;
+            let response =
+                self.fixture.send(S3Request::new("GET", bucket).query("versions", "").query("encoding-type", "url")).await;
             assert!(response.status == 200 || response.code() == "NoSuchBucket", "{}", response.text());
             listings.push(response.elements("Version"));
         }
@@ -220,7 +184,7 @@ impl Conversation {
             let listed = TestResponse { body: version.clone().into_bytes(), ..TestResponse::default() };
             let [key, id, size] = ["Key", "VersionId", "Size"].map(|name| listed.element(name).unwrap_or_default());
             let request = S3Request::new("GET", format!("{bucket}/{}", key.replace('+', "%20"))).query("versionId", id);
-            let read = self.ask(request.header("x-amz-checksum-mode", "ENABLED")).await;
+            let read = self.fixture.send(request.header("x-amz-checksum-mode", "ENABLED")).await;
             assert_eq!((read.status, read.body.len().to_string()), (200, size), "{version}");
             assert_eq!(read.header("etag"), etag_in(&listed).as_deref(), "{version}");
             for checksum in [Checksum::Crc32, Checksum::Crc32c, Checksum::Crc64Nvme, Checksum::Sha256] {

@@ -1,4 +1,4 @@
-//! Temporary credentials (A4), keys that cannot delete (A5), and the expiry (T1) and last use of keys, on the real store.
+//! Temporary credentials (A4), keys that cannot delete (A5), and the expiry (T1) and last use of keys.
 
 mod policies;
 mod web_identity;

@@ -1,4 +1,4 @@
-//! The conditions of bucket policies that need the real store: those on temporary credentials and on KMS keys.
+//! The conditions of bucket policies on temporary credentials and on KMS keys.
 
 use cairn_testkit::s3_client::S3Request;
 use cairn_types::TenantId;

@@ -1,4 +1,4 @@
-//! A gateway on the real store with clocks that can jump, an independent STS signer, and a mock OpenID Connect issuer.
+//! A gateway with clocks that can jump, an independent STS signer, and a mock OpenID Connect issuer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,19 +7,16 @@ use std::time::Duration;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use cairn_catalog::prelude::*;
-use cairn_catalog::{InMemoryCatalog, RetireIncarnation};
+use cairn_catalog::InMemoryCatalog;
 use cairn_disk::{Clock, Environment};
 use cairn_s3::sts::{Issuer, IssuerConfig};
 use cairn_s3::{Config, S3Service, Server};
 use cairn_store::administration::{Credentials, NewAccessKey, role_id};
-use cairn_store::secrets::{KeyRing, MasterKey};
-use cairn_store::{Store, StoreConfig, StoreParts};
+use cairn_store::{Store, StoreConfig};
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, encode};
+use cairn_testkit::test_store::TestStore;
 use cairn_types::records::{Access, Grant, GrantScope, KeyDetails, RoleRecord};
-use cairn_types::{AccountId, CatalogTime, Incarnation, StoreFormat, ZoneIndex};
-use cairn_zone::Zone;
-use cairn_zone::memory::MemoryZone;
+use cairn_types::{AccountId, CatalogTime, StoreFormat};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -186,21 +183,11 @@ impl World {
     /// A store of format 1 with the object `bucket/a/1`.
     pub async fn before_finalizing(issuers: &[IssuerConfig]) -> Self {
         let (wall, catalog_clock) = (Arc::new(ManualClock::default()), Arc::new(ManualClock::default()));
-        let (random, incarnation) = (Environment::real().random, Incarnation(1));
-        let catalog = Arc::new(InMemoryCatalog::in_memory(cairn_catalog::Limits::default(), catalog_clock.clone()));
-        for zone in ZoneIndex::ALL {
-            catalog.retire_incarnation(RetireIncarnation { zone, incarnation, spares_last_copies: false }).await.unwrap();
-        }
+        let random = Environment::real().random;
         let mut config = StoreConfig { runs_jobs: false, ..StoreConfig::default() };
         // Every request then sees a jump of catalog time.
         config.settings.refresh_after = Duration::ZERO;
-        let store = Store::start(StoreParts {
-            catalog: catalog.clone(),
-            zones: ZoneIndex::ALL.map(|_| Arc::new(MemoryZone::new(incarnation)) as Arc<dyn Zone>),
-            keys: KeyRing::new(MasterKey::generate(&*random)),
-            random: random.clone(),
-            config,
-        });
+        let TestStore { store, catalog } = TestStore::empty(catalog_clock.clone(), random.clone(), config).await;
         let root = Credentials::generate(&*random);
         let account = store.ensure_root(&"default".parse().unwrap(), "root", &root).await.unwrap();
         let oidc_issuers = issuers.iter().map(|config| Arc::new(Issuer::new(config).unwrap())).collect();

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::prelude::*;
-use cairn_catalog::{InMemoryCatalog, Limits, ListBlobs, RetireIncarnation};
+use cairn_catalog::{InMemoryCatalog, Limits, ListBlobs};
 use cairn_store::administration::Credentials;
 use cairn_store::api::{
     BodyFailed, Bucket, CopyObject, CreateBucket, DeleteTarget, DeleteVersion, Digests, GetObject, ListScope, ObjectBody,
@@ -22,11 +22,12 @@ use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::faulty_zone::FaultyZone;
 use cairn_testkit::sim_environment::{SimClock, SimRandom};
-use cairn_types::{AccountId, ChunkId, ETag, Incarnation, ObjectKey, ObjectMetadata, TenantId, VersionId, ZoneIndex};
+use cairn_testkit::test_store::register_zones;
+use cairn_types::{AccountId, ChunkId, ETag, Incarnation, ObjectKey, ObjectMetadata, TenantId, VersionId};
 use cairn_zone::Zone;
 use cairn_zone::memory::MemoryZone;
 use faulty_catalog::Faults;
-use futures::StreamExt;
+use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use md5::{Digest, Md5};
 
@@ -79,10 +80,7 @@ impl World {
     pub async fn with(config: StoreConfig, limits: Limits) -> Self {
         let clock = Arc::new(SimClock::new());
         let catalog = Arc::new(InMemoryCatalog::in_memory_with_lag(limits, clock.clone(), 3));
-        for zone in ZoneIndex::ALL {
-            let life = RetireIncarnation { zone, incarnation: Incarnation(1), spares_last_copies: false };
-            catalog.retire_incarnation(life).await.unwrap();
-        }
+        register_zones(&catalog, Incarnation(1)).await;
         let zones = [1, 2, 3].map(|seed| FaultyZone::new(Arc::new(MemoryZone::new(Incarnation(1))), seed));
         let random = Arc::new(SimRandom::new(7));
         let faults = Arc::new(Faults::default());
@@ -147,8 +145,8 @@ impl World {
         Ok(SourceVersion { bucket: self.bucket.id, key: key(name), version_id: head.version_id, sequence: head.sequence })
     }
 
-    pub async fn copy(&self, source: SourceVersion, to: &str) -> StoreResult<Written> {
-        let request = CopyObject {
+    pub fn copy_request(&self, source: SourceVersion, to: &str) -> CopyObject {
+        CopyObject {
             source,
             bucket: self.bucket.id,
             key: key(to),
@@ -158,8 +156,11 @@ impl World {
             condition: WriteCondition::None,
             lock: None,
             storage_class: StorageClass::Standard,
-        };
-        self.store.copy_object(request).await
+        }
+    }
+
+    pub async fn copy(&self, source: SourceVersion, to: &str) -> StoreResult<Written> {
+        self.store.copy_object(self.copy_request(source, to)).await
     }
 
     /// All chunks in this zone.
@@ -251,19 +252,8 @@ pub fn sample(length: usize, seed: u64) -> Bytes {
 }
 
 pub async fn read(content: ObjectContent, range: std::ops::Range<u64>) -> StoreResult<Bytes> {
-    match content {
-        ObjectContent::Inline(bytes) => {
-            Ok(bytes.slice(usize::try_from(range.start).unwrap()..usize::try_from(range.end).unwrap()))
-        }
-        content => {
-            let mut stream = content.stream(range);
-            let mut all = Vec::new();
-            while let Some(bytes) = stream.next().await {
-                all.extend_from_slice(&bytes?);
-            }
-            Ok(all.into())
-        }
-    }
+    let pieces: Vec<Bytes> = content.stream(range).try_collect().await?;
+    Ok(pieces.concat().into())
 }
 
 /// How a body ends.

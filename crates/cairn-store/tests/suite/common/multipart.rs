@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use cairn_store::api::{
-    CompleteUpload, CreateUpload, Digests, FoundUploadPart, ObjectStore, StorageClass, StoreResult, UploadAttributes, UploadName,
-    UploadPart, WriteCondition, Written,
+    CompleteUpload, CreateUpload, Digests, FoundUploadPart, ObjectStore, StorageClass, StoreResult, Tags, UploadAttributes,
+    UploadName, UploadPart, WriteCondition, Written,
 };
 use cairn_types::ObjectMetadata;
 
@@ -11,18 +11,12 @@ use super::{Body, World, key, md5};
 
 impl World {
     pub async fn begin(&self, name: &str) -> UploadName {
-        let request = CreateUpload {
-            bucket: self.bucket.id,
-            key: key(name),
-            initiator: self.account,
-            attributes: UploadAttributes {
-                metadata: ObjectMetadata::default(),
-                tags: Vec::new(),
-                checksum: None,
-                lock: None,
-                storage_class: StorageClass::Standard,
-            },
-        };
+        self.begin_with(name, ObjectMetadata::default(), Vec::new()).await
+    }
+
+    pub async fn begin_with(&self, name: &str, metadata: ObjectMetadata, tags: Tags) -> UploadName {
+        let attributes = UploadAttributes { metadata, tags, checksum: None, lock: None, storage_class: StorageClass::Standard };
+        let request = CreateUpload { bucket: self.bucket.id, key: key(name), initiator: self.account, attributes };
         let upload_id = self.store.create_upload(request).await.unwrap();
         UploadName { bucket: self.bucket.id, key: key(name), upload_id }
     }

@@ -11,8 +11,8 @@ use cairn_catalog::state::tables;
 use cairn_catalog::{Catalog, ListRows};
 use cairn_store::Store;
 use cairn_store::api::{
-    BodyFailed, CreateUpload, Digests, FoundUploadPart, ObjectBody, ObjectBodyExt, ObjectContent, ObjectStore, PutObject,
-    StorageClass, StoreError, StoreResult, UploadAttributes, UploadName, UploadPart, Written,
+    BodyFailed, Digests, FoundUploadPart, ObjectBody, ObjectBodyExt, ObjectContent, ObjectStore, PutObject, StoreError,
+    StoreResult, UploadName, UploadPart, Written,
 };
 use cairn_store::encryption::{
     BodyEncryption, CustomerKey, DataKey, EncryptionMode, KeyRefusal, NewKey, ObjectEncryptionRecord, WrappingKey, record_of,
@@ -58,26 +58,17 @@ impl World {
         self.decrypt(&self.store, name, None).await
     }
 
-    async fn begin_with(&self, name: &str, metadata: ObjectMetadata) -> UploadName {
-        let (bucket, initiator, storage_class) = (self.bucket.id, self.account, StorageClass::Standard);
-        let request = CreateUpload {
-            bucket,
-            key: key(name),
-            initiator,
-            attributes: UploadAttributes { metadata, tags: Vec::new(), checksum: None, lock: None, storage_class },
-        };
-        UploadName { bucket, key: key(name), upload_id: self.store.create_upload(request).await.unwrap() }
-    }
-
     async fn begin_encrypted(&self, name: &str) -> UploadName {
         let mut metadata = ObjectMetadata::default();
         self.new_key(EncryptionMode::Store).await.unwrap().attach(&mut metadata);
-        self.begin_with(name, metadata).await
+        self.begin_with(name, metadata, Vec::new()).await
     }
 
     async fn encrypt_part(&self, upload: &UploadName, part_number: u32, bytes: &Bytes) -> Ciphertext {
         let found = self.store.upload(upload.clone()).await.unwrap();
-        let key = DataKey::open(record_of(&found.metadata).unwrap().unwrap(), WrappingKey::Managed(&*self.store)).await.unwrap();
+        let key = DataKey::open(record_of(&found.attributes.metadata).unwrap().unwrap(), WrappingKey::Managed(&*self.store))
+            .await
+            .unwrap();
         Ciphertext::of(&mut key.encrypt_part(&mut Body::new(bytes), part_number).unwrap()).await
     }
 
@@ -323,7 +314,7 @@ async fn the_stored_format_does_not_change() {
     (part.bytes, part.encryption.salt) = (bytes("3e4039a76bc992a3de725ba706927f5a5c0ecd7acfff").into(), [5; 16]);
     let (world, mut metadata) = (World::finalized().await, ObjectMetadata::default());
     metadata.attributes.apply(KindChange::put(&record));
-    let upload = world.begin_with("frozen", metadata).await;
+    let upload = world.begin_with("frozen", metadata, Vec::new()).await;
     let part = world.store_part(&upload, 3, part).await;
     world.complete(&upload, &[part]).await.unwrap();
     let ObjectContent::Encrypted(content) = world.open("frozen").await.unwrap().content else { panic!("not encrypted") };
