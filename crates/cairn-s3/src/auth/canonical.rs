@@ -7,7 +7,7 @@
 use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::Request;
+use super::request::Request;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::origin::without_default_port;
 use crate::text::{latin1, percent};

@@ -9,7 +9,7 @@ use sha1::Sha1;
 use subtle::ConstantTimeEq as _;
 
 use super::credential::{ALGORITHM, CredentialLocation, CredentialScope};
-use super::presigned::EXPIRES_SECONDS_MAX;
+use super::request::EXPIRES_SECONDS_MAX;
 use super::{Authenticator, CLOCK_SKEW_SECONDS_MAX, keys, signature_mismatch};
 use crate::error::{S3Error, S3Result, code};
 use crate::form::policy::Fields;

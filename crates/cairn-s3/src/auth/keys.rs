@@ -7,9 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cairn_store::api::{AccessKey, ObjectStore, TokenRefusal};
 use cairn_types::WallTime;
 use http::HeaderMap;
-use http::header::AUTHORIZATION;
 
-use super::claimed_access_key_id;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::query::Query;
 
@@ -60,19 +58,4 @@ pub(super) async fn find_key(
 /// Records that a key has signed a request. Call it only after the signature is verified.
 pub(super) fn record_use(store: &dyn ObjectStore, key: &AccessKey, now: u64) {
     store.credentials().record_use(key, wall_time(now));
-}
-
-/// Returns the key that a request claims, without verifying the signature. It must not be used to authorize the request.
-pub async fn claimed_key(
-    store: &dyn ObjectStore,
-    headers: &HeaderMap,
-    query: &Query<'_>,
-    now: u64,
-) -> S3Result<Option<Arc<AccessKey>>> {
-    let authorization = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let Some(access_key_id) = claimed_access_key_id(query, authorization) else { return Ok(None) };
-    match find_key(store, access_key_id, session_token(headers, query), now).await {
-        Err(error) if error.code().status.is_client_error() => Ok(None),
-        found => found.map(Some),
-    }
 }

@@ -15,6 +15,7 @@ mod credential;
 mod form;
 mod keys;
 mod presigned;
+mod request;
 mod signature;
 mod signing_key;
 mod sts;
@@ -24,111 +25,25 @@ use std::sync::Arc;
 
 use cairn_store::api::{AccessKey, ObjectStore};
 use http::HeaderMap;
-use http::header::{AUTHORIZATION, DATE};
+use http::header::AUTHORIZATION;
 
 pub use canonical::{Variant, canonical_request};
 pub use credential::{AuthorizationHeader, CredentialLocation, CredentialScope, parse_authorization_header};
+pub use keys::encode_session_token;
 pub(crate) use keys::wall_time;
-pub use keys::{claimed_key, encode_session_token};
 pub use presigned::{PresignedQuery, is_presigned, parse_presigned_query};
+pub(crate) use request::request_timestamp;
+pub use request::{Authenticated, CLOCK_SKEW_SECONDS_MAX, PayloadMode, Request};
 pub use signature::{ChunkSigner, EMPTY_SHA256_HEXADECIMAL, string_to_sign};
 pub use signing_key::{SigningKey, SigningKeyCache};
 pub(crate) use sts::authenticate_sts;
 pub use version_2::{PresignedV2, is_presigned_v2, parse_presigned_v2};
 pub(crate) use version_2::{has_header_v2, request_timestamp_v2};
 
+use self::request::check_clock_skew;
 use crate::error::{S3Error, S3Result, code};
-use crate::feature;
 use crate::http::query::Query;
 use crate::text::{date, hexadecimal, latin1};
-
-/// The maximum skew of a client's clock (AWS: 15 minutes).
-pub const CLOCK_SKEW_SECONDS_MAX: u64 = 15 * 60;
-
-/// How the request body is authenticated.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PayloadMode {
-    /// The body is not signed (`UNSIGNED-PAYLOAD`).
-    Unsigned,
-    /// `x-amz-content-sha256` holds the body's SHA-256.
-    Sha256([u8; 32]),
-    /// `aws-chunked`, each chunk signed (`STREAMING-AWS4-HMAC-SHA256-PAYLOAD`).
-    StreamingSigned,
-    /// `aws-chunked`, each chunk and the trailer signed (`STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER`).
-    StreamingSignedTrailer,
-    /// `aws-chunked` with an unsigned trailer (`STREAMING-UNSIGNED-PAYLOAD-TRAILER`).
-    StreamingUnsignedTrailer,
-}
-
-impl PayloadMode {
-    /// Whether the body is `aws-chunked`.
-    #[must_use]
-    pub fn is_streaming(self) -> bool {
-        !matches!(self, Self::Unsigned | Self::Sha256(_))
-    }
-
-    fn parse(value: &[u8]) -> S3Result<Self> {
-        match value {
-            b"UNSIGNED-PAYLOAD" => Ok(Self::Unsigned),
-            b"STREAMING-AWS4-HMAC-SHA256-PAYLOAD" => Ok(Self::StreamingSigned),
-            b"STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER" => Ok(Self::StreamingSignedTrailer),
-            b"STREAMING-UNSIGNED-PAYLOAD-TRAILER" => Ok(Self::StreamingUnsignedTrailer),
-            b"STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD" | b"STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD-TRAILER" => {
-                Err(S3Error::not_implemented("AWS4-ECDSA-P256-SHA256", &feature::SIGNATURE_V4A))
-            }
-            _ => hexadecimal::decode_lower(value).map(Self::Sha256).ok_or_else(|| {
-                S3Error::invalid_argument(
-                    "x-amz-content-sha256",
-                    String::from_utf8_lossy(value),
-                    "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, STREAMING-UNSIGNED-PAYLOAD-TRAILER, STREAMING-AWS4-HMAC-SHA256-PAYLOAD, \
-                     STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER, STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD, \
-                     STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD-TRAILER or a valid sha256 value.",
-                )
-            }),
-        }
-    }
-}
-
-/// The result of authentication.
-pub struct Authenticated {
-    /// The access key that signed the request. `None` for an anonymous request.
-    pub key: Option<Arc<AccessKey>>,
-    /// How the body is authenticated.
-    pub payload: PayloadMode,
-    /// Verifies the chunks of a signed streaming upload.
-    pub chunk_signer: Option<ChunkSigner>,
-}
-
-/// The parts of a request that authentication reads.
-pub struct Request<'a> {
-    /// The method, as sent.
-    pub method: &'a str,
-    /// The path of the request target, as sent.
-    pub raw_path: &'a str,
-    /// The query.
-    pub query: &'a Query<'a>,
-    /// The headers.
-    pub headers: &'a HeaderMap,
-    /// The bucket of a virtual-hosted-style request.
-    pub virtual_bucket: Option<&'a str>,
-}
-
-impl<'a> Request<'a> {
-    /// Returns the value of an optional header. An empty header counts as absent.
-    fn non_empty_header(&self, name: &str) -> Option<&'a [u8]> {
-        self.headers.get(name).map(http::HeaderValue::as_bytes).filter(|value| !value.is_empty())
-    }
-
-    /// Returns the claimed key, or the temporary credentials in the request's session token.
-    async fn find_key(&self, store: &dyn ObjectStore, access_key_id: &str, now: u64) -> S3Result<Arc<AccessKey>> {
-        keys::find_key(store, access_key_id, keys::session_token(self.headers, self.query), now).await
-    }
-
-    /// Returns the payload mode of a request for which `x-amz-content-sha256` is optional.
-    fn optional_payload_mode(&self) -> S3Result<PayloadMode> {
-        self.non_empty_header("x-amz-content-sha256").map_or(Ok(PayloadMode::Unsigned), PayloadMode::parse)
-    }
-}
 
 /// Verifies signatures.
 #[derive(Default)]
@@ -250,6 +165,21 @@ fn anonymous(request: &Request<'_>) -> S3Result<Authenticated> {
     Ok(Authenticated { key: None, payload, chunk_signer: None })
 }
 
+/// Returns the key that a request claims, without verifying the signature. It must not be used to authorize the request.
+pub async fn claimed_key(
+    store: &dyn ObjectStore,
+    headers: &HeaderMap,
+    query: &Query<'_>,
+    now: u64,
+) -> S3Result<Option<Arc<AccessKey>>> {
+    let authorization = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let Some(access_key_id) = claimed_access_key_id(query, authorization) else { return Ok(None) };
+    match keys::find_key(store, access_key_id, keys::session_token(headers, query), now).await {
+        Err(error) if error.code().status.is_client_error() => Ok(None),
+        found => found.map(Some),
+    }
+}
+
 /// Returns the access key ID that the request claims, without verifying the signature.
 #[must_use]
 pub fn claimed_access_key_id<'a>(query: &'a Query<'_>, authorization: Option<&'a str>) -> Option<&'a str> {
@@ -268,34 +198,6 @@ pub fn claimed_region<'a>(query: &'a Query<'_>, authorization: Option<&'a str>) 
 /// Returns text that starts with the request's Signature Version 4 credential.
 fn claimed_credential<'a>(query: &'a Query<'_>, authorization: Option<&'a str>) -> Option<&'a str> {
     query.get("X-Amz-Credential").or_else(|| Some(authorization?.split_once("Credential=")?.1))
-}
-
-/// Returns the signing time in Unix seconds, from `x-amz-date` or else from `Date`.
-pub(crate) fn request_timestamp(headers: &HeaderMap) -> S3Result<u64> {
-    if let Some(value) = headers.get("x-amz-date") {
-        return date::parse_compact(value.as_bytes()).ok_or_else(missing_date);
-    }
-    let value = headers.get(DATE).ok_or_else(missing_date)?;
-    date::parse_compact(value.as_bytes()).or_else(|| date::parse_mail(value.to_str().ok()?)).ok_or_else(missing_date)
-}
-
-fn missing_date() -> S3Error {
-    S3Error::with_message(&code::ACCESS_DENIED, "AWS authentication requires a valid Date or x-amz-date header")
-}
-
-fn check_clock_skew(timestamp: u64, now: u64) -> S3Result<()> {
-    if now.abs_diff(timestamp) <= CLOCK_SKEW_SECONDS_MAX {
-        return Ok(());
-    }
-    Err(S3Error::new(&code::REQUEST_TIME_TOO_SKEWED)
-        .field("RequestTime", String::from_utf8_lossy(&date::compact(timestamp)))
-        .field("ServerTime", seconds_iso8601(now))
-        .field("MaxAllowedSkewMilliseconds", (CLOCK_SKEW_SECONDS_MAX * 1000).to_string()))
-}
-
-fn seconds_iso8601(seconds: u64) -> String {
-    let text = date::iso8601(seconds.saturating_mul(1000));
-    format!("{}Z", String::from_utf8_lossy(text.get(..19).unwrap_or_default()))
 }
 
 /// Formats bytes as space-separated hexadecimal pairs, as in AWS's `SignatureDoesNotMatch` errors.

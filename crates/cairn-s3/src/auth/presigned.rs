@@ -1,14 +1,11 @@
 //! Parses Signature Version 4 presigned URLs (AWS, "Authenticating Requests: Using Query Parameters").
 
 use super::credential::{ALGORITHM, AuthorizationHeader, CredentialLocation, CredentialScope, parse_signature};
+use super::request::{CLOCK_SKEW_SECONDS_MAX, EXPIRES_SECONDS_MAX, seconds_iso8601};
 use super::version_2::is_presigned_v2;
-use super::{CLOCK_SKEW_SECONDS_MAX, seconds_iso8601};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::query::Query;
 use crate::text::date;
-
-/// The maximum lifetime of a presigned URL: one week.
-pub const EXPIRES_SECONDS_MAX: u64 = 604_800;
 
 /// The authentication parameters of a presigned URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

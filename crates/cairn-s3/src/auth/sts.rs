@@ -5,9 +5,10 @@ use std::sync::Arc;
 use cairn_store::api::{AccessKey, ObjectStore};
 use http::header::AUTHORIZATION;
 
+use super::request::seconds_iso8601;
 use super::{
     CLOCK_SKEW_SECONDS_MAX, Request, SigningKey, Variant, canonical, canonical_request, is_presigned, keys,
-    parse_authorization_header, parse_presigned_query, request_timestamp, seconds_iso8601, string_to_sign,
+    parse_authorization_header, parse_presigned_query, request_timestamp, string_to_sign,
 };
 use crate::digest::Sha256;
 use crate::error::{S3Error, S3Result, code};

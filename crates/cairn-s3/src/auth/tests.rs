@@ -10,7 +10,7 @@ use cairn_types::{AccountId, StoreFormat, TenantId};
 use http::{HeaderName, HeaderValue};
 use proptest::prelude::*;
 
-use super::presigned::EXPIRES_SECONDS_MAX;
+use super::request::EXPIRES_SECONDS_MAX;
 use super::*;
 use crate::body::{Expectations, Inbound, VerifiedBody};
 use crate::checksum::headers::DeclaredDigests;

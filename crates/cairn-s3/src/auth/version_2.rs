@@ -12,8 +12,10 @@ use http::{HeaderMap, HeaderName};
 use sha1::Sha1;
 use subtle::ConstantTimeEq;
 
-use super::presigned::EXPIRES_SECONDS_MAX;
-use super::{Authenticated, CLOCK_SKEW_SECONDS_MAX, PayloadMode, Request, check_clock_skew, missing_date, seconds_iso8601};
+use super::request::{
+    Authenticated, CLOCK_SKEW_SECONDS_MAX, EXPIRES_SECONDS_MAX, PayloadMode, Request, check_clock_skew, missing_date,
+    seconds_iso8601,
+};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::query::Query;
 use crate::text::{base64, date, latin1};

@@ -46,7 +46,7 @@ pub struct Admission {
 
 /// The permit of an admitted request. Dropping it releases its capacity.
 #[derive(Debug)]
-pub struct Admitted {
+pub struct RequestPermit {
     admission: Arc<Admission>,
     source: Source,
     /// The reserved memory. `None` while the permit is released to queue for more memory.
@@ -211,13 +211,13 @@ struct Waiting<'a> {
 }
 
 impl Waiting<'_> {
-    fn admitted(&mut self) -> Admitted {
+    fn admitted(&mut self) -> RequestPermit {
         self.is_done = true;
-        Admitted::new(self.admission, self.source, self.bytes)
+        RequestPermit::new(self.admission, self.source, self.bytes)
     }
 
     /// Leaves the queue. Returns the permit if the request was admitted in the meantime.
-    fn end(&mut self) -> Option<Admitted> {
+    fn end(&mut self) -> Option<RequestPermit> {
         self.is_done = true;
         let mut state = self.admission.state.lock();
         if state.remove(self.source, self.number).is_some() {
@@ -246,7 +246,7 @@ impl Admission {
     }
 
     /// Admits a request whose body needs `bytes` of memory, queueing it if necessary.
-    pub async fn admit(self: &Arc<Self>, source: Source, bytes: u64) -> Result<Admitted, Refused> {
+    pub async fn admit(self: &Arc<Self>, source: Source, bytes: u64) -> Result<RequestPermit, Refused> {
         let bytes = bytes.min(self.limits.bytes_max);
         let mut waiting = {
             let mut state = self.state.lock();
@@ -255,7 +255,7 @@ impl Admission {
             let is_next = (state.waiting == 0 || bytes == 0) && state.has_capacity(&self.limits, bytes);
             if is_next && state.is_below_share(&self.limits, source, bytes) {
                 state.acquire(source, bytes);
-                return Ok(Admitted::new(self, source, bytes));
+                return Ok(RequestPermit::new(self, source, bytes));
             }
             let (number, decision) = state.enqueue(source, bytes);
             // This request may be admissible at once, if the queued ones are all over their share.
@@ -294,7 +294,7 @@ impl Admission {
     }
 }
 
-impl Admitted {
+impl RequestPermit {
     fn new(admission: &Arc<Admission>, source: Source, bytes: u64) -> Self {
         Self { admission: admission.clone(), source, bytes: Mutex::new(Some(bytes)) }
     }
@@ -344,7 +344,7 @@ impl Admitted {
     }
 }
 
-impl Drop for Admitted {
+impl Drop for RequestPermit {
     fn drop(&mut self) {
         self.release();
     }

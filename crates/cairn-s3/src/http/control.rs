@@ -1,9 +1,7 @@
-//! Recognizes requests for the S3 Control API, which shares the S3 endpoint, and writes its errors (ADR 37).
+//! Parses the paths of the S3 Control API, which shares the S3 endpoint, and writes its errors (ADR 37).
 
 use http::HeaderValue;
-use http::request::Parts;
 
-use super::endpoint::Endpoint;
 use super::request_id::RequestId;
 use super::response::{self, S3Response};
 use super::target::Target;
@@ -14,19 +12,7 @@ use crate::xml::writer::XmlWriter;
 
 /// The header that every S3 Control request has, and no S3 request.
 pub(crate) const ACCOUNT_HEADER: &str = "x-amz-account-id";
-const PATH_PREFIX: &str = "/v20180820/";
-
-/// Whether a request is for S3 Control. The path alone does not tell, because `v20180820` is a valid bucket name.
-pub(super) fn is_request(parts: &Parts, endpoint: &Endpoint) -> bool {
-    let Some(account) = parts.headers.get(ACCOUNT_HEADER) else { return false };
-    parts.uri.path().starts_with(PATH_PREFIX)
-        && match endpoint {
-            Endpoint::PathStyle | Endpoint::Control => true,
-            // SDKs put the account in front of the host name, where it looks like a bucket.
-            Endpoint::Bucket(labels) => labels.split('.').next().map(str::as_bytes) == Some(account.as_bytes()),
-            Endpoint::Website(_) => false,
-        }
-}
+pub(super) const PATH_PREFIX: &str = "/v20180820/";
 
 /// Returns the bucket in `/v20180820/tags/ARN`.
 pub(super) fn target(raw_path: &str) -> S3Result<Target> {

@@ -8,7 +8,8 @@ use cairn_types::records::DomainRecord;
 use http::header::HOST;
 use http::request::Parts;
 
-use super::service::Shared;
+use super::control;
+use super::shared::Shared;
 use super::target::{Target, custom_domain_name, parse_target, subdomain};
 use crate::config::Config;
 use crate::error::S3Result;
@@ -53,10 +54,22 @@ impl Endpoint {
     /// Parses the bucket and key of a request to this endpoint.
     pub(crate) fn target(&self, parts: &Parts) -> S3Result<Target> {
         if *self == Self::Control {
-            return super::control::target(parts.uri.path());
+            return control::target(parts.uri.path());
         }
         parse_target(self.bucket().map(str::to_owned), parts.uri.path())
     }
+}
+
+/// Whether a request is for S3 Control. The path alone does not tell, because `v20180820` is a valid bucket name.
+pub(super) fn is_control_request(parts: &Parts, endpoint: &Endpoint) -> bool {
+    let Some(account) = parts.headers.get(control::ACCOUNT_HEADER) else { return false };
+    parts.uri.path().starts_with(control::PATH_PREFIX)
+        && match endpoint {
+            Endpoint::PathStyle | Endpoint::Control => true,
+            // SDKs put the account in front of the host name, where it looks like a bucket.
+            Endpoint::Bucket(labels) => labels.split('.').next().map(str::as_bytes) == Some(account.as_bytes()),
+            Endpoint::Website(_) => false,
+        }
 }
 
 /// The host that the client addressed, with its port.

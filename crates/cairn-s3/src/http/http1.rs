@@ -15,12 +15,12 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::watch;
 
+use super::admission::RequestPermit;
 use super::client::TlsVersion;
 use super::response::{BodyError, ResponseBody};
-use super::server::{Connection, stopped};
-use super::service::{RequestPermit, S3Service};
+use super::service::S3Service;
 use super::slow_client::SlowClientTimer;
-use super::transport::{Phases, Running, TimedStream};
+use super::transport::{Connection, Phases, Running, TimedStream, stopped};
 use crate::body::Inbound;
 
 /// Serves until the connection closes, or until `stop` is set and the current request has finished.

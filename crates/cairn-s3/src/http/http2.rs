@@ -32,15 +32,14 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use sending::{SendBudget, SendBuffer, UNSENT_BYTES_MAX, send_body};
+use sending::{SendBudget, SendBuffer, StreamOutcome, UNSENT_BYTES_MAX, send_body};
 
 use super::client::TlsVersion;
 use super::origin::without_default_port;
-use super::response::S3Response;
-use super::server::{Connection, stopped};
+use super::response::{S3Response, UnauthenticatedResponse};
 use super::service::S3Service;
 use super::slow_client::SlowClientTimer;
-use super::transport::TimedStream;
+use super::transport::{Connection, TimedStream, stopped};
 use crate::body::Inbound;
 use crate::config::Http2Limits;
 use crate::observe::TimeoutKind;
@@ -54,21 +53,6 @@ const LOCAL_RESETS_MAX: usize = 1024;
 /// not errors. The values cover twice the default stream limit on a very slow link.
 const REMEMBERED_RESETS_MAX: usize = 256;
 const RESET_REMEMBERED: Duration = Duration::from_secs(10);
-
-/// A response extension that marks the request as unauthenticated.
-#[derive(Clone)]
-pub struct UnauthenticatedResponse;
-
-/// How a request ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum StreamOutcome {
-    /// The gateway sent a response, or ended the stream itself.
-    Served,
-    /// Like `Served`, for an unauthenticated request.
-    ServedUnauthenticated,
-    /// The client reset the stream or violated the protocol.
-    Reset,
-}
 
 /// Serves until the connection closes, or until `stop` is set and the running requests have finished.
 pub async fn serve(

@@ -5,40 +5,18 @@
 
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, SERVER, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode};
 
 use super::endpoint::Endpoint;
-use super::http2::UnauthenticatedResponse;
+use super::health::Probe;
 use super::query::Query;
-use super::response::{self, S3Response};
-use super::service::Shared;
+use super::response::{self, S3Response, UnauthenticatedResponse};
+use super::shared::Shared;
 
 /// How long a probe waits for the catalog to report whether its host is a custom domain. Probes must work without the catalog.
 const DOMAIN_LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// What a health probe checks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Probe {
-    /// The process responds.
-    Live,
-    /// A load balancer should send requests to this gateway.
-    Ready,
-    /// The store can commit a write now.
-    Write,
-    /// The store can read every object now.
-    Read,
-    /// The store would keep serving without this gateway and its zone.
-    Maintenance,
-}
-
-/// Evaluates health probes. Anonymous clients send them, so each must be cheap.
-pub trait Health: Send + Sync {
-    /// Whether the probe succeeds.
-    fn passes(&self, probe: Probe) -> BoxFuture<'_, bool>;
-}
 
 impl Probe {
     fn of(parts: &Parts) -> Option<Self> {

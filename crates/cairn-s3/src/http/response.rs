@@ -10,8 +10,8 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName, LAST_MODIFIED};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 
+use super::admission::RequestPermit;
 use super::request_id::RequestId;
-use super::service::RequestPermit;
 use crate::error::{S3Error, code};
 use crate::observe::RequestRecord;
 use crate::text::date;
@@ -226,3 +226,7 @@ pub fn error(error: &S3Error, resource: &str, request_id: &RequestId, host_id: &
 pub fn set_content_length(headers: &mut HeaderMap, length: u64) {
     headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
 }
+
+/// A response extension that marks the request as unauthenticated.
+#[derive(Clone)]
+pub struct UnauthenticatedResponse;

@@ -10,20 +10,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use super::client::TlsVersion;
 use super::service::S3Service;
 use super::sources::{HeldConnection, Sources};
+use super::transport::{Connection, stopped};
 use super::{http1, http2};
 use crate::observe::TimeoutKind;
-
-/// A byte stream that can carry HTTP.
-pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 /// The HTTP version of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -174,11 +169,6 @@ async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> io::Result<(T
     let slot = Arc::clone(slots).acquire_owned().await.map_err(io::Error::other)?;
     let (stream, peer) = listener.accept().await?;
     Ok((stream, peer, slot))
-}
-
-/// Waits until `stop` is set or its sender is dropped.
-pub(super) async fn stopped(stop: &mut watch::Receiver<bool>) {
-    let _ = stop.wait_for(|stop| *stop).await;
 }
 
 /// Serves HTTP/1.1 on one connection until it closes, or until `stop` is set and the current request has finished. `peer` is the

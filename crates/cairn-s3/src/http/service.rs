@@ -5,7 +5,6 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use cairn_digest::DigestThreads;
 use cairn_disk::{Clock, Random};
@@ -16,16 +15,17 @@ use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Version, reques
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::admission::{Admission, AdmissionLimits, Admitted, Refused};
+use super::admission::{Admission, AdmissionLimits, RequestPermit};
 use super::control;
 use super::cors;
-use super::endpoint::Endpoint;
+use super::endpoint::{Endpoint, is_control_request};
 use super::error_page::error_page;
-use super::http2::UnauthenticatedResponse;
-use super::minio::{self, Health};
+use super::health::Health;
+use super::minio;
 use super::query::Query;
 use super::request_id::{RequestId, RequestIds};
-use super::response::{self, S3Response};
+use super::response::{self, S3Response, UnauthenticatedResponse};
+use super::shared::Shared;
 use super::slow_client::SlowClientTimer;
 use super::sources::Source;
 use crate::auth::{self, Authenticator};
@@ -41,44 +41,11 @@ use crate::sts;
 #[derive(Clone)]
 pub struct S3Service(Arc<Shared>);
 
-/// The state shared by all requests.
-pub struct Shared {
-    /// The object store.
-    pub store: Arc<dyn ObjectStore>,
-    /// The service's configuration.
-    pub config: Config,
-    /// The clock.
-    pub clock: Arc<dyn Clock>,
-    /// The tenant of anonymous requests.
-    pub default_tenant: TenantId,
-    /// The request metrics.
-    pub metrics: RequestMetrics,
-    pub(crate) access_log: OnceLock<AccessLog>,
-    pub(super) health: OnceLock<Arc<dyn Health>>,
-    authenticator: Authenticator,
-    request_ids: RequestIds,
-    admission: Arc<Admission>,
-    /// The threads that hash large bodies.
-    pub(crate) digests: Option<DigestThreads>,
-    /// Permits for HTTP/2 connections with enlarged windows.
-    pub(crate) wide_windows: Arc<Semaphore>,
-    /// The byte budget, across all HTTP/2 connections, for buffered responses that have released their request's permit.
-    pub(crate) buffered_responses: Arc<Semaphore>,
-    /// Permits for POST Object uploads and STS requests, whose bodies are read before they are authenticated.
-    pub(crate) unauthenticated_forms: Arc<Admission>,
-    /// When overload was last logged.
-    warned_at: Mutex<Option<Duration>>,
-    denials: DenialLimiter,
-}
-
 /// The size of [`Shared::buffered_responses`]. Responses beyond it keep their request's permit.
 const BUFFERED_RESPONSES_BYTES_MAX: usize = 64 << 20;
 
 /// Unauthenticated POST Object uploads get this fraction (1/n) of the request limits.
 const UNAUTHENTICATED_FORMS_SHARE: usize = 8;
-
-/// The admission permit that a request holds until its response has been sent.
-pub type RequestPermit = Admitted;
 
 impl S3Service {
     /// Creates the service.
@@ -265,12 +232,6 @@ impl S3Service {
 }
 
 impl Shared {
-    /// Returns the signature verifier.
-    #[must_use]
-    pub fn authenticator(&self) -> &Authenticator {
-        &self.authenticator
-    }
-
     /// Waits for an admission permit.
     async fn admit(&self, parts: &Parts, peer: Option<SocketAddr>, has_body: bool) -> S3Result<RequestPermit> {
         let source = peer.map_or_else(Source::others, |peer| Source::of(peer.ip()));
@@ -281,26 +242,6 @@ impl Shared {
             0
         };
         self.admission.admit(source, bytes).await.map_err(|refused| self.slow_down(refused))
-    }
-
-    /// Counts a rejected request and returns its `SlowDown` error.
-    pub(crate) fn slow_down(&self, _refused: Refused) -> S3Error {
-        self.metrics.slowed_down.add(1);
-        self.warn_of_overload();
-        S3Error::new(&code::SLOW_DOWN)
-    }
-
-    /// Logs overload at most every 10 s. A line per request would add to the load.
-    fn warn_of_overload(&self) {
-        const EVERY: Duration = Duration::from_secs(10);
-        let now = self.clock.monotonic();
-        let Some(mut warned_at) = self.warned_at.try_lock() else { return };
-        if warned_at.is_none_or(|at| now.saturating_sub(at) >= EVERY) {
-            *warned_at = Some(now);
-            let (running, waiting, since_start) =
-                (self.admission.running(), self.admission.waiting(), self.metrics.slowed_down.get());
-            tracing::warn!(running, waiting, since_start, "the gateway is overloaded; rejecting requests with SlowDown");
-        }
     }
 
     /// Logs a denied request with its reason, unless too many were logged recently.
@@ -345,7 +286,7 @@ impl Shared {
         if !info.is_own_domain {
             info.endpoint = self.custom_endpoint(parts).await?;
         }
-        if control::is_request(parts, &info.endpoint) {
+        if is_control_request(parts, &info.endpoint) {
             info.endpoint = Endpoint::Control;
         }
         if info.endpoint.is_website() && parts.method != Method::OPTIONS {

@@ -13,10 +13,21 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
 use super::slow_client::SlowClientTimer;
 use crate::observe::{RequestMetrics, TimeoutKind};
+
+/// A byte stream that can carry HTTP.
+pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
+
+/// Waits until `stop` is set or its sender is dropped.
+pub(super) async fn stopped(stop: &mut watch::Receiver<bool>) {
+    let _ = stop.wait_for(|stop| *stop).await;
+}
 
 /// The minimum timer interval while a request is running.
 const BUSY_TIMER_MIN: Duration = Duration::from_secs(1);

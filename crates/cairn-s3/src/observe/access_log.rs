@@ -6,18 +6,9 @@ use std::time::Duration;
 
 use http::Method;
 
+pub use super::line::AccessLogFormat;
 use super::line::Line;
 use crate::text::date;
-
-/// The format of access log lines.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum AccessLogFormat {
-    /// `name=value name="a value"`.
-    #[default]
-    Logfmt,
-    /// One JSON object per line.
-    Json,
-}
 
 /// Which requests are logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -2,7 +2,15 @@
 
 use std::fmt::Write;
 
-use super::access_log::AccessLogFormat;
+/// The format of access log lines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum AccessLogFormat {
+    /// `name=value name="a value"`.
+    #[default]
+    Logfmt,
+    /// One JSON object per line.
+    Json,
+}
 
 /// The number of characters after which a value is truncated.
 const TEXT_LENGTH_MAX: usize = 256;

@@ -11,10 +11,11 @@ use http::{StatusCode, request::Parts};
 use super::access_log::{Completion, Entry, PendingLine};
 use super::{BucketSlot, OperationLabel, Outcome, RequestSummary};
 use crate::error::S3Error;
+use crate::http::admission::RequestPermit;
 use crate::http::client::Client;
 use crate::http::endpoint::Endpoint;
 use crate::http::request_id::RequestId;
-use crate::http::service::{RequestPermit, Shared};
+use crate::http::shared::Shared;
 use crate::text::latin1;
 
 /// The status logged if the client disconnected before the response. It is never sent.

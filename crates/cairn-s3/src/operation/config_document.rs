@@ -2,7 +2,6 @@
 
 use cairn_store::api::{Bucket, BucketConfigChange};
 
-use super::{bucket_access, bucket_cors, bucket_website};
 use crate::error::{S3Error, S3Result};
 use crate::xml::import::Imported;
 use crate::xml::schema::Schema;
@@ -24,15 +23,6 @@ pub struct ConfigDocument {
 }
 
 impl ConfigDocument {
-    /// All kinds.
-    pub const ALL: &[Self] = &[
-        bucket_cors::DOCUMENT,
-        super::lifecycle::DOCUMENT,
-        bucket_access::OWNERSHIP_DOCUMENT,
-        bucket_website::DOCUMENT,
-        super::bucket_encryption::DOCUMENT,
-    ];
-
     /// Validates a file for a bucket, and returns the change that stores it.
     pub fn import(&self, bucket: &Bucket, text: &str) -> S3Result<BucketConfigChange> {
         let mut imported = Imported::read(&self.schema, text)?;

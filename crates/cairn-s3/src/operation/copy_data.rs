@@ -1,47 +1,15 @@
-//! The data of a copy. It is shared between plaintext objects and under the same key, and is otherwise read and written again
-//! (C2).
+//! The source of a copy as the body of a write, for data that cannot be shared.
 
 use std::ops::Range;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use cairn_store::api::{BodyFailed, Digests, ObjectBody, ObjectContent, ObjectStore, StoreError, StoreResult};
-use cairn_store::encryption::{ObjectEncryptionRecord, record_of};
+use cairn_store::api::{BodyFailed, Digests, ObjectBody, ObjectContent, StoreError, StoreResult};
 use cairn_types::{ChecksumAlgorithm, ETag};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 
-use super::copy_source::SourceHead;
-use super::encryption::Encryption;
 use crate::checksum::HasherSet;
-
-/// How `CopyObject` gets its data.
-pub(super) enum Transfer {
-    /// It references the source's data. For ciphertext, the record has the source's data key.
-    Share(Option<ObjectEncryptionRecord>),
-    /// It decrypts or encrypts the data.
-    Rewrite,
-}
-
-impl Transfer {
-    /// Decides for a copy of `head` with this encryption.
-    pub(super) async fn choose(
-        store: &dyn ObjectStore,
-        head: &SourceHead,
-        encryption: &Encryption,
-        is_same_database: bool,
-    ) -> StoreResult<Self> {
-        Ok(match (record_of(&head.metadata)?, &head.key) {
-            (None, _) if encryption.is_plaintext() => Self::Share(None),
-            // Across databases the store would copy the bytes and merge the parts, to which the ciphertext is bound (B6).
-            (Some(record), Some(key)) if is_same_database => {
-                let rewrapped = encryption.rewrap(store, (&head.encryption, record, key)).await?;
-                rewrapped.map_or(Self::Rewrite, |record| Self::Share(Some(record)))
-            }
-            _ => Self::Rewrite,
-        })
-    }
-}
 
 /// A range of a source's plaintext, which is hashed as it is read.
 pub(super) struct SourceBody {

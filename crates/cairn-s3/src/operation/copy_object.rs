@@ -4,12 +4,13 @@
 //! The limit applies if the data must be read: between buckets in different catalog databases, to compute a new checksum, or to
 //! change the encryption. In the last case the copy is written like a PUT, and gets its own ETag.
 
-use cairn_store::api::{Bucket, CopyObject, ObjectHead, PutObject, StoreError, WriteCondition, Written};
-use cairn_store::encryption::ObjectEncryptionRecord;
+use cairn_store::api::{
+    Bucket, CopyObject, ObjectHead, ObjectStore, PutObject, StoreError, StoreResult, WriteCondition, Written,
+};
+use cairn_store::encryption::{ObjectEncryptionRecord, record_of};
 use cairn_types::records::AttributeChange;
 use cairn_types::{Checksum, ChecksumAlgorithm, ChecksumType};
 
-use super::copy_data::Transfer;
 use super::copy_source::{ATTEMPTS, Source, SourceHead};
 use super::encryption::{self, Encryption};
 use super::put_object::DEFAULT_CHECKSUM;
@@ -183,4 +184,33 @@ fn build_response(head: &ObjectHead, written: &Written, encryption: &Encryption)
     Source::set_version(response.headers_mut(), head);
     encryption.set_headers(response.headers_mut());
     response
+}
+
+/// How a copy gets its data. It is shared between plaintext objects and under the same key, and is otherwise read and written
+/// again (C2).
+enum Transfer {
+    /// It references the source's data. For ciphertext, the record has the source's data key.
+    Share(Option<ObjectEncryptionRecord>),
+    /// It decrypts or encrypts the data.
+    Rewrite,
+}
+
+impl Transfer {
+    /// Decides for a copy of `head` with this encryption.
+    async fn choose(
+        store: &dyn ObjectStore,
+        head: &SourceHead,
+        encryption: &Encryption,
+        is_same_database: bool,
+    ) -> StoreResult<Self> {
+        Ok(match (record_of(&head.metadata)?, &head.key) {
+            (None, _) if encryption.is_plaintext() => Self::Share(None),
+            // Across databases the store would copy the bytes and merge the parts, to which the ciphertext is bound (B6).
+            (Some(record), Some(key)) if is_same_database => {
+                let rewrapped = encryption.rewrap(store, (&head.encryption, record, key)).await?;
+                rewrapped.map_or(Self::Rewrite, |record| Self::Share(Some(record)))
+            }
+            _ => Self::Rewrite,
+        })
+    }
 }

@@ -94,12 +94,13 @@ use crate::body::{Expectations, Inbound, VerifiedBody};
 use crate::checksum::headers::DeclaredDigests;
 use crate::config::Limits;
 use crate::error::{DeleteMarker, S3Error, S3Result, code};
+use crate::http::admission::RequestPermit;
 use crate::http::client::Client;
 use crate::http::endpoint::Endpoint;
 use crate::http::origin;
 use crate::http::query::Query;
 use crate::http::response::S3Response;
-use crate::http::service::{RequestPermit, Shared};
+use crate::http::shared::Shared;
 use crate::http::target::Target;
 use crate::observe::RequestInfo;
 

@@ -348,3 +348,14 @@ impl Operation {
         matches!(self, Self::PutObject | Self::UploadPart)
     }
 }
+
+impl super::ConfigDocument {
+    /// All kinds.
+    pub const ALL: &[Self] = &[
+        bucket_cors::DOCUMENT,
+        super::lifecycle::DOCUMENT,
+        bucket_access::OWNERSHIP_DOCUMENT,
+        bucket_website::DOCUMENT,
+        bucket_encryption::DOCUMENT,
+    ];
+}

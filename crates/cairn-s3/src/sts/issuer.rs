@@ -3,7 +3,6 @@
 //! A token selects only one of those issuers and one of its keys. Nothing in a token can name a URL or supply a key.
 
 use std::fmt;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use cairn_disk::Clock;
@@ -11,7 +10,7 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, Header, Validation};
 use serde_json::Value;
 
-use super::key_set::{KeyCache, KeySource};
+use super::key_set::{IssuerConfig, KeyCache, KeySource};
 use crate::error::{S3Error, S3Result, code};
 
 /// The tolerated difference between the issuer's clock and the gateway's.
@@ -22,23 +21,6 @@ const ALGORITHMS: [Algorithm; 9] = {
     use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
     [RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, EdDSA]
 };
-
-/// The settings of a trusted issuer.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct IssuerConfig {
-    /// The `iss` claim of its tokens.
-    pub issuer: String,
-    /// A value that the `aud` claim must have.
-    pub audience: String,
-    /// The CA certificates that verify its server, instead of the system's.
-    pub ca_file: Option<PathBuf>,
-    /// A bearer token for its server. The file is read for each request, because Kubernetes rotates it.
-    pub token_file: Option<PathBuf>,
-    /// The URL of its key set, instead of discovery.
-    pub jwks_url: Option<String>,
-    /// A file with its key set, instead of discovery.
-    pub jwks_file: Option<PathBuf>,
-}
 
 /// A trusted issuer with its cached keys.
 pub struct Issuer {

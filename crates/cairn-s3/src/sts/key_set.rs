@@ -18,7 +18,22 @@ use jsonwebtoken::{DecodingKey, Header};
 use serde_json::Value;
 use tokio::sync::watch;
 
-use super::issuer::IssuerConfig;
+/// The settings of a trusted issuer.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct IssuerConfig {
+    /// The `iss` claim of its tokens.
+    pub issuer: String,
+    /// A value that the `aud` claim must have.
+    pub audience: String,
+    /// The CA certificates that verify its server, instead of the system's.
+    pub ca_file: Option<PathBuf>,
+    /// A bearer token for its server. The file is read for each request, because Kubernetes rotates it.
+    pub token_file: Option<PathBuf>,
+    /// The URL of its key set, instead of discovery.
+    pub jwks_url: Option<String>,
+    /// A file with its key set, instead of discovery.
+    pub jwks_file: Option<PathBuf>,
+}
 
 /// Keys are fetched again at this age, so a key that the issuer withdraws stops working.
 const REFRESH_AFTER: Duration = Duration::from_mins(5);

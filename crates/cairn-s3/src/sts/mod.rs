@@ -17,26 +17,23 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
 use http::{Method, request::Parts};
 
 use self::issuer::Claims;
-pub use self::issuer::{Issuer, IssuerConfig};
-use self::parameters::{Action, SessionParameters};
+pub use self::issuer::Issuer;
+pub use self::key_set::IssuerConfig;
+use self::parameters::{Action, GET_SESSION_TOKEN, OWN_ROLE, SessionParameters};
 pub(crate) use self::xml::error_response;
 use crate::auth::{self, PayloadMode};
 use crate::body::{Expectations, Inbound, VerifiedBody};
 use crate::checksum::headers::DeclaredDigests;
 use crate::error::{S3Error, S3Result, code};
+use crate::http::admission::RequestPermit;
 use crate::http::query::Query;
 use crate::http::request_id::RequestId;
 use crate::http::response::S3Response;
-use crate::http::service::{RequestPermit, Shared};
+use crate::http::shared::Shared;
 use crate::observe::{OperationLabel, RequestInfo};
 
 /// The size limit of a request body. It fits a token of 20,000 characters and a percent-encoded session policy.
 const BODY_BYTES_MAX: usize = 40 << 10;
-
-/// The role name with which a key asks for a session of itself.
-const OWN_ROLE: &str = "self";
-
-const GET_SESSION_TOKEN: &str = "GetSessionToken";
 
 /// Whether a request that names no bucket in its host is for STS. S3 has no such requests.
 pub(crate) fn is_request(parts: &Parts, query: &Query<'_>) -> bool {

@@ -10,6 +10,10 @@ use crate::error::{S3Error, S3Result, code};
 use crate::http::query::{PARAMETERS_MAX, Query};
 use crate::operation::{TAG_KEY_CHARACTERS_MAX, TAG_VALUE_CHARACTERS_MAX, is_valid_tag_text};
 
+/// The role name with which a key asks for a session of itself.
+pub(super) const OWN_ROLE: &str = "self";
+pub(super) const GET_SESSION_TOKEN: &str = "GetSessionToken";
+
 const VERSION: &str = "2011-06-15";
 const DURATION_SECONDS: RangeInclusive<u64> = 900..=43_200;
 const DURATION_SECONDS_DEFAULT: u64 = 3600;

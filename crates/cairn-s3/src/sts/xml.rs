@@ -5,8 +5,7 @@ use http::HeaderValue;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 
 use super::issuer::Claims;
-use super::parameters::SessionParameters;
-use super::{GET_SESSION_TOKEN, OWN_ROLE};
+use super::parameters::{GET_SESSION_TOKEN, OWN_ROLE, SessionParameters};
 use crate::auth::encode_session_token;
 use crate::error::{S3Error, code};
 use crate::http::request_id::RequestId;

@@ -4,7 +4,7 @@ use std::task::{Context, Poll, Waker};
 
 use super::*;
 
-type Admitting = Pin<Box<dyn Future<Output = Result<Admitted, Refused>>>>;
+type Admitting = Pin<Box<dyn Future<Output = Result<RequestPermit, Refused>>>>;
 
 fn source(number: u8) -> Source {
     Source::of([192, 0, 2, number].into())
@@ -15,21 +15,21 @@ fn admission(running_max: usize, bytes_max: u64, waiting_max: usize) -> Arc<Admi
 }
 
 /// Starts an admission and polls it once.
-fn try_admit(admission: &Arc<Admission>, number: u8, bytes: u64) -> (Admitting, Option<Result<Admitted, Refused>>) {
+fn try_admit(admission: &Arc<Admission>, number: u8, bytes: u64) -> (Admitting, Option<Result<RequestPermit, Refused>>) {
     let admission = admission.clone();
     let mut admitting: Admitting = Box::pin(async move { admission.admit(source(number), bytes).await });
     let outcome = poll_once(&mut admitting);
     (admitting, outcome)
 }
 
-fn poll_once(admitting: &mut Admitting) -> Option<Result<Admitted, Refused>> {
+fn poll_once(admitting: &mut Admitting) -> Option<Result<RequestPermit, Refused>> {
     match admitting.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(outcome) => Some(outcome),
         Poll::Pending => None,
     }
 }
 
-fn admitted(outcome: Option<Result<Admitted, Refused>>) -> Admitted {
+fn admitted(outcome: Option<Result<RequestPermit, Refused>>) -> RequestPermit {
     outcome.expect("the request is still queued").expect("the request was rejected")
 }
 

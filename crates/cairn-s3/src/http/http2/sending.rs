@@ -19,11 +19,21 @@ use h2::{Reason, SendStream};
 use http_body::Body as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::StreamOutcome;
 use crate::http::response::ResponseBody;
 use crate::http::service::S3Service;
 use crate::http::slow_client::SlowClientTimer;
 use crate::observe::TimeoutKind;
+
+/// How a request ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum StreamOutcome {
+    /// The gateway sent a response, or ended the stream itself.
+    Served,
+    /// Like `Served`, for an unauthenticated request.
+    ServedUnauthenticated,
+    /// The client reset the stream or violated the protocol.
+    Reset,
+}
 
 /// The per-connection budget for data that has been passed to `h2` but not sent.
 pub const UNSENT_BYTES_MAX: usize = 256 << 10;

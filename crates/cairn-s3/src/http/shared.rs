@@ -1,0 +1,77 @@
+//! The state that all requests share.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use cairn_digest::DigestThreads;
+use cairn_disk::Clock;
+use cairn_store::api::ObjectStore;
+use cairn_types::TenantId;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use super::admission::{Admission, Refused};
+use super::health::Health;
+use super::request_id::RequestIds;
+use crate::auth::Authenticator;
+use crate::config::Config;
+use crate::error::{S3Error, code};
+use crate::observe::{AccessLog, DenialLimiter, RequestMetrics};
+
+/// The state shared by all requests.
+pub struct Shared {
+    /// The object store.
+    pub store: Arc<dyn ObjectStore>,
+    /// The service's configuration.
+    pub config: Config,
+    /// The clock.
+    pub clock: Arc<dyn Clock>,
+    /// The tenant of anonymous requests.
+    pub default_tenant: TenantId,
+    /// The request metrics.
+    pub metrics: RequestMetrics,
+    pub(crate) access_log: OnceLock<AccessLog>,
+    pub(super) health: OnceLock<Arc<dyn Health>>,
+    pub(super) authenticator: Authenticator,
+    pub(super) request_ids: RequestIds,
+    pub(super) admission: Arc<Admission>,
+    /// The threads that hash large bodies.
+    pub(crate) digests: Option<DigestThreads>,
+    /// Permits for HTTP/2 connections with enlarged windows.
+    pub(crate) wide_windows: Arc<Semaphore>,
+    /// The byte budget, across all HTTP/2 connections, for buffered responses that have released their request's permit.
+    pub(crate) buffered_responses: Arc<Semaphore>,
+    /// Permits for POST Object uploads and STS requests, whose bodies are read before they are authenticated.
+    pub(crate) unauthenticated_forms: Arc<Admission>,
+    /// When overload was last logged.
+    pub(super) warned_at: Mutex<Option<Duration>>,
+    pub(super) denials: DenialLimiter,
+}
+
+impl Shared {
+    /// Returns the signature verifier.
+    #[must_use]
+    pub fn authenticator(&self) -> &Authenticator {
+        &self.authenticator
+    }
+
+    /// Counts a rejected request and returns its `SlowDown` error.
+    pub(crate) fn slow_down(&self, _refused: Refused) -> S3Error {
+        self.metrics.slowed_down.add(1);
+        self.warn_of_overload();
+        S3Error::new(&code::SLOW_DOWN)
+    }
+
+    /// Logs overload at most every 10 s. A line per request would add to the load.
+    fn warn_of_overload(&self) {
+        const EVERY: Duration = Duration::from_secs(10);
+        let now = self.clock.monotonic();
+        let Some(mut warned_at) = self.warned_at.try_lock() else { return };
+        if warned_at.is_none_or(|at| now.saturating_sub(at) >= EVERY) {
+            *warned_at = Some(now);
+            let (running, waiting, since_start) =
+                (self.admission.running(), self.admission.waiting(), self.metrics.slowed_down.get());
+            tracing::warn!(running, waiting, since_start, "the gateway is overloaded; rejecting requests with SlowDown");
+        }
+    }
+}
