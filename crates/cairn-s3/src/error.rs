@@ -54,8 +54,6 @@ codes! {
     BUCKET_ALREADY_OWNED_BY_YOU = "BucketAlreadyOwnedByYou", CONFLICT,
         "Your previous request to create the named bucket succeeded and you already own it.";
     BUCKET_NOT_EMPTY = "BucketNotEmpty", CONFLICT, "The bucket you tried to delete is not empty";
-    CONDITIONAL_REQUEST_CONFLICT = "ConditionalRequestConflict", CONFLICT,
-        "A conflicting conditional operation is currently in progress against this resource. Please try again.";
     ENTITY_TOO_LARGE = "EntityTooLarge", BAD_REQUEST, "Your proposed upload exceeds the maximum allowed size";
     ENTITY_TOO_SMALL = "EntityTooSmall", BAD_REQUEST, "Your proposed upload is smaller than the minimum allowed size";
     EXPIRED_TOKEN = "ExpiredToken", BAD_REQUEST, "The provided token has expired.";
@@ -147,7 +145,6 @@ codes! {
     SLOW_DOWN = "SlowDown", SERVICE_UNAVAILABLE, "Please reduce your request rate.";
     STORAGE_FULL = "InsufficientStorage", INSUFFICIENT_STORAGE, "There is not enough free storage space. Delete data or contact the administrator.";
     TOO_MANY_BUCKETS = "TooManyBuckets", BAD_REQUEST, "You have attempted to create more buckets than allowed";
-    TOO_MANY_PARTS = "InvalidArgument", BAD_REQUEST, "Part number must be an integer between 1 and 10000, inclusive";
     UNEXPECTED_CONTENT = "UnexpectedContent", BAD_REQUEST, "This request does not support content";
     UNRESOLVABLE_GRANT_BY_EMAIL_ADDRESS = "UnresolvableGrantByEmailAddress", BAD_REQUEST,
         "Accounts have no e-mail address. Name the grantee by its canonical ID.";

@@ -98,14 +98,6 @@ fn crc_checksum(algorithm: ChecksumAlgorithm, value: u64) -> Option<Checksum> {
     Checksum::full_object(algorithm, bytes.get(bytes.len().checked_sub(algorithm.length())?..)?)
 }
 
-/// Computes the checksum of `bytes`.
-#[must_use]
-pub fn checksum_of(algorithm: ChecksumAlgorithm, bytes: &[u8]) -> Option<Checksum> {
-    let mut hasher = Hasher::new(algorithm);
-    hasher.update(bytes);
-    hasher.finish()
-}
-
 /// Computes all digests of a body: MD5 for the ETag, SHA-256 if the signature declares it, and one checksum.
 pub struct HasherSet {
     md5: Option<Md5>,

@@ -7,6 +7,13 @@ use super::headers::{DeclaredDigests, parse_value, requested};
 use super::multipart::{combine_checksums, combine_etags, is_supported};
 use super::*;
 
+/// Computes the checksum of `bytes`.
+fn checksum_of(algorithm: ChecksumAlgorithm, bytes: &[u8]) -> Option<Checksum> {
+    let mut hasher = Hasher::new(algorithm);
+    hasher.update(bytes);
+    hasher.finish()
+}
+
 #[test]
 fn check_values_are_the_published_ones() {
     // "123456789" is the check input of the reveng CRC catalogue and of RFC 3720. The MD5 and SHA values come from coreutils, and

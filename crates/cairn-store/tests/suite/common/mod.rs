@@ -1,5 +1,4 @@
 //! A store on an in-memory catalog and three in-memory zones with fault injection, in virtual time.
-#![allow(dead_code, reason = "each test uses a part of it")]
 
 pub mod faulty_catalog;
 pub mod multipart;
