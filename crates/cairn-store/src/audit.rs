@@ -247,10 +247,10 @@ impl AuditRun {
             progress.wrong.push(Problem { zone: None, words: format!("object {}/{}: {problem}", bucket.name, listed.key) });
         }
         drop(progress);
-        self.damaged(bucket, listed, problem);
+        self.report_corrupt(bucket, listed, problem);
     }
 
-    fn damaged(&self, bucket: &BucketRecord, listed: &ListedVersion, problem: String) {
+    fn report_corrupt(&self, bucket: &BucketRecord, listed: &ListedVersion, problem: String) {
         let mut progress = self.progress.lock();
         progress.objects.damaged += 1;
         if progress.damaged.len() >= DAMAGED_LISTED_MAX {
@@ -367,9 +367,9 @@ impl AuditRun {
         match stored_bytes {
             Ok(stored_bytes) if stored_bytes == expected => match loss {
                 None => {}
-                Some(Loss::Corrupt) => self.damaged(record, listed, "a chunk has no intact copy".to_owned()),
+                Some(Loss::Corrupt) => self.report_corrupt(record, listed, "a chunk has no intact copy".to_owned()),
                 Some(Loss::Unreachable) => {
-                    self.damaged(record, listed, "a chunk has no intact copy in the zones that respond".to_owned());
+                    self.report_corrupt(record, listed, "a chunk has no intact copy in the zones that respond".to_owned());
                 }
             },
             Ok(stored_bytes) => {

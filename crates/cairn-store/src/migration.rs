@@ -355,17 +355,17 @@ impl StoreMigration {
         let source = self.from.core.catalog.time().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
         loop {
             let target = self.to.core.catalog.time().await.map_err(|error| MigrationError::Catalog(Side::Target, error))?;
-            let behind = source.since(target);
-            if behind.is_zero() {
+            let lag = source.since(target);
+            if lag.is_zero() {
                 return Ok(());
             }
-            if behind > Duration::from_secs(60) {
+            if lag > Duration::from_secs(60) {
                 return Err(MigrationError::Refused(format!(
                     "the target store's clock is {} s behind this store's: correct it. This store keeps serving.",
-                    behind.as_secs()
+                    lag.as_secs()
                 )));
             }
-            tokio::time::sleep(behind).await;
+            tokio::time::sleep(lag).await;
         }
     }
 
@@ -576,17 +576,17 @@ impl StoreMigration {
             let session = &session;
             async move {
                 let blob = port_blob(id, record.clone());
-                let places = transfer(&self.from.core.replicator, &self.to.core.replicator, session, &blob).await;
-                (id, record, places)
+                let locators = transfer(&self.from.core.replicator, &self.to.core.replicator, session, &blob).await;
+                (id, record, locators)
             }
         });
         let mut copied = copied.buffer_unordered(BLOB_CONCURRENCY);
         let mut failed = None;
-        while let Some((id, mut record, places)) = copied.next().await {
-            match places {
-                Ok(places) => {
+        while let Some((id, mut record, locators)) = copied.next().await {
+            match locators {
+                Ok(locators) => {
                     let bytes = record.content.length();
-                    for (chunk, replicas) in record.content.chunks.iter_mut().zip(places) {
+                    for (chunk, replicas) in record.content.chunks.iter_mut().zip(locators) {
                         chunk.replicas = replicas;
                     }
                     self.import_under(&session, vec![ImportedRow::Blob { id, record: Some(record) }]).await?;

@@ -120,7 +120,7 @@ impl ShardedStore {
         };
         let body = shard.store.create_part(&request, BucketPart::Body(database)).await?;
         match first.create_part(&request, BucketPart::Name(body.id)).await {
-            Ok(named) => Ok(Arc::new(Bucket { owner_name: named.owner_name.clone(), ..Bucket::clone(&body) })),
+            Ok(name_entry) => Ok(Arc::new(Bucket { owner_name: name_entry.owner_name.clone(), ..Bucket::clone(&body) })),
             // The name may have been committed.
             Err(error @ StoreError::OutcomeUnknown(_)) => Err(error),
             Err(error) => {
@@ -133,14 +133,14 @@ impl ShardedStore {
     }
 
     /// Frees a name if its bucket was deleted, and returns whether it did.
-    async fn free_name_if_deleted(&self, named: &Bucket) -> StoreResult<bool> {
-        let id = named.id;
+    async fn free_name_if_deleted(&self, name_entry: &Bucket) -> StoreResult<bool> {
+        let id = name_entry.id;
         if id.database() == 0 {
             return Ok(false);
         }
         let store = self.of(id)?;
         let body = store.core.query(|catalog| catalog.bucket(id)).await?;
-        if body.is_some_and(|body| body.record.tenant == named.tenant && body.record.name == named.name) {
+        if body.is_some_and(|body| body.record.tenant == name_entry.tenant && body.record.name == name_entry.name) {
             return Ok(false);
         }
         if has_unreviewed_loss(store).await? {
@@ -169,15 +169,15 @@ impl ShardedStore {
     }
 
     /// Follows a bucket's record in the first database to its body.
-    async fn body_of(&self, named: Option<Arc<Bucket>>) -> StoreResult<Option<Arc<Bucket>>> {
-        let Some(named) = named else { return Ok(None) };
-        if named.id.database() == 0 {
-            return Ok(Some(named));
+    async fn body_of(&self, name_entry: Option<Arc<Bucket>>) -> StoreResult<Option<Arc<Bucket>>> {
+        let Some(name_entry) = name_entry else { return Ok(None) };
+        if name_entry.id.database() == 0 {
+            return Ok(Some(name_entry));
         }
-        let store = self.of(named.id)?;
-        let body = store.settings.bucket_body(&store.core, &named).await?;
+        let store = self.of(name_entry.id)?;
+        let body = store.settings.bucket_body(&store.core, &name_entry).await?;
         if body.is_none() {
-            self.free_name_if_deleted(&named).await?;
+            self.free_name_if_deleted(&name_entry).await?;
         }
         Ok(body)
     }
@@ -190,26 +190,26 @@ impl ShardedStore {
     pub async fn reconcile(&self) -> StoreResult<Reconciled> {
         let first = &self.first.store;
         let has_lost_commits = has_unreviewed_loss(first).await?;
-        let mut tidied = Reconciled::default();
+        let mut reconciled = Reconciled::default();
         // Names are read first, because a bucket that is created meanwhile gets its body first.
         let mut names = buckets_of(first).await?;
         names.retain(|id, _| id.database() != 0);
         for shard in &self.additional {
             let bodies = buckets_of(&shard.store).await?;
             for (id, record) in bodies.iter().filter(|(id, _)| !names.contains_key(id)) {
-                self.restore_name(*id, record, has_lost_commits, &mut tidied).await?;
+                self.restore_name(*id, record, has_lost_commits, &mut reconciled).await?;
             }
             names.retain(|id, _| !bodies.contains_key(id));
         }
         for (id, record) in names {
-            let named =
+            let name_entry =
                 Bucket::from(catalog::FoundBucket { id, record, config: BucketConfig::default(), owner_name: String::new() });
-            match self.free_name_if_deleted(&named).await {
-                Ok(is_free) => tidied.freed += u64::from(is_free),
-                Err(error) => tracing::warn!(name = %named.name, %error, "cannot determine whether this bucket was deleted"),
+            match self.free_name_if_deleted(&name_entry).await {
+                Ok(is_free) => reconciled.freed += u64::from(is_free),
+                Err(error) => tracing::warn!(name = %name_entry.name, %error, "cannot determine whether this bucket was deleted"),
             }
         }
-        Ok(tidied)
+        Ok(reconciled)
     }
 
     /// Restores a bucket's lost name. An empty bucket is skipped, since it may never have had one, unless the first database has
@@ -219,7 +219,7 @@ impl ShardedStore {
         id: BucketId,
         record: &BucketRecord,
         has_lost_commits: bool,
-        tidied: &mut Reconciled,
+        reconciled: &mut Reconciled,
     ) -> StoreResult<()> {
         let versions =
             ListVersions { scope: ListScope { bucket: id, prefix: String::new(), delimiter: None, limit: 1 }, after: None };
@@ -230,7 +230,7 @@ impl ShardedStore {
             Err(error) => return Err(error),
         }
         let first = &self.first.store;
-        let has_name = async || first.core.query(|catalog| catalog.bucket(id)).await.map(|named| named.is_some());
+        let has_name = async || first.core.query(|catalog| catalog.bucket(id)).await.map(|name_entry| name_entry.is_some());
         // The name may have been created since the names were read.
         if has_name().await? {
             return Ok(());
@@ -239,12 +239,12 @@ impl ShardedStore {
         let request =
             CreateBucket { tenant, name, owner, tags: Tags::default(), config: Vec::new(), object_ownership, lock: None };
         match first.create_part(&request, BucketPart::Name(id)).await {
-            Ok(_) => tidied.named += 1,
+            Ok(_) => reconciled.named += 1,
             Err(error @ (StoreError::Busy(_) | StoreError::Unavailable(_) | StoreError::OutcomeUnknown(_))) => return Err(error),
             Err(_) if has_name().await? => {}
             Err(error) => {
                 tracing::error!(name = %request.name, id = id.0, %error, "cannot restore a bucket's name");
-                tidied.nameless += 1;
+                reconciled.nameless += 1;
             }
         }
         Ok(())
@@ -271,14 +271,14 @@ async fn delete_name(first: Arc<Store>, id: BucketId) -> StoreResult<()> {
 
 /// All bucket records in a catalog, with or without a name.
 pub(crate) async fn buckets_of(store: &Store) -> StoreResult<BTreeMap<BucketId, BucketRecord>> {
-    let damaged = |error: CatalogError| StoreError::Corrupt(error.to_string());
+    let corrupt = |error: CatalogError| StoreError::Corrupt(error.to_string());
     let mut found = BTreeMap::new();
     let mut after = None;
     loop {
         let request = ListRows { table: tables::BUCKETS, after: after.clone(), limit: ROWS_PAGE };
         let page = store.core.query(|catalog| catalog.rows(request.clone())).await?;
         for (key, value) in &page.rows {
-            let id = BucketId(tables::read_number(key).map_err(damaged)?);
+            let id = BucketId(tables::read_number(key).map_err(corrupt)?);
             found.insert(id, BucketRecord::decode(value).map_err(|error| StoreError::Corrupt(error.to_string()))?);
         }
         after = page.rows.last().map(|(key, _)| key.clone());

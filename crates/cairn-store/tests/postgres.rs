@@ -46,12 +46,13 @@ impl Database {
         let environment = Environment::real();
         let (catalog, log): (Arc<dyn Catalog>, _) = match self {
             Self::Embedded(root) => {
-                let places = ["a", "b", "c"].map(|name| ZoneLocation { name: name.parse().unwrap(), path: root.join(name) });
+                let locations = ["a", "b", "c"].map(|name| ZoneLocation { name: name.parse().unwrap(), path: root.join(name) });
                 let log = LogSettings { file_bytes: 1 << 20, spare_files: 1, nonce_seed: 0 };
                 let engine = Arc::new(LsmTreeEngine::new(LsmTreeOptions::default()));
                 let (settings, machine) = (Settings { log, ..Settings::default() }, CatalogMachine::new(Limits::default()));
-                let log =
-                    Arc::new(Box::pin(Replicated::open(environment.clone(), places, settings, engine, machine)).await.unwrap());
+                let log = Arc::new(
+                    Box::pin(Replicated::open(environment.clone(), locations, settings, engine, machine)).await.unwrap(),
+                );
                 let (wait, reads) = (Duration::from_secs(30), ReadSettings::default());
                 let machine = LogMachine::new(log.clone(), Limits::default(), wait, reads, environment.executor.clone());
                 (Arc::new(LogCatalog::new(machine.await.unwrap())), Some(log))
@@ -168,14 +169,14 @@ async fn survives_a_restart_in_an_additional_database() {
                 front.change_bucket_config(bucket.id, put_motto("sharded")).await.unwrap();
             }
             assert_eq!(motto(&*front).await.as_deref(), Some("sharded"));
-            let named = front.list_buckets(cairn_store::api::ListBuckets {
+            let listed = front.list_buckets(cairn_store::api::ListBuckets {
                 tenant: TenantId::DEFAULT,
                 prefix: String::new(),
                 after: None,
                 limit: 1,
             });
-            let named = named.await.unwrap().entries.remove(0);
-            assert_eq!(front.bucket_by_id(named.id).await, front.bucket(named.tenant, named.name.as_str()).await);
+            let listed = listed.await.unwrap().entries.remove(0);
+            assert_eq!(front.bucket_by_id(listed.id).await, front.bucket(listed.tenant, listed.name.as_str()).await);
             drop(front);
             shard.stop().await;
             first.stop().await;

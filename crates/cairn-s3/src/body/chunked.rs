@@ -157,9 +157,9 @@ impl ChunkedDecoder {
                     return Ok(Some(Event::ChunkEnd(signature)));
                 }
                 State::Trailer => {
-                    let room = if self.framing.trailer { TRAILER_BYTES_MAX.saturating_sub(self.trailer_bytes) } else { 0 };
+                    let bytes_max = if self.framing.trailer { TRAILER_BYTES_MAX.saturating_sub(self.trailer_bytes) } else { 0 };
                     let error = if self.framing.trailer { ChunkedError::MalformedTrailer } else { ChunkedError::Malformed };
-                    let Some(line) = self.take_line(input, room, error)? else { return Ok(None) };
+                    let Some(line) = self.take_line(input, bytes_max, error)? else { return Ok(None) };
                     if line.is_empty() {
                         self.state = State::Done;
                         return Ok(Some(Event::End(std::mem::take(&mut self.trailer))));

@@ -117,8 +117,8 @@ impl FormDecoder {
     pub fn head(&mut self, piece: Bytes) -> Result<Option<FormHead>, FormError> {
         let mut piece = piece;
         // Buffer no more than the limit, so that file data is not copied.
-        let room = (self.head_bytes_max + self.delimiter.len()).saturating_sub(self.head_bytes);
-        let taken = piece.split_to(piece.len().min(room));
+        let remaining = (self.head_bytes_max + self.delimiter.len()).saturating_sub(self.head_bytes);
+        let taken = piece.split_to(piece.len().min(remaining));
         self.head_bytes += taken.len();
         self.buffer.extend_from_slice(&taken);
         if self.advance()? {

@@ -152,12 +152,12 @@ mod tests {
         assert_eq!(ids.map(|id| table.slot(&bucket(id))), slots, "a bucket keeps its slot");
         table.get(slots[1]).unwrap().outcomes.count(Outcome::Status(204));
         table.get(BucketSlot::Other).unwrap().outcomes.count(Outcome::Status(404));
-        let named: Vec<(String, u64)> = table
+        let counted: Vec<(String, u64)> = table
             .each()
             .map(|(_, name, counts)| (name.to_string(), counts.outcomes.each().map(|(_, count)| count).sum()))
             .collect();
-        assert_eq!(named.len(), 3);
-        assert!(named.contains(&("bucket-16".to_owned(), 1)), "{named:?}");
+        assert_eq!(counted.len(), 3);
+        assert!(counted.contains(&("bucket-16".to_owned(), 1)), "{counted:?}");
         assert_eq!(table.other().outcomes.each().nth(2), Some(("4xx", 1)));
     }
 

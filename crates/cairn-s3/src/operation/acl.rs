@@ -51,7 +51,9 @@ impl RequestedAcl {
     pub(super) fn record(&self, owner: AccountId, bucket_owner: AccountId) -> S3Result<AclRecord> {
         match self {
             Self::Canned(canned) => Ok(canned.expand(owner, bucket_owner)),
-            Self::Grants { owner: Some(named), .. } if *named != owner.to_string() => Err(denied("the ACL names another owner")),
+            Self::Grants { owner: Some(claimed), .. } if *claimed != owner.to_string() => {
+                Err(denied("the ACL names another owner"))
+            }
             Self::Grants { grants, .. } => Ok(AclRecord { owner, grants: grants.clone() }),
         }
     }
@@ -285,9 +287,9 @@ pub fn parse_acl(document: &[u8]) -> S3Result<RequestedAcl> {
     let grant = |grant: &Element| {
         let permission = grant.child_text("Permission").and_then(|text| Permission::parse(text.trim())).ok_or_else(malformed)?;
         // The reader drops `xsi:type`, and the child element says the same. Some SDKs also send the others, empty.
-        let mut named =
+        let mut children =
             grant.child("Grantee").ok_or_else(malformed)?.children.iter().filter(|child| !child.text.trim().is_empty());
-        let grantee = named.find_map(|child| parse_grantee(&child.name, child.text.trim())).ok_or_else(malformed)??;
+        let grantee = children.find_map(|child| parse_grantee(&child.name, child.text.trim())).ok_or_else(malformed)??;
         Ok(AclGrant { grantee, permission })
     };
     let grants = list.children_named("Grant").map(grant).collect::<S3Result<_>>()?;

@@ -150,9 +150,9 @@ async fn rewrite(
 
 /// Returns the requested algorithm if its checksum must be computed. A copy has a full-object checksum, as on AWS, so only such a
 /// checksum of the source can be reused.
-fn new_algorithm(head: &ObjectHead, asked: Option<ChecksumAlgorithm>) -> Option<ChecksumAlgorithm> {
-    let has = |own: Checksum, asked| own.algorithm() == asked && own.checksum_type() == ChecksumType::FullObject;
-    asked.filter(|asked| head.checksum.is_none_or(|own| !has(own, *asked)))
+fn new_algorithm(head: &ObjectHead, requested: Option<ChecksumAlgorithm>) -> Option<ChecksumAlgorithm> {
+    let has = |own: Checksum, requested| own.algorithm() == requested && own.checksum_type() == ChecksumType::FullObject;
+    requested.filter(|requested| head.checksum.is_none_or(|own| !has(own, *requested)))
 }
 
 /// Returns the source's checksum, or computes the requested one. Fails if the source is unreadable.

@@ -53,15 +53,15 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
     let DeleteRequest { is_quiet, targets } = parse_delete(&document)?;
     let mut allowed = Vec::with_capacity(targets.len());
     let mut names = Vec::with_capacity(targets.len());
-    for (index, named) in targets.into_iter().enumerate() {
+    for (index, entry) in targets.into_iter().enumerate() {
         if index % DECISIONS_PER_TURN == DECISIONS_PER_TURN - 1 {
             tokio::task::yield_now().await;
         }
-        let outcome = match named.target {
-            Ok(target) => authorize_entry(call, bucket, target, named.version_id.clone()).await,
+        let outcome = match entry.target {
+            Ok(target) => authorize_entry(call, bucket, target, entry.version_id.clone()).await,
             Err(error) => Err(error),
         };
-        names.push((named.key, named.version_id, outcome.as_ref().err().cloned()));
+        names.push((entry.key, entry.version_id, outcome.as_ref().err().cloned()));
         allowed.extend(outcome.ok());
     }
     let mut outcomes = call.store().delete_objects(bucket.id, allowed).await?.into_iter();
@@ -113,10 +113,10 @@ async fn authorize_entry(
     Ok(DeleteTarget { condition, bypasses_governance, ..target })
 }
 
-fn write_deleted(writer: &mut XmlWriter, key: &str, named: Option<&str>, deleted: &Deleted) {
+fn write_deleted(writer: &mut XmlWriter, key: &str, version_id: Option<&str>, deleted: &Deleted) {
     writer.open("Deleted");
     writer.text("Key", key);
-    writer.optional("VersionId", named);
+    writer.optional("VersionId", version_id);
     if deleted.is_delete_marker {
         writer.value("DeleteMarker", true);
         if let Some(marker) = deleted.version_id {

@@ -270,7 +270,7 @@ impl Encryption {
     /// The encryption of an upload that gets a part. Some clients repeat the upload's headers, which must then agree.
     pub(super) fn of_part(call: &Call<'_>, upload: &FoundUpload) -> S3Result<Self> {
         let encryption = Self::of_stored(call, &upload.attributes.metadata, CUSTOMER, true)?;
-        if call.header(ALGORITHM).is_some_and(|named| Some(named) != encryption.algorithm().map(str::as_bytes)) {
+        if call.header(ALGORITHM).is_some_and(|requested| Some(requested) != encryption.algorithm().map(str::as_bytes)) {
             return Err(invalid("x-amz-server-side-encryption header is not supported for this operation."));
         }
         Ok(encryption)

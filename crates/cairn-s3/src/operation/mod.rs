@@ -355,8 +355,8 @@ impl Call<'_> {
 }
 
 /// Returns 405 for a delete marker that was requested by version ID, and 404 for one that is the current version.
-fn delete_marker_error(version_id: VersionId, last_modified_ms: u64, was_named: bool) -> S3Error {
-    let code = if was_named { &code::METHOD_NOT_ALLOWED } else { &code::NO_SUCH_KEY };
+fn delete_marker_error(version_id: VersionId, last_modified_ms: u64, has_version_id: bool) -> S3Error {
+    let code = if has_version_id { &code::METHOD_NOT_ALLOWED } else { &code::NO_SUCH_KEY };
     S3Error::new(code).with_delete_marker(DeleteMarker { version_id, last_modified_ms })
 }
 

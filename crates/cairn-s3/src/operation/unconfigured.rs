@@ -70,10 +70,10 @@ pub(super) fn specific_action(general: Action, query: &Query<'_>) -> Action {
         ("replication", A::GetReplicationConfiguration, A::PutReplicationConfiguration),
         ("requestPayment", A::GetBucketRequestPayment, A::PutBucketRequestPayment),
     ];
-    let named = || ACTIONS.iter().find(|(subresource, ..)| query.has(subresource));
+    let requested = || ACTIONS.iter().find(|(subresource, ..)| query.has(subresource));
     match general {
-        A::GetBucketConfiguration => named().map_or(general, |(_, get, _)| *get),
-        A::PutBucketConfiguration => named().map_or(general, |(.., put)| *put),
+        A::GetBucketConfiguration => requested().map_or(general, |(_, get, _)| *get),
+        A::PutBucketConfiguration => requested().map_or(general, |(.., put)| *put),
         _ => general,
     }
 }

@@ -51,8 +51,8 @@ fn check_value(name: &str, value: &[u8]) -> S3Result<()> {
 
 /// Returns the storage class of a write that has passed [`reject`].
 pub(super) fn storage_class(headers: &HeaderMap) -> StorageClass {
-    let named = headers.get("x-amz-storage-class").and_then(|value| value.to_str().ok());
-    StorageClass::ALL.into_iter().find(|class| Some(class.name()) == named).unwrap_or_default()
+    let requested = headers.get("x-amz-storage-class").and_then(|value| value.to_str().ok());
+    StorageClass::ALL.into_iter().find(|class| Some(class.name()) == requested).unwrap_or_default()
 }
 
 /// Rejects a request with an unsupported header or header value.

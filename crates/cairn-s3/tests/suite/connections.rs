@@ -426,13 +426,13 @@ async fn large_response_holds_its_permit_until_it_is_read() {
     }
     fixture.put("large", vec![7; 500_000]).await;
     let (list, unauthenticated) = (S3Request::new("GET", "/bucket"), fixture.client.with_key("NOBODY", "x"));
-    for (client, request, status, places) in
+    for (client, request, status, permits) in
         [(&fixture.client, &list, 200, 1), (&fixture.client, &object("GET", "large"), 200, 1), (&unauthenticated, &list, 403, 0)]
     {
         let mut near = BufReader::new(pipe(&fixture, 64));
         near.write_all(&client.signed(request)).await.unwrap();
         near.fill_buf().await.unwrap();
-        assert_eq!(fixture.service.running(), places);
+        assert_eq!(fixture.service.running(), permits);
         assert_eq!(read_response(&mut near, false).await.unwrap().status, status);
         eventually("its permit is released", || fixture.service.running() == 0).await;
     }
@@ -471,8 +471,8 @@ async fn request_pipelined_after_a_blocked_response_is_served() {
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
     tokio::time::pause();
     let mut near = BufReader::new(pipe(&fixture, 400));
-    let behind = format!("x{}", "GET / HTTP/1.1\r\nhost: a\r\n\r\n".repeat(2));
-    for piece in ["PUT /bucket/k HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\n", &behind] {
+    let pipelined = format!("x{}", "GET / HTTP/1.1\r\nhost: a\r\n\r\n".repeat(2));
+    for piece in ["PUT /bucket/k HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\n", &pipelined] {
         near.write_all(piece.as_bytes()).await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

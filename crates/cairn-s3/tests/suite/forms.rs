@@ -10,13 +10,13 @@ pub(crate) struct Form {
     fields: Vec<(String, String)>,
     file: Option<Vec<u8>>,
     file_name: String,
-    behind: String,
+    after_file: String,
 }
 
 impl Form {
     pub(crate) fn new(fields: &[(&str, &str)]) -> Self {
         let fields = fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        Self { fields, file: Some(b"hello".to_vec()), file_name: "a b.txt".to_owned(), behind: String::new() }
+        Self { fields, file: Some(b"hello".to_vec()), file_name: "a b.txt".to_owned(), after_file: String::new() }
     }
 
     pub(crate) fn field(mut self, name: &str, value: &str) -> Self {
@@ -44,7 +44,7 @@ impl Form {
             out.extend_from_slice(file);
             out.extend_from_slice(b"\r\n");
         }
-        out.extend_from_slice(self.behind.as_bytes());
+        out.extend_from_slice(self.after_file.as_bytes());
         out.extend_from_slice(b"--bOuNdArY--\r\n");
         out
     }
@@ -92,9 +92,9 @@ async fn form_fields_become_object_metadata() {
     assert_eq!((got.header("content-type"), got.header("x-amz-meta-by")), (Some("text/plain"), Some("me")));
     assert_eq!(got.header("x-amz-tagging-count"), Some("1"));
     // `${filename}` in any field becomes the last path component. Without a file name, it stays unchanged.
-    let named = r#"{"x-amz-meta-file": "c.txt"}"#;
+    let condition = r#"{"x-amz-meta-file": "c.txt"}"#;
     for (sent, stored) in [("C:\\a\\c.txt", "user/c.txt"), ("/a/b/c.txt", "user/c.txt")] {
-        let mut form = fixture.signed("user/${filename}", named).field("x-amz-meta-file", "${filename}");
+        let mut form = fixture.signed("user/${filename}", condition).field("x-amz-meta-file", "${filename}");
         form.file_name = sent.to_owned();
         assert_eq!(fixture.post(&form).await.status, 204, "{sent}");
         assert_eq!(fixture.get(stored).await.header("x-amz-meta-file"), Some("c.txt"), "{sent}");
@@ -150,7 +150,7 @@ async fn files_of_any_size_round_trip() {
     }
     // Fields after the file are ignored.
     let mut form = fixture.signed("k", "");
-    form.behind = "--bOuNdArY\r\nContent-Disposition: form-data; name=\"key\"\r\n\r\nlate\r\n".to_owned();
+    form.after_file = "--bOuNdArY\r\nContent-Disposition: form-data; name=\"key\"\r\n\r\nlate\r\n".to_owned();
     assert_eq!(fixture.post(&form).await.status, 204);
     assert_eq!(fixture.get("k").await.text(), "hello");
 }

@@ -200,8 +200,8 @@ async fn versions_are_kept_hidden_and_removed() {
     let marker = deleted.header("x-amz-version-id").unwrap().to_owned();
     let hidden = fixture.get("k").await;
     assert_eq!((hidden.status, hidden.code(), hidden.header("x-amz-delete-marker")), (404, "NoSuchKey".into(), Some("true")));
-    let named = fixture.send(&get(&marker)).await;
-    assert_eq!((named.status, named.code(), named.header("allow")), (405, "MethodNotAllowed".into(), Some("DELETE")));
+    let by_id = fixture.send(&get(&marker)).await;
+    assert_eq!((by_id.status, by_id.code(), by_id.header("allow")), (405, "MethodNotAllowed".into(), Some("DELETE")));
     assert_eq!(fixture.outcome(&get(&"0".repeat(32))).await, refused(404, "NoSuchVersion"));
     assert_eq!(fixture.outcome(&get("x")).await, refused(400, "InvalidArgument"));
     assert_eq!(fixture.outcome(&get("")).await, refused(400, "InvalidArgument"));
@@ -260,18 +260,18 @@ async fn versions_are_kept_hidden_and_removed() {
 #[tokio::test]
 async fn delete_objects_does_not_trim_keys() {
     let fixture = Fixture::start().await;
-    for (named, written) in
+    for (decoded, written) in
         [("Icon%0D", "Icon&#13;"), ("Icon%0A", "Icon&#xA;"), ("%09Icon", "\tIcon"), ("%0D", "&#13;"), ("%20", " ")]
     {
-        for key in [named, "Icon"] {
+        for key in [decoded, "Icon"] {
             assert_eq!(fixture.send(&S3Request::new("PUT", format!("/bucket/{key}")).body("x")).await.status, 200);
         }
         let document = format!("<Delete><Object><Key>{written}</Key></Object></Delete>");
         let checksum = Checksum::Crc32.value(document.as_bytes());
         let delete = bucket("POST").query("delete", "").body(document).header("x-amz-checksum-crc32", checksum);
-        assert_eq!(fixture.send(&delete).await.elements("Deleted").len(), 1, "{named}");
-        assert_eq!(fixture.get("Icon").await.status, 200, "{named}");
-        assert_eq!(fixture.send(&S3Request::new("GET", format!("/bucket/{named}"))).await.status, 404, "{named}");
+        assert_eq!(fixture.send(&delete).await.elements("Deleted").len(), 1, "{decoded}");
+        assert_eq!(fixture.get("Icon").await.status, 200, "{decoded}");
+        assert_eq!(fixture.send(&S3Request::new("GET", format!("/bucket/{decoded}"))).await.status, 404, "{decoded}");
     }
 }
 

@@ -231,12 +231,13 @@ async fn upload_without_an_algorithm_gets_the_default_checksum() {
     }
     let list = fixture.send(&object("GET", "k").query("uploadId", upload.clone())).await;
     assert_eq!((list.elements("PartNumber").len(), list.element("ChecksumCRC32")), (2, None), "{}", list.text());
-    let named = |value: String| format!("<ChecksumCRC32>{value}</ChecksumCRC32>");
+    let checksum_element = |value: String| format!("<ChecksumCRC32>{value}</ChecksumCRC32>");
     let wrong = format!("<ChecksumCRC64NVME>{}</ChecksumCRC64NVME>", Checksum::Crc64Nvme.value(&second));
     let wrong = complete_with(&upload, &[(1, &etags[0], wrong), (2, &etags[1], String::new())]);
     assert_eq!(fixture.outcome(&wrong).await, refused(400, "InvalidPart"));
     // SDKs list the checksum that they sent with each part.
-    let own = complete_with(&upload, &[(1, &etags[0], named(Checksum::Crc32.value(&first))), (2, &etags[1], String::new())]);
+    let own =
+        complete_with(&upload, &[(1, &etags[0], checksum_element(Checksum::Crc32.value(&first))), (2, &etags[1], String::new())]);
     let request = complete(&upload, &[(1, &etags[0]), (2, &etags[1])]);
     let both = headers.iter().fold(request.clone().header("x-amz-checksum-type", "COMPOSITE"), |request, (header, checksum)| {
         request.header(header, checksum.value(b""))
@@ -255,13 +256,13 @@ async fn upload_without_an_algorithm_gets_the_default_checksum() {
     assert_eq!(response.element("ChecksumType").as_deref(), Some("FULL_OBJECT"));
 
     // Reading one part returns the part's checksum, and reading the whole object returns the object's.
-    let asked = |request: S3Request| request.header("x-amz-checksum-mode", "ENABLED");
-    let one = fixture.send(&asked(object("GET", "k").query("partNumber", "1"))).await;
+    let with_checksum_mode = |request: S3Request| request.header("x-amz-checksum-mode", "ENABLED");
+    let one = fixture.send(&with_checksum_mode(object("GET", "k").query("partNumber", "1"))).await;
     let own = Checksum::Crc64Nvme.value(&first);
     let reported = (one.header("x-amz-checksum-crc64nvme"), one.header("x-amz-checksum-type"));
     assert_eq!((one.status, reported), (206, (Some(own.as_str()), Some("FULL_OBJECT"))));
     for (range, shown) in [("bytes=0-199", Some(sum.as_str())), ("bytes=-200", Some(sum.as_str())), ("bytes=0-198", None)] {
-        let response = fixture.send(&asked(object("GET", "k").header("range", range))).await;
+        let response = fixture.send(&with_checksum_mode(object("GET", "k").header("range", range))).await;
         assert_eq!((response.status, response.header("x-amz-checksum-crc64nvme")), (206, shown), "{range}");
     }
     let none = fixture.send(&object("GET", "k").query("partNumber", "3")).await;

@@ -89,9 +89,9 @@ async fn ranges_are_served() {
         for ignored in ["bytes=1-2,4-5", "lines=1-2", "bytes=5-2"] {
             assert_eq!(fixture.send(&object("GET", key).header("range", ignored)).await.body.len(), length, "{ignored}");
         }
-        let behind = fixture.send(&object("GET", key).header("range", format!("bytes={length}-"))).await;
-        assert_eq!((behind.status, behind.code()), refused(416, "InvalidRange"));
-        assert_eq!(behind.element("ActualObjectSize"), Some(length.to_string()));
+        let past_end = fixture.send(&object("GET", key).header("range", format!("bytes={length}-"))).await;
+        assert_eq!((past_end.status, past_end.code()), refused(416, "InvalidRange"));
+        assert_eq!(past_end.element("ActualObjectSize"), Some(length.to_string()));
     }
     assert_eq!(fixture.outcome(&object("GET", "empty").header("range", "bytes=0-")).await, refused(416, "InvalidRange"));
     assert_eq!(fixture.send(&object("GET", "empty").header("range", "bytes=-1")).await.status, 200);

@@ -69,8 +69,8 @@ async fn delete_markers_are_reported() {
     assert_eq!(fixture.send(&versioning("<Status>Enabled</Status>")).await.status, 200);
     fixture.put("k", "x").await;
     let marker = fixture.send(&object("DELETE", "k")).await.header("x-amz-version-id").unwrap().to_owned();
-    let named = fixture.send(&object("GET", "k").query("versionId", marker)).await;
-    assert_eq!((named.status, named.element("ResourceType").as_deref()), (405, Some("DeleteMarker")));
+    let by_id = fixture.send(&object("GET", "k").query("versionId", marker)).await;
+    assert_eq!((by_id.status, by_id.element("ResourceType").as_deref()), (405, Some("DeleteMarker")));
     let tags = fixture.send(&object("GET", "k").query("tagging", "")).await;
     assert_eq!(
         (tags.status, tags.code(), tags.element("ResourceType").as_deref()),

@@ -100,8 +100,8 @@ async fn every_version_has_its_own_tags() {
     let marker = fixture.send(&object("DELETE", "k")).await.header("x-amz-version-id").unwrap().to_owned();
     assert_eq!(fixture.outcome(&object("GET", "k").query("tagging", "")).await, refused(405, "MethodNotAllowed"));
     for method in ["GET", "DELETE"] {
-        let named = object(method, "k").query("tagging", "").query("versionId", marker.clone());
-        assert_eq!(fixture.outcome(&named).await, refused(405, "MethodNotAllowed"), "{method}");
+        let by_id = object(method, "k").query("tagging", "").query("versionId", marker.clone());
+        assert_eq!(fixture.outcome(&by_id).await, refused(405, "MethodNotAllowed"), "{method}");
     }
     assert_eq!(tags_in(&fixture.send(&older).await), owned(&[("n", "1")]));
 }
@@ -203,8 +203,9 @@ async fn tagging_permissions_follow_the_access_level() {
 async fn get_object_attributes_describes_a_version() {
     let fixture = Fixture::start().await;
     let etag = fixture.put("k", "hello").await.header("etag").unwrap().trim_matches('"').to_owned();
-    let ask = |key: &str, names: &str| object("GET", key).query("attributes", "").header("x-amz-object-attributes", names);
-    let all = fixture.send(&ask("k", "ETag,Checksum,ObjectParts,StorageClass,ObjectSize")).await;
+    let get_attributes =
+        |key: &str, names: &str| object("GET", key).query("attributes", "").header("x-amz-object-attributes", names);
+    let all = fixture.send(&get_attributes("k", "ETag,Checksum,ObjectParts,StorageClass,ObjectSize")).await;
     assert_eq!(all.status, 200, "{}", all.text());
     let element = |name: &str| all.element(name);
     assert_eq!(
@@ -213,12 +214,12 @@ async fn get_object_attributes_describes_a_version() {
     );
     assert_eq!((element("ChecksumType"), element("ObjectParts")), (Some("FULL_OBJECT".into()), None));
     assert!(element("ChecksumCRC64NVME").is_some() && all.header("last-modified").is_some());
-    let size = fixture.send(&ask("k", "ObjectSize")).await;
+    let size = fixture.send(&get_attributes("k", "ObjectSize")).await;
     assert_eq!((size.element("ETag"), size.element("ObjectSize")), (None, Some("5".into())), "nothing that was not asked for");
     for (names, status, code) in [("", 400, "InvalidRequest"), ("Size", 400, "InvalidArgument"), ("ETag,", 200, "")] {
-        assert_eq!(fixture.outcome(&ask("k", names)).await, refused(status, code), "{names}");
+        assert_eq!(fixture.outcome(&get_attributes("k", names)).await, refused(status, code), "{names}");
     }
-    assert_eq!(fixture.outcome(&ask("none", "ETag")).await, refused(404, "NoSuchKey"));
+    assert_eq!(fixture.outcome(&get_attributes("none", "ETag")).await, refused(404, "NoSuchKey"));
     // AWS lists the parts only if the object's checksum is composite.
     let begin = object("POST", "m").query("uploads", "").header("x-amz-checksum-algorithm", "CRC32");
     let upload = fixture.send(&begin).await.element("UploadId").unwrap();
@@ -239,7 +240,7 @@ async fn get_object_attributes_describes_a_version() {
         .body(format!("<CompleteMultipartUpload>{}</CompleteMultipartUpload>", list.concat()));
     assert_eq!(fixture.send(&complete).await.status, 200);
     let page = |after: &str, limit: &str| {
-        ask("m", "ObjectParts").header("x-amz-part-number-marker", after).header("x-amz-max-parts", limit)
+        get_attributes("m", "ObjectParts").header("x-amz-part-number-marker", after).header("x-amz-max-parts", limit)
     };
     for (after, limit, numbers, sizes, truncated, next) in [
         ("0", "2", &["1", "2"][..], &["100", "100"][..], "true", "2"),
@@ -277,8 +278,8 @@ async fn delete_preconditions_apply_to_the_current_version() {
     let gone = object("GET", "k").query("versionId", version(&first));
     assert_eq!(fixture.outcome(&gone).await, refused(404, "NoSuchVersion"));
     let list = |tag: String| {
-        let named = format!("<Object><Key>k</Key><VersionId>{}</VersionId><ETag>{tag}</ETag></Object>", version(&second));
-        let document = format!("<Delete>{named}</Delete>");
+        let by_id = format!("<Object><Key>k</Key><VersionId>{}</VersionId><ETag>{tag}</ETag></Object>", version(&second));
+        let document = format!("<Delete>{by_id}</Delete>");
         let checksum = Checksum::Crc32.value(document.as_bytes());
         bucket("POST").query("delete", "").body(document).header("x-amz-checksum-crc32", checksum)
     };

@@ -44,8 +44,8 @@ async fn reads_return_aws_defaults() {
     for subresource in ["analytics", "intelligent-tiering", "inventory", "metrics"] {
         let list = fixture.send(&of(bucket("GET"), subresource)).await;
         assert_eq!((list.element("IsTruncated").as_deref(), list.element("Id")), (Some("false"), None), "{subresource}");
-        let named = of(bucket("GET"), subresource).query("id", "report");
-        assert_eq!(fixture.outcome(&named).await, refused(404, "NoSuchConfiguration"), "{subresource}");
+        let by_id = of(bucket("GET"), subresource).query("id", "report");
+        assert_eq!(fixture.outcome(&by_id).await, refused(404, "NoSuchConfiguration"), "{subresource}");
         let removed = of(bucket("DELETE"), subresource).query("id", "report");
         assert_eq!(fixture.outcome(&removed).await, refused(404, "NoSuchConfiguration"), "{subresource}");
     }

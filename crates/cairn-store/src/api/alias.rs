@@ -40,7 +40,7 @@ fn alias(name: &str, id: BucketId, created_ms: u64) -> String {
 
 /// The lowest `count` digits of a number, the most significant first.
 fn digits(number: u64, count: usize) -> impl Iterator<Item = char> {
-    (0..count).rev().map(move |place| char::from(ALPHABET[(number >> (5 * place) & 31) as usize]))
+    (0..count).rev().map(move |index| char::from(ALPHABET[(number >> (5 * index) & 31) as usize]))
 }
 
 /// The bucket id in a name that has the shape of an alias. The caller must compare the whole name with that bucket's alias.

@@ -352,8 +352,8 @@ impl Store {
     /// Whether another account has the number of `id`, as its number or as its name. A policy would match both (ADR 37).
     async fn is_number_taken(&self, id: AccountId) -> AdministrationResult<bool> {
         let number = Some(id.number());
-        let has_it = |other: &Account| Some(other.id.number()) == number || AccountNumber::parse(&other.name) == number;
-        Ok(self.find_account(|other| other.id != id && has_it(other)).await?.is_some())
+        let has_number = |other: &Account| Some(other.id.number()) == number || AccountNumber::parse(&other.name) == number;
+        Ok(self.find_account(|other| other.id != id && has_number(other)).await?.is_some())
     }
 
     /// Returns the account with this number. It scans all accounts.
@@ -384,7 +384,7 @@ impl Store {
     pub async fn ensure_own_account(&self, tenant: &Tenant, name: &str) -> AdministrationResult<Account> {
         let id = own_account_id(tenant, name);
         if self.is_number_taken(id).await? {
-            return self.account_named(tenant.id, name).await;
+            return self.find_or_create_account(tenant.id, name).await;
         }
         let request = catalog::CreateAccount { id, tenant: tenant.id, name: name.to_owned() };
         match self.administer(|catalog| catalog.create_account(request.clone())).await {
@@ -504,7 +504,7 @@ impl Store {
         }
         let found = self.stored_key(&credentials.access_key_id).await?;
         let Some(found) = found else {
-            let owner = self.account_named(TenantId::DEFAULT, account).await?.id;
+            let owner = self.find_or_create_account(TenantId::DEFAULT, account).await?.id;
             let (description, details) = ("root".to_owned(), KeyDetails::default());
             let key = NewAccessKey { account: owner, grants: vec![ROOT_GRANT], expires: None, description, details };
             self.add_access_key(key, credentials).await?;
@@ -556,13 +556,13 @@ impl Store {
         let found = self.stored_key(&credentials.access_key_id).await?;
         Ok(found.is_some_and(|found| {
             let secret = self.settings.key_ring().open(&found.record.sealed_secret, &found.access_key_id);
-            let is_it = secret.is_ok_and(|secret| secret.as_slice() == credentials.secret.expose());
-            is_it && found.record.enabled && found.record.grants.contains(&ROOT_GRANT)
+            let is_same = secret.is_ok_and(|secret| secret.as_slice() == credentials.secret.expose());
+            is_same && found.record.enabled && found.record.grants.contains(&ROOT_GRANT)
         }))
     }
 
     /// Returns a tenant's account of this name, and creates it if there is none.
-    async fn account_named(&self, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
+    async fn find_or_create_account(&self, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
         match self.find_account(|found| found.tenant == tenant && found.name == name).await? {
             Some(found) => Ok(found),
             None => self.create_account(tenant, name).await,

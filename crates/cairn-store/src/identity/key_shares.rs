@@ -175,12 +175,12 @@ pub fn recover(shares: &[KeyShare]) -> Result<Recovered, ShareError> {
 /// unused keys, which a crash during a store's first start can leave.
 #[must_use]
 pub fn removable(shares: &[KeyShare], key: MasterKeyId) -> BTreeSet<u64> {
-    let mut standing: BTreeMap<u64, ZoneSet> = BTreeMap::new();
+    let mut generations: BTreeMap<u64, ZoneSet> = BTreeMap::new();
     for share in shares.iter().filter(|share| share.key_id == key) {
-        let zones = standing.entry(share.generation).or_default();
+        let zones = generations.entry(share.generation).or_default();
         *zones = zones.with(share.zone);
     }
-    let newest = standing.iter().rev().find(|(_, zones)| zones.len() >= THRESHOLD).map(|(generation, _)| *generation);
+    let newest = generations.iter().rev().find(|(_, zones)| zones.len() >= THRESHOLD).map(|(generation, _)| *generation);
     shares.iter().map(|share| share.generation).filter(|generation| Some(*generation) < newest).collect()
 }
 
@@ -245,15 +245,15 @@ fn take<const LENGTH: usize>(bytes: &mut &[u8]) -> Result<[u8; LENGTH], ShareErr
 /// Writes a share into its zone directory, atomically and durably. It replaces an existing file.
 pub async fn write_share(disk: &dyn Disk, directory: &Path, share: &KeyShare) -> io::Result<()> {
     let path = directory.join(share.file_name());
-    let beside = directory.join(format!("{}.new", share.file_name()));
-    match disk.remove_file(&beside).await {
+    let temporary = directory.join(format!("{}.new", share.file_name()));
+    match disk.remove_file(&temporary).await {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let file = disk.open(&beside, OpenMode::CreateNew).await?;
+    let file = disk.open(&temporary, OpenMode::CreateNew).await?;
     file.write_at(0, &[Bytes::copy_from_slice(&share.encode())]).await?;
     file.sync_data().await?;
-    disk.rename(&beside, &path).await?;
+    disk.rename(&temporary, &path).await?;
     disk.sync_directory(directory).await
 }
 

@@ -83,8 +83,8 @@ impl MasterKey {
         // HMAC accepts a key of any length.
         if let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(key.as_ref()) {
             mac.update(ID_PURPOSE);
-            for (place, byte) in digest.iter_mut().zip(mac.finalize().into_bytes()) {
-                *place = byte;
+            for (slot, byte) in digest.iter_mut().zip(mac.finalize().into_bytes()) {
+                *slot = byte;
             }
         }
         Self { id: MasterKeyId(digest), key }

@@ -297,22 +297,22 @@ impl SettingsCache {
     }
 
     /// Returns the bucket in this database that a name in the first database points to; `None` if it was deleted.
-    pub(crate) async fn bucket_body(&self, core: &Core, named: &Bucket) -> StoreResult<Option<Arc<Bucket>>> {
+    pub(crate) async fn bucket_body(&self, core: &Core, name_entry: &Bucket) -> StoreResult<Option<Arc<Bucket>>> {
         let confirmed = self.confirmed(core).await?;
-        let entry = self.state.lock().bodies.get(&named.id).cloned();
+        let entry = self.state.lock().bodies.get(&name_entry.id).cloned();
         if let Some(entry) = entry.filter(|entry| entry.epoch == confirmed.epoch) {
             return Ok(Some(entry.value));
         }
-        let found = core.query(|catalog| catalog.bucket(named.id)).await?;
+        let found = core.query(|catalog| catalog.bucket(name_entry.id)).await?;
         // A database that was rolled back may have reused the id for another bucket.
-        let is_named = |found: &FoundBucket| found.record.tenant == named.tenant && found.record.name == named.name;
-        let Some(found) = found.filter(is_named) else {
-            self.state.lock().bodies.remove(&named.id);
+        let is_same = |found: &FoundBucket| found.record.tenant == name_entry.tenant && found.record.name == name_entry.name;
+        let Some(found) = found.filter(is_same) else {
+            self.state.lock().bodies.remove(&name_entry.id);
             return Ok(None);
         };
         // Only the first database has the accounts.
-        let bucket = Arc::new(Bucket { owner_name: named.owner_name.clone(), ..Bucket::from(found) });
-        self.state.lock().bodies.insert(named.id, Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) });
+        let bucket = Arc::new(Bucket { owner_name: name_entry.owner_name.clone(), ..Bucket::from(found) });
+        self.state.lock().bodies.insert(name_entry.id, Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) });
         Ok(Some(bucket))
     }
 }

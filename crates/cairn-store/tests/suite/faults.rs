@@ -9,7 +9,7 @@ use cairn_types::TenantId;
 use cairn_zone::ZoneError;
 use futures::StreamExt;
 
-fn away() -> Fault {
+fn offline() -> Fault {
     Fault::Error(ZoneError::Offline("test".to_owned()))
 }
 
@@ -271,9 +271,9 @@ async fn a_straggler_is_folded_in() {
     world.put("warm", &sample(MIB, 0)).await.unwrap();
     world.zones[2].inject(Rule::on(Operation::Write, Fault::Delay(Duration::from_millis(900))));
     world.put("key", &sample(MIB, 1)).await.unwrap();
-    assert!(world.named().await.iter().any(|(_, zones)| *zones == 2));
+    assert!(world.referenced().await.iter().any(|(_, zones)| *zones == 2));
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert!(world.named().await.iter().all(|(_, zones)| *zones == 3));
+    assert!(world.referenced().await.iter().all(|(_, zones)| *zones == 3));
     assert_eq!(world.store.status().counts.stragglers_folded, 1);
     assert_eq!(world.store.status().repair.copies_made, 0);
 }
@@ -283,7 +283,7 @@ async fn lost_responses_and_refused_commits_together_leave_nothing() {
     let world = World::new().await;
     for zone in &world.zones {
         zone.inject(Rule::on(Operation::Write, Fault::ErrorAfter(ZoneError::Offline("lost".to_owned()))).chance(0.2));
-        zone.inject(Rule::on(Operation::Write, away()).chance(0.1));
+        zone.inject(Rule::on(Operation::Write, offline()).chance(0.1));
     }
     for round in 0..60 {
         let mut request = world.put_request(&format!("{}", round % 7));

@@ -137,18 +137,18 @@ async fn a_source_with_too_many_extents_is_copied_by_value() {
 async fn small_extents_are_shared_only_while_they_are_cheap() {
     for (count, length, is_shared) in [(64, 300, true), (65, 300, false), (16, 16 * KIB, true), (17, 16 * KIB, false)] {
         let world = World::new().await;
-        let (crumbs, crumb, mut parts) = (world.begin("source").await, sample(length, 1), Vec::new());
+        let (source_upload, piece, mut parts) = (world.begin("source").await, sample(length, 1), Vec::new());
         for number in 1..=count {
-            parts.push(world.part(&crumbs, number, &crumb).await.unwrap());
+            parts.push(world.part(&source_upload, number, &piece).await.unwrap());
         }
-        world.complete(&crumbs, &parts).await.unwrap();
+        world.complete(&source_upload, &parts).await.unwrap();
         let (upload, source) = (world.begin("target").await, world.source("source").await.unwrap());
         let digests = Digests { etag: md5(b""), checksum: None };
         let request =
             CopyPart { upload: upload.clone(), part_number: 1, source, range: 0..(parts.len() * length) as u64, digests };
         world.complete(&upload, &[world.store.copy_part(request).await.unwrap()]).await.unwrap();
-        assert!(world.get("target").await.unwrap() == crumb.repeat(parts.len()));
-        assert_eq!(world.named().await.is_empty(), is_shared, "{count} of {length} bytes");
+        assert!(world.get("target").await.unwrap() == piece.repeat(parts.len()));
+        assert_eq!(world.referenced().await.is_empty(), is_shared, "{count} of {length} bytes");
     }
 }
 
@@ -226,7 +226,7 @@ async fn a_long_read_ends_when_its_version_is_deleted() {
                 }
                 tokio::time::sleep(Duration::from_secs(2)).await;
             }
-            assert!(bytes.starts_with(&back), "damage");
+            assert!(bytes.starts_with(&back), "the data is corrupt");
             assert_eq!(ended, deleted.then_some(StoreError::NoSuchVersion));
             assert_eq!(back.len() == bytes.len(), !deleted);
         }

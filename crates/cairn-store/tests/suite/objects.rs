@@ -46,7 +46,7 @@ async fn every_length_comes_back_as_it_went_in() {
 
 /// The size of a POST Object upload is known only when it ends.
 #[tokio::test(start_paused = true)]
-async fn a_body_may_be_shorter_than_it_said() {
+async fn a_body_may_be_shorter_than_its_upper_bound() {
     let world = World::new().await;
     for (seed, length) in (0..).zip([0, 1, 16 * KIB, 16 * KIB + 1, MIB + 3, 8_388_097]) {
         for more in [0, 1, 300, 64 * KIB] {

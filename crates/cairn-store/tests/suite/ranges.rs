@@ -36,9 +36,9 @@ fn creation() -> impl Strategy<Value = Creation> {
 }
 
 fn cut(length: usize, (one, other): (f64, f64)) -> std::ops::Range<usize> {
-    #[allow(clippy::cast_precision_loss, clippy::cast_sign_loss, reason = "any place will do")]
-    let place = |fraction: f64| (length as f64 * fraction) as usize;
-    place(one).min(place(other))..place(one).max(place(other))
+    #[allow(clippy::cast_precision_loss, clippy::cast_sign_loss, reason = "any offset will do")]
+    let offset = |fraction: f64| (length as f64 * fraction) as usize;
+    offset(one).min(offset(other))..offset(one).max(offset(other))
 }
 
 async fn make(world: &World, name: &str, creation: &Creation) -> Bytes {
@@ -74,8 +74,8 @@ async fn copy_cuts(world: &World, name: &str, bytes: &Bytes, cuts: &[(f64, f64)]
     let source = world.source("source").await.unwrap();
     let upload = world.begin(name).await;
     let (mut all, mut parts) = (Vec::new(), Vec::new());
-    for (part_number, places) in (1..).zip(cuts) {
-        let range = cut(bytes.len(), *places);
+    for (part_number, fractions) in (1..).zip(cuts) {
+        let range = cut(bytes.len(), *fractions);
         let digests = Digests { etag: md5(&bytes[range.clone()]), checksum: None };
         all.extend_from_slice(&bytes[range.clone()]);
         let range = range.start as u64..range.end as u64;
@@ -92,13 +92,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn ranges_are_what_the_model_says(creation in creation(), cuts in prop::collection::vec((0.0..1.0, 0.0..1.0), 1..12)) {
+    fn ranges_match_the_model(creation in creation(), cuts in prop::collection::vec((0.0..1.0, 0.0..1.0), 1..12)) {
         simulate(async {
             let world = World::new().await;
             let model = make(&world, "key", &creation).await;
             assert!(world.get("key").await.unwrap() == model);
-            for places in cuts {
-                let range = cut(model.len(), places);
+            for fractions in cuts {
+                let range = cut(model.len(), fractions);
                 let content = world.open("key").await.unwrap().content;
                 let back = read(content, range.start as u64..range.end as u64).await.unwrap();
                 assert!(back == model[range.clone()], "{range:?} of {}", model.len());

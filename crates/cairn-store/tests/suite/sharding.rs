@@ -40,8 +40,8 @@ impl Two {
         let faults = Arc::new(Faults::default());
         let config = StoreConfig { database: 1, ..quick() };
         let second = start(&catalog, &faults, &zones, &first.random, &config);
-        let division = |store: &Arc<Store>, takes_buckets| Shard { store: store.clone(), takes_buckets };
-        let front = ShardedStore::new(division(&first.store, false), vec![division(&second, true)]);
+        let shard = |store: &Arc<Store>, takes_buckets| Shard { store: store.clone(), takes_buckets };
+        let front = ShardedStore::new(shard(&first.store, false), vec![shard(&second, true)]);
         Self { first, catalog, faults, second, front }
     }
 
@@ -105,7 +105,7 @@ async fn a_bucket_of_another_database_is_like_any_other() {
     two.put(&made, "a", &bytes).await.unwrap();
     assert_eq!(two.get(&made, "a").await.unwrap(), bytes);
     assert_eq!(two.second.usage(made.id).await.unwrap().objects, 1);
-    assert!(two.first.named().await.is_empty(), "the first database has none of the bucket's blobs");
+    assert!(two.first.referenced().await.is_empty(), "the first database has none of the bucket's blobs");
     assert_eq!(two.front.delete_bucket(made.id).await, Err(StoreError::BucketNotEmpty));
     assert_eq!(two.find("far").await.unwrap().id, made.id);
     let version = two.source(&made, "a").await.version_id;

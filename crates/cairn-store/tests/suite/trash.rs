@@ -103,7 +103,7 @@ async fn a_bucket_that_cannot_be_purged_does_not_block_others() {
     }
     // In the order in which they are purged.
     let trash = world.store.trash(None, 10).await.unwrap().entries;
-    let [stuck, second, third] = [0, 1, 2].map(|place: usize| trash[place].id);
+    let [stuck, second, third] = [0, 1, 2].map(|index: usize| trash[index].id);
     let is_stuck = move |command: &Command| matches!(command, Command::DeleteVersions(request) if request.bucket == stuck);
     world.faults.on_commands(Fault::Offline, u32::MAX, is_stuck);
     pass(&world, 7 * DAY).await;

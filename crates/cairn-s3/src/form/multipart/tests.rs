@@ -69,13 +69,13 @@ fn truncated_file_never_completes() {
 #[test]
 fn names_are_read_as_browsers_and_others_write_them() {
     let read_name = |headers: &str| disposition(headers.as_bytes()).map(|found| (found.name, found.file_name));
-    let named = |name: &str, file: Option<&str>| Ok((name.to_owned(), file.map(str::to_owned)));
+    let expected = |name: &str, file: Option<&str>| Ok((name.to_owned(), file.map(str::to_owned)));
     for (headers, expected) in [
-        ("Content-Disposition: form-data; name=\"a\"", named("a", None)),
-        ("content-disposition:form-data;name=a;filename=b.txt", named("a", Some("b.txt"))),
-        ("Content-Disposition: form-data; name=\"a;b=c\"; filename=\"d%22e\\\"f\\g\"", named("a;b=c", Some("d\"e\"f\\g"))),
-        ("Content-Disposition: form-data; name=\"é\"; filename*=utf-8''x; filename=\"🪨\"", named("é", Some("🪨"))),
-        ("X: y\r\nContent-Disposition: form-data; name=\"\"", named("", None)),
+        ("Content-Disposition: form-data; name=\"a\"", expected("a", None)),
+        ("content-disposition:form-data;name=a;filename=b.txt", expected("a", Some("b.txt"))),
+        ("Content-Disposition: form-data; name=\"a;b=c\"; filename=\"d%22e\\\"f\\g\"", expected("a;b=c", Some("d\"e\"f\\g"))),
+        ("Content-Disposition: form-data; name=\"é\"; filename*=utf-8''x; filename=\"🪨\"", expected("é", Some("🪨"))),
+        ("X: y\r\nContent-Disposition: form-data; name=\"\"", expected("", None)),
         ("Content-Disposition: form-data", Err(FormError::Malformed)),
         ("Content-Disposition: form-data; filename=\"a\"", Err(FormError::Malformed)),
         ("Content-Disposition: attachment; name=\"a\"", Err(FormError::Malformed)),

@@ -7,7 +7,7 @@ fn target(host: &str, path: &str) -> (Option<String>, Option<String>) {
     (target.bucket, target.key.map(|key| key.to_string()))
 }
 
-fn named(bucket: &str, key: &str) -> (Option<String>, Option<String>) {
+fn object(bucket: &str, key: &str) -> (Option<String>, Option<String>) {
     (Some(bucket.to_owned()), Some(key.to_owned()))
 }
 
@@ -30,19 +30,19 @@ fn paths_are_not_normalized() {
         ("/b/%F0%9F%AA%A8", "🪨"),
         ("/b/a%00b", "a\0b"),
     ] {
-        assert_eq!(target("h", path), named("b", key), "{path}");
+        assert_eq!(target("h", path), object("b", key), "{path}");
     }
 }
 
 #[test]
 fn subdomain_selects_the_bucket() {
-    assert_eq!(target("my.bucket.s3.example", "/k"), named("my.bucket", "k"));
-    assert_eq!(target("B.S3.Example:9000", "/a/b"), named("b", "a/b"));
-    assert_eq!(target("s3.example:9000", "/b/k"), named("b", "k"));
-    assert_eq!(target("xs3.example", "/b/k"), named("b", "k"));
-    assert_eq!(target(".s3.example", "/b/k"), named("b", "k"));
-    assert_eq!(target("[::1]:9000", "/b/k"), named("b", "k"));
-    assert_eq!(target("ü", "/b/k"), named("b", "k"));
+    assert_eq!(target("my.bucket.s3.example", "/k"), object("my.bucket", "k"));
+    assert_eq!(target("B.S3.Example:9000", "/a/b"), object("b", "a/b"));
+    assert_eq!(target("s3.example:9000", "/b/k"), object("b", "k"));
+    assert_eq!(target("xs3.example", "/b/k"), object("b", "k"));
+    assert_eq!(target(".s3.example", "/b/k"), object("b", "k"));
+    assert_eq!(target("[::1]:9000", "/b/k"), object("b", "k"));
+    assert_eq!(target("ü", "/b/k"), object("b", "k"));
 }
 
 #[test]

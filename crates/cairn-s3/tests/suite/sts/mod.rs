@@ -280,8 +280,8 @@ async fn a_new_account_never_gets_a_number_that_is_in_use() {
         let own = world.store.ensure_own_account(&tenant, "own").await.unwrap();
         assert_ne!(own.id.number(), derived.number());
         assert_eq!(world.store.ensure_own_account(&tenant, "own").await.unwrap(), own);
-        let named = world.store.create_account(TenantId::DEFAULT, &own.id.number().to_string()).await;
-        assert!(matches!(named, Err(AdministrationError::Invalid(_))), "{named:?}");
+        let created = world.store.create_account(TenantId::DEFAULT, &own.id.number().to_string()).await;
+        assert!(matches!(created, Err(AdministrationError::Invalid(_))), "{created:?}");
         world.store.delete_account(own.id).await.unwrap();
         world.store.delete_account(id).await.unwrap();
     }

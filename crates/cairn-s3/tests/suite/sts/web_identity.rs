@@ -47,7 +47,7 @@ async fn a_token_opens_its_role_until_the_role_is_deleted() {
 
 #[tokio::test]
 async fn issuer_audience_subject_and_time_are_checked() {
-    let (issuer, second, stranger) = (MockIssuer::start().await, MockIssuer::start().await, MockIssuer::start().await);
+    let (issuer, second, untrusted) = (MockIssuer::start().await, MockIssuer::start().await, MockIssuer::start().await);
     let world = World::new(&[issuer.config(), second.config()]).await;
     world.role(&issuer.url, &[]).await;
     let now = world.wall.wall().as_secs();
@@ -73,8 +73,8 @@ async fn issuer_audience_subject_and_time_are_checked() {
         assert_eq!(world.assume_with_token(ROLE, &issuer.signer.sign(&claims)).await.code(), expected, "{claims}");
     }
     assert_eq!(outcome(&world, &second, &second.signer).await, "AccessDenied", "the role trusts only its own issuer");
-    assert_eq!(outcome(&world, &stranger, &stranger.signer).await, "InvalidIdentityToken");
-    assert_eq!(stranger.request_count(), 0);
+    assert_eq!(outcome(&world, &untrusted, &untrusted.signer).await, "InvalidIdentityToken");
+    assert_eq!(untrusted.request_count(), 0);
 }
 
 #[tokio::test]
@@ -96,7 +96,7 @@ async fn a_role_can_require_further_claims() {
 
 #[tokio::test]
 async fn only_a_signature_by_a_published_private_key_counts() {
-    let (issuer, stranger) = (MockIssuer::start().await, MockIssuer::start().await);
+    let (issuer, untrusted) = (MockIssuer::start().await, MockIssuer::start().await);
     let shared = json!({"kty": "oct", "kid": "shared", "k": base64url(b"a published secret")});
     issuer.publish(&[json!({"kty": "unknown"}), shared, issuer.signer.jwk()]);
     let world = trusting(&issuer, issuer.config()).await;
@@ -104,7 +104,7 @@ async fn only_a_signature_by_a_published_private_key_counts() {
     let good = issuer.signer.sign_with_header(&json!({"alg": "ES256"}), &claims);
     assert_eq!(world.assume_with_token(ROLE, &good).await.status, 200);
     let symmetric = signing_input(&json!({"alg": "HS256", "kid": "shared"}), &claims);
-    let own_key = json!({"alg": "ES256", "jwk": stranger.signer.jwk(), "jku": format!("{}/keys", stranger.url)});
+    let own_key = json!({"alg": "ES256", "jwk": untrusted.signer.jwk(), "jku": format!("{}/keys", untrusted.url)});
     let mut longer = claims.clone();
     longer["exp"] = json!(u32::MAX);
     for token in [
@@ -112,8 +112,8 @@ async fn only_a_signature_by_a_published_private_key_counts() {
         format!("{symmetric}.{}", base64url(&hmac_sha256(b"a published secret", &symmetric))),
         issuer.signer.sign_with_header(&json!({"alg": "RS256", "kid": "first"}), &claims),
         issuer.signer.sign_with_header(&json!({"alg": "ES256", "crit": ["b64"]}), &claims),
-        stranger.signer.sign(&claims),
-        stranger.signer.sign_with_header(&own_key, &claims),
+        untrusted.signer.sign(&claims),
+        untrusted.signer.sign_with_header(&own_key, &claims),
         format!("{}.{}", signing_input(&json!({"alg": "ES256"}), &longer), good.rsplit('.').next().unwrap()),
         "not a token".to_owned(),
     ] {
@@ -121,7 +121,7 @@ async fn only_a_signature_by_a_published_private_key_counts() {
         assert_eq!((response.status, response.code().as_str()), (400, "InvalidIdentityToken"), "{token}");
         assert!(!response.text().contains(&token));
     }
-    assert_eq!(stranger.request_count(), 0);
+    assert_eq!(untrusted.request_count(), 0);
 }
 
 #[tokio::test]

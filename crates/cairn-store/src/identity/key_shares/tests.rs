@@ -35,7 +35,7 @@ fn any_two_shares_recover_the_key() {
     for seed in 0..50 {
         let all = shares(seed, 1);
         for pair in [[0, 1], [0, 2], [1, 2], [2, 0], [1, 0]] {
-            let recovered = recover(&pair.map(|place| all[place].clone())).unwrap();
+            let recovered = recover(&pair.map(|index| all[index].clone())).unwrap();
             assert_eq!(recovered.key.expose(), key(seed).expose());
             assert_eq!((recovered.generation, recovered.zones.len()), (1, 2));
         }
@@ -74,12 +74,12 @@ fn generations_do_not_mix() {
 
 #[test]
 fn an_altered_share_is_detected_and_ignored() {
-    for place in 0..3 {
+    for index in 0..3 {
         let mut all = shares(1, 1);
-        all[place].share[7] ^= 1;
+        all[index].share[7] ^= 1;
         let recovered = recover(&all).unwrap();
-        assert_eq!((recovered.key.expose(), recovered.zones), (key(1).expose(), ZoneSet::ALL.without(all[place].zone)));
-        let pair = [all[place].clone(), all[(place + 1) % 3].clone()];
+        assert_eq!((recovered.key.expose(), recovered.zones), (key(1).expose(), ZoneSet::ALL.without(all[index].zone)));
+        let pair = [all[index].clone(), all[(index + 1) % 3].clone()];
         assert_eq!(recover(&pair).unwrap_err(), ShareError::Mismatch(1));
         // An older, intact generation is used instead.
         let older = [&pair[..], &shares(1, 0)[..2]].concat();
@@ -97,19 +97,19 @@ fn a_share_of_an_unused_key_is_ignored() {
 
 #[test]
 fn an_old_generation_is_removable_only_once_two_zones_have_a_newer_one() {
-    let shares_of = |seed: u64, standing: &[(u64, u8)]| -> Vec<KeyShare> {
+    let shares_of = |seed: u64, stored: &[(u64, u8)]| -> Vec<KeyShare> {
         let of = |(generation, bits): &(u64, u8)| {
             let zones = ZoneSet::from_bits(*bits).unwrap();
             shares(seed, *generation).into_iter().filter(move |share| zones.contains(share.zone))
         };
-        standing.iter().flat_map(of).collect()
+        stored.iter().flat_map(of).collect()
     };
-    let goes = |standing: &[(u64, u8)]| removable(&shares_of(1, standing), key(1).id()).into_iter().collect::<Vec<_>>();
-    assert_eq!(goes(&[(1, 7)]), [] as [u64; 0]);
-    assert_eq!(goes(&[(1, 7), (2, 1)]), [] as [u64; 0]);
-    assert_eq!(goes(&[(1, 7), (2, 3)]), [1]);
-    assert_eq!(goes(&[(1, 1), (2, 3), (3, 4)]), [1]);
-    assert_eq!(goes(&[(1, 1), (2, 2), (3, 4)]), [] as [u64; 0]);
+    let removed = |stored: &[(u64, u8)]| removable(&shares_of(1, stored), key(1).id()).into_iter().collect::<Vec<_>>();
+    assert_eq!(removed(&[(1, 7)]), [] as [u64; 0]);
+    assert_eq!(removed(&[(1, 7), (2, 1)]), [] as [u64; 0]);
+    assert_eq!(removed(&[(1, 7), (2, 3)]), [1]);
+    assert_eq!(removed(&[(1, 1), (2, 3), (3, 4)]), [1]);
+    assert_eq!(removed(&[(1, 1), (2, 2), (3, 4)]), [] as [u64; 0]);
     // A share of an unused key is removed with the old generations, and never causes ours to be removed.
     let with_stray = |own: &[(u64, u8)], stray: &[(u64, u8)]| {
         let all = [shares_of(1, own), shares_of(2, stray)].concat();
@@ -144,13 +144,13 @@ fn the_format_is_stable() {
 #[test]
 fn corrupt_files_are_refused() {
     let file = shares(1, 1)[0].encode();
-    for place in 0..file.len() {
+    for index in 0..file.len() {
         for bit in 0..8 {
             let mut changed = file.clone();
-            changed[place] ^= 1 << bit;
-            assert!(matches!(KeyShare::decode(&changed), Err(ShareError::File(_))), "byte {place}, bit {bit}");
+            changed[index] ^= 1 << bit;
+            assert!(matches!(KeyShare::decode(&changed), Err(ShareError::File(_))), "byte {index}, bit {bit}");
         }
-        assert!(KeyShare::decode(&file[..place]).is_err());
+        assert!(KeyShare::decode(&file[..index]).is_err());
     }
     assert!(KeyShare::decode(&[file.as_slice(), b"\0"].concat()).is_err());
 }

@@ -21,13 +21,13 @@ fn a_secret_decrypts_only_for_its_own_key_id() {
 fn every_flipped_bit_is_detected() {
     let ring = ring(1);
     let sealed = ring.seal(b"secret", "AKIA", &SimRandom::new(2)).unwrap();
-    for place in 0..sealed.len() {
+    for offset in 0..sealed.len() {
         for bit in 0..8 {
             let mut changed = sealed.to_vec();
-            changed[place] ^= 1 << bit;
-            assert!(ring.open(&changed, "AKIA").is_err(), "byte {place}, bit {bit}");
+            changed[offset] ^= 1 << bit;
+            assert!(ring.open(&changed, "AKIA").is_err(), "byte {offset}, bit {bit}");
         }
-        assert!(ring.open(&sealed[..place], "AKIA").is_err());
+        assert!(ring.open(&sealed[..offset], "AKIA").is_err());
     }
 }
 

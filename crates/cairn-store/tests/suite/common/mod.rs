@@ -177,7 +177,7 @@ impl World {
     }
 
     /// Every chunk of a live blob, with the number of zones in which the blob references it.
-    pub async fn named(&self) -> Vec<(ChunkId, usize)> {
+    pub async fn referenced(&self) -> Vec<(ChunkId, usize)> {
         let page = self.catalog.blob_page(ListBlobs { after: None, limit: 10_000 }).await.unwrap();
         assert_eq!(page.next, None);
         let chunks = page.blobs.into_iter().flat_map(|(blob, record)| {
@@ -191,10 +191,10 @@ impl World {
     pub async fn settled(&self, at_most: Duration) {
         let end = tokio::time::Instant::now() + at_most;
         loop {
-            let named: BTreeSet<ChunkId> = self.named().await.into_iter().map(|(id, _)| id).collect();
-            let mut settled = self.named().await.iter().all(|(_, count)| *count == 3);
+            let referenced: BTreeSet<ChunkId> = self.referenced().await.into_iter().map(|(id, _)| id).collect();
+            let mut settled = self.referenced().await.iter().all(|(_, count)| *count == 3);
             for zone in 0..3 {
-                settled &= self.stored(zone).await == named;
+                settled &= self.stored(zone).await == referenced;
             }
             if settled {
                 return;
@@ -204,7 +204,7 @@ impl World {
                 for zone in 0..3 {
                     stored.push(self.stored(zone).await);
                 }
-                panic!("named: {:?}, stored: {stored:?}, {:?}", self.named().await, self.store.status());
+                panic!("referenced: {:?}, stored: {stored:?}, {:?}", self.referenced().await, self.store.status());
             }
             tokio::time::sleep(Duration::from_secs(5)).await;
         }

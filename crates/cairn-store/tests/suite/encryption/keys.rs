@@ -14,7 +14,7 @@ use cairn_types::{TenantId, WallTime};
 use crate::common::faulty_catalog::Fault;
 use crate::common::{Body, World, sample};
 
-fn named(tenant: TenantId, name: &str) -> EncryptionMode {
+fn kms(tenant: TenantId, name: &str) -> EncryptionMode {
     EncryptionMode::Kms { tenant, key: Some(name.to_owned()), context: None, bucket_key: false }
 }
 
@@ -26,14 +26,14 @@ fn master_keys() -> [MasterKey; 2] {
 // C4, C6
 #[tokio::test(start_paused = true)]
 async fn a_named_key_keeps_its_versions_and_can_be_disabled_on_every_gateway() {
-    let (world, bytes, mode) = (World::finalized().await, sample(100, 1), named(TenantId::DEFAULT, "app"));
+    let (world, bytes, mode) = (World::finalized().await, sample(100, 1), kms(TenantId::DEFAULT, "app"));
     world.faults.is_shared.store(true, Ordering::Relaxed);
     let (store, other) = (&world.store, world.another_gateway());
     let missing = StoreError::Key(KeyRefusal::NotFound("app".to_owned()));
     assert_eq!(NewKey::generate(mode.clone(), WrappingKey::Managed(&*other)).await.unwrap_err(), missing);
     store.create_named_key(TenantId::DEFAULT, "app", WallTime(1)).await.unwrap();
     assert_eq!(store.create_named_key(TenantId::DEFAULT, "app", WallTime(1)).await, Err(AdministrationError::Exists("KMS key")));
-    assert_eq!(world.new_key(named(TenantId(5), "app")).await.unwrap_err(), missing, "another tenant");
+    assert_eq!(world.new_key(kms(TenantId(5), "app")).await.unwrap_err(), missing, "another tenant");
 
     // No time passes, so the other gateway's cache lacks the key and then its second version.
     for (name, versions) in [("first", 2), ("second", 3)] {
@@ -75,7 +75,7 @@ async fn a_rotation_can_stop_at_any_commit() {
         let mut world = World::finalized().await;
         world.store.create_named_key(TenantId::DEFAULT, "app", WallTime(1)).await.unwrap();
         world.put_encrypted("s3", EncryptionMode::Store, Body::new(&bytes)).await.unwrap();
-        world.put_encrypted("kms", named(TenantId::DEFAULT, "app"), Body::new(&bytes)).await.unwrap();
+        world.put_encrypted("kms", kms(TenantId::DEFAULT, "app"), Body::new(&bytes)).await.unwrap();
         world.store.set_keys(both.clone());
         let seen = AtomicU32::new(0);
         world.faults.on_commands(fault, 1, move |command| {
