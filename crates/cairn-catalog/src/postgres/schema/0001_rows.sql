@@ -1,35 +1,33 @@
--- The rows of the catalog (ADR 13). Every table is keyed by the very bytes by which the embedded engine keys its rows: the order of bytea
--- is the order of its bytes, whatever the database's collation. What statements judge by stands in columns; what only Cairn reads is a
--- record in its own encoding (cairn_types::codec).
+-- The catalog's tables (ADR 13). Keys are the same bytes as in the embedded catalog, and bytea sorts bytewise in any collation.
+-- Values that SQL evaluates are columns; the rest are encoded records (cairn_types::codec).
 
--- Numbers of versions, parts, inline bodies, manifests, uploads, buckets, tenants. A commit that needs several has a block of 4096. CACHE 1: a
--- connection that kept numbers in stock would give a key's later version the lower one (R2).
+-- Numbers versions, parts, inline bodies, manifests, uploads, buckets and tenants, in blocks of 4096 per commit. With a larger
+-- cache, a connection could give a key's later version a lower number (R2).
 CREATE SEQUENCE numbers AS bigint INCREMENT BY 4096 MINVALUE 1 START WITH 4096 CACHE 1 NO CYCLE;
 
--- An id that is not given twice, by whatever server, whatever it has forgotten: 64 random bits. (All but those of a random UUID that say what it is.)
+-- An id that no server assigns twice, even after a rollback: 64 random bits of a UUID, without its version and variant bits.
 CREATE FUNCTION random_id() RETURNS bigint LANGUAGE sql VOLATILE AS
     $$ SELECT ('x' || right(u.id, 12) || left(u.id, 4))::bit(64)::bigint FROM (SELECT gen_random_uuid()::text AS id) AS u $$;
 
--- Catalog time, ms (T1). One row.
+-- Catalog time in milliseconds (T1). One row.
 CREATE TABLE clock (
     single boolean PRIMARY KEY DEFAULT true CHECK (single),
     catalog_ms bigint NOT NULL,
-    stepped_ms bigint NOT NULL DEFAULT 0    -- when nobody had been heard of for a while
+    stepped_ms bigint NOT NULL DEFAULT 0    -- when the clock last jumped, after a gap in the heartbeats
 ) WITH (fillfactor = 10);
 INSERT INTO clock (catalog_ms) SELECT (extract(epoch FROM clock_timestamp()) * 1000)::bigint;
 
--- Whether this is still the catalog that it was (P5): by which server it was written, and how often it has forgotten what it had acknowledged. While an
--- administrator has not looked at the last time, nothing is collected.
+-- Detects lost commits (P5). The generation increases with each loss, and garbage collection pauses until it is reviewed.
 CREATE TABLE identity (
     single boolean PRIMARY KEY DEFAULT true CHECK (single),
-    system bigint NOT NULL,         -- the server's own identifier: another one where a dump was restored
+    system bigint NOT NULL,         -- the system identifier, which changes when a dump is restored
     generation bigint NOT NULL,
     reviewed bigint NOT NULL
 );
 INSERT INTO identity (system, generation, reviewed) SELECT system_identifier, 1, 1 FROM pg_control_system();
 
--- When each timeline of a server was first seen, by catalog time (P4), and whether somebody whom the timeline before it had acknowledged a heartbeat to has found there whatever he was
--- told is done (P5). The one that the schema is made on has no predecessor that anybody could still believe.
+-- When each timeline was first seen, in catalog time (P4), and whether a gateway that ran on the previous timeline has found all
+-- its acknowledged commits on this one (P5). The first timeline has no predecessor on which a gateway could hold a lease.
 CREATE TABLE timelines (
     system bigint NOT NULL,
     timeline bigint NOT NULL,
@@ -38,14 +36,14 @@ CREATE TABLE timelines (
     PRIMARY KEY (system, timeline)
 );
 
--- One row for each connection that commits (P2): the number of its last commit, and the number up to which its commits are refused. The id is random: a server that has forgotten a lane
--- does not give its number to another one.
+-- One row for each connection (P2): the number of its last commit, and the number up to which its commits are rejected. The id is
+-- random, so that a server that has lost a lane does not reuse it.
 CREATE TABLE lanes (
     id bigint PRIMARY KEY DEFAULT random_id(),
     committed bigint NOT NULL DEFAULT 0,
     fence bigint NOT NULL DEFAULT 0,
     used_ms bigint NOT NULL,
-    answer_sequence bigint,         -- what the last commit answered, where it was one statement
+    answer_sequence bigint,         -- the result of the last fast path commit
     answer_ms bigint,
     answer_kept smallint,
     answer_length bigint
@@ -54,7 +52,7 @@ CREATE TABLE lanes (
 CREATE TABLE current_versions (
     key bytea PRIMARY KEY,
     sequence bigint NOT NULL,
-    has_id boolean NOT NULL,        -- else it is the null version; the id follows from bucket, key and sequence
+    has_id boolean NOT NULL,        -- false for the null version; the id is derived from bucket, key and sequence
     modified_ms bigint NOT NULL,
     created_ms bigint NOT NULL,
     length bigint NOT NULL,
@@ -65,12 +63,12 @@ CREATE TABLE current_versions (
     owner bigint,                   -- the inline body or the manifest
     part_count integer,
     extents bytea,
-    blobs bytea,                    -- 16 bytes for each blob that the extents name; NULL where extents are inline, too
+    blobs bytea,                    -- the 16-byte blob id of each extent; NULL if an extent is inline
     attributes bytea NOT NULL,      -- metadata and tags
     object_lock bytea
 ) WITH (fillfactor = 85);
 
--- All other versions, and delete markers (which have no length).
+-- Noncurrent versions, and delete markers, which have no length.
 CREATE TABLE other_versions (
     key bytea PRIMARY KEY,
     sequence bigint NOT NULL,
@@ -90,22 +88,22 @@ CREATE TABLE other_versions (
     object_lock bytea
 );
 
--- An inline body stays in its row up to a page, and is not compressed: a second heap for every body costs more than it saves.
+-- A body of up to a page stays uncompressed in its row, because a TOAST entry for each would cost more than it saves.
 CREATE TABLE inline_bodies (key bytea PRIMARY KEY, value bytea NOT NULL) WITH (toast_tuple_target = 8160);
 ALTER TABLE inline_bodies ALTER COLUMN value SET STORAGE EXTERNAL;
 
 CREATE TABLE blobs (
     key bytea PRIMARY KEY,
     refs bigint NOT NULL,
-    due_ms bigint,                  -- condemned, and when its grace ends
-    remaining smallint,             -- condemned, and which zones have yet to confirm
-    missing smallint NOT NULL,      -- not condemned, and which zones it lacks
+    due_ms bigint,                  -- if pending deletion: the end of the grace period
+    remaining smallint,             -- if pending deletion: the zones that have not confirmed it
+    missing smallint NOT NULL,      -- otherwise: the zones that lack a copy
     content bytea NOT NULL
 ) WITH (fillfactor = 85);
 CREATE INDEX blobs_incomplete ON blobs (missing, key) WHERE missing <> 0;
 CREATE INDEX blobs_condemned ON blobs (remaining, due_ms, key) WHERE remaining IS NOT NULL;
 
--- What has changed, by the lane that changed it, so that writers into one bucket do not wait for each other; the sum is the usage.
+-- A bucket's usage is the sum of its rows. They are striped by lane, so that writers to one bucket do not wait for each other.
 CREATE TABLE usage_deltas (
     key bytea NOT NULL,
     stripe smallint NOT NULL,
@@ -133,7 +131,7 @@ CREATE TABLE uploads (key bytea PRIMARY KEY, nonce bytea NOT NULL, value bytea N
 CREATE TABLE abandoned (key bytea PRIMARY KEY, value bytea NOT NULL);
 CREATE TABLE completed (key bytea PRIMARY KEY, value bytea NOT NULL);
 CREATE TABLE completed_due (key bytea PRIMARY KEY, value bytea NOT NULL);
--- `lane`: the one that opened it. A number that was given twice, by a server that had forgotten the first time, is another session.
+-- `lane` opened the session. It distinguishes two sessions that got the same id from a server that lost the first one.
 CREATE TABLE sessions (key bytea PRIMARY KEY, lane bigint NOT NULL, value bytea NOT NULL) WITH (fillfactor = 50);
 CREATE TABLE zones (key bytea PRIMARY KEY, incarnation bigint NOT NULL, value bytea NOT NULL);
 CREATE TABLE tenants (key bytea PRIMARY KEY, value bytea NOT NULL);
@@ -148,13 +146,13 @@ CREATE TABLE bucket_tags (key bytea PRIMARY KEY, value bytea NOT NULL);
 CREATE TABLE bucket_cors (key bytea PRIMARY KEY, value bytea NOT NULL);
 CREATE TABLE leases (key bytea PRIMARY KEY, value bytea NOT NULL);
 
--- The timeline that this primary writes, by the name of its log: what pg_control_checkpoint() says is old until the first checkpoint behind a promotion.
+-- The primary's timeline, from its WAL file name. pg_control_checkpoint() is stale until the first checkpoint after a promotion.
 CREATE FUNCTION timeline() RETURNS bigint LANGUAGE sql VOLATILE AS
     $$ SELECT ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::bigint $$;
 INSERT INTO timelines (system, timeline, seen_ms, attested) SELECT system_identifier, timeline(), 0, true FROM pg_control_system();
 
--- Notes that this catalog has forgotten what it had acknowledged: it was restored, or a server was promoted that lacked some of it. Sessions and numbers that were given
--- since are not given again.
+-- Records that the catalog has lost acknowledged commits, in a restore or by the promotion of a lagging standby. Session ids and
+-- sequence numbers jump ahead, so that the lost ones are not reused.
 CREATE FUNCTION has_forgotten(new_session_lock bigint) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM pg_advisory_xact_lock(new_session_lock);
@@ -162,16 +160,16 @@ BEGIN
     INSERT INTO meta AS m (key, value) VALUES ('session', int8send(1048576))
         ON CONFLICT (key) DO UPDATE SET value = int8send(('x' || encode(m.value, 'hex'))::bit(64)::bigint + 1048576);
     PERFORM setval('numbers', nextval('numbers') + 4096 * 1048576::bigint);
-    -- An earlier life of this catalog had its own.
+    -- The other timelines belong to the history before the loss.
     DELETE FROM timelines t WHERE (t.system, t.timeline) <> ((SELECT system_identifier FROM pg_control_system()), timeline());
 END $$;
 
--- 1 where this catalog may lack something that was acknowledged, and no administrator has looked (P5).
+-- 1 if the catalog may have lost acknowledged commits and no administrator has reviewed that (P5).
 CREATE FUNCTION may_lack() RETURNS bigint LANGUAGE sql VOLATILE AS $$
     SELECT (EXISTS (SELECT FROM identity i WHERE i.generation > i.reviewed) OR EXISTS (SELECT FROM timelines t WHERE NOT t.attested))::int::bigint
 $$;
 
--- An administrator has looked at what was forgotten up to this generation, and at what the timelines up to this one have.
+-- Records an administrator's review of the losses up to this generation and this timeline.
 CREATE FUNCTION note_reviewed(seen_generation bigint, seen_timeline bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE identity i SET reviewed = greatest(i.reviewed, seen_generation) WHERE i.generation >= seen_generation;
@@ -182,11 +180,11 @@ BEGIN
     RETURN true;
 END $$;
 
--- A gateway's heartbeat: a commit that a primary without its standbys cannot have acknowledged (P4). Brings catalog time forward (T1).
--- Gives the zones' incarnations and the settings' epoch (R3), too.
+-- A gateway's heartbeat: a commit that a primary cannot acknowledge without its standbys (P4). It advances catalog time (T1), and
+-- returns the zones' incarnations and the settings epoch (R3).
 --
--- What this gateway was told is done (P5): the time that its heartbeats were told at most, the timeline of the last one, and, lane by lane, the last commit that was acknowledged since. A
--- catalog that lacks any of it has forgotten.
+-- The `known_` parameters are what was acknowledged to this gateway (P5): the latest catalog time, the timeline of its last
+-- heartbeat, and each lane's last commit since then. A catalog that lacks any of these has lost commits.
 CREATE FUNCTION beat(
     lane bigint, number bigint, proposed_ms bigint, known_ms bigint, known_timeline bigint, known_lanes bigint[], known_numbers bigint[], new_session_lock bigint,
     OUT on_timeline bigint, OUT age_ms bigint, OUT has_standbys boolean, OUT catalog_ms bigint, OUT incarnations bigint[], OUT epoch bigint
@@ -199,7 +197,7 @@ DECLARE
     is_attested boolean;
     seen_before bigint;
 BEGIN
-    -- What makes it a commit, and its own: heartbeats of many gateways do not wait for each other's standbys.
+    -- Makes this a commit. Each lane has its own row, so heartbeats do not wait for each other's replication.
     UPDATE lanes l SET committed = number, used_ms = (SELECT c.catalog_ms FROM clock c) WHERE l.id = lane;
     IF NOT FOUND THEN
         RAISE EXCEPTION 'this lane is forgotten' USING ERRCODE = 'CN002';
@@ -212,10 +210,10 @@ BEGIN
     has_lost := FOUND;
     IF has_lost THEN
         PERFORM has_forgotten(new_session_lock);
-        -- Time does not go back (T1), whoever else is at it.
+        -- Time must not go back (T1), so this waits for a concurrent heartbeat.
         PERFORM FROM clock c FOR UPDATE;
     ELSE
-        -- Who finds another one at it leaves the time to that one.
+        -- If another heartbeat holds the row, that one advances the time.
         PERFORM FROM clock c FOR UPDATE SKIP LOCKED;
     END IF;
     IF FOUND THEN
@@ -237,24 +235,24 @@ BEGIN
             UPDATE timelines t SET attested = true WHERE t.system = on_system AND t.timeline = on_timeline AND NOT t.attested;
         END IF;
     END IF;
-    -- A step of the clock is no age.
+    -- A jump of the clock does not count towards the timeline's age.
     age_ms := CASE WHEN first_seen = 0 THEN 86400000 ELSE catalog_ms - greatest(first_seen, (SELECT c.stepped_ms FROM clock c)) END;
     has_standbys := current_setting('synchronous_standby_names') <> '';
     incarnations := ARRAY (SELECT z.incarnation FROM zones z ORDER BY z.key);
     epoch := coalesce((SELECT ('x' || encode(m.value, 'hex'))::bit(64)::bigint FROM meta m WHERE m.key = 'epoch'), 0);
-    -- What a standby must have for this to be more than this server's own word: see was_awaited.
+    -- The WAL position that a standby must have flushed; see was_awaited.
     PERFORM set_config('cairn.position', pg_current_wal_insert_lsn()::text, false);
 END $$;
 
--- Asked right behind a heartbeat, in the same message: whether a synchronous standby has it by now. One that was waited for has. Where the server did not wait, whatever its settings say, it has
--- had no time to get there (P3).
+-- Whether a synchronous standby has flushed the heartbeat that precedes this call in the same pipeline. If the commit did not
+-- wait, whatever the settings say, the standby has had no time to receive it (P3).
 CREATE FUNCTION was_awaited() RETURNS boolean LANGUAGE sql VOLATILE AS $$
     SELECT EXISTS (SELECT FROM pg_stat_replication r
         WHERE r.sync_state IN ('sync', 'quorum') AND r.flush_lsn >= current_setting('cairn.position')::pg_lsn)
 $$;
 
--- Takes locks one by one, in the order asked for, shared or not (P1). Volatile, as every function that commits: at read committed each of its
--- statements sees what was committed before it began, so what follows a lock sees what the lock waited for.
+-- Takes advisory locks in the given order (P1). Like every function that commits, it is volatile: at read committed each
+-- statement then takes a new snapshot, and sees the commits that an earlier lock waited for.
 CREATE FUNCTION take_locks(ids bigint[], are_shared boolean[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     IF current_setting('transaction_isolation') <> 'read committed' THEN
@@ -269,9 +267,8 @@ BEGIN
     END LOOP;
 END $$;
 
--- The first statement of every commit: names it, and refuses it where its lane was fenced off meanwhile (P2).
--- The session, where this gateway has opened it, is compared with the lane that it was opened over: the same number given again is another gateway's. `steady_ms`: for how long catalog time has
--- been going on without a step.
+-- The first statement of a state machine commit. It records the commit's number, and fails if the lane has been fenced (P2) or
+-- another lane has reused the session's id. `steady_ms` is how long catalog time has advanced without a jump.
 CREATE FUNCTION begin_commit(
     lane bigint, number bigint, ids bigint[], are_shared boolean[], session_key bytea, session_lane bigint, OUT catalog_ms bigint, OUT wall_ms bigint, OUT steady_ms bigint
 )
@@ -290,7 +287,7 @@ BEGIN
     wall_ms := (extract(epoch FROM clock_timestamp()) * 1000)::bigint;
 END $$;
 
--- Refuses whatever this lane may still be about to commit up to this number, and says what it has committed (P2).
+-- Rejects the lane's pending commits up to this number, and returns its last commit (P2).
 CREATE FUNCTION fence_lane(
     lane bigint, number bigint, OUT committed bigint, OUT sequence bigint, OUT wall_ms bigint, OUT kept smallint, OUT length bigint
 )
@@ -300,8 +297,8 @@ BEGIN
         RETURNING l.committed, l.answer_sequence, l.answer_ms, l.answer_kept, l.answer_length INTO committed, sequence, wall_ms, kept, length;
 END $$;
 
--- Forgets lanes that were not used for so long. One that is in use is passed over. Whoever still wants to commit with one is refused, as by a fence, and takes
--- another; who still wants to know what one has committed is told that nobody knows.
+-- Deletes lanes that have been unused for `kept_ms`, and skips locked ones. A later commit on a deleted lane fails as if it were
+-- fenced, and the outcome of the lane's last commit can no longer be resolved.
 CREATE FUNCTION forget_lanes(kept_ms bigint) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
     forgotten bigint;
@@ -313,15 +310,15 @@ BEGIN
     RETURN forgotten;
 END $$;
 
--- What follows does in one statement what the state machine does in a transaction. Where a case is none of theirs they raise CN003: nothing is done, and
--- the state machine judges. Each is one commit, under the locks that it takes first.
+-- The write fast path. put_version, delete_key and put_part each take their locks and commit in one statement. They decline a
+-- command by calling other_case, which rolls the statement back. The gateway then runs the state machine.
 
 CREATE FUNCTION other_case(why text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     RAISE EXCEPTION '%', why USING ERRCODE = 'CN003';
 END $$;
 
--- The last act of a statement that commits: names it and keeps its answer (P2).
+-- The last step of a fast path commit. It records the commit's number and result in the lane (P2).
 CREATE FUNCTION end_commit(lane bigint, number bigint, now_ms bigint, sequence bigint, wall_ms bigint, kept smallint, length bigint) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -344,7 +341,7 @@ BEGIN
             parts = u.parts + excluded.parts, part_bytes = u.part_bytes + excluded.part_bytes;
 END $$;
 
--- Makes blobs known, each with one reference. They were judged by these incarnations (B3); where the zones have others now, they are judged again.
+-- Inserts blobs with one reference each. The gateway has validated them against these incarnations (B3).
 CREATE FUNCTION commit_blobs(incarnations bigint[], keys bytea[], missing smallint[], contents bytea[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     made integer;
@@ -360,7 +357,8 @@ BEGIN
     END IF;
 END $$;
 
--- Changes how often blobs are named that stand here one behind the other, 16 bytes each. A blob without references is condemned, for ever (B5).
+-- Changes the reference counts of the blobs whose 16-byte ids are concatenated in `named`. A blob without references becomes
+-- pending deletion, irreversibly (B5).
 CREATE FUNCTION count_blobs(named bytea, sign integer, due bigint, pieces_max integer) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     id bytea;
@@ -369,7 +367,7 @@ BEGIN
     IF named IS NULL OR length(named) > 16 * pieces_max THEN
         PERFORM other_case('inline pieces, or too many');
     END IF;
-    -- In the order of their names, as everybody who locks several.
+    -- In key order, like every statement that locks several blobs.
     FOR id, times IN
         SELECT substring(named FROM 16 * place + 1 FOR 16) AS name, count(*) FROM generate_series(0, length(named) / 16 - 1) AS place
             GROUP BY name ORDER BY name
@@ -387,7 +385,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- The end of a version without a lock: lets go of its bytes.
+-- Releases the data of a removed version.
 CREATE FUNCTION let_go(body smallint, owner bigint, named bytea, due bigint, pieces_max integer, abandoned_value bytea) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -408,8 +406,8 @@ BEGIN
     END IF;
 END $$;
 
--- What a new version or marker does to those that are there: the current one moves aside, or goes where it is the null version and no others are kept.
--- The row in current_versions is left to the caller.
+-- Prepares for a new version or delete marker. The current version becomes noncurrent, or is removed if it is the null version
+-- and versioning is not enabled. The caller updates current_versions. `kept` is the versioning: 0 never, 1 enabled, 2 suspended.
 CREATE FUNCTION make_room(
     kept smallint, old current_versions, row_key bytea, others_key bytea, due bigint, pieces_max integer, abandoned_value bytea,
     OUT objects bigint, OUT object_bytes bigint, OUT noncurrent bigint, OUT noncurrent_bytes bigint, OUT markers bigint
@@ -458,8 +456,8 @@ BEGIN
     END IF;
 END $$;
 
--- A write, or a copy by reference (B5). Kinds of bodies: 0 empty, 1 `bytes`, 2 new blobs, 3 that of another version. Status 0: done; else why it was not:
--- 2 no such bucket, 3 the session is closed, 4 the condition does not hold, 5 no such key, 6 the source has changed. What is refused writes nothing.
+-- A PUT, or a copy by reference (B5). `kind`: 0 empty, 1 inline `bytes`, 2 new blobs, 3 the source's data. `status`: 0 committed,
+-- 2 no such bucket, 3 session closed, 4 precondition failed, 5 no such key, 6 source changed. Only status 0 writes anything.
 CREATE FUNCTION put_version(
     lane bigint, number bigint, stripe smallint, ids bigint[], are_shared boolean[], bucket_key bytea, row_key bytea, others_key bytea,
     condition smallint, etags bytea[], grace_ms bigint, pieces_max integer, abandoned_value bytea, session_key bytea, session_lane bigint, new_etag bytea,
@@ -500,7 +498,7 @@ BEGIN
 
     SELECT c.catalog_ms INTO now_ms FROM clock c;
     wall_ms := (extract(epoch FROM clock_timestamp()) * 1000)::bigint;
-    -- Under the key's lock, so it is above all that the key has (R2).
+    -- Allocated under the key's lock, so it exceeds the numbers of all the key's versions (R2).
     new_owner := nextval('numbers');
     sequence := new_owner + 1;
     length := new_length;
@@ -512,7 +510,7 @@ BEGIN
         named := string_agg(key, ''::bytea) FROM unnest(blob_keys) AS key;
         PERFORM commit_blobs(incarnations, blob_keys, blob_missing, blob_contents);
     ELSIF kind = 3 THEN
-        -- The new reference comes before an old one goes: source and target may be the same.
+        -- Adds the new reference before the old one is released, because source and target may be the same.
         new_body := source.body;
         length := source.length;
         new_part_count := source.part_count;
@@ -550,7 +548,7 @@ BEGIN
     status := 0;
 END $$;
 
--- The deletion of a key, as the bucket's versioning prescribes. Status 0: done; 1: there was nothing to do; 2, 4, 5 as above.
+-- A DELETE without a version id. `status`: 0 committed, 1 nothing to delete, and 2, 4 and 5 as for put_version.
 CREATE FUNCTION delete_key(
     lane bigint, number bigint, stripe smallint, ids bigint[], are_shared boolean[], bucket_key bytea, row_key bytea, others_key bytea,
     condition smallint, etags bytea[], grace_ms bigint, pieces_max integer, abandoned_value bytea,
@@ -591,7 +589,7 @@ BEGIN
     status := 0;
 END $$;
 
--- The first writing of a part. Status 0: done; 3: the session is closed.
+-- Writes a part that does not exist yet. `status`: 0 committed, 3 session closed.
 CREATE FUNCTION put_part(
     lane bigint, number bigint, stripe smallint, ids bigint[], are_shared boolean[], bucket_key bytea, upload_key bytea, upload_nonce bytea,
     session_key bytea, session_lane bigint, part_key bytea, part_length bigint, part_content bytea, incarnations bigint[], blob_keys bytea[], blob_missing smallint[],
@@ -619,8 +617,8 @@ BEGIN
     status := 0;
 END $$;
 
--- Current versions from a key on, folders rolled up: a folder costs one seek, however much is in it. `head` is the bucket and the prefix. Stable: one
--- snapshot for all of its statements.
+-- Lists current versions from a key on. A common prefix costs one seek, however many keys it covers. `head` is the bucket and the
+-- prefix. The function is stable, so that all its statements share one snapshot.
 CREATE FUNCTION list_folders(head bytea, delimiter bytea, from_key bytea, to_key bytea, most integer)
 RETURNS TABLE (
     folder boolean, key bytea, sequence bigint, has_id boolean, modified_ms bigint, created_ms bigint, length bigint, etag bytea, checksum bytea,
@@ -645,7 +643,7 @@ BEGIN
                 folder := true;
                 key := substring(found_row.key FROM 1 FOR length(head) + at - 1 + length(delimiter));
                 RETURN NEXT;
-                -- The first key behind all that begin so: text never holds the byte 255.
+                -- The first key after all with this prefix. UTF-8 never contains the byte 255.
                 place := set_byte(key, length(key) - 1, get_byte(key, length(key) - 1) + 1);
                 is_in_folder := true;
                 EXIT;

@@ -1,2 +1,2 @@
--- What gateways remember together beside objects: whose store it is, what is known of its clusters. Behind 8 bytes of revision stands the text.
+-- State that gateways share, such as the store's identity. A value is an 8-byte revision followed by the text.
 CREATE TABLE notes (key bytea PRIMARY KEY, value bytea NOT NULL);
