@@ -23,8 +23,7 @@ pub use self::status::fuzz_status;
 use self::status::{ClusterStatus, Verdict};
 use super::connection::{RawConnection, target_for};
 use super::failure::Failure;
-use super::primary_monitor::LEASE_DURATION;
-use super::settings::{Endpoint, PostgresSettings, Primary, Witness};
+use super::settings::{Endpoint, LEASE_DURATION, PostgresSettings, Primary, Witness};
 
 /// The timeout for one standby. With that of the API server, it fits in a lease.
 const STANDBY_TIMEOUT: Duration = Duration::from_millis(1500);

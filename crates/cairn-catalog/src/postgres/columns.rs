@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use cairn_types::codec::{Field, Problem, Record};
 use cairn_types::records::{
-    BlobRecord, Body, Extent, InlineId, ManifestId, MarkerRecord, PendingDeletion, UsageRecord, VersionDetails, VersionRecord,
-    VersionRow, VersionSummary, ZoneSet,
+    BlobRecord, Body, Extent, InlineId, ManifestId, MarkerRecord, PartRecord, PendingDeletion, Salt, UsageRecord, VersionDetails,
+    VersionRecord, VersionRow, VersionSummary, ZoneSet,
 };
-use cairn_types::{BucketId, CatalogTime, VersionId, WallTime};
+use cairn_types::{BucketId, CatalogTime, Checksum, ETag, Now, VersionId, WallTime};
 use tokio_postgres::Row;
 
 use crate::state::version_id;
@@ -16,6 +16,9 @@ use crate::{CatalogError, CatalogResult};
 pub(super) const VERSION: &str = "key, sequence, has_id, modified_ms, created_ms, length, etag, checksum, storage_class, body, owner, \
     part_count, extents, blobs, attributes, object_lock";
 
+/// The first columns of a version, which are all that a listing needs.
+pub(super) const SUMMARY: &str = "key, sequence, has_id, modified_ms, created_ms, length, etag, checksum, storage_class";
+
 /// The columns of a blob.
 pub(super) const BLOB: &str = "key, refs, due_ms, remaining, missing, content";
 
@@ -23,7 +26,7 @@ pub(super) const BLOB: &str = "key, refs, due_ms, remaining, missing, content";
 pub(super) const USAGE: [&str; 8] =
     ["objects", "object_bytes", "noncurrent_versions", "noncurrent_bytes", "delete_markers", "uploads", "parts", "part_bytes"];
 
-/// The format version of the `attributes` column.
+/// The format version of the `attributes` column. The fast path declines a version with any other.
 const ATTRIBUTES_FORMAT: u8 = 1;
 
 /// Reinterprets a number as a PostgreSQL `bigint`.
@@ -43,6 +46,11 @@ pub(super) fn encode(field: &impl Field) -> Vec<u8> {
     let mut out = Vec::new();
     field.write(&mut out);
     out
+}
+
+/// Encodes a fieldless enum for a `smallint` column.
+pub(super) fn enum_number(field: &impl Field) -> i16 {
+    encode(field).first().map_or(0, |byte| i16::from(*byte))
 }
 
 fn decode<T: Field>(bytes: &[u8], what: &str) -> CatalogResult<T> {
@@ -79,7 +87,7 @@ pub(super) fn attributes(metadata: &cairn_types::ObjectMetadata, tags: &[(String
 }
 
 /// The concatenated ids of the extents' blobs; `None` if an extent is inline.
-pub(super) fn blob_ids(extents: &[Extent]) -> Option<Vec<u8>> {
+fn blob_ids(extents: &[Extent]) -> Option<Vec<u8>> {
     let mut ids = Vec::with_capacity(extents.len() * 16);
     for extent in extents {
         match extent {
@@ -109,7 +117,7 @@ impl VersionColumns {
                     length: Some(signed(summary.length)),
                     etag: Some(encode(&summary.etag)),
                     checksum: summary.checksum.as_ref().map(encode),
-                    storage_class: encode(&summary.storage_class).first().map(|byte| i16::from(*byte)),
+                    storage_class: Some(enum_number(&summary.storage_class)),
                     attributes: Some(attributes(&details.metadata, &details.tags)),
                     object_lock: details.lock.as_ref().map(encode),
                     ..Self::default()
@@ -132,8 +140,22 @@ impl VersionColumns {
         }
     }
 
-    /// Reads the [`VERSION`] columns, starting at column `first`.
-    pub(super) fn read(row: &Row, first: usize) -> Self {
+    /// Reads a row that starts with the [`VERSION`] columns.
+    pub(super) fn read(row: &Row) -> Self {
+        Self {
+            body: row.get(9),
+            owner: row.get(10),
+            part_count: row.get(11),
+            extents: row.get(12),
+            blobs: row.get(13),
+            attributes: row.get(14),
+            object_lock: row.get(15),
+            ..Self::read_summary(row, 0)
+        }
+    }
+
+    /// Reads the [`SUMMARY`] columns, starting at column `first`.
+    pub(super) fn read_summary(row: &Row, first: usize) -> Self {
         Self {
             sequence: row.get(first + 1),
             has_id: row.get(first + 2),
@@ -143,13 +165,7 @@ impl VersionColumns {
             etag: row.get(first + 6),
             checksum: row.get(first + 7),
             storage_class: row.get(first + 8),
-            body: row.get(first + 9),
-            owner: row.get(first + 10),
-            part_count: row.get(first + 11),
-            extents: row.get(first + 12),
-            blobs: row.get(first + 13),
-            attributes: row.get(first + 14),
-            object_lock: row.get(first + 15),
+            ..Self::default()
         }
     }
 
@@ -245,6 +261,12 @@ pub(super) fn blob_record(row: &Row, first: usize) -> CatalogResult<BlobRecord> 
         indexed_missing: zones(row.get(first + 4))?,
         content: record.content,
     })
+}
+
+/// A part's `content` column. The other columns are authoritative, so their fields are zeroed in the encoded record.
+pub(super) fn part_content(etag: ETag, checksum: Option<Checksum>, extents: Vec<Extent>, salt: Option<Salt>) -> Vec<u8> {
+    let written = Now { catalog: CatalogTime(0), wall: WallTime(0) };
+    PartRecord { sequence: 0, written, length: 0, etag, checksum, extents, salt }.encode().to_vec()
 }
 
 /// The values of the [`USAGE`] columns.

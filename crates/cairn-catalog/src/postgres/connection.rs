@@ -26,7 +26,6 @@ use tokio_postgres::error::Severity;
 use tokio_postgres::{AsyncMessage, Client, Config, NoTls, Row, Statement};
 
 use super::failure::{Failure, describe};
-use super::primary_monitor::PrimaryMonitor;
 use super::settings::{Endpoint, PostgresSettings, Primary, Replication, ServerInstance};
 use crate::CatalogError;
 
@@ -51,13 +50,8 @@ pub(super) struct Target {
     config: Config,
 }
 
-/// Which server a new connection may lead to.
-pub(super) enum ExpectedServer<'a> {
-    /// Only this server instance.
-    Only(ServerInstance),
-    /// Any server that the monitor admits.
-    AnyAdmittedBy(&'a PrimaryMonitor),
-}
+/// The connection on which a server is probed.
+pub(super) type Link = Arc<RawConnection>;
 
 /// An open connection with its lane.
 pub(super) struct Connection {
@@ -123,7 +117,7 @@ impl ServerInstance {
 
 impl RawConnection {
     /// Connects to a writable server, without checking its settings.
-    pub(super) async fn open(settings: &PostgresSettings, config: &Config) -> Result<Self, Failure> {
+    async fn open(settings: &PostgresSettings, config: &Config) -> Result<Self, Failure> {
         let raw = Self::connect(settings, config).await.map_err(|error| {
             let reason = describe(&error);
             let is_pooler = reason.contains("unsupported startup parameter");
@@ -131,6 +125,13 @@ impl RawConnection {
             Failure::Unreachable(reason + advice)
         })?;
         Ok(raw.configured(settings).await?)
+    }
+
+    /// The same, and identifies the server. Fails for a standby.
+    pub(super) async fn open_primary(settings: &PostgresSettings, target: Target) -> Result<(Self, Primary), Failure> {
+        let raw = Self::open(settings, &target.config).await?;
+        let instance = raw.primary_instance().await?;
+        Ok((raw, Primary { endpoint: target.endpoint, instance }))
     }
 
     /// Connects to a primary or a standby.
@@ -164,9 +165,9 @@ impl RawConnection {
     /// Connects to a verified primary on which the schema may be changed.
     pub(super) async fn open_for_migration(settings: &PostgresSettings, target: Target) -> Result<Self, Failure> {
         let raw = Self::open(settings, &target.config).await?;
-        super::pooler::check(&raw, &Self::open(settings, &target.config).await?).await?;
+        super::pooler::check(&raw.client, &Self::open(settings, &target.config).await?.client).await?;
         let instance = raw.primary_instance().await?;
-        super::primary_monitor::ask_witness(settings, &Primary { endpoint: target.endpoint, instance }).await?;
+        settings.check_witness(&Primary { endpoint: target.endpoint, instance }).await?;
         raw.check(settings).await?;
         // Clears earlier warnings.
         raw.has_warned();
@@ -226,38 +227,14 @@ impl RawConnection {
 }
 
 impl Connection {
-    /// Tries all addresses of a host and returns the first connection to an acceptable server.
-    pub(super) async fn open(settings: &PostgresSettings, host: &Config, monitor: &PrimaryMonitor) -> Result<Self, Failure> {
-        let targets = resolve_targets(settings, host).await.map_err(|failure| failure.at(&address(host)))?;
-        let (wanted, has_several) = (&ExpectedServer::AnyAdmittedBy(monitor), targets.len() > 1);
-        let attempt = |target: Target| async move {
-            let endpoint = target.endpoint.clone();
-            // The host is retried only after all attempts have ended, and an old primary may never respond.
-            tokio::select! {
-                biased;
-                opened = Self::open_on(settings, target, wanted) => opened,
-                () = monitor.superseded(&endpoint), if has_several => Err(Failure::Unreachable("another address is the primary".to_owned())),
-            }
-        };
-        first(targets.into_iter().map(attempt)).await.map_err(|failure| failure.at(&address(host)))
-    }
-
-    /// Connects, checks the server and commits a new lane.
-    pub(super) async fn open_on(
+    /// Checks the server's settings and commits a new lane. The caller must first verify that this is the expected primary.
+    /// Otherwise a nearby, replaced primary would win every race against a distant new one.
+    pub(super) async fn with_new_lane(
         settings: &PostgresSettings,
-        target: Target,
-        wanted: &ExpectedServer<'_>,
+        raw: RawConnection,
+        primary: Primary,
     ) -> Result<Self, Failure> {
-        let raw = RawConnection::open(settings, &target.config).await?;
-        let instance = raw.primary_instance().await?;
-        let primary = Primary { endpoint: target.endpoint, instance };
-        // Checked before the lane is created. Otherwise a nearby, replaced primary would win every race against a distant new
-        // one.
-        match wanted {
-            ExpectedServer::Only(wanted) if *wanted == instance => {}
-            ExpectedServer::Only(_) => return Err(Failure::Unreachable("a different server is now at this address".to_owned())),
-            ExpectedServer::AnyAdmittedBy(monitor) => monitor.admit(settings, &primary).await?,
-        }
+        let instance = primary.instance;
         raw.check(settings).await?;
         let insert = format!(
             "INSERT INTO lanes (used_ms, format) SELECT catalog_ms, {} FROM clock RETURNING id, {INSTANCE}",
@@ -317,8 +294,8 @@ impl Connection {
     /// Deletes a batch of expired lanes and returns their number.
     pub(super) async fn expire_lanes(&self) -> Result<i64, tokio_postgres::Error> {
         let statement = self.statement("SELECT forget_lanes($1)").await?;
-        let kept_ms = i64::try_from(LANE_RETENTION.as_millis()).unwrap_or(i64::MAX);
-        Ok(self.raw.client.query_one(&statement, &[&kept_ms]).await?.get(0))
+        let retention_ms = i64::try_from(LANE_RETENTION.as_millis()).unwrap_or(i64::MAX);
+        Ok(self.raw.client.query_one(&statement, &[&retention_ms]).await?.get(0))
     }
 
     /// Prepares a statement once per connection.

@@ -4,6 +4,9 @@ use tokio_postgres::error::{Severity, SqlState};
 
 use crate::CatalogError;
 
+/// Why a commit that the server reported as successful may not be replicated (P2).
+pub(super) const WARNED: &str = "the database sent a warning during the commit";
+
 /// A failed attempt.
 #[derive(Debug)]
 pub(super) enum Failure {
@@ -39,6 +42,15 @@ impl std::fmt::Display for Failure {
 }
 
 impl Failure {
+    /// The error for a caller that does not retry.
+    pub(super) fn into_error(self) -> CatalogError {
+        match self {
+            Self::Rejected(error) => error,
+            Self::Retry(reason) => CatalogError::Busy(reason),
+            Self::Unreachable(reason) | Self::Unknown(reason) => CatalogError::Unavailable(reason),
+        }
+    }
+
     /// Prefixes a connection failure with the server's `address`. For logs and administrators only, never for S3 clients.
     pub(super) fn at(self, address: &str) -> Self {
         match self {

@@ -1,91 +1,92 @@
 //! The write fast path: PUT, copy by reference, DELETE and UploadPart in one round trip each.
 //!
-//! Each is one prepared statement that commits itself and does what the state machine would do. In unusual cases it falls back to
-//! the state machine. The conformance suite and the row invariants check that both paths agree.
+//! Each is one prepared statement that commits itself and does what the state machine would do. It declines whatever is not on
+//! the [`allow_list`]. A declined command has changed nothing, and the state machine runs it.
 
 use cairn_types::codec::Record;
-use cairn_types::records::{AbandonedRecord, Extent, PartRecord, Versioning, encrypted_length};
-use cairn_types::{CatalogTime, ETag, Now, VersionId, WallTime};
+use cairn_types::records::{AbandonedRecord, Extent, ManifestId, Versioning, encrypted_length};
+use cairn_types::{BucketId, ETag, ObjectKey, SessionId, StoreFormat, VersionId, WallTime};
+use parking_lot::Mutex;
 use tokio::time::Instant;
+use tokio_postgres::Row;
 
-use super::columns::{BlobColumns, attributes, blob_columns, encode, signed, unsigned};
-use super::failure::Failure;
+use super::allow_list;
+use super::columns::{attributes, blob_columns, encode, enum_number, part_content, signed, unsigned};
+use super::failure::{Failure, WARNED};
 use super::locks::Locks;
-use super::machine::{Cancellation, Inner, ResolvedCommit};
-use super::pool::{Access, PooledConnection};
-use super::rows::{Parameters, USAGE_STRIPES};
+use super::pool::{Caller, Pool, PooledConnection, Resolution};
+use super::rows::{Parameters, parameters, usage_stripe};
+use super::sessions::Sessions;
 use crate::state::blobs::{RELEASE_AT_ONCE_EXTENTS_MAX, is_encrypted, new_record};
-use crate::state::tables::{blob_key, bucket_key, current_key, part_key, rows_of_key, session_key, upload_key};
+use crate::state::tables::{blob_key, bucket_key, current_key, noncurrent_key, part_key, rows_of_key, session_key, upload_key};
+use crate::state::upgrade::newest_kind;
 use crate::state::uploads::read_upload_id;
 use crate::state::{Command, Outcome, version_id};
 use crate::{
-    CatalogError, CatalogResult, CopyVersion, Deleted, FoundUploadPart, NewBlob, NewContent, PutVersion, SourceVersion,
-    VersionAttributes, WriteCondition, Written,
+    CatalogError, CatalogResult, CopyVersion, DeleteTarget, DeleteVersion, Deleted, FoundUploadPart, Limits, NewBlob, NewContent,
+    PutPart, PutVersion, SourceVersion, UploadName, VersionAttributes, WriteCondition, Written,
 };
 
-/// The maximum number of attempts under contention, before the command falls back to the state machine.
+/// The maximum number of attempts under contention, before the command is declined.
 const ATTEMPTS_MAX: u32 = 4;
+/// The SQLSTATE with which `other_case` declines a command.
+const DECLINED: &str = "CN003";
+/// The `status` of a statement that has committed, and of one that found nothing to delete.
+const COMMITTED: i16 = 0;
+const UNCHANGED: i16 = 1;
 
-/// An SQL function and its parameters after the lane, commit number, stripe and locks.
-struct FastPathCall {
+/// The parts of the backend that the fast path uses.
+pub(super) struct FastPath<'a> {
+    pub pool: &'a Pool,
+    pub limits: &'a Limits,
+    pub sessions: &'a Mutex<Sessions>,
+    pub lock_seed: u64,
+}
+
+/// A call of an SQL function, and what `check_fast_path` checks before it. A key that does not apply is empty.
+#[derive(Default)]
+struct Call {
     function: &'static str,
+    /// The function's parameters after the lane, the commit number, the stripe and the locks.
     parameters: Parameters,
+    bucket_key: Vec<u8>,
+    /// The key in `current_versions`, and the key prefix in `other_versions`.
+    target: (Vec<u8>, Vec<u8>),
+    /// The keys of a copy's source in `current_versions` and in `other_versions`.
+    source: (Vec<u8>, Vec<u8>),
+    upload_key: Vec<u8>,
+    new_attributes: Option<Vec<u8>>,
+    is_encrypted: bool,
 }
 
-/// A statement's result, as returned or as recorded in its lane.
-#[derive(Debug, Clone, Copy)]
-struct Done {
-    /// `None` if there was nothing to do and nothing was committed.
-    sequence: Option<i64>,
-    is_changed: bool,
-    wall_ms: i64,
-    versioning: i16,
-    length: i64,
+/// The data of a new version or part.
+#[derive(Default)]
+struct Content {
+    /// The plaintext's length.
+    length: u64,
+    inline: Vec<u8>,
+    extents: Vec<Extent>,
+    /// The incarnations against which the blobs were validated.
+    incarnations: Vec<i64>,
+    /// The columns `key`, `missing` and `content` of the blobs.
+    blobs: (Vec<Vec<u8>>, Vec<i16>, Vec<Vec<u8>>),
 }
 
-enum StatementResult {
-    Done(Done),
-    Refused(CatalogError),
-    Fallback,
-}
-
-impl Inner {
-    /// Runs a command on the fast path. Returns `None` if the state machine must run it.
-    pub(super) async fn run_fast_path(
-        &self,
-        command: &Command,
-        until: Instant,
-        cancellation: &Cancellation,
-    ) -> Option<CatalogResult<Outcome>> {
-        let locks = Locks::of(command, self.lock_seed);
+impl FastPath<'_> {
+    /// Runs a command. Returns `None` if it is declined.
+    pub(super) async fn run(&self, command: &Command, until: Instant, caller: &Caller) -> CatalogResult<Option<Outcome>> {
         for _ in 0..ATTEMPTS_MAX {
             // Rebuilt for each attempt, because the zones' incarnations may have changed.
-            let call = self.to_call(command)?;
-            let mut connection = match self.pool.take(Access::Write, until).await {
-                Ok(connection) => connection,
-                Err(error) => return Some(Err(error)),
-            };
-            if let Err(error) = cancellation.check() {
-                self.pool.release(connection);
-                return Some(Err(error));
-            }
+            let Some(call) = self.call(command) else { break };
+            let mut connection = self.pool.take_for_commit(caller, until).await?;
             let (lane, number) = (connection.lane, connection.next_number());
-            let failure = match self.pool.under_lease(&connection, run(&connection, &call, &locks, number)).await {
-                Ok(Ok(StatementResult::Fallback)) => {
-                    self.pool.release(connection);
-                    return None;
-                }
-                Ok(Ok(StatementResult::Done(done))) => {
-                    if done.is_changed {
+            let failure = match self.pool.under_lease(&connection, self.execute(&connection, command, call, number)).await {
+                Ok(Ok(row)) => {
+                    if row.as_ref().is_some_and(|row| row.get::<_, i16>(0) == COMMITTED) {
                         self.pool.monitor().acknowledged(lane, number);
                     }
                     self.pool.release(connection);
-                    return Some(answer(command, done));
-                }
-                // The statement wrote nothing, and there is no transaction to roll back.
-                Ok(Ok(StatementResult::Refused(error))) => {
-                    self.pool.release(connection);
-                    return Some(Err(error));
+                    return row.map(|row| outcome(command, row.get(0), &row)).transpose();
                 }
                 Ok(Err(failure)) => failure,
                 // The server may have been replaced, in which case its acknowledged commit may be discarded.
@@ -96,121 +97,80 @@ impl Inner {
                 Failure::Retry(_) | Failure::Rejected(CatalogError::Busy(_) | CatalogError::OutOfSpace(_)) => {
                     self.pool.release(connection);
                 }
-                _ => self.release_after_failure(connection, &failure).await,
+                _ => self.pool.release_after_failure(connection, &failure).await,
             }
             match failure {
-                Failure::Rejected(error) => return Some(Err(error)),
+                Failure::Rejected(error) => return Err(error),
                 Failure::Retry(_) | Failure::Unreachable(_) => {}
                 Failure::Unknown(reason) => {
                     tracing::warn!(lane, number, reason, "the outcome of a write is unknown");
-                    match self.resolve_commit(lane, number, until).await {
-                        None => return Some(Err(CatalogError::OutcomeUnknown(reason))),
+                    match self.pool.resolve_commit(lane, number, until).await {
                         // The lane was not used again, so its last commit is this one.
-                        Some(resolved) if resolved.is_done => {
-                            return Some(recorded_result(&resolved).and_then(|done| answer(command, done)));
-                        }
-                        Some(_) => {}
+                        Resolution::Committed(row) => return outcome(command, COMMITTED, &row).map(Some),
+                        Resolution::NotCommitted => {}
+                        Resolution::Unknown => return Err(CatalogError::OutcomeUnknown(reason)),
                     }
                 }
             }
         }
-        None
+        Ok(None)
     }
 
-    /// Translates a command; `None` if it has no fast path.
-    fn to_call(&self, command: &Command) -> Option<FastPathCall> {
+    /// Runs the statement, which commits itself. Returns `None` if it declines.
+    async fn execute(
+        &self,
+        connection: &PooledConnection,
+        command: &Command,
+        call: Call,
+        number: i64,
+    ) -> Result<Option<Row>, Failure> {
+        let Call { function, parameters, bucket_key, target, source, upload_key, new_attributes, is_encrypted } = call;
+        let (ids, are_shared) = Locks::of(command, self.lock_seed).arguments();
+        let format = i64::from(newest_kind(command).map_or(StoreFormat::V1, |kind| kind.since).0);
+        let mut all = parameters![connection.lane, number, usage_stripe(connection.lane)];
+        all.extend(parameters![ids, are_shared, allow_list::BUCKET_KINDS, allow_list::VERSION_KINDS, format]);
+        all.extend(parameters![bucket_key, target.0, target.1, source.0, source.1, upload_key, new_attributes, is_encrypted]);
+        let checked = all.len();
+        all.extend(parameters);
+        let placeholders = |from, to| (from..=to).map(|index: usize| format!("${index}")).collect::<Vec<_>>().join(", ");
+        let (check, rest) = (placeholders(4, checked), placeholders(checked + 1, all.len()));
+        // As an argument, the check runs first. It takes the locks and returns an empty list of them.
+        let text = format!("SELECT * FROM {function}($1, $2, $3, check_fast_path({check}), '{{}}', {rest})");
+        let statement = connection.statement(&text).await?;
+        let all: Vec<&(dyn tokio_postgres::types::ToSql + Sync)> = all.iter().map(|parameter| &**parameter as _).collect();
+        connection.has_warned();
+        match connection.client().query_one(&statement, &all).await {
+            Ok(_) if connection.has_warned() => Err(Failure::Unknown(WARNED.to_owned())),
+            Ok(row) => Ok(Some(row)),
+            Err(error) if error.code().is_some_and(|code| code.code() == DECLINED) => Ok(None),
+            Err(error) => Err(Failure::of_commit(&error)),
+        }
+    }
+
+    /// Translates a command. This and the following methods return `None` to decline it. Their patterns must name every field.
+    fn call(&self, command: &Command) -> Option<Call> {
         match command {
-            // The state machine validates locks against the bucket's Object Lock configuration.
-            Command::PutVersion(PutVersion { attributes, .. }) | Command::CopyVersion(CopyVersion { attributes, .. })
-                if attributes.lock.is_some() =>
-            {
-                None
+            Command::PutVersion(PutVersion { session, bucket, key, content, attributes, condition }) => {
+                let call = Call { is_encrypted: content.encryption().is_some(), ..self.key_call(*bucket, key, condition)? };
+                self.version_call(call, *session, attributes, self.content(*session, content)?, None)
             }
-            Command::PutVersion(request) => {
-                let mut body = match request.content.stored() {
-                    NewContent::Encrypted { .. } => return None,
-                    NewContent::Inline(bytes) if bytes.len() > self.limits.inline_length_max => return None,
-                    NewContent::Inline(bytes) => {
-                        NewBody { length: signed(bytes.len() as u64), bytes: bytes.to_vec(), ..NewBody::default() }
-                    }
-                    NewContent::Blobs(blobs) => {
-                        let blobs = self.new_blobs(request.session, blobs)?;
-                        NewBody { length: signed(blobs.length), blobs, ..NewBody::default() }
-                    }
-                };
-                let encryption = request.content.encryption();
-                if is_encrypted(&request.attributes.metadata).ok()? != encryption.is_some() {
-                    return None;
-                }
-                body.length = signed(plaintext_length(&request.content, unsigned(body.length))?);
-                let mut parameters = self.target(request.bucket, request.key.as_bytes(), &request.condition)?;
-                self.version(&mut parameters, request.session, &request.attributes);
-                body.push(&mut parameters);
-                Some(FastPathCall { function: "put_version", parameters })
+            Command::CopyVersion(CopyVersion { session, source, bucket, key, attributes, condition }) => {
+                let is_encrypted = is_encrypted(&attributes.metadata).ok()?;
+                let call = Call { is_encrypted, ..self.key_call(*bucket, key, condition)? };
+                self.version_call(call, *session, attributes, Content::default(), Some(source))
             }
-            Command::CopyVersion(request) => {
-                let body = NewBody { source: Some(source(&request.source)?), ..NewBody::default() };
-                let mut parameters = self.target(request.bucket, request.key.as_bytes(), &request.condition)?;
-                self.version(&mut parameters, request.session, &request.attributes);
-                body.push(&mut parameters);
-                Some(FastPathCall { function: "put_version", parameters })
-            }
-            Command::DeleteVersion(request) if request.target.version_id.is_none() => {
-                let target = &request.target;
-                let parameters = self.target(request.bucket, target.key.as_bytes(), &target.condition)?;
-                Some(FastPathCall { function: "delete_key", parameters })
-            }
-            Command::PutPart(request) => {
-                let NewContent::Blobs(blobs) = request.content.stored() else { return None };
-                if !(1..=self.limits.part_number_max).contains(&request.part_number) {
-                    return None;
-                }
-                let blobs = self.new_blobs(request.session, blobs)?;
-                let upload = &request.upload;
-                let (nonce, owner) = read_upload_id(upload.upload_id);
-                let extents = blobs.extents.clone();
-                let (etag, checksum) = (request.etag, request.checksum);
-                // These fields are stored in columns, so they are zero here.
-                let written = Now { catalog: CatalogTime(0), wall: WallTime(0) };
-                let salt = request.content.encryption().map(|(_, salt)| salt);
-                let part = PartRecord { sequence: 0, written, length: 0, etag, checksum, extents, salt };
-                let mut parameters: Parameters = vec![
-                    Box::new(bucket_key(upload.bucket).to_vec()),
-                    Box::new(upload_key(upload.bucket, upload.key.as_bytes(), owner).to_vec()),
-                    Box::new(nonce.to_vec()),
-                    Box::new(session_key(request.session).to_vec()),
-                    Box::new(self.sessions.lock().lane(request.session)),
-                    Box::new(part_key(cairn_types::records::ManifestId(owner), request.part_number).to_vec()),
-                    Box::new(signed(plaintext_length(&request.content, blobs.length)?)),
-                    Box::new(part.encode().to_vec()),
-                ];
-                blobs.push(&mut parameters);
-                Some(FastPathCall { function: "put_part", parameters })
-            }
+            // Only the deletion of a named version can bypass a retention.
+            Command::DeleteVersion(DeleteVersion {
+                bucket,
+                target: DeleteTarget { key, version_id: None, condition, bypasses_governance: _ },
+            }) => Some(Call { function: "delete_key", ..self.key_call(*bucket, key, condition)? }),
+            Command::PutPart(request) => self.part_call(request),
             _ => None,
         }
     }
 
-    /// Validates new blobs against the cached incarnations; `None` if the state machine must decide.
-    fn new_blobs(&self, session: cairn_types::SessionId, blobs: &[NewBlob]) -> Option<Blobs> {
-        let chunks: usize = blobs.iter().map(|blob| blob.content.chunks.len()).sum();
-        if blobs.is_empty() || blobs.len() > self.limits.extents_max || chunks > self.limits.content_chunks_max {
-            return None;
-        }
-        let incarnations = self.pool.monitor().incarnations()?;
-        let mut new = Blobs { incarnations: incarnations.map(|incarnation| signed(incarnation.0)).to_vec(), ..Blobs::default() };
-        for blob in blobs {
-            let record = new_record(&self.limits, session, blob.clone(), &incarnations).ok()?;
-            let length = record.content.length();
-            new.extents.push(Extent::Blob { id: blob.id, offset: 0, length });
-            new.length = new.length.saturating_add(length);
-            new.rows.push((blob_key(blob.id).to_vec(), blob_columns(record)));
-        }
-        Some(new)
-    }
-
-    /// The parameters for the key and its precondition; `None` if only the state machine can evaluate the precondition.
-    fn target(&self, bucket: cairn_types::BucketId, key: &[u8], condition: &WriteCondition) -> Option<Parameters> {
+    /// The start of a call that writes or deletes a key.
+    fn key_call(&self, bucket: BucketId, key: &ObjectKey, condition: &WriteCondition) -> Option<Call> {
         let (condition, etags): (i16, &[ETag]) = match condition {
             WriteCondition::None => (0, &[]),
             WriteCondition::Absent => (1, &[]),
@@ -218,200 +178,142 @@ impl Inner {
             WriteCondition::Matches(etags) => (3, etags),
             _ => return None,
         };
+        let etags: Vec<_> = etags.iter().map(encode).collect();
         let grace_ms = i64::try_from(self.limits.garbage_grace.as_millis()).unwrap_or(i64::MAX / 2);
         // The number of blobs that the state machine would release at once and whose records it could read.
-        let pieces = RELEASE_AT_ONCE_EXTENTS_MAX.min(self.limits.content_chunks_max / self.limits.blob_chunks_max.max(1));
-        Some(vec![
-            Box::new(bucket_key(bucket).to_vec()),
-            Box::new(current_key(bucket, key).to_vec()),
-            Box::new(rows_of_key(bucket, key).to_vec()),
-            Box::new(condition),
-            Box::new(etags.iter().map(encode).collect::<Vec<_>>()),
-            Box::new(grace_ms),
-            Box::new(i32::try_from(pieces).unwrap_or(i32::MAX)),
-            Box::new(AbandonedRecord { bucket: None }.encode().to_vec()),
-        ])
+        let blobs_max = RELEASE_AT_ONCE_EXTENTS_MAX.min(self.limits.content_chunks_max / self.limits.blob_chunks_max.max(1));
+        let (blobs_max, abandoned) = (i32::try_from(blobs_max).ok()?, AbandonedRecord { bucket: None }.encode().to_vec());
+        let (row, others) = (current_key(bucket, key.as_bytes()).to_vec(), rows_of_key(bucket, key.as_bytes()).to_vec());
+        let (bucket_key, target) = (bucket_key(bucket).to_vec(), (row.clone(), others.clone()));
+        let parameters = parameters![bucket_key.clone(), row, others, condition, etags, grace_ms, blobs_max, abandoned];
+        Some(Call { parameters, bucket_key, target, ..Call::default() })
     }
 
-    /// Appends the parameters for the version's session and metadata.
-    fn version(&self, parameters: &mut Parameters, session: cairn_types::SessionId, attributes_of: &VersionAttributes) {
-        let class = encode(&attributes_of.storage_class).first().map_or(0, |byte| i16::from(*byte));
-        parameters.push(Box::new(session_key(session).to_vec()));
-        parameters.push(Box::new(self.sessions.lock().lane(session)));
-        parameters.push(Box::new(encode(&attributes_of.etag)));
-        parameters.push(Box::new(attributes_of.checksum.as_ref().map(encode)));
-        parameters.push(Box::new(class));
-        parameters.push(Box::new(attributes(&attributes_of.metadata, &attributes_of.tags)));
-    }
-}
-
-/// The length to record for content of `stored` bytes; `None` if the state machine must reject it.
-fn plaintext_length(content: &NewContent, stored: u64) -> Option<u64> {
-    content.encryption().map_or(Some(stored), |(length, _)| (encrypted_length(length) == stored).then_some(length))
-}
-
-/// The rows of new blobs, and the incarnations against which they were validated.
-#[derive(Default)]
-struct Blobs {
-    incarnations: Vec<i64>,
-    rows: Vec<(Vec<u8>, BlobColumns)>,
-    extents: Vec<Extent>,
-    length: u64,
-}
-
-impl Blobs {
-    fn push(self, parameters: &mut Parameters) {
-        let (mut keys, mut missing, mut contents) = (Vec::new(), Vec::new(), Vec::new());
-        for (key, columns) in self.rows {
-            keys.push(key);
-            missing.push(columns.3);
-            contents.push(columns.4);
+    /// Completes a call of `put_version`, with new content or with the source of a copy.
+    fn version_call(
+        &self,
+        mut call: Call,
+        session: SessionId,
+        version: &VersionAttributes,
+        content: Content,
+        source: Option<&SourceVersion>,
+    ) -> Option<Call> {
+        let VersionAttributes { etag, checksum, metadata, tags, storage_class, lock: None } = version else { return None };
+        let (attributes, checksum) = (attributes(metadata, tags), checksum.as_ref().map(encode));
+        let Content { length, inline, extents, incarnations, blobs } = content;
+        let extents = (!extents.is_empty()).then(|| encode(&extents));
+        let mut kind: i16 = if extents.is_some() { 2 } else { (!inline.is_empty()).into() };
+        let mut from = parameters![Vec::<u8>::new(), Vec::<u8>::new(), 0_i64, false];
+        if let Some(&SourceVersion { bucket, ref key, version_id: id, sequence }) = source {
+            let (key, has_id) = (key.as_bytes(), id != VersionId::Null);
+            if has_id && id != version_id(bucket, key, sequence) {
+                return None;
+            }
+            kind = 3;
+            call.source = (current_key(bucket, key).to_vec(), noncurrent_key(bucket, key, sequence).to_vec());
+            from = parameters![call.source.0.clone(), rows_of_key(bucket, key).to_vec(), signed(sequence), has_id];
         }
-        parameters.push(Box::new(self.incarnations));
-        parameters.push(Box::new(keys));
-        parameters.push(Box::new(missing));
-        parameters.push(Box::new(contents));
+        call.parameters.extend(self.session(session));
+        call.parameters.extend(parameters![encode(etag), checksum, enum_number(storage_class), attributes.clone()]);
+        call.parameters.extend(parameters![kind, inline, incarnations, blobs.0, blobs.1, blobs.2, extents, signed(length)]);
+        call.parameters.extend(from);
+        Some(Call { function: "put_version", new_attributes: Some(attributes), ..call })
+    }
+
+    fn part_call(&self, request: &PutPart) -> Option<Call> {
+        let PutPart { session, upload: UploadName { bucket, key, upload_id }, part_number, content, etag, checksum } = request;
+        let salt = content.encryption().map(|(_, salt)| salt);
+        let Content { length, extents, incarnations, blobs, inline: _ } = self.content(*session, content)?;
+        if extents.is_empty() || !(1..=self.limits.part_number_max).contains(part_number) {
+            return None;
+        }
+        let (nonce, owner) = read_upload_id(*upload_id);
+        let (bucket_key, upload_key) = (bucket_key(*bucket).to_vec(), upload_key(*bucket, key.as_bytes(), owner).to_vec());
+        let (part_key, part) =
+            (part_key(ManifestId(owner), *part_number).to_vec(), part_content(*etag, *checksum, extents, salt));
+        let mut parameters = parameters![bucket_key.clone(), upload_key.clone(), nonce.to_vec()];
+        parameters.extend(self.session(*session));
+        parameters.extend(parameters![part_key, signed(length), part, incarnations, blobs.0, blobs.1, blobs.2]);
+        Some(Call { function: "put_part", parameters, bucket_key, upload_key, is_encrypted: salt.is_some(), ..Call::default() })
+    }
+
+    /// The session's key, and the lane that opened it.
+    fn session(&self, session: SessionId) -> Parameters {
+        parameters![session_key(session).to_vec(), self.sessions.lock().lane(session)]
+    }
+
+    /// Validates new data. Blobs are validated against the cached incarnations, which the statement compares with the stored ones.
+    fn content(&self, session: SessionId, content: &NewContent) -> Option<Content> {
+        match content {
+            NewContent::Encrypted { stored, length, salt: _ } if stored.encryption().is_none() => {
+                let stored = self.content(session, stored)?;
+                (stored.length == encrypted_length(*length)).then_some(Content { length: *length, ..stored })
+            }
+            NewContent::Inline(bytes) if bytes.len() <= self.limits.inline_length_max => {
+                Some(Content { length: bytes.len() as u64, inline: bytes.to_vec(), ..Content::default() })
+            }
+            NewContent::Blobs(blobs) if (1..=self.limits.extents_max).contains(&blobs.len()) => {
+                if blobs.iter().map(|blob| blob.content.chunks.len()).sum::<usize>() > self.limits.content_chunks_max {
+                    return None;
+                }
+                let incarnations = self.pool.monitor().incarnations()?;
+                let mut new =
+                    Content { incarnations: incarnations.map(|number| signed(number.0)).to_vec(), ..Content::default() };
+                for blob @ NewBlob { id, content } in blobs {
+                    let record = new_record(self.limits, session, blob.clone(), &incarnations).ok();
+                    let (_, _, _, missing, encoded) = blob_columns(record.filter(|_| allow_list::allows_blob(content))?);
+                    new.blobs.extend([(blob_key(*id).to_vec(), missing, encoded)]);
+                    new.extents.push(Extent::Blob { id: *id, offset: 0, length: content.length() });
+                    new.length = new.length.saturating_add(content.length());
+                }
+                Some(new)
+            }
+            _ => None,
+        }
     }
 }
 
-/// The body of a new version.
-#[derive(Default)]
-struct NewBody {
-    bytes: Vec<u8>,
-    blobs: Blobs,
-    length: i64,
-    source: Option<Source>,
-}
-
-/// A copy's source: its key in `current_versions`, its key prefix in `other_versions`, its sequence, and whether it has an id.
-type Source = (Vec<u8>, Vec<u8>, i64, bool);
-
-impl NewBody {
-    fn push(self, parameters: &mut Parameters) {
-        let kind: i16 = match (&self.source, self.blobs.rows.is_empty(), self.bytes.is_empty()) {
-            (Some(_), _, _) => 3,
-            (None, false, _) => 2,
-            (None, true, false) => 1,
-            (None, true, true) => 0,
-        };
-        let extents = (kind == 2).then(|| encode(&self.blobs.extents));
-        parameters.push(Box::new(kind));
-        parameters.push(Box::new(self.bytes));
-        self.blobs.push(parameters);
-        let (row, others, sequence, has_id) = self.source.unwrap_or_default();
-        parameters.push(Box::new(extents));
-        parameters.push(Box::new(self.length));
-        parameters.push(Box::new(row));
-        parameters.push(Box::new(others));
-        parameters.push(Box::new(sequence));
-        parameters.push(Box::new(has_id));
-    }
-}
-
-/// Returns `None` if the source's version id does not match its sequence.
-fn source(source: &SourceVersion) -> Option<Source> {
-    let SourceVersion { bucket, key, version_id: id, sequence } = source;
-    let key = key.as_bytes();
-    if *id != VersionId::Null && *id != version_id(*bucket, key, *sequence) {
-        return None;
-    }
-    let (row, others) = (current_key(*bucket, key), rows_of_key(*bucket, key));
-    Some((row.to_vec(), others.to_vec(), signed(*sequence), *id != VersionId::Null))
-}
-
-/// Runs the statement, which commits itself.
-async fn run(connection: &PooledConnection, call: &FastPathCall, locks: &Locks, number: i64) -> Result<StatementResult, Failure> {
-    let placeholders = (1..=call.parameters.len() + 5).map(|index| format!("${index}")).collect::<Vec<_>>().join(", ");
-    let statement = connection.statement(&format!("SELECT * FROM {}({placeholders})", call.function)).await?;
-    let (ids, are_shared) = locks.arguments();
-    let stripe = i16::try_from(connection.lane.rem_euclid(USAGE_STRIPES)).unwrap_or_default();
-    let mut parameters: Vec<&(dyn tokio_postgres::types::ToSql + Sync)> =
-        vec![&connection.lane, &number, &stripe, &ids, &are_shared];
-    parameters.extend(call.parameters.iter().map(|parameter| &**parameter as &(dyn tokio_postgres::types::ToSql + Sync)));
-    connection.has_warned();
-    let row = match connection.client().query_one(&statement, &parameters).await {
-        Ok(row) => row,
-        Err(error) if error.code().is_some_and(|code| code.code() == FALLBACK_SQLSTATE) => return Ok(StatementResult::Fallback),
-        Err(error) => return Err(Failure::of_commit(&error)),
-    };
-    if connection.has_warned() {
-        return Err(Failure::Unknown("the database sent a warning during the commit".to_owned()));
-    }
-    let number = |index: usize| row.get::<_, Option<i64>>(index);
-    let status = row.get::<_, i16>(0);
+/// Builds the command's result. The statement and `fence_lane` both return the sequence number, the wall-clock time, the
+/// versioning state and the length in columns 1 to 4.
+fn outcome(command: &Command, status: i16, row: &Row) -> CatalogResult<Outcome> {
+    let corrupt = |what: &str| CatalogError::Corrupt(what.to_owned());
     match status {
-        0 | 1 => Ok(StatementResult::Done(Done {
-            sequence: number(1),
-            is_changed: status == 0,
-            wall_ms: number(2).unwrap_or_default(),
-            versioning: row.get::<_, Option<i16>>(3).unwrap_or_default(),
-            length: number(4).unwrap_or_default(),
-        })),
-        2 => Ok(StatementResult::Refused(CatalogError::NoSuchBucket)),
-        3 => Ok(StatementResult::Refused(CatalogError::SessionClosed)),
-        4 => Ok(StatementResult::Refused(CatalogError::PreconditionFailed)),
-        5 => Ok(StatementResult::Refused(CatalogError::NoSuchKey)),
-        6 => Ok(StatementResult::Refused(CatalogError::SourceChanged)),
-        _ => Err(CatalogError::Corrupt("a write returned an unknown status".to_owned()).into()),
+        COMMITTED | UNCHANGED => {}
+        2 => return Err(CatalogError::NoSuchBucket),
+        3 => return Err(CatalogError::SessionClosed),
+        4 => return Err(CatalogError::PreconditionFailed),
+        5 => return Err(CatalogError::NoSuchKey),
+        6 => return Err(CatalogError::SourceChanged),
+        _ => return Err(corrupt("a write returned an unknown status")),
     }
-}
-
-/// The SQLSTATE with which the functions fall back to the state machine.
-const FALLBACK_SQLSTATE: &str = "CN003";
-
-fn missing_result() -> CatalogError {
-    CatalogError::Corrupt("a lane has no result for its last commit".to_owned())
-}
-
-fn recorded_result(resolved: &ResolvedCommit) -> CatalogResult<Done> {
-    match (resolved.wall_ms, resolved.versioning, resolved.length) {
-        (Some(wall_ms), Some(versioning), Some(length)) => {
-            Ok(Done { sequence: resolved.sequence, is_changed: true, wall_ms, versioning, length })
-        }
-        _ => Err(missing_result()),
-    }
-}
-
-/// Builds the command's outcome.
-fn answer(command: &Command, done: Done) -> CatalogResult<Outcome> {
-    let versioning = match done.versioning {
-        0 => Versioning::Unversioned,
-        1 => Versioning::Enabled,
-        2 => Versioning::Suspended,
-        _ => return Err(CatalogError::Corrupt("invalid versioning state".to_owned())),
+    let number = |column: usize| row.get::<_, Option<i64>>(column).map(unsigned).ok_or_else(|| corrupt("a commit has no result"));
+    let versioning = || match row.get::<_, Option<i16>>(3) {
+        Some(0) => Ok(Versioning::Unversioned),
+        Some(1) => Ok(Versioning::Enabled),
+        Some(2) => Ok(Versioning::Suspended),
+        _ => Err(corrupt("invalid versioning state")),
     };
-    let id = |bucket, key: &[u8], sequence| {
-        if versioning == Versioning::Enabled { version_id(bucket, key, sequence) } else { VersionId::Null }
+    let id = |bucket, key: &ObjectKey| -> CatalogResult<_> {
+        Ok(if versioning()? == Versioning::Enabled { version_id(bucket, key.as_bytes(), number(1)?) } else { VersionId::Null })
     };
-    let sequence = || done.sequence.map(unsigned).ok_or_else(missing_result);
-    let last_modified = WallTime(unsigned(done.wall_ms));
-    let length = unsigned(done.length);
-    let written = |bucket, key: &[u8], attributes: &VersionAttributes| {
-        let sequence = sequence()?;
-        let VersionAttributes { etag, checksum, .. } = *attributes;
-        Ok(Written { version_id: id(bucket, key, sequence), versioning, sequence, last_modified, length, etag, checksum })
+    let written = |bucket, key: &ObjectKey, attributes: &VersionAttributes| -> CatalogResult<_> {
+        let (sequence, last_modified, length) = (number(1)?, WallTime(number(2)?), number(4)?);
+        let (etag, checksum) = (attributes.etag, attributes.checksum);
+        Ok(Written { version_id: id(bucket, key)?, versioning: versioning()?, sequence, last_modified, length, etag, checksum })
     };
-    match command {
-        Command::PutVersion(request) => {
-            written(request.bucket, request.key.as_bytes(), &request.attributes).map(Outcome::PutVersion)
+    Ok(match command {
+        Command::PutVersion(request) => Outcome::PutVersion(written(request.bucket, &request.key, &request.attributes)?),
+        Command::CopyVersion(request) => Outcome::CopyVersion(written(request.bucket, &request.key, &request.attributes)?),
+        Command::DeleteVersion(request) => {
+            let is_delete_marker = versioning()? != Versioning::Unversioned;
+            let version_id = is_delete_marker.then(|| id(request.bucket, &request.target.key)).transpose()?;
+            Outcome::DeleteVersion(Deleted { version_id, is_delete_marker, changed: status == COMMITTED })
         }
-        Command::CopyVersion(request) => {
-            written(request.bucket, request.key.as_bytes(), &request.attributes).map(Outcome::CopyVersion)
+        Command::PutPart(request) => {
+            let (sequence, last_modified, length) = (number(1)?, WallTime(number(2)?), number(4)?);
+            let (part_number, etag, checksum) = (request.part_number, request.etag, request.checksum);
+            Outcome::PutPart(FoundUploadPart { part_number, sequence, length, etag, checksum, last_modified })
         }
-        Command::DeleteVersion(request) => Ok(Outcome::DeleteVersion(if versioning == Versioning::Unversioned {
-            Deleted { version_id: None, is_delete_marker: false, changed: done.is_changed }
-        } else {
-            let version_id = Some(id(request.bucket, request.target.key.as_bytes(), sequence()?));
-            Deleted { version_id, is_delete_marker: true, changed: true }
-        })),
-        Command::PutPart(request) => Ok(Outcome::PutPart(FoundUploadPart {
-            part_number: request.part_number,
-            sequence: sequence()?,
-            length,
-            etag: request.etag,
-            checksum: request.checksum,
-            last_modified,
-        })),
-        _ => Err(CatalogError::Corrupt("a fast path result for a command without a fast path".to_owned())),
-    }
+        _ => return Err(corrupt("a fast path result for a command without a fast path")),
+    })
 }

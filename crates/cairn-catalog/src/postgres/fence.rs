@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_types::StoreFormat;
 
-use super::machine::Inner;
+use super::pool::Pool;
 use super::schema::first_version_of;
 use crate::{CatalogResult, Fence};
 
@@ -16,17 +16,15 @@ const LEASE_WAIT: Duration = Duration::from_secs(5);
 const READ_FENCE: &str = "SELECT f.format, \
     EXISTS (SELECT FROM lanes l, clock c WHERE l.format < $1 AND l.used_ms > c.catalog_ms - 10000) FROM fence f";
 
-impl Inner {
-    pub(super) async fn fence(&self) -> CatalogResult<Fence> {
-        let row = self.read_row(READ_FENCE, &[&StoreFormat::CURRENT.0.cast_signed()]).await?;
-        Ok(Fence { oldest_allowed: StoreFormat(row.get::<_, i32>(0).cast_unsigned()), has_older_gateways: row.get(1) })
-    }
+pub(super) async fn read(pool: &Pool) -> CatalogResult<Fence> {
+    let row = pool.read_row(READ_FENCE, &[&StoreFormat::CURRENT.0.cast_signed()]).await?;
+    Ok(Fence { oldest_allowed: StoreFormat(row.get::<_, i32>(0).cast_unsigned()), has_older_gateways: row.get(1) })
+}
 
-    pub(super) async fn raise_fence(&self, format: StoreFormat) -> CatalogResult<()> {
-        let raise = "SELECT FROM raise_fence($1, $2) AS had_older WHERE had_older";
-        if self.execute(raise, &[&format.0.cast_signed(), &first_version_of(format)]).await? > 0 {
-            tokio::time::sleep(LEASE_WAIT).await;
-        }
-        Ok(())
+pub(super) async fn raise(pool: &Pool, format: StoreFormat) -> CatalogResult<()> {
+    let raise = "SELECT FROM raise_fence($1, $2) AS had_older WHERE had_older";
+    if pool.execute(raise, &[&format.0.cast_signed(), &first_version_of(format)]).await? > 0 {
+        tokio::time::sleep(LEASE_WAIT).await;
     }
+    Ok(())
 }

@@ -17,8 +17,8 @@ use super::{ConnectionString, PostgresSettings, connection};
 pub fn version_columns(data: &[u8]) {
     let Ok(row) = VersionRow::decode(&Bytes::copy_from_slice(data)) else { return };
     let read = |columns: &VersionColumns| columns.row(BucketId(1), b"key");
-    let whole = VersionColumns::of(&row);
-    assert_eq!(read(&whole).ok().map(|again| VersionColumns::of(&again)), Some(whole));
+    let intact = VersionColumns::of(&row);
+    assert_eq!(read(&intact).ok().map(|again| VersionColumns::of(&again)), Some(intact));
     let VersionRow::Version(version) = &row else { return };
     // Arbitrary bytes that the fuzzer controls.
     let noise = version.details.tags.first().map(|(_, value)| value.as_bytes().to_vec());

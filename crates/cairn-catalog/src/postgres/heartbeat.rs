@@ -13,11 +13,12 @@ use std::time::Duration;
 use cairn_disk::Clock;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tokio_postgres::Config;
 
-use super::connection::{Connection, address, hosts};
+use super::connection::{Connection, RawConnection, Target, address, first, hosts, resolve_targets};
 use super::failure::Failure;
-use super::primary_monitor::{HEARTBEAT_INTERVAL, LEASE_DURATION, PrimaryMonitor};
-use super::settings::PostgresSettings;
+use super::primary_monitor::{HEARTBEAT_INTERVAL, PrimaryMonitor};
+use super::settings::{LEASE_DURATION, PostgresSettings};
 use crate::CatalogError;
 
 /// The maximum number of heartbeats in flight.
@@ -34,7 +35,7 @@ struct Heartbeats {
     monitor: Arc<PrimaryMonitor>,
     settings: PostgresSettings,
     clock: Arc<dyn Clock>,
-    hosts: Vec<tokio_postgres::Config>,
+    hosts: Vec<Config>,
     idle: Vec<Connection>,
     beats: JoinSet<Result<Connection, Failure>>,
     openings: JoinSet<Opened>,
@@ -128,14 +129,9 @@ impl Heartbeats {
             self.failed.remove(&index);
             let (monitor, settings, host) = (self.monitor.clone(), self.settings.clone(), host.clone());
             self.openings.spawn(async move {
-                let open = Connection::open(&settings, &host, &monitor);
-                let opened = tokio::time::timeout(CONNECT_TIMEOUT, open).await;
-                (
-                    index,
-                    opened.unwrap_or_else(|_| {
-                        Err(Failure::Unreachable("the connection attempt timed out".to_owned()).at(&address(&host)))
-                    }),
-                )
+                let opened = tokio::time::timeout(CONNECT_TIMEOUT, connect(&settings, &host, &monitor)).await;
+                let opened = opened.unwrap_or_else(|_| Err(Failure::Unreachable("the connection attempt timed out".to_owned())));
+                (index, opened.map_err(|failure| failure.at(&address(&host))))
             });
         }
     }
@@ -170,6 +166,27 @@ impl Heartbeats {
             }
         }
     }
+}
+
+/// Tries all addresses of a host and returns the first connection to a server that the monitor admits.
+async fn connect(settings: &PostgresSettings, host: &Config, monitor: &PrimaryMonitor) -> Result<Connection, Failure> {
+    let targets = resolve_targets(settings, host).await?;
+    let has_several = targets.len() > 1;
+    let attempt = |target: Target| async move {
+        let endpoint = target.endpoint.clone();
+        let open = async {
+            let (raw, primary) = RawConnection::open_primary(settings, target).await?;
+            monitor.admit(settings, &primary).await?;
+            Connection::with_new_lane(settings, raw, primary).await
+        };
+        // The host is retried only after all attempts have ended, and an old primary may never respond.
+        tokio::select! {
+            biased;
+            opened = open => opened,
+            () = monitor.superseded(&endpoint), if has_several => Err(Failure::Unreachable("another address is the primary".to_owned())),
+        }
+    };
+    first(targets.into_iter().map(attempt)).await
 }
 
 /// Deletes expired lanes. The connection is dropped if that times out.

@@ -61,7 +61,7 @@ pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
         name: row.get(0),
         retained_bytes: row.get::<_, Option<i64>>(1).map(|bytes| u64::try_from(bytes).unwrap_or(0)),
     };
-    let asked = Instant::now();
+    let query = Instant::now();
     line.client().batch_execute("").await.map_err(failed)?;
     Ok(Inspected {
         version: row.get(0),
@@ -69,7 +69,7 @@ pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
         standby_names: row.get(2),
         synchronous_standbys: row.get(3),
         locks_per_transaction: row.get(4),
-        round_trip: asked.elapsed(),
+        round_trip: query.elapsed(),
         slot_wal_limit_mib: u64::try_from(row.get::<_, i64>(5)).ok(),
         inactive_slots: slots.iter().map(slot).collect(),
         is_strict: match &settings.witness {

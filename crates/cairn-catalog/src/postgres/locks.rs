@@ -7,19 +7,20 @@
 
 use std::collections::BTreeMap;
 
-use cairn_types::{BlobId, BucketId, SessionId, UploadId};
+use cairn_types::{BucketId, SessionId, UploadId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::allow_list;
 use super::settings::PostgresSettings;
 use crate::state::Command;
-use crate::{BucketSetting, LifecycleTarget, NewContent, SourceVersion, UploadName};
+use crate::{AddLocatorsBatch, LifecycleTarget, MoveLocatorsBatch, NewContent, SourceVersion, UploadName};
 
 /// What a lock protects.
 #[derive(Debug, Clone, Copy)]
 enum Scope {
     /// Tenants, accounts, access keys, store settings, and the names and settings of buckets.
     Directory = 1,
-    /// A bucket's existence and versioning state. Shared by every write to the bucket.
+    /// A bucket's existence, and the settings that affect its commits. Shared by every write to the bucket.
     Bucket = 2,
     /// The versions of a key.
     Key = 3,
@@ -106,9 +107,7 @@ impl Locks {
 
     /// Whether the set allows closing this session.
     pub(super) fn closes(&self, session: SessionId) -> bool {
-        let mut other = Self { seed: self.seed, is_shared: BTreeMap::new() };
-        other.close(session);
-        other.is_shared.keys().all(|id| self.is_shared.get(id) == Some(&false))
+        self.is_shared.get(&number(Scope::Session, &session.0.to_be_bytes(), self.seed)) == Some(&false)
     }
 
     fn bucket(&mut self, bucket: BucketId) {
@@ -142,13 +141,9 @@ impl Locks {
         if let NewContent::Blobs(blobs) = content.stored() {
             self.shared(Scope::Zones, &[]);
             for blob in blobs {
-                self.new_blob(blob.id);
+                self.exclusive(Scope::NewBlob, &blob.id.encode());
             }
         }
-    }
-
-    fn new_blob(&mut self, id: BlobId) {
-        self.exclusive(Scope::NewBlob, &id.encode());
     }
 
     fn add(&mut self, command: &Command) {
@@ -218,12 +213,8 @@ impl Locks {
                     }
                 }
             }
-            Command::AddLocators(batch) => {
-                self.session(batch.session);
-                self.shared(Scope::Zones, &[]);
-            }
-            Command::MoveLocators(batch) => {
-                self.session(batch.session);
+            Command::AddLocators(AddLocatorsBatch { session, .. }) | Command::MoveLocators(MoveLocatorsBatch { session, .. }) => {
+                self.session(*session);
                 self.shared(Scope::Zones, &[]);
             }
             Command::ClearLocators(_) | Command::ConfirmDeletions(_) => self.shared(Scope::Zones, &[]),
@@ -274,8 +265,8 @@ impl Locks {
                 self.exclusive(Scope::Directory, &[]);
                 // Once a change of the rules is acknowledged, no commit applies the old ones (E1).
                 self.exclusive(Scope::Lifecycle, &request.bucket.0.to_be_bytes());
-                // Every later commit gets the default retention, even if its request started earlier.
-                if matches!(request.setting, BucketSetting::ObjectLock(_)) {
+                // Every later commit applies the new setting, even if its request started earlier.
+                if allow_list::affects_commits(&request.setting) {
                     self.exclusive(Scope::Bucket, &request.bucket.0.to_be_bytes());
                 }
             }

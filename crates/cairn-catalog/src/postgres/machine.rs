@@ -1,7 +1,6 @@
 //! Runs the state machine on PostgreSQL: each command is a transaction, and each query a snapshot.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,24 +9,23 @@ use cairn_types::records::SessionRecord;
 use cairn_types::{CatalogTime, Now, SessionId, StoreFormat, WallTime};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
-use tokio_postgres::types::ToSql;
 use tokio_postgres::{Row, Statement};
 
 use super::columns::unsigned;
 use super::failure::Failure;
+use super::fast_path::FastPath;
 use super::locks::Locks;
-use super::pool::{Access, Pool, PooledConnection};
+use super::pool::{Access, Caller, Pool, PooledConnection, Resolution};
 use super::prefetch::{self, Prefetch};
-use super::primary_monitor::NOT_PROVEN;
 use super::row_cache::RowCache;
-use super::rows::{Fetches, Parameters, Prepared, Purpose, fetch_missing, in_order};
+use super::rows::{Fetches, Parameters, Prepared, Purpose, fetch_missing, in_order, parameters};
 use super::sessions::Sessions;
-use super::settings::{PostgresSettings, Replication, ServerInstance};
+use super::settings::{PostgresSettings, Replication};
 use super::writes::{commit, statements};
 use crate::state::quota::growing_bucket;
 use crate::state::reader::{Overlay, Table, Write};
-use crate::state::upgrade::newest_kind;
 use crate::state::{Command, Outcome, Query, QueryResult, StateReader, answer, sequence, tables};
 use crate::{
     Backend, CatalogError, CatalogFuture, CatalogResult, CloseSilentSessions, ConfirmedSettings, Fence, Generations, Limits,
@@ -46,32 +44,22 @@ pub struct PostgresMachine {
     inner: Arc<Inner>,
 }
 
-pub(super) struct Inner {
-    pub pool: Pool,
-    pub limits: Limits,
-    pub lock_seed: u64,
+struct Inner {
+    pool: Pool,
+    limits: Limits,
+    lock_seed: u64,
     /// The sessions that this gateway has opened.
-    pub sessions: Mutex<Sessions>,
+    sessions: Mutex<Sessions>,
     /// Each running command holds a clone.
-    pub running: Arc<()>,
-    /// The store format that a commit has confirmed, and on which server. The fast path does not check the format (U1).
-    confirmed_format: Mutex<Option<(ServerInstance, StoreFormat)>>,
+    running: Arc<()>,
 }
 
 impl PostgresMachine {
     /// The schema must exist (see [`super::migrate`]). Spawns the heartbeat on the current runtime.
     pub fn new(settings: PostgresSettings, limits: Limits, clock: Arc<dyn Clock>) -> Self {
         let lock_seed = super::locks::seed(&settings);
-        Self {
-            inner: Arc::new(Inner {
-                pool: Pool::new(settings, clock),
-                limits,
-                lock_seed,
-                sessions: Mutex::default(),
-                running: Arc::default(),
-                confirmed_format: Mutex::default(),
-            }),
-        }
+        let pool = Pool::new(settings, clock);
+        Self { inner: Arc::new(Inner { pool, limits, lock_seed, sessions: Mutex::default(), running: Arc::default() }) }
     }
 
     /// The verified primary (P4). While it is `None`, writes wait.
@@ -106,13 +94,13 @@ impl PostgresMachine {
     /// Records a restore from a backup (P5). Call it after every restore, because only gateways that kept running can detect one.
     pub async fn note_restored(&self) -> CatalogResult<()> {
         let lock = super::locks::new_session(self.inner.pool.settings());
-        self.inner.execute("SELECT has_forgotten($1)", &[&lock]).await.map(|_| ())
+        self.inner.pool.execute("SELECT has_forgotten($1)", &[&lock]).await.map(|_| ())
     }
 
     /// How often the catalog has lost commits, and how much of that an administrator has reviewed.
     pub async fn generations(&self) -> CatalogResult<Generations> {
         let query = "SELECT generation, reviewed, (SELECT max(timeline) FROM timelines WHERE NOT attested) FROM identity";
-        let row = self.inner.read_row(query, &[]).await?;
+        let row = self.inner.pool.read_row(query, &[]).await?;
         Ok(Generations { now: row.get(0), reviewed: row.get(1), unattested: row.get(2) })
     }
 
@@ -120,7 +108,7 @@ impl PostgresMachine {
     pub async fn note_reviewed(&self, seen: Generations) -> CatalogResult<()> {
         let timeline = seen.unattested.unwrap_or(0);
         let note = "SELECT FROM note_reviewed($1, $2) AS is_noted WHERE is_noted";
-        match self.inner.execute(note, &[&seen.now, &timeline]).await? {
+        match self.inner.pool.execute(note, &[&seen.now, &timeline]).await? {
             0 => Err(CatalogError::Refused("the reviewed generation is higher than the catalog's".to_owned())),
             _ => Ok(()),
         }
@@ -132,19 +120,18 @@ impl PostgresMachine {
         let connection = self.inner.pool.take(Access::Write, until).await?;
         let deleted = self.inner.pool.under_lease(&connection, connection.expire_lanes()).await;
         let deleted = deleted.map_err(|reason| CatalogError::Unavailable(reason.to_owned()))?;
-        let deleted = deleted.map_err(|error| as_error(error.into()))?;
+        let deleted = deleted.map_err(|error| Failure::from(error).into_error())?;
         self.inner.pool.release(connection);
         Ok(unsigned(deleted))
     }
 
     /// All rows of all tables from one snapshot, in the embedded backend's encoding. Used by invariant checks.
     pub async fn rows(&self) -> CatalogResult<Vec<Write>> {
-        let inner = self.inner.clone();
-        let until = Instant::now() + inner.pool.settings().wait_max;
-        let connection = inner.pool.take(Access::ReadPrimary, until).await?;
+        let pool = &self.inner.pool;
+        let connection = pool.take(Access::ReadPrimary, Instant::now() + pool.settings().wait_max).await?;
         let mut all = Vec::new();
         let result = async {
-            begin_snapshot(&connection).await?;
+            connection.client().batch_execute(BEGIN_SNAPSHOT).await?;
             for table in tables::ALL.iter().map(|spec| spec.table) {
                 for (key, value) in super::rows::all_rows(&connection, table).await? {
                     all.push(Write::Put { table, key, value });
@@ -153,9 +140,9 @@ impl PostgresMachine {
             connection.client().batch_execute("COMMIT").await?;
             Ok::<_, Failure>(())
         };
-        let read = inner.pool.under_lease_without_timeout(&connection, result).await;
-        read.map_err(|reason| CatalogError::Unavailable(reason.to_owned()))?.map_err(as_error)?;
-        inner.pool.release(connection);
+        let read = pool.under_lease_without_timeout(&connection, result).await;
+        read.map_err(|reason| CatalogError::Unavailable(reason.to_owned()))?.map_err(Failure::into_error)?;
+        pool.release(connection);
         Ok(all)
     }
 }
@@ -186,11 +173,11 @@ impl Backend for PostgresMachine {
     }
 
     fn fence(&self) -> CatalogFuture<'_, Fence> {
-        Box::pin(self.inner.fence())
+        Box::pin(super::fence::read(&self.inner.pool))
     }
 
     fn raise_fence(&self, format: StoreFormat) -> CatalogFuture<'_, ()> {
-        Box::pin(self.inner.raise_fence(format))
+        Box::pin(super::fence::raise(&self.inner.pool, format))
     }
 
     fn confirmed_settings(&self) -> Option<ConfirmedSettings> {
@@ -200,17 +187,15 @@ impl Backend for PostgresMachine {
     fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
         // Runs in its own task, so that a started transaction finishes even if the caller stops waiting. One that has not started
         // by then is dropped.
-        let guard = CallerGuard::default();
-        let (running, run) = (Arc::clone(&self.inner.running), self.inner.clone().run(command, guard.cancellation()));
-        let task = tokio::spawn(async move {
-            let answer = run.await;
+        let (caller, response) = oneshot::channel();
+        let (inner, running) = (self.inner.clone(), self.inner.running.clone());
+        tokio::spawn(async move {
+            let result = inner.run(command, &caller).await;
             drop(running);
-            answer
+            let _ = caller.send(result);
         });
-        Box::pin(async move {
-            let answer = task.await;
-            drop(guard);
-            answer.unwrap_or_else(|_| Err(CatalogError::OutcomeUnknown("the commit was aborted".to_owned())))
+        Box::pin(async {
+            response.await.unwrap_or_else(|_| Err(CatalogError::OutcomeUnknown("the commit was aborted".to_owned())))
         })
     }
 
@@ -231,133 +216,39 @@ impl Backend for PostgresMachine {
     }
 }
 
-/// Held by the caller while it waits. Dropping it cancels the command.
-#[derive(Default)]
-struct CallerGuard(Arc<AtomicBool>);
-
-/// Whether the caller has stopped waiting. Such a caller has reported an unknown outcome and may already have sent a newer write,
-/// which a late attempt must not overwrite.
-#[derive(Clone)]
-pub(super) struct Cancellation(Arc<AtomicBool>);
-
-impl CallerGuard {
-    fn cancellation(&self) -> Cancellation {
-        Cancellation(Arc::clone(&self.0))
-    }
-}
-
-impl Drop for CallerGuard {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Release);
-    }
-}
-
-impl Cancellation {
-    /// Fails if the caller has stopped waiting.
-    pub(super) fn check(&self) -> CatalogResult<()> {
-        if self.0.load(Ordering::Acquire) {
-            return Err(CatalogError::Unavailable("the caller has stopped waiting".to_owned()));
-        }
-        Ok(())
-    }
-}
-
-/// The resolved outcome of a commit whose response was lost.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct ResolvedCommit {
-    pub is_done: bool,
-    /// The sequence number. This and the following fields are recorded only by the fast path.
-    pub sequence: Option<i64>,
-    /// The commit's wall-clock time.
-    pub wall_ms: Option<i64>,
-    /// The bucket's versioning state.
-    pub versioning: Option<i16>,
-    /// The size in bytes.
-    pub length: Option<i64>,
-}
-
-/// A commit with an unknown outcome, and its result in case it did happen.
-struct UnresolvedCommit {
-    lane: i64,
-    number: i64,
-    outcome: Outcome,
-    reason: String,
-}
-
 #[allow(clippy::large_enum_variant, reason = "created once per request and never stored")]
 enum Attempt {
     Finished(CatalogResult<Outcome>),
     Retry(String),
-    Unresolved(Box<UnresolvedCommit>),
+    /// A commit with an unknown outcome, and its result in case it did happen.
+    Unresolved {
+        lane: i64,
+        number: i64,
+        outcome: Outcome,
+        reason: String,
+    },
 }
 
 impl Inner {
-    /// Runs a query that returns one row, with retries until the wait for a primary ends.
-    pub(super) async fn read_row(&self, text: &str, parameters: &[&(dyn ToSql + Sync)]) -> CatalogResult<Row> {
-        let until = Instant::now() + self.pool.settings().wait_max;
-        loop {
-            let connection = self.pool.take(Access::ReadPrimary, until).await?;
-            let ask = async { connection.client().query_one(&connection.statement(text).await?, parameters).await };
-            match self.pool.under_lease(&connection, ask).await {
-                Ok(Ok(row)) => {
-                    self.pool.release(connection);
-                    return Ok(row);
-                }
-                _ if Instant::now() >= until => return Err(CatalogError::Unavailable(NOT_PROVEN.to_owned())),
-                _ => tokio::time::sleep(std::time::Duration::from_millis(100)).await,
-            }
-        }
-    }
-
-    /// Runs a statement that is its own commit, and returns the number of rows that it changed or returned.
-    pub(super) async fn execute(&self, text: &str, parameters: &[&(dyn ToSql + Sync)]) -> CatalogResult<u64> {
-        let connection = self.pool.take(Access::Write, Instant::now() + self.pool.settings().wait_max).await?;
-        connection.has_warned();
-        let executed = self.pool.under_lease(&connection, connection.client().execute(text, parameters)).await;
-        let changed = match executed.map_err(|reason| CatalogError::OutcomeUnknown(reason.to_owned()))? {
-            Ok(changed) => changed,
-            // The statement commits itself, so it may have happened unless the server rejected it.
-            Err(error) if error.as_db_error().is_none() => {
-                return Err(CatalogError::OutcomeUnknown(super::failure::describe(&error)));
-            }
-            Err(error) => return Err(as_error(error.into())),
-        };
-        if connection.has_warned() {
-            return Err(CatalogError::OutcomeUnknown("the database sent a warning during the commit".to_owned()));
-        }
-        self.pool.release(connection);
-        Ok(changed)
-    }
-
-    async fn run(self: Arc<Self>, command: Command, cancellation: Cancellation) -> CatalogResult<Outcome> {
+    async fn run(self: &Arc<Self>, command: Command, caller: &Caller) -> CatalogResult<Outcome> {
         let until = Instant::now() + self.pool.settings().wait_max;
         if let Command::CloseSilentSessions(CloseSilentSessions { silent_for: Duration::ZERO }) = &command {
             return Err(CatalogError::Refused("cannot close all sessions of a catalog that other gateways share".to_owned()));
         }
         let outcome_if_reused = super::sessions::outcome_if_reused(&command);
-        match Box::pin(self.run_with_retries(command, until, &cancellation)).await {
+        match Box::pin(self.run_with_retries(command, until, caller)).await {
             // The session's id was reused. The caller's session counts as closed, and the new one is left alone.
             Err(CatalogError::SessionClosed) if outcome_if_reused.is_some() => {
                 outcome_if_reused.ok_or(CatalogError::SessionClosed)
             }
-            answer => answer,
+            result => result,
         }
     }
 
-    async fn run_with_retries(
-        self: &Arc<Self>,
-        command: Command,
-        until: Instant,
-        cancellation: &Cancellation,
-    ) -> CatalogResult<Outcome> {
-        let server = || self.pool.monitor().verified_primary().map(|primary| primary.instance);
-        let unconfirmed = newest_kind(&command).map(|kind| (server(), kind.since)).filter(|(server, needed)| {
-            !self.confirmed_format.lock().is_some_and(|(confirmed_on, format)| Some(confirmed_on) == *server && format >= *needed)
-        });
-        if unconfirmed.is_none()
-            && let Some(answer) = self.run_fast_path(&command, until, cancellation).await
-        {
-            return answer;
+    async fn run_with_retries(self: &Arc<Self>, command: Command, until: Instant, caller: &Caller) -> CatalogResult<Outcome> {
+        let fast_path = FastPath { pool: &self.pool, limits: &self.limits, sessions: &self.sessions, lock_seed: self.lock_seed };
+        if let Some(outcome) = fast_path.run(&command, until, caller).await? {
+            return Ok(outcome);
         }
         let mut last = String::new();
         let mut attempts = 0;
@@ -368,7 +259,7 @@ impl Inner {
                     locks.close(session);
                 }
             }
-            let attempt = match self.attempt(&command, &locks, until, cancellation).await {
+            let attempt = match self.attempt(&command, &locks, until, caller).await {
                 // Other commits would queue behind this one while it waits, so it backs off and retries.
                 Err(CatalogError::Busy(reason))
                     if locks.are_zones_exclusive() && Instant::now() + EXCLUSIVE_RETRY_DELAY < until =>
@@ -380,26 +271,20 @@ impl Inner {
                 attempt => attempt?,
             };
             match attempt {
-                Attempt::Finished(answer) => {
-                    if let (Ok(_), Some((Some(server), format))) = (&answer, unconfirmed) {
-                        *self.confirmed_format.lock() = Some((server, format));
-                    }
-                    return answer;
-                }
+                Attempt::Finished(result) => return result,
                 Attempt::Retry(reason) => {
                     attempts += 1;
                     last = reason;
                 }
-                Attempt::Unresolved(unresolved) => {
-                    let UnresolvedCommit { lane, number, outcome, reason } = *unresolved;
+                Attempt::Unresolved { lane, number, outcome, reason } => {
                     tracing::warn!(lane, number, reason, "the outcome of a commit is unknown");
-                    match self.resolve_commit(lane, number, until).await {
-                        Some(resolved) if resolved.is_done => {
+                    match self.pool.resolve_commit(lane, number, until).await {
+                        Resolution::Committed(_) => {
                             self.sessions.lock().note(&outcome, lane);
                             return Ok(outcome);
                         }
-                        Some(_) => last = reason,
-                        None => return Err(CatalogError::OutcomeUnknown(reason)),
+                        Resolution::NotCommitted => last = reason,
+                        Resolution::Unknown => return Err(CatalogError::OutcomeUnknown(reason)),
                     }
                 }
             }
@@ -408,18 +293,8 @@ impl Inner {
     }
 
     /// Runs one transaction. The connection returns to the pool only if the transaction is known to have ended.
-    async fn attempt(
-        &self,
-        command: &Command,
-        locks: &Locks,
-        until: Instant,
-        cancellation: &Cancellation,
-    ) -> CatalogResult<Attempt> {
-        let mut connection = self.pool.take(Access::Write, until).await?;
-        if let Err(error) = cancellation.check() {
-            self.pool.release(connection);
-            return Err(error);
-        }
+    async fn attempt(&self, command: &Command, locks: &Locks, until: Instant, caller: &Caller) -> CatalogResult<Attempt> {
+        let mut connection = self.pool.take_for_commit(caller, until).await?;
         let number = connection.next_number();
         // The result if the transaction commits. It is set as soon as a COMMIT may have been sent.
         let mut committing = None;
@@ -433,47 +308,25 @@ impl Inner {
             })
         });
         match transacted {
-            Ok(transacted) => {
-                if let Transacted::Done(outcome) = &transacted {
+            Ok(attempt) => {
+                if let Some(outcome) = &committing {
                     self.pool.monitor().acknowledged(connection.lane, number);
                     self.sessions.lock().note(outcome, connection.lane);
                 }
                 self.pool.release(connection);
-                Ok(match transacted {
-                    Transacted::Refused(error) => Attempt::Finished(Err(error)),
-                    Transacted::Done(outcome) | Transacted::Unchanged(outcome) => Attempt::Finished(Ok(outcome)),
-                    Transacted::OtherLocks => Attempt::Retry("more sessions have timed out".to_owned()),
-                })
+                Ok(attempt)
             }
             Err(failure) => {
                 let lane = connection.lane;
-                self.release_after_failure(connection, &failure).await;
+                self.pool.release_after_failure(connection, &failure).await;
                 match (failure, committing) {
-                    (Failure::Unknown(reason), Some(outcome)) => {
-                        Ok(Attempt::Unresolved(Box::new(UnresolvedCommit { lane, number, outcome, reason })))
-                    }
+                    (Failure::Unknown(reason), Some(outcome)) => Ok(Attempt::Unresolved { lane, number, outcome, reason }),
                     (Failure::Unknown(reason) | Failure::Retry(reason) | Failure::Unreachable(reason), _) => {
                         Ok(Attempt::Retry(reason))
                     }
                     (Failure::Rejected(error), _) => Err(error),
                 }
             }
-        }
-    }
-
-    /// Disposes of a connection after a failure. If the server rejected the transaction, the connection is rolled back and kept.
-    /// Otherwise it is closed.
-    pub(super) async fn release_after_failure(&self, connection: PooledConnection, failure: &Failure) {
-        match failure {
-            // The cause is unknown and may be permanent for this connection.
-            Failure::Rejected(CatalogError::Unavailable(_)) => {}
-            Failure::Retry(_) | Failure::Rejected(_) => {
-                let rolled_back = self.pool.under_lease(&connection, connection.client().batch_execute("ROLLBACK")).await;
-                if matches!(rolled_back, Ok(Ok(()))) {
-                    self.pool.release(connection);
-                }
-            }
-            Failure::Unreachable(_) | Failure::Unknown(_) => self.pool.discard_failed(connection),
         }
     }
 
@@ -485,7 +338,7 @@ impl Inner {
         locks: &Locks,
         number: i64,
         committing: &mut Option<Outcome>,
-    ) -> Result<Transacted, Failure> {
+    ) -> Result<Attempt, Failure> {
         let mut cache = RowCache::default();
         let mut prefetched = prefetch::of_command(command);
         self.pause_gc_if_unfenced(&mut cache, &mut prefetched);
@@ -511,57 +364,26 @@ impl Inner {
                 Ok(outcome) => outcome,
                 Err(error) => {
                     roll_back(connection).await?;
-                    return Ok(Transacted::Refused(error));
+                    return Ok(Attempt::Finished(Err(error)));
                 }
             };
             if closes_unlocked_session(&sequenced.writes, locks) {
                 roll_back(connection).await?;
-                return Ok(Transacted::OtherLocks);
+                return Ok(Attempt::Retry("more sessions have timed out".to_owned()));
             }
             let numbers = cache.number(tables::META_SEQUENCE);
             let grows = growing_bucket(&command).is_some();
             let statements = statements(sequenced.writes, numbers, connection.lane, grows)?;
             if statements.is_empty() {
                 roll_back(connection).await?;
-                return Ok(Transacted::Unchanged(outcome));
+                return Ok(Attempt::Finished(Ok(outcome)));
             }
             let prepared = statements.prepare(connection).await?;
             *committing = Some(outcome.clone());
             commit(&prepared, connection).await?;
-            return Ok(Transacted::Done(outcome));
+            return Ok(Attempt::Finished(Ok(outcome)));
         }
         Err(CatalogError::Corrupt("a command needs too many rounds of reads".to_owned()).into())
-    }
-
-    /// Determines whether a commit happened, and prevents it from happening later (P2). Fencing its lane waits for a transaction
-    /// that is still running, and is itself a synchronous commit. After that, the lane's last commit number is final. Returns
-    /// `None` if the outcome cannot be determined.
-    pub(super) async fn resolve_commit(&self, lane: i64, number: i64, until: Instant) -> Option<ResolvedCommit> {
-        loop {
-            // Unlike a new write, this also waits while Patroni is paused.
-            self.pool.monitor().primary(false, until).await.ok()?;
-            let connection = self.pool.take(Access::Write, until).await.ok()?;
-            // A result from a server that has been replaced would be discarded with that server.
-            let fenced = self.pool.under_lease(&connection, fence(&connection, lane, number)).await;
-            let fenced = fenced.unwrap_or_else(|reason| Err(Failure::Unreachable(reason.to_owned())));
-            match fenced {
-                Ok(resolved) => {
-                    if resolved.is_some_and(|resolved| resolved.is_done) {
-                        self.pool.monitor().acknowledged(lane, number);
-                    }
-                    self.pool.release(connection);
-                    // `None` if the lane has expired: it can no longer commit, but its history is lost.
-                    return resolved;
-                }
-                Err(failure) => {
-                    tracing::warn!(?failure, lane, number, "cannot determine the outcome of a commit yet");
-                    self.release_after_failure(connection, &failure).await;
-                    if Instant::now() >= until {
-                        return None;
-                    }
-                }
-            }
-        }
     }
 
     async fn silent_sessions(self: &Arc<Self>, request: CloseSilentSessions) -> CatalogResult<Vec<SessionId>> {
@@ -590,25 +412,22 @@ impl Inner {
         loop {
             let connection = self.pool.take(super::reads::access_for(&query), until).await?;
             let read = async {
-                match self.query_fast_path(&connection, &query).await? {
+                match super::reads::fast_path(&connection, &query, &self.limits).await? {
                     None => self.query_state_machine(&connection, &query).await,
-                    Some(answer) => Ok(answer),
+                    Some(result) => Ok(result),
                 }
             };
             let result = self.pool.under_lease(&connection, Box::pin(read)).await;
             match result.unwrap_or_else(|reason| Err(Failure::Unreachable(reason.to_owned()))) {
-                Ok(answer) => {
+                Ok(result) => {
                     self.pool.release(connection);
-                    return answer;
+                    return result;
                 }
                 Err(failure) => {
-                    self.release_after_failure(connection, &failure).await;
+                    self.pool.release_after_failure(connection, &failure).await;
                     attempts += 1;
-                    if attempts == ATTEMPTS_MAX || Instant::now() >= until {
-                        return Err(as_error(failure));
-                    }
-                    if let Failure::Rejected(error) = failure {
-                        return Err(error);
+                    if attempts == ATTEMPTS_MAX || Instant::now() >= until || matches!(failure, Failure::Rejected(_)) {
+                        return Err(failure.into_error());
                     }
                 }
             }
@@ -620,15 +439,14 @@ impl Inner {
         connection: &PooledConnection,
         query: &Query,
     ) -> Result<CatalogResult<QueryResult>, Failure> {
-        let mut cache = RowCache::default();
-        // `answer` reads the time of the last heartbeat itself. On a standby that time stands still, but keys must expire (T1).
+        // `answer` reads the time of the last heartbeat itself. On a standby that time does not advance, but keys must expire (T1).
         let earliest =
             if connection.server.instance.is_primary() { CatalogTime(0) } else { self.pool.monitor().extrapolated_time() };
         // First tries a one-round-trip snapshot of the prefetched rows. If the query needs more, it runs again in an open
         // transaction.
         for is_prefetch_only in [true, false] {
             let mut prefetched = prefetch::of_query(query, &self.limits);
-            cache = RowCache::default();
+            let mut cache = RowCache::default();
             // A lost commit cannot make a blob look deleted, so such a store still frees the space of deleted objects.
             if !matches!(query, Query::BlobsPendingDeletion(_)) {
                 self.pause_gc_if_unfenced(&mut cache, &mut prefetched);
@@ -656,25 +474,7 @@ impl Inner {
                 return Ok(result);
             }
         }
-        drop(cache);
         Err(CatalogError::Corrupt("a query needs too many rounds of reads".to_owned()).into())
-    }
-}
-
-enum Transacted {
-    /// Committed.
-    Done(Outcome),
-    /// The command wrote nothing.
-    Unchanged(Outcome),
-    Refused(CatalogError),
-    OtherLocks,
-}
-
-fn as_error(failure: Failure) -> CatalogError {
-    match failure {
-        Failure::Rejected(error) => error,
-        Failure::Retry(reason) => CatalogError::Busy(reason),
-        Failure::Unreachable(reason) | Failure::Unknown(reason) => CatalogError::Unavailable(reason),
     }
 }
 
@@ -698,18 +498,11 @@ async fn begin(
     connection.has_warned();
     let (ids, are_shared) = locks.arguments();
     let fetches = Fetches::of(prefetched.points, prefetched.ranges, Purpose::Write, cache)?;
-    let named = connection.statement("SELECT * FROM begin_commit($1, $2, $3, $4, $5, $6)").await?;
+    let statement = connection.statement("SELECT * FROM begin_commit($1, $2, $3, $4, $5, $6)").await?;
     let (session, session_lane) = session.unzip();
-    let parameters: Parameters = vec![
-        Box::new(connection.lane),
-        Box::new(number),
-        Box::new(ids),
-        Box::new(are_shared),
-        Box::new(session),
-        Box::new(session_lane),
-    ];
+    let parameters = parameters![connection.lane, number, ids, are_shared, session, session_lane];
     let begin = if locks.are_zones_exclusive() { BEGIN_EXCLUSIVE } else { BEGIN_COMMIT };
-    let rows = send(connection, begin, Some((named, parameters)), fetches, None, cache).await?;
+    let rows = send(connection, begin, Some((statement, parameters)), fetches, None, cache).await?;
     let row = rows.first().ok_or_else(|| CatalogError::Corrupt("begin_commit returned no row".to_owned()))?;
     let now = Now { catalog: CatalogTime(unsigned(row.get(0))), wall: WallTime(unsigned(row.get(1))) };
     Ok((now, Duration::from_millis(unsigned(row.get::<_, i64>(2).max(0)))))
@@ -741,29 +534,8 @@ async fn send(
     Ok(if before > 1 { responses.pop().unwrap_or_default() } else { Vec::new() })
 }
 
-async fn begin_snapshot(connection: &PooledConnection) -> Result<(), Failure> {
-    Ok(connection.client().batch_execute(BEGIN_SNAPSHOT).await?)
-}
-
 async fn roll_back(connection: &PooledConnection) -> Result<(), Failure> {
     Ok(connection.client().batch_execute("ROLLBACK").await?)
-}
-
-async fn fence(connection: &PooledConnection, lane: i64, number: i64) -> Result<Option<ResolvedCommit>, Failure> {
-    connection.has_warned();
-    let statement = connection.statement("SELECT * FROM fence_lane($1, $2)").await?;
-    let row = connection.client().query_one(&statement, &[&lane, &number]).await?;
-    if connection.has_warned() {
-        return Err(Failure::Unreachable("the database sent a warning during the commit".to_owned()));
-    }
-    let committed: Option<i64> = row.get(0);
-    Ok(committed.map(|committed| ResolvedCommit {
-        is_done: committed >= number,
-        sequence: row.get(1),
-        wall_ms: row.get(2),
-        versioning: row.get(3),
-        length: row.get(4),
-    }))
 }
 
 /// Whether the writes close a session that is not locked.

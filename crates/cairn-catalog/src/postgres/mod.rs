@@ -10,6 +10,7 @@
 //!   While there is none, the standbys serve it (P6).
 
 mod acked_commits;
+mod allow_list;
 mod cloudnativepg;
 mod columns;
 mod connection;

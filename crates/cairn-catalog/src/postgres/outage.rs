@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::primary_monitor::{HEARTBEAT_INTERVAL, LEASE_DURATION, POLL_INTERVAL, PrimaryMonitor};
+use super::primary_monitor::{HEARTBEAT_INTERVAL, POLL_INTERVAL, PrimaryMonitor};
 use super::probes::are_unchanged;
-use super::settings::Witness;
+use super::settings::{LEASE_DURATION, Witness};
 
 /// The age at which the last heartbeat starts an outage. The witness must confirm the standbys' position before the election.
 const OVERDUE: Duration = HEARTBEAT_INTERVAL.saturating_mul(2);

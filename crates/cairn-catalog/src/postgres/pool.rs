@@ -10,15 +10,18 @@ use std::time::Duration;
 use cairn_disk::Clock;
 use cairn_types::{Now, WallTime};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
+use tokio_postgres::Row;
+use tokio_postgres::types::ToSql;
 
-use super::connection::{Connection, ExpectedServer, is_dns_name, target_for};
-use super::failure::Failure;
-use super::primary_monitor::{HEARTBEAT_INTERVAL, PrimaryMonitor, poll_until};
+use super::connection::{Connection, Link, RawConnection, is_dns_name, target_for};
+use super::failure::{Failure, WARNED, describe};
+use super::primary_monitor::{HEARTBEAT_INTERVAL, NOT_PROVEN, PrimaryMonitor, poll_until};
 use super::probes;
 use super::settings::{PostgresSettings, Primary, Replication};
 use super::standbys::Standbys;
+use crate::state::Outcome;
 use crate::{CatalogError, CatalogResult};
 
 /// The delay before a failed connection attempt is retried.
@@ -41,6 +44,17 @@ pub(super) enum Access {
     Read,
 }
 
+/// Receives a command's result, and is closed once the caller has stopped waiting.
+pub(super) type Caller = oneshot::Sender<CatalogResult<Outcome>>;
+
+/// What became of a commit whose response was lost.
+pub(super) enum Resolution {
+    /// With the row of `fence_lane`, which has the result of a fast path commit.
+    Committed(Row),
+    NotCommitted,
+    Unknown,
+}
+
 pub(super) struct Pool {
     settings: PostgresSettings,
     monitor: Arc<PrimaryMonitor>,
@@ -55,7 +69,7 @@ pub(super) struct PooledConnection {
     connection: Connection,
     for_writing: bool,
     /// For a connection to a standby: all standbys, as they were before the read.
-    standbys: Option<Standbys<probes::Link>>,
+    standbys: Option<Standbys<Link>>,
     since: Instant,
     _permit: OwnedSemaphorePermit,
 }
@@ -173,13 +187,30 @@ impl Pool {
         }
     }
 
+    /// Returns a connection for a commit, unless the caller has stopped waiting. Such a caller has reported an unknown outcome
+    /// and may already have sent a newer write, which a late attempt must not overwrite.
+    pub(super) async fn take_for_commit(&self, caller: &Caller, until: Instant) -> CatalogResult<PooledConnection> {
+        let connection = self.take(Access::Write, until).await?;
+        if caller.is_closed() {
+            self.release(connection);
+            return Err(CatalogError::Unavailable("the caller has stopped waiting".to_owned()));
+        }
+        Ok(connection)
+    }
+
     /// Connects to exactly this server, even if another is closer. The attempt ends when the server becomes unusable, because a
     /// hung server accepts connections.
     async fn connect(&self, server: &Primary) -> Result<Connection, Failure> {
         let target = target_for(&self.settings, &server.endpoint)?;
         let opened = if server.instance.is_primary() {
-            let wanted = ExpectedServer::Only(server.instance);
-            self.monitor.under_lease(server.instance, false, Connection::open_on(&self.settings, target, &wanted)).await
+            let open = async {
+                let (raw, primary) = RawConnection::open_primary(&self.settings, target).await?;
+                if primary.instance != server.instance {
+                    return Err(Failure::Unreachable("a different server is now at this address".to_owned()));
+                }
+                Connection::with_new_lane(&self.settings, raw, primary).await
+            };
+            self.monitor.under_lease(server.instance, false, open).await
         } else {
             self.while_standbys_are_readable(Connection::open_on_standby(&self.settings, target, server.instance)).await
         };
@@ -215,13 +246,107 @@ impl Pool {
         }
     }
 
+    /// Runs a query that returns one row, with retries until the wait for a primary ends.
+    pub(super) async fn read_row(&self, text: &str, parameters: &[&(dyn ToSql + Sync)]) -> CatalogResult<Row> {
+        let until = Instant::now() + self.settings.wait_max;
+        loop {
+            let connection = self.take(Access::ReadPrimary, until).await?;
+            let query = async { connection.client().query_one(&connection.statement(text).await?, parameters).await };
+            match self.under_lease(&connection, query).await {
+                Ok(Ok(row)) => {
+                    self.release(connection);
+                    return Ok(row);
+                }
+                _ if Instant::now() >= until => return Err(CatalogError::Unavailable(NOT_PROVEN.to_owned())),
+                _ => tokio::time::sleep(Duration::from_millis(100)).await,
+            }
+        }
+    }
+
+    /// Runs a statement that is its own commit, and returns the number of rows that it changed or returned.
+    pub(super) async fn execute(&self, text: &str, parameters: &[&(dyn ToSql + Sync)]) -> CatalogResult<u64> {
+        let connection = self.take(Access::Write, Instant::now() + self.settings.wait_max).await?;
+        connection.has_warned();
+        let executed = self.under_lease(&connection, connection.client().execute(text, parameters)).await;
+        let changed = match executed.map_err(|reason| CatalogError::OutcomeUnknown(reason.to_owned()))? {
+            Ok(changed) => changed,
+            // The statement commits itself, so it may have happened unless the server rejected it.
+            Err(error) if error.as_db_error().is_none() => {
+                return Err(CatalogError::OutcomeUnknown(describe(&error)));
+            }
+            Err(error) => return Err(Failure::from(error).into_error()),
+        };
+        if connection.has_warned() {
+            return Err(CatalogError::OutcomeUnknown(WARNED.to_owned()));
+        }
+        self.release(connection);
+        Ok(changed)
+    }
+
+    /// Disposes of a connection after a failure. If the server rejected the transaction, the connection is rolled back and kept.
+    /// Otherwise it is closed.
+    pub(super) async fn release_after_failure(&self, connection: PooledConnection, failure: &Failure) {
+        match failure {
+            // The cause is unknown and may be permanent for this connection.
+            Failure::Rejected(CatalogError::Unavailable(_)) => {}
+            Failure::Retry(_) | Failure::Rejected(_) => {
+                let rolled_back = self.under_lease(&connection, connection.client().batch_execute("ROLLBACK")).await;
+                if matches!(rolled_back, Ok(Ok(()))) {
+                    self.release(connection);
+                }
+            }
+            Failure::Unreachable(_) | Failure::Unknown(_) => self.discard_failed(connection),
+        }
+    }
+
+    /// Determines whether a commit happened, and prevents it from happening later (P2). Fencing its lane waits for a transaction
+    /// that is still running, and is itself a synchronous commit. After that, the lane's last commit number is final.
+    pub(super) async fn resolve_commit(&self, lane: i64, number: i64, until: Instant) -> Resolution {
+        // Unlike a new write, this also waits while Patroni is paused.
+        while self.monitor.primary(false, until).await.is_ok()
+            && let Ok(connection) = self.take(Access::Write, until).await
+        {
+            // A result from a server that has been replaced would be discarded with that server.
+            let fenced = self.under_lease(&connection, fence_lane(&connection, lane, number)).await;
+            match fenced.unwrap_or_else(|reason| Err(Failure::Unreachable(reason.to_owned()))) {
+                Ok(row) => {
+                    self.release(connection);
+                    return match row.get::<_, Option<i64>>(0) {
+                        Some(committed) if committed >= number => {
+                            self.monitor.acknowledged(lane, number);
+                            Resolution::Committed(row)
+                        }
+                        Some(_) => Resolution::NotCommitted,
+                        // The lane has expired: it can no longer commit, but its history is lost.
+                        None => Resolution::Unknown,
+                    };
+                }
+                Err(failure) => {
+                    tracing::warn!(?failure, lane, number, "cannot determine the outcome of a commit yet");
+                    self.release_after_failure(connection, &failure).await;
+                    if Instant::now() >= until {
+                        break;
+                    }
+                }
+            }
+        }
+        Resolution::Unknown
+    }
+
     /// Closes a failed connection, and the idle ones that have not been used since it was taken, because they may share its
     /// network fault.
-    pub(super) fn discard_failed(&self, taken: PooledConnection) {
+    fn discard_failed(&self, taken: PooledConnection) {
         let since = taken.since;
         drop(taken);
         self.idle.lock().retain(|(used, _)| *used >= since);
     }
+}
+
+async fn fence_lane(connection: &Connection, lane: i64, number: i64) -> Result<Row, Failure> {
+    connection.has_warned();
+    let statement = connection.statement("SELECT * FROM fence_lane($1, $2)").await?;
+    let row = connection.client().query_one(&statement, &[&lane, &number]).await?;
+    if connection.has_warned() { Err(Failure::Unreachable(WARNED.to_owned())) } else { Ok(row) }
 }
 
 impl Drop for Pool {

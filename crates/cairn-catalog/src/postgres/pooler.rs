@@ -2,9 +2,8 @@
 //!
 //! Such a pooler would run commits on server sessions that lack Cairn's settings, including `synchronous_commit` (P3).
 
-use tokio_postgres::SimpleQueryMessage;
+use tokio_postgres::{Client, SimpleQueryMessage};
 
-use super::connection::RawConnection;
 use super::failure::Failure;
 use crate::CatalogError;
 
@@ -12,7 +11,7 @@ use crate::CatalogError;
 const ROUNDS: usize = 3;
 
 /// Fails unless two connections to one address each keep a server session of their own.
-pub(super) async fn check(one: &RawConnection, other: &RawConnection) -> Result<(), Failure> {
+pub(super) async fn check(one: &Client, other: &Client) -> Result<(), Failure> {
     let mut first = None;
     for _ in 0..ROUNDS {
         let sessions = (session(one).await?, session(other).await?);
@@ -26,8 +25,8 @@ pub(super) async fn check(one: &RawConnection, other: &RawConnection) -> Result<
 }
 
 /// Identifies the server session. It uses the simple query protocol, because a pooler may lose a prepared statement.
-async fn session(connection: &RawConnection) -> Result<Option<String>, Failure> {
-    let messages = connection.client().simple_query("SELECT pg_backend_pid() || ' ' || pg_postmaster_start_time()").await?;
+async fn session(client: &Client) -> Result<Option<String>, Failure> {
+    let messages = client.simple_query("SELECT pg_backend_pid() || ' ' || pg_postmaster_start_time()").await?;
     Ok(messages.iter().find_map(|message| match message {
         SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
         _ => None,

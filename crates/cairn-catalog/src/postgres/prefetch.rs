@@ -28,6 +28,10 @@ impl Prefetch {
         self.points.insert((table, key));
     }
 
+    fn meta(&mut self, name: &'static [u8]) {
+        self.point(tables::META, Bytes::from_static(name));
+    }
+
     /// Adds the first rows with this key prefix.
     fn with_prefix(&mut self, table: Table, prefix: &[u8], limit: i64) {
         let span = Span { table, from: prefix.to_vec(), to: tables::prefix_end(prefix) };
@@ -37,14 +41,10 @@ impl Prefetch {
         }
     }
 
-    /// Adds the rows that every write to a bucket reads.
+    /// Adds a bucket's record and usage, which every write to it reads.
     fn bucket(&mut self, bucket: BucketId) {
         self.point(tables::BUCKETS, tables::bucket_key(bucket));
         self.point(tables::USAGE, tables::bucket_key(bucket));
-    }
-
-    fn number(&mut self) {
-        self.point(tables::META, Bytes::from_static(tables::META_SEQUENCE));
     }
 
     fn zones(&mut self) {
@@ -57,20 +57,12 @@ impl Prefetch {
         self.point(tables::SESSIONS, tables::session_key(session));
     }
 
-    fn lost_commits(&mut self) {
-        self.point(tables::META, Bytes::from_static(tables::META_UNREVIEWED_LOSS));
-    }
-
-    fn generation(&mut self) {
-        self.point(tables::META, Bytes::from_static(tables::META_GENERATION));
-    }
-
     /// Adds the open sessions and the highest session id.
     fn sessions(&mut self) {
-        self.lost_commits();
-        self.generation();
+        self.meta(tables::META_UNREVIEWED_LOSS);
+        self.meta(tables::META_GENERATION);
         self.with_prefix(tables::SESSIONS, &[], 2048);
-        self.point(tables::META, Bytes::from_static(tables::META_SESSION));
+        self.meta(tables::META_SESSION);
     }
 
     fn current(&mut self, bucket: BucketId, key: &ObjectKey) {
@@ -128,7 +120,7 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
             all.current(request.bucket, &request.key);
             all.null(request.bucket, &request.key);
             all.content(&request.content);
-            all.number();
+            all.meta(tables::META_SEQUENCE);
         }
         Command::CopyVersion(request) => {
             all.bucket(request.bucket);
@@ -137,7 +129,7 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
             all.current(request.bucket, &request.key);
             all.null(request.bucket, &request.key);
             all.zones();
-            all.number();
+            all.meta(tables::META_SEQUENCE);
         }
         Command::ChangeVersion(request) => {
             all.bucket(request.bucket);
@@ -150,7 +142,7 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
         Command::DeleteVersions(request) => deletions(&mut all, request.bucket, &request.targets),
         Command::CreateUpload(request) => {
             all.bucket(request.bucket);
-            all.number();
+            all.meta(tables::META_SEQUENCE);
         }
         Command::PutPart(request) => {
             let owner = all.upload(&request.upload);
@@ -158,7 +150,7 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
             all.session(request.session);
             all.content(&request.content);
             all.point(tables::PARTS, tables::part_key(owner, request.part_number));
-            all.number();
+            all.meta(tables::META_SEQUENCE);
         }
         Command::CopyPart(request) => {
             let owner = all.upload(&request.upload);
@@ -167,7 +159,7 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
             all.source(&request.source);
             all.zones();
             all.point(tables::PARTS, tables::part_key(owner, request.part_number));
-            all.number();
+            all.meta(tables::META_SEQUENCE);
         }
         Command::CompleteUpload(request) => {
             let name = &request.upload;
@@ -175,7 +167,7 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
             all.bucket(name.bucket);
             all.current(name.bucket, &name.key);
             all.null(name.bucket, &name.key);
-            all.number();
+            all.meta(tables::META_SEQUENCE);
             // One extra row shows that there are no more.
             let parts = i64::try_from(request.parts.len()).unwrap_or(i64::MAX - 1) + 1;
             all.with_prefix(tables::PARTS, &tables::owner_key(owner), parts.max(RANGE_ROWS_FIRST));
@@ -191,7 +183,7 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
             all.blobs(batch.additions.iter().map(|addition| addition.blob));
         }
         Command::MoveLocators(batch) => {
-            all.lost_commits();
+            all.meta(tables::META_UNREVIEWED_LOSS);
             all.session(batch.session);
             all.zones();
             all.blobs(batch.moves.iter().map(|moved| moved.chunk.blob));
@@ -206,14 +198,14 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
         }
         Command::CloseSilentSessions(_) => all.sessions(),
         Command::OpenSession(_) => {
-            all.point(tables::META, Bytes::from_static(tables::META_SESSION));
+            all.meta(tables::META_SESSION);
             all.point(tables::NOTES, Bytes::from_static(MIGRATION_NOTE.as_bytes()));
         }
         Command::HeartbeatSession(session) | Command::CloseSession(session) => all.session(*session),
         Command::TakeLease(request) => {
             all.session(request.session);
             all.point(tables::LEASES, Bytes::copy_from_slice(request.name.as_bytes()));
-            all.number();
+            all.meta(tables::META_SEQUENCE);
         }
         Command::ReleaseLease(request) => all.point(tables::LEASES, Bytes::copy_from_slice(request.name.as_bytes())),
         Command::ImportRows(request) => {
@@ -223,7 +215,7 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
                 match row {
                     ImportedRow::Blob { id, .. } => all.blobs([*id]),
                     ImportedRow::Usage { bucket, .. } => all.point(tables::USAGE, tables::bucket_key(*bucket)),
-                    ImportedRow::Numbers(_) => all.point(tables::META, Bytes::from_static(tables::META_SESSION)),
+                    ImportedRow::Numbers(_) => all.meta(tables::META_SESSION),
                     ImportedRow::Plain { .. } => {}
                 }
             }
@@ -239,7 +231,7 @@ fn deletions(all: &mut Prefetch, bucket: BucketId, targets: &[crate::DeleteTarge
     all.bucket(bucket);
     // A delete marker needs a sequence number, and so does a deferred release.
     if targets.iter().any(|target| target.version_id.is_none()) {
-        all.number();
+        all.meta(tables::META_SEQUENCE);
     }
     all.zones();
     for target in targets {
@@ -257,7 +249,7 @@ fn deletions(all: &mut Prefetch, bucket: BucketId, targets: &[crate::DeleteTarge
 fn lifecycle_actions(all: &mut Prefetch, request: &ApplyLifecycle) {
     let bucket = request.bucket;
     all.bucket(bucket);
-    all.lost_commits();
+    all.meta(tables::META_UNREVIEWED_LOSS);
     all.zones();
     all.point(tables::LIFECYCLE, tables::bucket_key(bucket));
     all.point(tables::BUCKET_CONFIG, tables::bucket_config_key(bucket, lifecycle::KIND));
@@ -315,8 +307,8 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
             all.point(tables::MANIFESTS, tables::owner_key(request.manifest));
         }
         Query::LifecycleBuckets(request) => {
-            all.lost_commits();
-            all.point(tables::META, Bytes::from_static(tables::META_TIME));
+            all.meta(tables::META_UNREVIEWED_LOSS);
+            all.meta(tables::META_TIME);
             if request.after.is_none() {
                 all.with_prefix(tables::LIFECYCLE, &[], i64::from(request.limit.max(1)) + 1);
             }
@@ -331,34 +323,31 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
                 all.ranges.push(MissingRange { span, from, limit });
             }
         }
-        Query::AreReferenced(places) => {
-            all.lost_commits();
-            all.blobs(places.iter().map(|place| place.chunk.blob));
+        Query::AreReferenced(locations) => {
+            all.meta(tables::META_UNREVIEWED_LOSS);
+            all.blobs(locations.iter().map(|location| location.chunk.blob));
         }
-        Query::BlobsPendingDeletion(_) => all.lost_commits(),
+        Query::BlobsPendingDeletion(_) => all.meta(tables::META_UNREVIEWED_LOSS),
         Query::Sessions(()) => all.sessions(),
         Query::Note(name) => all.point(tables::NOTES, Bytes::copy_from_slice(name.as_bytes())),
         Query::Zones(()) => {
-            all.generation();
+            all.meta(tables::META_GENERATION);
             all.zones();
         }
-        Query::SettingsEpoch(()) => all.point(tables::META, Bytes::from_static(tables::META_EPOCH)),
+        Query::SettingsEpoch(()) => all.meta(tables::META_EPOCH),
         Query::StoreSetting(name) => all.point(tables::STORE_SETTINGS, tables::store_setting_key(name.kind, &name.name)),
         Query::Tenant(tenant) => all.point(tables::TENANTS, tables::tenant_key(*tenant)),
         Query::Account(account) => all.point(tables::ACCOUNTS, tables::account_key(*account)),
         Query::Bucket(bucket) => all.point(tables::BUCKETS, tables::bucket_key(*bucket)),
-        Query::Format(()) => all.point(tables::META, Bytes::from_static(tables::META_FORMAT)),
-        Query::Usage(bucket) => {
-            all.point(tables::BUCKETS, tables::bucket_key(*bucket));
-            all.point(tables::USAGE, tables::bucket_key(*bucket));
-        }
+        Query::Format(()) => all.meta(tables::META_FORMAT),
+        Query::Usage(bucket) => all.bucket(*bucket),
         Query::Rows(request) => {
             let from = request.after.as_ref().map_or_else(Vec::new, |after| [after.as_ref(), &[0]].concat());
             let span = Span { table: request.table, from: from.clone(), to: None };
             // One extra row shows whether more follow.
             all.ranges.push(MissingRange { span, from, limit: i64::from(request.limit.clamp(1, ROWS_MAX)) + 1 });
         }
-        Query::Time(()) => all.point(tables::META, Bytes::from_static(tables::META_TIME)),
+        Query::Time(()) => all.meta(tables::META_TIME),
         // The reads of the others depend on earlier results.
         _ => {}
     }

@@ -23,18 +23,15 @@ use tokio::time::Instant;
 
 use super::acked_commits::AckedCommits;
 use super::columns::unsigned;
-use super::connection::Connection;
-use super::failure::Failure;
-use super::probes::Link;
-use super::settings::{Endpoint, PostgresSettings, Primary, Replication, ServerInstance, Witness};
+use super::connection::{Connection, Link};
+use super::failure::{Failure, WARNED};
+use super::settings::{Endpoint, LEASE_DURATION, PostgresSettings, Primary, Replication, ServerInstance, Witness};
 use super::standbys::{Membership, Servers, Standbys};
 use super::timekeeper::Timekeeper;
 use crate::{CatalogError, CatalogResult, ConfirmedSettings};
 
 /// The interval of heartbeats and probes.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
-/// The lease that a heartbeat grants, from when it was sent.
-pub(super) const LEASE_DURATION: Duration = Duration::from_secs(3);
 /// How long writes are held back on a new timeline.
 const PROMOTION_WRITE_DELAY: Duration = Duration::from_secs(5);
 /// A gateway that has just started writes at once to a timeline of this age in catalog time. It is longer than
@@ -88,7 +85,7 @@ impl Beat {
 /// The last primary that was seen at an endpoint.
 struct Observation {
     instance: ServerInstance,
-    answered: Instant,
+    responded: Instant,
     /// Since when the endpoint has reported a standby or an earlier timeline.
     denied: Option<Instant>,
 }
@@ -113,16 +110,6 @@ pub(super) struct PrimaryMonitor {
     is_stopped: AtomicBool,
     /// An error that an administrator must resolve before any server can be used.
     refused: Mutex<Option<CatalogError>>,
-}
-
-/// Asks the witness, if any, whether the server's leader lock outlasts the lease of a heartbeat that is sent now.
-pub(super) async fn ask_witness(settings: &PostgresSettings, primary: &Primary) -> Result<(), Failure> {
-    let Some(witness) = &settings.witness else { return Ok(()) };
-    match witness.leader_lease_remaining(primary.clone()).await {
-        Ok(remaining) if remaining >= LEASE_DURATION => Ok(()),
-        Ok(_) => Err(Failure::Unreachable("the primary's leader lock is about to expire".to_owned())),
-        Err(reason) => Err(Failure::Unreachable(format!("cannot confirm that this server is the primary: {reason}"))),
-    }
 }
 
 /// Returns once the condition holds.
@@ -196,7 +183,7 @@ impl PrimaryMonitor {
         if self.is_replaced(primary) {
             return Err(Failure::Unreachable("another server is on a later timeline".to_owned()));
         }
-        ask_witness(settings, primary).await
+        settings.check_witness(primary).await
     }
 
     /// Sends one heartbeat, and renews the lease if it succeeds.
@@ -229,12 +216,12 @@ impl PrimaryMonitor {
                 None => Ok((true, None)),
             }
         };
-        // The witness is asked after `sent`, so its confirmation outlasts the lease.
+        // The witness is queried after `sent`, so its confirmation outlasts the lease.
         let (row, proof, remaining) =
-            futures::join!(connection.client().query_one(&statement, &parameters), proof, ask_witness(settings, primary));
+            futures::join!(connection.client().query_one(&statement, &parameters), proof, settings.check_witness(primary));
         let row = row?;
         if connection.has_warned() {
-            return Err(Failure::Unreachable("the database sent a warning during the commit".to_owned()));
+            return Err(Failure::Unreachable(WARNED.to_owned()));
         }
         if row.get::<_, i64>(0) != primary.instance.timeline {
             return Err(Failure::Unreachable("the server's timeline changed during the connection".to_owned()));
@@ -261,7 +248,7 @@ impl PrimaryMonitor {
         let beat = Beat { sent, primary: primary.clone(), writes_from, incarnations, epoch, time, membership, is_revoked: false };
         if !self.grant(&beat, is_required)? {
             // While this gateway had no lease, others may have read from the standbys (P6) or fenced this server (P7).
-            futures::try_join!(await_delayed_commits(connection), ask_witness(settings, primary))?;
+            futures::try_join!(await_delayed_commits(connection), settings.check_witness(primary))?;
             self.grant(&beat, false)?;
         }
         // From now on, a server that lacks this heartbeat or anything before it has lost commits.
@@ -346,7 +333,7 @@ impl PrimaryMonitor {
             let own = probes.get(endpoint).map(|probe| probe.instance);
             let mut primaries = probes
                 .values()
-                .filter(|probe| probe.denied.is_none() && probe.answered.elapsed() < LEASE_DURATION)
+                .filter(|probe| probe.denied.is_none() && probe.responded.elapsed() < LEASE_DURATION)
                 .map(|probe| probe.instance);
             primaries.any(|other| own.is_none_or(|own| own.system == other.system && own.timeline < other.timeline))
         })
@@ -373,7 +360,7 @@ impl PrimaryMonitor {
                 }
                 None => {
                     if let Some(instance) = found {
-                        probes.insert(endpoint.clone(), Observation { instance, answered: now, denied: None });
+                        probes.insert(endpoint.clone(), Observation { instance, responded: now, denied: None });
                     }
                 }
             }
@@ -397,7 +384,7 @@ impl PrimaryMonitor {
                     && probe.instance.started_us != instance.started_us
                     && at != endpoint
                     && probe.denied.is_none()
-                    && probe.answered.elapsed() < LEASE_DURATION
+                    && probe.responded.elapsed() < LEASE_DURATION
             };
             probe.instance.system == instance.system
                 && (probe.instance.timeline > instance.timeline || (self.witness.is_none() && is_rival()))
@@ -456,12 +443,12 @@ impl PrimaryMonitor {
         for_writing: bool,
         request: impl Future<Output = T>,
     ) -> Result<T, &'static str> {
-        let answered = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answered = request => answered,
+            response = request => response,
             () = self.lease_lost(instance, for_writing) => return Err(self.rejection_reason(for_writing)),
         };
-        if self.has_lease(instance, for_writing) { Ok(answered) } else { Err(self.rejection_reason(for_writing)) }
+        if self.has_lease(instance, for_writing) { Ok(response) } else { Err(self.rejection_reason(for_writing)) }
     }
 
     fn rejection_reason(&self, for_writing: bool) -> &'static str {

@@ -10,17 +10,14 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_postgres::{Config, Row};
 
-use super::connection::{INSTANCE, RawConnection, Target, endpoint_of, resolve_targets};
-use super::primary_monitor::{HEARTBEAT_INTERVAL, LEASE_DURATION, PrimaryMonitor};
-use super::settings::{Endpoint, PostgresSettings, ServerInstance};
+use super::connection::{INSTANCE, Link, RawConnection, Target, endpoint_of, resolve_targets};
+use super::primary_monitor::{HEARTBEAT_INTERVAL, PrimaryMonitor};
+use super::settings::{Endpoint, LEASE_DURATION, PostgresSettings, ServerInstance};
 use super::standbys::{Lsn, StandbyStatus, Standbys};
 
 /// How often host names are resolved.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
 const POSITIONS: &str = "(pg_last_wal_receive_lsn() - '0/0')::bigint, (pg_last_wal_replay_lsn() - '0/0')::bigint";
-
-/// The connection on which a server is probed.
-pub(super) type Link = Arc<RawConnection>;
 
 /// Starts probing all addresses of a host, until the monitor stops. Each address has its own task, because any of them may hang.
 pub(super) fn spawn(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, host: Config) {

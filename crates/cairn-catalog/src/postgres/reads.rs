@@ -8,19 +8,16 @@ use cairn_types::codec::Record;
 use cairn_types::records::{Body, VersionRow, Versioning};
 use tokio_postgres::types::ToSql;
 
-use super::columns::{BLOB, VERSION, VersionColumns, blob_record};
+use super::columns::{BLOB, SUMMARY, VERSION, VersionColumns, blob_record};
 use super::failure::Failure;
-use super::machine::Inner;
 use super::pool::{Access, PooledConnection};
 use crate::state::listing::{first_key, object_key, text};
 use crate::state::tables::{bucket_key, current_key, prefix_end, read_current_key};
 use crate::state::{Query, QueryResult};
 use crate::{
-    CatalogError, CatalogResult, FoundContent, FoundExtents, FoundVersion, GetVersion, ListEntry, ListObjects, ListedObject, Page,
+    CatalogError, CatalogResult, FoundContent, FoundExtents, FoundVersion, GetVersion, Limits, ListEntry, ListObjects,
+    ListedObject, Page,
 };
-
-/// The columns that a listing needs.
-const SUMMARY: &str = "key, sequence, has_id, modified_ms, created_ms, length, etag, checksum, storage_class";
 
 /// The queries of background jobs wait for a primary. The jobs could commit nothing, and only a primary can detect lost commits
 /// (P5).
@@ -40,28 +37,24 @@ pub(super) fn access_for(query: &Query) -> Access {
     }
 }
 
-impl Inner {
-    /// Runs a query on the fast path. Returns `None` if the state machine must run it.
-    pub(super) async fn query_fast_path(
-        &self,
-        connection: &PooledConnection,
-        query: &Query,
-    ) -> Result<Option<CatalogResult<QueryResult>>, Failure> {
-        match query {
-            Query::GetVersion(request) if request.version_id.is_none() && request.part_number.is_none() => {
-                match get_current(connection, request).await {
-                    Ok(found) => Ok(found.map(|found| Ok(QueryResult::GetVersion(found)))),
-                    Err(Failure::Rejected(error)) => Ok(Some(Err(error))),
-                    Err(failure) => Err(failure),
-                }
-            }
-            Query::ListObjects(request) => match list_objects(connection, request, self.limits.page_length_max).await {
-                Ok(page) => Ok(Some(Ok(QueryResult::ListObjects(page)))),
-                Err(Failure::Rejected(error)) => Ok(Some(Err(error))),
-                Err(failure) => Err(failure),
-            },
-            _ => Ok(None),
+/// Runs a query on the fast path. Returns `None` if the state machine must run it.
+pub(super) async fn fast_path(
+    connection: &PooledConnection,
+    query: &Query,
+    limits: &Limits,
+) -> Result<Option<CatalogResult<QueryResult>>, Failure> {
+    let result = match query {
+        Query::GetVersion(request @ GetVersion { version_id: None, part_number: None, .. }) => {
+            get_current(connection, request).await.map(|found| found.map(QueryResult::GetVersion))
         }
+        Query::ListObjects(request) => {
+            list_objects(connection, request, limits.page_length_max).await.map(|page| Some(QueryResult::ListObjects(page)))
+        }
+        _ => Ok(None),
+    };
+    match result {
+        Err(Failure::Rejected(error)) => Ok(Some(Err(error))),
+        result => result.map(|found| found.map(Ok)),
     }
 }
 
@@ -88,7 +81,7 @@ async fn get_current(connection: &PooledConnection, request: &GetVersion) -> Res
         // A versioned bucket may have a delete marker for the key.
         return if settings.versioning == Versioning::Unversioned { Err(CatalogError::NoSuchKey.into()) } else { Ok(None) };
     }
-    let VersionRow::Version(version) = VersionColumns::read(&row, 0).row(request.bucket, request.key.as_bytes())? else {
+    let VersionRow::Version(version) = VersionColumns::read(&row).row(request.bucket, request.key.as_bytes())? else {
         return Err(CatalogError::Corrupt("the table of current versions holds a delete marker".to_owned()).into());
     };
     let content = match (&version.details.body, request.with_content) {
@@ -156,18 +149,7 @@ async fn list_objects(
             entries.push(ListEntry::Prefix(text(key)?));
             continue;
         }
-        let columns = VersionColumns {
-            sequence: row.get(2),
-            has_id: row.get(3),
-            modified_ms: row.get(4),
-            created_ms: row.get(5),
-            length: row.get(6),
-            etag: row.get(7),
-            checksum: row.get(8),
-            storage_class: row.get(9),
-            ..VersionColumns::default()
-        };
-        let version = columns
+        let version = VersionColumns::read_summary(row, 1)
             .summary(bucket, key)?
             .ok_or_else(|| CatalogError::Corrupt("the table of current versions holds a delete marker".to_owned()))?;
         entries.push(ListEntry::Item(ListedObject { key: object_key(key)?, version }));

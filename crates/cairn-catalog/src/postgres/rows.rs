@@ -19,7 +19,7 @@ use super::failure::Failure;
 use super::row_cache::{MissingRange, RowCache};
 use crate::state::quota::USAGE_BASE;
 use crate::state::reader::Table;
-use crate::state::tables::Layout;
+use crate::state::tables::{Key, Layout};
 use crate::state::{StateReader, tables};
 use crate::{CatalogError, CatalogResult};
 
@@ -33,22 +33,29 @@ pub(super) enum Purpose {
 }
 
 /// The number of usage rows for each bucket. Only connections whose lane ids are congruent modulo this wait for each other.
-pub(super) const USAGE_STRIPES: i64 = 256;
+const USAGE_STRIPES: i64 = 256;
 
 /// The table of current versions.
 const CURRENT: &str = "current_versions";
 
 pub(super) type Parameters = Vec<Box<dyn ToSql + Sync + Send>>;
 
+/// Builds [`Parameters`] from values of different types.
+macro_rules! parameters {
+    ($($value:expr),* $(,)?) => {
+        vec![$(Box::new($value) as Box<dyn tokio_postgres::types::ToSql + Sync + Send>),*]
+    };
+}
+pub(super) use parameters;
+
+/// The usage row that a lane's commits change.
+pub(super) fn usage_stripe(lane: i64) -> i16 {
+    i16::try_from(lane.rem_euclid(USAGE_STRIPES)).unwrap_or_default()
+}
+
 pub(super) fn layout(table: Table) -> CatalogResult<Layout> {
     tables::layout(table).ok_or_else(|| CatalogError::Refused(format!("there is no table {}", table.number())))
 }
-
-fn usage_sums() -> String {
-    USAGE.map(|name| format!("sum({name})::bigint")).join(", ")
-}
-
-// -- reading --------------------------------------------------------------------------------------------------------------------
 
 /// Converts an SQL row to the state machine's key and value.
 fn read(layout: Layout, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
@@ -69,7 +76,7 @@ fn read(layout: Layout, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
         }
         Layout::Versions(name) => {
             let row_key = key(0);
-            let columns = VersionColumns::read(row, 0);
+            let columns = VersionColumns::read(row);
             let version = if name == CURRENT {
                 let (bucket, key) = tables::read_current_key(&row_key)?;
                 columns.row(bucket, key)?
@@ -87,22 +94,15 @@ fn read(layout: Layout, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
             }
             (key(0), usage_record(sums).encode())
         }
-        Layout::Incomplete => {
-            let mut whole = zones_byte(row.get(0))?;
-            whole.extend_from_slice(row.get(1));
-            (Bytes::from(whole), Bytes::new())
-        }
+        Layout::Incomplete => (Key::of(&[zones_byte(row.get(0))?]).then(row.get(1)).bytes(), Bytes::new()),
         Layout::PendingDeletion => {
-            let mut whole = zones_byte(row.get(0))?;
-            whole.extend_from_slice(&row.get::<_, i64>(1).to_be_bytes());
-            whole.extend_from_slice(row.get(2));
-            (Bytes::from(whole), Bytes::new())
+            (Key::of(&[zones_byte(row.get(0))?]).then_number(unsigned(row.get(1))).then(row.get(2)).bytes(), Bytes::new())
         }
     })
 }
 
-fn zones_byte(bits: i16) -> CatalogResult<Vec<u8>> {
-    u8::try_from(bits).map(|bits| vec![bits]).map_err(|_| CatalogError::Corrupt("invalid set of zones".to_owned()))
+fn zones_byte(bits: i16) -> CatalogResult<u8> {
+    u8::try_from(bits).map_err(|_| CatalogError::Corrupt("invalid set of zones".to_owned()))
 }
 
 /// The SQL columns and table of a layout.
@@ -120,7 +120,7 @@ pub(super) fn source(layout: Layout) -> (String, &'static str) {
         Layout::Blobs => (BLOB.to_owned(), "blobs"),
         Layout::Incomplete => ("missing, key".to_owned(), "blobs"),
         Layout::PendingDeletion => ("remaining, due_ms, key".to_owned(), "blobs"),
-        Layout::Usage => (format!("key, {}", usage_sums()), "usage_deltas"),
+        Layout::Usage => (format!("key, {}", USAGE.map(|name| format!("sum({name})::bigint")).join(", ")), "usage_deltas"),
     }
 }
 
@@ -183,7 +183,7 @@ impl Fetches {
             let grouped = if matches!(layout, Layout::Usage) { " GROUP BY key" } else { " ORDER BY key" };
             let text = format!("SELECT {columns} FROM {name} WHERE key = ANY($1){grouped}{}", locking(layout, purpose));
             let wanted: Vec<Vec<u8>> = keys.iter().map(|key| key.to_vec()).collect();
-            fetches.push(Fetch { wanted: FetchTarget::Points(table, keys), layout, text, parameters: vec![Box::new(wanted)] });
+            fetches.push(Fetch { wanted: FetchTarget::Points(table, keys), layout, text, parameters: parameters![wanted] });
         }
         for missing in ranges {
             fetches.push(range(missing, purpose)?);
@@ -314,7 +314,7 @@ fn range(missing: MissingRange, purpose: Purpose) -> CatalogResult<Fetch> {
             if matches!(layout, Layout::Incomplete) {
                 let bounds = if is_one_set { "missing = $1 AND key >= $2" } else { "(missing, key) >= ($1, $2)" };
                 let text = format!("SELECT {columns} FROM {name} WHERE missing <> 0 AND {bounds} ORDER BY missing, key LIMIT $3");
-                (text, vec![Box::new(zones), Box::new(rest), Box::new(limit)])
+                (text, parameters![zones, rest, limit])
             } else {
                 let bounds = if is_one_set {
                     "remaining = $1 AND (due_ms, key) >= ($2, $3)"
@@ -325,7 +325,7 @@ fn range(missing: MissingRange, purpose: Purpose) -> CatalogResult<Fetch> {
                     "SELECT {columns} FROM {name} WHERE remaining IS NOT NULL AND {bounds} ORDER BY remaining, due_ms, key LIMIT $4"
                 );
                 let (due, key) = due_position(&rest);
-                (text, vec![Box::new(zones), Box::new(due), Box::new(key), Box::new(limit)])
+                (text, parameters![zones, due, key, limit])
             }
         }
         _ => {
@@ -333,7 +333,7 @@ fn range(missing: MissingRange, purpose: Purpose) -> CatalogResult<Fetch> {
                 if matches!(layout, Layout::Usage) { (" GROUP BY key", "") } else { ("", locking(layout, purpose)) };
             let until = if to.is_some() { " AND key < $3" } else { "" };
             let text = format!("SELECT {columns} FROM {name} WHERE key >= $1{until}{group} ORDER BY key LIMIT $2{locking}");
-            let mut parameters: Parameters = vec![Box::new(from.clone()), Box::new(limit)];
+            let mut parameters = parameters![from.clone(), limit];
             if let Some(to) = to {
                 parameters.push(Box::new(to.clone()));
             }
@@ -365,10 +365,10 @@ pub(super) async fn in_order<T>(mut futures: Vec<BoxFuture<'_, T>>) -> Vec<T> {
     let mut responses: Vec<Option<T>> = futures.iter().map(|_| None).collect();
     std::future::poll_fn(|context| {
         let mut is_ready = true;
-        for (future, answer) in futures.iter_mut().zip(&mut responses) {
-            if answer.is_none() {
+        for (future, response) in futures.iter_mut().zip(&mut responses) {
+            if response.is_none() {
                 match future.as_mut().poll(context) {
-                    std::task::Poll::Ready(value) => *answer = Some(value),
+                    std::task::Poll::Ready(value) => *response = Some(value),
                     std::task::Poll::Pending => is_ready = false,
                 }
             }
@@ -390,9 +390,9 @@ pub(super) async fn in_order_and_commit<'a, T: Send + 'a, E: Send + 'a>(
     for statement in statements {
         let has_failed = Arc::clone(&has_failed);
         all.push(Box::pin(async move {
-            let answer = statement.await;
-            has_failed.fetch_or(answer.is_err(), Ordering::AcqRel);
-            Some(answer)
+            let response = statement.await;
+            has_failed.fetch_or(response.is_err(), Ordering::AcqRel);
+            Some(response)
         }));
     }
     // First polled after every statement has been polled exactly once.

@@ -53,11 +53,11 @@ pub async fn migrate(settings: &PostgresSettings) -> CatalogResult<()> {
              at timestamptz NOT NULL DEFAULT now())"
         );
         client.batch_execute(&begin).await.map_err(failed)?;
-        let asked = "SELECT coalesce(max(version), 0), coalesce(max(oldest), 0) FROM migrations";
-        let known = client.query_one(asked, &[]).await.map_err(failed)?;
+        let query = "SELECT coalesce(max(version), 0), coalesce(max(oldest), 0) FROM migrations";
+        let known = client.query_one(query, &[]).await.map_err(failed)?;
         let number = |column| usize::try_from(known.get::<_, i32>(column)).unwrap_or_default();
         let (newest, oldest) = (number(0), number(1));
-        let Some((next, serves)) = MIGRATIONS.get(newest) else {
+        let Some((next, oldest_compatible)) = MIGRATIONS.get(newest) else {
             client.batch_execute("ROLLBACK").await.map_err(failed)?;
             if oldest > MIGRATIONS.len() {
                 return Err(CatalogError::Refused(format!(
@@ -69,7 +69,7 @@ pub async fn migrate(settings: &PostgresSettings) -> CatalogResult<()> {
         };
         // One message: a gateway that stalled before the COMMIT would hold table locks that block every other gateway.
         let version = newest + 1;
-        let apply = format!("{next} INSERT INTO migrations (version, oldest) VALUES ({version}, {serves}); COMMIT");
+        let apply = format!("{next} INSERT INTO migrations (version, oldest) VALUES ({version}, {oldest_compatible}); COMMIT");
         client.batch_execute(&apply).await.map_err(failed)?;
         if raw.has_warned() {
             return Err(CatalogError::OutcomeUnknown("the database changed the schema without its standbys".to_owned()));
@@ -81,13 +81,8 @@ pub async fn migrate(settings: &PostgresSettings) -> CatalogResult<()> {
 pub(super) async fn open(settings: &PostgresSettings) -> Result<RawConnection, Failure> {
     let host = |host| async move {
         let opening = async {
-            first(
-                resolve_targets(settings, &host)
-                    .await?
-                    .into_iter()
-                    .map(|target| RawConnection::open_for_migration(settings, target)),
-            )
-            .await
+            let targets = resolve_targets(settings, &host).await?;
+            first(targets.into_iter().map(|target| RawConnection::open_for_migration(settings, target))).await
         };
         opening.await.map_err(|failure| failure.at(&address(&host)))
     };

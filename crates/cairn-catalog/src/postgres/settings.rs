@@ -6,7 +6,11 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 
+use super::failure::Failure;
 use super::tls::TlsSettings;
+
+/// The lease that a heartbeat grants, from when it was sent.
+pub(super) const LEASE_DURATION: Duration = Duration::from_secs(3);
 
 /// What the server must do before it acknowledges a commit (P3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -179,9 +183,17 @@ impl PostgresSettings {
             has_watchdog: false,
         }
     }
-}
 
-impl PostgresSettings {
+    /// Checks with the witness, if any, that the server's leader lock outlasts the lease of a heartbeat that is sent now.
+    pub(super) async fn check_witness(&self, primary: &Primary) -> Result<(), Failure> {
+        let Some(witness) = &self.witness else { return Ok(()) };
+        match witness.leader_lease_remaining(primary.clone()).await {
+            Ok(remaining) if remaining >= LEASE_DURATION => Ok(()),
+            Ok(_) => Err(Failure::Unreachable("the primary's leader lock is about to expire".to_owned())),
+            Err(reason) => Err(Failure::Unreachable(format!("cannot confirm that this server is the primary: {reason}"))),
+        }
+    }
+
     /// The timeout of one attempt, which allows for a lock wait and a slow server. After it, the connection is closed and the
     /// commit's outcome is resolved.
     pub(super) fn attempt_max(&self) -> Duration {

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::primary_monitor::LEASE_DURATION;
-use super::settings::{Endpoint, Primary, ServerInstance};
+use super::settings::{Endpoint, LEASE_DURATION, Primary, ServerInstance};
 
 /// A lease, and a margin for clocks that run at different rates.
 const QUIESCENT_AFTER: Duration = LEASE_DURATION.saturating_add(Duration::from_millis(100));

@@ -7,13 +7,15 @@ use cairn_types::codec::Record;
 use cairn_types::records::{
     BlobRecord, BucketRecord, ManifestRecord, PartRecord, UploadRecord, UsageRecord, VersionRow, ZoneRecord,
 };
-use cairn_types::{CatalogTime, Now, WallTime};
 use tokio_postgres::types::ToSql;
 
-use super::columns::{BLOB, BlobColumns, USAGE, VERSION, VersionColumns, blob_columns, signed, usage_fields};
+use super::allow_list;
+use super::columns::{
+    BLOB, BlobColumns, USAGE, VERSION, VersionColumns, blob_columns, enum_number, part_content, signed, usage_fields,
+};
 use super::connection::Connection;
-use super::failure::Failure;
-use super::rows::{Parameters, Prepared, USAGE_STRIPES, in_order_and_commit, layout, source};
+use super::failure::{Failure, WARNED};
+use super::rows::{Parameters, Prepared, in_order_and_commit, layout, parameters, source, usage_stripe};
 use crate::state::quota::USAGE_BASE;
 use crate::state::reader::Write;
 use crate::state::tables;
@@ -23,9 +25,6 @@ use crate::{CatalogError, CatalogResult};
 /// The size of the block of sequence numbers that one `nextval` allocates.
 const NUMBERS_AT_ONCE: u64 = 4096;
 
-/// Rows in columnar form.
-type KeysAndValues = (Vec<Vec<u8>>, Vec<Vec<u8>>);
-
 /// The statements of one commit.
 #[derive(Default)]
 pub(super) struct Statements(Vec<(String, Parameters)>);
@@ -34,7 +33,7 @@ pub(super) struct Statements(Vec<(String, Parameters)>);
 /// command adds to a bucket.
 pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, checks_quota: bool) -> CatalogResult<Statements> {
     let mut all = Statements::default();
-    let mut puts: BTreeMap<&'static str, KeysAndValues> = BTreeMap::new();
+    let mut puts: BTreeMap<&'static str, Vec<_>> = BTreeMap::new();
     let mut deletes: BTreeMap<&'static str, Vec<Vec<u8>>> = BTreeMap::new();
     let mut blobs: Vec<(Vec<u8>, BlobColumns)> = Vec::new();
     let mut parts: Vec<(Vec<u8>, PartRecord)> = Vec::new();
@@ -47,11 +46,7 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ch
             },
             Write::Put { table, key, value } => match layout(table)? {
                 Layout::Incomplete | Layout::PendingDeletion => {}
-                Layout::Plain(name) => {
-                    let rows = puts.entry(name).or_default();
-                    rows.0.push(key.to_vec());
-                    rows.1.push(value.to_vec());
-                }
+                Layout::Plain(name) => puts.entry(name).or_default().push((key.to_vec(), value.to_vec())),
                 Layout::Meta => match key.as_ref() {
                     tables::META_TIME => {}
                     tables::META_SEQUENCE => match numbers {
@@ -59,24 +54,17 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ch
                         // A write without a read imports another catalog's counter (`ImportedRow::Numbers`).
                         None => all.raise_numbers(tables::read_number(&value)?),
                     },
-                    _ => {
-                        let rows = puts.entry("meta").or_default();
-                        rows.0.push(key.to_vec());
-                        rows.1.push(value.to_vec());
-                    }
+                    _ => puts.entry("meta").or_default().push((key.to_vec(), value.to_vec())),
                 },
                 Layout::Blobs => blobs.push((key.to_vec(), blob_columns(BlobRecord::decode(&value)?))),
                 Layout::Buckets => all.put_bucket(&key, &value)?,
                 Layout::Parts => parts.push((key.to_vec(), PartRecord::decode(&value)?)),
                 Layout::Manifests => all.put_manifest(&key, ManifestRecord::decode(&value)?),
-                Layout::Uploads => {
-                    let nonce = UploadRecord::decode(&value)?.nonce.to_vec();
-                    all.put_with("uploads", "nonce", &key, Box::new(nonce), &value);
-                }
+                Layout::Uploads => all.put_with("uploads", "nonce", &key, UploadRecord::decode(&value)?.nonce.to_vec(), &value),
                 Layout::Sessions => all.put_session(&key, &value, lane),
                 Layout::Zones => {
                     let incarnation = signed(ZoneRecord::decode(&value)?.incarnation.0);
-                    all.put_with("zones", "incarnation", &key, Box::new(incarnation), &value);
+                    all.put_with("zones", "incarnation", &key, incarnation, &value);
                 }
                 Layout::Usage => all.change_usage(&key, &UsageRecord::decode(&value)?, lane, checks_quota),
                 Layout::Versions(name) => all.put_version(name, &key, VersionColumns::of(&VersionRow::decode(&value)?)),
@@ -84,14 +72,15 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ch
         }
     }
     for (name, keys) in deletes {
-        all.push(format!("DELETE FROM {name} WHERE key = ANY($1)"), vec![Box::new(keys)]);
+        all.push(format!("DELETE FROM {name} WHERE key = ANY($1)"), parameters![keys]);
     }
-    for (name, (keys, values)) in puts {
+    for (name, rows) in puts {
+        let (keys, values): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
         let text = format!(
             "INSERT INTO {name} (key, value) SELECT * FROM unnest($1::bytea[], $2::bytea[]) \
              ON CONFLICT (key) DO UPDATE SET value = excluded.value"
         );
-        all.push(text, vec![Box::new(keys), Box::new(values)]);
+        all.push(text, parameters![keys, values]);
     }
     if !blobs.is_empty() {
         all.put_blobs(blobs);
@@ -112,49 +101,48 @@ fn check_numbers(value: &[u8], before: u64) -> CatalogResult<()> {
 }
 
 impl Statements {
-    fn push(&mut self, text: String, parameters: Parameters) {
-        self.0.push((text, parameters));
+    fn push(&mut self, text: impl Into<String>, parameters: Parameters) {
+        self.0.push((text.into(), parameters));
     }
 
-    /// Raises the sequence to at least `given`.
-    fn raise_numbers(&mut self, given: u64) {
+    /// Raises the sequence to at least `highest`.
+    fn raise_numbers(&mut self, highest: u64) {
         let text = "SELECT setval('numbers', greatest($1, (SELECT last_value FROM numbers)))";
-        self.push(text.to_owned(), vec![Box::new(signed(given))]);
+        self.push(text, parameters![signed(highest)]);
     }
 
     fn put_bucket(&mut self, key: &[u8], value: &Bytes) -> CatalogResult<()> {
-        let BucketRecord { versioning, lock, quota, trashed, .. } = BucketRecord::decode(value)?;
-        let versioning = super::columns::encode(&versioning).first().map_or(0, |byte| i16::from(*byte));
-        let is_judged = trashed.is_some() || lock.is_some_and(|lock| lock.default_retention.is_some());
+        let bucket = BucketRecord::decode(value)?;
+        let (versioning, quota, is_judged) = (enum_number(&bucket.versioning), bucket.quota, !allow_list::allows_bucket(&bucket));
         let text = "INSERT INTO buckets (key, versioning, value, is_judged, objects_max, bytes_max) VALUES ($1, $2, $3, $4, $5, $6) \
                     ON CONFLICT (key) DO UPDATE SET versioning = excluded.versioning, value = excluded.value, \
                     is_judged = excluded.is_judged, objects_max = excluded.objects_max, bytes_max = excluded.bytes_max";
-        let parameters: Parameters = vec![
-            Box::new(key.to_vec()),
-            Box::new(versioning),
-            Box::new(value.to_vec()),
-            Box::new(is_judged),
-            Box::new(quota.objects.map(clamp_limit)),
-            Box::new(quota.bytes.map(clamp_limit)),
-        ];
-        self.push(text.to_owned(), parameters);
+        let (objects_max, bytes_max) = (quota.objects.map(clamp_limit), quota.bytes.map(clamp_limit));
+        self.push(text, parameters![key.to_vec(), versioning, value.to_vec(), is_judged, objects_max, bytes_max]);
         Ok(())
     }
 
     /// Writes a row with one extra column that SQL evaluates.
-    fn put_with(&mut self, table: &str, column: &str, key: &[u8], column_value: Box<dyn ToSql + Sync + Send>, value: &[u8]) {
+    fn put_with(
+        &mut self,
+        table: &str,
+        column: &str,
+        key: &[u8],
+        column_value: impl ToSql + Sync + Send + 'static,
+        value: &[u8],
+    ) {
         let text = format!(
             "INSERT INTO {table} (key, {column}, value) VALUES ($1, $2, $3) \
              ON CONFLICT (key) DO UPDATE SET {column} = excluded.{column}, value = excluded.value"
         );
-        self.push(text, vec![Box::new(key.to_vec()), column_value, Box::new(value.to_vec())]);
+        self.push(text, parameters![key.to_vec(), column_value, value.to_vec()]);
     }
 
     /// An existing row keeps the lane that opened the session.
     fn put_session(&mut self, key: &[u8], value: &[u8], lane: i64) {
         let text =
             "INSERT INTO sessions (key, lane, value) VALUES ($1, $2, $3) ON CONFLICT (key) DO UPDATE SET value = excluded.value";
-        self.push(text.to_owned(), vec![Box::new(key.to_vec()), Box::new(lane), Box::new(value.to_vec())]);
+        self.push(text, parameters![key.to_vec(), lane, value.to_vec()]);
     }
 
     fn put_manifest(&mut self, key: &[u8], manifest: ManifestRecord) {
@@ -163,35 +151,22 @@ impl Statements {
         let content = ManifestRecord { references: 0, ..manifest }.encode().to_vec();
         let text = "INSERT INTO manifests (key, refs, content) VALUES ($1, $2, $3) \
                     ON CONFLICT (key) DO UPDATE SET refs = excluded.refs, content = excluded.content";
-        self.push(text.to_owned(), vec![Box::new(key.to_vec()), Box::new(refs), Box::new(content)]);
+        self.push(text, parameters![key.to_vec(), refs, content]);
     }
 
     fn put_parts(&mut self, parts: Vec<(Vec<u8>, PartRecord)>) {
-        let (mut keys, mut sequences, mut written, mut modified, mut lengths, mut contents) =
-            (Vec::new(), Vec::new(), Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        for (key, part) in parts {
-            keys.push(key);
-            sequences.push(signed(part.sequence));
-            written.push(signed(part.written.catalog.0));
-            modified.push(signed(part.written.wall.0));
-            lengths.push(signed(part.length));
-            // The columns are authoritative here too.
-            let written = Now { catalog: CatalogTime(0), wall: WallTime(0) };
-            contents.push(PartRecord { sequence: 0, written, length: 0, ..part }.encode().to_vec());
-        }
+        let columns = |(key, part): (Vec<u8>, PartRecord)| {
+            let PartRecord { sequence, written, length, etag, checksum, extents, salt } = part;
+            let content = part_content(etag, checksum, extents, salt);
+            (key, signed(sequence), signed(written.catalog.0), signed(written.wall.0), signed(length), content)
+        };
+        let (keys, sequences, written, modified, lengths, contents): (Vec<_>, Vec<_>, Vec<_>, Vec<_>, Vec<_>, Vec<_>) =
+            parts.into_iter().map(columns).collect();
         let text = "INSERT INTO parts (key, sequence, written_ms, modified_ms, length, content) \
                     SELECT * FROM unnest($1::bytea[], $2::bigint[], $3::bigint[], $4::bigint[], $5::bigint[], $6::bytea[]) \
                     ON CONFLICT (key) DO UPDATE SET sequence = excluded.sequence, written_ms = excluded.written_ms, \
                     modified_ms = excluded.modified_ms, length = excluded.length, content = excluded.content";
-        let parameters: Parameters = vec![
-            Box::new(keys),
-            Box::new(sequences),
-            Box::new(written),
-            Box::new(modified),
-            Box::new(lengths),
-            Box::new(contents),
-        ];
-        self.push(text.to_owned(), parameters);
+        self.push(text, parameters![keys, sequences, written, modified, lengths, contents]);
     }
 
     fn change_usage(&mut self, key: &[u8], usage: &UsageRecord, lane: i64, checks_quota: bool) {
@@ -205,8 +180,7 @@ impl Statements {
              ON CONFLICT (key, stripe) DO UPDATE SET {changes}",
             USAGE.join(", ")
         );
-        let stripe = i16::try_from(lane.rem_euclid(USAGE_STRIPES)).unwrap_or_default();
-        let mut parameters: Parameters = vec![Box::new(key.to_vec()), Box::new(stripe)];
+        let mut parameters = parameters![key.to_vec(), usage_stripe(lane)];
         for delta in deltas {
             parameters.push(Box::new(delta));
         }
@@ -214,9 +188,8 @@ impl Statements {
         let [objects, object_bytes, versions, version_bytes, _, _, _, part_bytes] = deltas;
         let bytes = object_bytes.saturating_add(version_bytes).saturating_add(part_bytes);
         if checks_quota && (objects > 0 || bytes > 0) {
-            let parameters: Parameters =
-                vec![Box::new(key.to_vec()), Box::new(objects.saturating_add(versions)), Box::new(objects), Box::new(bytes)];
-            self.push("SELECT check_quota($1, $2, $3, $4)".to_owned(), parameters);
+            let parameters = parameters![key.to_vec(), objects.saturating_add(versions), objects, bytes];
+            self.push("SELECT check_quota($1, $2, $3, $4)", parameters);
         }
     }
 
@@ -229,46 +202,37 @@ impl Statements {
             placeholders.join(", "),
             changes.join(", ")
         );
-        let parameters: Parameters = vec![
-            Box::new(key.to_vec()),
-            Box::new(columns.sequence),
-            Box::new(columns.has_id),
-            Box::new(columns.modified_ms),
-            Box::new(columns.created_ms),
-            Box::new(columns.length),
-            Box::new(columns.etag),
-            Box::new(columns.checksum),
-            Box::new(columns.storage_class),
-            Box::new(columns.body),
-            Box::new(columns.owner),
-            Box::new(columns.part_count),
-            Box::new(columns.extents),
-            Box::new(columns.blobs),
-            Box::new(columns.attributes),
-            Box::new(columns.object_lock),
+        let parameters = parameters![
+            key.to_vec(),
+            columns.sequence,
+            columns.has_id,
+            columns.modified_ms,
+            columns.created_ms,
+            columns.length,
+            columns.etag,
+            columns.checksum,
+            columns.storage_class,
+            columns.body,
+            columns.owner,
+            columns.part_count,
+            columns.extents,
+            columns.blobs,
+            columns.attributes,
+            columns.object_lock,
         ];
         self.push(text, parameters);
     }
 
     fn put_blobs(&mut self, blobs: Vec<(Vec<u8>, BlobColumns)>) {
-        let (mut keys, mut refs, mut due, mut remaining, mut missing, mut content) =
-            (Vec::new(), Vec::new(), Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        for (key, columns) in blobs {
-            keys.push(key);
-            refs.push(columns.0);
-            due.push(columns.1);
-            remaining.push(columns.2);
-            missing.push(columns.3);
-            content.push(columns.4);
-        }
+        let columns = |(key, (refs, due, remaining, missing, content))| (key, refs, due, remaining, missing, content);
+        let (keys, refs, due, remaining, missing, content): (Vec<_>, Vec<_>, Vec<_>, Vec<_>, Vec<_>, Vec<_>) =
+            blobs.into_iter().map(columns).collect();
         let text = format!(
             "INSERT INTO blobs ({BLOB}) SELECT * FROM unnest($1::bytea[], $2::bigint[], $3::bigint[], $4::smallint[], $5::smallint[], \
              $6::bytea[]) ON CONFLICT (key) DO UPDATE SET refs = excluded.refs, due_ms = excluded.due_ms, \
              remaining = excluded.remaining, missing = excluded.missing, content = excluded.content"
         );
-        let parameters: Parameters =
-            vec![Box::new(keys), Box::new(refs), Box::new(due), Box::new(remaining), Box::new(missing), Box::new(content)];
-        self.push(text, parameters);
+        self.push(text, parameters![keys, refs, due, remaining, missing, content]);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -285,20 +249,17 @@ impl Statements {
 }
 
 /// Clamps a limit to a `bigint`, which no stored value can exceed.
-fn clamp_limit(bound: u64) -> i64 {
-    i64::try_from(bound).unwrap_or(i64::MAX)
+fn clamp_limit(limit: u64) -> i64 {
+    i64::try_from(limit).unwrap_or(i64::MAX)
 }
 
 /// Sends the statements and the COMMIT in one round trip.
 pub(super) async fn commit(prepared: &Prepared, connection: &Connection) -> Result<(), Failure> {
     let commit = Box::pin(async { connection.client().batch_execute("COMMIT").await.map(|()| Vec::new()) });
     let (statements, commit) = in_order_and_commit(prepared.sending(connection), commit).await;
-    for answer in &statements {
-        if let Err(error) = answer {
-            // After a rejected statement, COMMIT rolls back and reports success. After a connection error, the outcome is
-            // unknown.
-            return Err(Failure::of_commit(error));
-        }
+    if let Some(error) = statements.iter().find_map(|response| response.as_ref().err()) {
+        // After a rejected statement, COMMIT rolls back and reports success. After a connection error, the outcome is unknown.
+        return Err(Failure::of_commit(error));
     }
     match commit {
         Some(Ok(_)) => {}
@@ -306,7 +267,7 @@ pub(super) async fn commit(prepared: &Prepared, connection: &Connection) -> Resu
         None => return Err(Failure::Unreachable("a statement could not be sent, so nothing was committed".to_owned())),
     }
     if connection.has_warned() {
-        return Err(Failure::Unknown("the database sent a warning during the commit".to_owned()));
+        return Err(Failure::Unknown(WARNED.to_owned()));
     }
     Ok(())
 }

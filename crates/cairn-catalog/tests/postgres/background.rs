@@ -6,16 +6,15 @@ use std::time::Duration;
 use cairn_catalog::postgres::{PostgresCatalog, PostgresSettings, migrate};
 use cairn_catalog::prelude::*;
 use cairn_catalog::{
-    AddLocatorsBatch, CatalogError, CloseSilentSessions, CompleteUpload, CreateUpload, FoundContent, ListParts, ListedPart,
-    ManifestParts, ManifestPosition, NewBlob, NewContent, OpenSession, PutPart, Reap, RetireIncarnation, TakeLease, UploadName,
-    WriteCondition,
+    AddLocatorsBatch, CatalogError, CloseSilentSessions, FoundContent, ListParts, ManifestParts, ManifestPosition, OpenSession,
+    Reap, RetireIncarnation, TakeLease, WriteCondition,
 };
-use cairn_testkit::catalog_conformance::{attributes, etag, key, replica};
-use cairn_types::records::{BlobContent, ChunkRecord, Layout, UploadAttributes, Versioning};
-use cairn_types::{AccountId, BlobId, BucketId, Incarnation, SessionId, ZoneIndex};
+use cairn_testkit::catalog_conformance::uploads::completion;
+use cairn_types::records::Versioning;
+use cairn_types::{BucketId, Incarnation, SessionId, ZoneIndex};
 
-use crate::gateways::{gateway, names, prepare, put};
-use crate::server::{Server, server};
+use crate::common::{assert_consistent, current, gateway, names, open_session, prepare, put, until_true, upload};
+use crate::server::server;
 
 /// Longer than any pause of the test machine.
 const SILENT_FOR: Duration = Duration::from_mins(10);
@@ -24,37 +23,10 @@ fn take(name: &str, session: SessionId) -> TakeLease {
     TakeLease { name: name.to_owned(), session, silent_for: SILENT_FOR }
 }
 
-/// Advances catalog time.
-async fn pass(server: &Server, schema: &str, duration: Duration) {
-    let change = format!("UPDATE {schema}.clock SET catalog_ms = catalog_ms + {}", duration.as_millis());
-    server.connect().await.batch_execute(&change).await.expect("a later time");
-}
-
-pub fn blob(session: SessionId, counter: u64) -> NewBlob {
-    let id = BlobId { session, counter };
-    let replicas = [0, 1, 2].map(|zone| Some(replica(1, &format!("{id:?}@{zone}"))));
-    let chunks = vec![ChunkRecord { data_length: 1 << 20, replicas }];
-    NewBlob { id, content: BlobContent { layout: Layout::ThreeCopies, frame_kind: 1, encryption_key: None, chunks } }
-}
-
 /// Exercises uploads: completes and reads two, aborts one and leaves one open.
-pub async fn use_uploads(catalog: &PostgresCatalog, bucket: BucketId, session: SessionId, next_blob: &mut u64) {
+pub async fn use_uploads(catalog: &PostgresCatalog, bucket: BucketId, session: SessionId) {
     for name in ["in parts", "in parts", "aborted", "open"] {
-        let of = attributes(1);
-        let (metadata, storage_class) = (of.metadata, of.storage_class);
-        let attributes = UploadAttributes { metadata, tags: Vec::new(), storage_class, checksum: None, lock: None };
-        let key = key(name);
-        let request = CreateUpload { bucket, key: key.clone(), initiator: AccountId([7; 32]), nonce: [1; 8], attributes };
-        let upload_id = catalog.create_upload(request).await.expect("an upload");
-        let upload = UploadName { bucket, key, upload_id };
-        let mut parts = Vec::new();
-        for part_number in 1..=3 {
-            *next_blob += 1;
-            let content = NewContent::Blobs(vec![blob(session, *next_blob)]);
-            let request = PutPart { session, upload: upload.clone(), part_number, content, etag: etag(1), checksum: None };
-            let sequence = catalog.put_part(request).await.expect("a part").sequence;
-            parts.push(ListedPart { part_number, sequence });
-        }
+        let (upload, parts) = upload(catalog, bucket, session, name, 3).await;
         catalog.upload(upload.clone()).await.expect("an upload");
         if name == "open" {
             continue;
@@ -65,17 +37,8 @@ pub async fn use_uploads(catalog: &PostgresCatalog, bucket: BucketId, session: S
             continue;
         }
         catalog.upload_for_completion(upload.clone()).await.expect("parts");
-        let request = CompleteUpload {
-            upload,
-            parts,
-            part_length_min: 1,
-            object_length_max: u64::MAX,
-            etag: etag(2),
-            checksum: None,
-            condition: WriteCondition::None,
-        };
-        catalog.complete_upload(request).await.expect("a version");
-        let found = crate::gateways::current(catalog, bucket, name).await.expect("a version");
+        catalog.complete_upload(completion(&upload, &parts, 2)).await.expect("a version");
+        let found = current(catalog, bucket, name).await.expect("a version");
         let Some(FoundContent::Manifest(manifest)) = found.content else { panic!("{found:?}") };
         let request = ManifestParts { manifest, from: ManifestPosition::Offset(1), limit: 10, with_content: true };
         assert_eq!(catalog.manifest_parts(request).await.expect("parts").parts.len(), 3);
@@ -85,38 +48,19 @@ pub async fn use_uploads(catalog: &PostgresCatalog, bucket: BucketId, session: S
 const UPLOADS: u64 = 30;
 const PARTS: u32 = 5;
 
-/// Creates and aborts uploads, as work for `reap`.
-async fn abandon(catalog: &PostgresCatalog, bucket: BucketId, session: SessionId) {
-    let mut counter = 0;
-    for upload in 0..UPLOADS {
-        let of = attributes(1);
-        let (metadata, storage_class) = (of.metadata, of.storage_class);
-        let attributes = UploadAttributes { metadata, tags: Vec::new(), storage_class, checksum: None, lock: None };
-        let key = key(&format!("{upload}"));
-        let request = CreateUpload { bucket, key: key.clone(), initiator: AccountId([7; 32]), nonce: [1; 8], attributes };
-        let upload_id = catalog.create_upload(request).await.expect("an upload");
-        let upload = UploadName { bucket, key, upload_id };
-        for part_number in 1..=PARTS {
-            counter += 1;
-            let content = NewContent::Blobs(vec![blob(session, counter)]);
-            let request = PutPart { session, upload: upload.clone(), part_number, content, etag: etag(1), checksum: None };
-            catalog.put_part(request).await.expect("a part");
-        }
-        catalog.abort_upload(upload).await.expect("an abort");
-    }
-}
-
 /// Reapers do not wait for each other and skip each other's rows. A dead reaper's rows go to the next one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn reapers_share_their_queue() {
     let server = server();
     // A reaper that waited for the locked row would fail with this timeout.
-    let settings = PostgresSettings { lock_wait_max: Duration::from_secs(5), ..server.settings("queue") };
-    migrate(&settings).await.expect("a schema");
+    let settings = PostgresSettings { lock_wait_max: Duration::from_secs(5), ..server.migrated("queue").await };
     let gateways = [gateway(settings.clone()), gateway(settings)];
     let (bucket, session) = prepare(&gateways[0], Versioning::Unversioned).await;
-    abandon(&gateways[0], bucket, session).await;
+    for number in 0..UPLOADS {
+        let (upload, _) = upload(&gateways[0], bucket, session, &number.to_string(), PARTS).await;
+        gateways[0].abort_upload(upload).await.expect("an abort");
+    }
     // Another client locks the first row and later dies.
     let lock_holder = server.connect().await;
     lock_holder.batch_execute("BEGIN; SELECT FROM queue.abandoned ORDER BY key LIMIT 1 FOR UPDATE").await.expect("a row");
@@ -124,14 +68,10 @@ async fn reapers_share_their_queue() {
         tokio::spawn(async move {
             let mut parts = 0;
             loop {
-                match catalog.reap(Reap { limit: 7 }).await {
-                    Ok(reaped) => {
-                        parts += reaped.parts;
-                        if !reaped.more {
-                            return parts;
-                        }
-                    }
-                    Err(error) => panic!("{error}"),
+                let reaped = catalog.reap(Reap { limit: 7 }).await.expect("a round");
+                parts += reaped.parts;
+                if !reaped.more {
+                    return parts;
                 }
             }
         })
@@ -154,7 +94,7 @@ async fn reapers_share_their_queue() {
         last = gateways[1].reap(Reap { limit: 1000 }).await.expect("a round").parts;
     }
     assert_eq!(last, u64::from(PARTS), "the upload that the dead client had locked");
-    assert_eq!(crate::violations(&gateways[0]).await, Vec::<String>::new());
+    assert_consistent(&gateways[0]).await;
     let usage = gateways[0].usage(bucket).await.expect("usage");
     assert_eq!((usage.uploads, usage.parts, usage.part_bytes), (0, 0, 0));
 }
@@ -185,7 +125,7 @@ fn the_work_of_a_dead_gateway_is_taken_over() {
             let catalog = catalog.clone();
             tokio::spawn(async move {
                 for number in 0.. {
-                    let request = crate::gateways::put(bucket, session, &format!("{writer}/{number}"), 1, WriteCondition::None);
+                    let request = put(bucket, session, &format!("{writer}/{number}"), 1, WriteCondition::None);
                     let _ = catalog.put_version(request).await;
                 }
             });
@@ -203,7 +143,8 @@ fn the_work_of_a_dead_gateway_is_taken_over() {
             let lease = survivor.take_lease(take(job, other)).await.expect("a response");
             assert_eq!(lease.session, victim, "the lease has not timed out yet");
         }
-        pass(&server, "leases_of_the_dead", SILENT_FOR).await;
+        let advance = format!("UPDATE leases_of_the_dead.clock SET catalog_ms = catalog_ms + {}", SILENT_FOR.as_millis());
+        server.connect().await.batch_execute(&advance).await.expect("a later time");
         assert!(survivor.heartbeat_session(other).await.expect("a response"));
         let mut tokens = BTreeSet::new();
         for job in jobs {
@@ -214,11 +155,11 @@ fn the_work_of_a_dead_gateway_is_taken_over() {
         let view = survivor.close_silent_sessions(CloseSilentSessions { silent_for: SILENT_FOR }).await.expect("a view");
         assert!(view.is_closed(victim) && !view.is_closed(other));
         let at_close = names(&survivor, bucket).await;
-        let late = crate::gateways::put(bucket, victim, "late", 1, WriteCondition::None);
+        let late = put(bucket, victim, "late", 1, WriteCondition::None);
         assert_eq!(survivor.put_version(late).await, Err(CatalogError::SessionClosed));
         assert_eq!(survivor.take_lease(take("reap", victim)).await, Err(CatalogError::SessionClosed));
         assert_eq!(names(&survivor, bucket).await, at_close);
-        assert_eq!(crate::violations(&survivor).await, Vec::<String>::new());
+        assert_consistent(&survivor).await;
     });
 }
 
@@ -227,21 +168,20 @@ fn the_work_of_a_dead_gateway_is_taken_over() {
 #[ignore = "needs PostgreSQL"]
 async fn unused_lanes_expire() {
     let server = server();
-    let settings = server.settings("forgotten_lanes");
-    migrate(&settings).await.expect("a schema");
+    let settings = server.migrated("expired_lanes").await;
     let (one, other) = (gateway(settings.clone()), gateway(settings));
     let (bucket, session) = prepare(&one, Versioning::Enabled).await;
     let write = async |catalog: &PostgresCatalog, name: &str| {
-        catalog.put_version(crate::gateways::put(bucket, session, name, 1, WriteCondition::Absent)).await
+        catalog.put_version(put(bucket, session, name, 1, WriteCondition::Absent)).await
     };
     write(&other, "first").await.expect("a write");
     let observer = server.connect().await;
     observer
-        .batch_execute("INSERT INTO forgotten_lanes.lanes (used_ms) SELECT 0 FROM generate_series(1, 2500)")
+        .batch_execute("INSERT INTO expired_lanes.lanes (used_ms) SELECT 0 FROM generate_series(1, 2500)")
         .await
         .expect("lanes of connections that are gone");
     let count = async || {
-        let row = observer.query_one("SELECT count(*) FROM forgotten_lanes.lanes", &[]).await.expect("a number");
+        let row = observer.query_one("SELECT count(*) FROM expired_lanes.lanes", &[]).await.expect("a number");
         row.get::<_, i64>(0)
     };
     let before = count().await;
@@ -255,10 +195,10 @@ async fn unused_lanes_expire() {
     assert_eq!(expired, 2500, "only the unused lanes expire");
     assert!(count().await < before - 2500 + 100, "all but those of connections that were opened since");
     // As if all gateways had been idle for hours.
-    observer.batch_execute("UPDATE forgotten_lanes.lanes SET used_ms = 0").await.expect("a change");
+    observer.batch_execute("UPDATE expired_lanes.lanes SET used_ms = 0").await.expect("a change");
     // A lane with a commit in progress does not expire.
     let lock_holder = server.connect().await;
-    let newest = "BEGIN; UPDATE forgotten_lanes.lanes SET fence = fence WHERE id = (SELECT max(id) FROM forgotten_lanes.lanes)";
+    let newest = "BEGIN; UPDATE expired_lanes.lanes SET fence = fence WHERE id = (SELECT max(id) FROM expired_lanes.lanes)";
     lock_holder.batch_execute(newest).await.expect("a lane in use");
     one.machine().expire_lanes().await.expect("a round");
     assert!(count().await >= 1);
@@ -279,8 +219,7 @@ async fn unused_lanes_expire() {
 #[ignore = "needs PostgreSQL"]
 async fn a_newly_opened_session_never_counts_as_closed() {
     let server = server();
-    let settings = server.settings("just_opened");
-    migrate(&settings).await.expect("a schema");
+    let settings = server.migrated("just_opened").await;
     // The latency leaves time to open a session between two reads of one command.
     let proxy = crate::proxy::Proxy::far(server.socket(), Duration::from_millis(20));
     let far = gateway(PostgresSettings { connection: proxy.connection(), ..settings.clone() });
@@ -291,7 +230,7 @@ async fn a_newly_opened_session_never_counts_as_closed() {
         async move {
             let mut opened = Vec::new();
             while !is_stopped.load(std::sync::atomic::Ordering::SeqCst) {
-                opened.push(opener.open_session(OpenSession { gateway: "gateway".to_owned() }).await.expect("a session"));
+                opened.push(open_session(&opener).await);
             }
             opened
         }
@@ -317,16 +256,14 @@ async fn a_newly_opened_session_never_counts_as_closed() {
 #[ignore = "needs PostgreSQL"]
 async fn heartbeats_do_not_wait_for_each_other() {
     let server = server();
-    let settings = server.settings("heartbeats");
-    migrate(&settings).await.expect("a schema");
-    let catalog = gateway(settings);
+    let catalog = gateway(server.migrated("heartbeats").await);
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
     // Another gateway's heartbeat that is waiting for the standbys.
     let another = server.connect().await;
     another.batch_execute("BEGIN; UPDATE heartbeats.clock SET catalog_ms = catalog_ms + 1").await.expect("a heartbeat");
     // Waits until the lease of every earlier heartbeat has expired.
     tokio::time::sleep(Duration::from_millis(3500)).await;
-    let write = crate::gateways::put(bucket, session, "a", 1, WriteCondition::None);
+    let write = put(bucket, session, "a", 1, WriteCondition::None);
     catalog.put_version(write).await.expect("a write of a gateway whose heartbeats go on");
     another.batch_execute("COMMIT").await.expect("an end");
 }
@@ -337,8 +274,7 @@ async fn heartbeats_do_not_wait_for_each_other() {
 #[ignore = "needs PostgreSQL"]
 async fn writers_do_not_queue_behind_a_blocked_exclusive_lock() {
     let server = server();
-    let settings = PostgresSettings { lock_wait_max: Duration::from_secs(60), ..server.settings("stopped") };
-    migrate(&settings).await.expect("a schema");
+    let settings = PostgresSettings { lock_wait_max: Duration::from_secs(60), ..server.migrated("stopped").await };
     let catalog = gateway(PostgresSettings { wait_max: Duration::from_secs(120), ..settings });
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
     // The lock on the zones (see `locks`).
@@ -352,9 +288,7 @@ async fn writers_do_not_queue_behind_a_blocked_exclusive_lock() {
     });
     let observer = server.connect().await;
     let waits = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'advisory' AND query LIKE '%begin_commit%')";
-    while !observer.query_one(waits, &[]).await.expect("a response").get::<_, bool>(0) {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until_true(&observer, waits).await;
     for number in 0..20 {
         let write = put(bucket, session, &format!("{number}"), number, WriteCondition::None);
         let written = tokio::time::timeout(Duration::from_secs(30), catalog.put_version(write)).await;
@@ -372,14 +306,13 @@ async fn writers_do_not_queue_behind_a_blocked_exclusive_lock() {
 #[ignore = "needs PostgreSQL"]
 async fn a_reused_session_id_is_a_different_session() {
     let server = server();
-    let settings = server.settings("given_twice");
-    migrate(&settings).await.expect("a schema");
+    let settings = server.migrated("reused_id").await;
     let (first, second) = (gateway(settings.clone()), gateway(settings));
     let (bucket, session) = prepare(&first, Versioning::Enabled).await;
     first.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     let observer = server.connect().await;
-    let forget = "DELETE FROM given_twice.sessions; UPDATE given_twice.meta SET value = int8send(0) WHERE key = 'session'";
-    observer.batch_execute(forget).await.expect("an earlier state");
+    let roll_back = "DELETE FROM reused_id.sessions; UPDATE reused_id.meta SET value = int8send(0) WHERE key = 'session'";
+    observer.batch_execute(roll_back).await.expect("an earlier state");
     let again = second.open_session(OpenSession { gateway: "second".to_owned() }).await.expect("a session");
     assert_eq!(again, session, "the test needs the id to be reused");
     second.put_version(put(bucket, session, "b", 1, WriteCondition::None)).await.expect("a write of the second");

@@ -7,7 +7,7 @@ use cairn_testkit::catalog_conformance::World;
 use cairn_types::BucketId;
 use cairn_types::records::{DefaultRetention, LockConfiguration, LockRefusal, RetentionMode, RetentionPeriod, Versioning};
 
-use crate::OnPostgres;
+use crate::common::OnPostgres;
 
 const HOUR: Duration = Duration::from_hours(1);
 

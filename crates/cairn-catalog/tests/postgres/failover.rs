@@ -6,18 +6,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cairn_catalog::postgres::{
-    ConnectionString, PostgresCatalog, PostgresSettings, Primary, Replication, ServerInstance, Witness, migrate,
+    ConnectionString, PostgresCatalog, PostgresSettings, Primary, Replication, ServerInstance, Witness,
 };
 use cairn_catalog::prelude::*;
-use cairn_catalog::{
-    CatalogError, CloseSilentSessions, CreateTenant, ListPendingDeletion, NewContent, OpenSession, PutVersion, WriteCondition,
-};
+use cairn_catalog::{CatalogError, CreateTenant, ListPendingDeletion, WriteCondition};
 use cairn_types::records::{Versioning, ZoneSet};
 use cairn_types::{BucketId, SessionId};
 use futures::future::{BoxFuture, join_all};
 use tokio::sync::watch;
 
-use crate::gateways::{current, gateway, names, prepare, put};
+use crate::common::{
+    assert_consistent, assert_unavailable, current, gateway, names, open_session, prepare, put, put_blob, until, until_true,
+};
 use crate::proxy::Proxy;
 use crate::server::Server;
 
@@ -78,7 +78,7 @@ pub async fn verify(catalog: &PostgresCatalog, bucket: BucketId, written: &BTree
         let found = current(catalog, bucket, name).await.expect("a version").version.summary;
         assert_eq!(found.sequence, *sequence, "{name}");
     }
-    assert_eq!(crate::violations(catalog).await, Vec::<String>::new());
+    assert_consistent(catalog).await;
 }
 
 /// The primary crashes and its synchronous standby takes over. Nothing is lost or duplicated, and the gateway keeps its session.
@@ -98,8 +98,7 @@ async fn an_isolated_primary_is_abandoned() {
 
 async fn fail_over(lose: impl Fn(&Server)) {
     let primary = Server::start();
-    let settings = primary.settings("catalog");
-    migrate(&settings).await.expect("a schema");
+    let settings = primary.migrated("catalog").await;
     let standby = primary.standby();
     let observer = primary.connect().await;
     primary.set(&observer, "synchronous_standby_names", "ANY 1 (*)").await;
@@ -145,9 +144,9 @@ impl Scripted {
 
 impl Witness for Scripted {
     fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>> {
-        let is_meant = self.instance.lock().expect("a lock").is_none_or(|instance| instance == primary.instance);
-        let has_it = is_meant && self.leader.lock().expect("a lock").as_ref() == Some(&primary.endpoint.host);
-        Box::pin(std::future::ready(if has_it { Ok(Duration::from_secs(7)) } else { Err("Patroni is dead".to_owned()) }))
+        let is_instance = self.instance.lock().expect("a lock").is_none_or(|instance| instance == primary.instance);
+        let is_leader = is_instance && self.leader.lock().expect("a lock").as_ref() == Some(&primary.endpoint.host);
+        Box::pin(std::future::ready(if is_leader { Ok(Duration::from_secs(7)) } else { Err("Patroni is dead".to_owned()) }))
     }
 }
 
@@ -156,20 +155,19 @@ impl Witness for Scripted {
 struct Split {
     old: Server,
     new: Server,
-    stays: Server,
+    remaining: Server,
     observer: tokio_postgres::Client,
 }
 
 impl Split {
     async fn prepare() -> (Self, PostgresSettings) {
         let old = Server::start();
-        let settings = old.settings("catalog");
-        migrate(&settings).await.expect("a schema");
-        let (new, stays) = (old.standby(), old.standby());
+        let settings = old.migrated("catalog").await;
+        let (new, remaining) = (old.standby(), old.standby());
         let observer = old.connect().await;
         old.set(&observer, "synchronous_standby_names", "ANY 1 (*)").await;
         let settings = PostgresSettings { connection: old.connection_with(&new), wait_max: Duration::from_secs(120), ..settings };
-        (Self { old, new, stays, observer }, settings)
+        (Self { old, new, remaining, observer }, settings)
     }
 
     /// Waits until both standbys have every commit so far. One standby suffices for an acknowledgement, and it may not be the
@@ -177,11 +175,8 @@ impl Split {
     async fn wait_for_both_standbys(&self) {
         let position = self.observer.query_one("SELECT pg_current_wal_flush_lsn()::text", &[]).await.expect("a position");
         let position: String = position.get(0);
-        let have = format!("SELECT count(*) FROM pg_stat_replication WHERE replay_lsn >= '{position}'::pg_lsn");
-        until("what was acknowledged on both standbys", async || {
-            self.observer.query_one(&have, &[]).await.expect("a number").get::<_, i64>(0) == 2
-        })
-        .await;
+        let have = format!("SELECT count(*) = 2 FROM pg_stat_replication WHERE replay_lsn >= '{position}'::pg_lsn");
+        until_true(&self.observer, &have).await;
     }
 
     /// Checks that the old primary still commits through the remaining standby.
@@ -205,13 +200,7 @@ async fn a_primary_without_patroni_is_abandoned_before_a_promotion() {
     writers.more(100).await;
     // Patroni is dead. As the witness promised, its lock outlasts every lease.
     witness.elect(None);
-    for _ in 0..600 {
-        if catalog.machine().verified_timeline().is_none() {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    assert_eq!(catalog.machine().verified_timeline(), None, "the gateway uses a primary that the witness does not confirm");
+    until("the gateway leaves the unconfirmed primary", async || catalog.machine().verified_timeline().is_none()).await;
     split.new.promote();
     split.assert_old_primary_commits().await;
     witness.elect(Some(split.new.host()));
@@ -236,13 +225,7 @@ async fn a_later_timeline_on_any_host_ends_the_lease() {
     split.wait_for_both_standbys().await;
     split.new.promote();
     split.assert_old_primary_commits().await;
-    for _ in 0..600 {
-        if catalog.machine().verified_timeline() == Some(2) {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    assert_eq!(catalog.machine().verified_timeline(), Some(2), "the gateway uses a replaced primary");
+    until("the gateway leaves the replaced primary", async || catalog.machine().verified_timeline() == Some(2)).await;
     catalog.put_version(put(bucket, session, "after", 1, WriteCondition::Absent)).await.expect("a write");
     let everywhere = names(&catalog, bucket).await;
     assert_eq!(everywhere.into_iter().collect::<Vec<_>>(), ["after", "before"]);
@@ -261,8 +244,7 @@ async fn a_later_timeline_on_any_host_ends_the_lease() {
 #[ignore = "needs PostgreSQL"]
 async fn a_restarted_primary_shows_nothing_that_its_standby_lacks() {
     let mut primary = Server::start();
-    let settings = primary.settings("catalog");
-    migrate(&settings).await.expect("a schema");
+    let settings = primary.migrated("catalog").await;
     let mut standby = primary.standby();
     let observer = primary.connect().await;
     primary.set(&observer, "synchronous_standby_names", "ANY 1 (*)").await;
@@ -284,26 +266,12 @@ async fn a_restarted_primary_shows_nothing_that_its_standby_lacks() {
     let shown = primary.connect().await.query_one(find, &[]).await.expect("a response").get::<_, i64>(0);
     assert_eq!(shown, 1, "the test needs the server to show the commit");
     let impatient = gateway(PostgresSettings { wait_max: Duration::from_secs(4), ..settings });
-    match current(&impatient, bucket, "ghost").await {
-        Err(CatalogError::Unavailable(_)) => {}
-        other => panic!("{other:?} was read, and no standby has it"),
-    }
+    assert_unavailable(&current(&impatient, bucket, "ghost").await, "", "a read of what no standby has");
     assert!(!write.is_finished(), "a write was acknowledged that no standby has");
     standby.restart();
     let written = write.await.expect("a writer").expect("a write that the standby has now");
     let found = current(&patient, bucket, "ghost").await.expect("a version").version.summary;
     assert_eq!(found.sequence, written.sequence);
-}
-
-/// Waits until the condition holds.
-pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    for _ in 0..1200 {
-        if condition().await {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    panic!("{what}: not within a minute");
 }
 
 /// P5: in an unfenced split brain, one gateway commits on the old primary after the promotion and later moves to the new one. The
@@ -371,7 +339,7 @@ async fn an_unattested_timeline_needs_a_review() {
 #[ignore = "needs PostgreSQL"]
 async fn two_servers_on_the_same_timeline_are_distinguished() {
     let (split, settings) = Split::prepare().await;
-    let (one, other) = (&split.new, &split.stays);
+    let (one, other) = (&split.new, &split.remaining);
     let witness = Arc::new(Scripted::default());
     witness.elect(Some(split.old.host()));
     let homes = [&split.old, one, other].map(Server::host).join(",");
@@ -399,10 +367,7 @@ async fn two_servers_on_the_same_timeline_are_distinguished() {
     witness.elect(Some(other.host()));
     until("the other one", async || is_at(other)).await;
     assert_eq!(catalog.machine().verified_timeline(), Some(2));
-    match current(&catalog, bucket, "a").await {
-        Err(CatalogError::NoSuchKey) => {}
-        answer => panic!("{answer:?} came from the first server"),
-    }
+    assert_eq!(current(&catalog, bucket, "a").await, Err(CatalogError::NoSuchKey), "a response from the first server");
     assert!(
         catalog.machine().has_unreviewed_loss().await.expect("a response"),
         "the loss of an acknowledged write was not detected"
@@ -423,7 +388,7 @@ async fn two_servers_on_the_same_timeline_are_distinguished() {
 #[ignore = "needs PostgreSQL"]
 async fn a_server_that_does_not_wait_for_standbys_is_refused() {
     let server = Server::start_strict();
-    migrate(&server.settings("catalog")).await.expect("a schema");
+    server.migrated("catalog").await;
     let strict = PostgresSettings { replication: Replication::Required, ..server.settings("catalog") };
     let observer = server.connect().await;
     let checkpointer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'";
@@ -432,15 +397,11 @@ async fn a_server_that_does_not_wait_for_standbys_is_refused() {
     signal("-STOP");
     observer.batch_execute("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'").await.expect("a setting");
     observer.batch_execute("SELECT pg_reload_conf()").await.expect("a reload");
-    let is_set = "SELECT current_setting('synchronous_standby_names') <> ''";
-    until("the setting", async || observer.query_one(is_set, &[]).await.expect("a setting").get::<_, bool>(0)).await;
+    until_true(&observer, "SELECT current_setting('synchronous_standby_names') <> ''").await;
     observer.batch_execute("CREATE TABLE alone ()").await.expect("a commit that does not wait");
     let impatient = gateway(PostgresSettings { wait_max: Duration::from_secs(4), ..strict.clone() });
     let tenant = || CreateTenant { name: "another".parse().expect("a name"), uid: None };
-    match impatient.create_tenant(tenant()).await {
-        Err(CatalogError::Unavailable(_)) => {}
-        answer => panic!("{answer:?} from a server without a standby"),
-    }
+    assert_unavailable(&impatient.create_tenant(tenant()).await, "", "a server without a standby");
     signal("-CONT");
     let _standby = server.standby();
     let strict = PostgresSettings { wait_max: Duration::from_secs(120), ..strict };
@@ -448,15 +409,13 @@ async fn a_server_that_does_not_wait_for_standbys_is_refused() {
     patient.create_tenant(tenant()).await.expect("a replicated commit");
     // Without a witness, garbage collection is paused unless the administrator declares a watchdog.
     let watched = gateway(PostgresSettings { has_watchdog: true, ..strict.clone() });
-    let session = watched.open_session(OpenSession { gateway: "gateway".to_owned() }).await.expect("a session");
+    let session = open_session(&watched).await;
     watched.close_session(session).await.expect("a close");
     assert!(watched.sessions().await.expect("a view").is_closed(session));
     assert!(!patient.sessions().await.expect("a view").is_closed(session), "garbage is collected without a witness or watchdog");
     // The chunks of replaced objects are deleted nevertheless.
     let (bucket, session) = prepare(&patient, Versioning::Unversioned).await;
-    let small = put(bucket, session, "replaced", 1, WriteCondition::None);
-    let large = PutVersion { content: NewContent::Blobs(vec![crate::background::blob(session, 1)]), ..small.clone() };
-    for request in [large, small] {
+    for request in [put_blob(bucket, session, "replaced"), put(bucket, session, "replaced", 1, WriteCondition::None)] {
         patient.put_version(request).await.expect("a write");
     }
     observer.batch_execute("UPDATE catalog.blobs SET due_ms = 0").await.expect("the end of the grace period");
@@ -468,10 +427,7 @@ async fn a_server_that_does_not_wait_for_standbys_is_refused() {
     observer.batch_execute(make).await.expect("a role");
     let connection = ConnectionString::new(server.connection_text().replace("user=cairn", "user=ordinary"));
     let ordinary = gateway(PostgresSettings { connection, ..strict });
-    match ordinary.create_tenant(tenant()).await {
-        Err(CatalogError::Unavailable(reason)) => assert!(reason.contains("pg_read_all_stats"), "{reason}"),
-        answer => panic!("{answer:?} for a role that cannot see the standbys"),
-    }
+    assert_unavailable(&ordinary.create_tenant(tenant()).await, "pg_read_all_stats", "a role that cannot see the standbys");
     observer.batch_execute("GRANT pg_read_all_stats TO ordinary").await.expect("a grant");
     until("the grant", async || ordinary.machine().verified_timeline().is_some()).await;
 }
@@ -482,8 +438,7 @@ async fn a_server_that_does_not_wait_for_standbys_is_refused() {
 #[ignore = "needs PostgreSQL"]
 async fn an_outage_closes_no_live_session() {
     let server = Server::start();
-    let settings = PostgresSettings { wait_max: Duration::from_secs(120), ..server.settings("outage") };
-    migrate(&settings).await.expect("a schema");
+    let settings = PostgresSettings { wait_max: Duration::from_secs(120), ..server.migrated("outage").await };
     let (collector, writer) = (gateway(settings.clone()), gateway(settings));
     let (_, session) = prepare(&writer, Versioning::Unversioned).await;
     let silent_for = Duration::from_secs(6);

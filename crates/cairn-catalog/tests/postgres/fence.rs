@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use cairn_catalog::postgres::migrate;
 use cairn_catalog::prelude::*;
 use cairn_catalog::{CatalogError, Fence, WriteCondition};
 use cairn_types::StoreFormat;
@@ -10,7 +9,7 @@ use cairn_types::records::Versioning;
 use tokio::time::Instant;
 use tokio_postgres::{Client, Error};
 
-use crate::gateways::{gateway, prepare, put};
+use crate::common::{gateway, prepare, put};
 use crate::server::{Server, server};
 
 /// One connection of a format 1 or format 2 gateway.
@@ -55,9 +54,7 @@ fn code<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
 #[ignore = "needs PostgreSQL"]
 async fn finalizing_locks_out_an_older_gateway_and_waits_for_its_lease() {
     let server = server();
-    let settings = server.settings("fenced");
-    migrate(&settings).await.unwrap();
-    let catalog = gateway(settings);
+    let catalog = gateway(server.migrated("fenced").await);
     let (bucket, session) = prepare(&catalog, Versioning::Enabled).await;
     assert!(!catalog.format_status().await.unwrap().fence.has_older_gateways);
     let older = Older::connect(&server, "fenced").await;
@@ -89,9 +86,7 @@ async fn finalizing_locks_out_an_older_gateway_and_waits_for_its_lease() {
 async fn format_3_locks_out_a_format_2_gateway() {
     let server = server();
     let check = async |schema, from| {
-        let settings = server.settings(schema);
-        migrate(&settings).await.unwrap();
-        let catalog = gateway(settings);
+        let catalog = gateway(server.migrated(schema).await);
         catalog.raise_format(from).await.unwrap();
         let older = Older::connect(&server, schema).await;
         let lane = older.create_format_2_lane().await.unwrap();
@@ -116,9 +111,7 @@ async fn format_3_locks_out_a_format_2_gateway() {
 #[ignore = "needs PostgreSQL"]
 async fn the_fence_does_not_miss_a_gateway_that_is_connecting() {
     let server = server();
-    let settings = server.settings("connecting");
-    migrate(&settings).await.unwrap();
-    let catalog = gateway(settings);
+    let catalog = gateway(server.migrated("connecting").await);
     let older = Older::connect(&server, "connecting").await;
     older.0.batch_execute("BEGIN").await.unwrap();
     let lane = older.create_lane().await.unwrap();
@@ -136,9 +129,7 @@ async fn the_fence_does_not_miss_a_gateway_that_is_connecting() {
 #[ignore = "needs PostgreSQL"]
 async fn finalizing_again_restores_a_lost_fence() {
     let server = server();
-    let settings = server.settings("unfenced");
-    migrate(&settings).await.unwrap();
-    let catalog = gateway(settings);
+    let catalog = gateway(server.migrated("unfenced").await);
     catalog.raise_format(StoreFormat::V2).await.unwrap();
     let older = Older::connect(&server, "unfenced").await;
     older.0.batch_execute("UPDATE fence SET format = 1").await.unwrap();

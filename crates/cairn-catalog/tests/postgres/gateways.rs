@@ -1,79 +1,17 @@
 //! Several gateways on one database, with network faults between them and it.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresMachine, PostgresSettings, TlsSettings, migrate};
+use cairn_catalog::postgres::{PostgresSettings, migrate};
 use cairn_catalog::prelude::*;
-use cairn_catalog::{
-    BucketPart, CatalogError, CatalogResult, CreateAccount, CreateBucket, CreateTenant, DeleteTarget, DeleteVersions, GetVersion,
-    Limits, ListObjects, ListPosition, ListScope, NewContent, OpenSession, PutVersion, RetireIncarnation, VersionAttributes,
-    WriteCondition, Written,
-};
-use cairn_disk::Environment;
-use cairn_testkit::catalog_conformance::{attributes, key};
-use cairn_types::records::{ObjectOwnership, Versioning};
-use cairn_types::{AccountId, BucketId, Incarnation, SessionId, TenantId, ZoneIndex};
+use cairn_catalog::{CatalogError, DeleteTarget, DeleteVersions, GetVersion, WriteCondition, Written};
+use cairn_testkit::catalog_conformance::key;
+use cairn_types::records::Versioning;
 use futures::future::join_all;
 
 use crate::proxy::{Cut, Proxy};
 use crate::server::{Server, server};
-
-pub fn gateway(settings: PostgresSettings) -> Arc<PostgresCatalog> {
-    Arc::new(PostgresCatalog::new(PostgresMachine::new(settings, Limits::default(), Environment::real().clock)))
-}
-
-/// Creates a bucket and a session through this gateway.
-pub async fn prepare(catalog: &PostgresCatalog, versioning: Versioning) -> (BucketId, SessionId) {
-    let tenant = CreateTenant { name: "default".parse().expect("a name"), uid: None };
-    let tenant: TenantId = catalog.create_tenant(tenant).await.expect("a tenant").id;
-    let owner = AccountId([7; 32]);
-    catalog.create_account(CreateAccount { id: owner, tenant, name: "tester".to_owned() }).await.expect("an account");
-    for zone in ZoneIndex::ALL {
-        let first = RetireIncarnation { zone, incarnation: Incarnation(1), spares_last_copies: false };
-        catalog.retire_incarnation(first).await.expect("a zone's first incarnation");
-    }
-    let request = CreateBucket {
-        tenant,
-        name: "bucket".parse().expect("a name"),
-        owner,
-        versioning,
-        tags: Vec::new(),
-        config: Vec::new(),
-        object_ownership: ObjectOwnership::default(),
-        part: BucketPart::Whole,
-        lock: None,
-    };
-    let bucket = catalog.create_bucket(request).await.expect("a bucket").id;
-    let session = catalog.open_session(OpenSession { gateway: "gateway".to_owned() }).await.expect("a session");
-    (bucket, session)
-}
-
-pub fn put(bucket: BucketId, session: SessionId, name: &str, number: u64, condition: WriteCondition) -> PutVersion {
-    let attributes: VersionAttributes = attributes(number);
-    let content = NewContent::Inline(Bytes::from(format!("{name} {number}")));
-    PutVersion { session, bucket, key: key(name), content, attributes, condition }
-}
-
-pub async fn names(catalog: &PostgresCatalog, bucket: BucketId) -> BTreeSet<String> {
-    let mut all = BTreeSet::new();
-    loop {
-        let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit: 10_000 };
-        let after = all.last().cloned().map(ListPosition::Key);
-        let page = catalog.list_objects(ListObjects { scope, after }).await.expect("a listing");
-        all.extend(cairn_testkit::catalog_conformance::names(&page.entries, |object| object.key.as_str().to_owned()));
-        if !page.is_truncated {
-            return all;
-        }
-    }
-}
-
-pub async fn current(catalog: &PostgresCatalog, bucket: BucketId, name: &str) -> CatalogResult<cairn_catalog::FoundVersion> {
-    let request = GetVersion { bucket, key: key(name), version_id: None, part_number: None, with_content: true };
-    catalog.get_version(request).await
-}
 
 /// Exactly one of the writers that race for a key through two gateways wins, with and without versioning.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -81,8 +19,7 @@ pub async fn current(catalog: &PostgresCatalog, bucket: BucketId, name: &str) ->
 async fn one_of_many_racing_writers_wins() {
     let server = server();
     for (schema, versioning) in [("racing_plain", Versioning::Unversioned), ("racing_versions", Versioning::Enabled)] {
-        let settings = server.settings(schema);
-        migrate(&settings).await.expect("a schema");
+        let settings = server.migrated(schema).await;
         let gateways = [gateway(settings.clone()), gateway(settings)];
         let (bucket, session) = prepare(&gateways[0], versioning).await;
         for round in 0..100_u64 {
@@ -109,8 +46,7 @@ async fn one_of_many_racing_writers_wins() {
 async fn no_conditional_write_is_lost() {
     let server = server();
     for (schema, versioning) in [("counter_plain", Versioning::Unversioned), ("counter_versions", Versioning::Suspended)] {
-        let settings = server.settings(schema);
-        migrate(&settings).await.expect("a schema");
+        let settings = server.migrated(schema).await;
         let gateways = [gateway(settings.clone()), gateway(settings)];
         let (bucket, session) = prepare(&gateways[0], versioning).await;
         gateways[0].put_version(put(bucket, session, "counter", 0, WriteCondition::None)).await.expect("a first write");
@@ -144,8 +80,7 @@ async fn no_conditional_write_is_lost() {
 #[ignore = "needs PostgreSQL"]
 async fn writers_into_one_bucket_do_not_wait_for_each_other() {
     let server = server();
-    let settings = server.settings("stripes");
-    migrate(&settings).await.expect("a schema");
+    let settings = server.migrated("stripes").await;
     let catalog = gateway(PostgresSettings { lock_wait_max: Duration::from_secs(60), ..settings });
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
     let write = |name: String| {
@@ -186,13 +121,12 @@ async fn writers_into_one_bucket_do_not_wait_for_each_other() {
 #[ignore = "needs PostgreSQL"]
 async fn nothing_commits_after_its_session_is_closed() {
     let server = server();
-    let settings = server.settings("closing");
-    migrate(&settings).await.expect("a schema");
+    let settings = server.migrated("closing").await;
     let (writer, closer) = (gateway(settings.clone()), gateway(settings));
     let (bucket, _) = prepare(&writer, Versioning::Unversioned).await;
     let (mut committed, mut refused) = (0, 0);
     for round in 0..20 {
-        let session = writer.open_session(OpenSession { gateway: "gateway".to_owned() }).await.expect("a session");
+        let session = open_session(&writer).await;
         let writers: Vec<_> = (0..16)
             .map(|number| {
                 let writer = writer.clone();
@@ -227,8 +161,7 @@ async fn resolves_commits_whose_response_is_lost() {
     let server = server();
     // A fast path write is one message.
     for (schema, versioning) in [("cut_plain", Versioning::Unversioned), ("cut_versions", Versioning::Enabled)] {
-        let settings = server.settings(schema);
-        migrate(&settings).await.expect("a schema");
+        let settings = server.migrated(schema).await;
         let proxy = Proxy::start(server.socket());
         let through = PostgresSettings { connection: proxy.connection(), ..settings.clone() };
         let (direct, cut) = (gateway(settings), gateway(through));
@@ -257,8 +190,7 @@ async fn resolves_commits_whose_response_is_lost() {
 #[ignore = "needs PostgreSQL"]
 async fn a_silently_dropped_connection_blocks_no_request() {
     let server = server();
-    let settings = server.settings("flow");
-    migrate(&settings).await.expect("a schema");
+    let settings = server.migrated("flow").await;
     let proxy = Proxy::start(server.socket());
     let (lock_wait_max, wait_max) = (Duration::from_millis(100), Duration::from_secs(120));
     // With one slot, a stuck request blocks all others.
@@ -285,8 +217,7 @@ async fn a_silently_dropped_connection_blocks_no_request() {
 #[ignore = "needs PostgreSQL"]
 async fn refuses_a_commit_that_arrives_after_it_was_resolved() {
     let server = server();
-    let settings = server.settings("late");
-    migrate(&settings).await.expect("a schema");
+    let settings = server.migrated("late").await;
     let proxy = Proxy::start(server.socket());
     let through = PostgresSettings { connection: proxy.connection(), ..settings.clone() };
     let (direct, late) = (gateway(settings), gateway(through));
@@ -300,10 +231,8 @@ async fn refuses_a_commit_that_arrives_after_it_was_resolved() {
         let written = late.put_version(put(bucket, session, &name, round, WriteCondition::None)).await.expect("a write");
         released += proxy.release().await;
         // Waits until the server has processed the late message.
-        let busy = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND pid <> pg_backend_pid() AND query LIKE '%put_version%'";
-        while observer.query_one(busy, &[]).await.expect("a response").get::<_, i64>(0) > 0 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let is_idle = "SELECT count(*) = 0 FROM pg_stat_activity WHERE state = 'active' AND pid <> pg_backend_pid() AND query LIKE '%put_version%'";
+        until_true(&observer, is_idle).await;
         let found = current(&direct, bucket, &name).await.expect("a version").version.summary;
         assert_eq!((found.sequence, found.id), (written.sequence, written.version_id), "round {round}");
     }
@@ -319,18 +248,13 @@ async fn refuses_a_commit_that_arrives_after_it_was_resolved() {
 #[ignore = "needs PostgreSQL, and waits for it"]
 async fn long_an_abandoned_transaction_releases_its_locks() {
     let server = server();
-    let settings = server.settings("abandoned_transaction");
-    migrate(&settings).await.expect("a schema");
+    let settings = server.migrated("abandoned_transaction").await;
     let proxy = Proxy::start(server.socket());
     let through = PostgresSettings { connection: proxy.connection(), ..settings.clone() };
     let settings = PostgresSettings { lock_wait_max: Duration::from_secs(60), wait_max: Duration::from_secs(120), ..settings };
     let (direct, late) = (gateway(settings), gateway(through));
     let (bucket, session) = prepare(&direct, Versioning::Enabled).await;
-    let request = move || {
-        let target =
-            DeleteTarget { key: key("a"), version_id: None, condition: WriteCondition::None, bypasses_governance: false };
-        DeleteVersions { bucket, targets: vec![target] }
-    };
+    let request = move || DeleteVersions { bucket, targets: vec![target("a", None)] };
     late.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     late.delete_versions(request()).await.expect("a marker that nothing cuts");
     let mut held = false;
@@ -355,7 +279,7 @@ async fn long_an_abandoned_transaction_releases_its_locks() {
         }
     }
     assert!(held, "no transaction was left open");
-    assert_eq!(crate::violations(&direct).await, Vec::<String>::new());
+    assert_consistent(&direct).await;
 }
 
 /// P2 for a multi-statement transaction: each message is cut in turn, including the COMMIT.
@@ -363,8 +287,7 @@ async fn long_an_abandoned_transaction_releases_its_locks() {
 #[ignore = "needs PostgreSQL"]
 async fn resolves_transactions_whose_response_is_lost() {
     let server = server();
-    let settings = server.settings("cut_transactions");
-    migrate(&settings).await.expect("a schema");
+    let settings = server.migrated("cut_transactions").await;
     let proxy = Proxy::start(server.socket());
     let through = PostgresSettings { connection: proxy.connection(), ..settings.clone() };
     let (direct, cut) = (gateway(settings), gateway(through));
@@ -375,11 +298,10 @@ async fn resolves_transactions_whose_response_is_lost() {
         let first = put(bucket, session, &format!("key {round}"), round, WriteCondition::None);
         cut.put_version(first).await.expect("a write that nothing cuts");
         let name = key(&format!("key {round}"));
-        let target =
-            DeleteTarget { key: name.clone(), version_id: None, condition: WriteCondition::Present, bypasses_governance: false };
+        let target = DeleteTarget { condition: WriteCondition::Present, ..target(name.as_str(), None) };
         proxy.cut_after(round / 2 % 4, kind);
         let deleted = cut.delete_versions(DeleteVersions { bucket, targets: vec![target] }).await.expect("a response");
-        let marker = deleted.first().expect("one answer").as_ref().expect("a marker").version_id.expect("its id");
+        let marker = deleted.first().expect("one result").as_ref().expect("a marker").version_id.expect("its id");
         let find = GetVersion { bucket, key: name, version_id: Some(marker), part_number: None, with_content: false };
         match direct.get_version(find).await {
             Err(CatalogError::IsDeleteMarker { version_id, .. }) => assert_eq!(version_id, marker),
@@ -398,9 +320,7 @@ async fn resolves_transactions_whose_response_is_lost() {
 async fn does_not_take_a_local_commit_for_a_durable_one() {
     // A separate server, because it is made to wait for a standby that does not exist.
     let server = Arc::new(Server::start());
-    let settings = server.settings("local");
-    migrate(&settings).await.expect("a schema");
-    let catalog = gateway(settings);
+    let catalog = gateway(server.migrated("local").await);
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
     let observer = server.connect().await;
     server.set(&observer, "synchronous_standby_names", "ANY 1 (nobody)").await;
@@ -466,10 +386,8 @@ async fn overrides_the_defaults_of_the_role() {
     let (bucket, session) = prepare(&catalog, Versioning::Enabled).await;
     catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     let strict = PostgresSettings { replication: cairn_catalog::postgres::Replication::Required, ..settings };
-    match gateway(strict).put_version(put(bucket, session, "a", 1, WriteCondition::None)).await {
-        Err(CatalogError::Unavailable(reason)) => assert!(reason.contains("fsync"), "{reason}"),
-        other => panic!("a server without fsync serves: {other:?}"),
-    }
+    let result = gateway(strict).put_version(put(bucket, session, "a", 1, WriteCondition::None)).await;
+    assert_unavailable(&result, "fsync", "a server without fsync serves");
 }
 
 /// P4, R1: a primary whose commits are not acknowledged still responds to queries, but no gateway uses it until it acknowledges
@@ -478,8 +396,7 @@ async fn overrides_the_defaults_of_the_role() {
 #[ignore = "needs PostgreSQL"]
 async fn uses_no_primary_that_cannot_commit() {
     let server = Arc::new(Server::start());
-    let settings = PostgresSettings { wait_max: Duration::from_secs(1), ..server.settings("isolated") };
-    migrate(&settings).await.expect("a schema");
+    let settings = PostgresSettings { wait_max: Duration::from_secs(1), ..server.migrated("isolated").await };
     let patient = gateway(PostgresSettings { wait_max: Duration::from_secs(120), ..settings.clone() });
     let impatient = gateway(settings);
     let (bucket, session) = prepare(&patient, Versioning::Unversioned).await;
@@ -491,20 +408,10 @@ async fn uses_no_primary_that_cannot_commit() {
     // The last lease lasts 3 s from a heartbeat that was sent before the first stuck one.
     let stuck = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '%beat(%' \
                  AND clock_timestamp() - query_start > '6 s')";
-    while !observer.query_one(stuck, &[]).await.expect("a response").get::<_, bool>(0) {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    match current(&impatient, bucket, "a").await {
-        Err(CatalogError::Unavailable(_)) => {}
-        other => panic!("a version from a server without a lease: {other:?}"),
-    }
-    match impatient
-        .list_objects(ListObjects { scope: ListScope { bucket, prefix: String::new(), delimiter: None, limit: 1 }, after: None })
-        .await
-    {
-        Err(CatalogError::Unavailable(_)) => {}
-        other => panic!("a listing from a server without a lease: {other:?}"),
-    }
+    until_true(&observer, stuck).await;
+    assert_unavailable(&current(&impatient, bucket, "a").await, "", "a version from a server without a lease");
+    let list = ListObjects { scope: ListScope { bucket, prefix: String::new(), delimiter: None, limit: 1 }, after: None };
+    assert_unavailable(&impatient.list_objects(list).await, "", "a listing from a server without a lease");
     // The server still responds, so the gateway must do the refusing.
     observer.query_one("SELECT count(*) FROM isolated.current_versions", &[]).await.expect("a response from the server");
     server.set(&observer, "synchronous_standby_names", "").await;
@@ -545,8 +452,7 @@ async fn verifies_the_server_certificate() {
 #[ignore = "needs PostgreSQL"]
 async fn slow_heartbeats_keep_the_lease() {
     let server = server();
-    let settings = PostgresSettings { wait_max: Duration::from_secs(120), ..server.settings("slow") };
-    migrate(&settings).await.expect("a schema");
+    let settings = PostgresSettings { wait_max: Duration::from_secs(120), ..server.migrated("slow").await };
     let proxy = Proxy::far(server.socket(), Duration::from_millis(700));
     let (near, far) = (gateway(settings.clone()), gateway(PostgresSettings { connection: proxy.connection(), ..settings }));
     let (bucket, session) = prepare(&near, Versioning::Unversioned).await;
@@ -564,8 +470,7 @@ async fn slow_heartbeats_keep_the_lease() {
 #[ignore = "needs PostgreSQL"]
 async fn writers_that_wait_for_a_new_primary_do_not_block_readers() {
     let server = server();
-    let settings = PostgresSettings { connections_max: 1, ..server.settings("new_primary") };
-    migrate(&settings).await.expect("a schema");
+    let settings = PostgresSettings { connections_max: 1, ..server.migrated("new_primary").await };
     let before = gateway(settings.clone());
     let (bucket, session) = prepare(&before, Versioning::Unversioned).await;
     before.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
@@ -600,21 +505,16 @@ async fn writers_that_wait_for_a_new_primary_do_not_block_readers() {
 #[ignore = "needs PostgreSQL"]
 async fn an_abandoned_command_is_not_started() {
     let server = Arc::new(Server::start());
-    let settings = PostgresSettings { wait_max: Duration::from_secs(120), ..server.settings("impatient") };
-    migrate(&settings).await.expect("a schema");
+    let settings = PostgresSettings { wait_max: Duration::from_secs(120), ..server.migrated("impatient").await };
     let catalog = gateway(settings);
     let (bucket, session) = prepare(&catalog, Versioning::Enabled).await;
     let observer = server.connect().await;
     server.set(&observer, "synchronous_standby_names", "ANY 1 (nobody)").await;
-    while catalog.machine().verified_timeline().is_some() {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    until("the end of the lease", async || catalog.machine().verified_timeline().is_none()).await;
     // There is no verified primary, so neither the fast path write nor the state machine's command is sent.
     let write = catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None));
     assert!(tokio::time::timeout(Duration::from_millis(300), write).await.is_err(), "the write returned");
-    let target =
-        || vec![DeleteTarget { key: key("a"), version_id: None, condition: WriteCondition::None, bypasses_governance: false }];
-    let deletion = catalog.delete_versions(DeleteVersions { bucket, targets: target() });
+    let deletion = catalog.delete_versions(DeleteVersions { bucket, targets: vec![target("a", None)] });
     assert!(tokio::time::timeout(Duration::from_millis(300), deletion).await.is_err(), "the deletion returned");
     let patient = tokio::spawn({
         let (catalog, write) = (catalog.clone(), put(bucket, session, "a", 2, WriteCondition::None));

@@ -14,8 +14,8 @@ use cairn_catalog::postgres::{ConnectionString, Patroni, PostgresSettings, Witne
 use cairn_types::records::Versioning;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::failover::{Writers, until, verify};
-use crate::gateways::{gateway, prepare};
+use crate::common::{gateway, prepare, until};
+use crate::failover::{Writers, verify};
 use crate::server::programs;
 
 /// The shortest lock TTL that Patroni accepts.
@@ -31,14 +31,14 @@ pub fn tool(variable: &str, name: &str) -> PathBuf {
 }
 
 /// Sends a GET request to a member's REST API.
-async fn ask(host: &str, port: u16, path: &str) -> String {
-    let mut answer = String::new();
+async fn http_get(host: &str, port: u16, path: &str) -> String {
+    let mut response = String::new();
     if let Ok(mut connection) = tokio::net::TcpStream::connect((host, port)).await {
         let question = format!("GET {path} HTTP/1.0\r\n\r\n");
         let _ = connection.write_all(question.as_bytes()).await;
-        let _ = connection.read_to_string(&mut answer).await;
+        let _ = connection.read_to_string(&mut response).await;
     }
-    answer
+    response
 }
 
 /// A process that is killed when it is dropped.
@@ -161,7 +161,7 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     writers.more(200).await;
     // Waits until both standbys are eligible; Patroni adds new ones to the quorum gradually.
     for attempt in 0.. {
-        if ask(hosts[0], api, "/cluster").await.matches("quorum_standby").count() == 2 {
+        if http_get(hosts[0], api, "/cluster").await.matches("quorum_standby").count() == 2 {
             break;
         }
         assert!(attempt < 240, "the standbys did not join the quorum: {}", logs());
@@ -180,12 +180,12 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     until("the quorum in etcd", async || witness.next_election_consults(old.clone(), 2).await).await;
     leader.manager.signal("-STOP");
     // The remaining time never grows again, and the gateway's lease ends before it runs out.
-    let (mut last, mut answered) = (remaining, tokio::time::Instant::now());
+    let (mut last, mut responded) = (remaining, tokio::time::Instant::now());
     loop {
         match witness.leader_lease_remaining(old.clone()).await {
             Ok(left) => {
                 assert!(left <= last, "{left:?} after {last:?}: the lock was renewed");
-                (last, answered) = (left, tokio::time::Instant::now());
+                (last, responded) = (left, tokio::time::Instant::now());
             }
             // This happens on a busy machine.
             Err(why) if why.contains("timed out") || why.contains("no response") => {}
@@ -193,7 +193,7 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    let ago = answered.elapsed();
+    let ago = responded.elapsed();
     assert!(last < Duration::from_secs(3) + ago, "{last:?} were left {ago:?} ago, but the lock has expired");
     for attempt in 0.. {
         let verified = catalog.machine().verified_primary();

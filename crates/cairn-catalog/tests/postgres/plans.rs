@@ -3,24 +3,10 @@
 //! The test examines the plans of the statements that the backend really sends, including those inside functions, as
 //! `auto_explain` logs them. The planner is free to choose: the backend's `enable_seqscan=off` is overridden.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
-
-use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresSettings, migrate};
 use cairn_catalog::prelude::*;
-use cairn_catalog::{
-    AccessKeyName, BucketPart, CloseSilentSessions, ConfirmDeletions, CopyVersion, CreateAccessKey, CreateBucket, DeleteTarget,
-    DeleteVersion, DeleteVersions, ListAccessKeys, ListBlobs, ListBuckets, ListIncomplete, ListObjects, ListPendingDeletion,
-    ListPosition, ListScope, ListUploads, ListVersions, NewBlob, NewContent, PutVersion, Reap, SourceVersion, TakeLease,
-    WriteCondition,
-};
-use cairn_testkit::catalog_conformance::{attributes, key, replica};
-use cairn_types::records::{BlobContent, ChunkRecord, Layout, ObjectOwnership, Versioning, ZoneSet};
-use cairn_types::{AccountId, BlobId, BucketId, SessionId, TenantId};
+use cairn_testkit::catalog_conformance::attributes;
 
-use crate::gateways::{current, gateway, prepare, put};
-use crate::server::Server;
+use crate::common::{create_bucket, current, gateway, prepare, put, put_blob, target};
 
 /// The tables that grow with the data or the number of users. The others have only a few rows.
 const LARGE: [&str; 13] = [
@@ -64,36 +50,13 @@ async fn long_seeks_in_tables_of_a_million_rows() {
 
 async fn seeks(rows: u32) {
     let server = Arc::new(Server::start());
-    let settings = server.settings("plans");
-    migrate(&settings).await.expect("a schema");
+    let settings = server.migrated("plans").await;
     let catalog = gateway(settings.clone());
     let (plain, session) = prepare(&catalog, Versioning::Unversioned).await;
     let tenant = catalog.tenant_by_name("default".to_owned()).await.expect("a response").expect("a tenant").id;
-    let kept = CreateBucket {
-        tenant,
-        name: "kept".parse().expect("a name"),
-        owner: AccountId([7; 32]),
-        versioning: Versioning::Suspended,
-        tags: Vec::new(),
-        config: Vec::new(),
-        object_ownership: ObjectOwnership::default(),
-        part: BucketPart::Whole,
-        lock: None,
-    };
-    let kept = catalog.create_bucket(kept).await.expect("a bucket").id;
-    let enabled = CreateBucket {
-        tenant,
-        name: "enabled".parse().expect("a name"),
-        owner: AccountId([7; 32]),
-        versioning: Versioning::Enabled,
-        tags: Vec::new(),
-        config: Vec::new(),
-        object_ownership: ObjectOwnership::default(),
-        part: BucketPart::Whole,
-        lock: None,
-    };
-    let enabled = catalog.create_bucket(enabled).await.expect("a bucket").id;
-    let mut user = User { catalog, session, tenant, buckets: [plain, kept, enabled], next_blob: 0 };
+    let suspended = create_bucket(&catalog, "suspended", Versioning::Suspended).await;
+    let enabled = create_bucket(&catalog, "enabled", Versioning::Enabled).await;
+    let mut user = User { catalog, session, tenant, buckets: [plain, suspended, enabled] };
     user.use_everything().await;
     fill(&server, rows, plain, enabled).await;
     // From here on, every statement is explained.
@@ -177,38 +140,26 @@ struct User {
     session: SessionId,
     tenant: TenantId,
     buckets: [BucketId; 3],
-    next_blob: u64,
 }
 
 impl User {
-    fn put_blob(&mut self, bucket: BucketId, name: &str) -> PutVersion {
-        self.next_blob += 1;
-        let id = BlobId { session: self.session, counter: self.next_blob };
-        let replicas = [0, 1, 2].map(|zone| Some(replica(1, &format!("{id:?}@{zone}"))));
-        let chunks = vec![ChunkRecord { data_length: 1 << 20, replicas }];
-        let content = BlobContent { layout: Layout::ThreeCopies, frame_kind: 1, encryption_key: None, chunks };
-        let content = NewContent::Blobs(vec![NewBlob { id, content }]);
-        PutVersion { content, ..put(bucket, self.session, name, 1, WriteCondition::None) }
-    }
-
-    async fn use_everything(&mut self) {
+    async fn use_everything(&self) {
         for bucket in self.buckets {
             self.use_objects(bucket).await;
             self.list(bucket).await;
         }
         let [plain, _, enabled] = self.buckets;
-        crate::background::use_uploads(&self.catalog, plain, self.session, &mut self.next_blob).await;
-        crate::background::use_uploads(&self.catalog, enabled, self.session, &mut self.next_blob).await;
+        crate::background::use_uploads(&self.catalog, plain, self.session).await;
+        crate::background::use_uploads(&self.catalog, enabled, self.session).await;
         self.use_directory().await;
         self.work_in_the_background().await;
     }
 
-    async fn use_objects(&mut self, bucket: BucketId) {
+    async fn use_objects(&self, bucket: BucketId) {
         let (catalog, session) = (self.catalog.clone(), self.session);
         for _ in 0..2 {
             catalog.put_version(put(bucket, session, "small", 1, WriteCondition::None)).await.expect("a write");
-            let blob = self.put_blob(bucket, "blob");
-            catalog.put_version(blob).await.expect("a write");
+            catalog.put_version(put_blob(bucket, session, "blob")).await.expect("a write");
         }
         let small = catalog.put_version(put(bucket, session, "small", 2, WriteCondition::Present)).await.expect("a write");
         let blob = current(&catalog, bucket, "blob").await.expect("a version").version.summary;
@@ -220,12 +171,6 @@ impl User {
             let copy = CopyVersion { session, source, bucket, key, attributes, condition };
             catalog.copy_version(copy).await.expect("a copy");
         }
-        let target = |name: &str, version_id| DeleteTarget {
-            key: key(name),
-            version_id,
-            condition: WriteCondition::None,
-            bypasses_governance: false,
-        };
         let request = DeleteVersion { bucket, target: target("small", Some(small.version_id)) };
         catalog.delete_version(request).await.expect("a deletion");
         catalog.delete_version(DeleteVersion { bucket, target: target("blob", None) }).await.expect("a deletion");
@@ -252,21 +197,12 @@ impl User {
 
     async fn use_directory(&self) {
         let catalog = &self.catalog;
-        let new = CreateAccessKey {
-            access_key_id: "KEY".to_owned(),
-            account: AccountId([7; 32]),
-            sealed_secret: bytes::Bytes::from_static(b"sealed"),
-            grants: Vec::new(),
-            description: String::new(),
-            expires: None,
-            details: cairn_types::records::KeyDetails::default(),
-        };
-        let name = || AccessKeyName { access_key_id: "KEY".to_owned() };
-        let _ = catalog.create_access_key(new).await;
+        let name = || AccessKeyName { access_key_id: "KEY0".to_owned() };
+        let _ = catalog.create_access_key(crate::settings::new_key(0)).await;
         catalog.access_key(name()).await.expect("a response").expect("a key");
         let request = ListAccessKeys { account: Some(AccountId([7; 32])), after: None, limit: 10 };
         catalog.list_access_keys(request).await.expect("keys");
-        let bucket = "kept".parse().expect("a name");
+        let bucket = "suspended".parse().expect("a name");
         catalog.bucket_by_name(self.tenant, bucket).await.expect("a response").expect("a bucket");
         let request = ListBuckets { tenant: self.tenant, prefix: String::new(), after: None, limit: 10 };
         catalog.list_buckets(request).await.expect("buckets");
@@ -333,7 +269,7 @@ fn number_after(line: &str, word: &str) -> u64 {
 
 fn verify(log: &str) {
     let mut problems = BTreeSet::new();
-    let mut sought: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut seeks: BTreeMap<&str, u64> = BTreeMap::new();
     let mut most_blocks = 0;
     let all = explained(log);
     // Skips the session set-up and the expiry of lanes, which runs once a minute.
@@ -343,16 +279,16 @@ fn verify(log: &str) {
             problems.insert(format!("{why}: {}", statement.text.trim()));
         };
         let mut buffers = None;
-        for (place, line) in statement.lines.iter().enumerate() {
+        for (index, line) in statement.lines.iter().enumerate() {
             if let Some(table) = table_of(line, &["Seq Scan on"]).filter(|table| LARGE.contains(table)) {
                 blame(format!("reads all of {table}"));
             }
             if let Some(table) = table_of(line, &["Index Scan", "Index Only Scan", "Bitmap Heap Scan"]) {
                 if let Some(table) = LARGE.iter().find(|large| **large == table) {
-                    *sought.entry(table).or_default() += 1;
+                    *seeks.entry(table).or_default() += 1;
                 }
                 // This node's lines end where the next node's arrow starts.
-                let own = statement.lines.iter().skip(place + 1).take_while(|line| !line.contains("->"));
+                let own = statement.lines.iter().skip(index + 1).take_while(|line| !line.contains("->"));
                 let is_large = LARGE.contains(&table);
                 let mut own = own.filter(|line| line.contains("Index Cond:") || line.contains("Recheck Cond:"));
                 if is_large && own.next().is_none() {
@@ -373,13 +309,13 @@ fn verify(log: &str) {
         }
         most_blocks = most_blocks.max(buffers);
     }
-    eprintln!("{} statements explained, {most_blocks} blocks at most, {sought:?}", all.len());
+    eprintln!("{} statements explained, {most_blocks} blocks at most, {seeks:?}", all.len());
     assert!(all.len() > 500, "only {} statements were explained", all.len());
     for why in &problems {
         eprintln!("{why}");
     }
     assert!(problems.is_empty(), "{} statements do not seek", problems.len());
     for table in LARGE {
-        assert!(sought.contains_key(table), "no statement read {table}");
+        assert!(seeks.contains_key(table), "no statement read {table}");
     }
 }

@@ -3,7 +3,7 @@
 use cairn_catalog::postgres::{ConnectionString, PostgresSettings, migrate};
 use cairn_catalog::{CatalogError, CatalogResult};
 
-use crate::failover::until;
+use crate::common::until;
 use crate::patroni::{Process, tool};
 use crate::server::{Server, unprivileged};
 

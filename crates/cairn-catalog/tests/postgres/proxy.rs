@@ -125,9 +125,9 @@ async fn forward(client: UnixStream, state: Arc<State>) {
     let (mut from_client, mut to_client) = client.into_split();
     let (mut from_server, mut to_server) = server.into_split();
     let (silence, mut is_silent) = watch::channel(false);
-    let was_answered = Arc::new(AtomicBool::new(true));
-    let (answered, delay, shared) = (was_answered.clone(), state.delay, state.clone());
-    let answers = tokio::spawn(async move {
+    let has_response = Arc::new(AtomicBool::new(true));
+    let (responded, delay, shared) = (has_response.clone(), state.delay, state.clone());
+    let responses = tokio::spawn(async move {
         let mut buffer = vec![0; 64 * 1024];
         while let Ok(count) = from_server.read(&mut buffer).await {
             if count == 0 {
@@ -147,7 +147,7 @@ async fn forward(client: UnixStream, state: Arc<State>) {
                 break;
             }
             tokio::time::sleep(delay).await;
-            answered.store(true, Ordering::SeqCst);
+            responded.store(true, Ordering::SeqCst);
             if to_client.write_all(buffer.get(..count).unwrap_or_default()).await.is_err() {
                 break;
             }
@@ -161,7 +161,7 @@ async fn forward(client: UnixStream, state: Arc<State>) {
         }
         let sent = buffer.get(..count).unwrap_or_default();
         is_heartbeat = is_heartbeat || sent.windows(5).any(|word| word == b"beat(");
-        if was_answered.swap(false, Ordering::SeqCst) && !is_heartbeat {
+        if has_response.swap(false, Ordering::SeqCst) && !is_heartbeat {
             state.round_trips.fetch_add(1, Ordering::SeqCst);
         }
         let is_last = state.left.fetch_sub(1, Ordering::SeqCst) == 0;
@@ -173,7 +173,7 @@ async fn forward(client: UnixStream, state: Arc<State>) {
                 Cut::Response | Cut::Fatal | Cut::Flow => drop(silence.send(true)),
                 Cut::Late => {
                     state.late.lock().expect("a lock").push((to_server, sent.to_vec()));
-                    answers.abort();
+                    responses.abort();
                     return;
                 }
             }
@@ -182,9 +182,9 @@ async fn forward(client: UnixStream, state: Arc<State>) {
             break;
         }
         if is_last {
-            let _ = answers.await;
+            let _ = responses.await;
             return;
         }
     }
-    answers.abort();
+    responses.abort();
 }

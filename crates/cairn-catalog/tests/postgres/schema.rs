@@ -1,18 +1,8 @@
 //! The schema's guarantees, rejected statements, abandoned requests, and catalogs that have lost commits.
 
-use std::time::Duration;
-
-use cairn_catalog::postgres::{ConnectionString, Generations, PostgresSettings, migrate};
 use cairn_catalog::prelude::*;
-use cairn_catalog::{
-    CatalogError, ChunkLocation, CloseSilentSessions, ListObjects, ListScope, MoveLocatorsBatch, OpenSession, Reap,
-    WriteCondition,
-};
-use cairn_testkit::catalog_conformance::replica;
-use cairn_types::records::Versioning;
-use cairn_types::{BlobId, ChunkId, ZoneIndex};
 
-use crate::gateways::{current, gateway, names, prepare, put};
+use crate::common::{assert_consistent, assert_unavailable, current, gateway, names, open_session, prepare, put, until};
 use crate::server::server;
 
 /// R2: a sequence cache would give a later version a lower number. P1: a non-volatile function would see the state from before
@@ -21,7 +11,7 @@ use crate::server::server;
 #[ignore = "needs PostgreSQL"]
 async fn the_schema_has_the_properties_that_the_rules_need() {
     let server = server();
-    migrate(&server.settings("schema_of_rules")).await.expect("a schema");
+    server.migrated("schema_of_rules").await;
     let observer = server.connect().await;
     let cache = "SELECT seqcache, seqcycle FROM pg_sequence WHERE seqrelid = 'schema_of_rules.numbers'::regclass";
     let row = observer.query_one(cache, &[]).await.expect("the sequence");
@@ -40,9 +30,7 @@ async fn the_schema_has_the_properties_that_the_rules_need() {
 #[ignore = "needs PostgreSQL"]
 async fn does_not_take_a_rolled_back_commit_for_one() {
     let server = server();
-    let settings = server.settings("refusing");
-    migrate(&settings).await.expect("a schema");
-    let catalog = gateway(settings);
+    let catalog = gateway(server.migrated("refusing").await);
     let (bucket, session) = prepare(&catalog, Versioning::Enabled).await;
     let observer = server.connect().await;
     // The usage row is neither the first nor the last row that a write changes.
@@ -54,10 +42,11 @@ async fn does_not_take_a_rolled_back_commit_for_one() {
         )
         .await
         .expect("a trigger");
-    match catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await {
-        Err(CatalogError::Unavailable(reason)) => assert!(reason.contains("no"), "{reason}"),
-        other => panic!("a write that was rolled back: {other:?}"),
-    }
+    assert_unavailable(
+        &catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await,
+        "no",
+        "a rolled back write",
+    );
     assert!(matches!(current(&catalog, bucket, "a").await, Err(CatalogError::NoSuchKey)));
     observer.batch_execute("DROP TRIGGER refuse ON usage_deltas").await.expect("no trigger");
     catalog.put_version(put(bucket, session, "a", 1, WriteCondition::Absent)).await.expect("a write");
@@ -68,9 +57,7 @@ async fn does_not_take_a_rolled_back_commit_for_one() {
 #[ignore = "needs PostgreSQL"]
 async fn dropped_requests_leave_the_catalog_consistent() {
     let server = server();
-    let settings = server.settings("dropped");
-    migrate(&settings).await.expect("a schema");
-    let catalog = gateway(settings);
+    let catalog = gateway(server.migrated("dropped").await);
     let (bucket, session) = prepare(&catalog, Versioning::Enabled).await;
     for number in 0..100_u64 {
         let write = catalog.put_version(put(bucket, session, &format!("{number}"), number, WriteCondition::None));
@@ -81,7 +68,7 @@ async fn dropped_requests_leave_the_catalog_consistent() {
     }
     catalog.put_version(put(bucket, session, "last", 1, WriteCondition::Absent)).await.expect("a write");
     assert!(names(&catalog, bucket).await.contains("last"));
-    assert_eq!(crate::violations(&catalog).await, Vec::<String>::new());
+    assert_consistent(&catalog).await;
 }
 
 /// P5: any gateway that has seen a later state detects a rollback, whether from a restore or a lossy failover. Until an
@@ -90,8 +77,7 @@ async fn dropped_requests_leave_the_catalog_consistent() {
 #[ignore = "needs PostgreSQL"]
 async fn a_catalog_that_has_lost_commits_collects_nothing() {
     let server = server();
-    let settings = server.settings("forgetful");
-    migrate(&settings).await.expect("a schema");
+    let settings = server.migrated("rolled_back").await;
     let (one, other) = (gateway(settings.clone()), gateway(settings));
     let (_, session) = prepare(&one, Versioning::Unversioned).await;
     one.close_session(session).await.expect("a close");
@@ -99,33 +85,27 @@ async fn a_catalog_that_has_lost_commits_collects_nothing() {
     assert!(!other.machine().has_unreviewed_loss().await.expect("a response"), "a new catalog has lost nothing");
     // Simulates a rollback by one hour.
     let observer = server.connect().await;
-    observer.batch_execute("UPDATE forgetful.clock SET catalog_ms = catalog_ms - 3600000").await.expect("an earlier time");
-    for _ in 0..600 {
-        if other.machine().has_unreviewed_loss().await.expect("a response") {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    assert!(other.machine().has_unreviewed_loss().await.expect("a response"), "the rollback was not detected");
+    observer.batch_execute("UPDATE rolled_back.clock SET catalog_ms = catalog_ms - 3600000").await.expect("an earlier time");
+    until("the rollback is detected", async || other.machine().has_unreviewed_loss().await.expect("a response")).await;
     let silent_for = Duration::from_hours(10_000);
     // The collector also checks the candidates that it already has in memory (S2).
     let chunk = ChunkId { blob: BlobId { session, counter: 1 }, ordinal: 0 };
-    let place = ChunkLocation { chunk, zone: ZoneIndex::ALL[0], replica: replica(1, "somewhere") };
+    let location = ChunkLocation { chunk, zone: ZoneIndex::ALL[0], replica: replica(1, "somewhere") };
     for catalog in [&one, &other] {
-        assert_eq!(catalog.are_referenced(vec![place.clone()]).await, Ok(vec![true]), "every chunk must count as referenced");
+        assert_eq!(catalog.are_referenced(vec![location.clone()]).await, Ok(vec![true]), "every chunk must count as referenced");
         let nothing = MoveLocatorsBatch { session, moves: Vec::new() };
         assert_eq!(catalog.move_locators(nothing).await, Err(CatalogError::SessionClosed));
         assert!(!catalog.sessions().await.expect("a view").is_closed(session));
         assert!(!catalog.close_silent_sessions(CloseSilentSessions { silent_for }).await.expect("a view").is_closed(session));
     }
-    let next = one.open_session(OpenSession { gateway: "gateway".to_owned() }).await.expect("a session");
+    let next = open_session(&one).await;
     assert!(next.0 > session.0 + 1_000_000, "{next:?} may be a reused id");
     let nothing = MoveLocatorsBatch { session: next, moves: Vec::new() };
     assert!(matches!(one.move_locators(nothing.clone()).await, Err(CatalogError::Unavailable(_))), "nothing is moved");
     let seen = one.machine().generations().await.expect("generations");
     one.machine().note_reviewed(seen).await.expect("a review");
     assert!(other.sessions().await.expect("a view").is_closed(session));
-    assert_eq!(other.are_referenced(vec![place]).await, Ok(vec![false]));
+    assert_eq!(other.are_referenced(vec![location]).await, Ok(vec![false]));
     one.move_locators(nothing).await.expect("a response");
     // If no gateway kept running, the administrator records the restore.
     other.machine().note_restored().await.expect("a note");
@@ -142,14 +122,8 @@ async fn a_catalog_that_has_lost_commits_collects_nothing() {
     one.machine().note_reviewed(now).await.expect("a review");
     assert!(one.sessions().await.expect("a view").is_closed(session));
     // A dump that is restored into another server is detected by the system identifier.
-    observer.batch_execute("UPDATE forgetful.identity SET system = system + 1").await.expect("another server");
-    for _ in 0..600 {
-        if one.machine().has_unreviewed_loss().await.expect("a response") {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("the change of server was not detected");
+    observer.batch_execute("UPDATE rolled_back.identity SET system = system + 1").await.expect("another server");
+    until("the change of server is detected", async || one.machine().has_unreviewed_loss().await.expect("a response")).await;
 }
 
 /// The gateway's role needs to own only its schema.
@@ -179,36 +153,4 @@ async fn needs_no_superuser() {
     catalog.machine().note_reviewed(now).await.expect("a review");
     catalog.close_session(session).await.expect("a close");
     assert!(catalog.sessions().await.expect("a view").is_closed(session));
-}
-
-/// Not a test: prints the latency of some operations in this build on this machine.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "measures"]
-async fn measures_one_gateway() {
-    let server = server();
-    for (schema, versioning) in [("measured_plain", Versioning::Unversioned), ("measured_versions", Versioning::Enabled)] {
-        let settings = server.settings(schema);
-        migrate(&settings).await.expect("a schema");
-        let catalog = gateway(settings);
-        let (bucket, session) = prepare(&catalog, versioning).await;
-        for round in 0..2 {
-            let began = tokio::time::Instant::now();
-            for number in 0..300 {
-                let name = format!("folder {}/{number}", number % 3);
-                catalog.put_version(put(bucket, session, &name, number, WriteCondition::None)).await.expect("a write");
-            }
-            let put = began.elapsed() / 300;
-            let began = tokio::time::Instant::now();
-            for number in 0..300 {
-                current(&catalog, bucket, &format!("folder {}/{number}", number % 3)).await.expect("a version");
-            }
-            let get = began.elapsed() / 300;
-            let began = tokio::time::Instant::now();
-            for _ in 0..20 {
-                let scope = ListScope { bucket, prefix: String::new(), delimiter: Some("/".to_owned()), limit: 1000 };
-                catalog.list_objects(ListObjects { scope, after: None }).await.expect("a listing");
-            }
-            eprintln!("{schema}, round {round}: put {put:?}, get {get:?}, list 3 folders {:?}", began.elapsed() / 20);
-        }
-    }
 }

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use cairn_catalog::postgres::{ConnectionString, PostgresSettings, Replication};
+use cairn_catalog::postgres::{ConnectionString, PostgresSettings, Replication, migrate};
 
 /// A running server.
 pub struct Server {
@@ -67,28 +67,19 @@ pub fn unprivileged(directory: &Path, path: &Path) -> Command {
 impl Server {
     /// A server for one test.
     pub fn start() -> Self {
-        let (directory, home) = Self::home();
-        let mut make = program(&home, "initdb");
-        make.args(["--auth=trust", "--username=cairn", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync", "--pgdata=data"]);
-        assert!(make.status().expect("initdb").success(), "initdb failed");
+        let (directory, home) = Self::initdb();
         Self::serve(directory, &home, &[])
     }
 
     /// A server with `fsync` on, as production requires.
     pub fn start_strict() -> Self {
-        let (directory, home) = Self::home();
-        let mut make = program(&home, "initdb");
-        make.args(["--auth=trust", "--username=cairn", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync", "--pgdata=data"]);
-        assert!(make.status().expect("initdb").success(), "initdb failed");
+        let (directory, home) = Self::initdb();
         Self::serve(directory, &home, &["-c", "fsync=on", "-c", "wal_level=logical"].map(str::to_owned))
     }
 
     /// A server that accepts only TLS on `127.0.0.1`, with this PEM certificate and key. Also returns its port.
     pub fn start_with_tls(certificate: &str, key: &str) -> (Self, u16) {
-        let (directory, home) = Self::home();
-        let mut make = program(&home, "initdb");
-        make.args(["--auth=trust", "--username=cairn", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync", "--pgdata=data"]);
-        assert!(make.status().expect("initdb").success(), "initdb failed");
+        let (directory, home) = Self::initdb();
         let data = home.join("data");
         std::fs::write(data.join("pg_hba.conf"), "local all all trust\nhostssl all all 127.0.0.1/32 trust\n").expect("rules");
         for (name, text) in [("server.crt", certificate), ("server.key", key)] {
@@ -104,6 +95,14 @@ impl Server {
         let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port").port();
         let tls = ["-c", "ssl=on", "-c", &format!("port={port}"), "-c", "listen_addresses=127.0.0.1"].map(str::to_owned);
         (Self::serve(directory, &home, &tls), port)
+    }
+
+    fn initdb() -> (tempfile::TempDir, PathBuf) {
+        let (directory, home) = Self::home();
+        let mut initdb = program(&home, "initdb");
+        initdb.args(["--auth=trust", "--username=cairn", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync", "--pgdata=data"]);
+        assert!(initdb.status().expect("initdb").success(), "initdb failed");
+        (directory, home)
     }
 
     pub fn home() -> (tempfile::TempDir, PathBuf) {
@@ -148,8 +147,8 @@ impl Server {
 
     fn wait(&self, home: &Path, port: &str) {
         for _ in 0..600 {
-            let mut ask = program(home, "pg_isready");
-            if ask.arg("-h").arg(home).args(["-p", port]).status().is_ok_and(|status| status.success()) {
+            let mut probe = program(home, "pg_isready");
+            if probe.arg("-h").arg(home).args(["-p", port]).status().is_ok_and(|status| status.success()) {
                 return;
             }
             std::thread::sleep(Duration::from_millis(100));
@@ -177,16 +176,7 @@ impl Server {
     pub fn standby_named(&self, name: &str) -> Self {
         let (directory, home) = Self::home();
         let mut copy = program(&home, "pg_basebackup");
-        copy.arg("-h").arg(self.directory.path().join("home")).args([
-            "-U",
-            "cairn",
-            "-D",
-            "data",
-            "-R",
-            "--no-sync",
-            "-X",
-            "stream",
-        ]);
+        copy.args(["-h", &self.host(), "-U", "cairn", "-D", "data", "-R", "--no-sync", "-X", "stream"]);
         assert!(copy.args(["-c", "fast"]).status().expect("pg_basebackup").success(), "pg_basebackup failed");
         Self::serve(directory, &home, &["-c".to_owned(), format!("cluster_name={name}")])
     }
@@ -215,13 +205,12 @@ impl Server {
 
     /// A connection string with this server and another.
     pub fn connection_with(&self, other: &Self) -> ConnectionString {
-        let homes = [self, other].map(|server| server.directory.path().join("home").display().to_string());
-        ConnectionString::new(format!("host={} user=cairn dbname=postgres", homes.join(",")))
+        ConnectionString::new(format!("host={},{} user=cairn dbname=postgres", self.host(), other.host()))
     }
 
     /// The connection string as text.
     pub fn connection_text(&self) -> String {
-        format!("host={} user=cairn dbname=postgres", self.directory.path().join("home").display())
+        format!("host={} user=cairn dbname=postgres", self.host())
     }
 
     /// The path of the server's Unix socket.
@@ -252,6 +241,13 @@ impl Server {
             wait_max: Duration::from_secs(60),
             ..PostgresSettings::new(self.connection())
         }
+    }
+
+    /// The same, after creating the schema.
+    pub async fn migrated(&self, schema: &str) -> PostgresSettings {
+        let settings = self.settings(schema);
+        migrate(&settings).await.expect("a schema");
+        settings
     }
 
     /// A direct connection for the test's own statements.

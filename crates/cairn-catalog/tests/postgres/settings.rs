@@ -5,17 +5,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::postgres::migrate;
 use cairn_catalog::prelude::*;
 use cairn_catalog::{AccessKeyName, ConfirmedSettings, CreateAccessKey};
 use cairn_types::AccountId;
 use cairn_types::records::Versioning;
 use tokio::time::Instant;
 
-use crate::gateways::{gateway, prepare};
+use crate::common::{gateway, prepare};
 use crate::server::server;
 
-fn new_key(number: u64) -> CreateAccessKey {
+pub fn new_key(number: u64) -> CreateAccessKey {
     CreateAccessKey {
         access_key_id: format!("KEY{number}"),
         account: AccountId([7; 32]),
@@ -34,8 +33,7 @@ fn new_key(number: u64) -> CreateAccessKey {
 #[ignore = "needs PostgreSQL"]
 async fn a_revoked_key_is_revoked_everywhere_within_a_second() {
     let server = server();
-    let settings = server.settings("revocation");
-    migrate(&settings).await.expect("a schema");
+    let settings = server.migrated("revocation").await;
     let (one, other) = (gateway(settings.clone()), gateway(settings));
     prepare(&one, Versioning::Unversioned).await;
     let is_stopped = Arc::new(AtomicBool::new(false));
@@ -70,14 +68,14 @@ async fn a_revoked_key_is_revoked_everywhere_within_a_second() {
     is_stopped.store(true, Ordering::SeqCst);
     let seen = watching.await.expect("the other gateway");
     let mut from_memory = 0;
-    for (answered, confirmed) in &seen {
+    for (returned, confirmed) in &seen {
         for (acknowledged, epoch) in &revoked {
             assert!(
                 confirmed.confirmed < *acknowledged || confirmed.epoch >= *epoch,
                 "confirmed {:?} after a revocation, but with an earlier epoch",
                 confirmed.confirmed.duration_since(*acknowledged)
             );
-            from_memory += u64::from(confirmed.confirmed < *acknowledged && *answered > *acknowledged);
+            from_memory += u64::from(confirmed.confirmed < *acknowledged && *returned > *acknowledged);
         }
     }
     // Otherwise the test did not exercise cached confirmations.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use cairn_catalog::postgres::{
-    ConnectionString, EarlyFailover, PostgresCatalog, PostgresSettings, Primary, Replication, Witness, migrate,
+    ConnectionString, EarlyFailover, PostgresCatalog, PostgresSettings, Primary, Replication, Witness,
 };
 use cairn_catalog::prelude::*;
 use cairn_catalog::{CatalogResult, WriteCondition};
@@ -16,8 +16,7 @@ use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::failover::until;
-use crate::gateways::{current, gateway, names, prepare, put};
+use crate::common::{current, gateway, names, prepare, put, until, until_true};
 use crate::server::Server;
 
 /// Longer than a gateway needs to start reading from the standbys.
@@ -101,15 +100,14 @@ struct Cluster {
 impl Cluster {
     async fn start(format: u32) -> Self {
         let primary = Server::start_strict();
-        migrate(&primary.settings("catalog")).await.expect("a schema");
+        primary.migrated("catalog").await;
         let observer = primary.connect().await;
         observer.batch_execute(&format!("UPDATE catalog.fence SET format = {format}")).await.expect("a fence");
         // Only commits flush the WAL, so that a crash does not leave a standby with half a record.
         primary.set(&observer, "wal_writer_delay", "10s").await;
         let standbys = [primary.standby(), primary.standby()];
         primary.set(&observer, "synchronous_standby_names", "ANY 1 (*)").await;
-        let quorum = "SELECT count(*) = 2 FROM pg_stat_replication WHERE sync_state = 'quorum'";
-        until("both standbys", async || observer.query_one(quorum, &[]).await.expect("a count").get(0)).await;
+        until_true(&observer, "SELECT count(*) = 2 FROM pg_stat_replication WHERE sync_state = 'quorum'").await;
         let (hosts, manager) = ([&primary, &standbys[0], &standbys[1]].map(Server::host).join(","), Arc::new(Manager::default()));
         let settings = PostgresSettings {
             connection: ConnectionString::new(format!("host={hosts} user=cairn dbname=postgres")),

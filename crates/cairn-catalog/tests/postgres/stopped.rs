@@ -1,17 +1,17 @@
 //! A gateway in a separate process that is paused mid-work with SIGSTOP and later resumed.
 
-use std::io::{BufRead, BufReader, Lines};
+use std::io::{BufReader, Lines};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-use cairn_catalog::postgres::{ConnectionString, PostgresSettings, Replication, migrate};
+use cairn_catalog::postgres::{ConnectionString, PostgresSettings, Replication};
 use cairn_catalog::prelude::*;
 use cairn_catalog::{CatalogError, OpenSession, WriteCondition};
 use cairn_types::BucketId;
 use cairn_types::SessionId;
 use cairn_types::records::Versioning;
 
-use crate::gateways::{gateway, names, prepare, put};
+use crate::common::{gateway, names, prepare, put};
 use crate::server::server;
 
 const CONNECTION: &str = "CAIRN_TEST_GATEWAY_CONNECTION";
@@ -98,9 +98,7 @@ impl Drop for Gateway {
 #[ignore = "needs PostgreSQL"]
 async fn a_paused_gateway_commits_nothing_after_its_session_is_closed() {
     let server = server();
-    let settings = server.settings(SCHEMA);
-    migrate(&settings).await.expect("a schema");
-    let closer = gateway(settings);
+    let closer = gateway(server.migrated(SCHEMA).await);
     let (bucket, _) = prepare(&closer, Versioning::Unversioned).await;
     for round in 0..6_u64 {
         let mut stopped = Gateway::start(&server.connection_text(), bucket);

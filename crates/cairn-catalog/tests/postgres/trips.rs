@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::postgres::{PostgresCatalog, PostgresSettings, migrate};
+use cairn_catalog::postgres::{PostgresCatalog, PostgresSettings};
 use cairn_catalog::prelude::*;
 use cairn_catalog::{
-    BucketPart, CatalogError, CompleteUpload, CopyPart, CopyVersion, CreateBucket, CreateUpload, DeleteTarget, DeleteVersion,
-    DeleteVersions, ListBuckets, ListIncomplete, ListObjects, ListParts, ListScope, ListedPart, NewBlob, NewContent, PutPart,
-    PutVersion, SourceVersion, UploadName, WriteCondition, Written,
+    CatalogError, CopyPart, CopyVersion, DeleteVersion, DeleteVersions, ListBuckets, ListIncomplete, ListObjects, ListParts,
+    ListScope, NewContent, PutVersion, SourceVersion, WriteCondition, Written,
 };
-use cairn_testkit::catalog_conformance::{attributes, etag, key, replica};
-use cairn_types::records::{BlobContent, ChunkRecord, Layout, ObjectOwnership, UploadAttributes, Versioning};
-use cairn_types::{AccountId, BlobId, BucketId, SessionId, ZoneIndex};
+use cairn_testkit::catalog_conformance::uploads::completion;
+use cairn_testkit::catalog_conformance::{attributes, etag, key};
+use cairn_types::records::Versioning;
+use cairn_types::{BucketId, SessionId, ZoneIndex};
 
-use crate::gateways::{current, gateway, prepare, put};
+use crate::common::{assert_consistent, blob, create_bucket, current, gateway, prepare, put, put_blob, put_part, target, upload};
 use crate::proxy::Proxy;
 use crate::server::server;
 
@@ -25,27 +25,26 @@ struct Trips {
     proxy: Proxy,
     catalog: Arc<PostgresCatalog>,
     session: SessionId,
-    next_blob: u64,
     /// The count at the start of the measurement.
     before: u64,
     problems: Vec<String>,
 }
 
 impl Trips {
-    /// Checks that the best attempt of an operation stays within `most` round trips.
-    async fn expect<T>(&mut self, what: &str, most: u64, mut run: impl AsyncFnMut(&mut Self, u64) -> T) {
+    /// Checks that the best attempt of an operation stays within `limit` round trips.
+    async fn expect<T>(&mut self, what: &str, limit: u64, mut run: impl AsyncFnMut(&mut Self, u64) -> T) {
         let mut best = u64::MAX;
         for attempt in 0..ATTEMPTS {
             self.begin();
             run(self, attempt).await;
             best = best.min(self.proxy.round_trips() - self.before);
-            if best <= most {
+            if best <= limit {
                 break;
             }
         }
         eprintln!("{what}: {best}");
-        if best > most {
-            self.problems.push(format!("{what}: {best} round trips, {most} are allowed"));
+        if best > limit {
+            self.problems.push(format!("{what}: {best} round trips, {limit} are allowed"));
         }
     }
 
@@ -54,23 +53,12 @@ impl Trips {
         self.before = self.proxy.round_trips();
     }
 
-    fn blob(&mut self) -> NewBlob {
-        self.next_blob += 1;
-        let id = BlobId { session: self.session, counter: self.next_blob };
-        let replicas = [0, 1, 2].map(|zone| Some(replica(1, &format!("{id:?}@{zone}"))));
-        let chunks = vec![ChunkRecord { data_length: 1 << 20, replicas }];
-        NewBlob { id, content: BlobContent { layout: Layout::ThreeCopies, frame_kind: 1, encryption_key: None, chunks } }
-    }
-
-    fn put_blob(&mut self, bucket: BucketId, name: &str) -> PutVersion {
-        let content = NewContent::Blobs(vec![self.blob()]);
-        PutVersion { content, ..put(bucket, self.session, name, 1, WriteCondition::None) }
+    async fn put_blob(&self, bucket: BucketId, name: &str) -> Written {
+        self.catalog.put_version(put_blob(bucket, self.session, name)).await.expect("a write")
     }
 
     async fn delete(&self, bucket: BucketId, name: &str) {
-        let target =
-            DeleteTarget { key: key(name), version_id: None, condition: WriteCondition::None, bypasses_governance: false };
-        self.catalog.delete_version(DeleteVersion { bucket, target }).await.expect("a deletion");
+        self.catalog.delete_version(DeleteVersion { bucket, target: target(name, None) }).await.expect("a deletion");
     }
 }
 
@@ -79,27 +67,15 @@ impl Trips {
 #[ignore = "needs PostgreSQL"]
 async fn operations_stay_within_their_round_trips() {
     let server = server();
-    let settings = server.settings("trips");
-    migrate(&settings).await.expect("a schema");
+    let settings = server.migrated("trips").await;
     let proxy = Proxy::far(server.socket(), Duration::from_millis(4));
     let catalog = gateway(PostgresSettings { connection: proxy.connection(), ..settings });
     let (plain, session) = prepare(&catalog, Versioning::Unversioned).await;
-    let mut trips = Trips { proxy, catalog: catalog.clone(), session, next_blob: 0, before: 0, problems: Vec::new() };
+    let mut trips = Trips { proxy, catalog: catalog.clone(), session, before: 0, problems: Vec::new() };
     let tenant = catalog.tenant_by_name("default".to_owned()).await.expect("a response").expect("a tenant").id;
     let mut buckets = vec![("unversioned", plain)];
     for (name, versioning) in [("enabled", Versioning::Enabled), ("suspended", Versioning::Suspended)] {
-        let request = CreateBucket {
-            tenant,
-            name: name.parse().expect("a name"),
-            owner: AccountId([7; 32]),
-            versioning,
-            tags: Vec::new(),
-            config: Vec::new(),
-            object_ownership: ObjectOwnership::default(),
-            part: BucketPart::Whole,
-            lock: None,
-        };
-        buckets.push((name, catalog.create_bucket(request).await.expect("a bucket").id));
+        buckets.push((name, create_bucket(&catalog, name, versioning).await));
     }
     // Waits until a heartbeat has returned the zones' incarnations.
     while trips.proxy.round_trips() == 0 {
@@ -108,26 +84,13 @@ async fn operations_stay_within_their_round_trips() {
     tokio::time::sleep(Duration::from_millis(1100)).await;
     for (kind, bucket) in buckets.clone() {
         single_objects(&mut trips, kind, bucket).await;
-        many_at_once(&mut trips, kind, bucket).await;
+        batch_deletes(&mut trips, kind, bucket).await;
     }
     copies(&mut trips, plain).await;
     multipart(&mut trips, plain).await;
-    lists_of_work(&mut trips, plain).await;
+    repair_listing(&mut trips, plain).await;
     for number in 0..20 {
-        let (name, owner) = (format!("listed-{number}").parse().expect("a name"), AccountId([7; 32]));
-        let (versioning, object_ownership, part) = (Versioning::Unversioned, ObjectOwnership::default(), BucketPart::Whole);
-        let request = CreateBucket {
-            tenant,
-            name,
-            owner,
-            versioning,
-            tags: Vec::new(),
-            config: Vec::new(),
-            object_ownership,
-            part,
-            lock: None,
-        };
-        catalog.create_bucket(request).await.expect("a bucket");
+        create_bucket(&catalog, &format!("listed-{number}"), Versioning::Unversioned).await;
     }
     let all = ListBuckets { tenant, prefix: String::new(), after: None, limit: 100 };
     trips.expect("list 23 buckets", 5, async |trips, _| trips.catalog.list_buckets(all.clone()).await.expect("buckets")).await;
@@ -140,10 +103,10 @@ async fn operations_stay_within_their_round_trips() {
 }
 
 /// Repair and deletion fetch pages of blobs. From another datacentre, a round trip for each blob would stall them.
-async fn lists_of_work(trips: &mut Trips, bucket: BucketId) {
+async fn repair_listing(trips: &mut Trips, bucket: BucketId) {
     const BLOBS: usize = 200;
     for number in 0..BLOBS {
-        let mut blob = trips.blob();
+        let mut blob = blob(trips.session);
         blob.content.chunks[0].replicas[2] = None;
         let content = NewContent::Blobs(vec![blob]);
         let name = format!("incomplete {number}");
@@ -169,12 +132,7 @@ async fn single_objects(trips: &mut Trips, kind: &str, bucket: BucketId) {
         })
         .await;
     for what in ["a write of a blob", "an overwrite of a blob"] {
-        trips
-            .expect(&format!("{kind}: {what}"), 1, async |trips, _| {
-                let request = trips.put_blob(bucket, "blob");
-                trips.catalog.put_version(request).await.expect("a write")
-            })
-            .await;
+        trips.expect(&format!("{kind}: {what}"), 1, async |trips, _| trips.put_blob(bucket, "blob").await).await;
     }
     for name in ["small/0", "blob"] {
         let what = format!("{kind}: a read of {name}");
@@ -187,8 +145,7 @@ async fn single_objects(trips: &mut Trips, kind: &str, bucket: BucketId) {
         })
         .await;
     for attempt in 0..ATTEMPTS {
-        let request = trips.put_blob(bucket, &format!("gone/{attempt}"));
-        trips.catalog.put_version(request).await.expect("a write");
+        trips.put_blob(bucket, &format!("gone/{attempt}")).await;
     }
     trips
         .expect(&format!("{kind}: a deletion"), 1, async |trips, attempt| trips.delete(bucket, &format!("gone/{attempt}")).await)
@@ -196,21 +153,14 @@ async fn single_objects(trips: &mut Trips, kind: &str, bucket: BucketId) {
     trips.expect(&format!("{kind}: a deletion of nothing"), 1, async |trips, _| trips.delete(bucket, "nothing").await).await;
 }
 
-async fn many_at_once(trips: &mut Trips, kind: &str, bucket: BucketId) {
+async fn batch_deletes(trips: &mut Trips, kind: &str, bucket: BucketId) {
     let all: Vec<String> = (0..30).map(|number| format!("many/{number}")).collect();
     trips
         .expect(&format!("{kind}: a deletion of 30 objects"), 3, async |trips, _| {
             for name in &all {
-                let request = trips.put_blob(bucket, name);
-                trips.catalog.put_version(request).await.expect("a write");
+                trips.put_blob(bucket, name).await;
             }
-            let target = |name: &String| DeleteTarget {
-                key: key(name),
-                version_id: None,
-                condition: WriteCondition::None,
-                bypasses_governance: false,
-            };
-            let targets = all.iter().map(target).collect();
+            let targets = all.iter().map(|name| target(name, None)).collect();
             trips.begin();
             trips.catalog.delete_versions(DeleteVersions { bucket, targets }).await.expect("deletions")
         })
@@ -220,14 +170,7 @@ async fn many_at_once(trips: &mut Trips, kind: &str, bucket: BucketId) {
         .expect(&format!("{kind}: a deletion of 30 versions"), 4, async |trips, _| {
             let mut targets = Vec::new();
             for name in &all {
-                let request = trips.put_blob(bucket, name);
-                let version_id = Some(trips.catalog.put_version(request).await.expect("a write").version_id);
-                targets.push(DeleteTarget {
-                    key: key(name),
-                    version_id,
-                    condition: WriteCondition::None,
-                    bypasses_governance: false,
-                });
+                targets.push(target(name, Some(trips.put_blob(bucket, name).await.version_id)));
             }
             trips.begin();
             trips.catalog.delete_versions(DeleteVersions { bucket, targets }).await.expect("deletions")
@@ -241,8 +184,7 @@ fn source(bucket: BucketId, name: &str, written: &Written) -> SourceVersion {
 
 async fn copies(trips: &mut Trips, bucket: BucketId) {
     let session = trips.session;
-    let request = trips.put_blob(bucket, "source");
-    let blob = trips.catalog.put_version(request).await.expect("a write");
+    let blob = trips.put_blob(bucket, "source").await;
     let small = put(bucket, session, "small source", 1, WriteCondition::None);
     let small = trips.catalog.put_version(small).await.expect("a write");
     for (what, from) in [("a blob", source(bucket, "source", &blob)), ("a small object", source(bucket, "small source", &small))]
@@ -260,26 +202,10 @@ async fn copies(trips: &mut Trips, bucket: BucketId) {
 async fn multipart(trips: &mut Trips, bucket: BucketId) {
     const PARTS: u32 = 60;
     let session = trips.session;
-    let request = trips.put_blob(bucket, "source");
-    let written = trips.catalog.put_version(request).await.expect("a write");
-    let create = || CreateUpload {
-        bucket,
-        key: key("in parts"),
-        initiator: AccountId([7; 32]),
-        nonce: [1; 8],
-        attributes: UploadAttributes {
-            metadata: attributes(1).metadata,
-            tags: Vec::new(),
-            storage_class: attributes(1).storage_class,
-            checksum: None,
-            lock: None,
-        },
-    };
-    trips
-        .expect("the start of an upload", 2, async |trips, _| trips.catalog.create_upload(create()).await.expect("an upload"))
-        .await;
-    let upload_id = trips.catalog.create_upload(create()).await.expect("an upload");
-    let upload = UploadName { bucket, key: key("in parts"), upload_id };
+    let written = trips.put_blob(bucket, "source").await;
+    let start = async |trips: &Trips, parts| upload(&trips.catalog, bucket, session, "in parts", parts).await;
+    trips.expect("the start of an upload", 2, async |trips, _| start(trips, 0).await).await;
+    let (upload, _) = start(trips, 0).await;
     trips
         .expect("a part by reference", 3, async |trips, attempt| {
             let part_number = 1000 + u32::try_from(attempt).expect("a small number");
@@ -296,15 +222,7 @@ async fn multipart(trips: &mut Trips, bucket: BucketId) {
             trips.catalog.copy_part(request).await.expect("a part")
         })
         .await;
-    trips
-        .expect("a part", 1, async |trips, attempt| {
-            let content = NewContent::Blobs(vec![trips.blob()]);
-            let part_number = 1 + u32::try_from(attempt).expect("a small number");
-            let request = PutPart { session, upload: upload.clone(), part_number, content, etag: etag(1), checksum: None };
-            trips.begin();
-            trips.catalog.put_part(request).await.expect("a part")
-        })
-        .await;
+    trips.expect("a part", 1, async |trips, attempt| put_part(&trips.catalog, session, &upload, 1 + attempt as u32).await).await;
     trips
         .expect("a page of parts", 1, async |trips, _| {
             trips.catalog.list_parts(ListParts { upload: upload.clone(), after: 0, limit: 1000 }).await.expect("parts")
@@ -312,39 +230,21 @@ async fn multipart(trips: &mut Trips, bucket: BucketId) {
         .await;
     trips
         .expect("the abort of an upload", 2, async |trips, _| {
-            let upload_id = trips.catalog.create_upload(create()).await.expect("an upload");
+            let (upload, _) = start(trips, 0).await;
             trips.begin();
-            trips.catalog.abort_upload(UploadName { upload_id, ..upload.clone() }).await.expect("an abort");
+            trips.catalog.abort_upload(upload).await.expect("an abort");
         })
         .await;
-    for (what, most) in [("a read of 60 parts", 1), ("their completion over another multipart object", 3)] {
+    for (what, limit) in [("a read of 60 parts", 1), ("their completion over another multipart object", 3)] {
         trips
-            .expect(what, most, async |trips, _| {
-                let upload_id = trips.catalog.create_upload(create()).await.expect("an upload");
-                let upload = UploadName { upload_id, ..upload.clone() };
-                let mut parts = Vec::new();
-                for part_number in 1..=PARTS {
-                    let content = NewContent::Blobs(vec![trips.blob()]);
-                    let request =
-                        PutPart { session, upload: upload.clone(), part_number, content, etag: etag(1), checksum: None };
-                    let sequence = trips.catalog.put_part(request).await.expect("a part").sequence;
-                    parts.push(ListedPart { part_number, sequence });
-                }
+            .expect(what, limit, async |trips, _| {
+                let (upload, parts) = start(trips, PARTS).await;
                 trips.begin();
-                if most == 1 {
+                if limit == 1 {
                     trips.catalog.upload_for_completion(upload).await.expect("its parts");
                     return;
                 }
-                let request = CompleteUpload {
-                    upload,
-                    parts,
-                    part_length_min: 1,
-                    object_length_max: u64::MAX,
-                    etag: etag(2),
-                    checksum: None,
-                    condition: WriteCondition::None,
-                };
-                trips.catalog.complete_upload(request).await.expect("a version");
+                trips.catalog.complete_upload(completion(&upload, &parts, 2)).await.expect("a version");
             })
             .await;
     }
@@ -356,19 +256,12 @@ async fn multipart(trips: &mut Trips, bucket: BucketId) {
 #[ignore = "needs PostgreSQL"]
 async fn copies_race_the_deletion_of_their_source() {
     let server = server();
-    let settings = server.settings("copies_race");
-    migrate(&settings).await.expect("a schema");
+    let settings = server.migrated("copies_race").await;
     let gateways = [gateway(settings.clone()), gateway(settings)];
     let (bucket, session) = prepare(&gateways[0], Versioning::Unversioned).await;
     let (mut copied, mut refused) = (0, 0);
     for round in 0..40_u64 {
-        let id = BlobId { session, counter: 1 + round };
-        let replicas = [0, 1, 2].map(|zone| Some(replica(1, &format!("{id:?}@{zone}"))));
-        let chunks = vec![ChunkRecord { data_length: 1 << 20, replicas }];
-        let content = BlobContent { layout: Layout::ThreeCopies, frame_kind: 1, encryption_key: None, chunks };
-        let content = NewContent::Blobs(vec![NewBlob { id, content }]);
-        let written = PutVersion { content, ..put(bucket, session, "source", round, WriteCondition::None) };
-        let written = gateways[0].put_version(written).await.expect("a write");
+        let written = gateways[0].put_version(put_blob(bucket, session, "source")).await.expect("a write");
         let copies = (0..6_u64).map(|copy| {
             let catalog = gateways[usize::from(copy % 2 == 0)].clone();
             let request = CopyVersion {
@@ -383,8 +276,7 @@ async fn copies_race_the_deletion_of_their_source() {
         });
         let copies: Vec<_> = copies.collect();
         // Alternates between the fast path and the state machine.
-        let target =
-            DeleteTarget { key: key("source"), version_id: None, condition: WriteCondition::None, bypasses_governance: false };
+        let target = target("source", None);
         if round % 2 == 0 {
             gateways[1].delete_version(DeleteVersion { bucket, target }).await.expect("a deletion");
         } else {
@@ -398,6 +290,6 @@ async fn copies_race_the_deletion_of_their_source() {
             }
         }
     }
-    assert_eq!(crate::violations(&gateways[0]).await, Vec::<String>::new());
+    assert_consistent(&gateways[0]).await;
     assert!(copied > 0 && refused > 0, "nothing raced: {copied} copies, {refused} came too late");
 }

@@ -1,13 +1,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_types::records::StorageClass;
+use cairn_types::records::{BucketConfigChange, LifecycleProgress, LifecycleRecord, StorageClass, Versioning};
 use cairn_types::{ETag, VersionId};
 
 use super::*;
 use crate::{
-    AddLocatorsBatch, CopyPart, CopyVersion, ImportRows, MoveLocatorsBatch, PutPart, PutVersion, TakeLease, VersionAttributes,
-    WriteCondition,
+    BucketSetting, CopyPart, CopyVersion, ImportRows, PutPart, PutVersion, TakeLease, VersionAttributes, WriteCondition,
 };
 
 const SESSION: SessionId = SessionId(77);
@@ -109,7 +108,6 @@ fn every_commit_of_a_session_locks_it() {
 #[test]
 fn lifecycle_commit_excludes_what_it_depends_on() {
     use cairn_types::lifecycle::{Action, Day};
-    use cairn_types::records::{BucketConfigChange, LifecycleProgress, LifecycleRecord, Versioning};
 
     let (bucket, key) = (BucketId(1), cairn_types::ObjectKey::try_from("a".to_owned()).expect("a key"));
     let upload = UploadName { bucket, key: key.clone(), upload_id: UploadId([1; 16]) };
@@ -135,5 +133,17 @@ fn lifecycle_commit_excludes_what_it_depends_on() {
     ] {
         let conflicts = |(id, is_shared): (&i64, &bool)| own.get(id).is_some_and(|own| !(*own && *is_shared));
         assert!(Locks::of(&other, 5).is_shared.iter().any(conflicts), "{other:?}");
+    }
+}
+
+/// A commit that has found no unknown configuration kind must not be overtaken by the change that adds one.
+#[test]
+fn only_an_unknown_configuration_kind_excludes_writers() {
+    let mut change = BucketConfigChange::delete::<LifecycleRecord>();
+    for (kind, is_shared) in [(change.kind.number, None), (255, Some(&false))] {
+        change.kind.number = kind;
+        let (bucket, setting) = (BucketId(1), BucketSetting::Config(change.clone()));
+        let locks = Locks::of(&Command::ConfigureBucket(crate::ConfigureBucket { bucket, setting }), 5);
+        assert_eq!(locks.is_shared.get(&number(Scope::Bucket, &bucket.0.to_be_bytes(), 5)), is_shared);
     }
 }

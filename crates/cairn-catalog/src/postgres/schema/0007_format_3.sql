@@ -1,2 +1,113 @@
--- Gives store format 3 a schema version, and changes no table (ADR 24). Release 0.2.0 knows six migrations. It keeps working
--- until raise_fence marks this version as required, and then exits at start-up (U2).
+-- Gives store format 3 a schema version (ADR 24), and adds the allow-list of the fast path (allow_list.rs). It changes no table.
+-- Release 0.2.0 knows six migrations. It keeps working until raise_fence marks this version as required, and then exits at
+-- start-up (U2). It does not call check_fast_path, which is safe: until then, the store contains nothing that it does not know.
+
+-- Reads the varint at offset `at` of a record, and returns it with the offset after it.
+CREATE FUNCTION read_varint(bytes bytea, INOUT at integer, OUT value bigint) LANGUAGE plpgsql AS $$
+BEGIN
+    value := 0;
+    FOR shift IN 0 .. 63 BY 7 LOOP
+        value := value | ((get_byte(bytes, at) & 127)::bigint << shift);
+        at := at + 1;
+        EXIT WHEN get_byte(bytes, at - 1) < 128;
+    END LOOP;
+END $$;
+
+-- Declines if the ObjectMetadata at offset `at` has an extended attribute that is not in `kinds`, or if the presence of kind 3,
+-- encryption, differs from `is_encrypted` (C1, C3). NULL accepts either.
+CREATE FUNCTION check_metadata(bytes bytea, at integer, kinds bytea, is_encrypted boolean) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    -- One bit for each of seven headers. The highest bit is set if there are extended attributes.
+    present integer := get_byte(bytes, at);
+    has_encryption boolean := false;
+    strings integer;
+    field record;
+BEGIN
+    IF present >= 128 THEN
+        -- Skips the headers and the user metadata. Each string starts with its length, and each list with its count.
+        field := read_varint(bytes, at + 1);
+        FOR header IN 1 .. bit_count(present::bit(7)) LOOP field := read_varint(bytes, field.at + field.value::integer); END LOOP;
+        strings := 2 * field.value;
+        field := read_varint(bytes, field.at);
+        FOR string IN 1 .. strings LOOP field := read_varint(bytes, field.at + field.value::integer); END LOOP;
+        at := field.at;
+        FOR attribute IN 1 .. field.value LOOP
+            IF position(substring(bytes FROM at + 1 FOR 1) IN kinds) = 0 THEN PERFORM other_case('unknown attribute'); END IF;
+            has_encryption := has_encryption OR get_byte(bytes, at) = 3;
+            field := read_varint(bytes, at + 1);
+            at := field.at + field.value;
+        END LOOP;
+    END IF;
+    IF has_encryption <> is_encrypted THEN PERFORM other_case('the data does not match its encryption'); END IF;
+END $$;
+
+CREATE FUNCTION check_version(body smallint, attributes bytea, kinds bytea, is_encrypted boolean) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF body > 3 OR get_byte(attributes, 0) <> 1 THEN PERFORM other_case('unknown body or format of a version'); END IF;
+    PERFORM check_metadata(attributes, 1, kinds, is_encrypted);
+END $$;
+
+-- Takes a command's locks, and declines unless the fast path knows its bucket, its upload and every version that it writes,
+-- replaces or copies. A key that does not apply is empty. Returns the locks that are left to take: none.
+CREATE FUNCTION check_fast_path(
+    ids bigint[], are_shared boolean[], bucket_kinds bytea, version_kinds bytea, required_format bigint, bucket_key bytea,
+    row_key bytea, others_key bytea, source_row bytea, source_other bytea, upload_key bytea, new_attributes bytea,
+    is_encrypted boolean
+) RETURNS bigint[] LANGUAGE plpgsql AS $$
+DECLARE
+    bucket record;
+BEGIN
+    PERFORM take_locks(ids, are_shared);
+    SELECT b.versioning, b.is_judged OR b.versioning > 2 OR get_byte(b.value, 0) > 2 OR EXISTS (
+        SELECT FROM bucket_config c WHERE c.key > bucket_key AND c.key <= bucket_key || '\xff'::bytea
+            AND position(substring(c.key FROM 9) IN bucket_kinds) = 0
+    ) AS is_declined INTO bucket FROM buckets b WHERE b.key = bucket_key;
+    IF bucket.is_declined THEN PERFORM other_case('the bucket needs the state machine'); END IF;
+    IF required_format > 1 THEN
+        PERFORM FROM meta m WHERE m.key = 'format' AND m.value >= int8send(required_format);
+        IF NOT FOUND THEN PERFORM other_case('the store format is too old (U1)'); END IF;
+    END IF;
+    IF new_attributes IS NOT NULL THEN PERFORM check_version(NULL, new_attributes, version_kinds, is_encrypted); END IF;
+    IF upload_key <> '' THEN
+        -- The metadata follows the format, the nonce, the initiator and two timestamps.
+        PERFORM CASE WHEN get_byte(u.value, 0) > 2 THEN other_case('unknown format of an upload')
+            ELSE check_metadata(u.value, (read_varint(u.value, (read_varint(u.value, 41)).at)).at, version_kinds, is_encrypted) END
+            FROM uploads u WHERE u.key = upload_key;
+        RETURN '{}';
+    END IF;
+    PERFORM check_version(v.body, v.attributes, version_kinds, NULL) FROM current_versions v WHERE v.key = row_key;
+    -- While versioning is suspended, a write also replaces a noncurrent null version.
+    IF bucket.versioning = 2 THEN
+        PERFORM check_version(v.body, v.attributes, version_kinds, NULL) FROM other_versions v WHERE v.key = (
+            SELECT others_key || int8send(~ ('x' || encode(n.value, 'hex'))::bit(64)::bigint) FROM null_versions n
+                WHERE n.key = row_key);
+    END IF;
+    IF source_row <> '' THEN
+        PERFORM check_version(v.body, v.attributes, version_kinds, is_encrypted) FROM other_versions v WHERE v.key = source_other;
+        IF NOT FOUND THEN
+            PERFORM check_version(v.body, v.attributes, version_kinds, is_encrypted) FROM current_versions v WHERE v.key = source_row;
+        END IF;
+    END IF;
+    RETURN '{}';
+END $$;
+
+-- Now also declines a blob of an unknown record format or layout. The check is here because it needs the row's lock.
+CREATE OR REPLACE FUNCTION count_blobs(named bytea, sign integer, due bigint, pieces_max integer) RETURNS void
+LANGUAGE plpgsql AS $$
+DECLARE
+    id bytea;
+    change bigint;
+BEGIN
+    IF named IS NULL OR length(named) > 16 * pieces_max THEN PERFORM other_case('inline extents, or too many'); END IF;
+    -- In key order, like every statement that locks several blobs.
+    FOR id, change IN
+        SELECT substring(named FROM at FOR 16), sign * count(*) FROM generate_series(1, length(named), 16) at GROUP BY 1 ORDER BY 1
+    LOOP
+        -- `content` starts with format 1, three fields that are zero because they have columns, and the layout of three copies.
+        UPDATE blobs b SET refs = b.refs + change, due_ms = CASE WHEN b.refs = -change THEN due END,
+            remaining = CASE WHEN b.refs = -change THEN 7 END, missing = CASE WHEN b.refs = -change THEN 0 ELSE b.missing END
+            WHERE b.key = id AND b.due_ms IS NULL AND b.refs >= -change AND substring(b.content FOR 5) = '\x0100000001';
+        IF NOT FOUND THEN PERFORM other_case('a blob is missing, unreferenced or of an unknown layout'); END IF;
+    END LOOP;
+END $$;

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use super::{Process, free_port, tool};
-use crate::failover::until;
+use crate::common::until;
 
 /// One etcd member.
 pub struct Server {

@@ -1,0 +1,104 @@
+//! What the write fast path knows. It declines everything else, and the state machine then runs the command.
+//!
+//! The fast path restates the commit rules in SQL, so it would silently skip a new effect. To prevent that:
+//!
+//! - A kind that is not listed here, a new record format and a new variant are declined at run time. `check_fast_path` in
+//!   `schema/0007_format_3.sql` tests the stored rows under the command's locks, and relies on no cache.
+//! - A new field, column or table is a compile error here or in `fast_path`, because no pattern there or here uses `..`. Ignore
+//!   it only if it has no effect on a PUT, a copy, a DELETE or an UploadPart. Otherwise decline the commands that use it.
+
+use cairn_types::records::{
+    AclRecord, BlobContent, BucketRecord, BucketTagsRecord, CorsRecord, EncryptionRecord, Layout, LifecycleRecord,
+    LockConfiguration, ObjectEncryptionRecord, OfBucket, OfVersion, OwnershipRecord, PolicyRecord, PublicPrefixesRecord, Quota,
+    Registered, UploadHeadersRecord, UsageRecord, WebsiteRecord,
+};
+
+use super::columns::VersionColumns;
+use crate::BucketSetting;
+use crate::state::tables;
+
+/// The kinds of bucket configuration that have no effect on a commit.
+pub(super) const BUCKET_KINDS: &[u8] = &[
+    <BucketTagsRecord as Registered<OfBucket>>::KIND.number,
+    <CorsRecord as Registered<OfBucket>>::KIND.number,
+    <PolicyRecord as Registered<OfBucket>>::KIND.number,
+    <AclRecord as Registered<OfBucket>>::KIND.number,
+    <OwnershipRecord as Registered<OfBucket>>::KIND.number,
+    <PublicPrefixesRecord as Registered<OfBucket>>::KIND.number,
+    <WebsiteRecord as Registered<OfBucket>>::KIND.number,
+    <LifecycleRecord as Registered<OfBucket>>::KIND.number,
+    <EncryptionRecord as Registered<OfBucket>>::KIND.number,
+];
+
+/// The extended attributes that a commit only stores.
+pub(super) const VERSION_KINDS: &[u8] = &[
+    <AclRecord as Registered<OfVersion>>::KIND.number,
+    <ObjectEncryptionRecord as Registered<OfVersion>>::KIND.number,
+    <UploadHeadersRecord as Registered<OfVersion>>::KIND.number,
+];
+
+/// Whether the fast path may write to this bucket. The column `is_judged` stores the opposite.
+pub(super) fn allows_bucket(bucket: &BucketRecord) -> bool {
+    let BucketRecord {
+        lock,
+        trashed,
+        versioning: _,
+        quota: Quota { objects: _, bytes: _ },
+        name: _,
+        tenant: _,
+        owner: _,
+        created: _,
+        public_access_block: _,
+        object_ownership: _,
+        revision: _,
+    } = bucket;
+    trashed.is_none() && matches!(lock, None | Some(LockConfiguration { default_retention: None }))
+}
+
+/// Whether a change of this setting must wait for the bucket's running commits, which have read the previous value.
+pub(super) fn affects_commits(setting: &BucketSetting) -> bool {
+    match setting {
+        BucketSetting::Config(change) => !BUCKET_KINDS.contains(&change.kind.number),
+        BucketSetting::ObjectLock(_) => true,
+        // Writes in flight may exceed a quota (ADR 19).
+        BucketSetting::Quota(_) | BucketSetting::PublicAccessBlock(_) | BucketSetting::ObjectOwnership(_) => false,
+    }
+}
+
+/// Whether the fast path may commit this new blob.
+pub(super) fn allows_blob(content: &BlobContent) -> bool {
+    matches!(content, BlobContent { layout: Layout::ThreeCopies, frame_kind: _, encryption_key: _, chunks: _ })
+}
+
+/// The SQL functions copy exactly these columns of a version, and maintain exactly these counters.
+const _: fn(VersionColumns, UsageRecord) = |version, usage| {
+    let VersionColumns {
+        sequence: _,
+        has_id: _,
+        modified_ms: _,
+        created_ms: _,
+        length: _,
+        etag: _,
+        checksum: _,
+        storage_class: _,
+        body: _,
+        owner: _,
+        part_count: _,
+        extents: _,
+        blobs: _,
+        attributes: _,
+        object_lock: _,
+    } = version;
+    let UsageRecord {
+        objects: _,
+        object_bytes: _,
+        noncurrent_versions: _,
+        noncurrent_bytes: _,
+        delete_markers: _,
+        uploads: _,
+        parts: _,
+        part_bytes: _,
+    } = usage;
+};
+
+const _: () = assert!(tables::ALL.len() == 34, "make the fast path decline the commands that use the new table, then count it");
