@@ -8,7 +8,7 @@ use cairn_types::{CatalogTime, Now, StoreFormat, WallTime};
 use parking_lot::Mutex;
 
 use crate::embedded::keyvalue::model::Model;
-use crate::embedded::keyvalue::{Applied, KeyValue, Snapshot};
+use crate::embedded::keyvalue::{KeyValue, Position, Snapshot};
 use crate::state::{Command, Outcome, Overlay, Query, QueryResult, StateReader, Transaction, Write, answer, sequence};
 use crate::{Backend, BackendCatalog, CatalogFuture, CatalogResult, Fence, Limits};
 
@@ -69,7 +69,7 @@ impl MemoryState {
         while self.waiting.len() > lag
             && let Some((batch, writes)) = self.waiting.pop_front()
         {
-            self.store.apply(&writes, Applied { index: batch, epoch: 1, checksum: 0 })?;
+            self.store.apply(&writes, Position { index: batch, epoch: 1, checksum: 0 })?;
             self.overlay.applied(batch);
             if batch.is_multiple_of(PERSIST_EVERY) {
                 self.store.persist()?;

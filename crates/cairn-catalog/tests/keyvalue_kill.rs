@@ -15,7 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::{
-    Applied, KeyValue, KeyValueEngine, Table, Write,
+    KeyValue, KeyValueEngine, Position, Table, Write,
     lsm_tree::{LsmTreeEngine, LsmTreeOptions},
 };
 
@@ -60,8 +60,8 @@ fn batch(index: u64) -> Vec<Write> {
     writes
 }
 
-fn applied(index: u64) -> Applied {
-    Applied { index, epoch: 1, checksum: u128::from(mix(index)) }
+fn applied(index: u64) -> Position {
+    Position { index, epoch: 1, checksum: u128::from(mix(index)) }
 }
 
 /// The process which gets killed; as a test of its own it does nothing.

@@ -124,7 +124,7 @@ impl ZoneLock {
     }
 
     /// Identifies the locked directory, which is at `path`.
-    pub fn origin(&self, path: &Path) -> Origin {
+    fn origin(&self, path: &Path) -> Origin {
         Origin { path: path.to_string_lossy().into_owned(), inode: self.inode }
     }
 
@@ -143,7 +143,7 @@ pub struct ZoneDirectory {
     inode: AtomicU64,
     /// The inode of the identity file that is about to replace it. Otherwise equal to `inode`.
     inode_next: AtomicU64,
-    device: AtomicU64,
+    device: u64,
     lock: Arc<ZoneLock>,
 }
 
@@ -165,6 +165,11 @@ struct Versioned {
 }
 
 impl Identity {
+    /// Whether the zone last served in the directory at `path`, which `lock` holds (L12).
+    pub fn has_origin(&self, lock: Option<&ZoneLock>, path: &Path) -> bool {
+        lock.is_some_and(|lock| self.origin == Some(lock.origin(path)))
+    }
+
     fn encode(&self) -> io::Result<Bytes> {
         let mut text = serde_json::to_vec_pretty(self).map_err(io::Error::other)?;
         let checksum = crc::of(&text);
@@ -314,7 +319,7 @@ impl ZoneDirectory {
             identity: Mutex::new(identity),
             inode: AtomicU64::new(inode),
             inode_next: AtomicU64::new(inode),
-            device: AtomicU64::new(device),
+            device,
             lock,
         })
     }
@@ -327,6 +332,11 @@ impl ZoneDirectory {
     /// Identifies this directory.
     pub fn origin(&self) -> Origin {
         self.lock.origin(&self.path)
+    }
+
+    /// Whether the zone last served in this directory (L12).
+    pub fn is_at_origin(&self) -> bool {
+        self.identity.lock().has_origin(Some(&self.lock), &self.path)
     }
 
     /// The zone's path.
@@ -385,7 +395,7 @@ impl ZoneDirectory {
             io::Error::new(error.kind(), format!("the zone's directory {} is gone: {error}", self.path.display()))
         })?;
         let inodes = [self.inode.load(Ordering::Acquire), self.inode_next.load(Ordering::Acquire)];
-        if !inodes.contains(&metadata.inode) || metadata.device != self.device.load(Ordering::Acquire) {
+        if !inodes.contains(&metadata.inode) || metadata.device != self.device {
             return Err(io::Error::other(format!("the zone's directory {} was replaced by another", self.path.display())));
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Conformance suites, faulty zones and disks, virtual clock and history checker.
+//! Test support: conformance suites, fault injection, a simulated disk and clock, and an S3 client.
 
 pub mod catalog_conformance;
 pub mod catalog_invariants;
@@ -14,3 +14,4 @@ pub mod sim_environment;
 pub mod test_store;
 pub mod weed;
 pub mod zone_conformance;
+pub mod zone_identity;

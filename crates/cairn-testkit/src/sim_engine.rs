@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::model::ModelEngine;
-use cairn_catalog::embedded::keyvalue::{Applied, KeyValue, KeyValueEngine, KeyValueError, Snapshot, Statistics, Table, Write};
+use cairn_catalog::embedded::keyvalue::{KeyValue, KeyValueEngine, KeyValueError, Position, Snapshot, Statistics, Table, Write};
 
 use crate::sim_disk::SimDisk;
 
@@ -117,16 +117,16 @@ impl SimStore {
 }
 
 impl KeyValue for SimStore {
-    fn applied(&self) -> Option<Applied> {
+    fn applied(&self) -> Option<Position> {
         self.inner.applied()
     }
 
-    fn apply(&self, writes: &[Write], applied: Applied) -> Result<(), KeyValueError> {
+    fn apply(&self, writes: &[Write], applied: Position) -> Result<(), KeyValueError> {
         self.alive()?;
         self.inner.apply(writes, applied)
     }
 
-    fn persist(&self) -> Result<Option<Applied>, KeyValueError> {
+    fn persist(&self) -> Result<Option<Position>, KeyValueError> {
         self.alive()?;
         self.inner.persist()
     }

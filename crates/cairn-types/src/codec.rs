@@ -121,17 +121,27 @@ macro_rules! record {
     };
 }
 
-/// Implements [`Field`] for a fieldless enum, as one byte.
+/// Implements [`Field`] for an enum: the variant's number as one byte, then its fields in the order given here.
 macro_rules! numbered {
-    ($type:ty, $name:literal { $($number:literal => $variant:ident),* $(,)? }) => {
+    ($type:ty, $name:literal { $($number:literal => $variant:ident $(($value:ident))? $({ $($field:ident),* })?),* $(,)? }) => {
         impl $crate::codec::Field for $type {
             fn write(&self, out: &mut Vec<u8>) {
-                out.push(match self { $(Self::$variant => $number,)* });
+                match self {
+                    $(Self::$variant $(($value))? $({ $($field),* })? => {
+                        out.push($number);
+                        $($crate::codec::Field::write($value, out);)?
+                        $($($crate::codec::Field::write($field, out);)*)?
+                    })*
+                }
             }
 
             fn read(from: &mut bytes::Bytes) -> Result<Self, $crate::codec::Problem> {
                 match $crate::codec::take_byte(from)? {
-                    $($number => Ok(Self::$variant),)*
+                    $($number => {
+                        $(let $value = $crate::codec::Field::read(from)?;)?
+                        $($(let $field = $crate::codec::Field::read(from)?;)*)?
+                        Ok(Self::$variant $(($value))? $({ $($field),* })?)
+                    })*
                     _ => Err($crate::codec::Problem::Value($name)),
                 }
             }
@@ -139,7 +149,48 @@ macro_rules! numbered {
     };
 }
 
-pub(crate) use {fields, numbered, record};
+/// Implements [`Field`] for types that are encoded as the one value that they wrap.
+macro_rules! transparent {
+    ($($type:ty),*) => {$(
+        impl $crate::codec::Field for $type {
+            fn write(&self, out: &mut Vec<u8>) {
+                $crate::codec::Field::write(&self.0, out);
+            }
+
+            fn read(from: &mut bytes::Bytes) -> Result<Self, $crate::codec::Problem> {
+                $crate::codec::Field::read(from).map(Self)
+            }
+        }
+    )*};
+}
+
+/// Implements [`Field`] for a validated name, which is encoded as a string.
+macro_rules! validated {
+    ($type:ty, $name:literal) => {
+        impl $crate::codec::Field for $type {
+            fn write(&self, out: &mut Vec<u8>) {
+                $crate::codec::write_bytes(self.as_str().as_bytes(), out);
+            }
+
+            fn read(from: &mut bytes::Bytes) -> Result<Self, $crate::codec::Problem> {
+                let bytes: bytes::Bytes = $crate::codec::Field::read(from)?;
+                $crate::codec::text(&bytes)?.parse().map_err(|_| $crate::codec::Problem::Value($name))
+            }
+        }
+    };
+}
+
+pub(crate) use {fields, numbered, record, transparent, validated};
+
+/// Appends a byte string with its length.
+pub(crate) fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    (bytes.len() as u64).write(out);
+    out.extend_from_slice(bytes);
+}
+
+pub(crate) fn text(bytes: &[u8]) -> Result<&str, Problem> {
+    std::str::from_utf8(bytes).map_err(|_| Problem::Value("a string"))
+}
 
 /// Consumes one byte.
 pub(crate) fn take_byte(from: &mut Bytes) -> Result<u8, Problem> {
@@ -218,8 +269,7 @@ impl Field for bool {
 
 impl Field for Bytes {
     fn write(&self, out: &mut Vec<u8>) {
-        (self.len() as u64).write(out);
-        out.extend_from_slice(self);
+        write_bytes(self, out);
     }
 
     fn read(from: &mut Bytes) -> Result<Self, Problem> {
@@ -230,13 +280,11 @@ impl Field for Bytes {
 
 impl Field for String {
     fn write(&self, out: &mut Vec<u8>) {
-        (self.len() as u64).write(out);
-        out.extend_from_slice(self.as_bytes());
+        write_bytes(self.as_bytes(), out);
     }
 
     fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        let bytes = Bytes::read(from)?;
-        std::str::from_utf8(&bytes).map(str::to_owned).map_err(|_| Problem::Value("a string"))
+        text(&Bytes::read(from)?).map(str::to_owned)
     }
 }
 

@@ -236,7 +236,7 @@ impl VersionRow {
     #[must_use]
     pub fn created(&self) -> Now {
         match self {
-            Self::Version(version) => Now { catalog: version.summary.created, wall: version.summary.last_modified },
+            Self::Version(version) => version.written(),
             Self::Marker(marker) => Now { catalog: marker.created, wall: marker.last_modified },
         }
     }

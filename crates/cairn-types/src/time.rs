@@ -95,21 +95,12 @@ macro_rules! milliseconds {
                 Duration::from_millis(self.0.saturating_sub(earlier.0))
             }
         }
-
-        impl crate::codec::Field for $type {
-            fn write(&self, out: &mut Vec<u8>) {
-                crate::codec::Field::write(&self.0, out);
-            }
-
-            fn read(from: &mut bytes::Bytes) -> Result<Self, crate::codec::Problem> {
-                crate::codec::Field::read(from).map(Self)
-            }
-        }
     };
 }
 
 milliseconds!(CatalogTime);
 milliseconds!(WallTime);
+crate::codec::transparent!(CatalogTime, WallTime);
 
 #[cfg(test)]
 mod tests {

@@ -186,7 +186,7 @@ pub trait Zone: Send + Sync + 'static {
     /// Releases a volume from quarantine, so that it takes writes again. The caller must first have verified every chunk in it
     /// that any catalog database references. Returns [`ZoneError::Refused`] if the volume is not quarantined. After any other
     /// error the release may still have taken effect.
-    fn release_quarantine(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
-        Box::pin(async move { Err(ZoneError::Refused(format!("volume {place} is not quarantined"))) })
+    fn release_quarantine(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+        Box::pin(async move { Err(ZoneError::Refused(format!("volume {volume} is not quarantined"))) })
     }
 }

@@ -100,8 +100,8 @@ impl Machine for CatalogMachine {
 
     fn retire(&self, batch: &mut PendingBatch, zone: ZoneIndex, incarnation: Incarnation) -> Result<(), KeyValueError> {
         // The log's marks and the rows must change together, or lost copies would count as present (B2).
-        let note = Command::RetireIncarnation(RetireIncarnation { zone, incarnation, spares_last_copies: false });
-        self.run(batch, note)?.map(|_| ()).map_err(|error| KeyValueError::Stalled { detail: error.to_string() })
+        let retirement = Command::RetireIncarnation(RetireIncarnation { zone, incarnation, spares_last_copies: false });
+        self.run(batch, retirement)?.map(|_| ()).map_err(|error| KeyValueError::Stalled { detail: error.to_string() })
     }
 
     fn size_bytes(&self, batch: &PendingBatch) -> usize {
@@ -147,8 +147,8 @@ impl LogMachine {
         for zone in ZoneIndex::ALL {
             loop {
                 let incarnation = machine.log.incarnation(zone);
-                let note = Command::RetireIncarnation(RetireIncarnation { zone, incarnation, spares_last_copies: false });
-                match machine.send(note).await {
+                let retirement = Command::RetireIncarnation(RetireIncarnation { zone, incarnation, spares_last_copies: false });
+                match machine.send(retirement).await {
                     // The zone's supervisor has just started a newer incarnation, and the same batch recorded it in the state.
                     Err(CatalogError::Refused(_)) if machine.log.incarnation(zone) > incarnation => {}
                     result => {

@@ -1,29 +1,29 @@
 //! The store stays available when a zone's disk or engine hangs, a command is too large for the log, or an engine rejects
 //! committed batches.
-#![allow(dead_code, reason = "the world is shared with the simulation")]
 
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use crate::faults::{Faults, FaultyEngine, all_vote, identity_of, zone_read_from};
-use crate::machine::{Append, Lists, read};
-use crate::world::{Process, World, ZONES, append, path, places, settings};
-use bytes::Bytes;
+use crate::faults::{
+    Faults, FaultyEngine, all_vote, identity_of, new_store, open_with_faults, real_timeouts, some_appends, start, zone_read_from,
+};
+use crate::machine::{Append, Bodies, Body, Lists, read};
+use crate::world::{Process, World, ZONES, append, path, settings};
 use cairn_catalog::embedded::keyvalue::model::ModelEngine;
-use cairn_catalog::embedded::keyvalue::{KeyValue, KeyValueEngine, KeyValueError, Table, Write};
-use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZoneLocation};
-use cairn_catalog::embedded::log::sequencer::{Context, Machine, Unavailable};
+use cairn_catalog::embedded::keyvalue::{KeyValue, KeyValueEngine};
+use cairn_catalog::embedded::log::replicated::Settings;
+use cairn_catalog::embedded::log::sequencer::{Machine, Unavailable};
 use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::{Command, Query};
 use cairn_catalog::{Backend, CatalogError, CatalogResult, CreateTenant, Limits, ListAfter, Reap};
-use cairn_disk::{Disk, Environment};
+use cairn_disk::{Disk, ThreadExecutor};
 use cairn_testkit::sim_disk::Operation;
-use cairn_testkit::sim_environment::{SimExecutor, environment_with, simulate};
+use cairn_testkit::sim_environment::simulate;
 use cairn_types::{Incarnation, ZoneIndex};
 
 /// The zone that serves reads hangs in a read or an apply. Reads and writes fail over quickly, nothing is lost or duplicated, and
@@ -32,16 +32,11 @@ use cairn_types::{Incarnation, ZoneIndex};
 async fn writes_and_reads_leave_a_zone_that_hangs() {
     for in_apply in [false, true] {
         let directory = tempfile::tempdir().unwrap();
-        let places = ZONES.map(|zone| ZoneLocation { name: zone.parse().unwrap(), path: directory.path().join(zone) });
         let model = ModelEngine::new();
-        let zone_faults: Vec<_> = places.iter().map(|place| (place.path.clone(), Arc::<Faults>::default())).collect();
-        let engine = Arc::new(FaultyEngine(model.clone(), zone_faults.clone()));
-        let own = Settings { sequencer: Settings::default().sequencer, ..settings() };
-        let store = Arc::new(Replicated::open(Environment::real(), places.clone(), own, engine, Lists).await.unwrap());
-        all_vote(&store).await;
+        let (store, zone_faults) = open_with_faults(directory.path(), real_timeouts(), model.clone(), Lists).await;
         store.submit(Append { list: 0, number: 1 }).await.unwrap();
         let primary = zone_read_from(&store);
-        let faults = &zone_faults[primary].1;
+        let faults = &zone_faults[primary];
         let switch = if in_apply { &faults.applies_hang } else { &faults.reads_hang };
         switch.store(true, Ordering::Release);
         #[allow(clippy::disallowed_methods, reason = "measures real latency")]
@@ -70,7 +65,7 @@ async fn writes_and_reads_leave_a_zone_that_hangs() {
         let mut same = false;
         for _ in 0..200 {
             tokio::time::sleep(Duration::from_millis(20)).await;
-            let states = places.each_ref().map(|place| model.open(&place.path.join("checkpoint-0")).unwrap());
+            let states = ZONES.map(|zone| model.open(&directory.path().join(zone).join("checkpoint-0")).unwrap());
             same = states.iter().all(|state| read(&**state, 0).is_ok_and(|list| list.len() == 20));
             if same {
                 break;
@@ -94,9 +89,9 @@ async fn reads_leave_a_zone_that_hangs_while_nothing_is_written() {
     // Wait for the empty batch that marks the log as durable.
     tokio::time::sleep(own_idle * 2).await;
     let written = log.reader().unwrap().applied();
-    zone_faults[primary].1.reads_hang.store(true, Ordering::Release);
+    zone_faults[primary].reads_hang.store(true, Ordering::Release);
     // The disk recovers by itself, so that the test ends even if the runtime has no free thread.
-    let switch = zone_faults[primary].1.clone();
+    let switch = zone_faults[primary].clone();
     std::thread::spawn(move || {
         std::thread::sleep(Duration::from_secs(20));
         switch.reads_hang.store(false, Ordering::Release);
@@ -119,24 +114,16 @@ async fn reads_leave_a_zone_that_hangs_while_nothing_is_written() {
     assert_ne!(now.statistics().table_files as usize, primary, "reads still come from the zone that hangs");
     assert_eq!(now.applied(), written, "reads went on only because something was written");
     assert_eq!(log.zones()[primary].borrow().phase, ZonePhase::Voting);
-    zone_faults[primary].1.reads_hang.store(false, Ordering::Release);
+    zone_faults[primary].reads_hang.store(false, Ordering::Release);
     log.stop().await;
 }
 
 /// A catalog with the production timeouts, and the fault switches of its zones.
-async fn catalog_with_faults(directory: &Path) -> (Arc<LogMachine>, Vec<(PathBuf, Arc<Faults>)>) {
-    let places = ZONES.map(|zone| ZoneLocation { name: zone.parse().unwrap(), path: directory.join(zone) });
-    let zone_faults: Vec<_> = places.iter().map(|place| (place.path.clone(), Arc::<Faults>::default())).collect();
-    let engine = Arc::new(FaultyEngine(ModelEngine::new(), zone_faults.clone()));
-    let own = Settings { sequencer: Settings::default().sequencer, ..settings() };
-    let environment = Environment::real();
-    let executor = environment.executor.clone();
+async fn catalog_with_faults(directory: &Path) -> (Arc<LogMachine>, [Arc<Faults>; 3]) {
     let machine = CatalogMachine::new(Limits::default());
-    let log = Arc::new(Replicated::open(environment, places, own, engine, machine).await.unwrap());
-    let catalog =
-        Arc::new(LogMachine::new(log.clone(), Limits::default(), WAIT_MAX, ReadSettings::default(), executor).await.unwrap());
-    all_vote(&log).await;
-    (catalog, zone_faults)
+    let (log, zone_faults) = open_with_faults(directory, real_timeouts(), ModelEngine::new(), machine).await;
+    let catalog = LogMachine::new(log, Limits::default(), WAIT_MAX, ReadSettings::default(), Arc::new(ThreadExecutor));
+    (Arc::new(catalog.await.unwrap()), zone_faults)
 }
 
 /// A scan over many tombstones is equally slow in every zone, so neither a listing nor a command fails over.
@@ -147,19 +134,19 @@ async fn a_busy_store_is_not_treated_as_hung() {
         let (catalog, zone_faults) = catalog_with_faults(directory.path()).await;
         let zone_read = || zone_read_from(catalog.log());
         let before = zone_read();
-        let spin = &zone_faults[before].1.scans_spin;
+        let spin = &zone_faults[before].scans_spin;
         spin.store(true, Ordering::Release);
-        let mut asking = std::pin::pin!(async {
+        let mut requests = std::pin::pin!(async {
             if is_command {
                 catalog.submit(Command::Reap(Reap { limit: 1 })).await.map(drop)
             } else {
                 catalog.ask(Query::Sessions(())).await.map(drop)
             }
         });
-        let early = tokio::time::timeout(Duration::from_millis(2_500), &mut asking).await;
+        let early = tokio::time::timeout(Duration::from_millis(2_500), &mut requests).await;
         spin.store(false, Ordering::Release);
         assert!(early.is_err(), "it was restarted in another zone; command: {is_command}");
-        assert_eq!((asking.await, zone_read()), (Ok(()), before));
+        assert_eq!((requests.await, zone_read()), (Ok(()), before));
         catalog.log().stop().await;
     }
 }
@@ -182,36 +169,30 @@ async fn tenants(catalog: &LogCatalog) -> CatalogResult<Vec<String>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scans_leave_zones_that_hang_and_block_few_threads() {
     let directory = tempfile::tempdir().unwrap();
-    let places = ZONES.map(|zone| ZoneLocation { name: zone.parse().unwrap(), path: directory.path().join(zone) });
-    let zone_faults: Vec<_> = places.iter().map(|place| (place.path.clone(), Arc::<Faults>::default())).collect();
-    let engine = Arc::new(FaultyEngine(ModelEngine::new(), zone_faults.clone()));
-    let environment = Environment::real();
-    let executor = environment.executor.clone();
     let machine = CatalogMachine::new(Limits::default());
-    let log = Arc::new(Replicated::open(environment, places, settings(), engine, machine).await.unwrap());
+    let (log, zone_faults) = open_with_faults(directory.path(), settings(), ModelEngine::new(), machine).await;
     // Not the defaults, to show that the settings take effect.
     let reads = ReadSettings { hangs_after: Duration::from_millis(300), scans_max: 5, ..ReadSettings::default() };
-    let machine = LogMachine::new(log.clone(), Limits::default(), Duration::from_secs(4), reads, executor).await.unwrap();
-    let catalog = Arc::new(LogCatalog::new(machine));
-    all_vote(&log).await;
+    let machine = LogMachine::new(log.clone(), Limits::default(), Duration::from_secs(4), reads, Arc::new(ThreadExecutor));
+    let catalog = Arc::new(LogCatalog::new(machine.await.unwrap()));
     let mut names: Vec<String> = (0..30).map(|number| format!("tenant-{number:02}")).collect();
     for name in &names {
         catalog.create_tenant(CreateTenant { name: name.parse().unwrap(), uid: None }).await.unwrap();
     }
     names.sort();
-    let ask = |count: usize| {
-        let asking = (0..count).map(|_| {
+    let list_tenants = |count: usize| {
+        let requests = (0..count).map(|_| {
             let catalog = catalog.clone();
             tokio::spawn(async move { tenants(&catalog).await })
         });
-        asking.collect::<Vec<_>>()
+        requests.collect::<Vec<_>>()
     };
-    let held = || zone_faults.iter().map(|(_, faults)| faults.scans_blocked.load(Ordering::SeqCst)).collect::<Vec<_>>();
+    let held = || zone_faults.iter().map(|faults| faults.scans_blocked.load(Ordering::SeqCst)).collect::<Vec<_>>();
     for hung in 1..=2 {
         let primary = zone_read_from(&log);
-        zone_faults[primary].1.scans_hang.store(true, Ordering::SeqCst);
-        for asked in ask(40) {
-            let mut listed = asked.await.unwrap().expect("another zone responds");
+        zone_faults[primary].scans_hang.store(true, Ordering::SeqCst);
+        for request in list_tenants(40) {
+            let mut listed = request.await.unwrap().expect("another zone responds");
             listed.sort();
             assert_eq!(listed, names, "a scan resumed at the wrong position");
         }
@@ -220,69 +201,39 @@ async fn scans_leave_zones_that_hang_and_block_few_threads() {
         assert_eq!(held.iter().filter(|held| **held > 0).count(), hung, "{held:?}: nothing hung");
     }
     let all_hang = |hang| {
-        for (_, faults) in &zone_faults {
+        for faults in &zone_faults {
             faults.scans_hang.store(hang, Ordering::SeqCst);
         }
     };
     all_hang(true);
     for _ in 0..3 {
-        let asked = ask(40);
+        let request = list_tenants(40);
         tokio::time::sleep(Duration::from_millis(500)).await;
         // Some callers cancel their requests.
-        asked.iter().step_by(2).for_each(tokio::task::JoinHandle::abort);
-        for asked in asked.into_iter().skip(1).step_by(2) {
-            let failed = asked.await.unwrap();
+        request.iter().step_by(2).for_each(tokio::task::JoinHandle::abort);
+        for request in request.into_iter().skip(1).step_by(2) {
+            let failed = request.await.unwrap();
             assert!(matches!(failed, Err(CatalogError::Unavailable(_) | CatalogError::Busy(_))), "{failed:?}");
         }
     }
     let held = held();
     assert!(held.iter().all(|held| (1..=5).contains(held)), "{held:?}");
     all_hang(false);
-    for asked in ask(40) {
-        assert_eq!(asked.await.unwrap().expect("all zones respond").len(), names.len());
+    for request in list_tenants(40) {
+        assert_eq!(request.await.unwrap().expect("all zones respond").len(), names.len());
     }
     log.stop().await;
-}
-
-/// A state machine that writes a value of the requested length and reports its size as zero.
-struct Large;
-
-impl Machine for Large {
-    type Command = usize;
-    type Outcome = ();
-    type Batch = Vec<Write>;
-
-    fn begin(&self, _state: Arc<dyn KeyValue>, _context: Context) -> Vec<Write> {
-        Vec::new()
-    }
-    fn evaluate(&self, batch: &mut Vec<Write>, length: &usize) -> Result<(), KeyValueError> {
-        let key = Bytes::from(format!("{}", batch.len()));
-        batch.push(Write::Put { table: Table::new(1), key, value: Bytes::from(vec![1; *length]) });
-        Ok(())
-    }
-    fn retire(&self, _batch: &mut Vec<Write>, _zone: ZoneIndex, _incarnation: Incarnation) -> Result<(), KeyValueError> {
-        Ok(())
-    }
-    fn size_bytes(&self, _batch: &Vec<Write>) -> usize {
-        0
-    }
-    fn finish(&self, batch: Vec<Write>) -> Vec<Write> {
-        batch
-    }
 }
 
 /// An oversized command is rejected without affecting the commands around it.
 #[test]
 fn a_command_larger_than_a_batch_is_refused_alone() {
     simulate(async {
-        let world = World::new(1);
-        let executor = SimExecutor::default();
-        let environment = environment_with(&world.disk, world.clock.clone(), 1, executor);
-        let own = Settings { sequencer: Settings::default().sequencer, log: Settings::default().log, ..settings() };
-        let engine = Arc::new(world.engine.boot(&world.disk));
-        let store = Replicated::open(environment, places(), own, engine, Large).await.unwrap();
+        let own = Settings { log: Settings::default().log, ..real_timeouts() };
+        let store = World::new(1).start_with(own, |engine| engine, Bodies).await.unwrap().store;
         let lengths = [5 << 20, 5 << 20, 13 << 20, 5 << 20, 1];
-        let responses = futures::future::join_all(lengths.map(|length| store.submit(length))).await;
+        let put = |length| store.submit(Body { key: "a".into(), value: vec![1; length].into() });
+        let responses = futures::future::join_all(lengths.map(put)).await;
         for (number, response) in responses.iter().enumerate() {
             if number == 2 {
                 assert!(matches!(response, Err(Unavailable::Refused(reason)) if reason.contains("the limit is")), "{response:?}");
@@ -299,17 +250,12 @@ fn a_zone_that_cannot_apply_what_is_committed_is_rebuilt() {
     for zone in 0..3 {
         simulate(async move {
             let mut world = World::new(2);
-            let executor = SimExecutor::default();
-            let environment = environment_with(&world.disk, world.clock.clone(), 1, executor.clone());
             let faults = Arc::new(Faults::default());
-            let engine = FaultyEngine(world.engine.boot(&world.disk), vec![(path(zone).join("checkpoint-0"), faults.clone())]);
-            let store = Replicated::open(environment, places(), settings(), Arc::new(engine), Lists).await.unwrap();
-            let process = Process { store: Arc::new(store), executor };
+            let faulty = |engine| FaultyEngine::in_first_catalog(engine, zone, faults.clone());
+            let process = world.start_with(settings(), faulty, Lists).await.unwrap();
             all_vote(&process.store).await;
             faults.applies_fail.store(true, Ordering::Release);
-            for number in 0..10 {
-                append(&process.store, &world.responses, number % 3).await;
-            }
+            some_appends(&world, &process, 10).await;
             assert_eq!(world.acknowledged(), 10);
             world.converge(&process).await.unwrap();
             assert!(identity_of(&world, zone).catalog > 0, "the store that refused is still in use");
@@ -322,10 +268,7 @@ fn a_zone_that_cannot_apply_what_is_committed_is_rebuilt() {
 #[test]
 fn retiring_increments_the_incarnation_once() {
     simulate(async {
-        let mut world = World::new(3);
-        let process = world.start().await.unwrap_or_else(|error| panic!("{error}"));
-        all_vote(&process.store).await;
-        append(&process.store, &world.responses, 0).await;
+        let (mut world, process) = new_store(3, 1).await;
         let zone = ZoneIndex::ALL[1];
         assert_eq!(process.store.retire(zone, Incarnation(1)).await, Ok(Incarnation(2)));
         world.converge(&process).await.unwrap();
@@ -339,21 +282,13 @@ fn retiring_increments_the_incarnation_once() {
 fn a_state_of_another_history_is_replaced() {
     for zone in 0..3 {
         simulate(async move {
-            let mut world = World::new(4);
-            let process = world.start().await.unwrap_or_else(|error| panic!("{error}"));
-            all_vote(&process.store).await;
-            for number in 0..10 {
-                append(&process.store, &world.responses, number % 3).await;
-            }
+            let (mut world, process) = new_store(4, 10).await;
             process.store.stop().await;
             world.end(process, false).await;
-            let executor = SimExecutor::default();
-            let environment = environment_with(&world.disk, world.clock.clone(), 9, executor.clone());
             let faults = Arc::new(Faults::default());
             faults.wrong_checksum.store(true, Ordering::Release);
-            let engine = FaultyEngine(world.engine.boot(&world.disk), vec![(path(zone).join("checkpoint-0"), faults)]);
-            let store = Replicated::open(environment, places(), settings(), Arc::new(engine), Lists).await.unwrap();
-            let process = Process { store: Arc::new(store), executor };
+            let faulty = |engine| FaultyEngine::in_first_catalog(engine, zone, faults);
+            let process = world.start_with(settings(), faulty, Lists).await.unwrap();
             world.converge(&process).await.unwrap();
             assert!(identity_of(&world, zone).catalog > 0, "the store of another history is still in use");
         });
@@ -364,9 +299,7 @@ fn a_state_of_another_history_is_replaced() {
 #[test]
 fn a_zone_stays_locked_while_it_is_opened_again() {
     simulate(async {
-        let mut world = World::new(5);
-        let process = world.start().await.unwrap_or_else(|error| panic!("{error}"));
-        all_vote(&process.store).await;
+        let (world, process) = new_store(5, 0).await;
         world.disk.set_delay_max(Duration::from_micros(300));
         world.disk.fail(&path(1), &[Operation::Sync], ErrorKind::Other, 9);
         let mut openings = 0;
@@ -388,14 +321,11 @@ fn a_zone_stays_locked_while_it_is_opened_again() {
 
 /// Starts a store with the default grace period for an empty directory, and waits until all zones vote.
 async fn start_with_default_grace(world: &mut World) -> Process {
-    let executor = SimExecutor::default();
-    let environment = environment_with(&world.disk, world.clock.clone(), 1, executor.clone());
     let mut own = settings();
     own.supervisor.empty_grace = Settings::default().supervisor.empty_grace;
-    let engine = Arc::new(world.engine.boot(&world.disk));
-    let store = Arc::new(Replicated::open(environment, places(), own, engine, Lists).await.unwrap());
-    all_vote(&store).await;
-    Process { store, executor }
+    let process = world.start_with(own, |engine| engine, Lists).await.unwrap();
+    all_vote(&process.store).await;
+    process
 }
 
 /// A directory that is briefly empty, as during a mount or move, is not rebuilt. One that stays empty is.
@@ -426,10 +356,7 @@ fn a_briefly_empty_directory_keeps_its_incarnation() {
 fn two_long_missing_zones_are_not_retired() {
     for killed in [false, true] {
         simulate(async move {
-            let mut world = World::new(7);
-            let process = world.start().await.unwrap_or_else(|error| panic!("{error}"));
-            all_vote(&process.store).await;
-            append(&process.store, &world.responses, 0).await;
+            let (mut world, process) = new_store(7, 1).await;
             let gone = [0, 2];
             let content = gone.map(|zone| world.disk.backup(&path(zone)));
             for zone in gone {
@@ -451,7 +378,7 @@ fn two_long_missing_zones_are_not_retired() {
             let process = if killed {
                 world.end(process, false).await;
                 put_back(&world);
-                world.start().await.unwrap_or_else(|error| panic!("{error}"))
+                start(&mut world).await
             } else {
                 put_back(&world);
                 process
@@ -492,9 +419,7 @@ fn the_second_of_two_zones_that_come_back_has_its_grace() {
 #[test]
 fn a_directory_swapped_in_during_a_retirement_is_not_modified() {
     simulate(async move {
-        let mut world = World::new(9);
-        let process = world.start().await.unwrap_or_else(|error| panic!("{error}"));
-        all_vote(&process.store).await;
+        let (mut world, process) = new_store(9, 0).await;
         world.wipe(2);
         append(&process.store, &world.responses, 0).await;
         let hang = world.disk.hang(&path(1), &[Operation::Sync]);

@@ -1,36 +1,36 @@
 //! The embedded catalog on its replicated log: the conformance suite and corruption handling, on the simulated disk and on real
 //! files.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions};
-use cairn_catalog::embedded::keyvalue::model::ModelEngine;
-use cairn_catalog::embedded::keyvalue::{
-    Applied, KeyValue, KeyValueEngine, KeyValueError, Rows, Snapshot, Statistics, Table, Write,
-};
-use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZoneLocation};
-use cairn_catalog::embedded::log::supervisor::{SupervisorSettings, ZonePhase, ZoneStatus};
+use cairn_catalog::embedded::keyvalue::{KeyValue, KeyValueEngine, Snapshot};
+use cairn_catalog::embedded::log::replicated::{Replicated, Settings};
+use cairn_catalog::embedded::log::supervisor::{SupervisorSettings, ZonePhase};
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
 use cairn_catalog::prelude::*;
-use cairn_catalog::state::tables::{CURRENT, INLINE};
+use cairn_catalog::state::tables::INLINE;
 use cairn_catalog::{CatalogError, CatalogResult, Limits, ListObjects, NewContent, ZoneView};
 use cairn_disk::{Clock, Environment};
 use cairn_testkit::catalog_conformance::{self, Subject, World};
 use cairn_testkit::catalog_invariants::violations;
 use cairn_testkit::sim_disk::SimDisk;
+use cairn_testkit::sim_engine::SimEngine;
 use cairn_testkit::sim_environment::{SimClock, SimExecutor, environment_with};
 use cairn_types::ZoneIndex;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
+use crate::faults::{Faults, FaultyEngine, all_vote};
 use crate::quota::{OBJECTS_MAX, concurrent_writes_respect_the_quota};
+use crate::world::locations_in;
 
 /// A clock that tests can advance beyond another clock.
 struct Ahead {
@@ -66,14 +66,13 @@ impl OnLog {
     async fn open(mut environment: Environment, root: &Path, engine: Arc<dyn KeyValueEngine>, resources: Resources) -> Self {
         let clock = Arc::new(Ahead { clock: environment.clock.clone(), by: Mutex::default() });
         environment.clock = clock.clone();
-        let places = ["geneva", "gland", "lucerne"]
-            .map(|name| ZoneLocation { name: name.parse().expect("a zone's name"), path: root.join(name) });
         let supervisor = SupervisorSettings { retry_min: Duration::from_millis(5), ..SupervisorSettings::default() };
         let log = LogSettings { file_bytes: 1 << 20, spare_files: 1, nonce_seed: 0 };
         let settings = Settings { log, supervisor, ..Settings::default() };
         let machine = CatalogMachine::new(Limits::default());
         let executor = environment.executor.clone();
-        let log = Arc::new(Replicated::open(environment, places, settings, engine, machine).await.expect("an open log"));
+        let log =
+            Arc::new(Replicated::open(environment, locations_in(root), settings, engine, machine).await.expect("an open log"));
         let wait_max = Duration::from_secs(30);
         let machine = LogMachine::new(log.clone(), Limits::default(), wait_max, ReadSettings::default(), executor)
             .await
@@ -82,15 +81,16 @@ impl OnLog {
     }
 
     async fn simulated(seed: u64) -> Self {
-        Self::simulated_with(seed, Arc::default()).await
+        Self::simulated_with_faults(seed).await.0
     }
 
-    async fn simulated_with(seed: u64, corrupt_zones: CorruptZones) -> Self {
+    async fn simulated_with_faults(seed: u64) -> (Self, [Arc<Faults>; 3]) {
         let disk = SimDisk::new(seed);
         let executor = SimExecutor::default();
         let environment = environment_with(&disk, Arc::new(SimClock::new()), seed, executor.clone());
-        let engine = Arc::new(SimEngine { model: ModelEngine::new(), disk, corrupt_zones });
-        Self::open(environment, Path::new("/data"), engine, Resources::Simulated(executor)).await
+        let (root, zone_faults) = (Path::new("/data"), <[Arc<Faults>; 3]>::default());
+        let engine = Arc::new(FaultyEngine::in_zones(SimEngine::new(&disk), root, &zone_faults));
+        (Self::open(environment, root, engine, Resources::Simulated(executor)).await, zone_faults)
     }
 
     async fn real() -> Self {
@@ -106,13 +106,8 @@ impl OnLog {
 
     /// Retires a zone's incarnation through the log, and waits until the zone is rebuilt.
     async fn retire_by_the_log(&self, zone: ZoneIndex) -> CatalogResult<ZoneView> {
-        for other in self.log.zones() {
-            // An incarnation is retired only while the other two zones vote.
-            let voting = tokio::time::timeout(Duration::from_secs(60), async {
-                other.clone().wait_for(|status| status.phase == ZonePhase::Voting).await.is_ok()
-            });
-            assert_eq!(voting.await, Ok(true), "a zone does not vote");
-        }
+        // An incarnation is retired only while the other two zones vote.
+        all_vote(&self.log).await;
         let ended = self.log.incarnation(zone);
         self.log.retire(zone, ended).await.map_err(|error| CatalogError::Unavailable(error.to_string()))?;
         let mut status = self.log.zones()[zone.get()].clone();
@@ -164,108 +159,15 @@ impl Subject for OnLog {
     }
 }
 
-/// The in-memory key-value engine, tied to the simulated disk by a marker file. Deleting the directory deletes the store.
-struct SimEngine {
-    model: ModelEngine,
-    disk: SimDisk,
-    corrupt_zones: CorruptZones,
-}
-
-/// The names of the zones whose stores are corrupt. The names in [`FAILING`] cause I/O errors instead.
-type CorruptZones = Arc<Mutex<Vec<&'static str>>>;
-const FAILING: [&str; 3] = ["geneva fails", "gland fails", "lucerne fails"];
-
-impl KeyValueEngine for SimEngine {
-    fn open(&self, directory: &Path) -> Result<Arc<dyn KeyValue>, KeyValueError> {
-        if self.disk.files(directory).is_empty() {
-            self.model.remove(directory);
-            self.disk.restore(directory, &BTreeMap::from([("store".into(), b"a model".to_vec())]));
-        }
-        let store = self.model.open(directory)?;
-        Ok(Arc::new(Corruptible { store, directory: directory.to_owned(), corrupt_zones: self.corrupt_zones.clone() }))
-    }
-}
-
-/// A store or snapshot whose table of current versions can be made unreadable.
-struct Corruptible<Store> {
-    store: Store,
-    directory: PathBuf,
-    corrupt_zones: CorruptZones,
-}
-
-impl<Store> Corruptible<Store> {
-    fn check(&self, table: Table) -> Result<(), KeyValueError> {
-        let is_here = |zone: &&str| self.directory.iter().any(|part| part == *zone);
-        if table == CURRENT && self.corrupt_zones.lock().iter().any(is_here) {
-            return Err(KeyValueError::Corrupt { file: self.directory.clone(), detail: "a block fails its checksum".to_owned() });
-        }
-        let fails = |name: &&str| name.strip_suffix(" fails").is_some_and(|zone| is_here(&zone));
-        if table == CURRENT && self.corrupt_zones.lock().iter().any(fails) {
-            return Err(KeyValueError::Io { file: self.directory.clone(), source: std::io::ErrorKind::TimedOut.into() });
-        }
-        Ok(())
-    }
-}
-
-impl KeyValue for Corruptible<Arc<dyn KeyValue>> {
-    fn applied(&self) -> Option<Applied> {
-        self.store.applied()
-    }
-
-    fn apply(&self, writes: &[Write], applied: Applied) -> Result<(), KeyValueError> {
-        self.store.apply(writes, applied)
-    }
-
-    fn persist(&self) -> Result<Option<Applied>, KeyValueError> {
-        self.store.persist()
-    }
-
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KeyValueError> {
-        self.check(table)?;
-        self.store.get(table, key)
-    }
-
-    fn snapshot(&self) -> Box<dyn Snapshot> {
-        Box::new(Corruptible {
-            store: self.store.snapshot(),
-            directory: self.directory.clone(),
-            corrupt_zones: self.corrupt_zones.clone(),
-        })
-    }
-
-    fn statistics(&self) -> Statistics {
-        self.store.statistics()
-    }
-}
-
-impl Snapshot for Corruptible<Box<dyn Snapshot>> {
-    fn applied(&self) -> Option<Applied> {
-        self.store.applied()
-    }
-
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KeyValueError> {
-        self.check(table)?;
-        self.store.get(table, key)
-    }
-
-    fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Rows<'_> {
-        match self.check(table) {
-            Ok(()) => self.store.range(table, from, to),
-            Err(error) => Box::new(std::iter::once(Err(error))),
-        }
-    }
-}
-
 /// A corrupt checkpoint fails no read, listing or write while another zone holds the same rows.
 #[tokio::test(start_paused = true)]
 async fn a_state_that_cannot_be_read_is_read_from_another_zone() {
-    for (zone, what) in ["geneva", "gland", "lucerne"].into_iter().flat_map(|zone| [(zone, "get"), (zone, "list"), (zone, "put")])
-    {
-        let corrupt_zones = CorruptZones::default();
-        let subject = OnLog::simulated_with(2, corrupt_zones.clone()).await;
+    for (zone, what) in (0..3).flat_map(|zone| [(zone, "get"), (zone, "list"), (zone, "put")]) {
+        let (subject, zone_faults) = OnLog::simulated_with_faults(2).await;
         let world = World::new(&subject).await;
         world.put("a", 1, "text").await;
-        corrupt_zones.lock().push(zone);
+        let fault = &zone_faults[zone].versions_are_corrupt;
+        fault.store(true, Ordering::Release);
         match what {
             "get" => assert!(world.get("a", None).await.is_ok(), "{zone}"),
             "list" => assert_eq!(world.object_names("", None).await, ["a"], "{zone}"),
@@ -280,15 +182,16 @@ async fn a_state_that_cannot_be_read_is_read_from_another_zone() {
                 assert_eq!(world.object_names("", None).await, ["a", "b"], "{zone}");
             }
         }
-        corrupt_zones.lock().clear();
+        fault.store(false, Ordering::Release);
         subject.close().await;
     }
     // With all three corrupt, the result is an error and never an incomplete listing.
-    let corrupt_zones = CorruptZones::default();
-    let subject = OnLog::simulated_with(2, corrupt_zones.clone()).await;
+    let (subject, zone_faults) = OnLog::simulated_with_faults(2).await;
     let world = World::new(&subject).await;
     world.put("a", 1, "text").await;
-    corrupt_zones.lock().extend(["geneva", "gland", "lucerne"]);
+    for faults in &zone_faults {
+        faults.versions_are_corrupt.store(true, Ordering::Release);
+    }
     let scope = world.scope("", None, 10);
     let listed = world.catalog.list_objects(ListObjects { scope, after: None }).await;
     assert!(matches!(listed, Err(CatalogError::Corrupt(_) | CatalogError::Unavailable(_))), "{listed:?}");
@@ -299,23 +202,13 @@ async fn a_state_that_cannot_be_read_is_read_from_another_zone() {
 async fn a_corrupt_state_is_replaced_by_a_copy() {
     for (what, is_corrupt) in [("get", true), ("put", true), ("get", false), ("put", false)] {
         let mut copied = 0;
-        for (index, zone) in ["geneva", "gland", "lucerne"].into_iter().enumerate() {
-            let corrupt_zones = CorruptZones::default();
-            let subject = OnLog::simulated_with(2, corrupt_zones.clone()).await;
+        for zone in 0..3 {
+            let (subject, zone_faults) = OnLog::simulated_with_faults(2).await;
             let world = World::new(&subject).await;
             world.put("a", 1, "text").await;
-            let voting = |mut status: tokio::sync::watch::Receiver<ZoneStatus>| async move {
-                let voting = status.wait_for(|status| status.phase == ZonePhase::Voting);
-                tokio::time::timeout(Duration::from_secs(60), voting)
-                    .await
-                    .expect("a zone does not vote")
-                    .expect("a zone")
-                    .clone()
-            };
-            for status in subject.log.zones() {
-                voting(status.clone()).await;
-            }
-            corrupt_zones.lock().push(if is_corrupt { zone } else { FAILING[index] });
+            all_vote(&subject.log).await;
+            let fault = if is_corrupt { &zone_faults[zone].versions_are_corrupt } else { &zone_faults[zone].versions_time_out };
+            fault.store(true, Ordering::Release);
             if what == "get" {
                 assert!(world.get("a", None).await.is_ok(), "{zone}");
             } else {
@@ -323,28 +216,28 @@ async fn a_corrupt_state_is_replaced_by_a_copy() {
                 let _ = world.catalog.put_version(request).await;
             }
             tokio::time::sleep(Duration::from_secs(5)).await;
-            let status = voting(subject.log.zones()[index].clone()).await;
-            copied += status.directory.expect("a directory").identity().catalog;
-            corrupt_zones.lock().clear();
+            all_vote(&subject.log).await;
+            copied += subject.log.zones()[zone].borrow().directory.as_ref().expect("a directory").identity().catalog;
+            fault.store(false, Ordering::Release);
             subject.close().await;
         }
         // Only the zone that serves reads is copied.
-        assert_eq!(copied, u64::from(is_corrupt), "{what}, damaged: {is_corrupt}");
+        assert_eq!(copied, u64::from(is_corrupt), "{what}, corrupt: {is_corrupt}");
     }
 }
 
 /// L11: one zone is lost, and the zone that serves reads has an undetected corrupt row.
 #[tokio::test(start_paused = true)]
 async fn a_lost_zone_is_copied_from_the_one_that_can_be_read() {
-    for (index, zone) in ["geneva", "gland", "lucerne"].into_iter().enumerate() {
-        for lost in ZoneIndex::ALL.into_iter().filter(|lost| lost.get() != index) {
-            let corrupt_zones = CorruptZones::default();
-            let subject = OnLog::simulated_with(2, corrupt_zones.clone()).await;
+    for zone in 0..3 {
+        for lost in ZoneIndex::ALL.into_iter().filter(|lost| lost.get() != zone) {
+            let (subject, zone_faults) = OnLog::simulated_with_faults(2).await;
             let world = World::new(&subject).await;
             world.put("a", 1, "text").await;
-            corrupt_zones.lock().push(zone);
+            let fault = &zone_faults[zone].versions_are_corrupt;
+            fault.store(true, Ordering::Release);
             subject.retire_by_the_log(lost).await.expect("the zone is back");
-            corrupt_zones.lock().clear();
+            fault.store(false, Ordering::Release);
             subject.close().await;
         }
     }
@@ -429,7 +322,7 @@ async fn a_catalog_opens_while_an_incarnation_is_retired() {
         let opening =
             LogMachine::new(subject.log.clone(), Limits::default(), Duration::from_secs(30), ReadSettings::default(), executor);
         let (retired, opened) = tokio::join!(subject.log.retire(zone, ended), opening);
-        assert!(retired.expect("a later life") > ended);
+        assert!(retired.expect("a later incarnation") > ended);
         assert!(opened.is_ok(), "{:?}", opened.err());
         let view = subject.catalog.zones().await.expect("a view");
         assert_eq!(view.incarnations()[zone.get()], subject.log.incarnation(zone));

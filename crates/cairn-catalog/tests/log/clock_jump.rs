@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::embedded::log::replicated::{Replicated, Settings};
+use cairn_catalog::embedded::log::replicated::Settings;
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
 use cairn_catalog::prelude::*;
 use cairn_catalog::{BucketSetting, CatalogError, ConfigureBucket, DeleteTarget, DeleteVersion, Limits, WriteCondition, Written};
 use cairn_testkit::catalog_conformance::{Subject, World, key};
-use cairn_testkit::sim_environment::{SimExecutor, environment_with};
+use cairn_testkit::sim_environment::SimExecutor;
 use cairn_types::records::{DefaultRetention, LockConfiguration, LockRefusal, RetentionMode, RetentionPeriod, Versioning};
 use cairn_types::{BucketId, CatalogTime};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use crate::world::{World as Simulated, places};
+use crate::world::{self, World as Simulated};
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
 
@@ -39,13 +39,11 @@ impl Subject for Process {
     }
 }
 
-async fn start(simulated: &Simulated, seed: u64) -> Process {
-    let executor = SimExecutor::default();
-    let environment = environment_with(&simulated.disk, simulated.clock.clone(), seed, executor.clone());
+async fn start(simulated: &mut Simulated) -> Process {
     let log = LogSettings { file_bytes: 1 << 20, spare_files: 1, nonce_seed: 0 };
     let (settings, machine) = (Settings { log, ..Settings::default() }, CatalogMachine::new(Limits::default()));
-    let engine = Arc::new(simulated.engine.boot(&simulated.disk));
-    let log = Arc::new(Replicated::open(environment, places(), settings, engine, machine).await.expect("an open log"));
+    let world::Process { store: log, executor } =
+        simulated.start_with(settings, |engine| engine, machine).await.expect("an open log");
     let (wait_max, blocking) = (Duration::from_secs(30), Arc::new(executor.clone()));
     let machine = LogMachine::new(log, Limits::default(), wait_max, ReadSettings::default(), blocking).await.expect("a machine");
     Process { catalog: Arc::new(LogCatalog::new(machine)), executor }
@@ -84,7 +82,7 @@ async fn stays_locked(catalog: &LogCatalog, bucket: BucketId, written: &Written,
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_jumps_ten_years_unlocks_nothing_before_or_after_a_restart() {
     let mut simulated = Simulated::new(11);
-    let process = start(&simulated, 1).await;
+    let process = start(&mut simulated).await;
     let world = World::new(&process).await;
     let (bucket, written) = put_for_a_day(&world).await;
     let since = process.catalog.time().await.expect("a time");
@@ -100,7 +98,7 @@ async fn a_clock_that_jumps_ten_years_unlocks_nothing_before_or_after_a_restart(
 
     drop(world);
     end(&mut simulated, process).await;
-    let process = start(&simulated, 2).await;
+    let process = start(&mut simulated).await;
     stays_locked(&process.catalog, bucket, &written, since).await;
     tokio::time::sleep(Duration::from_secs(60)).await;
     stays_locked(&process.catalog, bucket, &written, since).await;

@@ -1,22 +1,18 @@
 //! Scenarios that random schedules rarely reach. Each one motivates a rule, and most also run without the rule to show the loss
 //! that it prevents.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
-use bytes::Bytes;
-use cairn_catalog::embedded::log::batch::{FileHeader, FrameHeader};
 use cairn_catalog::embedded::log::replicated::StartError;
 use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
 use cairn_catalog::embedded::log::supervisor::ZonePhase;
-use cairn_testkit::sim_disk::Operation;
 use cairn_testkit::sim_environment::simulate;
 
-use crate::faults::{ALL, all_vote, away, some_appends, start};
-use crate::world::{World, append, path};
+use crate::faults::{all_vote, crash_with_geneva_ahead, new_store, recovers, some_appends, start, start_voting};
+use crate::world::{ALL, World, append, path};
 
 /// Runs the scenario with the rule and expects success, then without it and expects a loss.
-fn with_and_without<F: Future<Output = Result<(), String>>>(rule: Rule, schedule: impl Fn() -> F) {
+pub fn with_and_without<F: Future<Output = Result<(), String>>>(rule: Rule, schedule: impl Fn() -> F) {
     assert_eq!(simulate(schedule()), Ok(()));
     disable_rule(Some(rule));
     let without = simulate(schedule());
@@ -24,47 +20,43 @@ fn with_and_without<F: Future<Output = Result<(), String>>>(rule: Rule, schedule
     assert!(without.is_err(), "nothing was lost without {rule:?}");
 }
 
+/// With Gland offline, the startup is refused for this reason or loses nothing. With Gland back, the store recovers.
+async fn needs_gland(world: &mut World, reason: &str) -> Result<(), String> {
+    let gland = world.take_offline(1);
+    match world.start().await {
+        Ok(process) => {
+            world.check(&process).await?;
+            world.end(process, false).await;
+        }
+        Err(StartError::Refused(refusal)) => assert!(refusal.to_string().contains(reason), "{refusal}"),
+        Err(error) => return Err(error.to_string()),
+    }
+    world.disk = world.disk.kill();
+    world.disk.lift(gland);
+    recovers(world).await
+}
+
 /// L7: a zone restored to an older state must not vote while the most up-to-date zone is offline.
 #[test]
 fn a_zone_restored_from_an_old_backup_does_not_vote() {
     with_and_without(Rule::L7, || async {
-        let mut world = World::new(1);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        some_appends(&world, &process, 10).await;
+        let (mut world, process) = new_store(1, 10).await;
         process.store.stop().await;
         world.end(process, true).await;
         let backup = world.disk.backup(&path(2));
 
         // Lucerne acknowledges more batches. Geneva records that, and goes offline before the last ones.
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
+        let process = start_voting(&mut world).await;
         some_appends(&world, &process, 10).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let geneva = away(&world, 0);
+        let geneva = world.take_offline(0);
         some_appends(&world, &process, 10).await;
         world.end(process, true).await;
         world.disk.restore(&path(2), &backup);
 
         // Now Gland, which has every batch, is offline.
         world.disk.lift(geneva);
-        let gland = away(&world, 1);
-        match world.start().await {
-            Ok(process) => {
-                world.check(&process).await?;
-                world.end(process, false).await;
-            }
-            Err(StartError::Refused(refusal)) => {
-                let message = refusal.to_string();
-                assert!(message.contains("lucerne: has lost its data: its log ends with batch"), "{message}");
-            }
-            Err(error) => return Err(error.to_string()),
-        }
-        world.disk = world.disk.kill();
-        world.disk.lift(gland);
-        let process = world.start().await.map_err(|error| error.to_string())?;
-        world.check(&process).await?;
-        world.converge(&process).await
+        needs_gland(&mut world, "lucerne: has lost its data: its log ends with batch").await
     });
 }
 
@@ -72,58 +64,25 @@ fn a_zone_restored_from_an_old_backup_does_not_vote() {
 #[test]
 fn corruption_near_the_end_of_a_log_is_not_a_torn_tail() {
     with_and_without(Rule::L5, || async {
-        let mut world = World::new(10);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        some_appends(&world, &process, 5).await;
+        let (mut world, process) = new_store(10, 5).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         // Geneva and Gland acknowledge a batch without Lucerne, and an empty batch records that it is durable.
-        let lucerne = away(&world, 2);
+        let lucerne = world.take_offline(2);
         append(&process.store, &world.responses, 0).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         world.end(process, false).await;
-        let (file, frames) = frames(&world, 0);
-        world.disk.flip_bit(&file, (frames[frames.len() - 2] + 100) * 8);
+        let (file, offset, _) = world.frames(0).into_iter().nth_back(1).unwrap();
+        world.disk.flip_bit(&file, (offset + 100) * 8);
         world.disk.lift(lucerne);
-        let gland = away(&world, 1);
-        match world.start().await {
-            Ok(process) => {
-                world.check(&process).await?;
-                world.end(process, false).await;
-            }
-            Err(StartError::Refused(refusal)) => {
-                let message = refusal.to_string();
-                assert!(message.contains("geneva: cannot vote: the log file"), "{message}");
-            }
-            Err(error) => return Err(error.to_string()),
-        }
-        world.disk = world.disk.kill();
-        world.disk.lift(gland);
-        let process = world.start().await.map_err(|error| error.to_string())?;
-        world.check(&process).await?;
-        world.converge(&process).await
+        needs_gland(&mut world, "geneva: cannot vote: the log file").await
     });
-}
-
-/// The zone's newest log file, and where its frames start.
-fn frames(world: &World, zone: usize) -> (PathBuf, Vec<u64>) {
-    let files = world.disk.backup(&path(zone)).into_iter();
-    let mut logs = files.filter(|(name, _)| name.extension().is_some_and(|extension| extension == "log"));
-    let (name, content) = logs.next_back().unwrap();
-    let content = Bytes::from(content);
-    let nonce = FileHeader::decode(&content).unwrap().nonce;
-    let starts = (4096..content.len()).step_by(512).filter(|offset| FrameHeader::decode(&content[*offset..], nonce).is_some());
-    (path(zone).join(name), starts.map(|offset| offset as u64).collect())
 }
 
 /// L6: a zone whose directory is gone does not count, although its open files still take writes and syncs.
 #[test]
 fn a_removed_zone_does_not_count_for_the_quorum() {
     with_and_without(Rule::L6, || async {
-        let mut world = World::new(9);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        append(&process.store, &world.responses, 0).await;
+        let (mut world, process) = new_store(9, 1).await;
         let before = world.acknowledged();
         let gland = world.disk.hang(&path(1), &ALL);
         world.wipe(0);
@@ -143,14 +102,11 @@ fn an_epoch_is_never_used_twice() {
     with_and_without(Rule::L2, || async {
         let mut failed = Ok(());
         for operations in 1..400 {
-            let mut world = World::new(2);
-            let process = start(&mut world).await;
-            all_vote(&process.store).await;
-            some_appends(&world, &process, 5).await;
+            let (mut world, process) = new_store(2, 5).await;
             world.end(process, true).await;
 
             // A startup without Lucerne crashes at some point, which may leave Geneva ahead of Gland.
-            let lucerne = away(&world, 2);
+            let lucerne = world.take_offline(2);
             world.disk.crash_after(operations);
             let started = tokio::time::timeout(Duration::from_secs(2), world.start()).await;
             let was_alive = world.disk.is_alive();
@@ -163,7 +119,7 @@ fn an_epoch_is_never_used_twice() {
 
             // A startup without Geneva must acknowledge under an epoch that Geneva has not seen.
             let used = world.batches(0).iter().map(|position| position.epoch).max();
-            let geneva = away(&world, 0);
+            let geneva = world.take_offline(0);
             let process = start(&mut world).await;
             if Some(process.store.epoch()) <= used {
                 failed = Err(format!("after {operations} operations: epoch {} is used twice", process.store.epoch()));
@@ -186,19 +142,9 @@ fn an_epoch_is_never_used_twice() {
 #[test]
 fn acknowledged_batches_win_over_a_batch_in_one_zone() {
     simulate(async {
-        let mut world = World::new(3);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        some_appends(&world, &process, 5).await;
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        // Only Geneva writes now.
-        let others = [1, 2].map(|zone| world.disk.hang(&path(zone), &[Operation::Write]));
-        append(&process.store, &world.responses, 0).await;
-        world.end(process, true).await;
-        for fault in others {
-            world.disk.lift(fault);
-        }
-        let geneva = away(&world, 0);
+        let (mut world, process) = new_store(3, 5).await;
+        crash_with_geneva_ahead(&mut world, process).await;
+        let geneva = world.take_offline(0);
         let process = start(&mut world).await;
         some_appends(&world, &process, 20).await;
         world.disk.lift(geneva);
@@ -244,10 +190,7 @@ fn interrupted_initialization_is_finished() {
             append(&process.store, &world.responses, 0).await;
             world.end(process, true).await;
             world.wipe((operations % 3) as usize);
-            let process = start(&mut world).await;
-            world.check(&process).await.unwrap();
-            world.converge(&process).await.unwrap();
-            world.end(process, true).await;
+            recovers(&mut world).await.unwrap();
         }
     });
 }
@@ -258,8 +201,7 @@ fn a_zone_off_its_mount_is_refused() {
     with_and_without(Rule::L9, || async {
         let mut world = World::new(5);
         world.disk.mount(&path(2));
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
+        let process = start_voting(&mut world).await;
         append(&process.store, &world.responses, 0).await;
         process.store.stop().await;
         world.end(process, true).await;
@@ -268,7 +210,7 @@ fn a_zone_off_its_mount_is_refused() {
         let process = start(&mut world).await;
         append(&process.store, &world.responses, 0).await;
         tokio::time::sleep(Duration::from_secs(3)).await;
-        let phase = process.store.zones()[2].borrow().phase.clone();
+        let phase = process.phases()[2].clone();
         if !matches!(&phase, ZonePhase::Refused(reason) if reason.contains("is not mounted")) {
             return Err(format!("{phase:?}"));
         }
@@ -289,10 +231,7 @@ fn foreign_and_swapped_zones_are_not_modified() {
         other.end(process, true).await;
         let foreign = other.disk.backup(&path(1));
 
-        let mut world = World::new(7);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        append(&process.store, &world.responses, 0).await;
+        let (mut world, process) = new_store(7, 1).await;
         world.end(process, true).await;
         let own: Vec<_> = (0..3).map(|zone| world.disk.backup(&path(zone))).collect();
 
@@ -300,7 +239,7 @@ fn foreign_and_swapped_zones_are_not_modified() {
         let process = start(&mut world).await;
         append(&process.store, &world.responses, 0).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let phase = process.store.zones()[1].borrow().phase.clone();
+        let phase = process.phases()[1].clone();
         assert!(matches!(&phase, ZonePhase::Refused(reason) if reason.contains("another store")), "{phase:?}");
         assert!(world.disk.backup(&path(1)) == foreign, "a zone of another store was touched");
         world.end(process, true).await;
@@ -314,9 +253,7 @@ fn foreign_and_swapped_zones_are_not_modified() {
         world.disk = world.disk.kill();
         world.disk.restore(&path(0), &newer);
         world.disk.restore(&path(1), &own[1]);
-        let process = start(&mut world).await;
-        world.check(&process).await.unwrap();
-        world.converge(&process).await.unwrap();
+        recovers(&mut world).await.unwrap();
     });
 }
 
@@ -324,9 +261,7 @@ fn foreign_and_swapped_zones_are_not_modified() {
 #[test]
 fn a_second_process_is_kept_out() {
     simulate(async {
-        let mut world = World::new(8);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
+        let (mut world, process) = new_store(8, 0).await;
         let second = world.start().await.err().unwrap().to_string();
         assert!(second.contains("Nothing was changed."), "{second}");
         append(&process.store, &world.responses, 0).await;

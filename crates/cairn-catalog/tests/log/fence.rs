@@ -6,7 +6,7 @@ use cairn_disk::zone_directory::{Inspection, inspect};
 use cairn_testkit::sim_environment::simulate;
 use cairn_types::StoreFormat;
 
-use crate::faults::{all_vote, away, some_appends, start};
+use crate::faults::{all_vote, new_store, some_appends, start, start_voting};
 use crate::world::{World, path};
 
 /// The format in each zone's identity file.
@@ -26,22 +26,19 @@ async fn formats(world: &World) -> Vec<u32> {
 fn the_fence_is_durable_in_two_zones_and_reaches_the_third() {
     for seed in 0..8 {
         simulate(async move {
-            let mut world = World::new(seed);
-            let process = start(&mut world).await;
-            all_vote(&process.store).await;
+            let (mut world, process) = new_store(seed, 0).await;
             world.end(process, true).await;
-            let process = start(&mut world).await;
-            all_vote(&process.store).await;
+            let process = start_voting(&mut world).await;
             assert_eq!(formats(&world).await, [1, 1, 1]);
 
-            away(&world, 0);
+            world.take_offline(0);
             some_appends(&world, &process, 3).await;
             process.store.raise_fence(StoreFormat::V2).await;
             world.end(process, true).await;
             assert_eq!(formats(&world).await, [1, 2, 2]);
 
             // Only one of the two voters has the fence.
-            let offline = away(&world, 1);
+            let offline = world.take_offline(1);
             let process = start(&mut world).await;
             assert_eq!(process.store.fence(), StoreFormat::V2);
             world.disk.lift(offline);
@@ -56,9 +53,7 @@ fn the_fence_is_durable_in_two_zones_and_reaches_the_third() {
 #[test]
 fn a_rebuilt_zone_gets_the_fence() {
     simulate(async {
-        let mut world = World::new(1);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
+        let (mut world, process) = new_store(1, 0).await;
         process.store.raise_fence(StoreFormat::V2).await;
         world.end(process, true).await;
         world.wipe(2);
@@ -75,11 +70,9 @@ fn a_rebuilt_zone_gets_the_fence() {
 #[test]
 fn the_fence_needs_two_zones() {
     simulate(async {
-        let mut world = World::new(1);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        away(&world, 0);
-        away(&world, 1);
+        let (world, process) = new_store(1, 0).await;
+        world.take_offline(0);
+        world.take_offline(1);
         assert!(tokio::time::timeout(Duration::from_secs(30), process.store.raise_fence(StoreFormat::V2)).await.is_err());
     });
 }

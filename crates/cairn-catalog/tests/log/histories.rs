@@ -7,23 +7,23 @@ use std::time::Duration;
 use cairn_catalog::embedded::log::choose::examine;
 use cairn_catalog::embedded::log::decide::Refusal;
 use cairn_catalog::embedded::log::replicated::StartError;
-use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
+use cairn_catalog::embedded::log::rules::Rule;
 use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_disk::zone_directory::{ZoneDirectory, diverged};
 use cairn_testkit::sim_environment::{environment, simulate};
 use rand::Rng;
 
-use crate::faults::{all_vote, away, identity_of, some_appends, start};
+use crate::drills::with_and_without;
+use crate::faults::{identity_of, new_store, recovers, some_appends, start, start_voting};
 use crate::machine::Lists;
 use crate::seeds;
-use crate::world::{World, ZONES, path, places, settings};
+use crate::world::{World, ZONES, locations, path, settings};
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 /// Runs the store once. The power fails when it is idle.
 async fn serve(world: &mut World, appends: u32) {
-    let process = start(world).await;
-    all_vote(&process.store).await;
+    let process = start_voting(world).await;
     some_appends(world, &process, appends).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     world.end(process, true).await;
@@ -46,7 +46,7 @@ fn copy_of(world: &World) -> World {
 }
 
 /// A store and a copy of it. After the copy was taken, the store ran once and the copy twice, each with this many appends.
-async fn parted(appends: u32, appends_to_copy: u32) -> (World, World) {
+async fn diverged_pair(appends: u32, appends_to_copy: u32) -> (World, World) {
     let mut world = World::new(1);
     serve(&mut world, 3).await;
     let mut copy = copy_of(&world);
@@ -94,18 +94,9 @@ fn zones_of(refusal: &Refusal) -> Vec<String> {
 
 async fn choose(world: &World, zone: usize) -> Result<(), String> {
     let environment = environment(&world.disk, world.clock.clone(), 7);
-    let candidates = examine::<Lists>(&environment, &places(), settings().log).await.map_err(|error| error.to_string())?;
-    let history = candidates.history_of(&places()[zone].name).map_err(|error| error.to_string())?.clone();
+    let candidates = examine::<Lists>(&environment, &locations(), settings().log).await.map_err(|error| error.to_string())?;
+    let history = candidates.history_of(&locations()[zone].name).map_err(|error| error.to_string())?.clone();
     candidates.choose(&history).await.map(drop).map_err(|error| error.to_string())
-}
-
-/// Starts the store, and checks that it has every acknowledged append and that all zones end up with the same rows.
-async fn recovers(world: &mut World) -> Result<(), String> {
-    let process = world.start().await.map_err(|error| error.to_string())?;
-    world.check(&process).await?;
-    world.converge(&process).await?;
-    world.end(process, true).await;
-    Ok(())
 }
 
 /// Whether every log file of `zone` is in a directory that Cairn never deletes.
@@ -141,8 +132,7 @@ async fn random_restore(seed: u64) -> Result<(), String> {
             &[zone][..]
         }
         1 => {
-            let process = start(&mut world).await;
-            all_vote(&process.store).await;
+            let process = start_voting(&mut world).await;
             restore(&world, &copy, &[zone]);
             some_appends(&world, &process, 3).await;
             world.converge(&process).await?;
@@ -157,7 +147,7 @@ async fn random_restore(seed: u64) -> Result<(), String> {
         }
         _ => {
             restore(&world, &copy, &[zone]);
-            let offline = away(&world, others[0]);
+            let offline = world.take_offline(others[0]);
             refused(&mut world).await?;
             world.disk.lift(offline);
             &[zone][..]
@@ -181,27 +171,22 @@ fn no_restore_from_a_copy_loses_an_acknowledged_write() {
 
 #[test]
 fn without_l12_a_backup_that_was_started_twice_replaces_the_store() {
-    let scenario = || async {
-        let (mut world, copy) = parted(5, 2).await;
+    with_and_without(Rule::L12, || async {
+        let (mut world, copy) = diverged_pair(5, 2).await;
         restore(&world, &copy, &[2]);
         recovers(&mut world).await
-    };
-    assert_eq!(simulate(scenario()), Ok(()));
-    disable_rule(Some(Rule::L12));
-    let without = simulate(scenario());
-    disable_rule(None);
-    assert!(without.is_err());
+    });
 }
 
 #[test]
 fn directories_of_older_releases_need_a_choice_only_if_the_copy_has_writes() {
     simulate(async {
-        let (mut world, copy) = parted(5, 0).await;
+        let (mut world, copy) = diverged_pair(5, 0).await;
         restore(&world, &copy, &[2]);
         forget_origins(&world).await;
         recovers(&mut world).await.unwrap();
 
-        let (mut world, copy) = parted(5, 2).await;
+        let (mut world, copy) = diverged_pair(5, 2).await;
         restore(&world, &copy, &[2]);
         forget_origins(&world).await;
         assert_eq!(zones_of(&refused(&mut world).await.unwrap()), ["geneva+gland", "lucerne"]);
@@ -210,12 +195,11 @@ fn directories_of_older_releases_need_a_choice_only_if_the_copy_has_writes() {
         assert!(choose(&world, 1).await.unwrap_err().contains("nothing to choose"));
 
         // The copy's logs no longer reach back to the original, which looks like an old backup. Its contents stay.
-        let (mut world, copy) = parted(0, 600).await;
+        let (mut world, copy) = diverged_pair(0, 600).await;
         restore(&world, &copy, &[0, 1]);
         forget_origins(&world).await;
         let original = world.disk.backup(&path(2));
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
+        let process = start_voting(&mut world).await;
         assert!(is_kept(&world, 2, &original).await);
     });
 }
@@ -224,10 +208,7 @@ fn directories_of_older_releases_need_a_choice_only_if_the_copy_has_writes() {
 #[test]
 fn the_only_write_after_a_snapshot_survives() {
     simulate(async {
-        let mut world = World::new(2);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        some_appends(&world, &process, 3).await;
+        let (mut world, process) = new_store(2, 3).await;
         tokio::time::sleep(Duration::from_millis(200)).await;
         let mut copy = copy_of(&world);
         some_appends(&world, &process, 1).await;
@@ -244,19 +225,19 @@ fn the_only_write_after_a_snapshot_survives() {
 fn the_original_zone_is_rejected_when_it_returns_to_a_copy() {
     for (is_older_release, appends_before_it_returns) in [(false, 0), (true, 0), (false, 600), (true, 600)] {
         simulate(async {
-            let (mut world, copy) = parted(40, 0).await;
+            let (mut world, copy) = diverged_pair(40, 0).await;
             restore(&world, &copy, &[0, 1]);
             if is_older_release {
                 forget_origins(&world).await;
             }
-            let (offline, original) = (away(&world, 2), world.disk.backup(&path(2)));
+            let (offline, original) = (world.take_offline(2), world.disk.backup(&path(2)));
             let process = start(&mut world).await;
             some_appends(&copy, &process, appends_before_it_returns).await;
             world.disk.lift(offline);
             for appends in [0, 600] {
                 some_appends(&copy, &process, appends).await;
                 tokio::time::sleep(Duration::from_secs(2)).await;
-                let phase = process.store.zones()[2].borrow().phase.clone();
+                let phase = process.phases()[2].clone();
                 assert!(matches!(&phase, ZonePhase::Refused(reason) if reason.contains("choose-history")), "{phase:?}");
             }
             assert!(world.disk.backup(&path(2)) == original);
@@ -273,7 +254,7 @@ fn the_original_zone_is_rejected_when_it_returns_to_a_copy() {
 fn an_original_zone_with_a_corrupt_log_is_kept_beside_a_backup() {
     for was_copied_to_a_new_disk in [false, true] {
         simulate(async {
-            let (mut world, copy) = parted(5, 0).await;
+            let (mut world, copy) = diverged_pair(5, 0).await;
             restore(&world, &copy, &[0, 1]);
             if was_copied_to_a_new_disk {
                 restore(&world, &world, &[2]);
@@ -281,8 +262,7 @@ fn an_original_zone_with_a_corrupt_log_is_kept_beside_a_backup() {
             let mut names = world.disk.files(&path(2)).into_iter().map(|(name, _)| name);
             world.disk.flip_bit(&names.find(|name| name.extension().is_some_and(|extension| extension == "log")).unwrap(), 0);
             let original = world.disk.backup(&path(2));
-            let process = start(&mut world).await;
-            all_vote(&process.store).await;
+            let process = start_voting(&mut world).await;
             assert!(is_kept(&world, 2, &original).await);
         });
     }
@@ -291,7 +271,7 @@ fn an_original_zone_with_a_corrupt_log_is_kept_beside_a_backup() {
 #[test]
 fn the_zones_that_wait_for_a_chosen_history_do_not_serve_without_it() {
     simulate(async {
-        let (mut world, copy) = parted(5, 2).await;
+        let (mut world, copy) = diverged_pair(5, 2).await;
         restore(&world, &copy, &[0, 1]);
         choose(&world, 2).await.unwrap();
         let chosen = world.disk.backup(&path(2));
@@ -311,7 +291,7 @@ fn the_zones_that_wait_for_a_chosen_history_do_not_serve_without_it() {
 #[test]
 fn an_interrupted_choice_or_rebuild_loses_neither_history() {
     simulate(async {
-        let (original, copy) = parted(5, 2).await;
+        let (original, copy) = diverged_pair(5, 2).await;
         let step = if std::env::var_os("CAIRN_LONG").is_some() { 1 } else { 3 };
         for (operations, restored) in
             (1..100).step_by(step).flat_map(|operations| [(operations, &[0, 1][..]), (operations, &[1])])

@@ -8,23 +8,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions};
 use cairn_catalog::embedded::keyvalue::model::Model;
-use cairn_catalog::embedded::keyvalue::{Applied, KeyValue, KeyValueEngine, Snapshot, Table, Write};
+use cairn_catalog::embedded::keyvalue::{KeyValue, KeyValueEngine, Position, Snapshot, Table, Write};
 use cairn_catalog::embedded::log::writes::encoded_length;
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::reader::RowIterator;
 use cairn_catalog::state::tables::{CURRENT, NONCURRENT, current_key, noncurrent_key};
 use cairn_catalog::state::{Command, Outcome, Overlay, Query, QueryResult, StateReader, answer, sequence};
 use cairn_catalog::{
-    CatalogResult, DeleteTarget, DeleteVersions, GetVersion, InMemoryCatalog, Limits, ListEntry, ListObjects, ListPosition,
-    ListScope, ListUploads, ListVersions, ListedObject, NewContent, ObjectPage, PutVersion, VersionPage, VersionPosition,
-    WriteCondition,
+    CatalogResult, DeleteTarget, DeleteVersions, GetVersion, Limits, ListEntry, ListObjects, ListPosition, ListScope,
+    ListUploads, ListVersions, ListedObject, NewContent, ObjectPage, PutVersion, VersionPage, VersionPosition, WriteCondition,
 };
 use cairn_testkit::catalog_conformance::{Subject, World, attributes, key};
-use cairn_testkit::sim_environment::SimClock;
 use cairn_types::codec::Record;
 use cairn_types::records::{MarkerRecord, VersionRecord, VersionRow, Versioning};
-use cairn_types::{BucketId, CatalogTime, Now, SessionId, VersionId, WallTime};
-use futures::future::BoxFuture;
+use cairn_types::{BucketId, CatalogTime, Now, ObjectKey, SessionId, VersionId, WallTime};
+
+use crate::state_machine::InMemory;
 
 /// A state that counts its reads.
 struct Counted {
@@ -61,18 +60,6 @@ impl StateReader for Counted {
     }
 }
 
-struct InMemory(Arc<InMemoryCatalog>);
-
-impl Subject for InMemory {
-    fn catalog(&self) -> Arc<dyn Catalog> {
-        self.0.clone()
-    }
-
-    fn pass(&self, _duration: std::time::Duration) -> BoxFuture<'_, ()> {
-        Box::pin(async {})
-    }
-}
-
 /// A store with one bucket, filled by writing rows directly.
 struct Filled {
     store: Arc<dyn KeyValue>,
@@ -89,14 +76,14 @@ impl Filled {
     }
 
     async fn in_store(store: Arc<dyn KeyValue>) -> Self {
-        let subject = InMemory(Arc::new(InMemoryCatalog::in_memory(Limits::default(), Arc::new(SimClock::new()))));
+        let subject = InMemory::new(0);
         let world = World::new(&subject).await;
         world.put("a", 1, "text").await;
         for number in 0..3000 {
             let name = if number < 1500 { format!("many/{number:05}") } else { "one".to_owned() };
             cairn_testkit::catalog_conformance::uploads::create(&world, &name).await;
         }
-        let snapshot = subject.0.machine().snapshot().expect("the rows");
+        let snapshot = subject.catalog.machine().snapshot().expect("the rows");
         let row = snapshot.get(CURRENT, &current_key(world.bucket, b"a")).expect("a row").expect("a version");
         let VersionRow::Version(version) = VersionRow::decode(&row).expect("a version") else { panic!("a marker") };
         let mut writes = Vec::new();
@@ -113,7 +100,7 @@ impl Filled {
 
     fn apply(&mut self, writes: &[Write]) {
         self.written += 1;
-        self.store.apply(writes, Applied { index: self.written, epoch: 1, checksum: 0 }).expect("applied");
+        self.store.apply(writes, Position { index: self.written, epoch: 1, checksum: 0 }).expect("applied");
     }
 
     /// Writes current versions of these keys.
@@ -126,7 +113,7 @@ impl Filled {
     }
 
     /// Writes rows to [`NONCURRENT`]: for each key, a delete marker on top of `old_versions` versions.
-    fn bury(&mut self, keys: impl Iterator<Item = String>, old_versions: u64) {
+    fn put_deleted(&mut self, keys: impl Iterator<Item = String>, old_versions: u64) {
         let mut writes = Vec::new();
         for name in keys {
             for sequence in 0..=old_versions {
@@ -145,7 +132,7 @@ impl Filled {
         self.apply(&writes);
     }
 
-    fn ask(&self, query: Query) -> (QueryResult, usize, usize) {
+    fn query(&self, query: Query) -> (QueryResult, usize, usize) {
         let counted = Counted::new(self.store.snapshot());
         let answer = answer(&counted, &Limits::default(), CatalogTime(1), query).expect("a response");
         (answer, counted.rows.get(), counted.seeks.get())
@@ -159,6 +146,18 @@ impl Filled {
         let bytes = sequenced.writes.iter().map(encoded_length).sum();
         let cost = [counted.rows.get(), counted.seeks.get(), sequenced.writes.len(), bytes];
         (sequenced.result.expect("an outcome"), cost)
+    }
+
+    fn put_command(&self, key: ObjectKey) -> Command {
+        let (session, bucket, content) = (self.session, self.bucket, NewContent::Inline(Bytes::from_static(&[1; 4096])));
+        Command::PutVersion(PutVersion {
+            session,
+            bucket,
+            key,
+            content,
+            attributes: attributes(7),
+            condition: WriteCondition::None,
+        })
     }
 
     /// The writes of a command.
@@ -187,14 +186,14 @@ impl Filled {
     }
 
     fn objects(&self, scope: ListScope, after: Option<ListPosition>) -> (ObjectPage, usize, usize) {
-        match self.ask(Query::ListObjects(ListObjects { scope, after })) {
+        match self.query(Query::ListObjects(ListObjects { scope, after })) {
             (QueryResult::ListObjects(page), rows, seeks) => (page, rows, seeks),
             _ => panic!("unexpected response"),
         }
     }
 
     fn versions(&self, scope: ListScope, after: Option<VersionPosition>) -> (VersionPage, usize, usize) {
-        match self.ask(Query::ListVersions(ListVersions { scope, after })) {
+        match self.query(Query::ListVersions(ListVersions { scope, after })) {
             (QueryResult::ListVersions(page), rows, seeks) => (page, rows, seeks),
             _ => panic!("unexpected response"),
         }
@@ -225,6 +224,11 @@ fn name(entry: &ListEntry<ListedObject>) -> String {
     }
 }
 
+/// An unconditional deletion.
+fn target(name: &str, version_id: Option<VersionId>) -> DeleteTarget {
+    DeleteTarget { key: key(name), version_id, condition: WriteCondition::None, bypasses_governance: false }
+}
+
 fn in_folders(folders: usize, keys: usize) -> impl Iterator<Item = String> {
     (0..folders).flat_map(move |folder| (0..keys).map(move |number| format!("f{folder:03}/{number:06}")))
 }
@@ -240,13 +244,14 @@ async fn a_folder_costs_one_seek_however_much_is_in_it() {
     // One row per entry. One seek after each prefix, one at the start and one for the bucket.
     assert_eq!((rows, seeks), (11, 12));
     // Old versions and delete markers are in a second table, so they at most double the cost.
-    filled.bury(in_folders(10, 5_000), 1);
+    filled.put_deleted(in_folders(10, 5_000), 1);
     let (page, rows, seeks) = filled.versions(filled.scope("", Some("/"), 1000), None);
     assert_eq!((page.entries.len(), page.is_truncated), (11, false));
     assert!(rows <= 2 * 11 && seeks <= 2 * 12, "{rows} rows, {seeks} seeks");
     // 1,500 uploads under one prefix, and as many for one key.
     let scope = filled.scope("", Some("/"), 1000);
-    let (QueryResult::ListUploads(page), rows, seeks) = filled.ask(Query::ListUploads(ListUploads { scope, after: None })) else {
+    let (QueryResult::ListUploads(page), rows, seeks) = filled.query(Query::ListUploads(ListUploads { scope, after: None }))
+    else {
         panic!("unexpected response")
     };
     assert_eq!((page.entries.len(), page.is_truncated), (1000, true));
@@ -275,7 +280,7 @@ async fn a_deep_prefix_costs_what_the_root_does() {
 async fn a_page_costs_what_it_shows() {
     let mut filled = Filled::new().await;
     // 100,000 rows of deleted keys precede all live keys.
-    filled.bury((0..20_000).map(|number| format!("dead/{number:06}")), 4);
+    filled.put_deleted((0..20_000).map(|number| format!("dead/{number:06}")), 4);
     filled.put((0..30_000).map(|number| format!("live/{number:06}")));
     let (page, rows, seeks) = filled.objects(filled.scope("", None, 1000), None);
     assert_eq!((page.entries.len(), page.is_truncated), (1000, true));
@@ -355,20 +360,11 @@ async fn one_object_costs_the_same_however_many_there_are() {
         let name = |number: usize| key(&format!("live/{number:06}"));
         let bucket = filled.bucket;
         let get = GetVersion { bucket, key: name(1_500), version_id: None, part_number: None, with_content: false };
-        let (_, rows, seeks) = filled.ask(Query::GetVersion(get));
-        let put = |key| {
-            let (attributes, condition) = (attributes(7), WriteCondition::None);
-            let content = NewContent::Inline(Bytes::from_static(&[1; 4096]));
-            Command::PutVersion(PutVersion { session: filled.session, bucket, key, content, attributes, condition })
-        };
+        let (_, rows, seeks) = filled.query(Query::GetVersion(get));
+        let put = |key| filled.put_command(key);
         let (_, new) = filled.sequence(put(name(999_999)));
         let (_, over) = filled.sequence(put(name(1_500)));
-        let target = |number| DeleteTarget {
-            key: name(number),
-            version_id: None,
-            condition: WriteCondition::None,
-            bypasses_governance: false,
-        };
+        let target = |number: usize| target(&format!("live/{number:06}"), None);
         let delete = |count: usize| {
             Command::DeleteVersions(DeleteVersions { bucket, targets: (1_000..1_000 + count).map(target).collect() })
         };
@@ -393,7 +389,7 @@ async fn a_key_costs_the_same_however_many_versions_it_has() {
     for versions in [2, 100_000] {
         let mut filled = Filled::new().await;
         filled.put(["a", "k", "z"].into_iter().map(str::to_owned));
-        filled.bury(["deleted", "k"].into_iter().map(str::to_owned), versions);
+        filled.put_deleted(["deleted", "k"].into_iter().map(str::to_owned), versions);
         let (page, rows, seeks) = filled.objects(filled.scope("", None, 1000), None);
         assert_eq!(page.entries.iter().map(name).collect::<Vec<_>>(), ["a", "k", "z"]);
         let listed = [rows, seeks, 0, 0];
@@ -410,24 +406,13 @@ async fn a_key_costs_the_same_however_many_versions_it_has() {
         let listed_among = [rows, seeks, 0, 0];
         let mut done = vec![listed, listed_versions, listed_behind, listed_among];
         for name in ["deleted", "k"] {
-            let (bucket, session) = (filled.bucket, filled.session);
+            let bucket = filled.bucket;
             let get = GetVersion { bucket, key: key(name), version_id: None, part_number: None, with_content: false };
             let counted = Counted::new(filled.store.snapshot());
             let _ = answer(&counted, &Limits::default(), CatalogTime(1), Query::GetVersion(get));
             done.push([counted.rows.get(), counted.seeks.get(), 0, 0]);
-            let content = NewContent::Inline(Bytes::from_static(&[1; 4096]));
-            let (attributes, condition) = (attributes(7), WriteCondition::None);
-            done.push(
-                filled
-                    .sequence(Command::PutVersion(PutVersion { session, bucket, key: key(name), content, attributes, condition }))
-                    .1,
-            );
-            let targets = vec![DeleteTarget {
-                key: key(name),
-                version_id: None,
-                condition: WriteCondition::None,
-                bypasses_governance: false,
-            }];
+            done.push(filled.sequence(filled.put_command(key(name))).1);
+            let targets = vec![target(name, None)];
             done.push(filled.sequence(Command::DeleteVersions(DeleteVersions { bucket, targets })).1);
         }
         costs.push(done);
@@ -439,7 +424,7 @@ async fn a_key_costs_the_same_however_many_versions_it_has() {
 /// Versions are deleted newest first, in listing order. The new current version is searched for only once.
 #[tokio::test]
 async fn deleting_the_versions_of_a_key_needs_one_seek() {
-    let subject = InMemory(Arc::new(InMemoryCatalog::in_memory(Limits::default(), Arc::new(SimClock::new()))));
+    let subject = InMemory::new(0);
     let world = World::new(&subject).await;
     world.set_versioning(Versioning::Enabled).await;
     for hides in [false, true] {
@@ -449,22 +434,15 @@ async fn deleting_the_versions_of_a_key_needs_one_seek() {
             let marker = if hides { world.delete(name, None).await.expect("hidden").version_id } else { None };
             ids.push(marker.unwrap_or(if hides { VersionId::Null } else { world.put(name, number, "text").await.version_id }));
         }
-        let condition = || WriteCondition::None;
-        let target = |id: &VersionId| DeleteTarget {
-            key: key(name),
-            version_id: Some(*id),
-            condition: condition(),
-            bypasses_governance: false,
-        };
-        let targets: Vec<_> = ids.iter().skip(1).rev().map(target).collect();
+        let targets: Vec<_> = ids.iter().skip(1).rev().map(|id| target(name, Some(*id))).collect();
         let request = DeleteVersions { bucket: world.bucket, targets };
-        let counted = Counted::new(subject.0.machine().snapshot().expect("the rows"));
+        let counted = Counted::new(subject.catalog.machine().snapshot().expect("the rows"));
         let now = Now { catalog: CatalogTime(1 << 40), wall: WallTime(1 << 40) };
         let sequenced =
             sequence(&counted, &Overlay::default(), &Limits::default(), now, Command::DeleteVersions(request.clone()));
         sequenced.result.expect("deleted");
         assert_eq!((counted.scans.get(), counted.skips.get()), (1, 1), "{name}");
-        let outcomes = subject.0.delete_versions(request).await.expect("deleted");
+        let outcomes = subject.catalog.delete_versions(request).await.expect("deleted");
         assert!(outcomes.iter().all(|outcome| outcome.as_ref().is_ok_and(|deleted| deleted.changed)));
         assert_eq!(world.get(name, None).await.expect("the oldest").version.summary.id, ids[0]);
     }
@@ -493,13 +471,7 @@ async fn listings_do_not_scan_deleted_rows() {
     filled.store.persist().expect("persisted");
     assert!(filled.store.statistics().rows >= others + 101_000);
     for first in (0..100_000).step_by(1_000) {
-        let target = |number| DeleteTarget {
-            key: key(&format!("dead/{number:06}")),
-            version_id: None,
-            condition: WriteCondition::None,
-            bypasses_governance: false,
-        };
-        let targets = (first..first + 1_000).map(target).collect();
+        let targets = (first..first + 1_000).map(|number| target(&format!("dead/{number:06}"), None)).collect();
         let deletions = filled.writes(Command::DeleteVersions(DeleteVersions { bucket: filled.bucket, targets }));
         filled.apply(&deletions);
     }

@@ -67,3 +67,35 @@ impl Machine for Lists {
         batch.changed.into_iter().map(|((table, key), value)| Write::Put { table, key, value }).collect()
     }
 }
+
+/// A state machine that stores bodies, as the catalog does for small objects. It underestimates their size, so the log must
+/// detect an oversized batch itself.
+pub struct Bodies;
+
+pub struct Body {
+    pub key: Bytes,
+    pub value: Bytes,
+}
+
+impl Machine for Bodies {
+    type Command = Body;
+    type Outcome = ();
+    type Batch = Vec<Write>;
+
+    fn begin(&self, _state: Arc<dyn KeyValue>, _context: Context) -> Vec<Write> {
+        Vec::new()
+    }
+    fn evaluate(&self, batch: &mut Vec<Write>, command: &Body) -> Result<(), KeyValueError> {
+        batch.push(Write::Put { table: Table::new(1), key: command.key.clone(), value: command.value.clone() });
+        Ok(())
+    }
+    fn retire(&self, _batch: &mut Vec<Write>, _zone: ZoneIndex, _incarnation: Incarnation) -> Result<(), KeyValueError> {
+        Ok(())
+    }
+    fn size_bytes(&self, batch: &Vec<Write>) -> usize {
+        batch.len() * 1000
+    }
+    fn finish(&self, batch: Vec<Write>) -> Vec<Write> {
+        batch
+    }
+}

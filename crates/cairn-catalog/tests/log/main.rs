@@ -26,7 +26,7 @@ mod world;
 use world::World;
 
 /// The seeds that a test runs: a few by default, and more with `CAIRN_LONG`.
-fn seeds(gate: u64, long: u64) -> std::ops::Range<u64> {
+fn seeds(default: u64, long: u64) -> std::ops::Range<u64> {
     let from = std::env::var("CAIRN_SEED").ok().and_then(|seed| seed.parse().ok());
     match from {
         Some(seed) => {
@@ -34,7 +34,7 @@ fn seeds(gate: u64, long: u64) -> std::ops::Range<u64> {
             seed..seed + 1
         }
         None if std::env::var_os("CAIRN_LONG").is_some() => 0..long,
-        None => 0..gate,
+        None => 0..default,
     }
 }
 

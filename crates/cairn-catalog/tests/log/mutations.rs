@@ -26,32 +26,20 @@ fn is_noticed(rule: Rule) {
     println!("without {rule:?}: {}", noticed.unwrap_or_default().chars().take(200).collect::<String>());
 }
 
-#[test]
-fn without_l1_a_seed_fails() {
-    is_noticed(Rule::L1);
+macro_rules! mutations {
+    ($($name:ident: $rule:ident,)*) => {$(
+        #[test]
+        fn $name() {
+            is_noticed(Rule::$rule);
+        }
+    )*};
 }
 
-#[test]
-fn without_l3_a_seed_fails() {
-    is_noticed(Rule::L3);
-}
-
-#[test]
-fn without_l4_a_seed_fails() {
-    is_noticed(Rule::L4);
-}
-
-#[test]
-fn without_l8_a_seed_fails() {
-    is_noticed(Rule::L8);
-}
-
-#[test]
-fn without_a_sync_a_seed_fails() {
-    is_noticed(Rule::Sync);
-}
-
-#[test]
-fn without_a_sync_of_names_a_seed_fails() {
-    is_noticed(Rule::SyncNames);
+mutations! {
+    without_l1_a_seed_fails: L1,
+    without_l3_a_seed_fails: L3,
+    without_l4_a_seed_fails: L4,
+    without_l8_a_seed_fails: L8,
+    without_a_sync_a_seed_fails: Sync,
+    without_a_sync_of_names_a_seed_fails: SyncNames,
 }

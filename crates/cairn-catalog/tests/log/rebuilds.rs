@@ -7,30 +7,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_catalog::embedded::keyvalue::model::ModelEngine;
-use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZoneLocation};
+use cairn_catalog::embedded::log::replicated::{Replicated, Settings};
 use cairn_catalog::embedded::log::sequencer::SequencerSettings;
 use cairn_catalog::embedded::log::supervisor::ZonePhase;
-use cairn_disk::Environment;
 use cairn_disk::zone_directory::Identity;
 use cairn_testkit::sim_disk::Operation;
-use cairn_testkit::sim_environment::{SimExecutor, environment_with, simulate};
+use cairn_testkit::sim_environment::simulate;
 use cairn_types::{Incarnation, ZoneIndex};
 
-use crate::faults::{Faults, FaultyEngine, all_vote, identity_of, zone_read_from};
+use crate::faults::{Faults, FaultyEngine, all_vote, identity_of, open_with_faults, real_timeouts, zone_read_from};
 use crate::machine::{Append, Lists, read};
-use crate::world::{World, ZONES, path, places, settings};
-
-/// Three voting zones on real files and threads, with their fault switches.
-async fn lists_with_faults(directory: &Path) -> (Replicated<Lists>, [Arc<Faults>; 3]) {
-    let places = ZONES.map(|zone| ZoneLocation { name: zone.parse().unwrap(), path: directory.join(zone) });
-    let zone_faults = places.each_ref().map(|place| (place.path.clone(), Arc::<Faults>::default()));
-    let engine = Arc::new(FaultyEngine(ModelEngine::new(), zone_faults.to_vec()));
-    let mut own = Settings { sequencer: Settings::default().sequencer, ..settings() };
-    own.supervisor.empty_grace = Duration::from_hours(1);
-    let store = Replicated::open(Environment::real(), places, own, engine, Lists).await.unwrap();
-    all_vote(&store).await;
-    (store, zone_faults.map(|(_, faults)| faults))
-}
+use crate::world::{World, ZONES, path, settings};
 
 /// The number of the catalog that a zone uses.
 fn catalog_in(directory: &Path, zone: usize) -> u64 {
@@ -47,7 +34,9 @@ async fn until_copied(store: &Replicated<Lists>, zone: usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_corrupt_zone_votes_until_the_others_do() {
     let directory = tempfile::tempdir().unwrap();
-    let (store, zone_faults) = lists_with_faults(directory.path()).await;
+    let mut own = real_timeouts();
+    own.supervisor.empty_grace = Duration::from_hours(1);
+    let (store, zone_faults) = open_with_faults(directory.path(), own, ModelEngine::new(), Lists).await;
     let (home, aside) = (directory.path().join(ZONES[2]), directory.path().join("aside"));
     std::fs::rename(&home, &aside).unwrap();
     store.zones()[2].clone().wait_for(|status| status.phase != ZonePhase::Voting).await.unwrap();
@@ -65,25 +54,18 @@ async fn a_corrupt_zone_votes_until_the_others_do() {
 const LIST_COUNT: u8 = 6;
 
 /// Three voting zones on the simulated disk, with their fault switches and one row per list. Copies proceed one row at a time.
-async fn zones_with_faults(world: &World, sequencer: SequencerSettings) -> (Replicated<Lists>, [Arc<Faults>; 3]) {
-    let zone_faults = [0, 1, 2].map(|zone| (path(zone), Arc::<Faults>::default()));
-    let environment = environment_with(&world.disk, world.clock.clone(), 7, SimExecutor::default());
-    let engine = Arc::new(FaultyEngine(world.engine.boot(&world.disk), zone_faults.to_vec()));
+async fn zones_with_faults(seed: u64, sequencer: SequencerSettings) -> (World, Arc<Replicated<Lists>>, [Arc<Faults>; 3]) {
+    let (mut world, zone_faults) = (World::new(seed), <[Arc<Faults>; 3]>::default());
+    let faulty = |engine| FaultyEngine::in_zones(engine, Path::new("/data"), &zone_faults);
     let mut own = Settings { sequencer, ..settings() };
     (own.supervisor.copy_rows, own.supervisor.retry_min) = (1, Duration::from_millis(10));
-    let store = Replicated::open(environment, places(), own, engine, Lists).await.unwrap();
+    let store = world.start_with(own, faulty, Lists).await.unwrap().store;
     all_vote(&store).await;
     for list in 0..LIST_COUNT {
         store.submit(Append { list, number: 0 }).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
-    (store, zone_faults.map(|(_, faults)| faults))
-}
-
-/// Like [`zones_with_faults`], returning only the first zone's switches.
-async fn geneva_with_faults(world: &World) -> (Replicated<Lists>, Arc<Faults>) {
-    let (store, [faults, ..]) = zones_with_faults(world, SequencerSettings::default()).await;
-    (store, faults)
+    (world, store, zone_faults)
 }
 
 /// All lists in a zone's current catalog.
@@ -99,9 +81,8 @@ fn lists_in(world: &World, zone: usize) -> Vec<Vec<u32>> {
 fn a_lost_zone_is_copied_from_two_that_are_corrupt_in_different_rows() {
     for recent_bytes_max in [1 << 20, 1] {
         simulate(async {
-            let world = World::new(8);
-            let (store, zone_faults) =
-                zones_with_faults(&world, SequencerSettings { recent_bytes_max, ..Default::default() }).await;
+            let (world, store, zone_faults) =
+                zones_with_faults(8, SequencerSettings { recent_bytes_max, ..Default::default() }).await;
             *zone_faults[1].corrupt_keys.lock() = vec![2, 4];
             *zone_faults[2].corrupt_keys.lock() = vec![3, 5];
             store.retire(ZoneIndex(0), Incarnation(1)).await.unwrap();
@@ -124,8 +105,7 @@ fn a_lost_zone_is_copied_from_two_that_are_corrupt_in_different_rows() {
 #[test]
 fn reads_leave_a_source_that_a_copy_could_not_read() {
     simulate(async {
-        let world = World::new(10);
-        let (store, zone_faults) = zones_with_faults(&world, SequencerSettings::default()).await;
+        let (world, store, zone_faults) = zones_with_faults(10, SequencerSettings::default()).await;
         let source = zone_read_from(&store);
         zone_faults[source].corrupt_keys.lock().push(2);
         store.retire(ZoneIndex::ALL[(source + 1) % 3], Incarnation(1)).await.unwrap();
@@ -140,8 +120,7 @@ fn reads_leave_a_source_that_a_copy_could_not_read() {
 #[test]
 fn a_copy_releases_a_closed_source() {
     simulate(async {
-        let world = World::new(11);
-        let (store, zone_faults) = zones_with_faults(&world, SequencerSettings::default()).await;
+        let (world, store, zone_faults) = zones_with_faults(11, SequencerSettings::default()).await;
         let source = zone_read_from(&store);
         let lost = (source + 1) % 3;
         store.retire(ZoneIndex::ALL[lost], Incarnation(1)).await.unwrap();
@@ -151,11 +130,11 @@ fn a_copy_releases_a_closed_source() {
             .await
             .unwrap();
         let slow = world.disk.hang(&path(lost), &[Operation::Lookup]);
-        let away = world.disk.fail(&path(source), &[Operation::Lookup], ErrorKind::TimedOut, 1);
+        let offline = world.disk.fail(&path(source), &[Operation::Lookup], ErrorKind::TimedOut, 1);
         tokio::time::sleep(Duration::from_secs(2)).await;
         let scanned = zone_faults[source].rows_scanned.load(Ordering::SeqCst);
         world.disk.lift(slow);
-        world.disk.lift(away);
+        world.disk.lift(offline);
         all_vote(&store).await;
         assert_eq!(zone_faults[source].rows_scanned.load(Ordering::SeqCst), scanned, "the copy kept reading the closed source");
         assert_eq!(lists_in(&world, lost), vec![vec![0]; LIST_COUNT.into()]);
@@ -167,8 +146,7 @@ fn a_copy_releases_a_closed_source() {
 #[test]
 fn a_corrupt_zone_keeps_voting_after_a_failed_copy() {
     simulate(async {
-        let world = World::new(9);
-        let (store, [own, sources @ ..]) = zones_with_faults(&world, SequencerSettings::default()).await;
+        let (world, store, [own, sources @ ..]) = zones_with_faults(9, SequencerSettings::default()).await;
         for source in &sources {
             source.corrupt_keys.lock().push(3);
         }
@@ -192,8 +170,7 @@ fn a_corrupt_zone_keeps_voting_after_a_failed_copy() {
 #[test]
 fn a_zone_with_a_new_catalog_does_not_pass_for_an_old_copy() {
     simulate(async {
-        let world = World::new(5);
-        let (store, faults) = geneva_with_faults(&world).await;
+        let (world, store, [faults, ..]) = zones_with_faults(5, SequencerSettings::default()).await;
         let slow = [1, 2].map(|zone| world.disk.hang(&path(zone), &[Operation::Write]));
         let interrupting = async {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -214,8 +191,7 @@ fn a_zone_with_a_new_catalog_does_not_pass_for_an_old_copy() {
 #[test]
 fn an_optional_copy_yields_to_writes() {
     simulate(async {
-        let world = World::new(6);
-        let (store, faults) = geneva_with_faults(&world).await;
+        let (world, store, [faults, ..]) = zones_with_faults(6, SequencerSettings::default()).await;
         faults.found_corruption.store(true, Ordering::Release);
         let mut status = store.zones()[0].clone();
         status.wait_for(|status| matches!(status.phase, ZonePhase::Rebuilding { rows: 1.., .. })).await.unwrap();
@@ -234,8 +210,7 @@ fn an_optional_copy_yields_to_writes() {
 #[test]
 fn no_catalog_is_copied_into_a_directory_that_was_swapped_in() {
     simulate(async {
-        let world = World::new(7);
-        let (store, faults) = geneva_with_faults(&world).await;
+        let (world, store, [faults, ..]) = zones_with_faults(7, SequencerSettings::default()).await;
         let other = world.disk.backup(&path(1));
         let slow = world.disk.hang(&path(0), &[Operation::Lookup, Operation::Read]);
         faults.found_corruption.store(true, Ordering::Release);

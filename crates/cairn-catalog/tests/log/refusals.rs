@@ -6,25 +6,18 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use cairn_catalog::embedded::log::batch::{FRAME_HEADER_LENGTH, FileHeader, FrameHeader};
 use cairn_catalog::embedded::log::replicated::StartError;
-use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_disk::zone_directory::Identity;
 use cairn_testkit::sim_environment::simulate;
 use cairn_types::crc;
 
-use crate::faults::{ALL, away};
-use crate::world::{World, append, path};
+use crate::faults::{some_appends, start_voting};
+use crate::world::{ALL, World, path};
 
 /// Leaves a store as after a power loss. Every zone has a torn tail and incomplete files, which a successful startup would clean
 /// up.
 async fn untidy(world: &mut World) {
-    let process = world.start().await.unwrap_or_else(|error| panic!("{error}"));
-    for zone in process.store.zones() {
-        let mut zone = zone.clone();
-        zone.wait_for(|status| status.phase == ZonePhase::Voting).await.unwrap();
-    }
-    for number in 0..12 {
-        append(&process.store, &world.responses, number % 3).await;
-    }
+    let process = start_voting(world).await;
+    some_appends(world, &process, 12).await;
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     world.end(process, true).await;
     for zone in 0..3 {
@@ -57,30 +50,35 @@ fn newer(files: &mut BTreeMap<PathBuf, Vec<u8>>) {
     files.insert("identity".into(), text.into_bytes());
 }
 
-/// Prepares the zones, expects a refused startup, and compares the disk before and after.
+/// Prepares the zones of a store and expects a refused startup.
 fn refused(message: &'static [&'static str], prepare: impl Fn(&mut World, &[BTreeMap<PathBuf, Vec<u8>>; 3])) {
     simulate(async move {
         let mut world = World::new(77);
         untidy(&mut world).await;
         let zones = [0, 1, 2].map(|zone| world.disk.backup(&path(zone)));
         prepare(&mut world, &zones);
-        let before = world.disk.backup(Path::new("/"));
-        let operations = world.disk.operations();
-        match world.start().await {
-            Err(StartError::Refused(refusal)) => {
-                let responses = refusal.to_string();
-                for message in message.iter().chain(&["Nothing was changed."]) {
-                    assert!(responses.contains(message), "{message:?} is not in {responses}");
-                }
-            }
-            Err(other) => panic!("{other}"),
-            Ok(_) => panic!("it started"),
-        }
-        assert_eq!(world.disk.operations(), operations, "a refused start wrote, synced or named something ({message:?})");
-        let after = world.disk.backup(Path::new("/"));
-        let differing: Vec<_> = before.keys().chain(after.keys()).filter(|name| before.get(*name) != after.get(*name)).collect();
-        assert!(differing.is_empty(), "a refused start changed {differing:?} ({message:?})");
+        assert_refused(&mut world, message).await;
     });
+}
+
+/// Expects a refused startup with these messages, and compares the disk before and after.
+async fn assert_refused(world: &mut World, message: &[&str]) {
+    let before = world.disk.backup(Path::new("/"));
+    let operations = world.disk.operations();
+    match world.start().await {
+        Err(StartError::Refused(refusal)) => {
+            let text = refusal.to_string();
+            for message in message.iter().chain(&["Nothing was changed."]) {
+                assert!(text.contains(message), "{message:?} is not in {text}");
+            }
+        }
+        Err(other) => panic!("{other}"),
+        Ok(_) => panic!("it started"),
+    }
+    assert_eq!(world.disk.operations(), operations, "a refused start wrote, synced or named something ({message:?})");
+    let after = world.disk.backup(Path::new("/"));
+    let differing: Vec<_> = before.keys().chain(after.keys()).filter(|name| before.get(*name) != after.get(*name)).collect();
+    assert!(differing.is_empty(), "a refused start changed {differing:?} ({message:?})");
 }
 
 #[test]
@@ -91,7 +89,7 @@ fn a_refused_start_changes_nothing() {
     });
     refused(&["1 can", "geneva: cannot be read", "lucerne: has a log"], |world, _| {
         for zone in [0, 1] {
-            away(world, zone);
+            world.take_offline(zone);
         }
     });
     refused(&["1 can", "geneva: cannot be read: it has not responded for"], |world, _| {
@@ -148,12 +146,11 @@ fn a_start_that_finds_other_file_systems_or_stores_changes_nothing() {
         }
         // One mount had hidden an old copy.
         world.disk.restore(&path(1), &zones[1]);
-        let (before, operations) = (world.disk.backup(Path::new("/")), world.disk.operations());
-        let message = world.start().await.err().unwrap().to_string();
-        assert!(message.contains("geneva: refused: its file system is not mounted"), "{message}");
-        assert!(message.contains("gland: refused: its file system is not mounted"), "{message}");
-        assert_eq!(world.disk.operations(), operations);
-        assert!(world.disk.backup(Path::new("/")) == before);
+        assert_refused(
+            &mut world,
+            &["geneva: refused: its file system is not mounted", "gland: refused: its file system is not mounted"],
+        )
+        .await;
     });
     simulate(async {
         let mut others = [World::new(79), World::new(80)];
@@ -165,10 +162,6 @@ fn a_start_that_finds_other_file_systems_or_stores_changes_nothing() {
         for (zone, other) in others.iter().enumerate() {
             world.disk.restore(&path(zone), &other.disk.backup(&path(zone)));
         }
-        let (before, operations) = (world.disk.backup(Path::new("/")), world.disk.operations());
-        let message = world.start().await.err().unwrap().to_string();
-        assert!(message.contains("another store"), "{message}");
-        assert_eq!(world.disk.operations(), operations);
-        assert!(world.disk.backup(Path::new("/")) == before);
+        assert_refused(&mut world, &["another store"]).await;
     });
 }

@@ -1,75 +1,62 @@
 //! Regression tests for edge cases of the log: forged frames, hung zones, slow startups and shutdown.
-#![allow(dead_code, clippy::pedantic, clippy::doc_lazy_continuation)]
 
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use crate::faults::{ALL, all_vote, away, identity_of, some_appends, start};
-use crate::machine::{Append, Lists};
-use crate::world::{Process, World, ZONES, append, path, places, settings};
-use bytes::Bytes;
-use cairn_catalog::embedded::keyvalue::{
-    Applied, KeyValue, KeyValueEngine, KeyValueError, Rows, Snapshot, Statistics, Table, Write,
+use crate::faults::{
+    Faults, FaultyEngine, LockingEngine, all_vote, crash_with_geneva_ahead, identity_of, new_store, some_appends, start,
+    start_voting,
 };
-use cairn_catalog::embedded::log::batch::{Batch, FRAME_HEADER_LENGTH, FileHeader, FrameHeader, Marks, Position};
-use cairn_catalog::embedded::log::replicated::{Replicated, Settings, StartError};
-use cairn_catalog::embedded::log::sequencer::{Context, Machine};
+use crate::machine::{Append, Bodies, Body, Lists};
+use crate::world::{ALL, Process, World, append, path, settings};
+use bytes::Bytes;
+use cairn_catalog::embedded::keyvalue::{KeyValueEngine, Position};
+use cairn_catalog::embedded::log::batch::{Batch, Marks};
+use cairn_catalog::embedded::log::replicated::{Settings, StartError};
 use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_catalog::embedded::log::zone_log::{Base, LogSettings, ZoneLog};
 use cairn_disk::Disk;
-use cairn_disk::zone_directory::{IDENTITY_FORMAT, Identity, ZoneDirectory, ZoneState};
+use cairn_disk::zone_directory::{ZoneDirectory, ZoneState};
 use cairn_testkit::sim_disk::{Operation, SimDisk};
-use cairn_testkit::sim_engine::SimEngine;
-use cairn_testkit::sim_environment::{SimExecutor, environment_with, simulate};
-use cairn_types::{Incarnation, StoreId, ZoneIndex, crc};
+use cairn_testkit::sim_environment::simulate;
+use cairn_testkit::zone_identity::identity;
+use cairn_types::{StoreId, crc};
 use parking_lot::Mutex;
 
-/// A state machine that stores bodies, as the catalog does for small objects.
-struct Bodies;
-
-struct Body {
-    key: Bytes,
-    value: Bytes,
+async fn open_bodies(world: &mut World, settings: Settings) -> Result<Process<Bodies>, StartError> {
+    world.start_with(settings, |engine| engine, Bodies).await
 }
 
-impl Machine for Bodies {
-    type Command = Body;
-    type Outcome = ();
-    type Batch = Vec<Write>;
-
-    fn begin(&self, _state: Arc<dyn KeyValue>, _context: Context) -> Vec<Write> {
-        Vec::new()
-    }
-    fn evaluate(&self, batch: &mut Vec<Write>, command: &Body) -> Result<(), KeyValueError> {
-        batch.push(Write::Put { table: Table::new(1), key: command.key.clone(), value: command.value.clone() });
-        Ok(())
-    }
-    fn retire(&self, _batch: &mut Vec<Write>, _zone: ZoneIndex, _incarnation: Incarnation) -> Result<(), KeyValueError> {
-        Ok(())
-    }
-    fn size_bytes(&self, batch: &Vec<Write>) -> usize {
-        batch.len() * 1000
-    }
-    fn finish(&self, batch: Vec<Write>) -> Vec<Write> {
-        batch
+async fn put_bodies(process: &Process<Bodies>, count: u32) {
+    for number in 0..count {
+        process.store.submit(Body { key: format!("{number}").into(), value: Bytes::from(vec![7; 300]) }).await.unwrap();
     }
 }
 
-async fn open_bodies(world: &World, settings: Settings, seed: u64) -> Result<(Replicated<Bodies>, SimExecutor), StartError> {
-    let executor = SimExecutor::default();
-    let environment = environment_with(&world.disk, world.clock.clone(), seed, executor.clone());
-    let engine = Arc::new(world.engine.boot(&world.disk));
-    match Replicated::open(environment, places(), settings, engine, Bodies).await {
-        Ok(store) => Ok((store, executor)),
-        Err(error) => {
-            executor.abort_all();
-            tokio::task::yield_now().await;
-            Err(error)
+/// Starts an append that may never finish.
+fn spawn_append(world: &World, process: &Process) -> tokio::task::JoinHandle<()> {
+    let (store, responses) = (process.store.clone(), world.responses.clone());
+    tokio::spawn(async move { append(&store, &responses, 1).await })
+}
+
+async fn assert_accepts_writes(process: &Process) {
+    let response = tokio::time::timeout(Duration::from_secs(60), process.store.submit(Append { list: 3, number: 9999 })).await;
+    assert!(matches!(response, Ok(Ok(_))), "{response:?} {:?} reader {}", process.phases(), process.store.reader().is_ok());
+}
+
+/// Fails unless one of this many startups succeeds.
+async fn starts_within<T>(attempts: u32, world: &mut World, start: impl AsyncFn(&mut World) -> Result<T, StartError>) {
+    for attempt in 0..attempts {
+        match start(world).await {
+            Ok(_) => return,
+            Err(error) => println!("attempt {attempt}: {error}"),
         }
+        world.disk = world.disk.kill();
     }
+    panic!("it never starts");
 }
 
 /// A frame header as a client could forge it, without the file's nonce.
@@ -102,7 +89,7 @@ fn torn(change: fn(&mut Vec<u8>)) {
             own.log.file_bytes = 128 << 10;
             own.sequencer.recent_bytes_max = 64 << 10;
             own.sequencer.lag_bytes_max = 1 << 20;
-            let (store, executor) = open_bodies(&world, own.clone(), 1).await.unwrap();
+            let Process { store, executor } = open_bodies(&mut world, own.clone()).await.unwrap();
             all_vote(&store).await;
             store.submit(Body { key: "a".into(), value: "acknowledged".into() }).await.unwrap();
             for zone in 0..3 {
@@ -122,7 +109,7 @@ fn torn(change: fn(&mut Vec<u8>)) {
             tokio::task::yield_now().await;
             world.disk = world.disk.crash();
             world.disk.lift_all();
-            if let Err(error) = open_bodies(&world, own, 2).await {
+            if let Err(error) = open_bodies(&mut world, own).await {
                 panic!("seed {seed}: the store does not start after a power loss with healthy disks: {error}");
             }
         });
@@ -133,10 +120,7 @@ fn torn(change: fn(&mut Vec<u8>)) {
 #[test]
 fn a_start_does_not_wait_for_a_hung_zone() {
     simulate(async {
-        let mut world = World::new(2);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        some_appends(&world, &process, 5).await;
+        let (mut world, process) = new_store(2, 5).await;
         world.end(process, true).await;
         world.disk.hang(&path(2), &ALL);
         let started = tokio::time::timeout(Duration::from_secs(600), world.start()).await;
@@ -144,51 +128,15 @@ fn a_start_does_not_wait_for_a_hung_zone() {
     });
 }
 
-/// An engine that reports one zone's store as corrupt when it is opened.
-struct BrokenIn(SimEngine, PathBuf);
-
-impl KeyValueEngine for BrokenIn {
-    fn open(&self, directory: &Path) -> Result<Arc<dyn KeyValue>, KeyValueError> {
-        if directory == self.1 {
-            return Err(KeyValueError::Corrupt { file: directory.to_owned(), detail: "a bit".to_owned() });
-        }
-        self.0.open(directory)
-    }
-}
-
-/// Leaves Geneva with one extra, unacknowledged batch.
-async fn geneva_is_ahead(world: &mut World) {
-    let process = start(world).await;
-    all_vote(&process.store).await;
-    some_appends(world, &process, 5).await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    for zone in [1, 2] {
-        world.disk.hang(&path(zone), &[Operation::Write]);
-    }
-    append(&process.store, &world.responses, 0).await;
-    world.end(process, true).await;
-}
-
 /// The zone with the longest log has a corrupt key-value store, and the other two hold everything.
 #[test]
 fn a_start_survives_a_source_whose_checkpoint_is_corrupt() {
     simulate(async {
-        let mut world = World::new(3);
-        geneva_is_ahead(&mut world).await;
-        for attempt in 0..3 {
-            let executor = SimExecutor::default();
-            let environment = environment_with(&world.disk, world.clock.clone(), 50 + attempt, executor.clone());
-            let sim = world.engine.boot(&world.disk);
-            let engine = Arc::new(BrokenIn(sim, path(0).join("checkpoint-0")));
-            match Replicated::open(environment, places(), settings(), engine, Lists).await {
-                Ok(_) => return,
-                Err(error) => println!("attempt {attempt}: {error}"),
-            }
-            executor.abort_all();
-            tokio::task::yield_now().await;
-            world.disk = world.disk.kill();
-        }
-        panic!("it never starts");
+        let (mut world, process) = new_store(3, 5).await;
+        crash_with_geneva_ahead(&mut world, process).await;
+        let faults = Arc::new(Faults { opens_fail: AtomicBool::new(true), ..Faults::default() });
+        let broken = |engine| FaultyEngine::in_first_catalog(engine, 0, faults.clone());
+        starts_within(3, &mut world, async |world| world.start_with(settings(), broken, Lists).await).await;
     });
 }
 
@@ -196,72 +144,11 @@ fn a_start_survives_a_source_whose_checkpoint_is_corrupt() {
 #[test]
 fn a_start_survives_a_source_whose_disk_is_full() {
     simulate(async {
-        let mut world = World::new(4);
-        geneva_is_ahead(&mut world).await;
+        let (mut world, process) = new_store(4, 5).await;
+        crash_with_geneva_ahead(&mut world, process).await;
         world.disk.set_capacity(&path(0), Some(0));
-        for attempt in 0..3 {
-            match world.start().await {
-                Ok(_) => return,
-                Err(error) => println!("attempt {attempt}: {error}"),
-            }
-            world.disk = world.disk.kill();
-        }
-        panic!("it never starts");
+        starts_within(3, &mut world, World::start).await;
     });
-}
-
-/// An engine that returns `InUse` for as long as anything holds a directory's store.
-struct Locking {
-    inner: SimEngine,
-    open: Mutex<BTreeMap<PathBuf, Weak<()>>>,
-}
-
-struct Locked(Arc<dyn KeyValue>, Arc<()>);
-struct LockedSnapshot(Box<dyn Snapshot>, Arc<()>);
-
-impl KeyValueEngine for Locking {
-    fn open(&self, directory: &Path) -> Result<Arc<dyn KeyValue>, KeyValueError> {
-        let mut open = self.open.lock();
-        if open.get(directory).is_some_and(|weak| weak.strong_count() > 0) {
-            return Err(KeyValueError::InUse { directory: directory.to_owned() });
-        }
-        let token = Arc::new(());
-        open.insert(directory.to_owned(), Arc::downgrade(&token));
-        Ok(Arc::new(Locked(self.inner.open(directory)?, token)))
-    }
-}
-
-impl KeyValue for Locked {
-    fn applied(&self) -> Option<Applied> {
-        self.0.applied()
-    }
-    fn apply(&self, writes: &[Write], applied: Applied) -> Result<(), KeyValueError> {
-        self.0.apply(writes, applied)
-    }
-    fn persist(&self) -> Result<Option<Applied>, KeyValueError> {
-        self.0.persist()
-    }
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KeyValueError> {
-        self.0.get(table, key)
-    }
-    fn snapshot(&self) -> Box<dyn Snapshot> {
-        Box::new(LockedSnapshot(self.0.snapshot(), self.1.clone()))
-    }
-    fn statistics(&self) -> Statistics {
-        self.0.statistics()
-    }
-}
-
-impl Snapshot for LockedSnapshot {
-    fn applied(&self) -> Option<Applied> {
-        self.0.applied()
-    }
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KeyValueError> {
-        self.0.get(table, key)
-    }
-    fn range(&self, table: Table, from: std::ops::Bound<&[u8]>, to: std::ops::Bound<&[u8]>) -> Rows<'_> {
-        self.0.range(table, from, to)
-    }
 }
 
 /// One zone is lost, another fails briefly during a read, and the process restarts. Two zones must still hold everything.
@@ -269,25 +156,18 @@ impl Snapshot for LockedSnapshot {
 fn a_zone_in_use_keeps_its_vote() {
     simulate(async {
         let mut world = World::new(5);
-        let executor = SimExecutor::default();
-        let environment = environment_with(&world.disk, world.clock.clone(), 60, executor.clone());
-        let inner = world.engine.boot(&world.disk);
-        let engine = Arc::new(Locking { inner, open: Mutex::default() });
-        let store = Arc::new(Replicated::open(environment, places(), settings(), engine, Lists).await.unwrap());
-        let process = Process { store, executor };
+        let process = world.start_with(settings(), |engine| LockingEngine(engine, Mutex::default()), Lists).await.unwrap();
         all_vote(&process.store).await;
         some_appends(&world, &process, 10).await;
 
         // Lucerne's disk is replaced by an empty one that does not respond yet.
         world.wipe(2);
-        let _lucerne = away(&world, 2);
+        let _lucerne = world.take_offline(2);
         some_appends(&world, &process, 3).await;
         // A slow listing, or a copy to Lucerne, holds Geneva's store while one of its syncs fails.
         let listing = process.store.reader().unwrap();
         let bad = world.disk.fail(&path(0).join("log-0"), &[Operation::Sync], ErrorKind::TimedOut, 1);
-        let store = process.store.clone();
-        let responses = world.responses.clone();
-        let writer = tokio::spawn(async move { append(&store, &responses, 1).await });
+        let writer = spawn_append(&world, &process);
         tokio::time::sleep(Duration::from_millis(50)).await;
         world.disk.lift(bad);
         world.disk.set_delay_max(Duration::from_millis(2));
@@ -319,16 +199,9 @@ fn a_divergent_batch_is_truncated_without_a_copy() {
 
 fn one_divergent_batch(before: u32) {
     simulate(async move {
-        let mut world = World::new(7);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        some_appends(&world, &process, before).await;
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        let hung = [1, 2].map(|zone| world.disk.hang(&path(zone), &[Operation::Write]));
-        append(&process.store, &world.responses, 0).await;
-        world.end(process, true).await;
-        hung.iter().for_each(|fault| world.disk.lift(*fault));
-        let geneva = away(&world, 0);
+        let (mut world, process) = new_store(7, before).await;
+        crash_with_geneva_ahead(&mut world, process).await;
+        let geneva = world.take_offline(0);
         let process = start(&mut world).await;
         some_appends(&world, &process, 3).await;
         world.disk.lift(geneva);
@@ -341,38 +214,19 @@ fn one_divergent_batch(before: u32) {
 #[test]
 fn catching_up_avoids_a_corrupt_log() {
     simulate(async {
-        let mut world = World::new(8);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        some_appends(&world, &process, 3).await;
+        let (world, process) = new_store(8, 3).await;
         tokio::time::sleep(Duration::from_millis(300)).await;
-        let lucerne = away(&world, 2);
+        let lucerne = world.take_offline(2);
         some_appends(&world, &process, 1).await;
         let last = world.batches(2).iter().map(|position| position.index).max().unwrap();
         some_appends(&world, &process, 33).await;
         // Corrupt Geneva's copy of a batch that Lucerne lacks.
-        let mut flipped = false;
-        for (name, content) in world.disk.backup(&path(0)) {
-            let content = Bytes::from(content);
-            if name.extension().is_none_or(|extension| extension != "log") {
-                continue;
-            }
-            let Some(file) = FileHeader::decode(&content) else { continue };
-            for offset in (0..content.len()).step_by(512) {
-                let Some(header) = FrameHeader::decode(&content[offset..], file.nonce) else { continue };
-                let (from, length) = (offset + FRAME_HEADER_LENGTH, header.batch_length as usize);
-                if from + length <= content.len()
-                    && Batch::decode(&content.slice(from..from + length)).is_ok_and(|batch| batch.position.index == last + 2)
-                {
-                    flipped = world.disk.flip_bit(&path(0).join(&name), (offset as u64 + 140) * 8);
-                }
-            }
-        }
-        assert!(flipped);
+        let (file, offset, _) = world.frames(0).into_iter().find(|(.., position)| position.index == last + 2).unwrap();
+        assert!(world.disk.flip_bit(&file, (offset + 140) * 8));
         world.disk.lift(lucerne);
         tokio::time::sleep(Duration::from_secs(120)).await;
-        let phases: Vec<_> = process.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
-        assert_eq!(phases[2], ZonePhase::Voting, "gland's log is whole: {phases:?}");
+        let phases = process.phases();
+        assert_eq!(phases[2], ZonePhase::Voting, "gland's log is intact: {phases:?}");
     });
 }
 
@@ -380,25 +234,15 @@ fn catching_up_avoids_a_corrupt_log() {
 #[test]
 fn catching_up_avoids_a_hung_zone() {
     simulate(async {
-        let mut world = World::new(9);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        let lucerne = away(&world, 2);
+        let (world, process) = new_store(9, 0).await;
+        let lucerne = world.take_offline(2);
         some_appends(&world, &process, 34).await;
         // Geneva hangs, and Lucerne returns before that is detected.
         world.disk.hang(&path(0), &ALL);
-        let (store, responses) = (process.store.clone(), world.responses.clone());
-        let _writer = tokio::spawn(async move { append(&store, &responses, 1).await });
+        spawn_append(&world, &process);
         world.disk.lift(lucerne);
         tokio::time::sleep(Duration::from_secs(120)).await;
-        let response =
-            tokio::time::timeout(Duration::from_secs(60), process.store.submit(Append { list: 3, number: 9999 })).await;
-        let phases: Vec<_> = process.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
-        assert!(
-            matches!(response, Ok(Ok(_))),
-            "gland and lucerne are healthy: {response:?} {phases:?} reader {}",
-            process.store.reader().is_ok()
-        );
+        assert_accepts_writes(&process).await;
     });
 }
 
@@ -406,32 +250,20 @@ fn catching_up_avoids_a_hung_zone() {
 #[test]
 fn a_zone_comes_back_while_another_hangs_catching_up() {
     simulate(async {
-        let mut world = World::new(10);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        let lucerne = away(&world, 2);
+        let (world, process) = new_store(10, 0).await;
+        let lucerne = world.take_offline(2);
         some_appends(&world, &process, 34).await;
         // Lucerne returns and hangs in its first write.
         world.disk.hang(&path(2), &[Operation::Write]);
         world.disk.lift(lucerne);
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let phases: Vec<_> = process.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
-        println!("{phases:?}");
         // Gland hangs for a second.
         let gland = world.disk.hang(&path(1), &[Operation::Sync]);
-        let (store, responses) = (process.store.clone(), world.responses.clone());
-        let _writer = tokio::spawn(async move { append(&store, &responses, 1).await });
+        spawn_append(&world, &process);
         tokio::time::sleep(Duration::from_secs(1)).await;
         world.disk.lift(gland);
         tokio::time::sleep(Duration::from_secs(60)).await;
-        let response =
-            tokio::time::timeout(Duration::from_secs(60), process.store.submit(Append { list: 3, number: 9999 })).await;
-        let phases: Vec<_> = process.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
-        assert!(
-            matches!(response, Ok(Ok(_))),
-            "geneva and gland are healthy: {response:?} {phases:?} reader {}",
-            process.store.reader().is_ok()
-        );
+        assert_accepts_writes(&process).await;
     });
 }
 
@@ -439,10 +271,8 @@ fn a_zone_comes_back_while_another_hangs_catching_up() {
 #[test]
 fn a_zone_comes_back_after_a_moments_hang() {
     simulate(async {
-        let mut world = World::new(16);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        let lucerne = away(&world, 2);
+        let (world, process) = new_store(16, 0).await;
+        let lucerne = world.take_offline(2);
         some_appends(&world, &process, 3).await;
         world.disk.lift(lucerne);
         all_vote(&process.store).await;
@@ -453,9 +283,7 @@ fn a_zone_comes_back_after_a_moments_hang() {
             world.disk.lift(hung);
             tokio::time::sleep(Duration::from_secs(60)).await;
         }
-        let response =
-            tokio::time::timeout(Duration::from_secs(60), process.store.submit(Append { list: 3, number: 9999 })).await;
-        assert!(matches!(response, Ok(Ok(_))), "all three disks are healthy: {response:?}");
+        assert_accepts_writes(&process).await;
     });
 }
 
@@ -464,8 +292,7 @@ fn shutdown_finishes_under_load() {
     simulate(async {
         let mut world = World::new(11);
         world.disk.set_delay_max(Duration::from_millis(1));
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
+        let process = start_voting(&mut world).await;
         let _clients: Vec<_> = (0..64)
             .map(|list| {
                 let (store, responses) = (process.store.clone(), world.responses.clone());
@@ -489,12 +316,9 @@ fn shutdown_finishes_under_load() {
 #[test]
 fn shutdown_finishes_without_a_quorum() {
     simulate(async {
-        let mut world = World::new(12);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        let _away = [1, 2].map(|zone| away(&world, zone));
-        let (store, responses) = (process.store.clone(), world.responses.clone());
-        let _writer = tokio::spawn(async move { append(&store, &responses, 1).await });
+        let (world, process) = new_store(12, 0).await;
+        let _offline = [1, 2].map(|zone| world.take_offline(zone));
+        spawn_append(&world, &process);
         tokio::time::sleep(Duration::from_secs(5)).await;
         let stopped = tokio::time::timeout(Duration::from_secs(120), process.store.stop()).await;
         assert!(stopped.is_ok(), "not stopped after two minutes");
@@ -505,17 +329,15 @@ fn shutdown_finishes_without_a_quorum() {
 #[test]
 fn the_log_is_retained_for_an_offline_zone() {
     simulate(async {
-        let world = World::new(13);
+        let mut world = World::new(13);
         let mut own = settings();
         own.sequencer.offline_bytes_max = 1 << 30;
-        let (store, _executor) = open_bodies(&world, own, 3).await.unwrap();
-        all_vote(&store).await;
-        let lucerne = away(&world, 2);
-        for number in 0..200 {
-            store.submit(Body { key: format!("{number}").into(), value: Bytes::from(vec![7; 300]) }).await.unwrap();
-        }
+        let process = open_bodies(&mut world, own).await.unwrap();
+        all_vote(&process.store).await;
+        let lucerne = world.take_offline(2);
+        put_bodies(&process, 200).await;
         world.disk.lift(lucerne);
-        all_vote(&store).await;
+        all_vote(&process.store).await;
         assert_eq!(identity_of(&world, 2).catalog, 0, "200 KB behind, and its whole catalog was copied");
     });
 }
@@ -524,18 +346,14 @@ fn the_log_is_retained_for_an_offline_zone() {
 #[test]
 fn an_old_zone_under_an_unmounted_file_system_is_refused() {
     simulate(async {
-        let mut world = World::new(14);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        some_appends(&world, &process, 5).await;
+        let (mut world, process) = new_store(14, 5).await;
         process.store.stop().await;
         world.end(process, true).await;
         // The administrator copies the zone to a new disk and mounts it over the old files.
         let below = world.disk.backup(&path(2));
         world.disk.mount(&path(2));
         for _ in 0..2 {
-            let process = start(&mut world).await;
-            all_vote(&process.store).await;
+            let process = start_voting(&mut world).await;
             some_appends(&world, &process, 5).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
             process.store.stop().await;
@@ -546,7 +364,7 @@ fn an_old_zone_under_an_unmounted_file_system_is_refused() {
         let process = start(&mut world).await;
         some_appends(&world, &process, 5).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let phase = process.store.zones()[2].borrow().phase.clone();
+        let phase = process.phases()[2].clone();
         assert!(matches!(phase, ZonePhase::Refused(_)), "{phase:?}, incarnation {}", identity_of(&world, 2).incarnation);
     });
 }
@@ -555,10 +373,7 @@ fn an_old_zone_under_an_unmounted_file_system_is_refused() {
 #[test]
 fn a_disk_that_was_replaced_in_service_is_missed_at_the_next_start() {
     simulate(async {
-        let mut world = World::new(16);
-        let process = start(&mut world).await;
-        all_vote(&process.store).await;
-        some_appends(&world, &process, 5).await;
+        let (mut world, process) = new_store(16, 5).await;
         let first = identity_of(&world, 2).incarnation;
         world.wipe(2);
         world.disk.mount(&path(2));
@@ -574,7 +389,7 @@ fn a_disk_that_was_replaced_in_service_is_missed_at_the_next_start() {
         let process = start(&mut world).await;
         some_appends(&world, &process, 5).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let phase = process.store.zones()[2].borrow().phase.clone();
+        let phase = process.phases()[2].clone();
         assert!(matches!(phase, ZonePhase::Refused(_)), "{phase:?}");
         assert!(world.disk.files(&path(2)).is_empty(), "something was written on the parent's file system");
     });
@@ -587,19 +402,7 @@ fn the_data_directory_itself_is_durable() {
         simulate(async move {
             let disk = SimDisk::new(seed);
             let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-            let zones: [cairn_types::ZoneName; 3] = ZONES.map(|name| name.parse().unwrap());
-            let identity = Identity {
-                format: IDENTITY_FORMAT,
-                store: StoreId(77),
-                zone: zones[0].clone(),
-                zones,
-                mount_points: [false; 3],
-                incarnation: Incarnation(1),
-                state: ZoneState::Formed,
-                promise: 1,
-                catalog: 0,
-                origin: None,
-            };
+            let identity = identity(StoreId(77), 0);
             drop(ZoneDirectory::create(shared, &path(0), identity).await.unwrap());
             let disk = disk.crash();
             assert!(!disk.files(&path(0)).is_empty(), "seed {seed}: the whole data directory is gone");
@@ -614,12 +417,11 @@ fn a_start_has_time_to_copy_a_catalog() {
         let mut world = World::new(15);
         let mut own = settings();
         own.supervisor.source_timeout = Duration::from_secs(5);
-        let (store, executor) = open_bodies(&world, own.clone(), 3).await.unwrap();
-        all_vote(&store).await;
-        let lucerne = away(&world, 2);
-        for number in 0..2000 {
-            store.submit(Body { key: format!("{number}").into(), value: Bytes::from(vec![7; 300]) }).await.unwrap();
-        }
+        let process = open_bodies(&mut world, own.clone()).await.unwrap();
+        all_vote(&process.store).await;
+        let lucerne = world.take_offline(2);
+        put_bodies(&process, 2000).await;
+        let Process { store, executor } = process;
         store.stop().await;
         executor.abort_all();
         drop(store);
@@ -627,16 +429,9 @@ fn a_start_has_time_to_copy_a_catalog() {
         world.disk = world.disk.crash();
         world.disk.lift(lucerne);
         // Geneva is lost, Gland has everything, and Lucerne is healthy but behind. The copy takes a little over a minute.
-        away(&world, 0);
+        world.take_offline(0);
         world.disk.set_delay_max(Duration::from_millis(150));
-        for attempt in 0..4 {
-            match open_bodies(&world, own.clone(), 4 + attempt).await {
-                Ok(_) => return,
-                Err(error) => println!("attempt {attempt}: {error}"),
-            }
-            world.disk = world.disk.kill();
-        }
-        panic!("it never starts");
+        starts_within(4, &mut world, async |world| open_bodies(world, own.clone()).await).await;
     });
 }
 
@@ -646,19 +441,7 @@ fn corruption_in_a_rewritten_file_is_not_a_torn_tail() {
     simulate(async {
         let disk = SimDisk::new(1);
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-        let zones: [cairn_types::ZoneName; 3] = ZONES.map(|name| name.parse().unwrap());
-        let identity = Identity {
-            format: IDENTITY_FORMAT,
-            store: StoreId(77),
-            zone: zones[0].clone(),
-            zones,
-            mount_points: [false; 3],
-            incarnation: Incarnation(1),
-            state: ZoneState::Formed,
-            promise: 1,
-            catalog: 0,
-            origin: None,
-        };
+        let identity = identity(StoreId(77), 0);
         let own = LogSettings { file_bytes: 64 << 10, spare_files: 1, nonce_seed: 1 };
         shared.create_directory(Path::new("/data")).await.unwrap();
         let directory = Arc::new(ZoneDirectory::create(shared.clone(), &path(0), identity.clone()).await.unwrap());

@@ -7,7 +7,7 @@ use cairn_catalog::{Catalog, CopyVersion, InMemoryCatalog, Limits, NewBlob, NewC
 use cairn_testkit::catalog_conformance::random::{Operation, agrees_with_the_reference, operations};
 use cairn_testkit::catalog_conformance::{self, Subject, World, attributes, key};
 use cairn_testkit::catalog_invariants::violations;
-use cairn_testkit::sim_environment::SimClock;
+use cairn_testkit::sim_environment::{SimClock, simulate};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use proptest::prelude::*;
@@ -15,15 +15,15 @@ use proptest::prelude::*;
 use crate::quota::{OBJECTS_MAX, concurrent_writes_respect_the_quota};
 
 /// An in-memory catalog with a manual clock. It checks its row invariants when it is dropped.
-struct InMemory {
+pub struct InMemory {
     clock: Arc<SimClock>,
-    catalog: Arc<InMemoryCatalog>,
+    pub catalog: Arc<InMemoryCatalog>,
 }
 
 impl InMemory {
-    fn new(lag: usize, limits: Limits) -> Self {
+    pub fn new(lag: usize) -> Self {
         let clock = Arc::new(SimClock::new());
-        let catalog = Arc::new(InMemoryCatalog::in_memory_with_lag(limits, clock.clone(), lag));
+        let catalog = Arc::new(InMemoryCatalog::in_memory_with_lag(Limits::default(), clock.clone(), lag));
         Self { clock, catalog }
     }
 }
@@ -49,28 +49,28 @@ impl Drop for InMemory {
 
 #[tokio::test(start_paused = true)]
 async fn conforms() {
-    catalog_conformance::run_all(&|| async { Box::new(InMemory::new(0, Limits::default())) as Box<dyn Subject> }.boxed()).await;
+    catalog_conformance::run_all(&|| async { Box::new(InMemory::new(0)) as Box<dyn Subject> }.boxed()).await;
 }
 
 /// The latest sequenced rows are not yet in the store, as with a real log.
 #[tokio::test(start_paused = true)]
 async fn conforms_with_unapplied_rows() {
     for lag in [1, 7] {
-        let make = move || async move { Box::new(InMemory::new(lag, Limits::default())) as Box<dyn Subject> }.boxed();
+        let make = move || async move { Box::new(InMemory::new(lag)) as Box<dyn Subject> }.boxed();
         catalog_conformance::run_all(&make).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn many_writers_at_once_get_exactly_the_quota() {
-    let subject = InMemory::new(1, Limits::default());
+    let subject = InMemory::new(1);
     concurrent_writes_respect_the_quota(&World::new(&subject).await, OBJECTS_MAX).await;
 }
 
 /// A body with the maximum number of chunks and the longest locators fits in the commits that write, copy and delete it.
 #[tokio::test(start_paused = true)]
 async fn the_largest_body_fits_in_one_commit() {
-    let subject = InMemory::new(0, Limits::default());
+    let subject = InMemory::new(0);
     let world = World::new(&subject).await;
     let limits = Limits::default();
     let body = |chunks: usize| {
@@ -80,7 +80,7 @@ async fn the_largest_body_fits_in_one_commit() {
         let mut blobs: Vec<NewBlob> =
             lengths.iter().chain([&rest]).filter(|some| !some.is_empty()).map(|some| world.blob(some, &[0, 1, 2])).collect();
         for replica in blobs.iter_mut().flat_map(|blob| &mut blob.content.chunks).flat_map(|chunk| &mut chunk.replicas) {
-            *replica = Some(catalog_conformance::replica(1, "a place of forty-five bytes, as long as any."));
+            *replica = Some(catalog_conformance::replica(1, "a locator of 45 bytes, which is the maximum."));
         }
         NewContent::Blobs(blobs)
     };
@@ -111,15 +111,11 @@ fn copies_of_a_completed_upload_refer_to_its_blobs_once() {
         Operation::Copy { from: 1, version: 0, to: 2, condition: 0 },
     ];
     for length in 1..=operations.len() {
-        run(async {
-            let subject = InMemory::new(1, Limits::default());
+        simulate(async {
+            let subject = InMemory::new(1);
             agrees_with_the_reference(&World::new(&subject).await, &operations[..length]).await;
         });
     }
-}
-
-fn run(future: impl Future<Output = ()>) {
-    tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap().block_on(future);
 }
 
 proptest! {
@@ -127,8 +123,8 @@ proptest! {
 
     #[test]
     fn random_operations_agree_with_the_reference(operations in operations(1..120), lag in 0_usize..4) {
-        run(async {
-            let subject = InMemory::new(lag, Limits::default());
+        simulate(async {
+            let subject = InMemory::new(lag);
             agrees_with_the_reference(&World::new(&subject).await, &operations).await;
         });
     }

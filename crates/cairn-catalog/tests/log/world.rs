@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use cairn_catalog::embedded::keyvalue::KeyValueEngine;
 use cairn_catalog::embedded::log::applier::ApplierSettings;
 use cairn_catalog::embedded::log::batch::{Batch, FRAME_HEADER_LENGTH, FileHeader, FrameHeader, Position};
 use cairn_catalog::embedded::log::replicated::{Replicated, Settings, StartError, ZoneLocation};
-use cairn_catalog::embedded::log::sequencer::{SequencerSettings, Unavailable};
+use cairn_catalog::embedded::log::sequencer::{Machine, SequencerSettings, Unavailable};
 use cairn_catalog::embedded::log::supervisor::{SupervisorSettings, ZonePhase};
 use cairn_catalog::embedded::log::zone_log::LogSettings;
-use cairn_testkit::sim_disk::{Operation, SimDisk};
+use cairn_testkit::sim_disk::{FaultId, Operation, SimDisk};
 use cairn_testkit::sim_engine::SimEngine;
 use cairn_testkit::sim_environment::{SimClock, SimExecutor, environment_with, simulate};
 use cairn_types::Incarnation;
@@ -26,13 +26,19 @@ use crate::machine::{Append, LISTS, Lists, decode, read};
 
 pub const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
 const LISTS_COUNT: u8 = 4;
+/// All disk operations.
+pub const ALL: [Operation; 5] = [Operation::Lookup, Operation::Name, Operation::Read, Operation::Write, Operation::Sync];
 
 pub fn path(zone: usize) -> PathBuf {
     PathBuf::from("/data").join(ZONES[zone])
 }
 
-pub fn places() -> [ZoneLocation; 3] {
-    [0, 1, 2].map(|zone| ZoneLocation { name: ZONES[zone].parse().unwrap(), path: path(zone) })
+pub fn locations() -> [ZoneLocation; 3] {
+    locations_in(Path::new("/data"))
+}
+
+pub fn locations_in(directory: &Path) -> [ZoneLocation; 3] {
+    ZONES.map(|zone| ZoneLocation { name: zone.parse().unwrap(), path: directory.join(zone) })
 }
 
 pub fn settings() -> Settings {
@@ -58,7 +64,6 @@ pub fn settings() -> Settings {
             probe_timeout: Duration::from_secs(5),
             empty_grace: Duration::from_millis(30),
         },
-        queue_length: None,
     }
 }
 
@@ -88,9 +93,15 @@ pub struct World {
     tail_corrupted: bool,
 }
 
-pub struct Process {
-    pub store: Arc<Replicated<Lists>>,
+pub struct Process<M: Machine = Lists> {
+    pub store: Arc<Replicated<M>>,
     pub executor: SimExecutor,
+}
+
+impl<M: Machine> Process<M> {
+    pub fn phases(&self) -> [ZonePhase; 3] {
+        self.store.zones().each_ref().map(|zone| zone.borrow().phase.clone())
+    }
 }
 
 impl World {
@@ -116,14 +127,14 @@ impl World {
 
     /// Runs one seed. The error describes what was lost.
     pub fn run(seed: u64, runs: u64) -> Result<(), String> {
-        simulate(async move { World::new(seed).live(runs).await })
+        simulate(async move { World::new(seed).run_processes(runs).await })
     }
 
     /// Everything that clients saw, for comparing two runs.
     pub fn trace(seed: u64, runs: u64) -> Vec<String> {
         simulate(async move {
             let mut world = World::new(seed);
-            let result = world.live(runs).await;
+            let result = world.run_processes(runs).await;
             let mut trace = world.responses.lock().trace.clone();
             trace.push(format!("{result:?}"));
             trace
@@ -131,11 +142,21 @@ impl World {
     }
 
     pub async fn start(&mut self) -> Result<Process, StartError> {
+        self.start_with(settings(), |engine| engine, Lists).await
+    }
+
+    /// Starts a process with any state machine. `wrap` may add faults to the key-value engine.
+    pub async fn start_with<M: Machine, E: KeyValueEngine + 'static>(
+        &mut self,
+        settings: Settings,
+        wrap: impl FnOnce(SimEngine) -> E,
+        machine: M,
+    ) -> Result<Process<M>, StartError> {
         self.process += 1;
         let executor = SimExecutor::default();
         let environment = environment_with(&self.disk, self.clock.clone(), self.seed ^ (self.process << 32), executor.clone());
-        let engine: Arc<dyn KeyValueEngine> = Arc::new(self.engine.boot(&self.disk));
-        match Replicated::open(environment, places(), settings(), engine, Lists).await {
+        let engine = Arc::new(wrap(self.engine.boot(&self.disk)));
+        match Replicated::open(environment, locations(), settings, engine, machine).await {
             Ok(store) => Ok(Process { store: Arc::new(store), executor }),
             Err(error) => {
                 executor.abort_all();
@@ -146,7 +167,7 @@ impl World {
     }
 
     /// Kills the process or cuts the power. Each key-value store keeps a random prefix of the batches since its last checkpoint.
-    pub async fn end(&mut self, process: Process, power_loss: bool) {
+    pub async fn end<M: Machine>(&mut self, process: Process<M>, power_loss: bool) {
         process.executor.abort_all();
         drop(process.store);
         tokio::task::yield_now().await;
@@ -155,12 +176,17 @@ impl World {
         self.disk.lift_all();
     }
 
+    /// Fails every operation of the zone until the fault is lifted.
+    pub fn take_offline(&self, zone: usize) -> FaultId {
+        self.disk.fail(&path(zone), &ALL, ErrorKind::TimedOut, 1)
+    }
+
     /// Durably deletes the zone's directory.
     pub fn wipe(&mut self, zone: usize) {
         self.disk.remove_tree(&path(zone));
     }
 
-    async fn live(&mut self, runs: u64) -> Result<(), String> {
+    async fn run_processes(&mut self, runs: u64) -> Result<(), String> {
         for process in 0..runs {
             self.disk.set_delay_max(Duration::from_micros(self.random.random_range(0..3000)));
             // Sometimes the power fails at a random operation, even during startup.
@@ -169,20 +195,17 @@ impl World {
                 self.disk.crash_after(self.random.random_range(1..operations));
             }
             // Any one zone may be offline at startup. If another zone has lost its data, the startup must be refused.
-            let away = self.random.random_bool(0.4).then(|| self.random.random_range(0..3));
+            let offline = self.random.random_bool(0.4).then(|| self.random.random_range(0..3));
             // An undetectable loss while the zone with the other copy is offline would be a loss of two zones.
-            let away = away.filter(|_| !self.tail_corrupted);
-            let fault = away.map(|zone| {
-                let all = [Operation::Lookup, Operation::Name, Operation::Read, Operation::Write, Operation::Sync];
-                self.disk.fail(&path(zone), &all, ErrorKind::TimedOut, 1)
-            });
+            let offline = offline.filter(|_| !self.tail_corrupted);
+            let fault = offline.map(|zone| self.take_offline(zone));
             let started = self.start().await;
             let current = match started {
                 Ok(current) => current,
                 Err(error) => {
                     let excused = !self.disk.is_alive() || fault.is_some();
                     if !excused {
-                        return Err(format!("life {process}: it did not start: {error}"));
+                        return Err(format!("run {process}: it did not start: {error}"));
                     }
                     self.disk = if self.disk.is_alive() { self.disk.kill() } else { self.disk.boot() };
                     self.disk.lift_all();
@@ -194,14 +217,14 @@ impl World {
             let deadline = tokio::time::Instant::now() + Duration::from_millis(self.random.random_range(20..1500));
             let mut back = fault;
             while tokio::time::Instant::now() < deadline && self.disk.is_alive() {
-                self.something_happens(&current, &mut back)?;
+                self.inject_fault_or_read(&current, &mut back)?;
                 tokio::time::sleep(Duration::from_millis(self.random.random_range(1..120))).await;
             }
             for client in clients {
                 client.abort();
             }
             let power_loss = !self.disk.is_alive() || self.random.random_bool(0.6);
-            self.note_votes(&current);
+            self.track_rebuilds(&current);
             self.end(current, power_loss).await;
             if self.without_data.is_none() && self.random.random_bool(0.25) {
                 let zone = self.random.random_range(0..3);
@@ -221,8 +244,8 @@ impl World {
         self.converge(&last).await
     }
 
-    /// The positions of all readable batches in the zone's log files.
-    pub fn batches(&self, zone: usize) -> Vec<Position> {
+    /// All readable batches in the zone's log files, each with its file and the offset of its frame.
+    pub fn frames(&self, zone: usize) -> Vec<(PathBuf, u64, Position)> {
         let mut found = Vec::new();
         for (name, content) in self.disk.backup(&path(zone)) {
             if name.extension().is_none_or(|extension| extension != "log") {
@@ -236,11 +259,15 @@ impl World {
                 if from + length <= content.len()
                     && let Ok(batch) = Batch::decode(&content.slice(from..from + length))
                 {
-                    found.push(batch.position);
+                    found.push((path(zone).join(&name), offset as u64, batch.position));
                 }
             }
         }
         found
+    }
+
+    pub fn batches(&self, zone: usize) -> Vec<Position> {
+        self.frames(zone).into_iter().map(|(.., position)| position).collect()
     }
 
     /// The directories of the zone's key-value stores.
@@ -250,7 +277,7 @@ impl World {
         directories
     }
 
-    fn note_votes(&mut self, process: &Process) {
+    fn track_rebuilds(&mut self, process: &Process) {
         if self.without_data.is_none() {
             // A zone whose missing batches were trimmed cannot vote either until it is rebuilt.
             let rebuilding = |zone: &usize| matches!(process.store.zones()[*zone].borrow().phase, ZonePhase::Rebuilding { .. });
@@ -279,25 +306,21 @@ impl World {
         }
     }
 
-    fn something_happens(
-        &mut self,
-        process: &Process,
-        away: &mut Option<cairn_testkit::sim_disk::FaultId>,
-    ) -> Result<(), String> {
-        self.note_votes(process);
+    fn inject_fault_or_read(&mut self, process: &Process, offline: &mut Option<FaultId>) -> Result<(), String> {
+        self.track_rebuilds(process);
         let zone = self.random.random_range(0..3);
         match self.random.random_range(0..11) {
             0 | 1 => {
-                if let Some(fault) = away.take() {
+                if let Some(fault) = offline.take() {
                     self.disk.lift(fault);
                 }
             }
-            2 if away.is_none() => *away = Some(self.disk.hang(&path(zone), &[Operation::Sync])),
-            3 if away.is_none() => {
-                *away = Some(self.disk.fail(&path(zone), &[Operation::Write, Operation::Sync], ErrorKind::Other, 5));
+            2 if offline.is_none() => *offline = Some(self.disk.hang(&path(zone), &[Operation::Sync])),
+            3 if offline.is_none() => {
+                *offline = Some(self.disk.fail(&path(zone), &[Operation::Write, Operation::Sync], ErrorKind::Other, 5));
             }
             // A failed sync marks its pages clean: they can be read but are not on the disk.
-            5 if away.is_none() => *away = Some(self.disk.fail_sync_and_forget(&path(zone), 3)),
+            5 if offline.is_none() => *offline = Some(self.disk.fail_sync_and_forget(&path(zone), 3)),
             4 if self.without_data.is_none() => {
                 let directory = process.store.zones()[zone].borrow().directory.clone();
                 self.without_data = Some((zone, directory.map(|directory| directory.identity().incarnation)));
@@ -372,8 +395,7 @@ impl World {
             let voting =
                 tokio::time::timeout(Duration::from_secs(60), zone.wait_for(|status| status.phase == ZonePhase::Voting)).await;
             if !matches!(voting, Ok(Ok(_))) {
-                let phases: Vec<ZonePhase> = process.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
-                return Err(format!("not all zones vote after a minute: {phases:?}"));
+                return Err(format!("not all zones vote after a minute: {:?}", process.phases()));
             }
         }
         append(&process.store, &self.responses, 0).await;

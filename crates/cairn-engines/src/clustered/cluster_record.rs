@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use cairn_catalog::{Catalog, CatalogResult, SaveNote};
 use cairn_types::{Incarnation, ZoneIndex};
-use cairn_zone::seaweedfs::memory::ClusterRecordStore;
+use cairn_zone::seaweedfs::record::ClusterRecordStore;
 use futures::future::BoxFuture;
 
 /// A [`ClusterRecordStore`] that is stored as a catalog note.

@@ -325,7 +325,7 @@ impl ClusterSupervisor {
             Decision::Refuse => self.pause_garbage_collection(&unsealed).await.map_err(|error| error.to_string()),
             Decision::Quarantine if !is_backup_test => {
                 tracing::error!(zone = %self.name, volumes = ?unsealed, "volumes have lost durable data and are quarantined: they take no writes until their chunks are verified");
-                zone.suspect(&unsealed, "its latest seal is missing").await.map_err(|error| error.to_string())
+                zone.quarantine(&unsealed, "its latest seal is missing").await.map_err(|error| error.to_string())
             }
             _ => Ok(()),
         };
@@ -347,7 +347,7 @@ impl ClusterSupervisor {
     /// A volume that cannot be resealed stays quarantined. After any other failure, the next probe finds the same difference.
     async fn take_over(&self, zone: &SeaweedZone, takeover: Takeover) {
         let volumes = self.state.0.read().ownership.unsealed();
-        if let Err(error) = zone.suspect(&volumes, "the catalog was restored").await {
+        if let Err(error) = zone.quarantine(&volumes, "the catalog was restored").await {
             return tracing::warn!(zone = %self.name, %error, "cannot take over the SeaweedFS cluster");
         }
         self.state.0.write().ownership.confirm();

@@ -2,8 +2,8 @@
 
 use cairn_catalog::postgres::fuzz as postgres;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex, crc};
-use cairn_zone::seaweedfs::format::{Cursor, Fid, Head, Opening, Place, SealHead};
-use cairn_zone::seaweedfs::{collection, fuzz as seaweedfs, memory};
+use cairn_zone::seaweedfs::format::{ChunkHeader, Cursor, Fid, NeedleAddress, NeedleHeader, SealHeader};
+use cairn_zone::seaweedfs::{collection, fuzz as seaweedfs, record};
 
 use super::records::version_seeds;
 use super::requests::owned;
@@ -36,11 +36,15 @@ const PARTS: &[Part] = &[
 
 /// The input is a chunk header, seal header, locator or cursor, without its checksum.
 fn needles(input: &[u8]) {
-    let _ = Opening::decode(input);
-    checked(input, Head::decode, |head| head.encode().to_vec());
-    checked(input, SealHead::decode, |head| head.encode().to_vec());
+    let _ = NeedleHeader::decode(input);
+    checked(input, ChunkHeader::decode, |head| head.encode().to_vec());
+    checked(input, SealHeader::decode, |head| head.encode().to_vec());
     checked(input, Cursor::decode, |cursor| cursor.encode().to_vec());
-    checked(input, |bytes| Place::decode(&Locator::new(bytes.to_vec().into())?), |place| place.encode().as_bytes().to_vec());
+    checked(
+        input,
+        |bytes| NeedleAddress::decode(&Locator::new(bytes.to_vec().into())?),
+        |place| place.encode().as_bytes().to_vec(),
+    );
 }
 
 /// A value that decodes with a valid checksum survives a round trip, and a flipped bit is rejected.
@@ -57,26 +61,26 @@ fn needle_seeds() -> Vec<Vec<u8>> {
     let (store, zone, incarnation, id) =
         (StoreId(1), ZoneIndex(2), Incarnation(3), ChunkId::decode(&[4; ChunkId::ENCODED_LENGTH]));
     let written = [
-        Head { store, zone, incarnation, session: SessionId(5), id }.encode().to_vec(),
-        SealHead { store, zone, incarnation, volume: 5, number: 6, nonce: [7; 16] }.encode().to_vec(),
-        Cursor { walk: 1, volume: 2, key: 3 }.encode().to_vec(),
-        Place { incarnation, fid: Fid { volume: 5, key: 6, cookie: 7 }, length: 8, id }.encode().as_bytes().to_vec(),
+        ChunkHeader { store, zone, incarnation, session: SessionId(5), id }.encode().to_vec(),
+        SealHeader { store, zone, incarnation, volume: 5, number: 6, nonce: [7; 16] }.encode().to_vec(),
+        Cursor { scan: 1, volume: 2, key: 3 }.encode().to_vec(),
+        NeedleAddress { incarnation, fid: Fid { volume: 5, key: 6, cookie: 7 }, length: 8, id }.encode().as_bytes().to_vec(),
     ];
     written.map(|bytes| bytes[..bytes.len() - 4].to_vec()).to_vec()
 }
 
 /// The input is the gateways' record of a cluster, without its checksum.
 fn remembered(input: &[u8]) {
-    let _ = memory::Memory::decode(input);
-    if let Ok(read) = memory::Memory::decode(&[input, format!("\n{:08x}\n", crc::of(input)).as_bytes()].concat()) {
-        assert_eq!(memory::Memory::decode(&read.encode().expect("encoding failed")), Ok(read));
+    let _ = record::ClusterRecord::decode(input);
+    if let Ok(read) = record::ClusterRecord::decode(&[input, format!("\n{:08x}\n", crc::of(input)).as_bytes()].concat()) {
+        assert_eq!(record::ClusterRecord::decode(&read.encode().expect("encoding failed")), Ok(read));
     }
 }
 
 fn remembered_seeds() -> Vec<Vec<u8>> {
-    let mut remembered = memory::Memory::new(StoreId(1), ZoneIndex(2), Incarnation(3));
-    let (seal, mark) = (memory::Seal { key: 1, cookie: 2, number: 3, nonce: [4; 16] }, memory::Mark { revision: 5, bytes: 6 });
-    remembered.volumes.insert(7, memory::Known::born(seal, mark, ["a:80".to_owned()].into()));
+    let mut remembered = record::ClusterRecord::new(StoreId(1), ZoneIndex(2), Incarnation(3));
+    let (seal, mark) = (record::Seal { key: 1, cookie: 2, number: 3, nonce: [4; 16] }, record::Mark { revision: 5, bytes: 6 });
+    remembered.volumes.insert(7, record::VolumeRecord::new_volume(seal, mark, ["a:80".to_owned()].into()));
     vec![serde_json::to_vec(&remembered).expect("encoding failed")]
 }
 

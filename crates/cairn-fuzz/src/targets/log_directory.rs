@@ -10,6 +10,7 @@ use cairn_disk::Disk;
 use cairn_disk::zone_directory::{IDENTITY_FORMAT, Identity, Inspection, ZoneDirectory, ZoneState, inspect};
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::simulate;
+use cairn_testkit::zone_identity::identity;
 use cairn_types::{Incarnation, StoreId, ZoneName, crc};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -51,23 +52,6 @@ const NAMES: &[&str] = &[
 ];
 const HANG_TIMEOUT: Duration = Duration::from_secs(600);
 
-fn identity() -> Identity {
-    let name = |text: &str| ZoneName::try_from(text.to_owned()).unwrap_or_else(|error| panic!("{error}"));
-    let zones = [name("geneva"), name("gland"), name("lucerne")];
-    Identity {
-        format: IDENTITY_FORMAT,
-        store: STORE,
-        zone: zones[0].clone(),
-        zones,
-        mount_points: [false; 3],
-        incarnation: Incarnation(1),
-        state: ZoneState::Formed,
-        promise: 1,
-        catalog: 0,
-        origin: None,
-    }
-}
-
 struct Pristine {
     files: Files,
     earlier: Files,
@@ -87,7 +71,8 @@ async fn make() -> Pristine {
     let disk = SimDisk::new(1);
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     disk.restore(Path::new("/data"), &Files::new());
-    let directory = ZoneDirectory::create(shared, Path::new(ZONE), identity()).await.unwrap_or_else(|error| panic!("{error}"));
+    let directory =
+        ZoneDirectory::create(shared, Path::new(ZONE), identity(STORE, 0)).await.unwrap_or_else(|error| panic!("{error}"));
     let path = directory.log_path();
     let log = ZoneLog::create(Arc::new(directory), path, settings(1), Base::default(), 0).await;
     let mut log = log.unwrap_or_else(|error| panic!("{error}"));
@@ -226,7 +211,7 @@ async fn check(log: &ZoneLog) -> u64 {
 /// Appends and syncs a large batch.
 async fn exercise(log: &mut ZoneLog) -> Option<Arc<Batch>> {
     let Position { index, .. } = log.last();
-    let batch = Arc::new(Batch::new(STORE, log.last(), 9, index.saturating_mul(10), log.last_marks(), &[7; 5000]));
+    let batch = Arc::new(Batch::new(STORE, log.last(), 9, index.saturating_mul(10), log.end().marks, &[7; 5000]));
     with_timeout(log.append(std::slice::from_ref(&batch))).await.ok()?;
     with_timeout(log.sync()).await.ok()?;
     Some(batch)

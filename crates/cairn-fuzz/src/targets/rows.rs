@@ -1,7 +1,7 @@
 //! The catalog's row keys, batch payloads and checkpoint metadata.
 
 use bytes::Bytes;
-use cairn_catalog::embedded::keyvalue::{Applied, Table, Write, fuzz_manifest};
+use cairn_catalog::embedded::keyvalue::{Position, Table, Write, fuzz_manifest};
 use cairn_catalog::embedded::log::writes;
 use cairn_catalog::state::tables;
 use cairn_types::records::{InlineId, ManifestId, ZoneSet};
@@ -105,16 +105,16 @@ fn payload_seeds() -> Vec<Vec<u8>> {
 
 /// The applied position, which the key-value store keeps in a reserved row.
 fn applied(input: &[u8]) {
-    if let Some(position) = Applied::decode(input) {
+    if let Some(position) = Position::decode(input) {
         assert_eq!(position.encode().as_ref(), input, "a position has two encodings");
     }
     let mut reader = Reader::new(input);
-    let position = Applied { index: reader.u64(), epoch: reader.u64(), checksum: reader.u128() };
-    assert_eq!(Applied::decode(position.encode().as_ref()), Some(position));
+    let position = Position { index: reader.u64(), epoch: reader.u64(), checksum: reader.u128() };
+    assert_eq!(Position::decode(position.encode().as_ref()), Some(position));
 }
 
 fn applied_seeds() -> Vec<Vec<u8>> {
-    vec![Applied { index: 1, epoch: 2, checksum: 3 }.encode().to_vec()]
+    vec![Position { index: 1, epoch: 2, checksum: 3 }.encode().to_vec()]
 }
 
 /// One level with one run of one table, and one value file.

@@ -12,7 +12,7 @@ use cairn_testkit::sim_environment::{SimClock, environment, simulate};
 use cairn_types::{BlobId, ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex, crc};
 use cairn_zone::embedded::format::index::INDEX_HEADER_BYTES;
 use cairn_zone::embedded::format::record::RECORD_HEADER_BYTES;
-use cairn_zone::embedded::format::{BLOCK_BYTES, Place};
+use cairn_zone::embedded::format::{BLOCK_BYTES, RecordAddress};
 use cairn_zone::embedded::{EmbeddedZone, Opened, Opening, Presence, Settings};
 use cairn_zone::{Zone, ZoneError};
 use futures::FutureExt;
@@ -118,7 +118,7 @@ async fn make() -> Pristine {
         let (id, bytes) = (id(number), content(number, length));
         let placed = zone.write(SessionId(9), id, vec![bytes.clone()]).await;
         let locator = placed.unwrap_or_else(|error| panic!("{error}")).locator;
-        let offset = Place::decode(&locator).map_or(0, |place| place.offset as usize);
+        let offset = RecordAddress::decode(&locator).map_or(0, |place| place.offset as usize);
         chunks.push(Chunk { id, locator, bytes, is_deleted: false, file: PathBuf::new(), offset });
         if number == 8 {
             earlier = disk.backup(Path::new(DIRECTORY));

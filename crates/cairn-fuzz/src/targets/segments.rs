@@ -5,7 +5,7 @@ use cairn_types::{ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex, 
 use cairn_zone::embedded::format::index::{ENTRY_BYTES, INDEX_HEADER_BYTES, state_byte, state_from_byte};
 use cairn_zone::embedded::format::record::{RECORD_HEADER_BYTES, STATE_OFFSET, looks_like_record_of, punchable};
 use cairn_zone::embedded::format::{
-    BLOCK_BYTES, Entry, IndexHeader, Place, RecordHeader, RecordState, SegmentHeader, SegmentState, blocks_up,
+    BLOCK_BYTES, Entry, IndexHeader, RecordAddress, RecordHeader, RecordState, SegmentHeader, SegmentState, blocks_up,
 };
 
 use crate::reader::{Reader, with_bit_flipped};
@@ -211,25 +211,25 @@ fn index_seeds() -> Vec<Vec<u8>> {
 
 fn locator(input: &[u8]) {
     if let Some(locator) = Locator::new(Bytes::copy_from_slice(input))
-        && let Some(place) = Place::decode(&locator)
+        && let Some(place) = RecordAddress::decode(&locator)
     {
         assert_eq!(place.encode(), locator, "a locator has two encodings");
     }
     let mut reader = Reader::new(input);
-    let place = Place {
+    let place = RecordAddress {
         incarnation: Incarnation(reader.u64()),
         tag: reader.u32(),
         generation: reader.u64(),
         offset: u64::from(reader.u32()) * BLOCK_BYTES,
         sequence: reader.u64(),
     };
-    assert_eq!(Place::decode(&place.encode()), Some(place));
+    assert_eq!(RecordAddress::decode(&place.encode()), Some(place));
 }
 
 fn locator_seeds() -> Vec<Vec<u8>> {
     let place = |generation, sequence| {
         let incarnation = Incarnation(generation);
-        Place { incarnation, tag: 0x0102_0304, generation, offset: 5 * BLOCK_BYTES, sequence }
+        RecordAddress { incarnation, tag: 0x0102_0304, generation, offset: 5 * BLOCK_BYTES, sequence }
     };
     [place(1, 2), place(300, 1 << 40), place(u64::MAX, u64::MAX)].map(|place| place.encode().as_bytes().to_vec()).to_vec()
 }

@@ -1,9 +1,7 @@
 //! Records that control access to a bucket or an object version. `cairn-policy` evaluates them.
 
-use bytes::Bytes;
-
 use super::{ObjectOwnership, PublicAccessBlock};
-use crate::codec::{Field, Problem, fields, numbered, record, take_byte};
+use crate::codec::{Field, fields, numbered, record};
 use crate::object::AccountId;
 
 /// A bucket policy.
@@ -146,29 +144,7 @@ impl PublicAccessBlock {
     }
 }
 
-impl Field for Grantee {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Account(account) => {
-                out.push(0);
-                account.write(out);
-            }
-            Self::AllUsers => out.push(1),
-            Self::AuthenticatedUsers => out.push(2),
-            Self::LogDelivery => out.push(3),
-        }
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        match take_byte(from)? {
-            0 => AccountId::read(from).map(Self::Account),
-            1 => Ok(Self::AllUsers),
-            2 => Ok(Self::AuthenticatedUsers),
-            3 => Ok(Self::LogDelivery),
-            _ => Err(Problem::Value("a grantee")),
-        }
-    }
-}
+numbered!(Grantee, "a grantee" { 0 => Account(account), 1 => AllUsers, 2 => AuthenticatedUsers, 3 => LogDelivery });
 
 numbered!(Permission, "a permission" { 1 => Read, 2 => Write, 3 => ReadAcp, 4 => WriteAcp, 5 => FullControl });
 fields!(PolicyRecord { text });
@@ -186,12 +162,7 @@ record!(PublicPrefixesRecord, "public prefixes");
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::Record;
-
-    fn assert_encoding<T: Record + PartialEq + std::fmt::Debug>(record: &T, stored: &[u8]) {
-        assert_eq!(record.encode(), stored);
-        assert_eq!(T::decode(&Bytes::copy_from_slice(stored)).as_ref(), Ok(record));
-    }
+    use crate::records::tests::assert_encoding;
 
     /// Invariant 8: these bytes are store format 2.
     #[test]

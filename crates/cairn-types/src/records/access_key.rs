@@ -1,11 +1,12 @@
-//! The encoding of access keys, and the fields that format 2 adds: scope, wall-clock expiry, role and last use.
+//! Access keys, and the fields that format 2 adds: scope, wall-clock expiry, role and last use.
 
 use bytes::Bytes;
 
-use super::{AccessKeyRecord, Kind};
+use super::{Grant, Kind};
 use crate::StoreFormat;
 use crate::codec::{Field, Problem, Record, fields};
-use crate::time::WallTime;
+use crate::object::{AccountId, TenantId};
+use crate::time::{CatalogTime, Now, WallTime};
 
 /// The fields of an access key that need store format 2. A key that has none of them is written in format 1 (U1).
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -105,5 +106,45 @@ impl Record for AccessKeyRecord {
         };
         // Reject a non-canonical encoding.
         if record.format() == format { Ok(record) } else { Err(Problem::Value("the format")) }
+    }
+}
+
+/// An access key. Its row is keyed by the access key id.
+#[derive(Clone, PartialEq, Eq)]
+pub struct AccessKeyRecord {
+    /// The tenant in which its requests resolve bucket names.
+    pub tenant: TenantId,
+    /// The account that it acts for.
+    pub account: AccountId,
+    /// The secret access key, encrypted with the master key (K1).
+    pub sealed_secret: Bytes,
+    /// Its permissions. Everything else is denied.
+    pub grants: Vec<Grant>,
+    /// Whether it can be used.
+    pub enabled: bool,
+    /// When it expires.
+    pub expires: Option<CatalogTime>,
+    /// A description for administrators.
+    pub description: String,
+    /// When it was created.
+    pub created: Now,
+    /// Its scope, and the other fields of format 2.
+    pub details: KeyDetails,
+}
+
+impl std::fmt::Debug for AccessKeyRecord {
+    // Even the encrypted secret is never logged (invariant 7).
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter
+            .debug_struct("AccessKeyRecord")
+            .field("tenant", &self.tenant)
+            .field("account", &self.account)
+            .field("grants", &self.grants)
+            .field("enabled", &self.enabled)
+            .field("expires", &self.expires)
+            .field("description", &self.description)
+            .field("created", &self.created)
+            .field("details", &self.details)
+            .finish_non_exhaustive()
     }
 }

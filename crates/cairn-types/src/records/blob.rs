@@ -1,6 +1,6 @@
 //! Blobs: their chunks, reference counts and replica locations (rules B2 to B5).
 
-use crate::codec::{Field, Problem, fields, numbered, record, take_byte};
+use crate::codec::{Field, Problem, fields, numbered, record, take_byte, transparent};
 use crate::ids::{BlobId, Incarnation, Locator, SessionId, ZONE_COUNT, ZoneIndex};
 use crate::time::CatalogTime;
 use bytes::Bytes;
@@ -163,11 +163,7 @@ impl BlobContent {
     /// The zones that lack at least one chunk, given their current incarnations: the inverse of the mask in B2.
     #[must_use]
     pub fn missing(&self, incarnations: &[Incarnation; ZONE_COUNT]) -> ZoneSet {
-        self.chunks.iter().fold(ZoneSet::EMPTY, |missing, chunk| Self::union(missing, chunk.missing(incarnations)))
-    }
-
-    fn union(one: ZoneSet, other: ZoneSet) -> ZoneSet {
-        ZoneSet(one.0 | other.0)
+        self.chunks.iter().fold(ZoneSet::EMPTY, |missing, chunk| ZoneSet(missing.0 | chunk.missing(incarnations).0))
     }
 }
 
@@ -259,27 +255,9 @@ pub struct LeaseRecord {
     pub since: CatalogTime,
 }
 
-impl Field for LeaseRecord {
-    fn write(&self, out: &mut Vec<u8>) {
-        self.session.0.write(out);
-        self.token.write(out);
-        self.since.write(out);
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        Ok(Self { session: SessionId(u64::read(from)?), token: u64::read(from)?, since: CatalogTime::read(from)? })
-    }
-}
-
-impl Field for Incarnation {
-    fn write(&self, out: &mut Vec<u8>) {
-        self.0.write(out);
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        u64::read(from).map(Self)
-    }
-}
+transparent!(Incarnation, SessionId);
+fields!(BlobId { session, counter });
+fields!(LeaseRecord { session, token, since });
 
 impl Field for Locator {
     fn write(&self, out: &mut Vec<u8>) {
@@ -288,17 +266,6 @@ impl Field for Locator {
 
     fn read(from: &mut Bytes) -> Result<Self, Problem> {
         Self::new(Bytes::read(from)?).ok_or(Problem::Value("a locator"))
-    }
-}
-
-impl Field for BlobId {
-    fn write(&self, out: &mut Vec<u8>) {
-        self.session.0.write(out);
-        self.counter.write(out);
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        Ok(Self { session: SessionId(u64::read(from)?), counter: u64::read(from)? })
     }
 }
 
@@ -316,8 +283,8 @@ impl Field for [Option<Replica>; ZONE_COUNT] {
     fn read(from: &mut Bytes) -> Result<Self, Problem> {
         let mut replicas = [const { None }; ZONE_COUNT];
         for zone in ZoneSet::read(from)?.iter() {
-            if let Some(place) = replicas.get_mut(zone.get()) {
-                *place = Some(Replica::read(from)?);
+            if let Some(slot) = replicas.get_mut(zone.get()) {
+                *slot = Some(Replica::read(from)?);
             }
         }
         Ok(replicas)

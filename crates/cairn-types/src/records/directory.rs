@@ -2,12 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::codec::{Field, Problem, Record, fields, numbered, record, take_byte};
+use crate::codec::{Field, Problem, Record, fields, numbered, record, transparent, validated};
 use crate::ids::BucketId;
 use crate::object::{AccountId, BucketName, TenantId};
-use crate::records::access_key::KeyDetails;
 use crate::records::lock::{DefaultRetention, LockConfiguration, RetentionMode, RetentionPeriod};
-use crate::time::{CatalogTime, Now};
+use crate::time::Now;
 
 /// A tenant's name: 1 to 253 characters of `a-z`, `0-9`, `-` and `.`, starting and ending with a letter or digit, so that it can
 /// be part of a host name.
@@ -106,67 +105,7 @@ pub struct Grant {
     pub access: Access,
 }
 
-impl Field for GrantScope {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Store => out.push(0),
-            Self::Tenant => out.push(1),
-            Self::Bucket(bucket) => {
-                out.push(2);
-                bucket.write(out);
-            }
-        }
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        match take_byte(from)? {
-            0 => Ok(Self::Store),
-            1 => Ok(Self::Tenant),
-            2 => BucketId::read(from).map(Self::Bucket),
-            _ => Err(Problem::Value("a grant's scope")),
-        }
-    }
-}
-
-/// An access key. Its row is keyed by the access key id.
-#[derive(Clone, PartialEq, Eq)]
-pub struct AccessKeyRecord {
-    /// The tenant in which its requests resolve bucket names.
-    pub tenant: TenantId,
-    /// The account that it acts for.
-    pub account: AccountId,
-    /// The secret access key, encrypted with the master key (K1).
-    pub sealed_secret: Bytes,
-    /// Its permissions. Everything else is denied.
-    pub grants: Vec<Grant>,
-    /// Whether it can be used.
-    pub enabled: bool,
-    /// When it expires.
-    pub expires: Option<CatalogTime>,
-    /// A description for administrators.
-    pub description: String,
-    /// When it was created.
-    pub created: Now,
-    /// Its scope, and the other fields of format 2.
-    pub details: KeyDetails,
-}
-
-impl std::fmt::Debug for AccessKeyRecord {
-    // Even the encrypted secret is never logged (invariant 7).
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter
-            .debug_struct("AccessKeyRecord")
-            .field("tenant", &self.tenant)
-            .field("account", &self.account)
-            .field("grants", &self.grants)
-            .field("enabled", &self.enabled)
-            .field("expires", &self.expires)
-            .field("description", &self.description)
-            .field("created", &self.created)
-            .field("details", &self.details)
-            .finish_non_exhaustive()
-    }
-}
+numbered!(GrantScope, "a grant's scope" { 0 => Store, 1 => Tenant, 2 => Bucket(bucket) });
 
 /// Whether a bucket keeps versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -399,47 +338,9 @@ impl Record for BucketRecord {
     }
 }
 
-impl Field for TenantId {
-    fn write(&self, out: &mut Vec<u8>) {
-        self.0.write(out);
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        u64::read(from).map(Self)
-    }
-}
-
-impl Field for AccountId {
-    fn write(&self, out: &mut Vec<u8>) {
-        self.0.write(out);
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        Field::read(from).map(Self)
-    }
-}
-
-impl Field for BucketName {
-    fn write(&self, out: &mut Vec<u8>) {
-        (self.as_str().len() as u64).write(out);
-        out.extend_from_slice(self.as_str().as_bytes());
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        String::read(from)?.parse().map_err(|_| Problem::Value("a bucket's name"))
-    }
-}
-
-impl Field for TenantName {
-    fn write(&self, out: &mut Vec<u8>) {
-        (self.0.len() as u64).write(out);
-        out.extend_from_slice(self.0.as_bytes());
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        String::read(from)?.parse().map_err(|_| Problem::Value("a tenant's name"))
-    }
-}
+transparent!(TenantId, AccountId, BucketId);
+validated!(BucketName, "a bucket's name");
+validated!(TenantName, "a tenant's name");
 
 fields!(Grant { scope, access });
 fields!(AccountRecord { tenant, name, created });

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::{Field, Problem, fields, record, take_byte};
+use crate::codec::{Field, fields, numbered, record};
 use crate::frame::FRAME_DATA_LENGTH;
 use crate::object::TenantId;
 
@@ -115,55 +115,8 @@ pub struct MasterKeyRecord {
     pub retired: Vec<[u8; 8]>,
 }
 
-impl Field for EncryptionMode {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Store => out.push(1),
-            Self::Kms { tenant, key, context, bucket_key } => {
-                out.push(2);
-                tenant.0.write(out);
-                key.write(out);
-                context.write(out);
-                bucket_key.write(out);
-            }
-            Self::Customer => out.push(3),
-        }
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        match take_byte(from)? {
-            1 => Ok(Self::Store),
-            2 => Ok(Self::Kms {
-                tenant: TenantId(Field::read(from)?),
-                key: Field::read(from)?,
-                context: Field::read(from)?,
-                bucket_key: Field::read(from)?,
-            }),
-            3 => Ok(Self::Customer),
-            _ => Err(Problem::Value("the encryption mode")),
-        }
-    }
-}
-
-impl Field for DefaultEncryption {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Store => out.push(1),
-            Self::Kms(key) => {
-                out.push(2);
-                key.write(out);
-            }
-        }
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        match take_byte(from)? {
-            1 => Ok(Self::Store),
-            2 => Field::read(from).map(Self::Kms),
-            _ => Err(Problem::Value("the default encryption")),
-        }
-    }
-}
+numbered!(EncryptionMode, "the encryption mode" { 1 => Store, 2 => Kms { tenant, key, context, bucket_key }, 3 => Customer });
+numbered!(DefaultEncryption, "the default encryption" { 1 => Store, 2 => Kms(key) });
 
 fields!(ObjectEncryptionRecord { mode, key_version, wrapped_key });
 fields!(EncryptionRecord { default, bucket_key, blocks_customer_keys });

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use super::{MarkerRecord, StorageClass, Tags};
-use crate::codec::{Field, Problem, fields, numbered, record, take_byte};
+use crate::codec::{fields, numbered, record};
 use crate::time::{CatalogTime, Now};
 
 /// A bucket's lifecycle configuration.
@@ -181,22 +181,7 @@ pub struct KeyScan {
     pub lone_marker: Option<MarkerRecord>,
 }
 
-impl Field for Schedule {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Days(days) => (0_u8, *days).write(out),
-            Self::Date(date) => (1_u8, *date).write(out),
-        }
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        match take_byte(from)? {
-            0 => Field::read(from).map(Self::Days),
-            1 => Field::read(from).map(Self::Date),
-            _ => Err(Problem::Value("a schedule")),
-        }
-    }
-}
+numbered!(Schedule, "a schedule" { 0 => Days(days), 1 => Date(date) });
 
 numbered!(FilterForm, "a filter's form" { 0 => Rule, 1 => Filter, 2 => And });
 fields!(LifecycleFilter { form, prefix, tags, larger_than, smaller_than });

@@ -3,11 +3,8 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::bucket_settings::Tags;
-use super::version::VersionRecord;
-use crate::codec::{Field, Problem, fields, numbered, take_byte};
+use crate::codec::{Field, fields, numbered};
 use crate::time::{CatalogTime, Now, WallTime};
 
 const DAY: Duration = Duration::from_hours(24);
@@ -52,7 +49,7 @@ impl RetentionMode {
 pub struct Retention {
     /// The retention mode.
     pub mode: RetentionMode,
-    /// The retain-until date. Read a stored one through [`VersionRecord::lock`].
+    /// The retain-until date. Read a stored one through [`super::VersionRecord::lock`].
     pub until: WallTime,
 }
 
@@ -110,51 +107,9 @@ impl Retention {
 
     /// Releases 0.1.0 and 0.2.0 added a default period to catalog time. Returns the date that they should have stored, if the
     /// stored one has that form and is noticeably early.
-    fn corrected_date(self, written: Now) -> Option<WallTime> {
+    pub(super) fn corrected_date(self, written: Now) -> Option<WallTime> {
         let period = CatalogTime(self.until.0).since(written.catalog);
         ((Now::TOLERANCE..=DOWNTIME_MAX).contains(&written.lag()) && is_whole_days(period)).then(|| written.wall.after(period))
-    }
-}
-
-impl VersionRecord {
-    /// When the version was written.
-    #[must_use]
-    pub fn written(&self) -> Now {
-        Now { catalog: self.summary.created, wall: self.summary.last_modified }
-    }
-
-    /// The lock that is in force and that clients see.
-    #[must_use]
-    pub fn lock(&self) -> Option<ObjectLock> {
-        let mut lock = self.details.lock?;
-        if let Some(retention) = &mut lock.retention {
-            retention.until = retention.corrected_date(self.written()).unwrap_or(retention.until);
-        }
-        Some(lock)
-    }
-
-    /// Stores a lock that the caller has validated.
-    ///
-    /// A retention is measured from the version's creation. If the clock was ahead then or is behind now, that period would end
-    /// too soon, so the creation moves to a later catalog time.
-    pub fn set_lock(&mut self, lock: Option<ObjectLock>, now: Now) {
-        let before = self.lock().and_then(|lock| lock.retention);
-        self.details.lock = lock;
-        let Some(retention) = lock.and_then(|lock| lock.retention) else { return };
-        let with_gain = |start: Now| retention.deadline(start, start);
-        if before != Some(retention) && with_gain(now).since(with_gain(self.written())) > Now::TOLERANCE {
-            let created = with_gain(now).before(retention.until.since(self.summary.last_modified));
-            self.summary.created = self.summary.created.max(created);
-        }
-        // A correct date must not have the form of a wrong one by chance.
-        if retention.corrected_date(self.written()).is_some() {
-            self.summary.created = self.summary.created.after(Duration::from_millis(1));
-        }
-    }
-
-    /// Checks that the version may be deleted now (K3).
-    pub fn check_removal(&self, now: Now, bypasses_governance: bool) -> Result<(), LockRefusal> {
-        self.lock().unwrap_or_default().check_removal(self.written(), now, bypasses_governance)
     }
 }
 
@@ -328,24 +283,7 @@ fields!(ObjectLock { retention, legal_hold });
 fields!(DefaultRetention { mode, period });
 fields!(LockConfiguration { default_retention });
 
-impl Field for RetentionPeriod {
-    fn write(&self, out: &mut Vec<u8>) {
-        let (unit, count) = match self {
-            Self::Days(days) => (0, days),
-            Self::Years(years) => (1, years),
-        };
-        out.push(unit);
-        count.write(out);
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        match take_byte(from)? {
-            0 => u32::read(from).map(Self::Days),
-            1 => u32::read(from).map(Self::Years),
-            _ => Err(Problem::Value("a retention's unit")),
-        }
-    }
-}
+numbered!(RetentionPeriod, "a retention's unit" { 0 => Days(days), 1 => Years(years) });
 
 #[cfg(test)]
 mod tests;

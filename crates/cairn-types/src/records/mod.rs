@@ -17,15 +17,15 @@ mod website;
 pub use access::{
     AclGrant, AclRecord, Grantee, OwnershipRecord, Permission, PolicyRecord, PublicPrefixesRecord, UploadHeadersRecord,
 };
-pub use access_key::{KeyDetails, KeyScopeRecord, RoleRecord};
+pub use access_key::{AccessKeyRecord, KeyDetails, KeyScopeRecord, RoleRecord};
 pub use blob::{
     BlobContent, BlobRecord, ChunkRecord, Layout, LeaseRecord, PendingDeletion, RebuildCursor, Replica, SessionRecord,
     ZoneRecord, ZoneSet,
 };
 pub use bucket_settings::{BucketTagsRecord, CorsMethod, CorsRecord, CorsRule, Tags};
 pub use directory::{
-    Access, AccessKeyRecord, AccountRecord, BucketRecord, Grant, GrantScope, InvalidTenantName, ObjectOwnership,
-    PublicAccessBlock, Quota, TenantName, TenantRecord, Trashed, UsageRecord, Versioning,
+    Access, AccountRecord, BucketRecord, Grant, GrantScope, InvalidTenantName, ObjectOwnership, PublicAccessBlock, Quota,
+    TenantName, TenantRecord, Trashed, UsageRecord, Versioning,
 };
 pub use encryption::{
     DefaultEncryption, ENCRYPTED_FRAME_DATA_LENGTH, ENCRYPTED_FRAME_TAG_LENGTH, EncryptionMode, EncryptionRecord, KeyRecord,

@@ -474,3 +474,9 @@ proptest! {
         prop_assert_eq!(found, expected);
     }
 }
+
+/// Checks a record against its stored bytes, in both directions.
+pub(super) fn assert_encoding<T: Record + PartialEq + std::fmt::Debug>(record: &T, stored: &[u8]) {
+    assert_eq!(record.encode(), stored);
+    assert_eq!(T::decode(&Bytes::copy_from_slice(stored)).as_ref(), Ok(record));
+}

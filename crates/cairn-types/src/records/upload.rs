@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::{Field, Problem, Record, fields, record};
+use crate::codec::{Field, Problem, Record, fields, record, validated};
 use crate::ids::BucketId;
 use crate::object::{Checksum, ChecksumAlgorithm, ChecksumType, ETag, ObjectKey, ObjectMetadata, VersionId};
 use crate::records::encryption::Salt;
@@ -153,10 +153,10 @@ impl ManifestRecord {
             let (first_ordinal, first_offset) = (ordinal, offset);
             ordinal = ordinal.saturating_add(run.count);
             offset = offset.saturating_add(run.length.saturating_mul(u64::from(run.count)));
-            (skip(first_offset, run)..run.count).map(move |place| PartSpan {
-                ordinal: first_ordinal.saturating_add(place),
-                number: run.first_number.saturating_add(run.step.saturating_mul(place)),
-                offset: first_offset.saturating_add(run.length.saturating_mul(u64::from(place))),
+            (skip(first_offset, run)..run.count).map(move |index| PartSpan {
+                ordinal: first_ordinal.saturating_add(index),
+                number: run.first_number.saturating_add(run.step.saturating_mul(index)),
+                offset: first_offset.saturating_add(run.length.saturating_mul(u64::from(index))),
                 length: run.length,
             })
         })
@@ -201,26 +201,7 @@ pub struct AbandonedRecord {
     pub bucket: Option<BucketId>,
 }
 
-impl crate::codec::Field for BucketId {
-    fn write(&self, out: &mut Vec<u8>) {
-        self.0.write(out);
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, crate::codec::Problem> {
-        u64::read(from).map(Self)
-    }
-}
-
-impl crate::codec::Field for ObjectKey {
-    fn write(&self, out: &mut Vec<u8>) {
-        (self.as_bytes().len() as u64).write(out);
-        out.extend_from_slice(self.as_bytes());
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, crate::codec::Problem> {
-        Self::try_from(String::read(from)?).map_err(|_| crate::codec::Problem::Value("a key"))
-    }
-}
+validated!(ObjectKey, "a key");
 
 impl Record for UploadRecord {
     const NAME: &'static str = "upload";

@@ -1,12 +1,14 @@
 //! Object versions and the location of their data.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
-use crate::codec::{DecodeError, Field, Problem, Record, fields, numbered, take_byte};
+use crate::codec::{DecodeError, Field, Problem, Record, fields, numbered, take_byte, transparent};
 use crate::ids::BlobId;
 use crate::object::{Checksum, ChecksumAlgorithm, ChecksumType, ETag, ObjectMetadata, VersionId};
-use crate::records::lock::ObjectLock;
-use crate::time::{CatalogTime, WallTime};
+use crate::records::lock::{LockRefusal, ObjectLock};
+use crate::time::{CatalogTime, Now, WallTime};
 
 /// The id of a body that is stored in the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -264,93 +266,11 @@ fields!(VersionSummary { sequence, id, last_modified, created, length, etag, che
 fields!(VersionDetails { body, metadata, tags, lock });
 fields!(MarkerRecord { sequence, id, last_modified, created });
 
-impl Field for Extent {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Inline { id, length } => {
-                out.push(0);
-                id.0.write(out);
-                length.write(out);
-            }
-            Self::Blob { id, offset, length } => {
-                out.push(1);
-                id.write(out);
-                offset.write(out);
-                length.write(out);
-            }
-        }
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        match take_byte(from)? {
-            0 => Ok(Self::Inline { id: InlineId(Field::read(from)?), length: Field::read(from)? }),
-            1 => Ok(Self::Blob { id: Field::read(from)?, offset: Field::read(from)?, length: Field::read(from)? }),
-            _ => Err(Problem::Value("an extent")),
-        }
-    }
-}
-
-impl Field for Body {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Empty => out.push(0),
-            Self::Inline(id) => {
-                out.push(1);
-                id.0.write(out);
-            }
-            Self::Extents(extents) => {
-                out.push(2);
-                extents.write(out);
-            }
-            Self::Manifest { id, part_count } => {
-                out.push(3);
-                id.0.write(out);
-                part_count.write(out);
-            }
-        }
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        match take_byte(from)? {
-            0 => Ok(Self::Empty),
-            1 => Ok(Self::Inline(InlineId(Field::read(from)?))),
-            2 => Ok(Self::Extents(Field::read(from)?)),
-            3 => Ok(Self::Manifest { id: ManifestId(Field::read(from)?), part_count: Field::read(from)? }),
-            _ => Err(Problem::Value("a body")),
-        }
-    }
-}
-
-impl Field for VersionId {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Null => out.push(0),
-            Self::Id(bytes) => {
-                out.push(1);
-                bytes.write(out);
-            }
-        }
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        match take_byte(from)? {
-            0 => Ok(Self::Null),
-            1 => Field::read(from).map(Self::Id),
-            _ => Err(Problem::Value("a version's id")),
-        }
-    }
-}
-
-impl Field for ETag {
-    fn write(&self, out: &mut Vec<u8>) {
-        self.digest.write(out);
-        self.part_count.write(out);
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        Ok(Self { digest: Field::read(from)?, part_count: Field::read(from)? })
-    }
-}
+fields!(ETag { digest, part_count });
+transparent!(InlineId, ManifestId);
+numbered!(Extent, "an extent" { 0 => Inline { id, length }, 1 => Blob { id, offset, length } });
+numbered!(Body, "a body" { 0 => Empty, 1 => Inline(id), 2 => Extents(extents), 3 => Manifest { id, part_count } });
+numbered!(VersionId, "a version's id" { 0 => Null, 1 => Id(bytes) });
 
 numbered!(ChecksumAlgorithm, "a checksum's algorithm" {
     1 => Crc32,
@@ -410,8 +330,7 @@ impl Field for ObjectMetadata {
     fn write(&self, out: &mut Vec<u8>) {
         let headers = self.headers();
         // One byte records which headers are present. Most objects have one or none.
-        let bits =
-            headers.iter().enumerate().filter(|(_, header)| header.is_some()).fold(0, |bits, (place, _)| bits | 1 << place);
+        let bits = headers.iter().enumerate().filter(|(_, header)| header.is_some()).fold(0, |bits, (bit, _)| bits | 1 << bit);
         out.push(if self.attributes.is_empty() { bits } else { bits | HAS_ATTRIBUTES });
         for header in headers.into_iter().flatten() {
             header.write(out);
@@ -424,8 +343,8 @@ impl Field for ObjectMetadata {
 
     fn read(from: &mut Bytes) -> Result<Self, Problem> {
         let bits = take_byte(from)?;
-        let mut next = |place: u8| {
-            if bits & 1 << place == 0 { Ok(None) } else { Bytes::read(from).map(Some) }
+        let mut next = |bit: u8| {
+            if bits & 1 << bit == 0 { Ok(None) } else { Bytes::read(from).map(Some) }
         };
         let mut metadata = Self {
             content_type: next(0)?,
@@ -460,5 +379,47 @@ impl ObjectMetadata {
             self.expires.as_ref(),
             self.website_redirect_location.as_ref(),
         ]
+    }
+}
+
+impl VersionRecord {
+    /// When the version was written.
+    #[must_use]
+    pub fn written(&self) -> Now {
+        Now { catalog: self.summary.created, wall: self.summary.last_modified }
+    }
+
+    /// The lock that is in force and that clients see.
+    #[must_use]
+    pub fn lock(&self) -> Option<ObjectLock> {
+        let mut lock = self.details.lock?;
+        if let Some(retention) = &mut lock.retention {
+            retention.until = retention.corrected_date(self.written()).unwrap_or(retention.until);
+        }
+        Some(lock)
+    }
+
+    /// Stores a lock that the caller has validated.
+    ///
+    /// A retention is measured from the version's creation. If the clock was ahead then or is behind now, that period would end
+    /// too soon, so the creation moves to a later catalog time.
+    pub fn set_lock(&mut self, lock: Option<ObjectLock>, now: Now) {
+        let before = self.lock().and_then(|lock| lock.retention);
+        self.details.lock = lock;
+        let Some(retention) = lock.and_then(|lock| lock.retention) else { return };
+        let with_gain = |start: Now| retention.deadline(start, start);
+        if before != Some(retention) && with_gain(now).since(with_gain(self.written())) > Now::TOLERANCE {
+            let created = with_gain(now).before(retention.until.since(self.summary.last_modified));
+            self.summary.created = self.summary.created.max(created);
+        }
+        // A correct date must not have the form of a wrong one by chance.
+        if retention.corrected_date(self.written()).is_some() {
+            self.summary.created = self.summary.created.after(Duration::from_millis(1));
+        }
+    }
+
+    /// Checks that the version may be deleted now (K3).
+    pub fn check_removal(&self, now: Now, bypasses_governance: bool) -> Result<(), LockRefusal> {
+        self.lock().unwrap_or_default().check_removal(self.written(), now, bypasses_governance)
     }
 }

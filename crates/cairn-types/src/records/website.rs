@@ -1,8 +1,6 @@
 //! A bucket's website configuration (AWS, `WebsiteConfiguration`).
 
-use bytes::Bytes;
-
-use crate::codec::{Field, Problem, fields, numbered, record, take_byte};
+use crate::codec::{Field, fields, numbered, record};
 
 /// What a bucket's website endpoint does.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,29 +73,7 @@ impl Protocol {
     }
 }
 
-impl Field for WebsiteRecord {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Site(site) => {
-                out.push(1);
-                site.write(out);
-            }
-            Self::RedirectAll { host_name, protocol } => {
-                out.push(2);
-                host_name.write(out);
-                protocol.write(out);
-            }
-        }
-    }
-
-    fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        match take_byte(from)? {
-            1 => Site::read(from).map(Self::Site),
-            2 => Ok(Self::RedirectAll { host_name: Field::read(from)?, protocol: Field::read(from)? }),
-            _ => Err(Problem::Value("the type of website")),
-        }
-    }
-}
+numbered!(WebsiteRecord, "the type of website" { 1 => Site(site), 2 => RedirectAll { host_name, protocol } });
 
 numbered!(Protocol, "a protocol" { 1 => Http, 2 => Https });
 fields!(Redirect { protocol, host_name, replace_key_prefix, replace_key, status });
@@ -108,13 +84,8 @@ record!(WebsiteRecord, "website");
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::Record;
+    use crate::records::tests::assert_encoding;
     use crate::records::{DomainRecord, PublicAccessBlock, PublicBlockRecord};
-
-    fn check<T: Record + PartialEq + std::fmt::Debug>(record: &T, stored: &'static [u8]) {
-        assert_eq!(record.encode(), stored);
-        assert_eq!(T::decode(&Bytes::from_static(stored)).as_ref(), Ok(record));
-    }
 
     /// Invariant 8: these bytes are store format 2.
     #[test]
@@ -129,9 +100,9 @@ mod tests {
         };
         let rules = vec![RoutingRule { key_prefix: text("p"), error_status: Some(404), redirect }];
         let site = WebsiteRecord::Site(Site { index_suffix: "i".to_owned(), error_key: text("e"), rules });
-        check(&site, b"\x01\x01\x01i\x01\x01e\x01\x01\x01p\x01\x94\x03\x01\x02\x01\x01h\x01\x01r\x00\x01\xae\x02");
-        check(&WebsiteRecord::RedirectAll { host_name: "h".to_owned(), protocol: None }, b"\x01\x02\x01h\x00");
-        check(&DomainRecord { alias: "a".to_owned(), is_website: true }, &[1, 1, b'a', 1]);
-        check(&PublicBlockRecord { block: PublicAccessBlock::ALL }, &[1, 1, 1, 1, 1]);
+        assert_encoding(&site, b"\x01\x01\x01i\x01\x01e\x01\x01\x01p\x01\x94\x03\x01\x02\x01\x01h\x01\x01r\x00\x01\xae\x02");
+        assert_encoding(&WebsiteRecord::RedirectAll { host_name: "h".to_owned(), protocol: None }, b"\x01\x02\x01h\x00");
+        assert_encoding(&DomainRecord { alias: "a".to_owned(), is_website: true }, &[1, 1, b'a', 1]);
+        assert_encoding(&PublicBlockRecord { block: PublicAccessBlock::ALL }, &[1, 1, 1, 1, 1]);
     }
 }

@@ -49,7 +49,7 @@ pub(super) async fn write(
 }
 
 /// Reads the index header at the end of the file, if there is one that matches the file's length.
-pub(super) async fn read_head(file: &dyn File, length: u64) -> io::Result<Option<IndexHeader>> {
+pub(super) async fn read_header(file: &dyn File, length: u64) -> io::Result<Option<IndexHeader>> {
     let Some(offset) = length.checked_sub(INDEX_HEADER_BYTES as u64) else {
         return Ok(None);
     };

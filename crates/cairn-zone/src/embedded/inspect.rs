@@ -9,7 +9,7 @@ use futures::StreamExt;
 
 use super::format::index::state_from_byte;
 use super::format::record::RECORD_HEADER_BYTES;
-use super::format::{BLOCK_BYTES, IndexHeader, ParseError, RecordHeader, RecordState, SegmentHeader, SegmentState, blocks_up};
+use super::format::{BLOCK_BYTES, IndexHeader, ParseError, RecordHeader, RecordState, SegmentHeader, SegmentState};
 use super::scan::{Scan, WINDOW_BYTES, scan};
 use super::segment::{Live, count_live};
 use super::shared::{Owner, file_name, run_blocking, slot_of};
@@ -69,8 +69,7 @@ pub(super) async fn inspect_all(
                 let file = disk.open(&path, OpenMode::Write).await?;
                 inspect(slot, file, owner).await
             });
-            let stopped = || OpenError::Io(io::Error::other("the runtime is shutting down"));
-            run_blocking(&environment, work).await.unwrap_or_else(|| Err(stopped()))
+            run_blocking(&environment, work).await?
         }
     }));
     // Keep name order, so that the same directory always gives the same result.
@@ -106,7 +105,7 @@ async fn inspect(slot: u32, file: Arc<dyn File>, owner: Owner) -> Result<Inspect
 
 /// Reads the index, if it is valid, and counts the live chunks. Reads the entries only if live and deleted records are mixed.
 async fn read_index(file: &dyn File, header: &SegmentHeader, length: u64) -> io::Result<Option<(IndexHeader, Live)>> {
-    let Some(index) = index_file::read_head(file, length).await? else {
+    let Some(index) = index_file::read_header(file, length).await? else {
         return Ok(None);
     };
     if (index.generation, index.nonce, index.base_position) != (header.generation, header.nonce, header.base_position) {
@@ -130,7 +129,7 @@ async fn read_index(file: &dyn File, header: &SegmentHeader, length: u64) -> io:
 
 /// Reconstructs an unreadable header from the index or the first record. Returns `None` if neither is readable.
 async fn rebuild_header(file: &dyn File, owner: Owner, length: u64) -> io::Result<Option<SegmentHeader>> {
-    if let Some(index) = index_file::read_head(file, length).await? {
+    if let Some(index) = index_file::read_header(file, length).await? {
         return Ok(Some(owner.header(SegmentState::InUse, index.generation, index.nonce, index.base_position)));
     }
     let first = file.read_at(BLOCK_BYTES, RECORD_HEADER_BYTES).await?;
@@ -167,11 +166,4 @@ fn check_owner(slot: u32, header: &SegmentHeader, owner: Owner) -> Result<(), Op
         return Ok(());
     };
     Err(OpenError::Refused(message))
-}
-
-impl Candidate {
-    /// The file's length, rounded up to whole blocks.
-    pub(super) fn length_blocks(&self) -> u64 {
-        blocks_up(self.length)
-    }
 }

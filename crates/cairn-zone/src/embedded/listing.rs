@@ -57,13 +57,12 @@ pub(super) async fn enumerate(
 /// Lists one page of the live chunks in sparse segments. The newest segment is excluded because it cannot be retired.
 pub(super) async fn sparse(shared: Arc<Shared>, from: Option<Bytes>, count_max: usize) -> Result<Page, ZoneError> {
     let settings = &shared.settings;
-    let free = shared.environment.disk.free_bytes(&shared.directory).await;
-    let free = free.map_err(|error| ZoneError::Offline(format!("cannot read the free disk space: {error}")))?;
+    let free = shared.free_bytes().await?;
     let available = free.saturating_sub(settings.keep_free_bytes);
     // Without space for a whole segment, new segments are only as large as their first record, and so are sparse themselves. In
     // that case, offer only segments that free more than they need, and only as many as fit.
     let is_short = available < settings.segment_bytes;
-    let mut room = free.saturating_sub(settings.keep_free_always()).saturating_add(allocated_free_bytes(&shared));
+    let mut space_left = free.saturating_sub(settings.keep_free_always()).saturating_add(allocated_free_bytes(&shared));
     let (newest, can_punch) = (shared.table.read().newest(), shared.can_punch.load(Ordering::Relaxed));
     let is_sparse = |segment: &Segment| {
         let inner = segment.inner.lock();
@@ -74,8 +73,8 @@ pub(super) async fn sparse(shared: Arc<Shared>, from: Option<Bytes>, count_max: 
         if !is_short {
             return true;
         }
-        let fits = needed <= room && inner.is_worth_compacting(can_punch);
-        room -= if fits { needed } else { 0 };
+        let fits = needed <= space_left && inner.is_worth_compacting(can_punch);
+        space_left -= if fits { needed } else { 0 };
         fits
     };
     page(&shared, SessionId(0), from, count_max, is_sparse, OnCorruption::Skip).await
@@ -143,7 +142,7 @@ async fn page(
             page.found.push(Found {
                 session: entry.session,
                 id: entry.id,
-                locator: shared.place(segment, &entry).encode(),
+                locator: shared.address(segment, &entry).encode(),
                 length: u64::from(entry.payload_length),
             });
             page.next = Some(Cursor { generation: segment.generation, offset: entry.offset }.encode());

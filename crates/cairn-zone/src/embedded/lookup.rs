@@ -5,38 +5,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_disk::File;
-use cairn_types::ChunkId;
 
 use super::OpenError;
 use super::format::record::RECORD_HEADER_BYTES;
 use super::format::{Entry, RecordHeader, RecordState, SegmentState};
 use super::index_file;
 use super::scan::scan;
-use super::segment::{Index, Segment};
+use super::segment::{Index, Record, Segment};
 use super::shared::Shared;
 use crate::ZoneError;
-
-/// The record at a locator's offset.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Record {
-    pub(super) id: ChunkId,
-    pub(super) sequence: u64,
-    pub(super) payload_length: u32,
-    pub(super) state: RecordState,
-}
-
-impl Record {
-    /// Verifies that this is the record the caller asked for (B7).
-    pub(super) fn check(&self, id: ChunkId, sequence: u64) -> Result<(), ZoneError> {
-        if self.id != id {
-            return Err(ZoneError::Mismatch(format!("found {:?}, expected {id:?}", self.id)));
-        }
-        if self.sequence != sequence {
-            return Err(ZoneError::Mismatch(format!("found record {}, expected record {sequence}", self.sequence)));
-        }
-        Ok(())
-    }
-}
 
 /// Parses the record header read at `offset`. Returns `None` if it does not belong to this segment.
 pub(super) fn parse(segment: &Segment, offset: u64, bytes: &Bytes) -> Option<Record> {
@@ -96,9 +73,9 @@ pub(super) async fn rebuild(shared: &Shared, segment: &Segment, file: &dyn File)
         return Ok(());
     }
     tracing::warn!(segment = segment.generation, "rebuilding a corrupt segment index from its records");
-    let (entries, whole) = scan_entries(shared, segment, file, stored.offset).await?;
+    let (entries, is_complete) = scan_entries(shared, segment, file, stored.offset).await?;
     let mut inner = segment.inner.lock();
-    inner.damaged |= !whole;
+    inner.is_corrupt |= !is_complete;
     inner.index = Index::Memory(entries);
     Ok(())
 }

@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use super::format::index::state_byte;
 use super::format::record::{STATE_OFFSET, punchable};
-use super::format::{BLOCK_BYTES, Entry, Place, RecordState, SegmentState};
+use super::format::{BLOCK_BYTES, Entry, RecordAddress, RecordState, SegmentState};
 use super::index_file;
 use super::lookup::{self, read_failed};
 use super::segment::{Index, Segment};
@@ -36,7 +36,7 @@ const FAILURES_MAX: usize = 3;
 
 /// Chunks to delete. The response has one result per chunk, in order.
 pub(super) struct Deletion {
-    pub(super) targets: Vec<(Place, ChunkId)>,
+    pub(super) targets: Vec<(RecordAddress, ChunkId)>,
     pub(super) response: oneshot::Sender<Vec<Result<(), ZoneError>>>,
     /// The queue slot.
     pub(super) _permit: OwnedSemaphorePermit,
@@ -169,7 +169,11 @@ impl Maintenance {
     }
 
     /// Selects the records whose own header says deleted and whose payload is still on disk.
-    async fn unpunched_of(&self, segment: &Arc<Segment>, some: &[Entry]) -> io::Result<Vec<(usize, usize, Place, ChunkId)>> {
+    async fn unpunched_of(
+        &self,
+        segment: &Arc<Segment>,
+        some: &[Entry],
+    ) -> io::Result<Vec<(usize, usize, RecordAddress, ChunkId)>> {
         const BLOCK: usize = BLOCK_BYTES as usize;
         let file = self.shared.file(segment).await?;
         let mut found = Vec::new();
@@ -187,7 +191,7 @@ impl Maintenance {
                 && (has_bytes(head.get(BLOCK..).unwrap_or_default())
                     || has_bytes(&file.read_at(start + length - BLOCK_BYTES, BLOCK).await?));
             if is_there {
-                found.push((0, found.len(), self.shared.place(segment, entry), entry.id));
+                found.push((0, found.len(), self.shared.address(segment, entry), entry.id));
             }
         }
         Ok(found)
@@ -205,8 +209,8 @@ impl Maintenance {
         if self.shared.check_online().is_err() {
             return;
         }
-        let damaged = std::mem::take(&mut *self.shared.corrupt_indexes.lock());
-        for segment in damaged.into_iter().filter_map(|generation| self.shared.segment(generation)) {
+        let corrupt = std::mem::take(&mut *self.shared.corrupt_indexes.lock());
+        for segment in corrupt.into_iter().filter_map(|generation| self.shared.segment(generation)) {
             let rebuilt = async {
                 let file = self.shared.file(&segment).await?;
                 lookup::rebuild(&self.shared, &segment, &*file).await
@@ -246,13 +250,13 @@ impl Maintenance {
         let (entries, data_end) = {
             let inner = segment.inner.lock();
             match &inner.index {
-                Index::Memory(entries) if !inner.damaged && !inner.retired => (entries.clone(), inner.data_end),
+                Index::Memory(entries) if !inner.is_corrupt && !inner.retired => (entries.clone(), inner.data_end),
                 _ => return Ok(()),
             }
         };
         let file = self.shared.file(segment).await?;
-        let names = (segment.generation, segment.nonce, segment.base_position);
-        let stored = index_file::write(&*file, &entries, data_end, names).await?;
+        let generation = (segment.generation, segment.nonce, segment.base_position);
+        let stored = index_file::write(&*file, &entries, data_end, generation).await?;
         segment.inner.lock().index = Index::Stored(stored);
         Ok(())
     }
@@ -265,7 +269,7 @@ impl Maintenance {
         }
         {
             let inner = segment.inner.lock();
-            if inner.retired || inner.damaged || inner.active || inner.live.count > 0 {
+            if inner.retired || inner.is_corrupt || inner.active || inner.live.count > 0 {
                 return Ok(true);
             }
         }
@@ -297,13 +301,13 @@ impl Maintenance {
     async fn delete(&mut self, deletions: Vec<Deletion>) {
         let mut responses: Vec<Vec<Result<(), ZoneError>>> =
             deletions.iter().map(|deletion| vec![Ok(()); deletion.targets.len()]).collect();
-        let mut by_generation: BTreeMap<u64, Vec<(usize, usize, Place, ChunkId)>> = BTreeMap::new();
+        let mut by_generation: BTreeMap<u64, Vec<(usize, usize, RecordAddress, ChunkId)>> = BTreeMap::new();
         for (call, deletion) in deletions.iter().enumerate() {
-            for (at, (place, id)) in deletion.targets.iter().enumerate() {
-                if place.incarnation != self.shared.owner.incarnation {
+            for (at, (address, id)) in deletion.targets.iter().enumerate() {
+                if address.incarnation != self.shared.owner.incarnation {
                     continue;
                 }
-                by_generation.entry(place.generation).or_default().push((call, at, *place, *id));
+                by_generation.entry(address.generation).or_default().push((call, at, *address, *id));
             }
         }
         let mut touched = Vec::new();
@@ -340,7 +344,7 @@ impl Maintenance {
     async fn delete_in(
         &self,
         generation: u64,
-        targets: &[(usize, usize, Place, ChunkId)],
+        targets: &[(usize, usize, RecordAddress, ChunkId)],
         response: &mut (dyn FnMut(usize, usize, Result<(), ZoneError>) + Send),
     ) -> Result<Option<(Arc<Segment>, Arc<dyn File>, Marks)>, ZoneError> {
         let shared = &self.shared;
@@ -361,12 +365,12 @@ impl Maintenance {
             Err(error) => return Err(read_failed(shared, &segment, error).await),
         };
         let mut marks = Marks::default();
-        for (call, at, place, id) in targets {
+        for (call, at, address, id) in targets {
             // A locator from another incarnation or history refers to nothing here, so its chunk is already gone.
-            if !shared.may_be_in(&segment, place) {
+            if !shared.may_be_in(&segment, address) {
                 continue;
             }
-            match mark(shared, &segment, &*file, &entries, *place, *id, &mut marks).await {
+            match mark(shared, &segment, &*file, &entries, *address, *id, &mut marks).await {
                 Ok(()) => {}
                 Err(error @ ZoneError::Offline(_)) => return Err(error),
                 Err(error) => response(*call, *at, Err(error)),
@@ -410,24 +414,24 @@ async fn mark(
     segment: &Arc<Segment>,
     file: &dyn File,
     entries: &[Entry],
-    place: Place,
+    address: RecordAddress,
     id: ChunkId,
     marks: &mut Marks,
 ) -> Result<(), ZoneError> {
-    let record = match lookup::record(shared, segment, file, place.offset).await {
+    let record = match lookup::record(shared, segment, file, address.offset).await {
         Ok(Some(record)) => record,
         // No record starts at this offset, so the chunk never existed.
         Ok(None) => return Ok(()),
         Err(error) => return Err(read_failed(shared, segment, error).await),
     };
-    record.check(id, place.sequence)?;
-    if marks.marked.contains_key(&place.offset) {
+    record.check(id, address.sequence)?;
+    if marks.marked.contains_key(&address.offset) {
         return Ok(());
     }
-    let indexed = index_file::find(entries, place.offset);
+    let indexed = index_file::find(entries, address.offset);
     let stored = segment.stored();
     let written = async {
-        file.write_at(place.offset + STATE_OFFSET, &[Bytes::copy_from_slice(&RecordState::Dead.word())]).await?;
+        file.write_at(address.offset + STATE_OFFSET, &[Bytes::copy_from_slice(&RecordState::Dead.word())]).await?;
         if let (Some(stored), Some((at, _))) = (stored, indexed) {
             let byte = Bytes::copy_from_slice(&[state_byte(RecordState::Dead)]);
             file.write_at(stored.states_offset() + at as u64, &[byte]).await?;
@@ -439,9 +443,9 @@ async fn mark(
         Err(error) if is_full(&error) => return Err(ZoneError::Full(format!("marking a chunk deleted: {error}"))),
         Err(error) => return Err(shared.go_offline(format!("marking a chunk deleted failed: {error}"))),
     }
-    marks.marked.insert(place.offset, record.payload_length);
+    marks.marked.insert(address.offset, record.payload_length);
     if indexed.is_some_and(|(_, entry)| entry.state != RecordState::Dead) {
-        marks.counted.insert(place.offset);
+        marks.counted.insert(address.offset);
     }
     Ok(())
 }

@@ -6,7 +6,7 @@
 //! - A write is acknowledged only if, after the sync, the zone's directory is still the one that a restart would find (L6). A
 //!   failed sync is never retried: the zone goes offline until it is reopened.
 //! - Corruption is distinguished from a torn tail (L5). Every record carries its file's generation and nonce and the position
-//!   that was durable when it was written. Corruption affects only the chunks that it hits; see [`Damage`].
+//!   that was durable when it was written. Corruption affects only the chunks that it hits; see [`Corruption`].
 //! - A directory that is behind the position recorded in the catalog (L7), or that belongs to another store, zone or incarnation,
 //!   is refused and left unchanged.
 //! - A locator resolves to its own chunk or to nothing (B7), even after its file was reused or the incarnation changed.
@@ -31,6 +31,7 @@
 //! [`Zone::sparse`] lists the live chunks of segments that are at least a quarter overhead. Compaction rewrites and deletes those
 //! chunks so that the segment can be reused. On a file system without hole punching, this is the only way to reclaim space.
 
+mod error;
 pub mod format;
 mod index_file;
 mod inspect;
@@ -48,60 +49,26 @@ mod shared;
 mod writer;
 
 use std::future::Future;
-use std::io;
-use std::ops::RangeInclusive;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use cairn_disk::Environment;
-use cairn_disk::zone_directory::ZoneDirectory;
-use cairn_types::{ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex};
+use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
 use futures::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::{Capabilities, Page, Placed, Usage, Zone, ZoneError};
-use format::Place;
+use format::RecordAddress;
 use maintenance::{Deletion, Maintenance, Task};
 use open::Start;
 use shared::Shared;
 use writer::{Purpose, Request, Writer};
 
+pub use error::{Corruption, OpenError};
+pub use open::Opening;
 pub use settings::Settings;
-
-/// Checks that the zone's directory is still the one that a restart would find (L6).
-pub trait Presence: Send + Sync + 'static {
-    /// Returns an error with the reason if it is not.
-    fn check(&self) -> BoxFuture<'_, io::Result<()>>;
-}
-
-impl Presence for ZoneDirectory {
-    fn check(&self) -> BoxFuture<'_, io::Result<()>> {
-        self.check_present().boxed()
-    }
-}
-
-/// Parameters for opening a zone's segments.
-pub struct Opening {
-    /// Disk, randomness and threads.
-    pub environment: Environment,
-    /// The zone's `segments` directory. It is created if missing, but its parent is not. The caller holds the zone's lock (L10).
-    pub directory: PathBuf,
-    /// The store that the zone must belong to.
-    pub store: StoreId,
-    /// The expected zone.
-    pub zone: ZoneIndex,
-    /// The expected incarnation.
-    pub incarnation: Incarnation,
-    /// The highest position that the catalog recorded for this incarnation (L7), or 0.
-    pub recorded_position: u64,
-    /// Checked after every sync (L6).
-    pub presence: Arc<dyn Presence>,
-    /// Limits.
-    pub settings: Settings,
-}
+pub use shared::Presence;
 
 /// The result of opening a zone's segments.
 pub enum Opened {
@@ -111,7 +78,7 @@ pub enum Opened {
         zone: EmbeddedZone,
         /// The corruption found. The zone serves everything else, and the affected chunks need repair from other zones. Corrupt
         /// records are reported at every open until the zone is rebuilt.
-        damage: Vec<Damage>,
+        corruption: Vec<Corruption>,
     },
     /// The zone has lost acknowledged writes (L7). Nothing was changed.
     Behind {
@@ -120,32 +87,6 @@ pub enum Opened {
         /// The position that was recorded.
         recorded: u64,
     },
-}
-
-/// A corrupt region of a segment.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Damage {
-    /// The file's name.
-    pub segment: String,
-    /// Byte offset in the file.
-    pub offset: u64,
-    /// A description of the corruption.
-    pub what: String,
-    /// Sequences of the unreadable records. A locator contains its record's sequence ([`Place`]).
-    pub missing: Option<RangeInclusive<u64>>,
-    /// The chunk, if its header is readable.
-    pub chunk: Option<ChunkId>,
-}
-
-/// Why a zone's segments could not be opened. No valid data was changed.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    /// The disk failed.
-    #[error("opening the zone's segments failed: {0}")]
-    Io(#[from] io::Error),
-    /// The files belong to another store, zone or incarnation, they have a newer format, or the settings are invalid.
-    #[error("the zone's segments were refused: {0}")]
-    Refused(String),
 }
 
 /// A zone in local files.
@@ -173,11 +114,10 @@ impl EmbeddedZone {
         let recorded = opening.recorded_position;
         let environment = opening.environment.clone();
         let work = Box::pin(open::open(opening));
-        let stopped = || OpenError::Io(io::Error::other("the runtime is shutting down"));
-        Ok(match shared::run_blocking(&environment, work).await.unwrap_or_else(|| Err(stopped()))? {
+        Ok(match shared::run_blocking(&environment, work).await?? {
             Ok(start) => {
-                let damage = start.damage.clone();
-                Opened::Ready { zone: Self::start(start), damage }
+                let corruption = start.corruption.clone();
+                Opened::Ready { zone: Self::start(start), corruption }
             }
             Err(behind) => Opened::Behind { position: behind.position, recorded },
         })
@@ -270,24 +210,24 @@ impl EmbeddedZone {
     }
 
     async fn delete_chunks(&self, chunks: &[(Locator, ChunkId)]) -> Vec<Result<(), ZoneError>> {
-        let places: Vec<Option<Place>> = chunks.iter().map(|(locator, _)| Place::decode(locator)).collect();
-        let targets: Vec<(Place, ChunkId)> =
-            places.iter().zip(chunks).filter_map(|(place, (_, id))| place.map(|place| (place, *id))).collect();
-        let deleted = if targets.is_empty() { Ok(Vec::new()) } else { self.delete_places(targets).await };
+        let addresses: Vec<Option<RecordAddress>> = chunks.iter().map(|(locator, _)| RecordAddress::decode(locator)).collect();
+        let targets: Vec<(RecordAddress, ChunkId)> =
+            addresses.iter().zip(chunks).filter_map(|(address, (_, id))| address.map(|address| (address, *id))).collect();
+        let deleted = if targets.is_empty() { Ok(Vec::new()) } else { self.delete_records(targets).await };
         let mut deleted = match deleted {
             Ok(responses) => responses.into_iter(),
             Err(error) => return chunks.iter().map(|_| Err(error.clone())).collect(),
         };
-        places
+        addresses
             .iter()
-            .map(|place| match place {
+            .map(|address| match address {
                 Some(_) => deleted.next().unwrap_or_else(|| Err(closed())),
                 None => Err(foreign()),
             })
             .collect()
     }
 
-    async fn delete_places(&self, targets: Vec<(Place, ChunkId)>) -> Result<Vec<Result<(), ZoneError>>, ZoneError> {
+    async fn delete_records(&self, targets: Vec<(RecordAddress, ChunkId)>) -> Result<Vec<Result<(), ZoneError>>, ZoneError> {
         let senders = self.senders()?;
         let permit = self.deletion_permits.clone().acquire_owned().await.map_err(|_| closed())?;
         let (response, receiver) = oneshot::channel();
@@ -299,8 +239,8 @@ impl EmbeddedZone {
 
     async fn read_range(&self, locator: &Locator, id: ChunkId, offset: u64, length: usize) -> Result<Bytes, ZoneError> {
         self.senders()?;
-        let place = Place::decode(locator).ok_or_else(foreign)?;
-        self.shared.blocking(read::read(self.shared.clone(), place, id, offset, length)).await?
+        let address = RecordAddress::decode(locator).ok_or_else(foreign)?;
+        self.shared.blocking(read::read(self.shared.clone(), address, id, offset, length)).await?
     }
 }
 
@@ -377,11 +317,8 @@ impl Zone for EmbeddedZone {
         async move {
             self.senders()?;
             let shared = self.shared.clone();
-            let free = async move { shared.environment.disk.free_bytes(&shared.directory).await };
-            let free_bytes = match self.shared.blocking(free).await? {
-                Ok(free) => Some(free.saturating_sub(self.shared.settings.keep_free_bytes)),
-                Err(error) => return Err(ZoneError::Offline(format!("cannot read the free disk space: {error}"))),
-            };
+            let free = self.shared.blocking(async move { shared.free_bytes().await }).await??;
+            let free_bytes = Some(free.saturating_sub(self.shared.settings.keep_free_bytes));
             Ok(Usage {
                 chunks: self.shared.chunks.load(Ordering::Relaxed),
                 bytes: self.shared.bytes.load(Ordering::Relaxed),

@@ -6,20 +6,22 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use cairn_disk::Environment;
+use cairn_types::{Incarnation, StoreId, ZoneIndex};
 
 use super::format::{BLOCK_BYTES, SegmentState};
 use super::inspect::{Candidate, Content, Inspected, inspect_all};
 use super::recovery::{Behind, Kept, Recovered, recover};
-use super::scan::read_whole;
+use super::scan::read_intact;
 use super::segment::{Index, Inner, Segment, Table};
-use super::shared::{Owner, Shared, directory_id, file_name, is_full};
-use super::{Damage, OpenError, Opening, index_file};
+use super::settings::Settings;
+use super::shared::{Owner, Presence, Shared, directory_id, file_name, is_full};
+use super::{Corruption, OpenError, index_file};
 
 /// No real zone reaches this count. A higher value was not written by Cairn, and counting on from it could wrap to 0.
 const COUNT_MAX: u64 = u64::MAX / 2;
@@ -29,7 +31,7 @@ const SLOT_MAX: u32 = u32::MAX / 2;
 /// The state that opening hands to the workers.
 pub(super) struct Start {
     pub(super) shared: Shared,
-    pub(super) damage: Vec<Damage>,
+    pub(super) corruption: Vec<Corruption>,
     /// The first unused generation.
     pub(super) generation_next: u64,
     /// Segments without live records.
@@ -107,11 +109,11 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
         Ok(recovered) => recovered,
         Err(behind) => return Ok(Err(behind)),
     };
-    let Recovered { position, mut damage, kept } = recovered;
+    let Recovered { position, mut corruption, kept } = recovered;
     if position > COUNT_MAX {
         return Err(OpenError::Refused(format!("implausible position {position}")));
     }
-    damage.extend(unreadable.iter().map(|(slot, what)| Damage {
+    corruption.extend(unreadable.iter().map(|(slot, what)| Corruption {
         segment: file_name(*slot),
         offset: 0,
         what: what.clone(),
@@ -136,7 +138,7 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
         shared.sync(&*file).await?;
     }
     let mut start = Start {
-        damage,
+        corruption,
         generation_next: generation_max.saturating_add(1),
         all_dead: Vec::new(),
         unsealed: Vec::new(),
@@ -154,10 +156,10 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
             let inner = segment.inner.lock();
             start.shared.chunks.fetch_add(inner.live.count, Ordering::Relaxed);
             start.shared.bytes.fetch_add(inner.live.bytes, Ordering::Relaxed);
-            if matches!(inner.index, Index::Memory(_)) && !inner.damaged {
+            if matches!(inner.index, Index::Memory(_)) && !inner.is_corrupt {
                 start.unsealed.push(segment.clone());
             }
-            if inner.live.count == 0 && !inner.damaged {
+            if inner.live.count == 0 && !inner.is_corrupt {
                 start.all_dead.push(segment.clone());
             } else if inner.has_dead() {
                 start.unpunched.push_back(segment.clone());
@@ -210,11 +212,10 @@ async fn adopt(shared: &Shared, candidate: &Candidate, kept: Option<Kept>) -> Re
                 index: Index::Stored(*index),
                 data_end: index.offset,
                 capacity: 0,
-                last_sequence: index.last_sequence,
                 session_max: index.session_max,
                 live: *live,
                 active: false,
-                damaged: false,
+                is_corrupt: false,
                 retired: false,
             }));
         }
@@ -225,28 +226,45 @@ async fn adopt(shared: &Shared, candidate: &Candidate, kept: Option<Kept>) -> Re
     // Rewriting them makes them dirty again, so that the sync takes effect.
     file.write_at(0, &[block]).await?;
     for entry in &kept.unsynced {
-        if let Some(record) = read_whole(&**file, entry).await? {
+        if let Some(record) = read_intact(&**file, entry).await? {
             file.write_at(entry.offset, &[record]).await?;
         }
     }
-    if !kept.damaged {
+    if !kept.is_corrupt {
         file.set_length(kept.data_end.max(BLOCK_BYTES)).await?;
     }
     shared.sync(&**file).await?;
-    let last_sequence = kept.entries.last().map_or(header.base_position, |entry| entry.sequence);
-    let names = (header.generation, header.nonce, header.base_position);
-    let mut inner = Inner::from_entries(kept.entries, kept.data_end, last_sequence);
-    inner.damaged = kept.damaged;
-    let stored = match &inner.index {
-        Index::Memory(entries) if !kept.damaged => match index_file::write(&**file, entries, kept.data_end, names).await {
-            Ok(stored) => Some(stored),
-            Err(error) if is_full(&error) => None,
+    let generation = (header.generation, header.nonce, header.base_position);
+    let mut inner = Inner::from_entries(kept.entries, kept.data_end);
+    inner.is_corrupt = kept.is_corrupt;
+    if let Index::Memory(entries) = &inner.index
+        && !kept.is_corrupt
+    {
+        match index_file::write(&**file, entries, kept.data_end, generation).await {
+            Ok(stored) => inner.index = Index::Stored(stored),
+            Err(error) if is_full(&error) => {}
             Err(error) => return Err(error.into()),
-        },
-        _ => None,
-    };
-    if let Some(stored) = stored {
-        inner.index = Index::Stored(stored);
+        }
     }
     Ok(make(inner))
+}
+
+/// Parameters for opening a zone's segments.
+pub struct Opening {
+    /// Disk, randomness and threads.
+    pub environment: Environment,
+    /// The zone's `segments` directory. It is created if missing, but its parent is not. The caller holds the zone's lock (L10).
+    pub directory: PathBuf,
+    /// The store that the zone must belong to.
+    pub store: StoreId,
+    /// The expected zone.
+    pub zone: ZoneIndex,
+    /// The expected incarnation.
+    pub incarnation: Incarnation,
+    /// The highest position that the catalog recorded for this incarnation (L7), or 0.
+    pub recorded_position: u64,
+    /// Checked after every sync (L6).
+    pub presence: Arc<dyn Presence>,
+    /// Limits.
+    pub settings: Settings,
 }

@@ -13,18 +13,18 @@
 
 use std::ops::RangeInclusive;
 
-use super::format::{BLOCK_BYTES, Entry, RecordState};
+use super::format::{BLOCK_BYTES, Entry, RecordState, blocks_up};
 use super::inspect::{Candidate, Content};
-use super::scan::read_whole;
+use super::scan::read_intact;
 use super::shared::file_name;
-use super::{Damage, OpenError};
+use super::{Corruption, OpenError};
 
 /// The outcome of recovery.
 pub(super) struct Recovered {
     /// The zone's position. The next record gets the next sequence.
     pub(super) position: u64,
     /// The corruption found.
-    pub(super) damage: Vec<Damage>,
+    pub(super) corruption: Vec<Corruption>,
     /// What to keep of each candidate, in order. `None` for indexed segments, which stay unchanged.
     pub(super) kept: Vec<Option<Kept>>,
 }
@@ -35,7 +35,7 @@ pub(super) struct Kept {
     /// The length to truncate the file to.
     pub(super) data_end: u64,
     /// The segment is corrupt. The file is left unchanged and reported at every open.
-    pub(super) damaged: bool,
+    pub(super) is_corrupt: bool,
     /// Records above the known durable position. They may exist only in the page cache, so they are rewritten and synced before
     /// use.
     pub(super) unsynced: Vec<Entry>,
@@ -54,7 +54,7 @@ pub(super) async fn recover(
     chunk_bytes_max: usize,
 ) -> Result<Result<Recovered, Behind>, OpenError> {
     let known = candidates.iter().map(|candidate| candidate.known_durable()).max().unwrap_or(0).max(recorded);
-    let mut damage = Vec::new();
+    let mut corruption = Vec::new();
     let mut kept = Vec::new();
     let mut found = 0;
     let mut tail_next = known.saturating_add(1);
@@ -63,7 +63,7 @@ pub(super) async fn recover(
         let base = candidate.header.base_position;
         found = found.max(base);
         if candidate.header_lost {
-            damage.push(candidate.damage(0, "its header is unreadable and was reconstructed from its content", None));
+            corruption.push(candidate.corruption(0, "its header is unreadable and was reconstructed from its content", None));
         }
         let (scan, file) = match &candidate.content {
             Content::Indexed(index, ..) => {
@@ -73,12 +73,12 @@ pub(super) async fn recover(
             }
             Content::Scanned(scan, file) => (scan, file),
         };
-        let damage_before = damage.len();
+        let reported_before = corruption.len();
         let limit = later.map_or(u64::MAX, |later| later.header.base_position);
         let must_reach = known.min(limit);
         for gap in &scan.gaps {
             if let Some(missing) = up_to(&gap.missing, must_reach) {
-                damage.push(candidate.damage(gap.offset, "records are unreadable", Some(missing)));
+                corruption.push(candidate.corruption(gap.offset, "records are unreadable", Some(missing)));
             }
         }
         let (mut entries, mut unsynced) = (Vec::new(), Vec::new());
@@ -90,12 +90,12 @@ pub(super) async fn recover(
                 let is_dispensable = entry.state == RecordState::Dead && entry.payload_length as usize <= chunk_bytes_max;
                 if is_cut && !is_dispensable {
                     let missing = Some(entry.sequence..=entry.sequence);
-                    damage.push(Damage {
+                    corruption.push(Corruption {
                         chunk: Some(entry.id),
-                        ..candidate.damage(entry.offset, "a chunk's end is missing", missing)
+                        ..candidate.corruption(entry.offset, "a chunk's end is missing", missing)
                     });
                 }
-            } else if entry.sequence == tail_next && !is_cut && read_whole(&**file, entry).await?.is_some() {
+            } else if entry.sequence == tail_next && !is_cut && read_intact(&**file, entry).await?.is_some() {
                 tail_next = tail_next.saturating_add(1);
                 unsynced.push(*entry);
             } else {
@@ -113,17 +113,17 @@ pub(super) async fn recover(
         } else if later.is_none() && last < recorded && scan.recognisable {
             let missing = last.saturating_add(1)..=recorded;
             // Each record takes at least a block. Records that do not fit in the file were never in it.
-            let fits = (recorded - last) <= candidate.length_blocks().saturating_sub(scan.end) / BLOCK_BYTES;
+            let fits = (recorded - last) <= blocks_up(candidate.length).saturating_sub(scan.end) / BLOCK_BYTES;
             fits.then_some(missing)
         } else {
             None
         };
         if let Some(missing) = lost_end {
             found = found.max(*missing.end());
-            damage.push(candidate.damage(scan.end, "records at the end are unreadable", Some(missing)));
+            corruption.push(candidate.corruption(scan.end, "records at the end are unreadable", Some(missing)));
         }
-        let damaged = damage.len() > damage_before;
-        kept.push(Some(Kept { entries, data_end, damaged, unsynced }));
+        let is_corrupt = corruption.len() > reported_before;
+        kept.push(Some(Kept { entries, data_end, is_corrupt, unsynced }));
     }
     if found < recorded {
         if !unreadable {
@@ -131,7 +131,7 @@ pub(super) async fn recover(
         }
         found = recorded;
     }
-    Ok(Ok(Recovered { position: found, damage, kept }))
+    Ok(Ok(Recovered { position: found, corruption, kept }))
 }
 
 fn up_to(range: &RangeInclusive<u64>, most: u64) -> Option<RangeInclusive<u64>> {
@@ -148,7 +148,7 @@ impl Candidate {
         self.header.base_position.max(content)
     }
 
-    fn damage(&self, offset: u64, what: &str, missing: Option<RangeInclusive<u64>>) -> Damage {
-        Damage { segment: file_name(self.slot), offset, what: what.to_owned(), missing, chunk: None }
+    fn corruption(&self, offset: u64, what: &str, missing: Option<RangeInclusive<u64>>) -> Corruption {
+        Corruption { segment: file_name(self.slot), offset, what: what.to_owned(), missing, chunk: None }
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_disk::{File, OpenMode};
+use cairn_disk::File;
 
 use super::format::{BLOCK_BYTES, SegmentHeader, SegmentState};
 use super::shared::Shared;
@@ -98,14 +98,7 @@ fn is_unused(header: &SegmentHeader) -> bool {
 /// Fills a file with zeros. Returns false if the zone closed in the meantime.
 async fn prepare(shared: &Shared, slot: u32, exists: bool, zeros: &Bytes, begun: &mut bool) -> io::Result<bool> {
     let segment_bytes = shared.settings.segment_bytes;
-    let file: Arc<dyn File> = if exists {
-        shared.file_if(slot, is_unused).await?
-    } else {
-        shared.check_present().await?;
-        let file = shared.environment.disk.open(&shared.path(slot), OpenMode::CreateNew).await?;
-        shared.check_named(slot, &*file).await?;
-        file
-    };
+    let file = if exists { shared.file_if(slot, is_unused).await? } else { shared.create_file(slot).await? };
     *begun = true;
     file.set_length(segment_bytes).await?;
     allocate_or_extend(&*file, segment_bytes).await?;
@@ -120,10 +113,6 @@ async fn prepare(shared: &Shared, slot: u32, exists: bool, zeros: &Bytes, begun:
         let nanoseconds = u128::from(length) * 1_000_000_000 / u128::from(shared.settings.prewrite_bytes_per_second);
         tokio::time::sleep(Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX))).await;
     }
-    let header = shared.owner.header(SegmentState::Spare, 0, 0, 0);
-    file.write_at(0, &[Bytes::from(header.encode_block())]).await?;
-    shared.sync(&*file).await?;
-    shared.environment.disk.sync_directory(&shared.directory).await?;
-    shared.check_named(slot, &*file).await?;
+    shared.make_spare(slot, &*file).await?;
     Ok(true)
 }

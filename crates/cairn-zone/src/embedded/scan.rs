@@ -45,7 +45,7 @@ pub(super) struct Gap {
 
 enum Block {
     Record(Entry, u64),
-    Head(IndexHeader),
+    IndexHeader(IndexHeader),
     Neither,
 }
 
@@ -62,7 +62,7 @@ pub(super) async fn scan(file: &dyn File, header: &SegmentHeader, length: u64) -
         };
         let (entry, durable_position) = match step {
             Block::Record(entry, durable_position) => (entry, durable_position),
-            Block::Head(_) => {
+            Block::IndexHeader(_) => {
                 found.sealed = true;
                 return Ok(found);
             }
@@ -76,10 +76,10 @@ pub(super) async fn scan(file: &dyn File, header: &SegmentHeader, length: u64) -
                         }
                         (entry, durable_position)
                     }
-                    Some(Block::Head(head)) => {
+                    Some(Block::IndexHeader(index)) => {
                         found.sealed = true;
-                        if head.last_sequence >= expected {
-                            found.gaps.push(Gap { offset, missing: expected..=head.last_sequence });
+                        if index.last_sequence >= expected {
+                            found.gaps.push(Gap { offset, missing: expected..=index.last_sequence });
                         }
                         return Ok(found);
                     }
@@ -114,8 +114,8 @@ fn classify_block(block: &Bytes, header: &SegmentHeader, offset: u64, expected: 
         Err(_) => {}
     }
     match IndexHeader::parse(block) {
-        Ok(head) if head.generation == header.generation && head.nonce == header.nonce && head.offset == offset => {
-            Ok(Block::Head(head))
+        Ok(index) if index.generation == header.generation && index.nonce == header.nonce && index.offset == offset => {
+            Ok(Block::IndexHeader(index))
         }
         _ => Ok(Block::Neither),
     }
@@ -162,9 +162,9 @@ pub(super) fn entry_of(record: &RecordHeader, state: RecordState) -> Entry {
 }
 
 /// Reads a whole record. Returns `None` if its payload does not match its checksum.
-pub(super) async fn read_whole(file: &dyn File, entry: &Entry) -> io::Result<Option<Bytes>> {
+pub(super) async fn read_intact(file: &dyn File, entry: &Entry) -> io::Result<Option<Bytes>> {
     let length = RECORD_HEADER_BYTES + entry.payload_length as usize;
     let bytes = file.read_at(entry.offset, length).await?;
-    let whole = bytes.len() == length && bytes.get(RECORD_HEADER_BYTES..).map(crc::of) == Some(entry.payload_crc);
-    Ok(whole.then_some(bytes))
+    let is_intact = bytes.len() == length && bytes.get(RECORD_HEADER_BYTES..).map(crc::of) == Some(entry.payload_crc);
+    Ok(is_intact.then_some(bytes))
 }

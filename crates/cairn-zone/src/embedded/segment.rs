@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use cairn_types::SessionId;
+use cairn_types::{ChunkId, SessionId};
 use parking_lot::Mutex;
 
 use super::format::record::record_bytes;
 use super::format::{BLOCK_BYTES, Entry, IndexHeader, RecordState};
+use crate::ZoneError;
 
 /// One generation of a segment file.
 pub(super) struct Segment {
@@ -32,15 +33,13 @@ pub(super) struct Inner {
     pub(super) data_end: u64,
     /// The file's allocated size while the writer appends to it, otherwise 0.
     pub(super) capacity: u64,
-    /// Sequence of the last durable record, or the base position.
-    pub(super) last_sequence: u64,
     /// The highest session of any record. A listing of later sessions skips the segment without reading it.
     pub(super) session_max: SessionId,
     pub(super) live: Live,
     /// The writer is appending to this segment.
     pub(super) active: bool,
     /// Some records are unreadable. The file is left unchanged, so that every open reports it again.
-    pub(super) damaged: bool,
+    pub(super) is_corrupt: bool,
     /// The segment was retired. A reader that still holds it finds nothing.
     pub(super) retired: bool,
 }
@@ -113,18 +112,17 @@ impl Segment {
 }
 
 impl Inner {
-    pub(super) fn from_entries(entries: Vec<Entry>, data_end: u64, last_sequence: u64) -> Self {
+    pub(super) fn from_entries(entries: Vec<Entry>, data_end: u64) -> Self {
         let live = count_live(&entries);
         let session_max = session_max(&entries);
         Self {
             index: Index::Memory(entries),
             data_end,
             capacity: 0,
-            last_sequence,
             session_max,
             live,
             active: false,
-            damaged: false,
+            is_corrupt: false,
             retired: false,
         }
     }
@@ -152,7 +150,7 @@ impl Inner {
     /// qualify.
     pub(super) fn is_sparse(&self, percent: u64, can_punch: bool) -> bool {
         let Index::Stored(index) = &self.index else { return false };
-        if self.active || self.damaged || self.retired || self.live.count == 0 {
+        if self.active || self.is_corrupt || self.retired || self.live.count == 0 {
             return false;
         }
         let overhead = self.overhead_bytes(index, can_punch);
@@ -201,5 +199,27 @@ impl Table {
     /// The highest generation with a durable header. Its segment is never retired, because it holds the zone's position.
     pub(super) fn newest(&self) -> Option<u64> {
         self.segments.last_key_value().map(|(generation, _)| *generation)
+    }
+}
+
+/// The record at a locator's offset.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Record {
+    pub(super) id: ChunkId,
+    pub(super) sequence: u64,
+    pub(super) payload_length: u32,
+    pub(super) state: RecordState,
+}
+
+impl Record {
+    /// Verifies that this is the record the caller asked for (B7).
+    pub(super) fn check(&self, id: ChunkId, sequence: u64) -> Result<(), ZoneError> {
+        if self.id != id {
+            return Err(ZoneError::Mismatch(format!("found {:?}, expected {id:?}", self.id)));
+        }
+        if self.sequence != sequence {
+            return Err(ZoneError::Mismatch(format!("found record {}, expected record {sequence}", self.sequence)));
+        }
+        Ok(())
     }
 }

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use cairn_disk::zone_directory::ZoneDirectory;
 use cairn_disk::{Disk, Environment, File, OpenMode};
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 use parking_lot::{Mutex, RwLock};
 use quick_cache::unsync::Cache;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 
-use super::Presence;
-use super::format::{BLOCK_BYTES, Entry, Place, SegmentHeader, SegmentState};
-use super::segment::{Segment, Table};
+use super::format::{BLOCK_BYTES, Entry, RecordAddress, SegmentHeader, SegmentState};
+use super::segment::{Record, Segment, Table};
 use super::settings::Settings;
 use crate::ZoneError;
 
@@ -48,14 +48,8 @@ impl Owner {
     }
 }
 
-/// A verified record header. It stays valid until its segment's epoch changes.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Verified {
-    pub(super) epoch: u64,
-    pub(super) id: cairn_types::ChunkId,
-    pub(super) sequence: u64,
-    pub(super) payload_length: u32,
-}
+/// A verified record header with its segment's epoch. It stays valid until that epoch changes.
+type Verified = (u64, Record);
 
 /// Files without a current generation.
 #[derive(Default)]
@@ -177,13 +171,38 @@ impl Shared {
     }
 
     /// L6 for a new file: checks that a restart would find it by name in the directory that was opened.
-    pub(super) async fn check_named(&self, slot: u32, file: &dyn File) -> io::Result<()> {
+    async fn check_linked(&self, slot: u32, file: &dyn File) -> io::Result<()> {
         // `check_present` covers the device.
         let (found, made) = (self.environment.disk.metadata(&self.path(slot)).await?, file.metadata().await?);
         if found.inode != made.inode {
             return Err(io::Error::other(format!("{} was created in another directory", file_name(slot))));
         }
         self.check_present().await
+    }
+
+    /// Creates an empty file for a slot.
+    pub(super) async fn create_file(&self, slot: u32) -> io::Result<Arc<dyn File>> {
+        self.check_present().await?;
+        let file = self.environment.disk.open(&self.path(slot), OpenMode::CreateNew).await?;
+        // Check before a header is written: a header of this zone in another zone's directory would keep that zone from opening.
+        self.check_linked(slot, &*file).await?;
+        Ok(file)
+    }
+
+    /// Gives a file a spare's header, and syncs the file and its name.
+    pub(super) async fn make_spare(&self, slot: u32, file: &dyn File) -> io::Result<()> {
+        let header = self.owner.header(SegmentState::Spare, 0, 0, 0);
+        file.write_at(0, &[Bytes::from(header.encode_block())]).await?;
+        self.sync(file).await?;
+        self.environment.disk.sync_directory(&self.directory).await?;
+        // Confirm that the sync went to the right directory.
+        self.check_linked(slot, file).await
+    }
+
+    /// Free bytes on the zone's file system, including the reserve.
+    pub(super) async fn free_bytes(&self) -> Result<u64, ZoneError> {
+        let free = self.environment.disk.free_bytes(&self.directory).await;
+        free.map_err(|error| ZoneError::Offline(format!("cannot read the free disk space: {error}")))
     }
 
     pub(super) fn path(&self, slot: u32) -> PathBuf {
@@ -269,8 +288,8 @@ impl Shared {
     }
 
     /// The address of a record.
-    pub(super) fn place(&self, segment: &Segment, entry: &Entry) -> Place {
-        Place {
+    pub(super) fn address(&self, segment: &Segment, entry: &Entry) -> RecordAddress {
+        RecordAddress {
             incarnation: self.owner.incarnation,
             tag: segment.tag(),
             generation: segment.generation,
@@ -281,8 +300,8 @@ impl Shared {
 
     /// Whether an address can refer to this segment. One from another incarnation or a rolled-back history cannot, even though
     /// its numbers may match (B2, B7).
-    pub(super) fn may_be_in(&self, segment: &Segment, place: &Place) -> bool {
-        place.incarnation == self.owner.incarnation && place.tag == segment.tag()
+    pub(super) fn may_be_in(&self, segment: &Segment, address: &RecordAddress) -> bool {
+        address.incarnation == self.owner.incarnation && address.tag == segment.tag()
     }
 
     /// The error for a generation that is not loaded. It never existed, was retired, or is in an unreadable file.
@@ -298,32 +317,19 @@ impl Shared {
 
     /// Runs disk work on a blocking thread. Hung work keeps its permit, which bounds the number of hung threads.
     pub(super) async fn blocking<T: Send + 'static>(
-        self: &Arc<Self>,
+        &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, ZoneError> {
-        let stopping = || ZoneError::Offline("the runtime is shutting down".into());
-        let permit = self.blocking_permits.clone().acquire_owned().await.map_err(|_| stopping())?;
-        let work = async move {
-            let done = work.await;
-            drop(permit);
-            done
-        };
-        run_blocking(&self.environment, Box::pin(work)).await.ok_or_else(stopping)
+        let work = with_permit(&self.blocking_permits, work).await?;
+        run_blocking(&self.environment, work).await.map_err(|error| ZoneError::Offline(error.to_string()))
     }
 
     /// [`Shared::blocking`] for a page of a listing.
     pub(super) async fn blocking_listing<T: Send + 'static>(
-        self: &Arc<Self>,
+        &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, ZoneError> {
-        let stopping = || ZoneError::Offline("the runtime is shutting down".into());
-        let permit = self.listing_permits.clone().acquire_owned().await.map_err(|_| stopping())?;
-        let work = async move {
-            let done = work.await;
-            drop(permit);
-            done
-        };
-        self.blocking(work).await
+        self.blocking(with_permit(&self.listing_permits, work).await?).await
     }
 
     pub(super) fn is_closing(&self) -> bool {
@@ -336,13 +342,28 @@ pub(super) async fn directory_id(disk: &dyn Disk, path: &Path) -> io::Result<(u6
     disk.metadata(path).await.map(|metadata| (metadata.device, metadata.inode))
 }
 
-/// Runs disk work on a blocking thread. Returns `None` if the runtime dropped it.
-pub(super) async fn run_blocking<T: Send + 'static>(environment: &Environment, work: BoxFuture<'static, T>) -> Option<T> {
+const SHUTTING_DOWN: &str = "the runtime is shutting down";
+
+/// Acquires a permit, which the returned work releases when it ends.
+async fn with_permit<T>(
+    permits: &Arc<Semaphore>,
+    work: impl Future<Output = T> + Send + 'static,
+) -> Result<BoxFuture<'static, T>, ZoneError> {
+    let permit = permits.clone().acquire_owned().await.map_err(|_| ZoneError::Offline(SHUTTING_DOWN.into()))?;
+    Ok(Box::pin(async move {
+        let done = work.await;
+        drop(permit);
+        done
+    }))
+}
+
+/// Runs disk work on a blocking thread. Fails if the runtime dropped it.
+pub(super) async fn run_blocking<T: Send + 'static>(environment: &Environment, work: BoxFuture<'static, T>) -> io::Result<T> {
     let (response, receiver) = oneshot::channel();
     environment.executor.spawn_blocking(Box::pin(async move {
         let _ = response.send(work.await);
     }));
-    receiver.await.ok()
+    receiver.await.map_err(|_| io::Error::other(SHUTTING_DOWN))
 }
 
 /// The name of a slot's file.
@@ -365,4 +386,16 @@ pub(super) fn zeros(length: usize) -> Bytes {
 /// Whether an error means that the disk is full. Writing can resume once there is space.
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Checks that the zone's directory is still the one that a restart would find (L6).
+pub trait Presence: Send + Sync + 'static {
+    /// Returns an error with the reason if it is not.
+    fn check(&self) -> BoxFuture<'_, io::Result<()>>;
+}
+
+impl Presence for ZoneDirectory {
+    fn check(&self) -> BoxFuture<'_, io::Result<()>> {
+        self.check_present().boxed()
+    }
 }

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use cairn_disk::{File, OpenMode};
+use cairn_disk::File;
 use cairn_types::{ChunkId, SessionId};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use super::format::record::{RECORD_HEADER_BYTES, record_bytes};
-use super::format::{BLOCK_BYTES, Entry, Place, RecordHeader, RecordState, SegmentState, blocks_up};
+use super::format::{BLOCK_BYTES, Entry, RecordAddress, RecordHeader, RecordState, SegmentState, blocks_up};
 use super::maintenance::Task;
 use super::segment::{Index, Inner, Segment};
 use super::shared::{Shared, is_full, zeros};
@@ -152,9 +152,9 @@ impl Writer {
         }
         let response = append(&self.shared, active, &batch).await;
         match response {
-            Ok(places) => {
-                for (request, place) in batch.into_iter().zip(places) {
-                    let placed = Placed { locator: place.encode(), incarnation: self.shared.owner.incarnation };
+            Ok(addresses) => {
+                for (request, address) in batch.into_iter().zip(addresses) {
+                    let placed = Placed { locator: address.encode(), incarnation: self.shared.owner.incarnation };
                     // If the caller has left, garbage collection finds the chunk (S2).
                     let _ = request.response.send(Ok(placed));
                 }
@@ -209,7 +209,7 @@ impl Writer {
         let nonce = self.shared.environment.random.next_u64();
         let base_position = self.shared.position();
         let header = self.shared.owner.header(SegmentState::InUse, generation, nonce, base_position);
-        let inner = Inner { active: true, capacity, ..Inner::from_entries(Vec::new(), BLOCK_BYTES, base_position) };
+        let inner = Inner { active: true, capacity, ..Inner::from_entries(Vec::new(), BLOCK_BYTES) };
         Ok(Active {
             segment: Arc::new(Segment::new(slot, generation, nonce, base_position, inner)),
             file,
@@ -224,11 +224,7 @@ impl Writer {
     /// readable header was never used.
     async fn allocate(&self, needed: u64, purpose: Purpose) -> Result<(u32, u64), ZoneError> {
         let shared = &self.shared;
-        let disk = &shared.environment.disk;
-        let free = match disk.free_bytes(&shared.directory).await {
-            Ok(free) => free,
-            Err(error) => return Err(ZoneError::Offline(format!("cannot read the free disk space: {error}"))),
-        };
+        let free = shared.free_bytes().await?;
         let available = free.saturating_sub(shared.settings.keep_free_bytes);
         let mut capacity = shared.settings.segment_bytes;
         while capacity > available && capacity / 2 >= needed + SMALL_SEGMENT_EXTRA_BYTES {
@@ -268,17 +264,9 @@ impl Writer {
 
 /// Creates and allocates a file with a spare's header, and syncs the file and its name.
 async fn create(shared: &Shared, slot: u32, capacity: u64) -> io::Result<Arc<dyn File>> {
-    shared.check_present().await?;
-    let file = shared.environment.disk.open(&shared.path(slot), OpenMode::CreateNew).await?;
-    // Check before writing the header: a header of this zone in another zone's directory would keep that zone from opening.
-    shared.check_named(slot, &*file).await?;
+    let file = shared.create_file(slot).await?;
     allocate_or_extend(&*file, capacity).await?;
-    let header = shared.owner.header(SegmentState::Spare, 0, 0, 0);
-    file.write_at(0, &[Bytes::from(header.encode_block())]).await?;
-    shared.sync(&*file).await?;
-    shared.environment.disk.sync_directory(&shared.directory).await?;
-    // Confirm that the sync went to the right directory.
-    shared.check_named(slot, &*file).await?;
+    shared.make_spare(slot, &*file).await?;
     Ok(file)
 }
 
@@ -291,7 +279,7 @@ pub(super) async fn allocate_or_extend(file: &dyn File, capacity: u64) -> io::Re
 }
 
 /// Writes and syncs a batch, and only then adds it to the index.
-async fn append(shared: &Shared, active: &mut Active, batch: &[Request]) -> Result<Vec<Place>, ZoneError> {
+async fn append(shared: &Shared, active: &mut Active, batch: &[Request]) -> Result<Vec<RecordAddress>, ZoneError> {
     let segment = &active.segment;
     let durable_position = shared.position();
     let mut sequence = durable_position;
@@ -343,8 +331,8 @@ async fn append(shared: &Shared, active: &mut Active, batch: &[Request]) -> Resu
     let length = offset - active.offset;
     active.offset = offset;
     active.records += batch.len();
-    let places = entries.iter().map(|entry| shared.place(segment, entry)).collect();
-    count(shared, segment, entries, offset, sequence);
+    let addresses = entries.iter().map(|entry| shared.address(segment, entry)).collect();
+    count(shared, segment, entries, offset);
     {
         let bytes_per_sync = &mut shared.pool.lock().bytes_per_sync;
         *bytes_per_sync = Some(bytes_per_sync.map_or(length, |mean| (mean * 15 + length) / 16));
@@ -354,11 +342,11 @@ async fn append(shared: &Shared, active: &mut Active, batch: &[Request]) -> Resu
         shared.pool_changed.notify_one();
     }
     shared.set_position(sequence);
-    Ok(places)
+    Ok(addresses)
 }
 
 /// Adds durable records to the index and the counters.
-fn count(shared: &Shared, segment: &Segment, entries: Vec<Entry>, data_end: u64, last_sequence: u64) {
+fn count(shared: &Shared, segment: &Segment, entries: Vec<Entry>, data_end: u64) {
     let bytes: u64 = entries.iter().map(|entry| u64::from(entry.payload_length)).sum();
     shared.chunks.fetch_add(entries.len() as u64, Ordering::Relaxed);
     shared.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -367,7 +355,6 @@ fn count(shared: &Shared, segment: &Segment, entries: Vec<Entry>, data_end: u64,
         inner.live.add(entry.payload_length);
     }
     inner.data_end = data_end;
-    inner.last_sequence = last_sequence;
     inner.session_max = entries.iter().map(|entry| entry.session).fold(inner.session_max, SessionId::max);
     if let Index::Memory(all) = &mut inner.index {
         all.extend(entries);

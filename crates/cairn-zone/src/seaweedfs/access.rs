@@ -2,8 +2,6 @@
 
 use tokio::time::Instant;
 
-use super::SeaweedZone;
-use super::core::Core;
 use crate::ZoneError;
 
 /// What this process may change in a cluster. Reads are always allowed, and so are deletes of the chunks that it wrote itself.
@@ -21,37 +19,18 @@ pub enum Access {
     ReadOnly(String),
 }
 
-impl SeaweedZone {
-    /// Changes the access. A zone opens with [`Access::Full`].
-    pub fn set_access(&self, access: Access) {
-        *self.core.access.lock() = access;
-    }
-
-    /// Whether seals may be renewed.
-    #[must_use]
-    pub fn has_full_access(&self) -> bool {
-        self.core.require_full_access().is_ok()
-    }
-
-    /// Whether the incarnation has no cluster record yet.
-    #[must_use]
-    pub fn is_new(&self) -> bool {
-        self.core.record_cache.seen().revision == 0
-    }
-}
-
-impl Core {
+impl Access {
     /// Why nothing may be written, if the access is [`Access::ReadOnly`].
     pub fn read_only_reason(&self) -> Option<String> {
-        match &*self.access.lock() {
-            Access::ReadOnly(reason) => Some(reason.clone()),
-            Access::Full | Access::FullUntil(_) | Access::AppendOnly => None,
+        match self {
+            Self::ReadOnly(reason) => Some(reason.clone()),
+            Self::Full | Self::FullUntil(_) | Self::AppendOnly => None,
         }
     }
 
     /// Fails unless other processes' chunks may be deleted now.
     pub fn may_delete(&self) -> Result<(), ZoneError> {
-        if matches!(*self.access.lock(), Access::FullUntil(until) if Instant::now() >= until) {
+        if matches!(*self, Self::FullUntil(until) if Instant::now() >= until) {
             return Err(ZoneError::Offline("no recent probe has shown that this catalog still uses the cluster".to_owned()));
         }
         self.require_full_access()
@@ -59,12 +38,12 @@ impl Core {
 
     /// Fails unless seals may be renewed.
     pub fn require_full_access(&self) -> Result<(), ZoneError> {
-        match &*self.access.lock() {
-            Access::Full | Access::FullUntil(_) => Ok(()),
-            Access::AppendOnly => {
+        match self {
+            Self::Full | Self::FullUntil(_) => Ok(()),
+            Self::AppendOnly => {
                 Err(ZoneError::Offline("the gateway is checking that no other catalog uses this cluster".to_owned()))
             }
-            Access::ReadOnly(reason) => Err(ZoneError::Offline(reason.clone())),
+            Self::ReadOnly(reason) => Err(ZoneError::Offline(reason.clone())),
         }
     }
 }

@@ -193,7 +193,7 @@ impl Assignments {
                     return Ok(assigned);
                 }
                 Picked::Nothing => {
-                    let _asking = self.request.lock().await;
+                    let _requesting = self.request.lock().await;
                     if let Picked::Fresh(assigned) = self.pick(bytes) {
                         return Ok(assigned);
                     }
@@ -215,10 +215,10 @@ impl Assignments {
     async fn renew(&self, bytes: u64) -> Result<(), AssignError> {
         let count = self.settings.volumes_in_use.max(1) as u64;
         let booked_bytes = self.state.lock().next_booking(bytes, count, self.masters.volume_bytes_max());
-        let asked = join_all((0..count).map(|_| self.masters.assign(booked_bytes))).await;
+        let results = join_all((0..count).map(|_| self.masters.assign(booked_bytes))).await;
         let mut failed = None;
         let mut responses = Vec::new();
-        for response in asked {
+        for response in results {
             match response {
                 Ok(response) => responses.push(response),
                 // Among concurrent calls, only one reports that the master has no free slot.

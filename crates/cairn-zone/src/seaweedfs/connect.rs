@@ -15,7 +15,6 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tower_service::Service;
 
@@ -68,19 +67,19 @@ impl Connector {
             let tcp = TcpStream::connect((bare, port)).await?;
             tcp.set_nodelay(true)?;
             match self.tls {
-                None => Ok(Kind::Plain(tcp)),
+                None => Ok(Box::new(tcp) as Box<dyn Transport>),
                 Some((connector, name)) => {
                     let name = match name {
                         Some(name) => name,
                         None => ServerName::try_from(bare.to_owned())
                             .map_err(|_| invalid("the host is not a valid TLS server name"))?,
                     };
-                    Ok(Kind::Tls(Box::new(connector.connect(name, tcp).await?)))
+                    Ok(Box::new(connector.connect(name, tcp).await?) as Box<dyn Transport>)
                 }
             }
         };
         match tokio::time::timeout(self.timeout, connecting).await {
-            Ok(kind) => kind.map(|kind| TokioIo::new(Stream { kind, lost: Some((address, self.failures)) })),
+            Ok(transport) => transport.map(|transport| TokioIo::new(Stream { transport, lost: Some((address, self.failures)) })),
             Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {:?}", self.timeout))),
         }
     }
@@ -106,15 +105,15 @@ impl Service<Uri> for Connector {
 
 /// A connection that reports when the peer closes it.
 pub struct Stream {
-    kind: Kind,
+    transport: Box<dyn Transport>,
     /// The peer's address and the counter to report to. `None` once reported.
     lost: Option<(String, Arc<Failures>)>,
 }
 
-enum Kind {
-    Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
-}
+/// A TCP or TLS stream.
+trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
 impl Connection for Stream {
     fn connected(&self) -> Connected {
@@ -126,10 +125,7 @@ impl AsyncRead for Stream {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let stream = self.get_mut();
         let before = (buffer.filled().len(), buffer.remaining());
-        let polled = match &mut stream.kind {
-            Kind::Plain(plain) => Pin::new(plain).poll_read(context, buffer),
-            Kind::Tls(tls) => Pin::new(tls).poll_read(context, buffer),
-        };
+        let polled = Pin::new(&mut stream.transport).poll_read(context, buffer);
         let ended = match &polled {
             Poll::Ready(Ok(())) => buffer.filled().len() == before.0 && before.1 > 0,
             Poll::Ready(Err(_)) => true,
@@ -144,24 +140,15 @@ impl AsyncRead for Stream {
 
 impl AsyncWrite for Stream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match &mut self.get_mut().kind {
-            Kind::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
-            Kind::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
-        }
+        Pin::new(&mut self.get_mut().transport).poll_write(context, bytes)
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().kind {
-            Kind::Plain(stream) => Pin::new(stream).poll_flush(context),
-            Kind::Tls(stream) => Pin::new(stream).poll_flush(context),
-        }
+        Pin::new(&mut self.get_mut().transport).poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().kind {
-            Kind::Plain(stream) => Pin::new(stream).poll_shutdown(context),
-            Kind::Tls(stream) => Pin::new(stream).poll_shutdown(context),
-        }
+        Pin::new(&mut self.get_mut().transport).poll_shutdown(context)
     }
 
     fn poll_write_vectored(
@@ -169,16 +156,10 @@ impl AsyncWrite for Stream {
         context: &mut Context<'_>,
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.get_mut().kind {
-            Kind::Plain(stream) => Pin::new(stream).poll_write_vectored(context, buffers),
-            Kind::Tls(stream) => Pin::new(stream).poll_write_vectored(context, buffers),
-        }
+        Pin::new(&mut self.get_mut().transport).poll_write_vectored(context, buffers)
     }
 
     fn is_write_vectored(&self) -> bool {
-        match &self.kind {
-            Kind::Plain(stream) => stream.is_write_vectored(),
-            Kind::Tls(stream) => stream.is_write_vectored(),
-        }
+        self.transport.is_write_vectored()
     }
 }

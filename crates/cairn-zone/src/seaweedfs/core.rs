@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_disk::Environment;
 use cairn_types::{Incarnation, SessionId, StoreId, ZoneIndex};
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderMap, HeaderValue, Method, header};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
@@ -17,10 +17,10 @@ use super::assignments::Assignments;
 use super::connect::Failures;
 use super::format::{self, Fid};
 use super::grpc::{CallError, GrpcClient};
-use super::http_client::HttpClient;
-use super::listing::Scans;
+use super::http_client::{HttpClient, HttpError, HttpRequest, HttpResponse, Pieces};
+use super::index::Scans;
 use super::masters::{Masters, Server};
-use super::memory::{ClusterRecordStore, Memory, RecordCache};
+use super::record::{ClusterRecord, ClusterRecordStore, RecordCache};
 use super::settings::{Cluster, Settings, SigningKeys};
 use super::token;
 use super::trust::Trust;
@@ -35,7 +35,7 @@ const RECENT_RESPONSE: Duration = Duration::from_secs(5);
 
 /// The access that a token grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+enum Purpose {
     Read,
     Write,
 }
@@ -48,8 +48,6 @@ pub struct Core {
     pub zone: ZoneIndex,
     pub incarnation: Incarnation,
     pub collection: String,
-    /// The prefix of collection names.
-    pub prefix: String,
     /// When each volume server last responded.
     last_response: Mutex<HashMap<String, Instant>>,
     /// Failure counts per server.
@@ -64,7 +62,7 @@ pub struct Core {
     /// Requests an early probe.
     pub probe_requested: Notify,
     /// Unreadable needles that listings have skipped.
-    pub damaged: AtomicU64,
+    pub unreadable_needles: AtomicU64,
     pub http: HttpClient,
     pub grpc: Arc<GrpcClient>,
     pub versions: Versions,
@@ -83,9 +81,9 @@ pub struct Core {
 /// Coalesces the syncs of one volume on one server.
 #[derive(Default)]
 struct Sync {
-    asked: AtomicU64,
+    requested: AtomicU64,
     /// A background sync is scheduled.
-    awaited: AtomicBool,
+    is_scheduled: AtomicBool,
     done: tokio::sync::Mutex<u64>,
 }
 
@@ -94,14 +92,15 @@ impl Core {
         environment: Environment,
         cluster: &Cluster,
         settings: Settings,
-        memory: Arc<dyn ClusterRecordStore>,
+        records: Arc<dyn ClusterRecordStore>,
         (store, zone, incarnation): (StoreId, ZoneIndex, Incarnation),
     ) -> Self {
         let collection = collection(&cluster.collection_prefix, store, zone, incarnation);
         let failures = Arc::new(Failures::default());
         let grpc = Arc::new(GrpcClient::new(cluster, &settings, failures.clone()));
         let masters = Arc::new(Masters::new(cluster, &settings, &collection, grpc.clone()));
-        let record_cache = Arc::new(RecordCache::new(memory, Memory::new(store, zone, incarnation), settings.master_timeout));
+        let record_cache =
+            Arc::new(RecordCache::new(records, ClusterRecord::new(store, zone, incarnation), settings.master_timeout));
         // A random start keeps keys apart even if two processes wrongly share a session.
         let first_counter = environment.random.next_u64();
         Self {
@@ -121,12 +120,11 @@ impl Core {
             grpc,
             settings,
             environment,
-            prefix: cluster.collection_prefix.clone(),
             last_response: Mutex::default(),
             failures,
             record_cache,
             trust: Trust::default(),
-            damaged: AtomicU64::new(0),
+            unreadable_needles: AtomicU64::new(0),
             closed: AtomicBool::new(false),
             probe_requested: Notify::new(),
             store,
@@ -134,6 +132,10 @@ impl Core {
             incarnation,
             collection,
         }
+    }
+
+    pub fn access(&self) -> Access {
+        self.access.lock().clone()
     }
 
     /// Generates an unused file ID. If a key repeats anyway, the cookie protects the existing needle, because SeaweedFS
@@ -151,7 +153,7 @@ impl Core {
     }
 
     /// The authorization header for one needle, if the cluster uses signing keys.
-    pub fn authorization(&self, purpose: Purpose, fid: Fid) -> HeaderMap {
+    fn authorization(&self, purpose: Purpose, fid: Fid) -> HeaderMap {
         let mut headers = HeaderMap::new();
         let key = match purpose {
             Purpose::Read => &self.keys.read,
@@ -164,6 +166,25 @@ impl Core {
             headers.insert(header::AUTHORIZATION, value);
         }
         headers
+    }
+
+    /// A request that reads a needle.
+    pub fn needle_read(&self, method: Method, server: &Server, fid: Fid, query: &str) -> HttpRequest {
+        let headers = self.authorization(Purpose::Read, fid);
+        HttpRequest { headers, ..HttpRequest::new(method, &server.http, format!("/{fid}{query}")) }
+    }
+
+    /// A request that writes a needle and syncs its data. `options` are appended to the query.
+    pub fn needle_write(&self, server: &Server, fid: Fid, options: &str, body: Pieces) -> HttpRequest {
+        let mut headers = self.authorization(Purpose::Write, fid);
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(format::CONTENT_TYPE));
+        headers.insert(header::CONTENT_DISPOSITION, HeaderValue::from_static(format::NEEDLE_NAME));
+        HttpRequest { headers, body, ..HttpRequest::new(Method::PUT, &server.http, format!("/{fid}?fsync=true{options}")) }
+    }
+
+    /// Sends a request to a volume server, and records whether it responded.
+    pub async fn send(&self, server: &Server, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        self.http.send(request).await.inspect(|_| self.record_response(server)).inspect_err(|_| self.record_failure(server))
     }
 
     /// Acquires a request permit.
@@ -183,19 +204,19 @@ impl Core {
     }
 
     /// Records that a volume server failed to respond. It may return with less data than it had.
-    pub fn record_failure(&self, server: &Server) {
+    fn record_failure(&self, server: &Server) {
         self.last_response.lock().remove(&server.http);
         self.failures.add(&server.http);
         self.probe_requested.notify_one();
     }
 
     /// Records a response from a volume server.
-    pub fn record_response(&self, server: &Server) {
+    fn record_response(&self, server: &Server) {
         self.last_response.lock().insert(server.http.clone(), Instant::now());
     }
 
     /// Narrows a zone-wide error to these servers if another server of the zone has responded recently.
-    pub fn place_or_zone(&self, error: ZoneError, servers: &[Server]) -> ZoneError {
+    pub fn narrow_to_volume(&self, error: ZoneError, servers: &[Server]) -> ZoneError {
         let ZoneError::Offline(why) = error else { return error };
         let mut last_response = self.last_response.lock();
         last_response.retain(|_, since| since.elapsed() < RECENT_RESPONSE);
@@ -220,13 +241,13 @@ impl Core {
     pub fn sync_within(self: &Arc<Self>, span: Duration, volume: u32, servers: &[Server]) {
         for server in servers {
             let sync = self.syncs.lock().entry((volume, server.grpc.clone())).or_default().clone();
-            if sync.awaited.swap(true, Ordering::SeqCst) {
+            if sync.is_scheduled.swap(true, Ordering::SeqCst) {
                 continue;
             }
             let (core, server) = (self.clone(), server.clone());
             tokio::spawn(async move {
                 tokio::time::sleep(span).await;
-                sync.awaited.store(false, Ordering::SeqCst);
+                sync.is_scheduled.store(false, Ordering::SeqCst);
                 if let Err(error) = core.sync_one(volume, &server).await {
                     tracing::warn!(%error, volume, "cannot sync the index of a volume");
                 }
@@ -236,28 +257,14 @@ impl Core {
 
     async fn sync_one(&self, volume: u32, server: &Server) -> Result<(), CallError> {
         let sync = self.syncs.lock().entry((volume, server.grpc.clone())).or_default().clone();
-        let ticket = sync.asked.fetch_add(1, Ordering::SeqCst) + 1;
+        let ticket = sync.requested.fetch_add(1, Ordering::SeqCst) + 1;
         let mut done = sync.done.lock().await;
         if *done >= ticket {
             return Ok(());
         }
         // Every caller so far has finished its write, so this sync covers them all.
-        let covered = sync.asked.load(Ordering::SeqCst);
-        let request = CopyFileRequest {
-            volume_id: volume,
-            ext: ".none".to_owned(),
-            ignore_source_file_not_found: true,
-            compaction_revision: u32::MAX,
-            stop_offset: 0,
-            collection: self.collection.clone(),
-        };
-        let timeout = self.settings.request_timeout;
-        let request = async {
-            let mut responses = self.grpc.stream(&server.grpc, &request, timeout).await?;
-            while self.timed(responses.next(), timeout).await?.is_some() {}
-            Ok(())
-        };
-        if let Err(error) = request.await {
+        let covered = sync.requested.load(Ordering::SeqCst);
+        if let Err(error) = self.copy_file(server, volume, ".none", 0).await {
             if matches!(error, CallError::NoResponse(_)) {
                 self.record_failure(server);
             }
@@ -267,10 +274,20 @@ impl Core {
         Ok(())
     }
 
-    /// Runs one step of a stream with a timeout.
-    pub async fn timed<T>(&self, step: impl Future<Output = Result<T, CallError>>, timeout: Duration) -> Result<T, CallError> {
-        let late = |_| CallError::NoResponse(format!("no response within {timeout:?}"));
-        tokio::time::timeout(timeout, step).await.map_err(late)?
+    /// Requests the start of one of a volume's files, which need not exist, and discards it.
+    pub async fn copy_file(&self, server: &Server, volume: u32, extension: &str, stop_offset: u64) -> Result<(), CallError> {
+        let request = CopyFileRequest {
+            volume_id: volume,
+            ext: extension.to_owned(),
+            ignore_source_file_not_found: true,
+            compaction_revision: u32::MAX,
+            stop_offset,
+            collection: self.collection.clone(),
+        };
+        let timeout = self.settings.request_timeout;
+        let mut responses = self.grpc.stream(&server.grpc, &request, timeout).await?;
+        while responses.next_within(timeout).await?.is_some() {}
+        Ok(())
     }
 }
 
@@ -293,9 +310,4 @@ pub fn incarnation_of(store: StoreId, name: &str) -> Option<(ZoneIndex, Incarnat
 pub fn store_of(prefix: &str, name: &str) -> Option<StoreId> {
     let store = name.strip_prefix(prefix)?.strip_prefix('-')?.split('-').next()?;
     (store.len() == 32).then(|| u128::from_str_radix(store, 16).ok().map(StoreId))?
-}
-
-/// Reports a failed call as an unavailable zone.
-pub fn away(error: &CallError) -> ZoneError {
-    ZoneError::Offline(error.to_string())
 }

@@ -7,10 +7,10 @@ use futures::StreamExt as _;
 use futures::stream;
 
 use super::core::Core;
-use super::format::{Fid, Place};
+use super::format::{Fid, NeedleAddress};
 use super::grpc::CallError;
-use super::listing::Replay;
-use super::masters::Server;
+use super::index::Replay;
+use super::masters::{Server, too_few_replicas};
 use super::wire::{BatchDeleteRequest, DeleteResult};
 use crate::ZoneError;
 
@@ -19,17 +19,17 @@ impl Core {
     pub async fn delete(&self, chunks: &[(Locator, ChunkId)]) -> Vec<Result<(), ZoneError>> {
         let mut responses: Vec<Option<Result<(), ZoneError>>> = Vec::with_capacity(chunks.len());
         let mut wanted: Vec<Fid> = Vec::new();
-        let access = self.may_delete();
+        let access = self.access().may_delete();
         for (locator, id) in chunks {
-            let (response, fid) = match Place::decode(locator) {
-                None => (Some(Err(foreign())), None),
+            let (response, fid) = match NeedleAddress::try_from(locator) {
+                Err(error) => (Some(Err(error)), None),
                 // Another incarnation's chunks are in another collection.
-                Some(place) if place.incarnation != self.incarnation => (Some(Ok(())), None),
-                Some(place) if place.id != *id => {
-                    (Some(Err(ZoneError::Mismatch(format!("found {:?}, expected {id:?}", place.id)))), None)
+                Ok(address) if address.incarnation != self.incarnation => (Some(Ok(())), None),
+                Ok(address) if address.id != *id => {
+                    (Some(Err(ZoneError::Mismatch(format!("found {:?}, expected {id:?}", address.id)))), None)
                 }
-                Some(place) if access.is_err() && !self.has_generated(place.fid) => (Some(access.clone()), None),
-                Some(place) => (None, Some(place.fid)),
+                Ok(address) if access.is_err() && !self.has_generated(address.fid) => (Some(access.clone()), None),
+                Ok(address) => (None, Some(address.fid)),
             };
             responses.push(response);
             wanted.extend(fid);
@@ -73,12 +73,12 @@ impl Core {
         if self.volumes.is_declared_lost(volume) {
             return vec![Ok(()); fids.len()];
         }
-        let mut asked = Vec::new();
+        let mut contacted = Vec::new();
         let mut results = vec![no_result(); fids.len()];
         for turn in 0..2 {
             let servers = if turn == 0 { self.volumes.locate(volume).await } else { self.volumes.look_up(volume).await };
             if let Ok(servers) = &servers {
-                asked.extend(servers.iter().cloned());
+                contacted.extend(servers.iter().cloned());
             }
             results = match servers {
                 Err(error) => vec![Err(error); fids.len()],
@@ -90,8 +90,7 @@ impl Core {
                 Ok(servers) => match self.volumes.copies(volume).await {
                     Err(error) => vec![Err(error); fids.len()],
                     Ok(copies) if servers.len() < copies => {
-                        let why = format!("only {} of {copies} replicas of volume {volume} are online", servers.len());
-                        vec![Err(ZoneError::Offline(why)); fids.len()]
+                        vec![Err(ZoneError::Offline(too_few_replicas(volume, &servers, copies))); fids.len()]
                     }
                     Ok(_) => self.remove_everywhere(volume, &servers, fids).await,
                 },
@@ -100,7 +99,7 @@ impl Core {
                 break;
             }
         }
-        results.into_iter().map(|result| result.map_err(|error| self.place_or_zone(error, &asked))).collect()
+        results.into_iter().map(|result| result.map_err(|error| self.narrow_to_volume(error, &contacted))).collect()
     }
 
     async fn remove_everywhere(&self, volume: u32, servers: &[Server], fids: &[Fid]) -> Vec<Result<(), ZoneError>> {
@@ -131,12 +130,12 @@ impl Core {
     /// Deletes needles on one server. "Not found" is accepted only if the server reports it twice and, in between, proves that it
     /// holds the recorded volume and can read it.
     async fn remove_from(&self, volume: u32, server: &Server, fids: &[Fid]) -> Vec<Result<(), ZoneError>> {
-        let mut reported = self.ask_to_remove(server, fids, false).await;
+        let mut reported = self.request_deletion(server, fids, false).await;
         let claimed: Vec<usize> = (0..reported.len()).filter(|at| matches!(reported.get(*at), Some(Removed::Gone))).collect();
         if !claimed.is_empty() {
             let again: Vec<Fid> = claimed.iter().filter_map(|at| fids.get(*at)).copied().collect();
             let second = match self.holds(server, volume).await {
-                Ok(()) => self.ask_to_remove(server, &again, false).await,
+                Ok(()) => self.request_deletion(server, &again, false).await,
                 Err(why) => vec![Removed::Not(why); again.len()],
             };
             for (at, second) in claimed.into_iter().zip(second) {
@@ -156,7 +155,7 @@ impl Core {
         results
     }
 
-    async fn ask_to_remove(&self, server: &Server, fids: &[Fid], skip_cookie_check: bool) -> Vec<Removed> {
+    async fn request_deletion(&self, server: &Server, fids: &[Fid], skip_cookie_check: bool) -> Vec<Removed> {
         let request = BatchDeleteRequest { file_ids: fids.iter().map(Fid::to_string).collect(), skip_cookie_check };
         match self.call(server, &request).await {
             Ok(response) if response.results.len() == fids.len() => {
@@ -179,11 +178,11 @@ impl Core {
         let Some(needle) = window.needles.first().filter(|needle| needle.key == fid.key) else {
             return not("it is not in the volume's index");
         };
-        match self.opened(&window, *needle).await {
-            Ok(Some((opening, _))) if (opening.key, opening.cookie) == (fid.key, fid.cookie) => {}
+        match self.read_start(&window, *needle).await {
+            Ok(Some((needle_header, _))) if (needle_header.key, needle_header.cookie) == (fid.key, fid.cookie) => {}
             _ => return not("the needle at its offset cannot be identified"),
         }
-        match self.ask_to_remove(server, &[fid], true).await.pop() {
+        match self.request_deletion(server, &[fid], true).await.pop() {
             Some(Removed::Now | Removed::Gone) => Ok(()),
             Some(Removed::Corrupt(more) | Removed::Not(more)) => not(&more),
             None => no_result(),
@@ -217,10 +216,6 @@ fn classify_deletion(server: &Server, reported: &DeleteResult) -> Removed {
         404 if !error.starts_with("volume") => Removed::Corrupt(message()),
         _ => Removed::Not(message()),
     }
-}
-
-fn foreign() -> ZoneError {
-    ZoneError::Refused("this is not a locator of the SeaweedFS engine".to_owned())
 }
 
 fn not_synced(volume: u32, error: &CallError) -> ZoneError {

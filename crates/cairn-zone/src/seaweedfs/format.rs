@@ -2,25 +2,24 @@
 //!
 //! - A *needle* is SeaweedFS's unit of storage: a 64-bit key, a 32-bit cookie and data. The engine generates the key and the
 //!   cookie.
-//! - The data is a 64-byte header ([`Head`]) followed by the chunk. The header holds the store, zone, incarnation, session and
+//! - The data is a 64-byte header ([`ChunkHeader`]) followed by the chunk. The header holds the store, zone, incarnation, session and
 //!   chunk ID (S1), so every needle identifies its owner. It also keeps needles from being empty, which SeaweedFS treats as
 //!   deleted.
-//! - A locator ([`Place`]) holds the volume, key and cookie, and also the chunk's ID, length and incarnation. A range past the
+//! - A locator ([`NeedleAddress`]) holds the volume, key and cookie, and also the chunk's ID, length and incarnation. A range past the
 //!   end, a locator of another chunk or one of another incarnation is therefore refused without a request (B2, B7).
 //! - The top [`HINT_BITS`] of a *key* are the writer's session. A volume's index holds only keys, offsets and sizes, so
 //!   [`crate::Zone::enumerate`] can skip earlier sessions without reading their needles (S2, S3).
 
 use std::fmt;
 
-use bytes::Bytes;
+use bytes::{Buf, BufMut, Bytes};
 use cairn_types::{BlobId, ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex, crc};
 
+use crate::ZoneError;
 use crate::embedded::format::locator::{put_number, take_number};
 
 /// Size of the header before each chunk.
-pub const HEAD_BYTES: usize = 64;
-/// Size of SeaweedFS's needle header and data length field, which precede the data.
-pub const NEEDLE_HEADER_BYTES: usize = 16 + 4;
+pub const HEADER_BYTES: usize = 64;
 /// Overhead that SeaweedFS counts per needle: data length (4), flags (1), name (1 + 1), content type (1 + 19) and time (5).
 pub const NEEDLE_COUNTED_BYTES: u64 = 32;
 /// The name of every needle. Otherwise SeaweedFS uses the last URL segment, whose length varies.
@@ -36,16 +35,47 @@ pub const COUNTER_BITS: u32 = 33;
 
 const MAGIC: [u8; 4] = *b"CRN\0";
 const SEAL_MAGIC: [u8; 4] = *b"CRNS";
-const HEAD_VERSION: u8 = 1;
+const HEADER_VERSION: u8 = 1;
 const LOCATOR_VERSION: u8 = 1;
 const CURSOR_VERSION: u8 = 1;
-const CHECK_BYTES: usize = 4;
 /// Size of a seal's random nonce.
 const NONCE_BYTES: usize = 16;
 
+/// Appends the CRC32C of the bytes.
+fn checksummed(mut out: Vec<u8>) -> Bytes {
+    out.put_u32(crc::of(&out));
+    Bytes::from(out)
+}
+
+/// The inverse of [`checksummed`], which also removes `prefix`. `None` if the checksum or the prefix is wrong.
+fn verified<'a>(bytes: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
+    let (body, checksum) = bytes.split_last_chunk()?;
+    body.strip_prefix(prefix).filter(|_| crc::of(body) == u32::from_be_bytes(*checksum))
+}
+
+/// The store, zone and incarnation that a needle belongs to.
+type Owner = (StoreId, ZoneIndex, Incarnation);
+
+/// Encodes the fields with which the headers of chunks and seals both start.
+fn encode_owner(magic: [u8; 4], (store, zone, incarnation): Owner) -> Vec<u8> {
+    let mut out = Vec::with_capacity(HEADER_BYTES);
+    out.put_slice(&magic);
+    out.put_slice(&[HEADER_VERSION, zone.0, 0, 0]);
+    out.put_u128(store.0);
+    out.put_u64(incarnation.0);
+    out
+}
+
+/// Verifies a header, and returns its owner and the remaining 28 bytes of fields.
+fn decode_owner(magic: [u8; 4], bytes: &[u8]) -> Option<(Owner, &[u8])> {
+    let fields = verified(bytes, &magic).filter(|_| bytes.len() == HEADER_BYTES)?;
+    let ([HEADER_VERSION, zone, _, _], mut rest) = fields.split_first_chunk()? else { return None };
+    Some(((StoreId(rest.get_u128()), ZoneIndex(*zone), Incarnation(rest.get_u64())), rest))
+}
+
 /// The header before each chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Head {
+pub struct ChunkHeader {
     /// The store.
     pub store: StoreId,
     /// The zone.
@@ -58,44 +88,21 @@ pub struct Head {
     pub id: ChunkId,
 }
 
-impl Head {
+impl ChunkHeader {
     /// Encodes the header with a checksum. Listings read it by offset, which bypasses SeaweedFS's own verification.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(HEAD_BYTES);
-        out.extend_from_slice(&MAGIC);
-        out.extend_from_slice(&[HEAD_VERSION, self.zone.0, 0, 0]);
-        out.extend_from_slice(&self.store.0.to_be_bytes());
-        out.extend_from_slice(&self.incarnation.0.to_be_bytes());
-        out.extend_from_slice(&self.session.0.to_be_bytes());
-        out.extend_from_slice(&self.id.encode());
-        out.extend_from_slice(&crc::of(&out).to_be_bytes());
-        Bytes::from(out)
+        let mut out = encode_owner(MAGIC, (self.store, self.zone, self.incarnation));
+        out.put_u64(self.session.0);
+        out.put_slice(&self.id.encode());
+        checksummed(out)
     }
 
-    /// Returns `None` for bytes that [`Head::encode`] cannot produce.
+    /// Returns `None` for bytes that [`ChunkHeader::encode`] cannot produce.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let bytes: &[u8; HEAD_BYTES] = bytes.try_into().ok()?;
-        let (body, check) = bytes.split_last_chunk::<CHECK_BYTES>()?;
-        if crc::of(body) != u32::from_be_bytes(*check) {
-            return None;
-        }
-        let (magic, rest) = body.split_first_chunk::<4>()?;
-        let ([version, zone, _, _], rest) = rest.split_first_chunk::<4>()?;
-        if *magic != MAGIC || *version != HEAD_VERSION {
-            return None;
-        }
-        let (store, rest) = rest.split_first_chunk::<16>()?;
-        let (incarnation, rest) = rest.split_first_chunk::<8>()?;
-        let (session, rest) = rest.split_first_chunk::<8>()?;
-        Some(Self {
-            store: StoreId(u128::from_be_bytes(*store)),
-            zone: ZoneIndex(*zone),
-            incarnation: Incarnation(u64::from_be_bytes(*incarnation)),
-            session: SessionId(u64::from_be_bytes(*session)),
-            id: ChunkId::decode(rest.try_into().ok()?),
-        })
+        let ((store, zone, incarnation), mut rest) = decode_owner(MAGIC, bytes)?;
+        Some(Self { store, zone, incarnation, session: SessionId(rest.get_u64()), id: ChunkId::decode(rest.try_into().ok()?) })
     }
 }
 
@@ -139,7 +146,7 @@ pub fn seal_key(random: u64) -> u64 {
 /// The data of a seal. A seal is a marker needle that the engine writes into a volume and records outside the cluster. Its
 /// presence identifies the volume and proves that it holds everything that was durable before the seal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SealHead {
+pub struct SealHeader {
     /// The store.
     pub store: StoreId,
     /// The zone.
@@ -154,53 +161,28 @@ pub struct SealHead {
     pub nonce: [u8; NONCE_BYTES],
 }
 
-impl SealHead {
+impl SealHeader {
     /// Encodes the seal. It has the same length as a chunk's header.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(HEAD_BYTES);
-        out.extend_from_slice(&SEAL_MAGIC);
-        out.extend_from_slice(&[HEAD_VERSION, self.zone.0, 0, 0]);
-        out.extend_from_slice(&self.store.0.to_be_bytes());
-        out.extend_from_slice(&self.incarnation.0.to_be_bytes());
-        out.extend_from_slice(&self.number.to_be_bytes());
-        out.extend_from_slice(&self.volume.to_be_bytes());
-        out.extend_from_slice(&self.nonce);
-        out.extend_from_slice(&crc::of(&out).to_be_bytes());
-        Bytes::from(out)
+        let mut out = encode_owner(SEAL_MAGIC, (self.store, self.zone, self.incarnation));
+        out.put_u64(self.number);
+        out.put_u32(self.volume);
+        out.put_slice(&self.nonce);
+        checksummed(out)
     }
 
-    /// Returns `None` for bytes that [`SealHead::encode`] cannot produce.
+    /// Returns `None` for bytes that [`SealHeader::encode`] cannot produce.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let bytes: &[u8; HEAD_BYTES] = bytes.try_into().ok()?;
-        let (body, check) = bytes.split_last_chunk::<CHECK_BYTES>()?;
-        if crc::of(body) != u32::from_be_bytes(*check) {
-            return None;
-        }
-        let (magic, rest) = body.split_first_chunk::<4>()?;
-        let ([version, zone, _, _], rest) = rest.split_first_chunk::<4>()?;
-        if *magic != SEAL_MAGIC || *version != HEAD_VERSION {
-            return None;
-        }
-        let (store, rest) = rest.split_first_chunk::<16>()?;
-        let (incarnation, rest) = rest.split_first_chunk::<8>()?;
-        let (number, rest) = rest.split_first_chunk::<8>()?;
-        let (volume, rest) = rest.split_first_chunk::<4>()?;
-        Some(Self {
-            store: StoreId(u128::from_be_bytes(*store)),
-            zone: ZoneIndex(*zone),
-            incarnation: Incarnation(u64::from_be_bytes(*incarnation)),
-            volume: u32::from_be_bytes(*volume),
-            number: u64::from_be_bytes(*number),
-            nonce: rest.try_into().ok()?,
-        })
+        let ((store, zone, incarnation), mut rest) = decode_owner(SEAL_MAGIC, bytes)?;
+        Some(Self { store, zone, incarnation, number: rest.get_u64(), volume: rest.get_u32(), nonce: rest.try_into().ok()? })
     }
 }
 
 /// A decoded locator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct NeedleAddress {
     /// The zone's incarnation.
     pub incarnation: Incarnation,
     /// The needle.
@@ -211,7 +193,7 @@ pub struct Place {
     pub id: ChunkId,
 }
 
-impl Place {
+impl NeedleAddress {
     /// Encodes the address as an opaque locator of about 30 bytes.
     #[must_use]
     pub fn encode(&self) -> Locator {
@@ -230,23 +212,14 @@ impl Place {
         ] {
             put_number(&mut out, number);
         }
-        out.extend_from_slice(&crc::of(&out).to_be_bytes());
         // At most 1 + 12 + 5 + 5 + 3 * 10 + 5 + 4 = 62 of 64 bytes.
-        Locator::new(Bytes::from(out)).unwrap_or_else(|| unreachable!("a locator of at most 62 bytes"))
+        Locator::new(checksummed(out)).unwrap_or_else(|| unreachable!("a locator of at most 62 bytes"))
     }
 
-    /// Returns `None` for bytes that [`Place::encode`] cannot produce.
+    /// Returns `None` for bytes that [`NeedleAddress::encode`] cannot produce.
     #[must_use]
     pub fn decode(locator: &Locator) -> Option<Self> {
-        let (body, check) = locator.as_bytes().split_last_chunk::<CHECK_BYTES>()?;
-        if crc::of(body) != u32::from_be_bytes(*check) {
-            return None;
-        }
-        let (version, rest) = body.split_first()?;
-        if *version != LOCATOR_VERSION {
-            return None;
-        }
-        let (key, rest) = rest.split_first_chunk()?;
+        let (key, rest) = verified(locator.as_bytes(), &[LOCATOR_VERSION])?.split_first_chunk()?;
         let (cookie, mut rest) = rest.split_first_chunk()?;
         let fid = Fid {
             volume: u32::try_from(take_number(&mut rest)?).ok()?,
@@ -261,11 +234,19 @@ impl Place {
     }
 }
 
+impl TryFrom<&Locator> for NeedleAddress {
+    type Error = ZoneError;
+
+    fn try_from(locator: &Locator) -> Result<Self, ZoneError> {
+        Self::decode(locator).ok_or_else(|| ZoneError::Refused("this is not a locator of the SeaweedFS engine".to_owned()))
+    }
+}
+
 /// A listing resumes after this needle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cursor {
     /// Identifies the scan's cached state between pages.
-    pub walk: u64,
+    pub scan: u64,
     /// The current volume. Volumes are listed in ascending order.
     pub volume: u32,
     /// The last key visited. Keys are listed in ascending order.
@@ -277,34 +258,24 @@ impl Cursor {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = vec![CURSOR_VERSION];
-        out.extend_from_slice(&self.walk.to_be_bytes());
+        out.extend_from_slice(&self.scan.to_be_bytes());
         out.extend_from_slice(&self.volume.to_be_bytes());
         out.extend_from_slice(&self.key.to_be_bytes());
-        out.extend_from_slice(&crc::of(&out).to_be_bytes());
-        Bytes::from(out)
+        checksummed(out)
     }
 
     /// Returns `None` for bytes that [`Cursor::encode`] cannot produce.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (body, check) = bytes.split_last_chunk::<CHECK_BYTES>()?;
-        let (version, rest) = body.split_first()?;
-        if crc::of(body) != u32::from_be_bytes(*check) || *version != CURSOR_VERSION {
-            return None;
-        }
-        let (walk, rest) = rest.split_first_chunk()?;
-        let (volume, rest) = rest.split_first_chunk()?;
-        Some(Self {
-            walk: u64::from_be_bytes(*walk),
-            volume: u32::from_be_bytes(*volume),
-            key: u64::from_be_bytes(rest.try_into().ok()?),
-        })
+        let mut rest = verified(bytes, &[CURSOR_VERSION])?;
+        let cursor = Self { scan: rest.try_get_u64().ok()?, volume: rest.try_get_u32().ok()?, key: rest.try_get_u64().ok()? };
+        rest.is_empty().then_some(cursor)
     }
 }
 
 /// SeaweedFS's own header at a needle's offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Opening {
+pub struct NeedleHeader {
     /// The needle's key.
     pub key: u64,
     /// The needle's cookie.
@@ -313,20 +284,12 @@ pub struct Opening {
     pub data_bytes: u32,
 }
 
-impl Opening {
+impl NeedleHeader {
     /// Parses the needle header and the data length, and returns the remaining bytes.
     #[must_use]
-    pub fn decode(bytes: &[u8]) -> Option<(Self, &[u8])> {
-        let (cookie, rest) = bytes.split_first_chunk()?;
-        let (key, rest) = rest.split_first_chunk()?;
-        let (_size, rest) = rest.split_first_chunk::<4>()?;
-        let (data_bytes, rest) = rest.split_first_chunk()?;
-        let opening = Self {
-            key: u64::from_be_bytes(*key),
-            cookie: u32::from_be_bytes(*cookie),
-            data_bytes: u32::from_be_bytes(*data_bytes),
-        };
-        Some((opening, rest))
+    pub fn decode(mut bytes: &[u8]) -> Option<(Self, &[u8])> {
+        let (cookie, key, _size) = (bytes.try_get_u32().ok()?, bytes.try_get_u64().ok()?, bytes.try_get_u32().ok()?);
+        Some((Self { key, cookie, data_bytes: bytes.try_get_u32().ok()? }, bytes))
     }
 }
 

@@ -6,13 +6,13 @@ use prost::Message as _;
 
 use super::format::IndexEntry;
 use super::wire::VolumeListResponse;
-use super::{core, grpc, listing, masters, usage};
+use super::{core, grpc, index, masters, usage};
 
 /// Parses a volume index. The first byte sets the size of the pieces it arrives in, which must not affect the result.
 pub fn index(data: &[u8]) {
     let Some((piece, index)) = data.split_first() else { return };
     for offset_bytes in [4, 5] {
-        let (mut parser, mut entries) = (listing::Parser::new(offset_bytes), Vec::new());
+        let (mut parser, mut entries) = (index::Parser::new(offset_bytes), Vec::new());
         for piece in index.chunks(usize::from(*piece) + 1) {
             parser.take(piece, |entry| entries.push(Some(entry)));
         }

@@ -20,6 +20,7 @@ use super::connect::{Connector, Failures};
 use super::http_client::{Pieces, described, next_frame};
 use super::settings::{Cluster, Settings};
 use super::wire::Call;
+use crate::ZoneError;
 
 /// Maximum message size, bytes. A list of 100,000 volumes takes about 10 MB.
 const MESSAGE_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -44,6 +45,12 @@ pub enum CallError {
     },
 }
 
+impl From<CallError> for ZoneError {
+    fn from(error: CallError) -> Self {
+        Self::Offline(error.to_string())
+    }
+}
+
 /// A gRPC client for one cluster.
 pub struct GrpcClient {
     connector: Connector,
@@ -57,7 +64,7 @@ impl GrpcClient {
     pub fn new(cluster: &Cluster, settings: &Settings, failures: Arc<Failures>) -> Self {
         let connector = Connector::new(cluster.grpc_tls.as_ref(), b"h2", settings.connect_timeout, failures);
         let scheme = if cluster.grpc_tls.is_some() { "https" } else { "http" };
-        let client = made(&connector, settings.idle_for);
+        let client = new_client(&connector, settings.idle_for);
         Self { connector, idle_for: settings.idle_for, scheme, client: RwLock::new((0, client)) }
     }
 
@@ -97,7 +104,7 @@ impl GrpcClient {
         if let Err(CallError::NoResponse(_)) = &response {
             let mut client = self.client.write();
             if client.0 == serial {
-                *client = (serial + 1, made(&self.connector, self.idle_for));
+                *client = (serial + 1, new_client(&self.connector, self.idle_for));
             }
         }
         response
@@ -130,7 +137,7 @@ impl GrpcClient {
     }
 }
 
-fn made(connector: &Connector, idle_for: Duration) -> Client<Connector, Pieces> {
+fn new_client(connector: &Connector, idle_for: Duration) -> Client<Connector, Pieces> {
     Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .timer(TokioTimer::new())
@@ -150,8 +157,14 @@ pub struct ResponseStream<A> {
 }
 
 impl<A: Message + Default> ResponseStream<A> {
+    /// Like [`Self::next`], with a timeout.
+    pub async fn next_within(&mut self, timeout: Duration) -> Result<Option<A>, CallError> {
+        let late = |_| CallError::NoResponse(format!("no response within {timeout:?}"));
+        tokio::time::timeout(timeout, self.next()).await.map_err(late)?
+    }
+
     /// Returns the next message, or `None` after a successful end of the stream.
-    pub async fn next(&mut self) -> Result<Option<A>, CallError> {
+    async fn next(&mut self) -> Result<Option<A>, CallError> {
         let no_response = |why: &str| CallError::NoResponse(format!("{}: {why}", self.server));
         loop {
             if let Some(message) = take_message(&mut self.buffer).map_err(|why| no_response(&why))? {

@@ -18,6 +18,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use super::connect::{Connector, Failures};
 use super::settings::{Cluster, Settings};
+use crate::ZoneError;
 
 /// Maximum size of a response that is not a chunk: an error message, or the status of a server with thousands of volumes.
 pub const OTHER_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -106,6 +107,14 @@ pub struct HttpRequest {
     pub response_bytes_max: usize,
 }
 
+impl HttpRequest {
+    /// A request without headers or a body, whose response is not a chunk.
+    pub fn new(method: Method, server: &str, path: String) -> Self {
+        let (server, response_bytes_max) = (server.to_owned(), OTHER_BYTES_MAX);
+        Self { method, server, path, headers: HeaderMap::new(), body: Pieces::default(), response_bytes_max }
+    }
+}
+
 /// Why no complete response arrived. The outcome of the request is unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
@@ -115,6 +124,12 @@ pub enum HttpError {
     /// The server closed the connection early, or its response was invalid.
     #[error("{0}")]
     Aborted(String),
+}
+
+impl From<HttpError> for ZoneError {
+    fn from(error: HttpError) -> Self {
+        Self::Offline(error.to_string())
+    }
 }
 
 /// An HTTP client for one cluster.
@@ -139,8 +154,8 @@ impl HttpClient {
     }
 
     /// Sends a request and reads the whole response.
-    pub async fn ask(&self, asked: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let HttpRequest { method, server, path, headers, body, response_bytes_max } = asked;
+    pub async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let HttpRequest { method, server, path, headers, body, response_bytes_max } = request;
         let mut request = Request::new(body);
         *request.method_mut() = method;
         let uri = format!("{}://{server}{path}", self.scheme).parse();
@@ -152,7 +167,8 @@ impl HttpClient {
                 if error.is_connect() { HttpError::Unreachable(message) } else { HttpError::Aborted(message) }
             })?;
             let (parts, body) = response.into_parts();
-            let pieces = whole(body, response_bytes_max).await.map_err(|why| HttpError::Aborted(format!("{server}: {why}")))?;
+            let pieces =
+                read_body(body, response_bytes_max).await.map_err(|why| HttpError::Aborted(format!("{server}: {why}")))?;
             Ok(HttpResponse { status: parts.status, headers: parts.headers, pieces })
         };
         let late = |_| HttpError::Unreachable(format!("{server} did not respond within {:?}", self.timeout));
@@ -173,7 +189,7 @@ pub fn described(error: &dyn std::error::Error) -> String {
 }
 
 /// Reads a body of at most `bytes_max` without copying. A megabyte arrives in about ten buffers.
-async fn whole(mut body: hyper::body::Incoming, bytes_max: usize) -> Result<Vec<Bytes>, String> {
+async fn read_body(mut body: hyper::body::Incoming, bytes_max: usize) -> Result<Vec<Bytes>, String> {
     let expected = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     if expected > bytes_max {
         return Err(format!("a response of {expected} bytes exceeds the limit of {bytes_max}"));

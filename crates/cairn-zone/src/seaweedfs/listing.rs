@@ -8,7 +8,6 @@
 //! The current volume's keys are cached between pages, and fetched again if they were evicted. Keys only increase during a scan,
 //! so nothing is listed twice. A slow page ends at the next volume boundary, even if it is empty.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,46 +15,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_types::SessionId;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::core::{Core, away};
-use super::format::{Cursor, Fid, HEAD_BYTES, Head, IndexEntry, Opening, Place, first_key};
+use super::core::Core;
+use super::format::{ChunkHeader, Cursor, Fid, HEADER_BYTES, NeedleAddress, NeedleHeader, first_key};
 use super::grpc::CallError;
+use super::index::{Needle, Parser, Replay, Scan, Window};
 use super::masters::Server;
 use super::wire::{CopyFileRequest, ReadNeedleBlobRequest, ReadVolumeFileStatusRequest};
 use crate::{Found, Page, ZoneError};
 
 /// The needle size to request in order to get at least the chunk header. SeaweedFS adds its own header and trailer.
 const OPENING_SIZE: i32 = 4 + 64;
-const _: () = assert!(OPENING_SIZE as usize == 4 + HEAD_BYTES);
+const _: () = assert!(OPENING_SIZE as usize == 4 + HEADER_BYTES);
 /// After this long, a page ends at the next volume boundary.
 const PAGE_TIME: Duration = Duration::from_secs(1);
 /// Attempts to fetch an index while the volume is being vacuumed.
 const ATTEMPTS: u32 = 3;
-
-/// A needle in an index.
-#[derive(Debug, Clone, Copy)]
-pub struct Needle {
-    pub key: u64,
-    offset: u64,
-    /// The replica whose index lists it.
-    server: u8,
-}
-
-/// A key range of a volume's live needles, sorted by key.
-#[derive(Debug)]
-pub struct Window {
-    volume: u32,
-    servers: Arc<[Server]>,
-    /// The compaction revision of each replica.
-    revisions: Vec<u32>,
-    /// The inclusive lower bound of the range.
-    from: u64,
-    /// The exclusive upper bound, or `None` if the range reaches the end of the volume.
-    until: Option<u64>,
-    pub needles: Vec<Needle>,
-}
 
 /// Why a needle was not listed.
 pub enum NotListed {
@@ -65,45 +41,17 @@ pub enum NotListed {
     Offline(ZoneError),
 }
 
-/// A scan in progress.
-#[derive(Clone)]
-struct Scan {
-    number: u64,
-    volumes: Arc<[u32]>,
-    window: Option<Arc<Window>>,
-}
-
-/// Cached state of the scans in progress.
-#[derive(Default)]
-pub struct Scans(Mutex<VecDeque<Scan>>);
-
-impl Scans {
-    fn take(&self, number: u64) -> Option<Scan> {
-        let mut scans = self.0.lock();
-        let at = scans.iter().position(|walk| walk.number == number)?;
-        scans.remove(at)
-    }
-
-    fn put(&self, walk: Scan, most: usize) {
-        let mut scans = self.0.lock();
-        scans.push_back(walk);
-        while scans.len() > most {
-            scans.pop_front();
-        }
-    }
-}
-
 impl Core {
     /// Lists one page.
     pub async fn enumerate(&self, since: SessionId, from: Option<Bytes>, count_max: usize) -> Result<Page, ZoneError> {
         let foreign = || ZoneError::Refused("this is not a cursor of the SeaweedFS engine".to_owned());
         let mut cursor = match &from {
             Some(bytes) => Cursor::decode(bytes).ok_or_else(foreign)?,
-            None => Cursor { walk: self.environment.random.next_u64(), volume: 0, key: 0 },
+            None => Cursor { scan: self.environment.random.next_u64(), volume: 0, key: 0 },
         };
-        let recorded = from.and_then(|_| self.scans.take(cursor.walk));
-        let mut walk = if let Some(walk) = recorded {
-            walk
+        let recorded = from.and_then(|_| self.scans.take(cursor.scan));
+        let mut scan = if let Some(scan) = recorded {
+            scan
         } else {
             // Other gateways may have adopted volumes since this one's last probe.
             let recorded = self.record_cache.load().await?;
@@ -112,22 +60,22 @@ impl Core {
                 let why = format!("volume {volume} is erasure-coded (ec.encode): its chunks can be read but not listed");
                 return Err(ZoneError::Offline(why));
             }
-            Scan { number: cursor.walk, volumes: listing.volumes.into_keys().collect(), window: None }
+            Scan { number: cursor.scan, volumes: listing.volumes.into_keys().collect(), window: None }
         };
         let count_max = count_max.clamp(1, self.settings.enumerate_count_max);
         let since_time = Instant::now();
         let mut page = Page::default();
-        let volumes = walk.volumes.clone();
+        let volumes = scan.volumes.clone();
         let first = cursor.volume;
         let mut rest = volumes.iter().copied().filter(|volume| *volume >= first).peekable();
         while let Some(volume) = rest.next() {
             let after = if volume == cursor.volume { cursor.key } else { 0 };
-            let end = self.list_volume(&mut walk, volume, after, since, count_max, &mut page.found).await?;
-            cursor = Cursor { walk: walk.number, volume, key: end.unwrap_or(u64::MAX) };
+            let end = self.list_volume(&mut scan, volume, after, since, count_max, &mut page.found).await?;
+            cursor = Cursor { scan: scan.number, volume, key: end.unwrap_or(u64::MAX) };
             let full = end.is_some() || page.found.len() >= count_max || since_time.elapsed() >= PAGE_TIME;
             if full && (end.is_some() || rest.peek().is_some()) {
                 page.next = Some(cursor.encode());
-                self.scans.put(walk, self.settings.walks_max);
+                self.scans.put(scan, self.settings.scans_max);
                 return Ok(page);
             }
         }
@@ -137,7 +85,7 @@ impl Core {
     /// Appends a volume's chunks after the key `after`. Returns the last key visited, or `None` at the end of the volume.
     async fn list_volume(
         &self,
-        walk: &mut Scan,
+        scan: &mut Scan,
         volume: u32,
         after: u64,
         since: SessionId,
@@ -150,11 +98,11 @@ impl Core {
         // The revisions of the last index whose offsets were wrong.
         let mut stale_revisions: Option<Vec<u32>> = None;
         for _ in 0..ATTEMPTS {
-            let window = match &walk.window {
+            let window = match &scan.window {
                 Some(window) if window.holds(volume, from) => window.clone(),
                 _ => {
                     let window = Arc::new(self.window(volume, from).await?);
-                    walk.window = Some(window.clone());
+                    scan.window = Some(window.clone());
                     window
                 }
             };
@@ -164,7 +112,7 @@ impl Core {
             let ended = start + wanted.len() == window.needles.len();
             // If a fresh index has the same revisions, no vacuum ran, so an unreadable needle is corrupt.
             let skip_unreadable = stale_revisions.as_ref() == Some(&window.revisions);
-            match self.heads(&window, &wanted, skip_unreadable).await {
+            match self.headers(&window, &wanted, skip_unreadable).await {
                 Ok(listed) => {
                     found.extend(listed.into_iter().filter(|listed| listed.session >= since));
                     return Ok(match (ended, window.until) {
@@ -183,7 +131,7 @@ impl Core {
                         NotListed::Offline(error) => error,
                     };
                     tracing::debug!(error = %failed, volume, "fetching the volume's index again");
-                    walk.window = None;
+                    scan.window = None;
                     self.volumes.look_up(volume).await?;
                 }
             }
@@ -192,12 +140,12 @@ impl Core {
     }
 
     /// Reads the headers of these needles, in order. Skips foreign needles, and unreadable ones if `skip_unreadable` is set.
-    async fn heads(&self, window: &Window, needles: &[Needle], skip_unreadable: bool) -> Result<Vec<Found>, NotListed> {
+    async fn headers(&self, window: &Window, needles: &[Needle], skip_unreadable: bool) -> Result<Vec<Found>, NotListed> {
         let listed = stream::iter(needles.iter().copied())
             .map(|needle| async move {
-                match self.head(window, needle).await {
+                match self.header(window, needle).await {
                     Err(NotListed::Unreadable(why)) if skip_unreadable => {
-                        self.damaged.fetch_add(1, Ordering::Relaxed);
+                        self.unreadable_needles.fetch_add(1, Ordering::Relaxed);
                         tracing::warn!(volume = window.volume, key = needle.key, why, "skipping an unreadable needle");
                         Ok(None)
                     }
@@ -209,23 +157,23 @@ impl Core {
         Ok(listed.into_iter().flatten().collect())
     }
 
-    async fn head(&self, window: &Window, needle: Needle) -> Result<Option<Found>, NotListed> {
-        let Some((opening, data)) = self.opened(window, needle).await? else { return Ok(None) };
-        let head = data
-            .get(..HEAD_BYTES)
-            .and_then(Head::decode)
-            .filter(|head| (head.store, head.zone, head.incarnation) == (self.store, self.zone, self.incarnation));
-        let (Some(head), Some(length)) = (head, opening.data_bytes.checked_sub(HEAD_BYTES as u32)) else {
+    async fn header(&self, window: &Window, needle: Needle) -> Result<Option<Found>, NotListed> {
+        let Some((needle_header, data)) = self.read_start(window, needle).await? else { return Ok(None) };
+        let header = data
+            .get(..HEADER_BYTES)
+            .and_then(ChunkHeader::decode)
+            .filter(|header| (header.store, header.zone, header.incarnation) == (self.store, self.zone, self.incarnation));
+        let (Some(header), Some(length)) = (header, needle_header.data_bytes.checked_sub(HEADER_BYTES as u32)) else {
             tracing::warn!(volume = window.volume, key = needle.key, "skipping a needle without this zone's header");
             return Ok(None);
         };
-        let fid = Fid { volume: window.volume, key: opening.key, cookie: opening.cookie };
-        let locator = Place { incarnation: self.incarnation, fid, length, id: head.id }.encode();
-        Ok(Some(Found { session: head.session, id: head.id, locator, length: u64::from(length) }))
+        let fid = Fid { volume: window.volume, key: needle_header.key, cookie: needle_header.cookie };
+        let locator = NeedleAddress { incarnation: self.incarnation, fid, length, id: header.id }.encode();
+        Ok(Some(Found { session: header.session, id: header.id, locator, length: u64::from(length) }))
     }
 
     /// Reads a needle's header and the start of its data.
-    pub async fn opened(&self, window: &Window, needle: Needle) -> Result<Option<(Opening, Bytes)>, NotListed> {
+    pub async fn read_start(&self, window: &Window, needle: Needle) -> Result<Option<(NeedleHeader, Bytes)>, NotListed> {
         let Some(server) = window.servers.get(usize::from(needle.server)) else { return Ok(None) };
         let unreadable = |why: &str| NotListed::Unreadable(format!("{}: volume {}: {why}", server.http, window.volume));
         let offset = i64::try_from(needle.offset).map_err(|_| unreadable("the offset is out of range"))?;
@@ -233,10 +181,10 @@ impl Core {
         let response = match self.call(server, &request).await {
             Ok(response) => response.needle_blob,
             Err(CallError::Status { message, .. }) if !message.contains("not found volume") => return Err(unreadable(&message)),
-            Err(error) => return Err(NotListed::Offline(away(&error))),
+            Err(error) => return Err(NotListed::Offline(error.into())),
         };
-        match Opening::decode(&response).filter(|(opening, _)| opening.key == needle.key) {
-            Some((opening, rest)) => Ok(Some((opening, response.slice_ref(rest)))),
+        match NeedleHeader::decode(&response).filter(|(needle_header, _)| needle_header.key == needle.key) {
+            Some((needle_header, rest)) => Ok(Some((needle_header, response.slice_ref(rest)))),
             None => Err(unreadable("the index points at another needle")),
         }
     }
@@ -245,14 +193,15 @@ impl Core {
     /// failed write.
     pub async fn window(&self, volume: u32, from: u64) -> Result<Window, ZoneError> {
         let servers = self.volumes.locate(volume).await?;
-        let birth = self.record_cache.seen().memory.volumes.get(&volume).map(|known| known.birth.key);
-        let mut replay = Replay::new(from, self.settings.walk_keys_max.max(1));
+        let first_seal = self.record_cache.seen().record.volumes.get(&volume).map(|known| known.first_seal.key);
+        let mut replay = Replay::new(from, self.settings.scan_keys_max.max(1));
         for turn in 0..ATTEMPTS {
             let servers = if turn == 0 { servers.clone() } else { self.volumes.look_up(volume).await? };
             if servers.is_empty() {
                 return Err(ZoneError::Offline(format!("no server has volume {volume}")));
             }
-            replay = Replay { awaited: birth, ..Replay::new(from, self.settings.walk_keys_max.max(1)) };
+            replay = Replay::new(from, self.settings.scan_keys_max.max(1));
+            replay.awaited = first_seal;
             let mut failed = None;
             for (at, server) in servers.iter().enumerate() {
                 replay.begin(u8::try_from(at).unwrap_or(u8::MAX));
@@ -266,7 +215,7 @@ impl Core {
                     return Err(ZoneError::Offline(format!("volume {volume} is not the recorded volume")));
                 }
                 None => return Ok(replay.window(volume, servers)),
-                Some(error) if turn + 1 == ATTEMPTS => return Err(away(&error)),
+                Some(error) if turn + 1 == ATTEMPTS => return Err(error.into()),
                 Some(error) => tracing::debug!(%error, volume, "fetching the volume's index again"),
             }
         }
@@ -292,7 +241,7 @@ impl Core {
         let timeout = self.settings.stream_timeout;
         let mut responses = self.grpc.stream(&server.grpc, &request, timeout).await?;
         let mut parser = Parser::new(offset_bytes);
-        while let Some(response) = self.timed(responses.next(), timeout).await? {
+        while let Some(response) = responses.next_within(timeout).await? {
             parser.take(&response.file_content, |entry| replay.add(entry));
         }
         if parser.rest.is_empty() {
@@ -302,97 +251,3 @@ impl Core {
         }
     }
 }
-
-impl Window {
-    /// Whether this window covers the key `from` of this volume.
-    fn holds(&self, volume: u32, from: u64) -> bool {
-        self.volume == volume && self.from <= from && self.until.is_none_or(|until| from < until)
-    }
-}
-
-/// Splits a byte stream into index entries.
-pub(super) struct Parser {
-    entry_bytes: usize,
-    rest: Vec<u8>,
-}
-
-impl Parser {
-    pub(super) fn new(offset_bytes: usize) -> Self {
-        Self { entry_bytes: IndexEntry::bytes(offset_bytes), rest: Vec::new() }
-    }
-
-    pub(super) fn take(&mut self, mut piece: &[u8], mut each: impl FnMut(IndexEntry)) {
-        if !self.rest.is_empty() {
-            let (begin, after) = piece.split_at(piece.len().min(self.entry_bytes - self.rest.len()));
-            self.rest.extend_from_slice(begin);
-            piece = after;
-            if self.rest.len() == self.entry_bytes {
-                IndexEntry::decode(&self.rest).into_iter().for_each(&mut each);
-                self.rest.clear();
-            }
-        }
-        let entries = piece.chunks_exact(self.entry_bytes);
-        self.rest.extend_from_slice(entries.remainder());
-        entries.filter_map(IndexEntry::decode).for_each(each);
-    }
-}
-
-/// Replays indexes and keeps the lowest live keys.
-pub struct Replay {
-    from: u64,
-    most: usize,
-    server: u8,
-    live: BTreeMap<u64, (u64, u8)>,
-    until: Option<u64>,
-    revisions: Vec<u32>,
-    /// A key that must be present and has not been seen yet.
-    awaited: Option<u64>,
-}
-
-impl Replay {
-    pub fn new(from: u64, most: usize) -> Self {
-        Self { from, most, server: 0, live: BTreeMap::new(), until: None, revisions: Vec::new(), awaited: None }
-    }
-
-    fn begin(&mut self, server: u8) {
-        self.server = server;
-    }
-
-    fn add(&mut self, entry: IndexEntry) {
-        if self.awaited == Some(entry.key) && !entry.deleted {
-            self.awaited = None;
-        }
-        if entry.key < self.from || self.until.is_some_and(|until| entry.key >= until) {
-            return;
-        }
-        if entry.deleted {
-            // A deletion applies only to this replica's entry. Another replica may still hold the needle.
-            if self.live.get(&entry.key).is_some_and(|(_, server)| *server == self.server) {
-                self.live.remove(&entry.key);
-            }
-            return;
-        }
-        let server = self.server;
-        self.live
-            .entry(entry.key)
-            .and_modify(|known| {
-                if known.1 == server {
-                    known.0 = entry.offset;
-                }
-            })
-            .or_insert((entry.offset, server));
-        if self.live.len() > self.most
-            && let Some((key, _)) = self.live.pop_last()
-        {
-            self.until = Some(key);
-        }
-    }
-
-    pub fn window(self, volume: u32, servers: Arc<[Server]>) -> Window {
-        let needles = self.live.into_iter().map(|(key, (offset, server))| Needle { key, offset, server }).collect();
-        Window { volume, servers, revisions: self.revisions, from: self.from, until: self.until, needles }
-    }
-}
-
-#[cfg(test)]
-mod tests;

@@ -52,6 +52,11 @@ impl Server {
     }
 }
 
+/// The message for a volume whose online `servers` are fewer than its required `copies`.
+pub fn too_few_replicas(volume: u32, servers: &[Server], copies: usize) -> String {
+    format!("only {} of {copies} replicas of volume {volume} are online", servers.len())
+}
+
 /// A volume as the master lists it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Volume {
@@ -225,9 +230,12 @@ impl Masters {
         let response = match self.call(&request, self.assign_timeout).await {
             Ok(response) if response.error.is_empty() => response,
             Ok(response) => return Err(refused(response.error)),
-            Err(error) if is_retryable_elsewhere(&error) => return Err(AssignError::NoMaster(error.to_string())),
-            Err(CallError::Status { message, .. }) => return Err(refused(message)),
-            Err(error @ CallError::NoResponse(_)) => return Err(AssignError::NoMaster(error.to_string())),
+            Err(error) => {
+                return Err(match error {
+                    CallError::Status { message, .. } if !is_retryable_elsewhere(&error) => refused(message),
+                    error => AssignError::NoMaster(error.to_string()),
+                });
+            }
         };
         let volume = response.fid.split_once(',').and_then(|(volume, _)| volume.parse().ok());
         let servers: Option<Vec<Server>> = response.location.iter().chain(&response.replicas).map(Server::of).collect();

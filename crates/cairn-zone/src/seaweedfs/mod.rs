@@ -7,7 +7,7 @@
 //! - Every needle identifies its store, zone, incarnation, session and chunk, and all needles can be listed (S1, S3).
 //! - No file ID is used twice. The engine generates a new one for each attempt, and each incarnation has its own collection (B2).
 //!
-//! The engine keeps no state on the gateway. All gateways of a store share one cluster record ([`memory::ClusterRecordStore`]),
+//! The engine keeps no state on the gateway. All gateways of a store share one cluster record ([`record::ClusterRecordStore`]),
 //! and any number of them may open a zone at once. It starts no background task: the caller must probe the cluster
 //! ([`SeaweedZone::watch`]), or writes stop.
 
@@ -20,11 +20,13 @@ pub mod format;
 pub mod fuzz;
 mod grpc;
 mod http_client;
+mod index;
+mod inspect;
 mod listing;
 mod masters;
-pub mod memory;
 mod probe;
 mod read;
+pub mod record;
 mod seal;
 mod settings;
 mod token;
@@ -32,6 +34,7 @@ mod trust;
 mod unsupported;
 mod usage;
 mod vacuum_reserve;
+mod verify;
 mod versions;
 mod volumes;
 mod wire;
@@ -56,9 +59,9 @@ pub use unsupported::KindsInUse;
 pub use vacuum_reserve::VacuumReserve;
 
 use self::core::Core;
-use self::format::Place;
+use self::format::NeedleAddress;
 use self::http_client::joined;
-use self::memory::ClusterRecordStore;
+use self::record::ClusterRecordStore;
 use crate::{Capabilities, Page, Placed, Usage, Zone, ZoneError};
 
 /// Parameters for opening a zone.
@@ -85,7 +88,7 @@ pub struct Opening {
 /// [`ZoneError::Offline`] if no master responds.
 pub async fn stores(environment: Environment, cluster: &Cluster) -> Result<BTreeSet<StoreId>, ZoneError> {
     let no_owner = (StoreId(0), ZoneIndex(0), Incarnation(0));
-    let core = Core::new(environment, cluster, Settings::default(), Arc::new(memory::NoRecordStore), no_owner);
+    let core = Core::new(environment, cluster, Settings::default(), Arc::new(record::NoRecordStore), no_owner);
     let listing = core.volumes.list_cluster().await?;
     Ok(listing.collections.iter().filter_map(|name| self::core::store_of(&cluster.collection_prefix, name)).collect())
 }
@@ -122,6 +125,23 @@ impl SeaweedZone {
         Ok(Self { core: Arc::new(core) })
     }
 
+    /// Changes the access. A zone opens with [`Access::Full`].
+    pub fn set_access(&self, access: Access) {
+        *self.core.access.lock() = access;
+    }
+
+    /// Whether seals may be renewed.
+    #[must_use]
+    pub fn has_full_access(&self) -> bool {
+        self.core.access().require_full_access().is_ok()
+    }
+
+    /// Whether the incarnation has no cluster record yet.
+    #[must_use]
+    pub fn is_new(&self) -> bool {
+        self.core.record_cache.seen().revision == 0
+    }
+
     /// Reports for each volume server whether it can still vacuum once it is full. Changes nothing.
     ///
     /// # Errors
@@ -134,12 +154,6 @@ impl SeaweedZone {
     #[must_use]
     pub fn unsupported_servers(&self) -> Vec<String> {
         self.core.unsupported.messages()
-    }
-
-    /// The number of unreadable needles that this process's listings have skipped.
-    #[must_use]
-    pub fn unreadable_needles(&self) -> u64 {
-        self.core.damaged.load(std::sync::atomic::Ordering::Relaxed)
     }
 }
 
@@ -180,12 +194,7 @@ impl Zone for SeaweedZone {
         offset: u64,
         length: usize,
     ) -> BoxFuture<'a, Result<Vec<Bytes>, ZoneError>> {
-        async move {
-            let place = Place::decode(locator)
-                .ok_or_else(|| ZoneError::Refused("this is not a locator of the SeaweedFS engine".to_owned()))?;
-            self.core.read(place, id, offset, length).await
-        }
-        .boxed()
+        async move { self.core.read(NeedleAddress::try_from(locator)?, id, offset, length).await }.boxed()
     }
 
     fn delete<'a>(&'a self, chunks: &'a [(Locator, ChunkId)]) -> BoxFuture<'a, Vec<Result<(), ZoneError>>> {
@@ -207,17 +216,17 @@ impl Zone for SeaweedZone {
     fn quarantined_volumes(&self) -> BTreeSet<u32> {
         let seen = self.core.record_cache.seen();
         // Includes volumes declared lost, because their chunks must be found and repaired.
-        seen.memory.volumes.iter().filter(|(_, known)| known.suspect.is_some()).map(|(volume, _)| *volume).collect()
+        seen.record.volumes.iter().filter(|(_, known)| known.quarantine.is_some()).map(|(volume, _)| *volume).collect()
     }
 
     fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
-        let place = Place::decode(locator).filter(|place| place.incarnation == self.core.incarnation)?;
+        let address = NeedleAddress::decode(locator).filter(|address| address.incarnation == self.core.incarnation)?;
         let seen = self.core.record_cache.seen();
-        seen.memory.volumes.get(&place.fid.volume)?.suspect.is_some().then_some(place.fid.volume)
+        seen.record.volumes.get(&address.fid.volume)?.quarantine.is_some().then_some(address.fid.volume)
     }
 
-    fn release_quarantine(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+    fn release_quarantine(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
         // Calls the inherent method, which takes precedence over the trait's.
-        Self::release_quarantine(self, place).boxed()
+        Self::release_quarantine(self, volume).boxed()
     }
 }

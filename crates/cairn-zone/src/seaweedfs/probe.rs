@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_types::{Incarnation, ZoneIndex};
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::SeaweedZone;
-use super::core::{Core, collection, incarnation_of};
+use super::core::{Core, incarnation_of};
 use super::format::Fid;
-use super::masters::{AssignError, Listing, Server, Volume};
-use super::memory::{Known, Mark, Memory, Seal};
+use super::masters::{AssignError, Listing, Server, Volume, too_few_replicas};
+use super::record::{ClusterRecord, Mark, Seal, VolumeRecord};
 use super::seal::{Sealed, names};
-use super::trust::{Epochs, Fresh, Verdict, suspect};
+use super::trust::{FailureCounts, Verdict};
+use super::verify::{Fresh, mark_quarantined};
 use crate::ZoneError;
 
 /// Delay between a failure and the early probe that it triggers.
@@ -73,10 +73,10 @@ impl VolumeResult {
 }
 
 struct Verified {
-    known: Known,
+    known: VolumeRecord,
     servers: Vec<Server>,
     copies: usize,
-    epochs: Epochs,
+    failures: FailureCounts,
     /// The write position to record. Growth is recorded only with a new seal, or if the volume is read-only.
     mark: Option<Mark>,
     seal: Option<Seal>,
@@ -129,27 +129,6 @@ impl SeaweedZone {
         }
     }
 
-    /// The zones and incarnations of this store that have volumes in the cluster.
-    ///
-    /// # Errors
-    /// [`ZoneError::Offline`] if no master responds.
-    pub async fn lives(&self) -> Result<BTreeSet<(ZoneIndex, Incarnation)>, ZoneError> {
-        let listing = self.core.volumes.list_cluster().await?;
-        Ok(self.core.lives(&listing))
-    }
-
-    /// Deletes the collection of an earlier incarnation. Volumes on offline servers remain.
-    ///
-    /// # Errors
-    /// [`ZoneError::Refused`] for the current or a later incarnation; [`ZoneError::Offline`] if the deletion was incomplete.
-    pub async fn drop_incarnation(&self, incarnation: Incarnation) -> Result<(), ZoneError> {
-        let core = &self.core;
-        if incarnation >= core.incarnation {
-            return Err(ZoneError::Refused(format!("incarnation {} is not older than the current one", incarnation.0)));
-        }
-        core.volumes.delete_collection(collection(&core.prefix, core.store, core.zone, incarnation)).await
-    }
-
     /// Deletes the collection of the current incarnation. For callers that only tested the cluster.
     ///
     /// # Errors
@@ -169,13 +148,13 @@ impl SeaweedZone {
     /// # Errors
     /// [`ZoneError::Offline`] if the record cannot be updated.
     pub async fn decommission(&self, volume: u32) -> Result<(), ZoneError> {
-        let given_up = |memory: &mut Memory| {
-            if let Some(known) = memory.volumes.get_mut(&volume) {
-                known.suspect = Some("it was declared lost".to_owned());
+        let declare_lost = |record: &mut ClusterRecord| {
+            if let Some(known) = record.volumes.get_mut(&volume) {
+                known.quarantine = Some("it was declared lost".to_owned());
             }
-            memory.given_up.insert(volume)
+            record.declared_lost.insert(volume)
         };
-        self.core.record_cache.update(given_up).await?;
+        self.core.record_cache.update(declare_lost).await?;
         self.core.trust.distrust(volume);
         self.core.assignments.avoid_volume(volume);
         Ok(())
@@ -185,15 +164,15 @@ impl SeaweedZone {
     ///
     /// # Errors
     /// [`ZoneError::Offline`] if the record cannot be updated.
-    pub async fn suspect(&self, volumes: &BTreeSet<u32>, why: &str) -> Result<(), ZoneError> {
-        let suspect = |memory: &mut Memory| {
+    pub async fn quarantine(&self, volumes: &BTreeSet<u32>, why: &str) -> Result<(), ZoneError> {
+        let quarantine = |record: &mut ClusterRecord| {
             for volume in volumes {
-                if let Some(known) = memory.volumes.get_mut(volume) {
-                    known.suspect.get_or_insert_with(|| why.to_owned());
+                if let Some(known) = record.volumes.get_mut(volume) {
+                    known.quarantine.get_or_insert_with(|| why.to_owned());
                 }
             }
         };
-        self.core.record_cache.update(suspect).await
+        self.core.record_cache.update(quarantine).await
     }
 
     /// Releases a volume from quarantine, so that it takes writes again. The caller has verified that every chunk expected in it
@@ -203,48 +182,42 @@ impl SeaweedZone {
     /// [`ZoneError::Refused`] if the volume is not quarantined; [`ZoneError::Offline`] if it cannot be sealed or recorded.
     pub async fn release_quarantine(&self, volume: u32) -> Result<(), ZoneError> {
         let core = &self.core;
-        core.require_full_access()?;
+        core.access().require_full_access()?;
         let recorded = core.record_cache.load().await?;
-        let Some(known) = recorded.memory.volumes.get(&volume).filter(|known| known.suspect.is_some()) else {
+        let Some(known) = recorded.record.volumes.get(&volume).filter(|known| known.quarantine.is_some()) else {
             return Err(ZoneError::Refused(format!("volume {volume} is not quarantined")));
         };
-        if recorded.memory.given_up.contains(&volume) {
+        if recorded.record.declared_lost.contains(&volume) {
             // Nothing references the volume any more, so only its entry in the list of lost volumes stays.
-            return core.record_cache.update(|memory| drop(memory.volumes.remove(&volume))).await;
+            return core.record_cache.update(|record| drop(record.volumes.remove(&volume))).await;
         }
         let servers = core.volumes.look_up(volume).await?;
         if servers.len() < known.copies {
-            return Err(ZoneError::Offline(format!(
-                "only {} of {} replicas of volume {volume} are online",
-                servers.len(),
-                known.copies
-            )));
+            return Err(ZoneError::Offline(too_few_replicas(volume, &servers, known.copies)));
         }
-        if core.sealed(volume, &servers, &known.birth).await != Sealed::Everywhere {
+        if core.sealed(volume, &servers, &known.first_seal).await != Sealed::Everywhere {
             return Err(ZoneError::Offline(format!("not all replicas of volume {volume} have its first seal")));
         }
-        let mut marks = Vec::new();
-        for server in servers.iter() {
-            marks.push(core.mark(volume, server).await?);
-        }
+        let marks = core.marks(volume, &servers).await?;
         // A copy of the catalog that recorded one of these must not find the volume unchanged (P8). They are listed before the
         // new seal is recorded, so none of them can become this catalog's latest seal.
         let mut unrecorded = core.seals_in(volume).await?;
-        unrecorded.retain(|seal| *seal != known.birth && *seal != known.seal);
+        unrecorded.retain(|seal| *seal != known.first_seal && *seal != known.seal);
         let fresh = core.trust.fresh(volume);
         let seal = core.put_seal(volume, &servers).await?;
-        let acquitted = core
+        let released = core
             .record_cache
-            .update(|memory| {
-                let now = memory.volumes.get_mut(&volume).filter(|now| now.seal == known.seal && now.suspect == known.suspect);
+            .update(|record| {
+                let now =
+                    record.volumes.get_mut(&volume).filter(|now| now.seal == known.seal && now.quarantine == known.quarantine);
                 now.map(|now| {
                     now.take_seal(seal);
                     now.mark = marks.iter().min().copied().unwrap_or(now.mark);
-                    now.suspect = None;
+                    now.quarantine = None;
                 })
             })
             .await?;
-        if acquitted.is_none() {
+        if released.is_none() {
             let _ = core.remove(&[seal.fid(volume)]).await;
             return Err(ZoneError::Offline(format!("the record of volume {volume} changed concurrently")));
         }
@@ -255,13 +228,9 @@ impl SeaweedZone {
 }
 
 impl Core {
-    fn lives(&self, listing: &Listing) -> BTreeSet<(ZoneIndex, Incarnation)> {
-        listing.collections.iter().filter_map(|name| incarnation_of(self.store, name)).collect()
-    }
-
     async fn probe(&self, renewal: Renewal) -> Result<ProbeResult, ZoneError> {
-        let _looking = self.trust.looking.lock().await;
-        let renewal = if self.require_full_access().is_ok() { renewal } else { Renewal::Nothing };
+        let _probing = self.trust.probing.lock().await;
+        let renewal = if self.access().require_full_access().is_ok() { renewal } else { Renewal::Nothing };
         let began = Instant::now();
         let mut recorded = self.record_cache.load().await?;
         let mut listing = self.volumes.list_cluster().await?;
@@ -275,8 +244,10 @@ impl Core {
             unsealed: BTreeSet::new(),
             sizes: listing.volumes.iter().map(|(volume, found)| (*volume, found.size)).collect(),
         };
-        let begins = recorded.memory.expected().next().is_none();
-        if let Some(why) = self.whose(&listing, begins).or_else(|| self.read_only_reason().filter(|_| begins)) {
+        let begins = recorded.record.expected().next().is_none();
+        if let Some(why) =
+            self.ownership_conflict(&listing, begins).or_else(|| self.access().read_only_reason().filter(|_| begins))
+        {
             return Ok(self.unverified(probed, why));
         }
         if begins {
@@ -286,17 +257,17 @@ impl Core {
             }
             recorded = self.record_cache.seen();
         }
-        let silent = Mutex::new(BTreeSet::new());
-        let expected: Vec<(u32, Known, Option<Volume>)> = recorded
-            .memory
+        let unresponsive = Mutex::new(BTreeSet::new());
+        let expected: Vec<(u32, VolumeRecord, Option<Volume>)> = recorded
+            .record
             .expected()
             .map(|(volume, known)| (volume, known.clone(), listing.volumes.get(&volume).cloned()))
             .collect();
-        let (silent, always_renewed) = (&silent, always_renewed(&recorded.memory, &listing));
+        let (unresponsive, always_renewed) = (&unresponsive, always_renewed(&recorded.record, &listing));
         let seen: Vec<(u32, VolumeResult)> = stream::iter(expected)
             .map(|(volume, known, found)| async move {
                 let renewal = if always_renewed == Some(volume) { renewal } else { renewal.min(Renewal::Changed) };
-                (volume, self.probe_volume(volume, &known, found.as_ref(), renewal, silent).await)
+                (volume, self.probe_volume(volume, &known, found.as_ref(), renewal, unresponsive).await)
             })
             .buffer_unordered(self.settings.parallelism.max(1))
             .collect()
@@ -311,8 +282,8 @@ impl Core {
             return Ok(self.unverified(probed, why));
         }
         let present: Vec<u32> = seen.iter().filter(|(_, seen)| seen.has_seal()).map(|(volume, _)| *volume).collect();
-        self.inspect_servers(&listing, &present, |server| silent.lock().contains(&server.http)).await;
-        self.conclude(probed, &recorded.memory, seen).await
+        self.inspect_servers(&listing, &present, |server| unresponsive.lock().contains(&server.http)).await;
+        self.conclude(probed, &recorded.record, seen).await
     }
 
     fn unverified(&self, probed: ProbeResult, why: String) -> ProbeResult {
@@ -321,18 +292,18 @@ impl Core {
     }
 
     /// Checks the collection names for evidence that the cluster is not this zone's.
-    fn whose(&self, listing: &Listing, begins: bool) -> Option<String> {
-        let lives = self.lives(listing);
-        let (own, life) = (self.zone, self.incarnation);
-        if let Some((_, later)) = lives.iter().find(|(zone, incarnation)| *zone == own && *incarnation > life) {
+    fn ownership_conflict(&self, listing: &Listing, begins: bool) -> Option<String> {
+        let incarnations: BTreeSet<_> = listing.collections.iter().filter_map(|name| incarnation_of(self.store, name)).collect();
+        let (own, current) = (self.zone, self.incarnation);
+        if let Some((_, later)) = incarnations.iter().find(|(zone, incarnation)| *zone == own && *incarnation > current) {
             return Some(format!(
                 "the cluster holds chunks of the zone's incarnation {}, but the catalog records {}: the catalog is older than the cluster",
-                later.0, life.0
+                later.0, current.0
             ));
         }
         // A new zone probes again after it has created its first volumes. Of two zones that start together, the later one sees
         // the other.
-        let (other, incarnation) = lives.into_iter().find(|(zone, _)| *zone != own && (begins || *zone < own))?;
+        let (other, incarnation) = incarnations.into_iter().find(|(zone, _)| *zone != own && (begins || *zone < own))?;
         Some(format!(
             "the cluster holds volumes of this store's zone number {} (incarnation {}), and two zones on one cluster fail together. \
              Give each zone its own cluster, or remove leftover volumes with SeaweedFS's collection.delete",
@@ -348,7 +319,7 @@ impl Core {
             AssignError::Later(why) | AssignError::NoMaster(why) => ZoneError::Offline(why),
         })?;
         let listing = self.volumes.list_cluster().await?;
-        if let Some(why) = self.whose(&listing, true) {
+        if let Some(why) = self.ownership_conflict(&listing, true) {
             return Ok(Err(why));
         }
         if let Some(why) = self.refusal(assigned.volume, &assigned.servers).await? {
@@ -358,38 +329,35 @@ impl Core {
         Ok(Ok(listing))
     }
 
-    /// Probes one volume. `silent` lists the servers that have already failed in this probe. They are skipped, so that the probe
+    /// Probes one volume. `unresponsive` lists the servers that have already failed in this probe. They are skipped, so that the probe
     /// ends before the verification of the other servers expires.
     async fn probe_volume(
         &self,
         volume: u32,
-        known: &Known,
+        known: &VolumeRecord,
         found: Option<&Volume>,
         renewal: Renewal,
-        silent: &Mutex<BTreeSet<String>>,
+        unresponsive: &Mutex<BTreeSet<String>>,
     ) -> VolumeResult {
         let Some(found) = found else { return VolumeResult::Missing };
         if found.erasure_coded {
-            let shows = self.has_first_seal(volume, known, found).await;
-            return VolumeResult::Unknown(format!("volume {volume} is erasure-coded (ec.encode)"), shows);
+            let has_seal = self.has_first_seal(volume, known, found).await;
+            return VolumeResult::Unknown(format!("volume {volume} is erasure-coded (ec.encode)"), has_seal);
         }
         let servers = &found.servers;
         let copies = usize::try_from(found.copies).unwrap_or(usize::MAX).max(1);
         if servers.is_empty() || servers.len() < copies {
-            return VolumeResult::Unknown(
-                format!("only {} of {copies} replicas of volume {volume} are online", servers.len()),
-                false,
-            );
+            return VolumeResult::Unknown(too_few_replicas(volume, servers, copies), false);
         }
-        if let Some(server) = servers.iter().find(|server| silent.lock().contains(&server.http)) {
+        if let Some(server) = servers.iter().find(|server| unresponsive.lock().contains(&server.http)) {
             return VolumeResult::Unknown(format!("{} did not respond to this probe", server.http), false);
         }
-        let epochs = self.epochs(servers);
+        let failures = self.failures(servers);
         let marks = match self.marks(volume, servers).await {
             Ok(marks) => marks,
             Err(error) => {
-                let failed = self.epochs(servers).into_iter().filter(|(server, count)| epochs.get(server) != Some(count));
-                silent.lock().extend(failed.map(|(server, _)| server));
+                let failed = self.failures(servers).into_iter().filter(|(server, count)| failures.get(server) != Some(count));
+                unresponsive.lock().extend(failed.map(|(server, _)| server));
                 return VolumeResult::Unknown(error.to_string(), false);
             }
         };
@@ -397,21 +365,21 @@ impl Core {
         if before != Sealed::Everywhere {
             return self.without_seal(volume, known, servers, before).await;
         }
-        if known.suspect.is_some() {
+        if known.quarantine.is_some() {
             return VolumeResult::Unknown(format!("volume {volume} is quarantined"), true);
         }
         if marks.iter().all(|mark| mark.is_behind(known.mark)) {
             let (now, then) = (marks.iter().max().map_or(0, |mark| mark.bytes), known.mark.bytes);
             return VolumeResult::Behind(format!("it ends at byte {now}, but byte {then} was durable"), true);
         }
-        match self.check_recent_writes(volume, servers, &epochs).await {
+        match self.check_recent_writes(volume, servers, &failures).await {
             Fresh::There => {}
             Fresh::Lost(why) => return VolumeResult::Behind(why, true),
             Fresh::Unknown(why) => return VolumeResult::Unknown(why, true),
         }
         // First seals are never deleted, so a record that has no others cannot be outdated by a missing seal (P8).
         if marks.iter().any(|mark| *mark != known.mark)
-            && self.record_cache.seen().memory.expected().all(|(_, known)| known.seal == known.birth)
+            && self.record_cache.seen().record.expected().all(|(_, known)| known.seal == known.first_seal)
         {
             match self.has_newer_seals(volume).await {
                 Ok(true) => return VolumeResult::Ahead,
@@ -423,7 +391,7 @@ impl Core {
             known: known.clone(),
             servers: servers.clone(),
             copies,
-            epochs,
+            failures,
             mark: None,
             seal: None,
             covered: Vec::new(),
@@ -442,14 +410,6 @@ impl Core {
             }
         }
         VolumeResult::Verified(verified)
-    }
-
-    async fn marks(&self, volume: u32, servers: &[Server]) -> Result<Vec<Mark>, ZoneError> {
-        let mut marks = Vec::new();
-        for server in servers {
-            marks.push(self.mark(volume, server).await?);
-        }
-        Ok(marks)
     }
 
     /// Seals a volume that has grown. Checks the recorded seal again after writing the new one: a volume that lost data before
@@ -477,11 +437,11 @@ impl Core {
     }
 
     /// Classifies a volume whose latest seal is not in all replicas.
-    async fn without_seal(&self, volume: u32, known: &Known, servers: &[Server], sealed: Sealed) -> VolumeResult {
+    async fn without_seal(&self, volume: u32, known: &VolumeRecord, servers: &[Server], sealed: Sealed) -> VolumeResult {
         if let Sealed::Partly(there, why) = sealed {
             return VolumeResult::Unknown(why, there > 0);
         }
-        match self.sealed(volume, servers, &known.birth).await {
+        match self.sealed(volume, servers, &known.first_seal).await {
             // This is another volume with the same number, so the recorded one is missing.
             Sealed::Nowhere => return VolumeResult::Missing,
             Sealed::Partly(0, why) => return VolumeResult::Unknown(why, false),
@@ -507,13 +467,13 @@ impl Core {
     async fn conclude(
         &self,
         mut probed: ProbeResult,
-        recorded: &Memory,
+        recorded: &ClusterRecord,
         seen: Vec<(u32, VolumeResult)>,
     ) -> Result<ProbeResult, ZoneError> {
         let mut verified = Vec::new();
         let mut behind = Vec::new();
         let mut missed = self.trust.missed.lock().clone();
-        let has_full_access = self.require_full_access().is_ok();
+        let has_full_access = self.access().require_full_access().is_ok();
         for (volume, seen) in seen {
             match seen {
                 VolumeResult::Verified(found) => {
@@ -528,7 +488,7 @@ impl Core {
                     probed.unsealed.insert(volume);
                 }
                 // One miss can be transient, for example while a volume loads. Two in a row are not.
-                VolumeResult::Behind(why, beyond_doubt) if beyond_doubt || (has_full_access && missed.contains(&volume)) => {
+                VolumeResult::Behind(why, is_conclusive) if is_conclusive || (has_full_access && missed.contains(&volume)) => {
                     behind.push((volume, why));
                 }
                 VolumeResult::Behind(why, _) => {
@@ -541,25 +501,25 @@ impl Core {
             }
             self.trust.distrust(volume);
         }
-        let taken = self
+        let applied = self
             .record_cache
-            .update(|memory| {
+            .update(|record| {
                 for (volume, why) in &behind {
                     if let Some(known) = recorded.volumes.get(volume) {
-                        suspect(memory, *volume, known, why);
+                        mark_quarantined(record, *volume, known, why);
                     }
                 }
                 verified
                     .iter()
-                    .filter(|(volume, found)| take(memory, *volume, found))
+                    .filter(|(volume, found)| apply_result(record, *volume, found))
                     .map(|(volume, _)| *volume)
                     .collect::<BTreeSet<u32>>()
             })
             .await?;
         for (volume, found) in verified {
-            if taken.contains(&volume) {
+            if applied.contains(&volume) {
                 self.trust.forget(&found.covered);
-                self.trust.trust(volume, found.epochs);
+                self.trust.trust(volume, found.failures);
             } else if let Some(seal) = found.seal {
                 // Another gateway sealed it in the meantime. The next write checks that seal first.
                 self.trust.distrust(volume);
@@ -576,11 +536,11 @@ impl Core {
         *self.trust.missed.lock() = missed;
         let now = self.record_cache.seen();
         probed.quarantined_volumes =
-            now.memory.expected().filter(|(_, known)| known.suspect.is_some()).map(|(volume, _)| volume).collect();
+            now.record.expected().filter(|(_, known)| known.quarantine.is_some()).map(|(volume, _)| volume).collect();
         // A seal is also missing if another gateway has replaced it during this probe.
-        let seal_of = |memory: &Memory, volume: &u32| memory.volumes.get(volume).map(|known| known.seal);
+        let seal_of = |record: &ClusterRecord, volume: &u32| record.volumes.get(volume).map(|known| known.seal);
         probed.unsealed.retain(|volume| {
-            !probed.quarantined_volumes.contains(volume) && seal_of(&now.memory, volume) == seal_of(recorded, volume)
+            !probed.quarantined_volumes.contains(volume) && seal_of(&now.record, volume) == seal_of(recorded, volume)
         });
         self.trust.set_verdict(Verdict::Own(probed.began));
         Ok(probed)
@@ -589,10 +549,10 @@ impl Core {
 
 /// The volume whose seal is renewed even if it has not changed. It is the oldest suitable one, which most copies of the record
 /// list. A first seal is never deleted, so a volume that has no other reveals nothing to a copy.
-fn always_renewed(recorded: &Memory, listing: &Listing) -> Option<u32> {
-    let is_writable = |volume: &u32, known: &Known| {
+fn always_renewed(recorded: &ClusterRecord, listing: &Listing) -> Option<u32> {
+    let is_writable = |volume: &u32, known: &VolumeRecord| {
         let found = listing.volumes.get(volume);
-        known.suspect.is_none()
+        known.quarantine.is_none()
             && found.is_some_and(|found| {
                 !found.read_only
                     && !found.erasure_coded
@@ -601,7 +561,9 @@ fn always_renewed(recorded: &Memory, listing: &Listing) -> Option<u32> {
             })
     };
     let writable = recorded.expected().filter(|(volume, known)| is_writable(volume, known));
-    writable.min_by_key(|(volume, known)| (known.seal == known.birth, known.birth.number, *volume)).map(|(volume, _)| volume)
+    writable
+        .min_by_key(|(volume, known)| (known.seal == known.first_seal, known.first_seal.number, *volume))
+        .map(|(volume, _)| volume)
 }
 
 /// Why the cluster cannot be verified as this zone's. One volume with a recorded seal is enough to verify it.
@@ -622,13 +584,14 @@ fn unverified_reason(seen: &[(u32, VolumeResult)], listing: &Listing) -> Option<
 }
 
 /// Applies a probe's result for a volume if its record has not changed since. Returns whether it did.
-fn take(memory: &mut Memory, volume: u32, found: &Verified) -> bool {
-    let given_up = memory.given_up.contains(&volume);
-    let Some(known) = memory.volumes.get_mut(&volume).filter(|known| known.seal == found.known.seal && known.suspect.is_none())
+fn apply_result(record: &mut ClusterRecord, volume: u32, found: &Verified) -> bool {
+    let declared_lost = record.declared_lost.contains(&volume);
+    let Some(known) =
+        record.volumes.get_mut(&volume).filter(|known| known.seal == found.known.seal && known.quarantine.is_none())
     else {
         return false;
     };
-    if given_up {
+    if declared_lost {
         return false;
     }
     if let Some(mark) = found.mark {

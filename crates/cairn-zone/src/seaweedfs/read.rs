@@ -4,10 +4,10 @@ use bytes::{Buf as _, Bytes};
 use cairn_types::ChunkId;
 use http::{HeaderValue, Method, StatusCode, header};
 
-use super::core::{Core, Purpose};
-use super::format::{HEAD_BYTES, Place};
-use super::http_client::{HttpError, HttpRequest, HttpResponse, OTHER_BYTES_MAX, Pieces};
-use super::masters::Server;
+use super::core::Core;
+use super::format::{HEADER_BYTES, NeedleAddress};
+use super::http_client::{HttpError, HttpResponse};
+use super::masters::{Server, too_few_replicas};
 use crate::ZoneError;
 
 /// One server's result for a read.
@@ -25,43 +25,43 @@ enum ReadOutcome {
 
 impl Core {
     /// Reads a range. Reports `NotFound` only if every replica of the volume is online and agrees.
-    pub async fn read(&self, place: Place, id: ChunkId, offset: u64, length: usize) -> Result<Vec<Bytes>, ZoneError> {
-        if place.incarnation != self.incarnation {
+    pub async fn read(&self, address: NeedleAddress, id: ChunkId, offset: u64, length: usize) -> Result<Vec<Bytes>, ZoneError> {
+        if address.incarnation != self.incarnation {
             return Err(ZoneError::NotFound);
         }
-        if place.id != id {
-            return Err(ZoneError::Mismatch(format!("found {:?}, expected {id:?}", place.id)));
+        if address.id != id {
+            return Err(ZoneError::Mismatch(format!("found {:?}, expected {id:?}", address.id)));
         }
-        if offset.checked_add(length as u64).is_none_or(|end| end > u64::from(place.length)) {
+        if offset.checked_add(length as u64).is_none_or(|end| end > u64::from(address.length)) {
             return Err(ZoneError::Refused(format!(
                 "{length} bytes at offset {offset} exceed the chunk's length of {}",
-                place.length
+                address.length
             )));
         }
-        let volume = place.fid.volume;
+        let volume = address.fid.volume;
         if self.volumes.is_declared_lost(volume) {
             return Err(ZoneError::NotFound);
         }
-        let mut asked = Vec::new();
-        let read = self.read_anywhere(place, offset, length, &mut asked).await;
-        read.map_err(|error| self.place_or_zone(error, &asked))
+        let mut contacted = Vec::new();
+        let read = self.read_anywhere(address, offset, length, &mut contacted).await;
+        read.map_err(|error| self.narrow_to_volume(error, &contacted))
     }
 
     async fn read_anywhere(
         &self,
-        place: Place,
+        address: NeedleAddress,
         offset: u64,
         length: usize,
-        asked: &mut Vec<Server>,
+        contacted: &mut Vec<Server>,
     ) -> Result<Vec<Bytes>, ZoneError> {
-        let volume = place.fid.volume;
+        let volume = address.fid.volume;
         let mut failed = ZoneError::NotFound;
         for turn in 0..2 {
             // Try the cached location first, then a fresh lookup.
             let servers = if turn == 0 { self.volumes.locate(volume).await? } else { self.volumes.look_up(volume).await? };
-            asked.extend(servers.iter().cloned());
+            contacted.extend(servers.iter().cloned());
             for server in servers.iter() {
-                match self.read_verified(server, place, offset, length).await {
+                match self.read_verified(server, address, offset, length).await {
                     ReadOutcome::Bytes(bytes) => return Ok(bytes),
                     ReadOutcome::Corrupt(why) => failed = ZoneError::Corrupt(why),
                     ReadOutcome::Failed(why) | ReadOutcome::Offline(why) => failed = worse(failed, ZoneError::Offline(why)),
@@ -74,7 +74,7 @@ impl Core {
                 if servers.len() >= copies {
                     break;
                 }
-                failed = ZoneError::Offline(format!("only {} of {copies} replicas of volume {volume} are online", servers.len()));
+                failed = ZoneError::Offline(too_few_replicas(volume, &servers, copies));
             }
             if matches!(failed, ZoneError::Corrupt(_)) {
                 break;
@@ -88,61 +88,48 @@ impl Core {
 
     /// Reads from one server. A missing or corrupt chunk is accepted as such only if the server reports it twice and, in between,
     /// proves that it holds the recorded volume and can read it.
-    async fn read_verified(&self, server: &Server, place: Place, offset: u64, length: usize) -> ReadOutcome {
-        let first = self.read_from(server, place, offset, length).await;
+    async fn read_verified(&self, server: &Server, address: NeedleAddress, offset: u64, length: usize) -> ReadOutcome {
+        let first = self.read_from(server, address, offset, length).await;
         if !matches!(first, ReadOutcome::Nothing | ReadOutcome::Failed(_)) {
             return first;
         }
-        if let Err(why) = self.holds(server, place.fid.volume).await {
+        if let Err(why) = self.holds(server, address.fid.volume).await {
             return ReadOutcome::Offline(why);
         }
-        match (first, self.read_from(server, place, offset, length).await) {
+        match (first, self.read_from(server, address, offset, length).await) {
             (ReadOutcome::Nothing, ReadOutcome::Nothing) => ReadOutcome::Nothing,
             (ReadOutcome::Failed(why), ReadOutcome::Failed(_)) => ReadOutcome::Corrupt(why),
             (_, ReadOutcome::Nothing | ReadOutcome::Failed(_)) => {
-                ReadOutcome::Offline(format!("{}: inconsistent responses for {}", server.http, place.fid))
+                ReadOutcome::Offline(format!("{}: inconsistent responses for {}", server.http, address.fid))
             }
             (_, second) => second,
         }
     }
 
-    async fn read_from(&self, server: &Server, place: Place, offset: u64, length: usize) -> ReadOutcome {
-        let mut headers = self.authorization(Purpose::Read, place.fid);
+    async fn read_from(&self, server: &Server, address: NeedleAddress, offset: u64, length: usize) -> ReadOutcome {
         // SeaweedFS does not support empty ranges, so an empty read only checks that the chunk exists.
         let method = if length == 0 { Method::HEAD } else { Method::GET };
+        let mut request = self.needle_read(method, server, address.fid, "");
         // Recent versions read a needle twice for a partial range (trap 25), so a whole chunk is requested with its header.
-        let header_bytes = if length > 0 && length == place.length as usize { HEAD_BYTES } else { 0 };
-        let (first, length) = (offset + (HEAD_BYTES - header_bytes) as u64, length + header_bytes);
+        let header_bytes = if length > 0 && length == address.length as usize { HEADER_BYTES } else { 0 };
+        let (first, length) = (offset + (HEADER_BYTES - header_bytes) as u64, length + header_bytes);
         if length > 0 {
             let range = format!("bytes={first}-{}", first + length as u64 - 1);
             let Ok(range) = HeaderValue::from_str(&range) else { return ReadOutcome::Offline(range) };
-            headers.insert(header::RANGE, range);
+            request.headers.insert(header::RANGE, range);
         }
-        let asked = HttpRequest {
-            method,
-            server: server.http.clone(),
-            path: format!("/{}", place.fid),
-            headers,
-            body: Pieces::default(),
-            response_bytes_max: length.max(OTHER_BYTES_MAX),
-        };
+        request.response_bytes_max = request.response_bytes_max.max(length);
         let Ok(permit) = self.permit().await else { return ReadOutcome::Offline("the zone is closed".to_owned()) };
-        let response = self.http.ask(asked).await;
+        let response = self.send(server, request).await;
         drop(permit);
         let response = match response {
             Ok(response) => response,
-            Err(error) => {
-                self.record_failure(server);
-                return match error {
-                    HttpError::Unreachable(why) => ReadOutcome::Offline(why),
-                    // Recent versions report a bad checksum by closing the connection (trap 16).
-                    HttpError::Aborted(why) => ReadOutcome::Failed(why),
-                };
-            }
+            Err(HttpError::Unreachable(why)) => return ReadOutcome::Offline(why),
+            // Recent versions report a bad checksum by closing the connection (trap 16).
+            Err(HttpError::Aborted(why)) => return ReadOutcome::Failed(why),
         };
-        self.record_response(server);
         self.versions.record(&server.http, response.header(header::SERVER));
-        let whole = place.length as usize + HEAD_BYTES;
+        let whole = address.length as usize + HEADER_BYTES;
         match response.status {
             StatusCode::PARTIAL_CONTENT if length > 0 => {
                 let range = format!("bytes {first}-{}/{whole}", first + length as u64 - 1);
@@ -150,20 +137,20 @@ impl Core {
                 if response.header(header::CONTENT_RANGE) == Some(range.as_str()) && read == length && plain(&response) {
                     return ReadOutcome::Bytes(skip(response.pieces, header_bytes));
                 }
-                ReadOutcome::Corrupt(format!("{}: {} has the wrong length", server.http, place.fid))
+                ReadOutcome::Corrupt(format!("{}: {} has the wrong length", server.http, address.fid))
             }
             StatusCode::OK if length == 0 => {
                 let length = response.header(header::CONTENT_LENGTH).and_then(|length| length.parse().ok());
                 if length == Some(whole) && plain(&response) {
                     return ReadOutcome::Bytes(Vec::new());
                 }
-                ReadOutcome::Corrupt(format!("{}: {} has the wrong length", server.http, place.fid))
+                ReadOutcome::Corrupt(format!("{}: {} has the wrong length", server.http, address.fid))
             }
             // A redirect means that this server does not hold the volume.
             StatusCode::NOT_FOUND | StatusCode::MOVED_PERMANENTLY => ReadOutcome::Nothing,
-            StatusCode::RANGE_NOT_SATISFIABLE => ReadOutcome::Corrupt(format!("{}: {} is truncated", server.http, place.fid)),
+            StatusCode::RANGE_NOT_SATISFIABLE => ReadOutcome::Corrupt(format!("{}: {} is truncated", server.http, address.fid)),
             StatusCode::INTERNAL_SERVER_ERROR => {
-                ReadOutcome::Failed(format!("{}: {}: {}", server.http, place.fid, response.error()))
+                ReadOutcome::Failed(format!("{}: {}: {}", server.http, address.fid, response.error()))
             }
             StatusCode::UNAUTHORIZED => {
                 ReadOutcome::Offline(format!("{} rejects the gateway's token: {}", server.http, response.error()))

@@ -17,10 +17,10 @@ use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, StoreId, ZoneIndex};
 use futures::future::{BoxFuture, FutureExt as _, join_all};
 use parking_lot::Mutex;
 
-use super::format::{Fid, Head, Place};
-use super::memory::{ClusterRecordStore, Memory};
+use super::format::{ChunkHeader, Fid, NeedleAddress};
+use super::record::{ClusterRecord, ClusterRecordStore};
 use super::settings::{Cluster, IndexSync, Settings};
-use super::{Opening, SeaweedZone};
+use super::{Opening, ProbeResult, SeaweedZone};
 use crate::{Zone, ZoneError};
 use fake::{Fake, FakeVolume, Needle, Put};
 
@@ -36,30 +36,30 @@ struct SharedRecord(Arc<RecordState>);
 struct RecordState {
     record: Mutex<Option<(u64, Bytes)>>,
     /// If set, loads and saves fail with this reason.
-    away: Mutex<Option<&'static str>>,
+    unavailable: Mutex<Option<&'static str>>,
     /// A hook that runs on each save.
     saved: Mutex<Option<OnSaved>>,
 }
 
 /// Receives the revision and the record.
-type OnSaved = Box<dyn Fn(u64, &Memory) + Send>;
+type OnSaved = Box<dyn Fn(u64, &ClusterRecord) + Send>;
 
 impl SharedRecord {
-    fn memory(&self) -> Memory {
-        let record = self.0.record.lock().clone().expect("something is remembered").1;
-        Memory::decode(&record).expect("a memory")
+    fn memory(&self) -> ClusterRecord {
+        let record = self.0.record.lock().clone().expect("a saved record").1;
+        ClusterRecord::decode(&record).expect("a record")
     }
 
     fn revision(&self) -> u64 {
         self.0.record.lock().as_ref().map_or(0, |(revision, _)| *revision)
     }
 
-    fn away(&self, why: Option<&'static str>) {
-        *self.0.away.lock() = why;
+    fn set_unavailable(&self, why: Option<&'static str>) {
+        *self.0.unavailable.lock() = why;
     }
 
     fn check(&self) -> Result<(), String> {
-        self.0.away.lock().map_or(Ok(()), |why| Err(why.to_owned()))
+        self.0.unavailable.lock().map_or(Ok(()), |why| Err(why.to_owned()))
     }
 }
 
@@ -78,7 +78,7 @@ impl ClusterRecordStore for SharedRecord {
                 return Ok(false);
             }
             if let Some(saved) = &*self.0.saved.lock() {
-                saved(revision + 1, &Memory::decode(&record).expect("a memory"));
+                saved(revision + 1, &ClusterRecord::decode(&record).expect("a record"));
             }
             *known = Some((revision + 1, record));
             Ok(true)
@@ -87,31 +87,39 @@ impl ClusterRecordStore for SharedRecord {
     }
 }
 
-async fn open(fake: &Fake, settings: Settings) -> SeaweedZone {
-    open_with(fake, settings, &SharedRecord::default()).await
+/// Starts a cluster and opens a new zone on it.
+async fn start(settings: Settings) -> (Fake, SharedRecord, SeaweedZone) {
+    let (fake, record) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, settings, &record).await;
+    (fake, record, zone)
 }
 
 /// Opens a zone, probes its cluster once and clears the log.
-async fn open_with(fake: &Fake, settings: Settings, kept: &SharedRecord) -> SeaweedZone {
-    let zone = opened(fake, settings, kept).await.expect("opening");
-    let probed = zone.probe(true).await.expect("a probe");
+async fn open_with(fake: &Fake, settings: Settings, record: &SharedRecord) -> SeaweedZone {
+    let zone = opened(fake, settings, record).await.expect("opening");
+    let probed = probe(&zone).await;
     assert_eq!(probed.unverified, None);
     fake.clear_log();
     zone
 }
 
-async fn opened(fake: &Fake, settings: Settings, kept: &SharedRecord) -> Result<SeaweedZone, ZoneError> {
-    opened_on(Cluster::new(vec![fake.grpc.clone()]), StoreId(1), settings, kept).await
+async fn opened(fake: &Fake, settings: Settings, record: &SharedRecord) -> Result<SeaweedZone, ZoneError> {
+    opened_on(Cluster::new(vec![fake.grpc.clone()]), StoreId(1), settings, record).await
 }
 
-async fn opened_on(cluster: Cluster, store: StoreId, settings: Settings, kept: &SharedRecord) -> Result<SeaweedZone, ZoneError> {
+async fn opened_on(
+    cluster: Cluster,
+    store: StoreId,
+    settings: Settings,
+    record: &SharedRecord,
+) -> Result<SeaweedZone, ZoneError> {
     let opening = Opening {
         environment: Environment::real(),
         cluster,
         store,
         zone: ZoneIndex(0),
         incarnation: Incarnation(1),
-        memory: Arc::new(kept.clone()),
+        memory: Arc::new(record.clone()),
         settings: Settings { avoid_for: Duration::ZERO, volumes_in_use: 1, ..settings },
     };
     SeaweedZone::open(opening).await
@@ -135,6 +143,19 @@ async fn write(zone: &SeaweedZone, counter: u64) -> Result<crate::Placed, ZoneEr
     zone.write(SessionId(9), id(counter), vec![Bytes::from_static(b"some bytes")]).await
 }
 
+/// Probes with sealing.
+async fn probe(zone: &SeaweedZone) -> ProbeResult {
+    zone.probe(true).await.expect("a probe")
+}
+
+/// Drives `operation` until `event`, and asserts that it is still pending then.
+async fn pending_until<T: std::fmt::Debug>(operation: impl Future<Output = T>, event: impl Future<Output = ()>) {
+    tokio::select! {
+    result = operation => panic!("it finished without waiting: {result:?}"),
+    () = event => {}
+    }
+}
+
 /// Waits for a condition that a background task of the engine brings about.
 async fn until(mut done: impl FnMut() -> bool) {
     for _ in 0..2_000 {
@@ -150,8 +171,7 @@ async fn until(mut done: impl FnMut() -> bool) {
 /// attempt left is deleted.
 #[tokio::test]
 async fn each_attempt_uses_a_new_file_id() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, Settings { request_timeout: Duration::from_millis(300), ..Settings::default() }).await;
+    let (fake, _, zone) = start(Settings { request_timeout: Duration::from_millis(300), ..Settings::default() }).await;
     let bad = [
         Put::WrongSum,
         Put::Refused("volume 3 is read only"),
@@ -173,25 +193,18 @@ async fn each_attempt_uses_a_new_file_id() {
 /// Trap 1: a write is acknowledged after the index is synced, and a deletion after both files are.
 #[tokio::test]
 async fn nothing_is_acknowledged_before_it_is_synced() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, Settings::default()).await;
+    let (fake, _, zone) = start(Settings::default()).await;
     let gate = fake.hold_syncs();
     let placed = {
         let mut writing = pin!(write(&zone, 1));
-        tokio::select! {
-            response = &mut writing => panic!("confirmed without a sync: {response:?}"),
-            () = fake.sync_asked() => {}
-        }
+        pending_until(&mut writing, fake.sync_requested()).await;
         assert_eq!(fake.logged("put ").len(), 1);
         gate.add_permits(1);
         writing.await.expect("writing")
     };
     let chunks = [(placed.locator, id(1))];
     let mut deleting = pin!(zone.delete(&chunks));
-    tokio::select! {
-        response = &mut deleting => panic!("confirmed without a sync: {response:?}"),
-        () = fake.sync_asked() => {}
-    }
+    pending_until(&mut deleting, fake.sync_requested()).await;
     assert_eq!(fake.logged("delete ").len(), 1, "the sync comes after the deletion");
     gate.add_permits(1);
     assert!(deleting.await.remove(0).is_ok());
@@ -200,8 +213,7 @@ async fn nothing_is_acknowledged_before_it_is_synced() {
 /// Trap 1: a failed sync acknowledges nothing.
 #[tokio::test]
 async fn a_failed_sync_acknowledges_nothing() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, Settings::default()).await;
+    let (fake, _, zone) = start(Settings::default()).await;
     fake.fail_syncs(1);
     let placed = write(&zone, 1).await.expect("the second attempt");
     assert_eq!(fake.logged("put ").len(), 2, "retried under another file ID");
@@ -214,8 +226,7 @@ async fn a_failed_sync_acknowledges_nothing() {
 /// Trap 1: a version number is no evidence that a server syncs its index.
 #[tokio::test]
 async fn by_default_every_version_gets_a_sync_request() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, Settings::default()).await;
+    let (fake, _, zone) = start(Settings::default()).await;
     fake.puts(&[Put::Server("SeaweedFS Volume 30GB 4.54"); 3]);
     for counter in 0..3 {
         write(&zone, counter).await.expect("writing");
@@ -230,7 +241,7 @@ async fn with_skip_index_sync_only_an_old_version_gets_a_sync_request() {
     let fake = Fake::start().await;
     let cluster = Cluster { skip_index_sync: true, ..Cluster::new(vec![fake.grpc.clone()]) };
     let zone = opened_on(cluster, StoreId(1), Settings::default(), &SharedRecord::default()).await.expect("opening");
-    zone.probe(true).await.expect("a probe");
+    probe(&zone).await;
     let (recent, old) = (Put::Server("SeaweedFS Volume 30GB 4.53"), Put::Server("SeaweedFS Volume 30GB 4.48"));
     let requests_of = async |counter, puts: &[Put]| {
         fake.clear_log();
@@ -250,8 +261,7 @@ async fn with_skip_index_sync_only_an_old_version_gets_a_sync_request() {
 /// Writes that arrive during a sync share the next one.
 #[tokio::test]
 async fn syncs_are_shared() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, Settings::default()).await;
+    let (fake, _, zone) = start(Settings::default()).await;
     let gate = fake.hold_syncs();
     let writing = join_all((0..20).map(|counter| write(&zone, counter)));
     let releasing = async {
@@ -267,26 +277,14 @@ async fn syncs_are_shared() {
 /// A sync that started before a write landed does not cover it.
 #[tokio::test]
 async fn a_write_waits_for_a_sync_that_began_after_it() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, Settings::default()).await;
+    let (fake, _, zone) = start(Settings::default()).await;
     let gate = fake.hold_syncs();
     let mut first = pin!(write(&zone, 1));
-    tokio::select! {
-        response = &mut first => panic!("confirmed without a sync: {response:?}"),
-        () = fake.sync_asked() => {}
-    }
+    pending_until(&mut first, fake.sync_requested()).await;
     let mut second = pin!(write(&zone, 2));
-    tokio::select! {
-        response = &mut second => panic!("confirmed by a sync that was under way: {response:?}"),
-        () = until(|| fake.logged("put ").len() == 2) => {}
-    }
+    pending_until(&mut second, until(|| fake.logged("put ").len() == 2)).await;
     gate.add_permits(1);
-    let (written, ()) = futures::join!(&mut first, async {
-        tokio::select! {
-            response = &mut second => panic!("confirmed by a sync that was under way: {response:?}"),
-            () = fake.sync_asked() => {}
-        }
-    });
+    let (written, ()) = futures::join!(&mut first, pending_until(&mut second, fake.sync_requested()));
     written.expect("the first");
     gate.add_permits(1);
     second.await.expect("the second");
@@ -295,8 +293,8 @@ async fn a_write_waits_for_a_sync_that_began_after_it() {
 /// With `IndexSync::Within`, the index is synced in the background.
 #[tokio::test]
 async fn a_deferred_index_sync_still_runs() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, Settings { index_sync: IndexSync::Within(Duration::from_millis(20)), ..Settings::default() }).await;
+    let (fake, _, zone) =
+        start(Settings { index_sync: IndexSync::Within(Duration::from_millis(20)), ..Settings::default() }).await;
     let gate = fake.hold_syncs();
     write(&zone, 1).await.expect("it waits for no sync");
     gate.add_permits(10);
@@ -308,10 +306,9 @@ async fn a_deferred_index_sync_still_runs() {
 /// Trap 9: "not found" is trusted only from a server that has the volume.
 #[tokio::test]
 async fn not_found_is_trusted_only_from_a_server_with_the_volume() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, Settings::default()).await;
+    let (fake, _, zone) = start(Settings::default()).await;
     let placed = write(&zone, 1).await.expect("writing");
-    let whole = fake.snapshot();
+    let intact = fake.snapshot();
     fake.change(FakeVolume::lose_chunks);
     assert!(matches!(zone.read(&placed.locator, id(1), 0, 4).await, Err(ZoneError::NotFound)), "its volume is there");
     assert!(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0).is_ok());
@@ -320,7 +317,7 @@ async fn not_found_is_trusted_only_from_a_server_with_the_volume() {
     assert!(matches!(response, Err(ZoneError::Offline(_))), "{response:?}");
     let response = zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0);
     assert!(matches!(response, Err(ZoneError::Offline(_))), "{response:?}");
-    fake.restore(whole);
+    fake.restore(intact);
     fake.deletions(404, "volume 3 not found");
     let response = zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0);
     assert!(matches!(response, Err(ZoneError::Offline(_))), "{response:?}");
@@ -331,8 +328,7 @@ async fn not_found_is_trusted_only_from_a_server_with_the_volume() {
 /// Trap 4: a listing fails if a recorded volume is missing.
 #[tokio::test]
 async fn a_missing_volume_fails_the_listing() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, Settings::default()).await;
+    let (fake, _, zone) = start(Settings::default()).await;
     write(&zone, 1).await.expect("writing");
     fake.change(|volume| volume.unlisted = true);
     let response = zone.enumerate(SessionId(0), None, 10).await;
@@ -343,8 +339,7 @@ async fn a_missing_volume_fails_the_listing() {
 /// A volume server's failure has no cause, so a chunk counts as corrupt only while the server can read other needles.
 #[tokio::test]
 async fn corruption_needs_two_failures_on_a_working_server() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, Settings::default()).await;
+    let (fake, _, zone) = start(Settings::default()).await;
     let placed = write(&zone, 1).await.expect("writing");
     for abort in [false, true] {
         fake.abort_failed_reads(abort);
@@ -365,16 +360,20 @@ async fn corruption_needs_two_failures_on_a_working_server() {
 }
 
 fn needle(counter: u64, offset: u64) -> Needle {
-    let head =
-        Head { store: StoreId(1), zone: ZoneIndex(0), incarnation: Incarnation(1), session: SessionId(9), id: id(counter) };
-    Needle { key: super::format::key(SessionId(9), counter), offset, listed_offset: None, head: head.encode() }
+    let header = ChunkHeader {
+        store: StoreId(1),
+        zone: ZoneIndex(0),
+        incarnation: Incarnation(1),
+        session: SessionId(9),
+        id: id(counter),
+    };
+    Needle { key: super::format::key(SessionId(9), counter), offset, listed_offset: None, header: header.encode() }
 }
 
 /// Trap 11: a vacuum between two pages of a scan moves needles to other offsets.
 #[tokio::test]
 async fn a_scan_continues_across_a_vacuum() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, Settings::default()).await;
+    let (fake, _, zone) = start(Settings::default()).await;
     write(&zone, 100).await.expect("so that the volume is listed");
     fake.hold((1..=4).map(|counter| needle(counter, counter * 800)).collect());
     let mut page = zone.enumerate(SessionId(0), None, 2).await.expect("listing");
@@ -394,10 +393,9 @@ async fn a_scan_continues_across_a_vacuum() {
 /// Foreign needles and corrupt headers are skipped. Needles of earlier sessions are not even read.
 #[tokio::test]
 async fn a_scan_skips_foreign_needles_and_earlier_sessions() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, Settings::default()).await;
+    let (fake, _, zone) = start(Settings::default()).await;
     write(&zone, 100).await.expect("so that the volume is listed");
-    let theirs = Needle { head: Bytes::from(vec![7; 64]), ..needle(2, 1_600) };
+    let theirs = Needle { header: Bytes::from(vec![7; 64]), ..needle(2, 1_600) };
     let earlier = Needle { key: super::format::key(SessionId(8), 1), ..needle(3, 2_400) };
     fake.hold(vec![needle(1, 800), theirs, earlier]);
     let page = zone.enumerate(SessionId(9), None, 10).await.expect("listing");
@@ -409,8 +407,7 @@ async fn a_scan_skips_foreign_needles_and_earlier_sessions() {
 /// An unreadable needle does not block the listing. If no vacuum explains it, it is skipped and counted.
 #[tokio::test]
 async fn a_scan_skips_unreadable_needles() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, Settings::default()).await;
+    let (fake, _, zone) = start(Settings::default()).await;
     write(&zone, 100).await.expect("so that the volume is listed");
     // The index points needle 2 at another needle, and needle 3 past the end of the file.
     let past = Needle { listed_offset: Some(80_000), ..needle(3, 2_400) };
@@ -418,19 +415,25 @@ async fn a_scan_skips_unreadable_needles() {
     fake.hold(vec![needle(1, 800), wrong, past, needle(4, 3_200)]);
     let page = zone.enumerate(SessionId(0), None, 10).await.expect("listing");
     assert_eq!(page.found.iter().map(|found| found.id).collect::<Vec<_>>(), [id(1), id(4)]);
-    assert_eq!((zone.unreadable_needles(), fake.logged("index").len()), (2, 2), "after the index was fetched once more");
+    assert_eq!(
+        (zone.core.unreadable_needles.load(std::sync::atomic::Ordering::Relaxed), fake.logged("index").len()),
+        (2, 2),
+        "after the index was fetched once more"
+    );
 }
 
 /// SeaweedFS reads a needle before it deletes it. An unreadable one is identified by the header at its offset instead, and no
 /// other needle is deleted (B7).
 #[tokio::test]
 async fn an_unreadable_needle_can_be_deleted() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, Settings::default()).await;
+    let (fake, _, zone) = start(Settings::default()).await;
     let placed = write(&zone, 1).await.expect("writing");
-    let Place { fid, .. } = Place::decode(&placed.locator).expect("a place");
-    fake.damage(fid.key);
-    let other = Place { fid: Fid { cookie: fid.cookie ^ 1, ..fid }, ..Place::decode(&placed.locator).expect("a place") };
+    let NeedleAddress { fid, .. } = NeedleAddress::decode(&placed.locator).expect("an address");
+    fake.corrupt(fid.key);
+    let other = NeedleAddress {
+        fid: Fid { cookie: fid.cookie ^ 1, ..fid },
+        ..NeedleAddress::decode(&placed.locator).expect("an address")
+    };
     assert!(zone.delete(&[(other.encode(), id(1))]).await.remove(0).is_err(), "another needle's cookie");
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok(), "it is there still");
     zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0).expect("deleting");

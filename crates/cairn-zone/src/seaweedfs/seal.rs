@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use cairn_types::{SessionId, crc};
-use http::{HeaderValue, Method, StatusCode, header};
+use http::{Method, StatusCode, header};
 
-use super::core::{Core, Purpose, away};
-use super::format::{CONTENT_TYPE, Fid, HEAD_BYTES, NEEDLE_NAME, SealHead, first_key, seal_key};
-use super::http_client::{HttpRequest, OTHER_BYTES_MAX, Pieces};
+use super::core::Core;
+use super::format::{Fid, HEADER_BYTES, SealHeader, first_key, seal_key};
+use super::http_client::Pieces;
 use super::masters::{Server, Volume};
-use super::memory::{Known, Mark, Seal};
+use super::record::{Mark, Seal, VolumeRecord};
 use super::wire::ReadVolumeFileStatusRequest;
 use crate::ZoneError;
 
@@ -53,9 +53,9 @@ pub fn names(servers: &[Server]) -> BTreeSet<String> {
 }
 
 impl Core {
-    fn seal_head(&self, volume: u32, seal: &Seal) -> Bytes {
+    fn seal_header(&self, volume: u32, seal: &Seal) -> Bytes {
         let Seal { number, nonce, .. } = *seal;
-        SealHead { store: self.store, zone: self.zone, incarnation: self.incarnation, volume, number, nonce }.encode()
+        SealHeader { store: self.store, zone: self.zone, incarnation: self.incarnation, volume, number, nonce }.encode()
     }
 
     /// Writes a seal and returns once it is durable in all replicas. A failure may leave an unrecorded needle.
@@ -71,24 +71,8 @@ impl Core {
             number: self.record_cache.seen().revision + 1,
             nonce: (u128::from(high) << 64 | u128::from(low)).to_be_bytes(),
         };
-        let fid = seal.fid(volume);
-        let data = self.seal_head(volume, &seal);
-        let mut headers = self.authorization(Purpose::Write, fid);
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(CONTENT_TYPE));
-        headers.insert(header::CONTENT_DISPOSITION, HeaderValue::from_static(NEEDLE_NAME));
-        let asked = HttpRequest {
-            method: Method::PUT,
-            server: server.http.clone(),
-            path: format!("/{fid}?fsync=true"),
-            headers,
-            body: Pieces::new([data.clone()]),
-            response_bytes_max: OTHER_BYTES_MAX,
-        };
-        let response = self.http.ask(asked).await.map_err(|error| {
-            self.record_failure(server);
-            ZoneError::Offline(error.to_string())
-        })?;
-        self.record_response(server);
+        let data = self.seal_header(volume, &seal);
+        let response = self.send(server, self.needle_write(server, seal.fid(volume), "", Pieces::new([data.clone()]))).await?;
         let stored = response.header(header::ETAG).map(|tag| tag.trim_matches('"').to_owned());
         if response.status != StatusCode::CREATED || stored != Some(format!("{:08x}", crc::of(&data))) {
             return Err(ZoneError::Offline(format!(
@@ -97,7 +81,7 @@ impl Core {
                 response.error()
             )));
         }
-        self.sync(volume, servers).await.map_err(|error| away(&error))?;
+        self.sync(volume, servers).await?;
         Ok(seal)
     }
 
@@ -123,13 +107,13 @@ impl Core {
 
     /// Whether a listed volume is the recorded one: some replica holds its first seal. It may still be erasure-coded or have lost
     /// data.
-    pub async fn has_first_seal(&self, volume: u32, known: &Known, found: &Volume) -> bool {
+    pub async fn has_first_seal(&self, volume: u32, known: &VolumeRecord, found: &Volume) -> bool {
         let mut servers = found.servers.clone();
         if servers.is_empty() && found.erasure_coded {
             let located = self.volumes.look_up(volume).await;
             servers = located.map(|servers| servers.to_vec()).unwrap_or_default();
         }
-        match self.sealed(volume, &servers, &known.birth).await {
+        match self.sealed(volume, &servers, &known.first_seal).await {
             Sealed::Everywhere => true,
             Sealed::Partly(there, _) => there > 0,
             Sealed::Nowhere => false,
@@ -137,16 +121,17 @@ impl Core {
     }
 
     async fn check_seal(&self, volume: u32, server: &Server, seal: &Seal) -> Checked {
-        let expected = self.seal_head(volume, seal);
+        let expected = self.seal_header(volume, seal);
         self.check(volume, server, seal.fid(volume), Some(expected)).await
     }
 
     /// Checks that a needle exists. With `expected`, its bytes must match. Without, any content counts, even a deleted needle.
     pub async fn check(&self, volume: u32, server: &Server, fid: Fid, expected: Option<Bytes>) -> Checked {
+        let (method, query) = if expected.is_some() { (Method::GET, "") } else { (Method::HEAD, "?readDeleted=true") };
         for turn in 0..2 {
-            let response = match self.ask_for(server, fid, expected.is_some()).await {
+            let response = match self.send(server, self.needle_read(method.clone(), server, fid, query)).await {
                 Ok(response) => response,
-                Err(why) => return Checked::Unknown(why),
+                Err(error) => return Checked::Unknown(error.to_string()),
             };
             match response.status {
                 StatusCode::OK if expected.as_ref().is_none_or(|expected| response.body() == *expected) => return Checked::There,
@@ -165,21 +150,6 @@ impl Core {
         Checked::Gone
     }
 
-    async fn ask_for(&self, server: &Server, fid: Fid, whole: bool) -> Result<super::http_client::HttpResponse, String> {
-        let asked = HttpRequest {
-            method: if whole { Method::GET } else { Method::HEAD },
-            server: server.http.clone(),
-            path: if whole { format!("/{fid}") } else { format!("/{fid}?readDeleted=true") },
-            headers: self.authorization(Purpose::Read, fid),
-            body: Pieces::default(),
-            response_bytes_max: OTHER_BYTES_MAX,
-        };
-        let response =
-            self.http.ask(asked).await.inspect_err(|_| self.record_failure(server)).map_err(|error| error.to_string())?;
-        self.record_response(server);
-        Ok(response)
-    }
-
     /// The write position of a server's replica. Fails if the server has not loaded this volume in this collection.
     pub async fn mark(&self, volume: u32, server: &Server) -> Result<Mark, ZoneError> {
         let status = self.call(server, &ReadVolumeFileStatusRequest { volume_id: volume }).await;
@@ -196,6 +166,15 @@ impl Core {
         Ok(Mark { revision: status.compaction_revision, bytes: status.dat_file_size })
     }
 
+    /// The write positions of these replicas.
+    pub async fn marks(&self, volume: u32, servers: &[Server]) -> Result<Vec<Mark>, ZoneError> {
+        let mut marks = Vec::new();
+        for server in servers {
+            marks.push(self.mark(volume, server).await?);
+        }
+        Ok(marks)
+    }
+
     /// Verifies that a server holds the recorded volume and can read it, so that its "not found" can be trusted.
     pub async fn holds(&self, server: &Server, volume: u32) -> Result<(), String> {
         if self.volumes.is_erasure_coded(volume) {
@@ -203,7 +182,7 @@ impl Core {
         }
         self.mark(volume, server).await.map_err(|error| error.to_string())?;
         let known = self.known(volume).await.map_err(|error| error.to_string())?;
-        match self.check_seal(volume, server, &known.birth).await {
+        match self.check_seal(volume, server, &known.first_seal).await {
             Checked::There => Ok(()),
             Checked::Gone => Err(format!("{}: volume {volume} is not the recorded volume", server.http)),
             Checked::Unknown(why) => Err(why),
@@ -212,12 +191,12 @@ impl Core {
 
     /// The record of a locator's volume. Reloads if needed, since another gateway may have adopted the volume after the last
     /// probe.
-    async fn known(&self, volume: u32) -> Result<Known, ZoneError> {
-        if let Some(known) = self.record_cache.seen().memory.volumes.get(&volume) {
+    async fn known(&self, volume: u32) -> Result<VolumeRecord, ZoneError> {
+        if let Some(known) = self.record_cache.seen().record.volumes.get(&volume) {
             return Ok(known.clone());
         }
         let recorded = self.record_cache.load().await?;
-        let known = recorded.memory.volumes.get(&volume).cloned();
+        let known = recorded.record.volumes.get(&volume).cloned();
         known.ok_or_else(|| ZoneError::Offline(format!("volume {volume} is not in the cluster record")))
     }
 
@@ -227,14 +206,15 @@ impl Core {
         let window = self.window(volume, 1).await?;
         let mut seals = Vec::new();
         for needle in window.needles.iter().take_while(|needle| needle.key < below) {
-            let Ok(Some((opening, data))) = self.opened(&window, *needle).await else { continue };
-            let head = data.get(..HEAD_BYTES).and_then(SealHead::decode);
-            let ours = head.filter(|head| {
-                (head.store, head.zone, head.incarnation, head.volume) == (self.store, self.zone, self.incarnation, volume)
+            let Ok(Some((needle_header, data))) = self.read_start(&window, *needle).await else { continue };
+            let header = data.get(..HEADER_BYTES).and_then(SealHeader::decode);
+            let ours = header.filter(|header| {
+                (header.store, header.zone, header.incarnation, header.volume)
+                    == (self.store, self.zone, self.incarnation, volume)
             });
-            seals.extend(ours.map(|SealHead { number, nonce, .. }| Seal {
-                key: opening.key,
-                cookie: opening.cookie,
+            seals.extend(ours.map(|SealHeader { number, nonce, .. }| Seal {
+                key: needle_header.key,
+                cookie: needle_header.cookie,
                 number,
                 nonce,
             }));

@@ -152,9 +152,9 @@ pub struct Settings {
     pub enumerate_count_max: usize,
     /// Keys of one volume that a scan caches between pages, 24 bytes each. Default 1,000,000. The index of a larger volume is
     /// fetched once per million keys.
-    pub walk_keys_max: usize,
+    pub scan_keys_max: usize,
     /// Maximum cached scans. Default 4. An evicted scan fetches its volume's index again.
-    pub walks_max: usize,
+    pub scans_max: usize,
 }
 
 impl Default for Settings {
@@ -184,8 +184,8 @@ impl Default for Settings {
             parallelism: 8,
             listing_parallelism: 16,
             enumerate_count_max: 10_000,
-            walk_keys_max: 1_000_000,
-            walks_max: 4,
+            scan_keys_max: 1_000_000,
+            scans_max: 4,
         }
     }
 }

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use http::{HeaderMap, Method, StatusCode};
+use http::{Method, StatusCode};
 
 use super::core::Core;
-use super::format::{HEAD_BYTES, NEEDLE_COUNTED_BYTES};
-use super::http_client::{HttpRequest, OTHER_BYTES_MAX, Pieces};
+use super::format::{HEADER_BYTES, NEEDLE_COUNTED_BYTES};
+use super::http_client::HttpRequest;
 use super::masters::Server;
-use super::memory::Known;
+use super::record::VolumeRecord;
 use crate::{Usage, ZoneError};
 
 /// One volume in a volume server's `/status` response.
@@ -60,7 +60,7 @@ impl Core {
             .flatten()
             .filter(|volume| volume.collection == self.collection)
         {
-            let seals = recorded.memory.volumes.get(&volume.id).map_or(0, Known::seals);
+            let seals = recorded.record.volumes.get(&volume.id).map_or(0, VolumeRecord::seals);
             let (needles, bytes) = live(&volume);
             volumes.insert(volume.id, (needles.saturating_sub(seals), bytes));
         }
@@ -82,15 +82,7 @@ impl Core {
     }
 
     pub async fn status(&self, server: &Server) -> Result<Status, ZoneError> {
-        let asked = HttpRequest {
-            method: Method::GET,
-            server: server.http.clone(),
-            path: "/status".to_owned(),
-            headers: HeaderMap::new(),
-            body: Pieces::default(),
-            response_bytes_max: OTHER_BYTES_MAX,
-        };
-        let response = self.http.ask(asked).await.map_err(|error| ZoneError::Offline(error.to_string()))?;
+        let response = self.http.send(HttpRequest::new(Method::GET, &server.http, "/status".to_owned())).await?;
         if response.status != StatusCode::OK {
             return Err(ZoneError::Offline(format!("{}: {}", server.http, response.error())));
         }
@@ -107,7 +99,7 @@ pub(super) fn decoded(body: &Bytes) -> Result<Status, serde_json::Error> {
 pub(super) fn live(volume: &VolumeStatus) -> (u64, u64) {
     let chunks = volume.file_count.saturating_sub(volume.delete_count);
     let counted = volume.size.saturating_sub(volume.deleted_byte_count);
-    (chunks, counted.saturating_sub(chunks.saturating_mul(NEEDLE_COUNTED_BYTES + HEAD_BYTES as u64)))
+    (chunks, counted.saturating_sub(chunks.saturating_mul(NEEDLE_COUNTED_BYTES + HEADER_BYTES as u64)))
 }
 
 #[cfg(test)]

@@ -10,8 +10,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::grpc::CallError;
 use super::masters::{Listing, Masters, Server};
-use super::memory::{RecordCache, VersionedRecord};
+use super::record::{RecordCache, VersionedRecord};
 use super::settings::Settings;
 use crate::ZoneError;
 
@@ -27,7 +28,7 @@ struct Properties {
     /// The required number of replicas, which never changes.
     copies: HashMap<u32, usize>,
     /// Whether the volume was erasure-coded in the last listing.
-    cut: HashMap<u32, bool>,
+    erasure_coded: HashMap<u32, bool>,
     listed: Option<Instant>,
 }
 
@@ -48,12 +49,12 @@ impl Volumes {
 
     /// Whether an administrator has declared this volume lost. It is ignored even if it returns.
     pub fn is_declared_lost(&self, volume: u32) -> bool {
-        self.record_cache.seen().memory.given_up.contains(&volume)
+        self.record_cache.seen().record.declared_lost.contains(&volume)
     }
 
     /// Whether this volume was erasure-coded in the last listing.
     pub fn is_erasure_coded(&self, volume: u32) -> bool {
-        self.properties.lock().cut.get(&volume).copied().unwrap_or(false)
+        self.properties.lock().erasure_coded.get(&volume).copied().unwrap_or(false)
     }
 
     /// The volume's servers, from the cache or the master. Empty if it has none.
@@ -80,13 +81,13 @@ impl Volumes {
         }
         let servers: Arc<[Server]> = servers.into();
         if !servers.is_empty() {
-            self.remember(volume, servers.clone());
+            self.cache_location(volume, servers.clone());
         }
         Ok(servers)
     }
 
     /// Caches a location reported by the master.
-    pub fn remember(&self, volume: u32, servers: Arc<[Server]>) {
+    fn cache_location(&self, volume: u32, servers: Arc<[Server]>) {
         self.locations.lock().insert(volume, (servers, Instant::now()));
     }
 
@@ -97,7 +98,7 @@ impl Volumes {
             self.list_again().await?;
         }
         let listed = self.properties.lock().copies.get(&volume).copied();
-        let recorded = || self.record_cache.seen().memory.volumes.get(&volume).map_or(1, |known| known.copies);
+        let recorded = || self.record_cache.seen().record.volumes.get(&volume).map_or(1, |known| known.copies);
         Ok(listed.unwrap_or_else(recorded).max(1))
     }
 
@@ -109,47 +110,43 @@ impl Volumes {
     }
 
     async fn listed(&self) -> Result<Listing, ZoneError> {
-        let listing =
-            self.masters.list().await.map_err(|error| ZoneError::Offline(format!("cannot list the volumes: {error}")))?;
-        self.learn(&listing);
-        Ok(listing)
+        self.cache_properties(self.masters.list().await)
     }
 
     /// Lists the collection's online volumes and the names of all collections.
     pub async fn list_cluster(&self) -> Result<Listing, ZoneError> {
-        let listing = self.masters.list_cluster().await;
-        let listing = listing.map_err(|error| ZoneError::Offline(format!("cannot list the volumes: {error}")))?;
-        self.learn(&listing);
-        Ok(listing)
+        self.cache_properties(self.masters.list_cluster().await)
     }
 
     /// Deletes a collection.
     pub async fn delete_collection(&self, name: String) -> Result<(), ZoneError> {
-        self.masters.delete_collection(name).await.map_err(|error| ZoneError::Offline(error.to_string()))
+        self.masters.delete_collection(name).await.map_err(ZoneError::from)
     }
 
-    fn learn(&self, listing: &Listing) {
+    fn cache_properties(&self, listing: Result<Listing, CallError>) -> Result<Listing, ZoneError> {
+        let listing = listing.map_err(|error| ZoneError::Offline(format!("cannot list the volumes: {error}")))?;
         let mut properties = self.properties.lock();
         for (volume, found) in &listing.volumes {
-            properties.cut.insert(*volume, found.erasure_coded);
+            properties.erasure_coded.insert(*volume, found.erasure_coded);
             // An erasure-coded volume has no replicas.
             if !found.servers.is_empty() {
                 properties.copies.insert(*volume, usize::try_from(found.copies).unwrap_or(usize::MAX));
             }
         }
         properties.listed = Some(Instant::now());
+        Ok(listing)
     }
 
     /// Lists the collection's volumes. Fails if a recorded volume is missing.
     pub async fn list(&self, recorded: &VersionedRecord) -> Result<Listing, ZoneError> {
         let mut listing = self.listed().await?;
-        let memory = &recorded.memory;
-        listing.volumes.retain(|volume, _| !memory.given_up.contains(volume));
-        if let Some((volume, _)) = memory.expected().find(|(volume, _)| !listing.volumes.contains_key(volume)) {
+        let record = &recorded.record;
+        listing.volumes.retain(|volume, _| !record.declared_lost.contains(volume));
+        if let Some((volume, _)) = record.expected().find(|(volume, _)| !listing.volumes.contains_key(volume)) {
             return Err(ZoneError::Offline(format!("volume {volume} holds chunks but is on no online server")));
         }
         for (volume, found) in listing.volumes.iter().filter(|(_, found)| !found.servers.is_empty()) {
-            self.locations.lock().insert(*volume, (found.servers.clone().into(), Instant::now()));
+            self.cache_location(*volume, found.servers.clone().into());
         }
         Ok(listing)
     }

@@ -286,8 +286,6 @@ pub struct ReadVolumeFileStatusRequest {
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ReadVolumeFileStatusResponse {
-    #[prost(uint64, tag = "3")]
-    pub idx_file_size: u64,
     #[prost(uint64, tag = "5")]
     pub dat_file_size: u64,
     #[prost(uint32, tag = "7")]
@@ -296,9 +294,6 @@ pub struct ReadVolumeFileStatusResponse {
     pub collection: String,
     #[prost(message, optional, tag = "10")]
     pub volume_info: Option<VolumeInfo>,
-    /// The needle format version.
-    #[prost(uint32, tag = "11")]
-    pub version: u32,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_types::{ChunkId, SessionId};
-use http::{HeaderValue, Method, StatusCode, header};
+use http::{StatusCode, header};
 use tokio::time::Instant;
 
 use super::assignments::Assigned;
-use super::core::{Core, Purpose};
-use super::format::{CONTENT_TYPE, Fid, Head, NEEDLE_NAME, Place};
-use super::http_client::{HttpRequest, OTHER_BYTES_MAX, Pieces};
+use super::core::Core;
+use super::format::{ChunkHeader, Fid, NeedleAddress};
+use super::http_client::Pieces;
 use super::masters::AssignError;
 use super::seal::Checked;
 use super::settings::IndexSync;
-use super::trust::Epochs;
+use super::trust::FailureCounts;
 use crate::{Placed, ZoneError};
 
 /// Backoff after an attempt that found no space or no server.
-const PAUSE: Duration = Duration::from_millis(100);
+const BACKOFF: Duration = Duration::from_millis(100);
 /// The zone is full after this many consecutive "no space" responses. One is not enough: a master that knows no volume server yet
 /// responds the same way.
 const FULL_AFTER: u32 = 5;
@@ -28,17 +28,17 @@ const FULL_AFTER: u32 = 5;
 /// Why an attempt failed.
 enum Failed {
     /// Retryable: another volume may work.
-    Again { why: String, pause: Duration, full: bool },
+    Retry { why: String, backoff: Duration, full: bool },
     /// Not retryable.
-    Finally(ZoneError),
+    Fatal(ZoneError),
 }
 
-fn away(error: ZoneError) -> ZoneError {
+fn offline(error: ZoneError) -> ZoneError {
     if let ZoneError::Refused(why) = error { ZoneError::Offline(why) } else { error }
 }
 
-fn again(why: impl Into<String>, pause: Duration) -> Failed {
-    Failed::Again { why: why.into(), pause, full: false }
+fn retry(why: impl Into<String>, backoff: Duration) -> Failed {
+    Failed::Retry { why: why.into(), backoff, full: false }
 }
 
 impl Core {
@@ -50,32 +50,32 @@ impl Core {
             Ok(fits) if length <= longest => fits,
             _ => return Err(ZoneError::Refused(format!("a chunk of {length} bytes exceeds the limit of {longest}"))),
         };
-        let head = Head { store: self.store, zone: self.zone, incarnation: self.incarnation, session, id };
-        let data: Vec<Bytes> = std::iter::once(head.encode()).chain(pieces).collect();
+        let header = ChunkHeader { store: self.store, zone: self.zone, incarnation: self.incarnation, session, id };
+        let data: Vec<Bytes> = std::iter::once(header.encode()).chain(pieces).collect();
         let crc = cairn_types::crc::of_pieces(&data);
         let deadline = Instant::now() + self.settings.write_timeout;
         let mut full = 0;
         loop {
-            let (why, pause) = match tokio::time::timeout_at(deadline, self.attempt(session, &data, crc)).await {
+            let (why, backoff) = match tokio::time::timeout_at(deadline, self.attempt(session, &data, crc)).await {
                 Ok(Ok(fid)) => {
-                    let locator = Place { incarnation: self.incarnation, fid, length, id }.encode();
+                    let locator = NeedleAddress { incarnation: self.incarnation, fid, length, id }.encode();
                     return Ok(Placed { locator, incarnation: self.incarnation });
                 }
-                Ok(Err(Failed::Finally(error))) => return Err(error),
-                Ok(Err(Failed::Again { why, pause, full: no_space })) => {
+                Ok(Err(Failed::Fatal(error))) => return Err(error),
+                Ok(Err(Failed::Retry { why, backoff, full: no_space })) => {
                     full = if no_space { full + 1 } else { 0 };
                     if full >= FULL_AFTER {
                         return Err(ZoneError::Full(why));
                     }
-                    (why, pause)
+                    (why, backoff)
                 }
                 Err(_) => (format!("the write timed out after {:?}", self.settings.write_timeout), Duration::MAX),
             };
             tracing::debug!(%why, "retrying a chunk write");
-            if deadline.saturating_duration_since(Instant::now()) <= pause {
+            if deadline.saturating_duration_since(Instant::now()) <= backoff {
                 return Err(ZoneError::Offline(why));
             }
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(backoff).await;
         }
     }
 
@@ -84,38 +84,38 @@ impl Core {
         // Do not even request a volume from an unverified cluster, because it would create some.
         if let Err(error) = self.may_write_anywhere() {
             return Err(if self.closed.load(Ordering::SeqCst) {
-                Failed::Finally(away(error))
+                Failed::Fatal(offline(error))
             } else {
-                again(error.to_string(), PAUSE)
+                retry(error.to_string(), BACKOFF)
             });
         }
         let assigned = self.assignments.take(bytes as u64).await.map_err(|error| match error {
-            AssignError::Full(why) => Failed::Again { why, pause: PAUSE, full: true },
-            AssignError::Later(why) | AssignError::NoMaster(why) => again(why, PAUSE),
+            AssignError::Full(why) => Failed::Retry { why, backoff: BACKOFF, full: true },
+            AssignError::Later(why) | AssignError::NoMaster(why) => retry(why, BACKOFF),
         })?;
-        let epochs = match self.may_write(&assigned).await {
-            Ok(epochs) => epochs,
+        let failures = match self.may_write(&assigned).await {
+            Ok(failures) => failures,
             // Another probe may clear this before the deadline.
-            Err(ZoneError::Refused(why)) => return Err(again(why, PAUSE)),
+            Err(ZoneError::Refused(why)) => return Err(retry(why, BACKOFF)),
             Err(error) => {
                 self.assignments.avoid_volume(assigned.volume);
-                return Err(again(error.to_string(), PAUSE));
+                return Err(retry(error.to_string(), BACKOFF));
             }
         };
         // Never reuse a file ID. After a failed sync, SeaweedFS may compare a retry with the first attempt's unsynced bytes,
         // report it as unchanged, and so acknowledge data that is not on disk.
         let leftover = UnacknowledgedNeedle { core: self, fid: self.new_fid(assigned.volume, session) };
         self.put(leftover.fid, &assigned, data, crc).await?;
-        self.still_there(leftover.fid, &assigned, &epochs).await?;
+        self.recheck_after_failure(leftover.fid, &assigned, &failures).await?;
         Ok(leftover.keep())
     }
 
     /// Verifies that a synced needle still exists if one of its servers failed during the write. The server may have restarted
     /// without the needle and then completed the sync.
-    async fn still_there(&self, fid: Fid, assigned: &Assigned, epochs: &Epochs) -> Result<(), Failed> {
+    async fn recheck_after_failure(&self, fid: Fid, assigned: &Assigned, failures: &FailureCounts) -> Result<(), Failed> {
         // Record it first, so that every later verification of this volume checks for it.
         self.trust.confirmed(fid);
-        if self.epochs(&assigned.servers) == *epochs {
+        if self.failures(&assigned.servers) == *failures {
             return Ok(());
         }
         for server in assigned.servers.iter() {
@@ -123,7 +123,7 @@ impl Core {
             if checked != Checked::There {
                 self.trust.forget(&[fid]);
                 self.assignments.avoid_volume(fid.volume);
-                return Err(again(format!("{} failed while {fid} was being written: {checked:?}", server.http), Duration::ZERO));
+                return Err(retry(format!("{} failed while {fid} was being written: {checked:?}", server.http), Duration::ZERO));
             }
         }
         Ok(())
@@ -132,46 +132,24 @@ impl Core {
     /// Writes one needle and returns once it is durable on all of its volume's servers.
     async fn put(self: &Arc<Self>, fid: Fid, assigned: &Assigned, data: &[Bytes], crc: u32) -> Result<(), Failed> {
         let Some(server) = assigned.servers.first() else {
-            return Err(again(format!("volume {} has no server", fid.volume), PAUSE));
+            return Err(retry(format!("volume {} has no server", fid.volume), BACKOFF));
         };
-        let mut headers = self.authorization(Purpose::Write, fid);
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(CONTENT_TYPE));
-        headers.insert(header::CONTENT_DISPOSITION, HeaderValue::from_static(NEEDLE_NAME));
         // A server that lacks the volume would forward the write to a server of unknown version. `type=replicate` forbids that.
         let skips_sync = assigned.servers.len() == 1 && self.versions.syncs_index(&server.http);
         let no_forwarding = if skips_sync { "&type=replicate" } else { "" };
-        let asked = HttpRequest {
-            method: Method::PUT,
-            server: server.http.clone(),
-            path: format!("/{fid}?fsync=true{no_forwarding}"),
-            headers,
-            body: Pieces::new(data.iter().cloned()),
-            response_bytes_max: OTHER_BYTES_MAX,
-        };
-        let permit = self.permit().await.map_err(Failed::Finally)?;
-        let response = self.http.ask(asked).await;
+        let request = self.needle_write(server, fid, no_forwarding, Pieces::new(data.iter().cloned()));
+        let permit = self.permit().await.map_err(Failed::Fatal)?;
+        let response = self.send(server, request).await;
         drop(permit);
         let response = response.map_err(|error| {
-            self.record_failure(server);
             self.assignments.avoid_server(server);
-            again(error.to_string(), Duration::ZERO)
+            retry(error.to_string(), Duration::ZERO)
         })?;
-        self.record_response(server);
         match response.status {
             StatusCode::CREATED => {}
-            StatusCode::UNAUTHORIZED => {
-                return Err(Failed::Finally(ZoneError::Offline(format!(
-                    "{} rejects the gateway's token: {}",
-                    server.http,
-                    response.error()
-                ))));
-            }
-            StatusCode::BAD_REQUEST => {
-                return Err(Failed::Finally(ZoneError::Offline(format!(
-                    "{} rejects the chunk: {}",
-                    server.http,
-                    response.error()
-                ))));
+            StatusCode::UNAUTHORIZED | StatusCode::BAD_REQUEST => {
+                let what = if response.status == StatusCode::UNAUTHORIZED { "the gateway's token" } else { "the chunk" };
+                return Err(Failed::Fatal(ZoneError::Offline(format!("{} rejects {what}: {}", server.http, response.error()))));
             }
             // The volume is read-only, moved, full or missing a replica, or the key is taken. Retry with another volume or key.
             _ => {
@@ -180,24 +158,24 @@ impl Core {
                     self.assignments.avoid_volume(fid.volume);
                 }
                 let overloaded = matches!(response.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
-                return Err(again(format!("{}: {error}", server.http), if overloaded { PAUSE } else { Duration::ZERO }));
+                return Err(retry(format!("{}: {error}", server.http), if overloaded { BACKOFF } else { Duration::ZERO }));
             }
         }
         // The ETag is the checksum of the stored bytes. It differs if they were truncated, compressed or corrupted.
         let stored = response.header(header::ETAG).map(|tag| tag.trim_matches('"'));
         if stored != Some(format!("{crc:08x}").as_str()) {
             self.assignments.avoid_volume(fid.volume);
-            return Err(again(format!("{} stored different bytes than were sent (checksum {stored:?})", server.http), PAUSE));
+            return Err(retry(format!("{} stored different bytes than were sent (checksum {stored:?})", server.http), BACKOFF));
         }
         let is_synced = self.versions.record(&server.http, response.header(header::SERVER));
         if skips_sync {
             // Older versions acknowledge `type=replicate` even without the volume, so a sync request would not be enough.
-            return if is_synced { Ok(()) } else { Err(again(format!("{} was downgraded", server.http), Duration::ZERO)) };
+            return if is_synced { Ok(()) } else { Err(retry(format!("{} was downgraded", server.http), Duration::ZERO)) };
         }
         match self.settings.index_sync {
             IndexSync::BeforeConfirming => self.sync(fid.volume, &assigned.servers).await.map_err(|error| {
                 self.assignments.avoid_volume(fid.volume);
-                again(format!("the index of volume {} was not synced: {error}", fid.volume), Duration::ZERO)
+                retry(format!("the index of volume {} was not synced: {error}", fid.volume), Duration::ZERO)
             })?,
             IndexSync::Within(span) => self.sync_within(span, fid.volume, &assigned.servers),
         }

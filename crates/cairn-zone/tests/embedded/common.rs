@@ -12,7 +12,7 @@ use cairn_testkit::sim_environment::{SimClock, environment};
 use cairn_testkit::zone_conformance::Subject;
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
 use cairn_zone::Zone;
-use cairn_zone::embedded::{Damage, EmbeddedZone, OpenError, Opened, Opening, Presence, Settings};
+use cairn_zone::embedded::{Corruption, EmbeddedZone, OpenError, Opened, Opening, Presence, Settings};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
@@ -66,9 +66,9 @@ pub fn opening(environment: Environment, directory: &Path, settings: Settings) -
     }
 }
 
-pub async fn ready(opening: Opening) -> (EmbeddedZone, Vec<Damage>) {
+pub async fn ready(opening: Opening) -> (EmbeddedZone, Vec<Corruption>) {
     match EmbeddedZone::open(opening).await {
-        Ok(Opened::Ready { zone, damage }) => (zone, damage),
+        Ok(Opened::Ready { zone, corruption }) => (zone, corruption),
         Ok(Opened::Behind { position, recorded }) => panic!("behind: {position} of {recorded}"),
         Err(error) => panic!("{error}"),
     }
@@ -102,8 +102,8 @@ impl Machine {
     }
 
     pub async fn open(&mut self, settings: Settings) -> EmbeddedZone {
-        let (zone, damage) = ready(self.opening(settings)).await;
-        assert_eq!(damage, Vec::new(), "nothing was damaged");
+        let (zone, corruption) = ready(self.opening(settings)).await;
+        assert_eq!(corruption, Vec::new(), "nothing was damaged");
         zone
     }
 
@@ -127,8 +127,8 @@ pub struct Reopenable {
 
 impl Reopenable {
     pub async fn new(mut make: impl FnMut() -> Opening + Send + Sync + 'static) -> Self {
-        let (zone, damage) = ready(make()).await;
-        assert!(damage.is_empty());
+        let (zone, corruption) = ready(make()).await;
+        assert!(corruption.is_empty());
         Self { zone: Some(Arc::new(zone)), make: Box::new(make), life: 0 }
     }
 }
@@ -152,8 +152,8 @@ impl Subject for Reopenable {
             zone.close().await;
             drop(zone);
             let opening = self.opening();
-            let (zone, damage) = ready(Opening { recorded_position: position, ..opening }).await;
-            assert_eq!(damage, Vec::new(), "a restart corrupts nothing");
+            let (zone, corruption) = ready(Opening { recorded_position: position, ..opening }).await;
+            assert_eq!(corruption, Vec::new(), "a restart corrupts nothing");
             assert_eq!(zone.position(), position, "the position stays");
             self.zone = Some(Arc::new(zone));
         }
@@ -168,8 +168,8 @@ impl Subject for Reopenable {
             // As the log's supervisor does: move the contents aside and start with an empty directory.
             let aside = opening.directory.with_file_name(format!("retired-{}", self.life));
             opening.environment.disk.rename(&opening.directory, &aside).await.expect("setting the old contents aside");
-            let (zone, damage) = ready(opening).await;
-            assert_eq!((damage, zone.position()), (Vec::new(), 0), "a new incarnation starts empty");
+            let (zone, corruption) = ready(opening).await;
+            assert_eq!((corruption, zone.position()), (Vec::new(), 0), "a new incarnation starts empty");
             self.zone = Some(Arc::new(zone));
         }
         .boxed()

@@ -9,8 +9,8 @@ use cairn_testkit::sim_environment::simulate;
 use cairn_testkit::zone_conformance::{chunk_id, delete, expect, payload, put, walk};
 use cairn_types::{Incarnation, Locator, SessionId, StoreId, ZoneIndex};
 use cairn_zone::embedded::format::record::RECORD_HEADER_BYTES;
-use cairn_zone::embedded::format::{BLOCK_BYTES, Place};
-use cairn_zone::embedded::{Damage, EmbeddedZone, OpenError, Opened, Opening, Settings};
+use cairn_zone::embedded::format::{BLOCK_BYTES, RecordAddress};
+use cairn_zone::embedded::{Corruption, EmbeddedZone, OpenError, Opened, Opening, Settings};
 use cairn_zone::{Zone, ZoneError};
 use proptest::prelude::*;
 
@@ -26,8 +26,8 @@ async fn fill(zone: &EmbeddedZone, numbers: std::ops::Range<u64>) -> Chunks {
     chunks
 }
 
-fn place(locator: &Locator) -> Place {
-    Place::decode(locator).expect("our own")
+fn address(locator: &Locator) -> RecordAddress {
+    RecordAddress::decode(locator).expect("our own")
 }
 
 /// The zone's only segment file.
@@ -41,9 +41,9 @@ fn no_reserve() -> Settings {
     Settings { reserve_bytes: 0, ..small() }
 }
 
-async fn open_damaged(machine: &mut Machine, recorded: u64) -> (EmbeddedZone, Vec<Damage>) {
+async fn open_corrupt(machine: &mut Machine, recorded: u64) -> (EmbeddedZone, Vec<Corruption>) {
     match machine.try_open(no_reserve(), recorded).await.expect("opened all the same") {
-        Opened::Ready { zone, damage } => (zone, damage),
+        Opened::Ready { zone, corruption } => (zone, corruption),
         Opened::Behind { position, recorded } => panic!("behind: {position} of {recorded}"),
     }
 }
@@ -74,13 +74,16 @@ fn a_corrupt_header_in_an_unsealed_segment_loses_only_its_chunk() {
             let position = zone.position();
             assert_eq!(position, 10);
             machine.disk = machine.disk.crash();
-            let hit = place(&chunks[&4].0);
+            let hit = address(&chunks[&4].0);
             assert!(machine.disk.flip_bit(&only_file(&machine), (hit.offset + 70) * 8));
 
             for opening in 0..3 {
-                let (zone, damage) = open_damaged(&mut machine, recorded).await;
-                assert_eq!(damage.len(), 1, "reported at each opening, here at {opening}: {damage:?}");
-                assert_eq!((damage[0].offset, damage[0].missing.clone()), (hit.offset, Some(hit.sequence..=hit.sequence)));
+                let (zone, corruption) = open_corrupt(&mut machine, recorded).await;
+                assert_eq!(corruption.len(), 1, "reported at each opening, here at {opening}: {corruption:?}");
+                assert_eq!(
+                    (corruption[0].offset, corruption[0].missing.clone()),
+                    (hit.offset, Some(hit.sequence..=hit.sequence))
+                );
                 for (number, (locator, bytes)) in chunks.iter().filter(|(number, _)| **number != 4) {
                     expect(&zone, locator, chunk_id(*number), bytes).await;
                 }
@@ -103,15 +106,19 @@ fn a_truncated_chunk_is_corrupt_and_not_zero_filled() {
         let mut content = machine.disk.backup(Path::new(DIRECTORY));
         machine.disk = machine.disk.crash();
         let (locator, bytes) = &chunks[&2];
-        let end = place(locator).offset + RECORD_HEADER_BYTES as u64 + bytes.len() as u64;
+        let end = address(locator).offset + RECORD_HEADER_BYTES as u64 + bytes.len() as u64;
         assert_ne!(end % BLOCK_BYTES, 0, "its end is amid a block");
         let (_, file) = content.iter_mut().next().expect("one file");
         file.truncate(usize::try_from(end - 1).expect("small"));
         machine.disk.restore(Path::new(DIRECTORY), &content);
 
         for opening in 0..3 {
-            let (zone, damage) = open_damaged(&mut machine, 3).await;
-            assert_eq!(damage.iter().map(|damage| damage.chunk).collect::<Vec<_>>(), [Some(chunk_id(2))], "opening {opening}");
+            let (zone, corruption) = open_corrupt(&mut machine, 3).await;
+            assert_eq!(
+                corruption.iter().map(|corruption| corruption.chunk).collect::<Vec<_>>(),
+                [Some(chunk_id(2))],
+                "opening {opening}"
+            );
             let read = zone.read(locator, chunk_id(2), 0, bytes.len()).await;
             assert!(matches!(read, Err(ZoneError::Corrupt(_))), "{read:?}");
             for (number, (locator, bytes)) in chunks.iter().take(2) {
@@ -187,8 +194,8 @@ fn a_file_that_is_not_all_zeros_is_never_taken_for_a_leftover() {
         machine.disk = machine.disk.crash();
         let file = only_file(&machine);
         overwrite(&machine, &file, 0, 2 * BLOCK_BYTES, |_| 0);
-        let (zone, damage) = open_damaged(&mut machine, position).await;
-        assert_eq!(damage.len(), 1, "{damage:?}");
+        let (zone, corruption) = open_corrupt(&mut machine, position).await;
+        assert_eq!(corruption.len(), 1, "{corruption:?}");
         assert!(matches!(zone.read(&chunks[&5].0, chunk_id(5), 0, 1).await, Err(ZoneError::Corrupt(_))));
         zone.close().await;
         assert!(machine.files().iter().any(|(path, _)| *path == file));
@@ -204,29 +211,29 @@ fn the_recorded_position_distinguishes_corruption_from_a_torn_tail() {
             let chunks = fill(&zone, 0..10).await;
             let position = zone.position();
             machine.disk = machine.disk.crash();
-            let last = place(&chunks[&9].0);
+            let last = address(&chunks[&9].0);
             assert_eq!(last.sequence, position);
             let backup = machine.disk.backup(Path::new("/data/gland"));
             assert!(machine.disk.flip_bit(&only_file(&machine), (last.offset + field) * 8));
             let damaged = machine.disk.backup(Path::new("/data/gland"));
 
-            let (zone, damage) = open_damaged(&mut machine, position).await;
-            assert_eq!(damage.len(), 1, "recorded, so it was durable: {damage:?}");
-            assert_eq!(damage[0].missing, Some(position..=position));
+            let (zone, corruption) = open_corrupt(&mut machine, position).await;
+            assert_eq!(corruption.len(), 1, "recorded, so it was durable: {corruption:?}");
+            assert_eq!(corruption[0].missing, Some(position..=position));
             assert_eq!(zone.position(), position);
-            let next = place(&put(&zone, chunk_id(50), &payload(50, 10)).await);
+            let next = address(&put(&zone, chunk_id(50), &payload(50, 10)).await);
             assert_eq!(next.sequence, position + 1, "the lost record's sequence is not reused");
             zone.close().await;
 
             machine.disk.restore(Path::new("/data/gland"), &damaged);
-            let (zone, damage) = open_damaged(&mut machine, position - 1).await;
-            assert_eq!((damage, zone.position()), (Vec::new(), position - 1), "not recorded, so it may be torn, and is cut");
+            let (zone, corruption) = open_corrupt(&mut machine, position - 1).await;
+            assert_eq!((corruption, zone.position()), (Vec::new(), position - 1), "not recorded, so it may be torn, and is cut");
             assert_eq!(walk(&zone, 100).await.len(), 9);
             zone.close().await;
 
             machine.disk.restore(Path::new("/data/gland"), &backup);
-            let (zone, damage) = open_damaged(&mut machine, position - 1).await;
-            assert_eq!((damage, zone.position()), (Vec::new(), position), "whole, so it counts");
+            let (zone, corruption) = open_corrupt(&mut machine, position - 1).await;
+            assert_eq!((corruption, zone.position()), (Vec::new(), position), "whole, so it counts");
             zone.close().await;
         }
     });
@@ -239,7 +246,7 @@ fn a_torn_payload_in_the_last_batch_is_durably_truncated() {
         let zone = machine.open(no_reserve()).await;
         let chunks = fill(&zone, 0..6).await;
         machine.disk = machine.disk.crash();
-        let last = place(&chunks[&5].0);
+        let last = address(&chunks[&5].0);
         assert!(machine.disk.flip_bit(&only_file(&machine), (last.offset + 5000) * 8));
         let zone = machine.open(no_reserve()).await;
         assert_eq!((zone.position(), walk(&zone, 100).await.len()), (5, 5));
@@ -249,8 +256,8 @@ fn a_torn_payload_in_the_last_batch_is_durably_truncated() {
         let zone = machine.open(no_reserve()).await;
         assert_eq!((zone.position(), walk(&zone, 100).await.len()), (5, 5));
         let again = put(&zone, chunk_id(5), &chunks[&5].1).await;
-        assert_eq!(place(&again).sequence, 6);
-        assert!(place(&again).generation > last.generation);
+        assert_eq!(address(&again).sequence, 6);
+        assert!(address(&again).generation > last.generation);
         zone.close().await;
     });
 }
@@ -271,8 +278,8 @@ fn sealed_segments_survive_corrupt_headers_and_indexes() {
         let index = blocks(&chunks, 20);
         let cases: Vec<(&str, u64)> = vec![
             ("the file's header", 100),
-            ("a record's magic", place(&chunks[&7].0).offset),
-            ("a record's id", place(&chunks[&7].0).offset + 70),
+            ("a record's magic", address(&chunks[&7].0).offset),
+            ("a record's id", address(&chunks[&7].0).offset + 70),
             ("the first head of the index", index + 20),
             ("an entry", index + BLOCK_BYTES + 7 * 40 + 20),
             ("a live state", index + BLOCK_BYTES + 20 * 40 + 7),
@@ -285,8 +292,8 @@ fn sealed_segments_survive_corrupt_headers_and_indexes() {
                 for bit in bits {
                     assert!(machine.disk.flip_bit(&file, offset * 8 + bit), "{what}");
                 }
-                let (zone, damage) = open_damaged(&mut machine, position).await;
-                assert_eq!(damage, Vec::new(), "{what} costs nothing");
+                let (zone, corruption) = open_corrupt(&mut machine, position).await;
+                assert_eq!(corruption, Vec::new(), "{what} costs nothing");
                 for (number, (locator, bytes)) in &chunks {
                     if [3, 11].contains(number) {
                         let result = zone.read(locator, chunk_id(*number), 0, 10).await;
@@ -299,7 +306,7 @@ fn sealed_segments_survive_corrupt_headers_and_indexes() {
                 delete(&zone, &chunks[&7].0, chunk_id(7)).await.expect("a chunk next to corruption can be deleted");
                 assert_eq!(walk(&zone, 7).await.len(), 17, "{what}");
                 zone.close().await;
-                let (zone, _) = open_damaged(&mut machine, position).await;
+                let (zone, _) = open_corrupt(&mut machine, position).await;
                 assert_eq!(walk(&zone, 7).await.len(), 17, "{what}: after a restart");
                 assert_eq!(zone.usage().await.expect("usage").chunks, 17, "{what}: after a restart");
                 zone.close().await;
@@ -311,7 +318,7 @@ fn sealed_segments_survive_corrupt_headers_and_indexes() {
 /// The offset of the index after the first `count` chunks.
 fn blocks(chunks: &Chunks, count: u64) -> u64 {
     let (locator, bytes) = &chunks[&(count - 1)];
-    place(locator).offset + (128 + bytes.len() as u64).div_ceil(BLOCK_BYTES) * BLOCK_BYTES
+    address(locator).offset + (128 + bytes.len() as u64).div_ceil(BLOCK_BYTES) * BLOCK_BYTES
 }
 
 #[test]
@@ -329,15 +336,15 @@ fn both_copies_of_a_files_header_may_be_lost() {
                 machine.disk = machine.disk.crash();
             }
             overwrite(&machine, &only_file(&machine), 0, BLOCK_BYTES, |_| 0);
-            let (zone, damage) = open_damaged(&mut machine, position).await;
-            assert_eq!(damage.len(), 1, "{damage:?}");
-            assert_eq!(damage[0].missing, None, "no record is lost");
+            let (zone, corruption) = open_corrupt(&mut machine, position).await;
+            assert_eq!(corruption.len(), 1, "{corruption:?}");
+            assert_eq!(corruption[0].missing, None, "no record is lost");
             for (number, (locator, bytes)) in &chunks {
                 expect(&zone, locator, chunk_id(*number), bytes).await;
             }
             zone.close().await;
-            let (zone, damage) = open_damaged(&mut machine, position).await;
-            assert_eq!(damage, Vec::new(), "the header was written again");
+            let (zone, corruption) = open_corrupt(&mut machine, position).await;
+            assert_eq!(corruption, Vec::new(), "the header was written again");
             zone.close().await;
         }
     });
@@ -353,15 +360,15 @@ fn an_unreadable_file_is_kept_and_reported() {
         machine.disk = machine.disk.crash();
         let file = only_file(&machine);
         overwrite(&machine, &file, 0, 2 * BLOCK_BYTES, |at| (at * 7) as u8);
-        let (zone, damage) = open_damaged(&mut machine, position).await;
-        assert_eq!(damage.len(), 1, "{damage:?}");
+        let (zone, corruption) = open_corrupt(&mut machine, position).await;
+        assert_eq!(corruption.len(), 1, "{corruption:?}");
         assert_eq!(zone.position(), position);
         let result = zone.read(&chunks[&2].0, chunk_id(2), 0, 10).await;
         assert!(matches!(result, Err(ZoneError::Corrupt(_))), "{result:?}");
         let result = delete(&zone, &chunks[&2].0, chunk_id(2)).await;
         assert!(matches!(result, Err(ZoneError::Corrupt(_))), "a deletion that cannot be verified: {result:?}");
         let new = put(&zone, chunk_id(9), &payload(9, 100)).await;
-        assert_eq!(place(&new).sequence, position + 1);
+        assert_eq!(address(&new).sequence, position + 1);
         zone.close().await;
         assert!(machine.files().iter().any(|(path, _)| *path == file), "it is left alone");
     });
@@ -537,7 +544,7 @@ fn b7_a_restored_directory_reuses_no_locator_of_the_lost_history() {
         machine.disk.restore(Path::new("/data/gland"), &copy);
         let zone = machine.open(settings).await;
         let again = put(&zone, chunk_id(2), &payload(2, 5000)).await;
-        let (one, two) = (place(&lost), place(&again));
+        let (one, two) = (address(&lost), address(&again));
         assert_eq!(
             (one.incarnation, one.generation, one.offset, one.sequence),
             (two.incarnation, two.generation, two.offset, two.sequence),

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use cairn_testkit::sim_environment::simulate;
 use cairn_testkit::zone_conformance::{WRITER, chunk_id, payload};
 use cairn_types::{ChunkId, Locator, SessionId};
-use cairn_zone::embedded::format::Place;
+use cairn_zone::embedded::format::RecordAddress;
 use cairn_zone::embedded::{EmbeddedZone, Opened, Settings};
 use cairn_zone::{Zone, ZoneError};
 use parking_lot::Mutex;
@@ -76,7 +76,7 @@ async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: C
                 let pieces = vec![bytes.slice(..middle), bytes.slice(middle..)];
                 match zone.write(WRITER, chunk_id(number), pieces).await {
                     Ok(placed) => {
-                        let sequence = Place::decode(&placed.locator).ok_or("a locator that cannot be read")?.sequence;
+                        let sequence = RecordAddress::decode(&placed.locator).ok_or("a locator that cannot be read")?.sequence;
                         if zone.position() < sequence {
                             return Err(format!("{number} is confirmed before the position covers it"));
                         }
@@ -299,8 +299,10 @@ fn run(seed: u64, options: Options) -> Result<(u64, u64), String> {
             }
             let opened = machine.try_open(settings.clone(), recorded).await;
             let zone = match opened {
-                Ok(Opened::Ready { zone, damage }) if damage.is_empty() => Arc::new(zone),
-                Ok(Opened::Ready { damage, .. }) => return Err(format!("corruption reported on an intact disk: {damage:?}")),
+                Ok(Opened::Ready { zone, corruption }) if corruption.is_empty() => Arc::new(zone),
+                Ok(Opened::Ready { corruption, .. }) => {
+                    return Err(format!("corruption reported on an intact disk: {corruption:?}"));
+                }
                 Ok(Opened::Behind { position, recorded }) => return Err(format!("behind: {position} of {recorded}")),
                 Err(error) if error.to_string().contains("is dead") => {
                     machine.disk = machine.disk.boot();

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use cairn_testkit::weed::{Plan, Weed};
 use cairn_testkit::zone_conformance::{Subject as _, WRITER, chunk_id, delete, expect, payload, put};
 use cairn_types::{ChunkId, Locator, SessionId};
-use cairn_zone::seaweedfs::format::Place;
+use cairn_zone::seaweedfs::format::NeedleAddress;
 use cairn_zone::seaweedfs::{Cluster, ProbeResult, Settings};
 use cairn_zone::{Zone, ZoneError};
 
@@ -47,7 +47,7 @@ impl Written {
 }
 
 fn volume_of(locator: &Locator) -> u32 {
-    Place::decode(locator).expect("a place").fid.volume
+    NeedleAddress::decode(locator).expect("a place").fid.volume
 }
 
 fn expect_unavailable<T: std::fmt::Debug>(result: Result<T, ZoneError>) {
@@ -199,12 +199,12 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
     let zone = subject.zone();
     let kept = Written::write(&*zone, 0, 20).await;
     subject.engine().probe(true).await.expect("a probe");
-    let places = [weed.master_directory(0), weed.volume_directory(0)];
+    let addresses = [weed.master_directory(0), weed.volume_directory(0)];
     let aside = |number: usize| directory.path().join(format!("aside-{number}"));
     weed.kill_all();
-    for (number, place) in places.iter().enumerate() {
-        std::fs::rename(place, aside(number)).expect("moving aside");
-        std::fs::create_dir_all(place).expect("a directory");
+    for (number, address) in addresses.iter().enumerate() {
+        std::fs::rename(address, aside(number)).expect("moving aside");
+        std::fs::create_dir_all(address).expect("a directory");
     }
     weed.start_all();
     // It creates volumes with our collection name and the same numbers as soon as it is asked for one.
@@ -219,9 +219,9 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
         assert!(probed.unverified.is_some() && probed.quarantined_volumes.is_empty(), "{probed:?}");
     }
     weed.kill_all();
-    for (number, place) in places.iter().enumerate() {
-        std::fs::remove_dir_all(place).expect("removing");
-        std::fs::rename(aside(number), place).expect("moving back");
+    for (number, address) in addresses.iter().enumerate() {
+        std::fs::remove_dir_all(address).expect("removing");
+        std::fs::rename(aside(number), address).expect("moving back");
     }
     weed.start_all();
     probe_until(&subject, "its own is back", is_healthy).await;
@@ -256,8 +256,11 @@ async fn an_erasure_coded_volume_is_read_only() {
         kept.assert_readable(&*zone).await;
         for (id, locator, _) in kept.0.iter().filter(|(_, locator, _)| volume_of(locator) == cut).take(2) {
             expect_unavailable(delete(&*zone, locator, *id).await);
-            let place = Place::decode(locator).expect("a place");
-            let never = Place { fid: cairn_zone::seaweedfs::format::Fid { key: place.fid.key ^ 1 << 20, ..place.fid }, ..place };
+            let address = NeedleAddress::decode(locator).expect("a place");
+            let never = NeedleAddress {
+                fid: cairn_zone::seaweedfs::format::Fid { key: address.fid.key ^ 1 << 20, ..address.fid },
+                ..address
+            };
             expect_unavailable(zone.read(&never.encode(), *id, 0, 10).await);
         }
         if volume_of(&gone_at) == cut {
@@ -282,9 +285,9 @@ async fn a_reused_number_is_another_volume() {
     weed.kill_all();
     let aside = directory.path().join("aside");
     std::fs::rename(weed.volume_directory(0), &aside).expect("moving aside");
-    for place in [weed.volume_directory(0), weed.master_directory(0)] {
-        let _ = std::fs::remove_dir_all(&place);
-        std::fs::create_dir_all(&place).expect("a directory");
+    for address in [weed.volume_directory(0), weed.master_directory(0)] {
+        let _ = std::fs::remove_dir_all(&address);
+        std::fs::create_dir_all(&address).expect("a directory");
     }
     weed.start_all();
     for turn in 0..10 {

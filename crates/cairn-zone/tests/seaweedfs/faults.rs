@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_testkit::weed::{Plan, Weed};
-use cairn_testkit::zone_conformance::{self, Subject as _, chunk_id, delete, expect, payload, put, walk};
+use cairn_testkit::zone_conformance::{self, Subject as _, chunk_id, delete, expect, payload, put, scan};
 use cairn_types::{ChunkId, Locator};
 use cairn_zone::seaweedfs::{Cluster, Settings, SigningKeys, Tls};
 use cairn_zone::{Zone, ZoneError};
@@ -45,7 +45,7 @@ impl Written {
     /// Asserts that the zone holds exactly these chunks.
     async fn assert_exactly_listed(&self, zone: &dyn Zone) {
         self.assert_readable(zone).await;
-        let mut listed: Vec<_> = walk(zone, 7).await.into_iter().map(|found| (found.id, found.locator)).collect();
+        let mut listed: Vec<_> = scan(zone, 7).await.into_iter().map(|found| (found.id, found.locator)).collect();
         listed.sort();
         let mut expected: Vec<_> = self.0.iter().map(|(id, locator, _)| (*id, locator.clone())).collect();
         expected.sort();
@@ -85,19 +85,19 @@ async fn an_offline_volume_server_loses_nothing() {
     let mut kept = Written::write(&*zone, 20, 9_000).await;
     let (gone, locator, _) = kept.0.remove(4);
     delete(&*zone, &locator, gone).await.expect("deleting");
-    let (id, place, bytes) = kept.0.remove(0);
+    let (id, address, bytes) = kept.0.remove(0);
     // The outcome of deleting this chunk during the outage is unknown.
     let (tried_with, elsewhere, _) = kept.0.remove(0);
 
     weed.hang_volume_server(0);
-    assert!(expect_unavailable(zone.read(&place, id, 0, 10).await));
+    assert!(expect_unavailable(zone.read(&address, id, 0, 10).await));
     assert!(expect_unavailable(zone.write(zone_conformance::WRITER, id, vec![bytes.clone()]).await));
     assert!(expect_unavailable(delete(&*zone, &elsewhere, tried_with).await));
     weed.wake_volume_server(0);
-    retry_until_ok(|| zone.read(&place, id, 0, 10)).await;
+    retry_until_ok(|| zone.read(&address, id, 0, 10)).await;
 
     weed.kill_volume_server(0);
-    assert!(expect_unavailable(zone.read(&place, id, 0, 10).await));
+    assert!(expect_unavailable(zone.read(&address, id, 0, 10).await));
     assert!(expect_unavailable(zone.write(zone_conformance::WRITER, id, vec![bytes.clone()]).await));
     assert!(expect_unavailable(delete(&*zone, &elsewhere, tried_with).await));
     // Once the master notices, the server's volumes drop out of its list.
@@ -105,12 +105,12 @@ async fn an_offline_volume_server_loses_nothing() {
     assert!(expect_unavailable(zone.usage().await));
 
     weed.start_volume_server(0);
-    retry_until_ok(|| zone.read(&place, id, 0, 10)).await;
+    retry_until_ok(|| zone.read(&address, id, 0, 10)).await;
     retry_until_ok(|| zone.enumerate(cairn_types::SessionId(0), None, 100)).await;
     kept.assert_readable(&*zone).await;
     assert!(matches!(zone.read(&locator, gone, 0, 1).await, Err(ZoneError::NotFound)), "a deletion outlives a kill");
     // Writes attempted during the outage may exist. Acknowledged ones must.
-    let listed = walk(&*zone, 100).await;
+    let listed = scan(&*zone, 100).await;
     for (id, locator, _) in &kept.0 {
         assert!(listed.iter().any(|found| found.id == *id && found.locator == *locator));
     }
@@ -444,8 +444,8 @@ async fn replicas_inside_the_zone_are_written_read_and_deleted() {
             zone.read(&locator, gone, 0, 1).await,
             Err(ZoneError::NotFound | ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_))
         ));
-        let (id, place, _) = &kept.0[0];
-        assert!(delete(&*zone, place, *id).await.is_err(), "not while a copy is away: it would come back with it");
+        let (id, address, _) = &kept.0[0];
+        assert!(delete(&*zone, address, *id).await.is_err(), "not while a copy is away: it would come back with it");
         let (id, _, bytes) = kept.0.remove(0);
         assert!(expect_unavailable(zone.write(zone_conformance::WRITER, id, vec![bytes]).await));
         weed.start_volume_server(number);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use cairn_disk::Environment;
 use cairn_testkit::zone_conformance::Subject;
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
-use cairn_zone::seaweedfs::memory::{ClusterRecordStore, Memory};
+use cairn_zone::seaweedfs::record::{ClusterRecord, ClusterRecordStore};
 use cairn_zone::seaweedfs::{Cluster, Opening, SeaweedZone, Settings};
 use cairn_zone::{Zone, ZoneError};
 use futures::FutureExt;
@@ -29,9 +29,9 @@ pub fn settings() -> Settings {
 pub struct SharedRecord(Mutex<Option<(u64, Bytes)>>);
 
 impl SharedRecord {
-    pub fn memory(&self) -> Memory {
+    pub fn memory(&self) -> ClusterRecord {
         let record = self.0.lock().clone().expect("something is remembered").1;
-        Memory::decode(&record).expect("a memory")
+        ClusterRecord::decode(&record).expect("a memory")
     }
 }
 

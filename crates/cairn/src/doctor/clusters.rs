@@ -7,7 +7,7 @@ use cairn_catalog::postgres::{PostgresSettings, Replication, inspect};
 use cairn_disk::Environment;
 use cairn_engines::clustered::settings::{ClusteredSettings, ClusteredZone};
 use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, StoreId, ZoneIndex};
-use cairn_zone::seaweedfs::memory::ClusterRecordStore;
+use cairn_zone::seaweedfs::record::ClusterRecordStore;
 use cairn_zone::seaweedfs::{Opening, SeaweedZone, Settings};
 use cairn_zone::{Zone, ZoneError};
 use futures::future::BoxFuture;

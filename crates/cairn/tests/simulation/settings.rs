@@ -55,7 +55,6 @@ pub fn engines(key_value: SimEngine) -> EngineSettings {
                 probe_timeout: Duration::from_secs(5),
                 empty_grace: Duration::from_millis(200),
             },
-            queue_length: None,
         },
         limits: Limits {
             inline_length_max: INLINE_MAX,

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{Applied, KeyValue, KeyValueError, MAXIMUM_KEY_LENGTH, Snapshot, Table, Write};
+use super::{KeyValue, KeyValueError, MAXIMUM_KEY_LENGTH, Position, Snapshot, Table, Write};
 
 const FIRST: Table = Table::new(Table::MINIMUM);
 const SECOND: Table = Table::new(2);
@@ -35,8 +35,8 @@ pub fn conformance(open: impl Fn() -> Arc<dyn KeyValue>) {
     skips_see_what_is_written(&open());
 }
 
-fn at(index: u64) -> Applied {
-    Applied { index, epoch: index / 10, checksum: u128::from(index) << 70 }
+fn at(index: u64) -> Position {
+    Position { index, epoch: index / 10, checksum: u128::from(index) << 70 }
 }
 
 fn put(table: Table, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Write {

@@ -48,11 +48,11 @@ use ::lsm_tree::{
 };
 use bytes::Bytes;
 use free_space::CompactionLimit;
-use gaps::Gaps;
+use gaps::{COPY_BELOW, Gaps};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::{
-    Applied, ForwardRows, KeyValue, KeyValueEngine, KeyValueError, Rows, Snapshot, Statistics, Table, Write, check_batch,
+    ForwardRows, KeyValue, KeyValueEngine, KeyValueError, Position, Rows, Snapshot, Statistics, Table, Write, check_batch,
     is_empty_range, manifest,
 };
 
@@ -78,9 +78,6 @@ const WAIT: Duration = Duration::from_millis(50);
 /// Bytes reserved for deletions on each zone's disk: enough to flush the memtables of three zones and do some compaction. Neither
 /// client writes nor optional compactions may use them.
 pub const DELETION_RESERVE_BYTES: u64 = 256 << 20;
-
-/// Shorter values are copied out of the cache, so that a small value does not pin a whole block.
-const COPY_BELOW: usize = 1024;
 
 /// The limits of an engine.
 #[derive(Clone, Debug)]
@@ -163,7 +160,7 @@ struct Views {
     /// Reads see the rows whose sequence number is below this.
     visible: u64,
     /// The position of the last batch below `visible`.
-    applied: Option<Applied>,
+    applied: Option<Position>,
     /// How many readers there are at each sequence number.
     open: BTreeMap<u64, usize>,
 }
@@ -174,7 +171,7 @@ struct Writer {
     /// during the syncs of a flush or compaction. Only [`Inner::seal`] replaces the memtable.
     memtable: Arc<Memtable>,
     /// The position of the last batch in the tree.
-    applied: Option<Applied>,
+    applied: Option<Position>,
     /// Whether a batch was applied since the memtable was last sealed.
     dirty: bool,
     /// Deletions in the active memtable.
@@ -223,14 +220,11 @@ pub struct LsmTreeStore {
 
 impl LsmTreeStore {
     fn open(engine: &LsmTreeEngine, directory: &Path) -> Result<Self, KeyValueError> {
-        let io_error = |file: &Path| {
-            let file = file.to_owned();
-            |source| KeyValueError::Io { file, source }
-        };
+        let io_error = |source| KeyValueError::io(directory, source);
         // Never create the parents: a zone that was moved away must find its path free when it is moved back.
         match std::fs::create_dir(directory) {
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
-            made => made.map_err(io_error(directory))?,
+            made => made.map_err(io_error)?,
         }
         let lock = lock(directory)?;
         let tree_directory = directory.join("tree");
@@ -257,13 +251,8 @@ impl LsmTreeStore {
             let position = tree.get(POSITION_KEY, visible)?;
             Ok((tree, visible, position))
         })?;
-        let applied = match applied {
-            None => None,
-            Some(position) => Some(Applied::decode(&position).ok_or_else(|| KeyValueError::Corrupt {
-                file: tree_directory.clone(),
-                detail: "the position row is malformed".to_owned(),
-            })?),
-        };
+        let malformed = || KeyValueError::corrupt(&tree_directory, "the position row is malformed");
+        let applied = applied.map(|position| Position::decode(&position).ok_or_else(malformed)).transpose()?;
         sequence.set(visible);
         // The library does not sync the blob directory when it creates it or files in it.
         sync_directory(&tree_directory)?;
@@ -291,7 +280,7 @@ impl LsmTreeStore {
         for (name, work) in [("keyvalue-merge", Inner::work as fn(&Inner)), ("keyvalue-scrub", Inner::scrub)] {
             let inner = store.inner.clone();
             let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || work(&inner));
-            store.threads.push(thread.map_err(io_error(directory))?);
+            store.threads.push(thread.map_err(io_error)?);
         }
         Ok(store)
     }
@@ -310,7 +299,7 @@ impl Drop for LsmTreeStore {
 
 fn lock(directory: &Path) -> Result<File, KeyValueError> {
     let file = directory.join("lock");
-    let io_error = |source| KeyValueError::Io { file: file.clone(), source };
+    let io_error = |source| KeyValueError::io(&file, source);
     let opened = File::options().create(true).truncate(false).write(true).open(&file).map_err(io_error)?;
     match opened.try_lock() {
         Ok(()) => Ok(opened),
@@ -320,9 +309,7 @@ fn lock(directory: &Path) -> Result<File, KeyValueError> {
 }
 
 fn sync_directory(directory: &Path) -> Result<(), KeyValueError> {
-    File::open(directory)
-        .and_then(|opened| opened.sync_all())
-        .map_err(|source| KeyValueError::Io { file: directory.to_owned(), source })
+    File::open(directory).and_then(|opened| opened.sync_all()).map_err(|source| KeyValueError::io(directory, source))
 }
 
 /// Calls the library and converts its errors and panics to [`KeyValueError`].
@@ -338,7 +325,7 @@ fn caught<Output>(directory: &Path, call: impl FnOnce() -> Result<Output, ::lsm_
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(output)) => Ok(output),
         Ok(Err(error)) => Err(translate(directory, error)),
-        Err(panic) => Err(corruption(directory, panic_text(panic.as_ref()))),
+        Err(panic) => Err(KeyValueError::corrupt(directory, panic_text(panic.as_ref()))),
     }
 }
 
@@ -360,16 +347,12 @@ fn translate(directory: &Path, error: ::lsm_tree::Error) -> KeyValueError {
         ::lsm_tree::Error::Io(source) => match source.kind() {
             // A missing or truncated file, or a seek before its start, is corruption and not a system failure.
             io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput => {
-                corruption(directory, source.to_string())
+                KeyValueError::corrupt(directory, source.to_string())
             }
             _ => KeyValueError::Io { file: directory.to_owned(), source },
         },
-        error => corruption(directory, error.to_string()),
+        error => KeyValueError::corrupt(directory, error.to_string()),
     }
-}
-
-fn corruption(directory: &Path, detail: String) -> KeyValueError {
-    KeyValueError::Corrupt { file: directory.to_owned(), detail }
 }
 
 /// The key under which the library stores a row.
@@ -386,7 +369,7 @@ fn to_bytes(value: Slice) -> Bytes {
 
 impl Inner {
     /// Registers a reader at the current visible sequence number.
-    fn open_view(&self) -> (u64, Option<Applied>) {
+    fn open_view(&self) -> (u64, Option<Position>) {
         let mut views = self.views.lock();
         let visible = views.visible;
         *views.open.entry(visible).or_default() += 1;
@@ -455,11 +438,11 @@ impl Inner {
 }
 
 impl KeyValue for LsmTreeStore {
-    fn applied(&self) -> Option<Applied> {
+    fn applied(&self) -> Option<Position> {
         self.inner.views.lock().applied
     }
 
-    fn apply(&self, writes: &[Write], applied: Applied) -> Result<(), KeyValueError> {
+    fn apply(&self, writes: &[Write], applied: Position) -> Result<(), KeyValueError> {
         let inner = &self.inner;
         let mut writer = inner.writer.lock();
         check_batch(writes, writer.applied, applied)?;
@@ -494,7 +477,7 @@ impl KeyValue for LsmTreeStore {
         Ok(())
     }
 
-    fn persist(&self) -> Result<Option<Applied>, KeyValueError> {
+    fn persist(&self) -> Result<Option<Position>, KeyValueError> {
         let inner = &self.inner;
         let applied = {
             let mut writer = inner.writer.lock();
@@ -554,7 +537,7 @@ impl KeyValue for LsmTreeStore {
 struct LsmTreeSnapshot {
     inner: Arc<Inner>,
     visible: u64,
-    applied: Option<Applied>,
+    applied: Option<Position>,
 }
 
 impl Drop for LsmTreeSnapshot {
@@ -616,7 +599,7 @@ impl LsmTreeSnapshot {
 }
 
 impl Snapshot for LsmTreeSnapshot {
-    fn applied(&self) -> Option<Applied> {
+    fn applied(&self) -> Option<Position> {
         self.applied
     }
 

@@ -31,19 +31,15 @@ impl Entry {
     pub(super) fn verify(&self, keep_reading: impl FnMut(usize) -> bool) -> Result<(), KeyValueError> {
         match checksum(&self.file, keep_reading) {
             Ok(found) if found == self.checksum => Ok(()),
-            Ok(found) => Err(corrupt(&self.file, format!("its checksum is {found:032x}, expected {:032x}", self.checksum))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(corrupt(&self.file, "the file is missing")),
-            Err(error) => Err(io_error(&self.file, error)),
+            Ok(found) => {
+                Err(KeyValueError::corrupt(&self.file, format!("its checksum is {found:032x}, expected {:032x}", self.checksum)))
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                Err(KeyValueError::corrupt(&self.file, "the file is missing"))
+            }
+            Err(error) => Err(KeyValueError::io(&self.file, error)),
         }
     }
-}
-
-fn io_error(file: &Path, source: io::Error) -> KeyValueError {
-    KeyValueError::Io { file: file.to_owned(), source }
-}
-
-fn corrupt(file: &Path, detail: impl Into<String>) -> KeyValueError {
-    KeyValueError::Corrupt { file: file.to_owned(), detail: detail.into() }
 }
 
 /// Checks that the manifest is intact and that every file in it exists, at about a microsecond per file. A directory without a
@@ -52,8 +48,10 @@ pub(super) fn check(directory: &Path) -> Result<(), KeyValueError> {
     for entry in entries(directory)? {
         match entry.file.metadata() {
             Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(corrupt(&entry.file, "the file is missing")),
-            Err(error) => return Err(io_error(&entry.file, error)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Err(KeyValueError::corrupt(&entry.file, "the file is missing"));
+            }
+            Err(error) => return Err(KeyValueError::io(&entry.file, error)),
         }
     }
     Ok(())
@@ -89,7 +87,7 @@ pub(super) fn blob_bytes(directory: &Path) -> u64 {
 pub(super) fn unreferenced(directory: &Path, newest: u64) -> Result<BTreeSet<PathBuf>, KeyValueError> {
     // The failed operation may already have made its manifest current. Recovery after a crash would then need its files.
     if current_manifest(directory)? != Some(directory.join(format!("v{newest}"))) {
-        return Err(io_error(
+        return Err(KeyValueError::io(
             &directory.join(CURRENT),
             io::Error::other("it names a different manifest than the open store uses"),
         ));
@@ -106,7 +104,8 @@ pub(super) fn unreferenced(directory: &Path, newest: u64) -> Result<BTreeSet<Pat
 
 /// The files whose name is this prefix followed by a number.
 fn numbered(directory: &Path, prefix: &str) -> Result<Vec<(u64, PathBuf)>, KeyValueError> {
-    let all: Vec<_> = std::fs::read_dir(directory).and_then(Iterator::collect).map_err(|error| io_error(directory, error))?;
+    let all: Vec<_> =
+        std::fs::read_dir(directory).and_then(Iterator::collect).map_err(|error| KeyValueError::io(directory, error))?;
     Ok(all
         .iter()
         .filter_map(|entry| Some((entry.file_name().to_str()?.strip_prefix(prefix)?.parse().ok()?, entry.path())))
@@ -125,11 +124,11 @@ fn current_manifest(directory: &Path) -> Result<Option<PathBuf>, KeyValueError> 
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             // Without `current`, the library would create a new store over the existing files.
             if has_files(&directory.join(TABLES))? {
-                return Err(corrupt(&current, "the file is missing"));
+                return Err(KeyValueError::corrupt(&current, "the file is missing"));
             }
             return Ok(None);
         }
-        Err(error) => return Err(io_error(&current, error)),
+        Err(error) => return Err(KeyValueError::io(&current, error)),
     };
     let mut cursor = Cursor { file: &current, bytes: &content };
     let version = u64::from_le_bytes(cursor.take()?);
@@ -176,22 +175,25 @@ fn has_files(directory: &Path) -> Result<bool, KeyValueError> {
     match std::fs::read_dir(directory) {
         Ok(mut entries) => Ok(entries.next().is_some()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(io_error(directory, error)),
+        Err(error) => Err(KeyValueError::io(directory, error)),
     }
 }
 
 /// Reads one section of a file in the library's archive format.
 fn section(file: &Path, name: &[u8]) -> Result<Vec<u8>, KeyValueError> {
     let reader = sfa::Reader::new(file).map_err(|error| match error {
-        sfa::Error::Io(error) => io_error(file, error),
-        error => corrupt(file, format!("{error:?}")),
+        sfa::Error::Io(error) => KeyValueError::io(file, error),
+        error => KeyValueError::corrupt(file, format!("{error:?}")),
     })?;
     let section = reader
         .toc()
         .section(name)
-        .ok_or_else(|| corrupt(file, format!("section {} is missing", String::from_utf8_lossy(name))))?;
+        .ok_or_else(|| KeyValueError::corrupt(file, format!("section {} is missing", String::from_utf8_lossy(name))))?;
     let mut content = Vec::new();
-    section.buf_reader(file).and_then(|mut reader| reader.read_to_end(&mut content)).map_err(|error| io_error(file, error))?;
+    section
+        .buf_reader(file)
+        .and_then(|mut reader| reader.read_to_end(&mut content))
+        .map_err(|error| KeyValueError::io(file, error))?;
     Ok(content)
 }
 
@@ -202,7 +204,7 @@ struct Cursor<'a> {
 
 impl Cursor<'_> {
     fn take<const LENGTH: usize>(&mut self) -> Result<[u8; LENGTH], KeyValueError> {
-        let (taken, rest) = self.bytes.split_first_chunk().ok_or_else(|| corrupt(self.file, "it is truncated"))?;
+        let (taken, rest) = self.bytes.split_first_chunk().ok_or_else(|| KeyValueError::corrupt(self.file, "it is truncated"))?;
         self.bytes = rest;
         Ok(*taken)
     }
@@ -211,7 +213,7 @@ impl Cursor<'_> {
         let file = directory.join(u64::from_le_bytes(self.take()?).to_string());
         let [kind] = self.take()?;
         if kind != 0 {
-            return Err(corrupt(self.file, format!("unknown checksum type {kind}")));
+            return Err(KeyValueError::corrupt(self.file, format!("unknown checksum type {kind}")));
         }
         Ok(Entry { file, checksum: u128::from_le_bytes(self.take()?) })
     }

@@ -2,7 +2,7 @@
 //!
 //! The log makes writes durable; the store only avoids replaying the log from the beginning. A [`KeyValue`] guarantees:
 //!
-//! * **Atomic batches.** [`KeyValue::apply`] makes all its writes visible together with their log position ([`Applied`]). No
+//! * **Atomic batches.** [`KeyValue::apply`] makes all its writes visible together with their [`Position`] in the log. No
 //!   reader sees a partial batch.
 //! * **A prefix after a crash.** After a kill or power loss, the store holds exactly the batches up to some position at or after
 //!   the last one returned by [`KeyValue::persist`]. The caller replays its log from there. `apply` alone makes nothing durable.
@@ -37,19 +37,19 @@ pub const MAXIMUM_KEY_LENGTH: usize = 16 * 1024;
 /// The longest value, in bytes.
 pub const MAXIMUM_VALUE_LENGTH: usize = 16 * 1024 * 1024;
 
-/// The log position up to which a store has applied batches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Applied {
-    /// The index of the last applied batch. Log indexes start at 1; index 0 means that the store is being filled from a copy and
-    /// must not be used (see [`KeyValue::apply`]).
+/// Identifies a batch in the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Position {
+    /// Increases by one with each batch. 0 is the position before the first batch. A store at index 0 is being filled from a copy
+    /// and must not be used (see [`KeyValue::apply`]).
     pub index: u64,
-    /// The epoch in which that batch was written to the log.
+    /// The epoch under which the batch was written.
     pub epoch: u64,
-    /// The checksum of the log up to and including that batch, as the log defines it.
+    /// The batch's checksum, which covers the whole history before it.
     pub checksum: u128,
 }
 
-impl Applied {
+impl Position {
     /// The encoded length in bytes.
     pub const ENCODED_LENGTH: usize = 32;
 
@@ -62,7 +62,7 @@ impl Applied {
         encoded
     }
 
-    /// Decodes the output of [`Applied::encode`]. Returns `None` if the length is wrong.
+    /// Decodes the output of [`Position::encode`]. Returns `None` if the length is wrong.
     pub fn decode(encoded: &[u8]) -> Option<Self> {
         let encoded: &[u8; Self::ENCODED_LENGTH] = encoded.try_into().ok()?;
         Some(Self {
@@ -150,10 +150,20 @@ pub enum KeyValueError {
     FreeSpaceChanged,
 }
 
+impl KeyValueError {
+    fn io(file: &Path, source: io::Error) -> Self {
+        Self::Io { file: file.to_owned(), source }
+    }
+
+    fn corrupt(file: &Path, detail: impl Into<String>) -> Self {
+        Self::Corrupt { file: file.to_owned(), detail: detail.into() }
+    }
+}
+
 /// An open store. See the module's documentation for what it guarantees.
 pub trait KeyValue: Send + Sync + 'static {
     /// The position of the last visible batch, or `None` if no batch was ever applied.
-    fn applied(&self) -> Option<Applied>;
+    fn applied(&self) -> Option<Position>;
 
     /// Applies a batch. When this returns, new readers see all of it and `applied`, but it is not durable yet.
     ///
@@ -166,11 +176,11 @@ pub trait KeyValue: Send + Sync + 'static {
     /// # Errors
     /// After an error none of the batch is visible, except after [`KeyValueError::Stalled`] or an error of the underlying
     /// library, when all of it may be.
-    fn apply(&self, writes: &[Write], applied: Applied) -> Result<(), KeyValueError>;
+    fn apply(&self, writes: &[Write], applied: Position) -> Result<(), KeyValueError>;
 
     /// Makes everything applied before the call durable, and returns the durable position, or `None` if nothing was ever applied.
     /// It may run concurrently with `apply` and reads.
-    fn persist(&self) -> Result<Option<Applied>, KeyValueError>;
+    fn persist(&self) -> Result<Option<Position>, KeyValueError>;
 
     /// The value of a key after the last applied batch.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KeyValueError>;
@@ -198,7 +208,7 @@ pub type ForwardRows<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), KeyVal
 /// A consistent view of a store.
 pub trait Snapshot: Send {
     /// The position of the last batch the view contains.
-    fn applied(&self) -> Option<Applied>;
+    fn applied(&self) -> Option<Position>;
 
     /// The value of a key.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KeyValueError>;
@@ -223,7 +233,7 @@ pub trait KeyValueEngine: Send + Sync {
 }
 
 /// Validates a batch's order and sizes.
-fn check_batch(writes: &[Write], before: Option<Applied>, applied: Applied) -> Result<(), KeyValueError> {
+fn check_batch(writes: &[Write], before: Option<Position>, applied: Position) -> Result<(), KeyValueError> {
     if let Some(before) = before
         && applied.index <= before.index
         && before.index != 0

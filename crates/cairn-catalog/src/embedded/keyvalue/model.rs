@@ -14,7 +14,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use super::{
-    Applied, KeyValue, KeyValueEngine, KeyValueError, Rows, Snapshot, Statistics, Table, Write, check_batch, is_empty_range,
+    KeyValue, KeyValueEngine, KeyValueError, Position, Rows, Snapshot, Statistics, Table, Write, check_batch, is_empty_range,
 };
 
 type Map = BTreeMap<(Table, Bytes), Bytes>;
@@ -23,11 +23,11 @@ type Map = BTreeMap<(Table, Bytes), Bytes>;
 #[derive(Clone, Debug, Default)]
 struct State {
     rows: Arc<Map>,
-    applied: Option<Applied>,
+    applied: Option<Position>,
 }
 
 impl State {
-    fn apply(&mut self, writes: &[Write], applied: Applied) {
+    fn apply(&mut self, writes: &[Write], applied: Position) {
         // Copies the rows only if a snapshot still holds them.
         let rows = Arc::make_mut(&mut self.rows);
         for write in writes {
@@ -48,7 +48,7 @@ impl State {
 #[derive(Debug, Default)]
 struct Medium {
     persisted: State,
-    pending: Vec<(Vec<Write>, Applied)>,
+    pending: Vec<(Vec<Write>, Position)>,
 }
 
 #[derive(Debug, Default)]
@@ -122,11 +122,11 @@ impl Model {
 }
 
 impl KeyValue for Model {
-    fn applied(&self) -> Option<Applied> {
+    fn applied(&self) -> Option<Position> {
         self.contents.read().current.applied
     }
 
-    fn apply(&self, writes: &[Write], applied: Applied) -> Result<(), KeyValueError> {
+    fn apply(&self, writes: &[Write], applied: Position) -> Result<(), KeyValueError> {
         let mut contents = self.contents.write();
         check_batch(writes, contents.current.applied, applied)?;
         contents.current.apply(writes, applied);
@@ -134,7 +134,7 @@ impl KeyValue for Model {
         Ok(())
     }
 
-    fn persist(&self) -> Result<Option<Applied>, KeyValueError> {
+    fn persist(&self) -> Result<Option<Position>, KeyValueError> {
         let mut contents = self.contents.write();
         let Contents { medium, .. } = &mut *contents;
         for (writes, applied) in medium.pending.drain(..) {
@@ -165,7 +165,7 @@ impl State {
 }
 
 impl Snapshot for State {
-    fn applied(&self) -> Option<Applied> {
+    fn applied(&self) -> Option<Position> {
         self.applied
     }
 
@@ -194,9 +194,9 @@ impl Snapshot for State {
 mod tests {
     use super::*;
 
-    fn batch(index: u64) -> (Vec<Write>, Applied) {
+    fn batch(index: u64) -> (Vec<Write>, Position) {
         let write = Write::Put { table: Table::new(1), key: Bytes::from(vec![index as u8]), value: Bytes::from_static(b"value") };
-        (vec![write], Applied { index, epoch: 1, checksum: 0 })
+        (vec![write], Position { index, epoch: 1, checksum: 0 })
     }
 
     #[test]

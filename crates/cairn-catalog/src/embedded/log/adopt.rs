@@ -55,48 +55,50 @@ pub enum Adopted {
 /// A validated adoption that has not been carried out. It holds the locks of all zones (L10).
 pub struct Adoption {
     environment: Environment,
-    places: [Location; ZONE_COUNT],
+    locations: [Location; ZONE_COUNT],
     probed: [Probed; ZONE_COUNT],
     zones: Vec<(ZoneIndex, Adopted)>,
 }
 
-fn no<T>(message: String) -> Result<T, NotAdopted> {
+fn refuse<T>(message: String) -> Result<T, NotAdopted> {
     Err(NotAdopted(message))
 }
 
 /// Checks whether these zones may be admitted without their mounts. Changes nothing.
 pub async fn examine(
     environment: &Environment,
-    places: &[ZoneLocation; ZONE_COUNT],
+    locations: &[ZoneLocation; ZONE_COUNT],
     adopted: &[ZoneName],
 ) -> Result<Adoption, NotAdopted> {
-    let names = places.each_ref().map(|place| place.name.clone());
+    let names = locations.each_ref().map(|location| location.name.clone());
     if let Some(foreign) = adopted.iter().find(|name| !names.contains(name)) {
         let known = names.each_ref().map(ZoneName::as_str).join(", ");
-        return no(format!("The store has no zone {foreign}; its zones are {known}."));
+        return refuse(format!("The store has no zone {foreign}; its zones are {known}."));
     }
     let waived = ZoneIndex::ALL.map(|zone| adopted.contains(&names[zone.get()]));
-    let mut places = Location::all(environment, places, LogSettings::default(), any_write);
-    for (place, waived) in places.iter_mut().zip(waived) {
-        place.mount_waived = waived;
+    let mut locations = Location::all(environment, locations, LogSettings::default(), any_write);
+    for (location, waived) in locations.iter_mut().zip(waived) {
+        location.mount_waived = waived;
     }
-    let (probed, remembered) = probe_all(&places, Default::default(), PROBE_TIMEOUT).await;
+    let (probed, remembered) = probe_all(&locations, Default::default(), PROBE_TIMEOUT).await;
     for zone in ZoneIndex::ALL.into_iter().filter(|zone| waived[zone.get()]) {
-        let (name, path) = (&names[zone.get()], places[zone.get()].path.display());
-        if environment.disk.is_mount_point(&places[zone.get()].path).await.unwrap_or(false) {
-            return no(format!("{name}: {path} is a mount point, so it does not need to be adopted."));
+        let (name, path) = (&names[zone.get()], locations[zone.get()].path.display());
+        if environment.disk.is_mount_point(&locations[zone.get()].path).await.unwrap_or(false) {
+            return refuse(format!("{name}: {path} is a mount point, so it does not need to be adopted."));
         }
         if !remembered[zone.get()] {
-            return no(format!("{name}: {path} was not a mount point when it was last used, so it does not need to be adopted."));
+            return refuse(format!(
+                "{name}: {path} was not a mount point when it was last used, so it does not need to be adopted."
+            ));
         }
     }
     let roles = match decide(&names, &probed.each_ref().map(|probed| probed.found.clone())) {
         Start::Serve { roles, .. } => roles,
         Start::Refuse(refusal) => {
-            let logged_reason = refusal.zones.iter().map(|(name, message)| format!("\n  {name}: {message}"));
-            return no(format!("{}{}\n", refusal.reason, logged_reason.collect::<String>()));
+            let reasons = refusal.zones.iter().map(|(name, message)| format!("\n  {name}: {message}"));
+            return refuse(format!("{}{}\n", refusal.reason, reasons.collect::<String>()));
         }
-        Start::Form { .. } => return no("These directories do not hold an initialized store.".to_owned()),
+        Start::Form { .. } => return refuse("These directories do not hold an initialized store.".to_owned()),
     };
     let mut zones = Vec::new();
     let mut message = Vec::new();
@@ -118,27 +120,27 @@ pub async fn examine(
     if !message.is_empty() {
         let why = "A zone can be adopted only if all three zones are present, intact and consistent with each other. Otherwise Cairn \
                    cannot verify that the directory is up to date.";
-        return no(format!("{why}{}\n", message.concat()));
+        return refuse(format!("{why}{}\n", message.concat()));
     }
-    Ok(Adoption { environment: environment.clone(), places, probed, zones })
+    Ok(Adoption { environment: environment.clone(), locations, probed, zones })
 }
 
 impl Adoption {
     /// Each adopted zone with its directory and its contents.
     pub fn zones(&self) -> impl Iterator<Item = (&ZoneName, &PathBuf, &Adopted)> {
         self.zones.iter().map(|(zone, adopted)| {
-            let place = &self.places[zone.get()];
-            (&place.names[zone.get()], &place.path, adopted)
+            let location = &self.locations[zone.get()];
+            (location.name(), &location.path, adopted)
         })
     }
 
     /// Clears the mount-point flags of the adopted zones in every zone's identity.
     pub async fn carry_out(self) -> io::Result<()> {
-        for (place, probed) in self.places.iter().zip(self.probed) {
+        for (location, probed) in self.locations.iter().zip(self.probed) {
             let Found::Member(member) = probed.found else { continue };
             let disk = self.environment.disk.clone();
             // Fails if the identity has changed since it was examined.
-            let directory = ZoneDirectory::open_with(disk, &place.path, &member.identity, probed.lock).await?;
+            let directory = ZoneDirectory::open_with(disk, &location.path, &member.identity, probed.lock).await?;
             let clear_flags = |identity: &mut cairn_disk::zone_directory::Identity| {
                 for (zone, _) in &self.zones {
                     identity.mount_points[zone.get()] = false;

@@ -10,11 +10,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
-use super::events::Ended;
+use super::ended::Ended;
 use super::rules::{Rule, holds};
 use super::worker::LogWorker;
 use super::writes;
-use crate::embedded::keyvalue::{Applied, KeyValue, KeyValueError, Write};
+use crate::embedded::keyvalue::{KeyValue, KeyValueError, Write};
 
 /// The commit position.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -107,10 +107,10 @@ impl Applier {
     ) -> (Self, impl Future<Output = ()> + Send) {
         let (requests, receiver) = mpsc::unbounded_channel();
         let committed = Arc::new(Latest::default());
-        let news = committed.clone();
+        let commits = committed.clone();
         let progress = parts.progress.clone();
         let running = async move {
-            if let Err(reason) = run(parts, receiver, &news, &notify).await {
+            if let Err(reason) = run(parts, receiver, &commits, &notify).await {
                 notify(ApplierEvent::Failed(reason));
             }
         };
@@ -143,7 +143,7 @@ impl Applier {
 async fn run(
     parts: Parts,
     mut requests: mpsc::UnboundedReceiver<Request>,
-    news: &Latest<Committed>,
+    commits: &Latest<Committed>,
     notify: &(impl Fn(ApplierEvent) + Send + Sync),
 ) -> Result<(), Ended> {
     let mut is_primary = false;
@@ -155,8 +155,8 @@ async fn run(
                 Some(request) => is_primary = handle(&parts, request, &requests, notify).await?,
                 None => break,
             },
-            () = news.changed.notified() => {
-                let committed = news.get();
+            () = commits.changed.notified() => {
+                let committed = commits.get();
                 if !is_primary {
                     apply_up_to(&parts, committed.index).await?;
                 }
@@ -226,22 +226,21 @@ async fn take_over(parts: &Parts, index: u64, requests: &mpsc::UnboundedReceiver
 
 /// Applies batches from the zone's log up to the committed `index`. Returns false if the log ends before it.
 async fn apply_up_to(parts: &Parts, index: u64) -> Result<bool, Ended> {
-    let away = |error: &dyn std::fmt::Display| Ended::Offline(error.to_string());
+    let offline = |error: &dyn std::fmt::Display| Ended::Offline(error.to_string());
     loop {
         let applied = applied_index(parts);
         if applied >= index {
             return Ok(true);
         }
-        let batches = parts.log.read(applied + 1, parts.settings.apply_bytes).await.map_err(|error| away(&error))?;
+        let batches = parts.log.read(applied + 1, parts.settings.apply_bytes).await.map_err(|error| offline(&error))?;
         let mut gathered: Vec<Write> = Vec::new();
         let mut last = None;
         for batch in batches.iter().filter(|batch| batch.position.index <= index || !holds(Rule::L4)) {
-            gathered.extend(writes::decode(batch.payload()).map_err(|error| away(&error))?);
+            gathered.extend(writes::decode(batch.payload()).map_err(|error| offline(&error))?);
             last = Some(batch.position);
         }
         let Some(position) = last else { return Ok(false) };
-        let next = Applied { index: position.index, epoch: position.epoch, checksum: position.checksum };
-        match parts.state.apply(&gathered, next) {
+        match parts.state.apply(&gathered, position) {
             // A late call from the sequencer has applied them in the meantime.
             Err(KeyValueError::OutOfOrder { .. }) if applied_index(parts) > applied => {}
             applied => applied.map_err(|error| Ended::by(&error))?,

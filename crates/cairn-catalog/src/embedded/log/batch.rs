@@ -29,10 +29,12 @@
 //! | 132.. | payload |
 //! | last 16 | XXH3-128 of all preceding bytes |
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{StoreId, crc};
 use xxhash_rust::xxh3::xxh3_128;
+
+pub use crate::embedded::keyvalue::Position;
 
 /// Frames start at multiples of this many bytes, so that writing one never touches another frame's sector.
 pub const FRAME_ALIGNMENT: u64 = 512;
@@ -41,23 +43,15 @@ pub const FRAME_HEADER_LENGTH: usize = 32;
 /// Maximum length of a batch's payload in bytes.
 pub const PAYLOAD_LENGTH_MAX: usize = 12 << 20;
 
+/// The highest valid generation or index. A higher one was not written by Cairn, and counting on from it could overflow.
+pub(super) const COUNT_MAX: u64 = u64::MAX / 2;
+
 static ZEROS: [u8; FRAME_ALIGNMENT as usize] = [0; FRAME_ALIGNMENT as usize];
 
 const FRAME_MAGIC: [u8; 4] = *b"CrnF";
 const FRAME_FORMAT: u16 = 1;
 const BATCH_HEADER_LENGTH: usize = 132;
 const CHECKSUM_LENGTH: usize = 16;
-
-/// Identifies a batch in the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Position {
-    /// Increases by one with each batch. 0 is the position before the first batch.
-    pub index: u64,
-    /// The epoch under which the batch was written.
-    pub epoch: u64,
-    /// The batch's checksum, which covers the whole history before it.
-    pub checksum: u128,
-}
 
 /// A zone's state as recorded in a batch (L7).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -100,42 +94,15 @@ pub enum BatchError {
     Checksum,
 }
 
-/// A little-endian reader that returns `None` at the end of its bytes.
-struct Reader<'a>(&'a [u8]);
-
-impl Reader<'_> {
-    fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (head, rest) = self.0.split_first_chunk::<N>()?;
-        self.0 = rest;
-        Some(*head)
-    }
-
-    fn u16(&mut self) -> Option<u16> {
-        self.take().map(u16::from_le_bytes)
-    }
-
-    fn u32(&mut self) -> Option<u32> {
-        self.take().map(u32::from_le_bytes)
-    }
-
-    fn u64(&mut self) -> Option<u64> {
-        self.take().map(u64::from_le_bytes)
-    }
-
-    fn u128(&mut self) -> Option<u128> {
-        self.take().map(u128::from_le_bytes)
-    }
-
-    fn marks(&mut self) -> Option<Marks> {
-        let mut marks = Marks::default();
-        for mark in &mut marks {
-            *mark = ZoneMark { incarnation: self.u64()?, log_index: self.u64()?, segment_position: self.u64()? };
-        }
-        Some(marks)
-    }
+fn get_marks(bytes: &mut &[u8]) -> Marks {
+    std::array::from_fn(|_| ZoneMark {
+        incarnation: bytes.get_u64_le(),
+        log_index: bytes.get_u64_le(),
+        segment_position: bytes.get_u64_le(),
+    })
 }
 
-pub(super) fn put_marks(out: &mut BytesMut, marks: &Marks) {
+fn put_marks(out: &mut BytesMut, marks: &Marks) {
     for mark in marks {
         out.put_u64_le(mark.incarnation);
         out.put_u64_le(mark.log_index);
@@ -170,27 +137,27 @@ impl Batch {
 
     /// Reads a batch and verifies its checksum.
     pub fn decode(encoded: &Bytes) -> Result<Self, BatchError> {
-        let body_length = encoded.len().checked_sub(CHECKSUM_LENGTH).ok_or(BatchError::Length)?;
-        let (body, checksum) = encoded.split_at(body_length);
-        let checksum = Reader(checksum).u128().ok_or(BatchError::Length)?;
+        let (mut body, checksum) = encoded.split_last_chunk::<CHECKSUM_LENGTH>().ok_or(BatchError::Length)?;
+        let checksum = u128::from_le_bytes(*checksum);
         if xxh3_128(body) != checksum {
             return Err(BatchError::Checksum);
         }
-        Self::parse(body, checksum).map(|batch| Self { encoded: encoded.clone(), ..batch }).ok_or(BatchError::Length)
+        let payload_length = body.len().checked_sub(BATCH_HEADER_LENGTH).ok_or(BatchError::Length)?;
+        let batch = Self {
+            store: StoreId(body.get_u128_le()),
+            position: Position { index: body.get_u64_le(), epoch: body.get_u64_le(), checksum },
+            previous: body.get_u128_le(),
+            time_ms: body.get_u64_le(),
+            marks: get_marks(&mut body),
+            encoded: encoded.clone(),
+        };
+        if body.get_u32_le() as usize == payload_length { Ok(batch) } else { Err(BatchError::Length) }
     }
 
-    fn parse(body: &[u8], checksum: u128) -> Option<Self> {
-        let mut reader = Reader(body);
-        let store = StoreId(reader.u128()?);
-        let (index, epoch) = (reader.u64()?, reader.u64()?);
-        let (previous, time_ms) = (reader.u128()?, reader.u64()?);
-        let marks = reader.marks()?;
-        let payload_length = reader.u32()?;
-        if reader.0.len() != payload_length as usize {
-            return None;
-        }
-        let position = Position { index, epoch, checksum };
-        Some(Self { store, position, previous, time_ms, marks, encoded: Bytes::new() })
+    /// Whether this batch directly follows `previous` (L1).
+    #[must_use]
+    pub fn follows(&self, previous: Position) -> bool {
+        self.position.index == previous.index + 1 && self.previous == previous.checksum
     }
 
     /// The encoded writes.
@@ -256,16 +223,17 @@ impl FrameHeader {
     #[must_use]
     pub fn decode(bytes: &[u8], nonce: u64) -> Option<Self> {
         let bytes = bytes.get(..FRAME_HEADER_LENGTH)?;
-        let mut reader = Reader(bytes);
-        if reader.take::<4>()? != FRAME_MAGIC || reader.u16()? != FRAME_FORMAT {
+        let mut reader = bytes.strip_prefix(&FRAME_MAGIC)?;
+        if reader.get_u16_le() != FRAME_FORMAT {
             return None;
         }
-        reader.u16()?;
-        let header = Self { generation: reader.u64()?, synced_index: reader.u64()?, batch_length: reader.u32()? };
+        reader.advance(2);
+        let header =
+            Self { generation: reader.get_u64_le(), synced_index: reader.get_u64_le(), batch_length: reader.get_u32_le() };
         let length = header.batch_length as usize;
         let sane = (BATCH_HEADER_LENGTH + CHECKSUM_LENGTH..=BATCH_HEADER_LENGTH + CHECKSUM_LENGTH + PAYLOAD_LENGTH_MAX)
             .contains(&length);
-        (sane && header_checksum(nonce, &bytes[..FRAME_HEADER_LENGTH - 4]) == reader.u32()?).then_some(header)
+        (sane && header_checksum(nonce, &bytes[..FRAME_HEADER_LENGTH - 4]) == reader.get_u32_le()).then_some(header)
     }
 }
 
@@ -328,21 +296,20 @@ impl FileHeader {
     /// Decodes a header. Returns `None` if it is invalid.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let used = bytes.get(..FILE_HEADER_BYTES_USED)?;
-        let checksum = Reader(bytes.get(FILE_HEADER_BYTES_USED..)?).u32()?;
-        let mut reader = Reader(used);
-        if crc::of(used) != checksum || reader.take::<8>()? != FILE_MAGIC || reader.u32()? != FILE_FORMAT {
+        let (used, mut checksum) = bytes.get(..FILE_HEADER_BYTES_USED + 4)?.split_at(FILE_HEADER_BYTES_USED);
+        let mut reader = used.strip_prefix(&FILE_MAGIC)?;
+        if crc::of(used) != checksum.get_u32_le() || reader.get_u32_le() != FILE_FORMAT {
             return None;
         }
         Some(Self {
-            store: StoreId(reader.u128()?),
-            incarnation: reader.u64()?,
-            generation: reader.u64()?,
-            nonce: reader.u64()?,
-            base: Position { index: reader.u64()?, epoch: reader.u64()?, checksum: reader.u128()? },
-            base_time_ms: reader.u64()?,
-            cut_epoch: reader.u64()?,
-            base_marks: reader.marks()?,
+            store: StoreId(reader.get_u128_le()),
+            incarnation: reader.get_u64_le(),
+            generation: reader.get_u64_le(),
+            nonce: reader.get_u64_le(),
+            base: Position { index: reader.get_u64_le(), epoch: reader.get_u64_le(), checksum: reader.get_u128_le() },
+            base_time_ms: reader.get_u64_le(),
+            cut_epoch: reader.get_u64_le(),
+            base_marks: get_marks(&mut reader),
         })
     }
 }

@@ -85,8 +85,7 @@ impl Candidates {
     pub async fn choose(self, history: &History) -> Result<Vec<PathBuf>, OpenError> {
         let is_alone = history.zones.len() == 1;
         let zones = self.locations.into_iter().zip(self.probed);
-        let (mut winners, losers): (Vec<_>, Vec<_>) =
-            zones.partition(|(location, _)| history.zones.contains(&location.names[location.zone.get()]));
+        let (mut winners, losers): (Vec<_>, Vec<_>) = zones.partition(|(location, _)| history.zones.contains(location.name()));
         let mut kept = Vec::new();
         for (location, probed) in &losers {
             let label = probed.found.identity().map_or(0, |identity| identity.incarnation.0).to_string();
@@ -108,16 +107,16 @@ async fn spread(location: &Location, probed: Probed, emptied: Vec<(Location, Pro
     let (directory, mut log) = location.take(&member.identity, probed.lock, log, None).await?;
     let epoch = member.identity.promise.max(log.last().epoch) + 1;
     directory.update(|identity| identity.promise = epoch).await?;
-    let mut marks = log.last_marks();
+    let mut marks = log.end().marks;
     for (other, _) in &emptied {
         let mark = &mut marks[other.zone.get()];
         *mark = ZoneMark { incarnation: mark.incarnation + 1, ..ZoneMark::default() };
     }
-    log.append(&[Arc::new(Batch::new(member.identity.store, log.last(), epoch, log.last_time_ms(), marks, &[]))]).await?;
+    log.append(&[Arc::new(Batch::new(member.identity.store, log.last(), epoch, log.end().time_ms, marks, &[]))]).await?;
     log.sync().await?;
     for (other, probed) in emptied {
         let identity = Identity {
-            zone: other.names[other.zone.get()].clone(),
+            zone: other.name().clone(),
             incarnation: Incarnation(marks[other.zone.get()].incarnation),
             state: ZoneState::Rebuilding,
             catalog: 0,

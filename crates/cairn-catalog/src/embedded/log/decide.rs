@@ -5,44 +5,10 @@ use cairn_disk::zone_directory::{Identity, Keep, ZoneState};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{StoreId, ZoneIndex, ZoneName};
 
-use super::batch::{Marks, Position};
 use super::divergence::{History, Logs, Resolution};
-use super::outline::Outline;
+pub use super::found::{Found, Member};
+use super::found::{missing_data, rank};
 use super::rules::{Rule, holds};
-
-/// What startup found at a zone's path.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
-    /// An empty or missing directory.
-    Empty,
-    /// Cairn's files without a readable identity. The zone has lost its data.
-    DataLost(String),
-    /// The directory cannot be read at the moment.
-    Offline(String),
-    /// A directory that must not be modified: it is foreign, or its file system is not mounted (L9).
-    Refused(String),
-    /// A zone whose log can be read.
-    Member(Box<Member>),
-    /// A zone that cannot vote because it is corrupt or not yet rebuilt.
-    Voteless(Identity, String),
-}
-
-/// A zone with a log.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
-    /// Its identity file.
-    pub identity: Identity,
-    /// The end of its log.
-    pub last: Position,
-    /// The epoch of its log's last truncation, or 0.
-    pub cut_epoch: u64,
-    /// The marks that its last batch carries.
-    pub marks: Marks,
-    /// The summary of its log.
-    pub outline: Outline,
-    /// Whether it is in the directory where it last served, in a store whose three zones had all served there (L12).
-    pub is_in_place: bool,
-}
 
 /// What happens to a zone once the store is serving.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -103,28 +69,6 @@ impl std::fmt::Display for Refusal {
     }
 }
 
-impl Found {
-    pub(super) fn identity(&self) -> Option<&Identity> {
-        match self {
-            Self::Member(member) => Some(&member.identity),
-            Self::Voteless(identity, _) => Some(identity),
-            _ => None,
-        }
-    }
-
-    pub(super) fn description(&self) -> String {
-        match self {
-            Self::Empty => "empty".to_owned(),
-            Self::DataLost(reason) => format!("has lost its data: {reason}"),
-            Self::Offline(reason) => format!("cannot be read: {reason}"),
-            Self::Refused(reason) => format!("refused: {reason}"),
-            Self::Member(member) if member.identity.state == ZoneState::Forming => "is not fully initialized".to_owned(),
-            Self::Member(member) => format!("has a log up to batch {}", member.last.index),
-            Self::Voteless(_, reason) => format!("cannot vote: {reason}"),
-        }
-    }
-}
-
 fn refusal(reason: String, names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> Refusal {
     let zones = names.iter().cloned().zip(found.iter().map(Found::description)).collect();
     Refusal { reason, zones, histories: Vec::new() }
@@ -144,21 +88,16 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
     let mut found = found.clone();
     refuse_foreign_zones(names, &mut found);
     let identities: Vec<&Identity> = found.iter().filter_map(Found::identity).collect();
-    let forming = |found: &Found| {
-        matches!(found, Found::Empty) || found.identity().is_some_and(|identity| identity.state == ZoneState::Forming)
-    };
+    let forming = |found: &Found| matches!(found, Found::Empty) || found.is_in_state(ZoneState::Forming);
     if found.iter().all(forming) {
         return Start::Form { store: identities.first().map(|identity| identity.store) };
     }
     // Some zones are initialized, others are not, and none has a batch: initialization was interrupted in its second phase.
-    let young = |found: &Found| match found {
-        // A later incarnation without a batch is waiting for the history that an administrator chose.
-        Found::Member(member) => member.last.index == 0 && member.identity.incarnation.0 == 1,
-        _ => false,
-    };
+    // A later incarnation without a batch is waiting for the history that an administrator chose.
+    let young = |found: &Found| found.member().is_some_and(|member| member.last.index == 0 && member.identity.incarnation.0 == 1);
     // Every quorum includes one of any two zones. If two zones hold no batch, nothing was acknowledged, so a wiped zone held
     // nothing either. A single zone proves this only while it is still initializing.
-    let proof = |found: &Found| young(found) || found.identity().is_some_and(|identity| identity.state == ZoneState::Forming);
+    let proof = |found: &Found| young(found) || found.is_in_state(ZoneState::Forming);
     let nothing_was_acknowledged = found.iter().filter(|found| proof(found)).count() >= 2;
     if found.iter().all(|found| young(found) || forming(found)) && found.iter().any(forming) && nothing_was_acknowledged {
         return Start::Form { store: identities.first().map(|identity| identity.store) };
@@ -193,7 +132,7 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
         return Start::Refuse(Refusal { histories, ..refusal });
     };
     // L8: without any batch, no process has seen all three zones initialized. The third may still be initializing.
-    let formed = |found: &Found| found.identity().is_some_and(|identity| identity.state == ZoneState::Formed);
+    let formed = |found: &Found| found.is_in_state(ZoneState::Formed);
     if voters.iter().all(|(_, member)| member.last.index == 0) && !found.iter().all(formed) && holds(Rule::L8) {
         let reason = "The store's initialization was interrupted. Start once with all three zones available.".to_owned();
         return refuse(reason, names, &found);
@@ -216,11 +155,6 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
     Start::Serve { store, source, epoch, roles }
 }
 
-/// L3: a newer epoch wins over a longer log.
-pub(super) fn rank(last: Position) -> (u64, u64) {
-    if holds(Rule::L3) { (last.epoch, last.index) } else { (last.index, last.epoch) }
-}
-
 /// Marks zones as refused if they have the wrong name or belong to another store than the majority (L9).
 pub(super) fn refuse_foreign_zones(names: &[ZoneName; ZONE_COUNT], found: &mut [Found; ZONE_COUNT]) {
     if !holds(Rule::L9) {
@@ -232,10 +166,7 @@ pub(super) fn refuse_foreign_zones(names: &[ZoneName; ZONE_COUNT], found: &mut [
     for (index, found) in found.iter_mut().enumerate() {
         let Some(identity) = found.identity() else { continue };
         let reason = if identity.zone != names[index] {
-            format!(
-                "it holds the zone {}, not {}: were directories swapped? Put it back in its place.",
-                identity.zone, names[index]
-            )
+            swapped(identity, &names[index])
         } else if Some(identity.store) != majority || (votes(identity.store) < 2 && stores.len() > 1) {
             format!("it belongs to another store, {}", identity.store)
         } else if identity.zones != *names {
@@ -247,6 +178,11 @@ pub(super) fn refuse_foreign_zones(names: &[ZoneName; ZONE_COUNT], found: &mut [
     }
 }
 
+/// Why a directory with this identity is refused as the zone `expected`.
+pub(super) fn swapped(identity: &Identity, expected: &ZoneName) -> String {
+    format!("it holds the zone {}, not {expected}: were directories swapped? Put it back in its place.", identity.zone)
+}
+
 /// The store that most zones belong to.
 pub(super) fn majority(stores: &[StoreId]) -> Option<StoreId> {
     stores.iter().copied().max_by_key(|store| stores.iter().filter(|other| *other == store).count())
@@ -254,28 +190,10 @@ pub(super) fn majority(stores: &[StoreId]) -> Option<StoreId> {
 
 /// L7: describes what this zone lacks according to any other zone's marks. Those of a zone with another history prove nothing.
 fn lost_data(found: &[Found; ZONE_COUNT], zone: ZoneIndex, diverged: Option<ZoneIndex>) -> Option<String> {
-    let member = |zone: ZoneIndex| if let Found::Member(member) = &found[zone.get()] { Some(&**member) } else { None };
+    let member = |zone: ZoneIndex| found[zone.get()].member();
     let identity = found[zone.get()].identity()?;
     let mut witnesses = ZoneIndex::ALL.into_iter().filter(|other| *other != zone && Some(*other) != diverged).filter_map(member);
     witnesses.find_map(|witness| missing_data(zone, identity, member(zone), witness))
-}
-
-/// L7: describes what a zone lacks according to the marks of `witness`. `member` is the zone's log, if it has one.
-pub(super) fn missing_data(zone: ZoneIndex, identity: &Identity, member: Option<&Member>, witness: &Member) -> Option<String> {
-    if !holds(Rule::L7) {
-        return None;
-    }
-    let (mark, name) = (witness.marks[zone.get()], &witness.identity.zone);
-    if mark.incarnation > identity.incarnation.0 {
-        let (old, new) = (identity.incarnation, mark.incarnation);
-        return Some(format!("it has incarnation {old}, but {name} recorded incarnation {new}"));
-    }
-    let member = member?;
-    // A truncation in a later epoch may have removed what an older batch recorded.
-    let superseded = member.last.epoch.max(member.cut_epoch) > witness.last.epoch;
-    let (has, had) = (member.last.index, mark.log_index);
-    (mark.incarnation == identity.incarnation.0 && had > has && !superseded)
-        .then(|| format!("its log ends with batch {has}, but {name} recorded batch {had} for it; it may be an old copy"))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
-use cairn_disk::zone_directory::{IDENTITY_FORMAT, Identity, ZoneState};
-use cairn_types::{Incarnation, StoreId, ZoneIndex, ZoneName};
+use cairn_disk::zone_directory::{Identity, ZoneState};
+use cairn_testkit::zone_identity::{self, names};
+use cairn_types::{StoreId, ZoneIndex};
 
 use super::super::batch::{Marks, Position, ZoneMark};
 use super::super::outline::Outline;
@@ -7,23 +8,8 @@ use super::{Found, Member, Role, Start, decide};
 
 const STORE: StoreId = StoreId(1);
 
-fn names() -> [ZoneName; 3] {
-    ["geneva", "gland", "lucerne"].map(|name| name.parse().unwrap())
-}
-
 fn identity(zone: usize) -> Identity {
-    Identity {
-        format: IDENTITY_FORMAT,
-        store: STORE,
-        zone: names()[zone].clone(),
-        zones: names(),
-        mount_points: [false; 3],
-        incarnation: Incarnation(1),
-        state: ZoneState::Formed,
-        promise: 4,
-        catalog: 0,
-        origin: None,
-    }
+    Identity { promise: 4, ..zone_identity::identity(STORE, zone) }
 }
 
 fn mark(incarnation: u64, log_index: u64) -> ZoneMark {

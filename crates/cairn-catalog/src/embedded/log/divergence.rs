@@ -8,7 +8,7 @@ use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ZoneIndex, ZoneName};
 
 use super::batch::{Position, ZoneMark};
-use super::decide::{Found, Member, missing_data, rank};
+use super::found::{Found, Member, missing_data, rank};
 use super::outline::{Change, Includes};
 use super::rules::{Rule, holds};
 
@@ -49,7 +49,7 @@ impl Evidence {
     }
 }
 
-/// Judges a zone whose committed batches precede the start of the quorum's log. The zone has another history if it holds batches
+/// Checks a zone whose committed batches precede the start of the quorum's log. The zone has another history if it holds batches
 /// that the quorum never recorded for it. The exception is a zone that has served with this quorum: its disk may have finished
 /// writing them after it was unlinked.
 pub(super) fn with_mark(committed: Includes, member: &Member, mark: ZoneMark, quorum_is_in_place: bool) -> Includes {
@@ -76,8 +76,7 @@ type Log<'found> = (ZoneIndex, &'found Member);
 
 impl<'found> Logs<'found> {
     pub(super) fn of(found: &'found [Found; ZONE_COUNT]) -> Self {
-        let member =
-            |zone: ZoneIndex| if let Found::Member(member) = &found[zone.get()] { Some((zone, &**member)) } else { None };
+        let member = |zone: ZoneIndex| Some((zone, found[zone.get()].member()?));
         let mut logs: Vec<Log<'found>> = ZoneIndex::ALL.into_iter().rev().filter_map(member).collect();
         logs.sort_by_key(|(_, member)| rank(member.last));
         Self(logs)

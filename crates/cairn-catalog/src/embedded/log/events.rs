@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use super::applier::Applier;
 use super::batch::{Batch, Marks, Position};
+use super::ended::Ended;
 use super::outline::{Change, any_write};
 use super::statistics::Statistics;
 use super::worker::{LogWorker, Report};
@@ -66,6 +67,12 @@ pub enum Unavailable {
     /// The command may or may not take effect later.
     #[error("the outcome of the change is unknown: {0}")]
     Unknown(String),
+}
+
+impl Unavailable {
+    pub(super) fn stopping() -> Self {
+        Self::Refused("the service is stopping".to_owned())
+    }
 }
 
 /// Limits and timeouts of the sequencer.
@@ -147,33 +154,6 @@ pub(super) enum Linked {
     Yes(oneshot::Receiver<Ended>),
     /// Its log has diverged, or must first catch up to the batches that the sequencer has in memory.
     Behind,
-}
-
-/// Why a zone was unlinked.
-pub(super) enum Ended {
-    /// Its log or its disk failed.
-    Offline(String),
-    /// Its key-value store cannot apply committed batches and must be replaced by a copy.
-    StateLost(String),
-    /// Some of its rows are unreadable and the other two zones vote. It gets a new copy, unless its vote is needed first.
-    Spared(String),
-    /// Its incarnation was retired. This is the next one, which has no data yet.
-    Retired(Incarnation),
-}
-
-impl Ended {
-    /// Classifies an error of a zone's key-value store.
-    pub(super) fn by(error: &KeyValueError) -> Self {
-        let message = format!("its key-value store failed: {error}");
-        match error {
-            KeyValueError::Io { .. } | KeyValueError::InUse { .. } | KeyValueError::Stalled { .. } => Self::Offline(message),
-            KeyValueError::FreeSpaceChanged => Self::Offline(format!("its key-value store is being reopened: {error}")),
-            // A committed batch that cannot be applied would be missing permanently.
-            KeyValueError::Corrupt { .. } | KeyValueError::OutOfOrder { .. } | KeyValueError::TooLong { .. } => {
-                Self::StateLost(message)
-            }
-        }
-    }
 }
 
 /// The sequencer's view of the log, for a zone that is catching up.

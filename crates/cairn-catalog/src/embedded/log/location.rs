@@ -50,7 +50,7 @@ pub(super) struct Probed {
 }
 
 impl Probed {
-    pub(super) fn away(reason: String) -> Self {
+    pub(super) fn offline(reason: String) -> Self {
         Self { found: Found::Offline(reason), lock: None, log: None }
     }
 }
@@ -74,6 +74,10 @@ impl Location {
         })
     }
 
+    pub(super) fn name(&self) -> &ZoneName {
+        &self.names[self.zone.get()]
+    }
+
     pub(super) async fn inspect(&self) -> io::Result<Inspection> {
         zone_directory::inspect(&*self.environment.disk, &self.path).await
     }
@@ -95,7 +99,7 @@ impl Location {
                 drop(held);
                 match ZoneLock::take_existing(disk, &self.path).await {
                     Ok(lock) => lock,
-                    Err(error) => return Probed::away(error.to_string()),
+                    Err(error) => return Probed::offline(error.to_string()),
                 }
             }
         };
@@ -123,7 +127,7 @@ impl Location {
     /// Fails if a foreign directory has appeared at the path since the last probe. It must not be modified (L9).
     pub(super) async fn check_own(&self, store: StoreId) -> io::Result<()> {
         let is_own = match self.inspect().await? {
-            Inspection::Identity(identity) => self.is_named_by(&identity, Some(store)),
+            Inspection::Identity(identity) => self.is_identified_by(&identity, Some(store)),
             Inspection::Foreign(_) => false,
             Inspection::Empty { .. } | Inspection::NoIdentity(_) => true,
         };
@@ -131,8 +135,8 @@ impl Location {
     }
 
     /// Whether the identity names this zone and, if one is known, this store.
-    fn is_named_by(&self, identity: &Identity, store: Option<StoreId>) -> bool {
-        identity.zone == self.names[self.zone.get()] && store.is_none_or(|store| store == identity.store)
+    fn is_identified_by(&self, identity: &Identity, store: Option<StoreId>) -> bool {
+        identity.zone == *self.name() && store.is_none_or(|store| store == identity.store)
     }
 
     async fn probe_locked(
@@ -145,9 +149,9 @@ impl Location {
         let only = |found| Ok((found, None));
         let inspection = self.inspect().await?;
         let exists = !matches!(inspection, Inspection::Empty { exists: false });
-        let says_so = matches!(&inspection, Inspection::Identity(identity) if identity.mount_points[self.zone.get()]);
+        let records_mount_point = matches!(&inspection, Inspection::Identity(identity) if identity.mount_points[self.zone.get()]);
         let disk = &*self.environment.disk;
-        if (was_mount_point || says_so)
+        if (was_mount_point || records_mount_point)
             && !self.mount_waived
             && holds(Rule::L9)
             && !(exists && disk.is_mount_point(&self.path).await?)
@@ -162,11 +166,11 @@ impl Location {
             Inspection::Empty { .. } => return only(Found::Empty),
             Inspection::NoIdentity(reason) => return only(Found::DataLost(reason)),
         };
-        if !self.is_named_by(&identity, store) {
+        if !self.is_identified_by(&identity, store) {
             // The caller refuses it because of its identity (L9). Its log must not be opened.
             return only(Found::Voteless(identity, "it is another zone or belongs to another store".to_owned()));
         }
-        let is_in_place = lock.is_some_and(|lock| identity.origin == Some(lock.origin(&self.path)));
+        let is_in_place = identity.has_origin(lock, &self.path);
         if lock.is_some() && identity.origin.is_some() && !is_in_place && disk.metadata(&self.path.join("lock")).await?.links > 1
         {
             let reason = "it is a copy made of hard links, so writing to it would change the original. Copy it with `cp -a`";
@@ -178,7 +182,7 @@ impl Location {
         let path = self.path.join(format!("log-{}", identity.catalog));
         match ZoneLog::scan(disk, path, identity.store, self.find_change, progress).await {
             Ok((log, outline)) => {
-                let (last, cut_epoch, marks) = (log.last(), log.cut_epoch(), log.last_marks());
+                let (last, cut_epoch, marks) = (log.end().position, log.cut_epoch(), log.end().marks);
                 Ok((Found::Member(Box::new(Member { identity, last, cut_epoch, marks, outline, is_in_place })), Some(log)))
             }
             Err(OpenError::Io(error)) => Err(error),

@@ -17,11 +17,10 @@ use super::decide::{DIVERGED, Found, Refusal, Role, Start, decide};
 use super::events::{Event, IncarnationState, Machine, SequencerSettings, Shared, Unavailable};
 pub use super::location::ZoneLocation;
 use super::location::{Location, Probed};
-use super::sequencer::{Dependencies, Sequencer};
+use super::sequencer::Sequencer;
 use super::start::{Ready, form, make_ready, newest, probe_all};
 use super::statistics::Statistics;
 use super::supervisor::{Supervisor, SupervisorSettings, Task, ZonePhase, ZoneStatus};
-use super::watchdog::{Slot, watch as run_watchdog};
 use super::zone_log::{Base, LogSettings};
 use crate::embedded::keyvalue::{KeyValue, KeyValueEngine};
 
@@ -36,8 +35,6 @@ pub struct Settings {
     pub applier: ApplierSettings,
     /// Zone recovery.
     pub supervisor: SupervisorSettings,
-    /// Maximum queued commands. Further callers wait.
-    pub queue_length: Option<usize>,
 }
 
 /// Why the log could not be opened.
@@ -67,13 +64,12 @@ const ESTABLISH_TIMEOUT: Duration = Duration::from_secs(60);
 const FORM_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long shutdown waits for a zone's last checkpoint.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-const QUEUE_LENGTH: usize = 4096;
 
 impl<M: Machine> Replicated<M> {
     /// Opens the store, or initializes it if all three zones are empty (L8). The store is serving when this returns.
     pub async fn open(
         environment: Environment,
-        places: [ZoneLocation; ZONE_COUNT],
+        locations: [ZoneLocation; ZONE_COUNT],
         settings: Settings,
         engine: Arc<dyn KeyValueEngine>,
         machine: M,
@@ -81,11 +77,11 @@ impl<M: Machine> Replicated<M> {
         let machine = Arc::new(machine);
         let mut excluded = [false; ZONE_COUNT];
         loop {
-            let places = Location::all(&environment, &places, settings.log, M::find_change);
-            let names = places[0].names.clone();
-            let decided = Box::pin(Decided::find(&environment, &places, &settings, excluded)).await?;
+            let locations = Location::all(&environment, &locations, settings.log, M::find_change);
+            let names = locations[0].names.clone();
+            let decided = Box::pin(Decided::find(&environment, &locations, &settings, excluded)).await?;
             let (source, others) = (decided.source, decided.ready.iter().flatten().count() - 1);
-            let replicated = Self::spawn(&environment, places, &settings, &engine, machine.clone(), decided);
+            let replicated = Self::spawn(&environment, locations, &settings, &engine, machine.clone(), decided);
             match replicated.establish(source, others >= 2, settings.supervisor.probe_timeout).await {
                 Established::Yes => return Ok(replicated),
                 Established::No => {
@@ -103,7 +99,7 @@ impl<M: Machine> Replicated<M> {
 
     fn spawn(
         environment: &Environment,
-        places: [Location; ZONE_COUNT],
+        locations: [Location; ZONE_COUNT],
         settings: &Settings,
         engine: &Arc<dyn KeyValueEngine>,
         machine: Arc<M>,
@@ -123,39 +119,22 @@ impl<M: Machine> Replicated<M> {
             time_ms: AtomicU64::new(history.time_ms),
             incarnations,
             format: watch::Sender::new(format.map_or(StoreFormat::V1, StoreFormat)),
-            is_in_place: watch::Sender::new(
-                ready.iter().flatten().any(|(zone, _)| zone.identity().origin == Some(zone.origin())),
-            ),
+            is_in_place: watch::Sender::new(ready.iter().flatten().any(|(zone, _)| zone.is_at_origin())),
             statistics: Arc::new(Statistics::starting_at(history.position.index)),
         });
-        let (commands, command_receiver) = mpsc::channel(settings.queue_length.unwrap_or(QUEUE_LENGTH));
-        let (events, event_receiver) = mpsc::unbounded_channel();
-        let slot = Arc::new(Slot::new());
-        let watching = run_watchdog(Arc::downgrade(&slot), settings.sequencer.failover_after);
-        let surroundings = Dependencies {
-            machine,
-            settings: settings.sequencer.clone(),
-            clock: environment.clock.clone(),
-            executor: environment.executor.clone(),
-            shared: shared.clone(),
-            slot,
-            commands: command_receiver,
-            events: event_receiver,
-        };
-        let sequencer = Box::new(Sequencer::new(surroundings, store, epoch, history));
-        environment.executor.spawn_worker("sequencer", Box::pin(sequencer.run()));
-        environment.executor.spawn_worker("watch sequencer", Box::pin(watching));
+        let (commands, events) =
+            Sequencer::spawn(environment, machine, settings.sequencer.clone(), shared.clone(), (store, epoch), history);
         let mount_points = watch::Sender::new(mount_points);
         let statuses = [(); ZONE_COUNT].map(|()| watch::Sender::new(ZoneStatus { phase: ZonePhase::Opening, directory: None }));
         let zones = statuses.each_ref().map(watch::Sender::subscribe);
-        let parts = places.into_iter().zip(statuses).zip(probed.into_iter().zip(ready).zip(roles));
-        for ((place, status), ((probed, ready), role)) in parts {
-            let name = format!("keep {}", place.names[place.zone.get()]);
+        let parts = locations.into_iter().zip(statuses).zip(probed.into_iter().zip(ready).zip(roles));
+        for ((location, status), ((probed, ready), role)) in parts {
+            let name = format!("keep {}", location.name());
             let lock = ready.as_ref().map(|(directory, _)| directory.lock().clone()).or(probed.lock);
             let task = first_task(&probed.found, ready, role);
             let committed_index = if let Found::Member(member) = &probed.found { member.outline.committed().index } else { 0 };
             let supervisor = Supervisor {
-                place,
+                location,
                 store,
                 settings: settings.supervisor,
                 applier_settings: settings.applier,
@@ -180,7 +159,7 @@ impl<M: Machine> Replicated<M> {
     /// Waits for two zones to agree. Times out only if there is no progress, however long a copy takes.
     async fn establish(&self, source: ZoneIndex, others_can: bool, stuck_after: Duration) -> Established {
         let mut furthest = [(0, 0); ZONE_COUNT];
-        let (mut moved, mut applying) = (Instant::now(), 0);
+        let (mut progressed_at, mut applying) = (Instant::now(), 0);
         let mut source_waits_since = Instant::now();
         while self.shared.reader.read().is_none() {
             for (zone, furthest) in self.zones.iter().zip(&mut furthest) {
@@ -191,12 +170,12 @@ impl<M: Machine> Replicated<M> {
                 };
                 if now.0 > furthest.0 || now.1 > furthest.1 {
                     *furthest = (now.0.max(furthest.0), now.1.max(furthest.1));
-                    moved = Instant::now();
+                    progressed_at = Instant::now();
                 }
             }
             let applied = self.shared.applying.load(Ordering::Relaxed);
             if std::mem::replace(&mut applying, applied) != applied {
-                moved = Instant::now();
+                progressed_at = Instant::now();
             }
             let stuck = match self.zones[source.get()].borrow().phase.clone() {
                 ZonePhase::Offline(reason) | ZonePhase::Refused(reason) | ZonePhase::Rebuilding { reason, .. } => Some(reason),
@@ -209,7 +188,7 @@ impl<M: Machine> Replicated<M> {
             if let Some(reason) = stuck.filter(|_| others_can) {
                 return Established::WithoutSource(reason);
             }
-            if moved.elapsed() >= ESTABLISH_TIMEOUT {
+            if progressed_at.elapsed() >= ESTABLISH_TIMEOUT {
                 return Established::No;
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
@@ -231,8 +210,7 @@ impl<M: Machine> Replicated<M> {
     /// command may still take effect.
     pub async fn submit(&self, command: M::Command) -> Result<M::Outcome, Unavailable> {
         let (reply, response) = oneshot::channel();
-        let stopping = || Unavailable::Refused("the service is stopping".to_owned());
-        self.commands.send(Event::Command(command, reply)).await.map_err(|_| stopping())?;
+        self.commands.send(Event::Command(command, reply)).await.map_err(|_| Unavailable::stopping())?;
         response.await.unwrap_or_else(|_| Err(Unavailable::Unknown("the service stopped".to_owned())))
     }
 
@@ -251,10 +229,7 @@ impl<M: Machine> Replicated<M> {
 
     /// Waits until the state can be read.
     pub async fn wait_until_serving(&self) {
-        loop {
-            if self.shared.reader.read().is_some() {
-                return;
-            }
+        while self.shared.reader.read().is_none() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
@@ -318,25 +293,24 @@ impl<M: Machine> Replicated<M> {
 
     /// Reports the durable position of a zone's segments in this incarnation. The next batches record it (L7).
     pub fn set_segment_position(&self, zone: ZoneIndex, incarnation: Incarnation, position: u64) {
-        let mut life = self.shared.incarnations[zone.get()].lock();
-        if life.incarnation == incarnation {
-            life.segment_position = life.segment_position.max(position);
+        let mut state = self.shared.incarnations[zone.get()].lock();
+        if state.incarnation == incarnation {
+            state.segment_position = state.segment_position.max(position);
         }
     }
 
     /// The highest durable position of a zone's segments in this incarnation that any batch recorded (L7).
     pub fn recorded_segment_position(&self, zone: ZoneIndex, incarnation: Incarnation) -> u64 {
-        let life = self.shared.incarnations[zone.get()].lock();
-        if life.incarnation == incarnation { life.segment_position } else { 0 }
+        let state = self.shared.incarnations[zone.get()].lock();
+        if state.incarnation == incarnation { state.segment_position } else { 0 }
     }
 
     /// Retires the incarnation of a zone whose segments lost data, and returns the current one. Changes nothing if the
     /// incarnation is already retired.
     pub async fn retire(&self, zone: ZoneIndex, incarnation: Incarnation) -> Result<Incarnation, Unavailable> {
         let (reply, response) = oneshot::channel();
-        let stopping = || Unavailable::Refused("the service is stopping".to_owned());
-        self.events.send(Event::Retire(zone, incarnation, reply)).map_err(|_| stopping())?;
-        response.await.unwrap_or_else(|_| Err(stopping()))
+        self.events.send(Event::Retire(zone, incarnation, reply)).map_err(|_| Unavailable::stopping())?;
+        response.await.unwrap_or_else(|_| Err(Unavailable::stopping()))
     }
 
     /// Finishes the commands in flight and stops.
@@ -379,19 +353,19 @@ impl Decided {
     /// Probes the zones and decides before it modifies any of them.
     async fn find(
         environment: &Environment,
-        places: &[Location; ZONE_COUNT],
+        locations: &[Location; ZONE_COUNT],
         settings: &Settings,
         excluded: [bool; ZONE_COUNT],
     ) -> Result<Self, StartError> {
         let limit = settings.supervisor.probe_timeout;
-        let names = &places[0].names;
-        let (mut probed, mut mount_points) = probe_all(places, Default::default(), limit).await;
+        let names = &locations[0].names;
+        let (mut probed, mut mount_points) = probe_all(locations, Default::default(), limit).await;
         let mut start = decide(names, &probed.each_ref().map(|probed| probed.found.clone()));
         if let Start::Form { store } = start {
             let locks = probed.map(|probed| probed.lock);
-            let formed = form(environment.clone(), places.clone(), locks, store, FORM_TIMEOUT).await;
+            let formed = form(environment.clone(), locations.clone(), locks, store, FORM_TIMEOUT).await;
             let locks = formed.map_err(|error| StartError::Failed(error.to_string()))?;
-            (probed, mount_points) = probe_all(places, locks, limit).await;
+            (probed, mount_points) = probe_all(locations, locks, limit).await;
             start = decide(names, &probed.each_ref().map(|probed| probed.found.clone()));
         }
         let (store, epoch, mut roles) = match start {
@@ -404,12 +378,12 @@ impl Decided {
         }
         let mut logs = probed.each_mut().map(|probed| probed.log.take());
         let mut making = Vec::new();
-        for place in places {
-            let index = place.zone.get();
+        for location in locations {
+            let index = location.zone.get();
             let log = logs[index].take();
             if roles[index] == Role::Voter {
                 let Probed { found, lock, .. } = &probed[index];
-                making.push(async move { (index, make_ready(place, found, lock.clone(), log, epoch, limit).await) });
+                making.push(async move { (index, make_ready(location, found, lock.clone(), log, epoch, limit).await) });
             }
         }
         let mut ready = [const { None }; ZONE_COUNT];

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_disk::{Clock, Executor};
+use cairn_disk::{Clock, Environment, Executor};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
 use tokio::sync::{mpsc, oneshot};
@@ -30,13 +30,17 @@ use tokio::time::Instant;
 use super::applier::{Applier, Committed};
 use super::batch::{Batch, Marks, Position};
 use super::catalog_time::CatalogTime;
+use super::ended::Ended;
 pub use super::events::{Context, Machine, SequencerSettings, Unavailable};
-use super::events::{Copyable, Ended, Event, History, IncarnationState, Linked, Linking, Reply, Shared, Source};
+use super::events::{Copyable, Event, History, IncarnationState, Linked, Linking, Reply, Shared, Source};
 use super::rules::{Rule, holds};
-use super::watchdog::{Done, Evaluate, Evaluated, Slot, Work};
+use super::watchdog::{Done, Evaluate, Evaluated, Slot, Work, watch};
 use super::worker::{LogWorker, Report};
 use super::zone_log::Base;
-use crate::embedded::keyvalue::{Applied, KeyValue, Write};
+use crate::embedded::keyvalue::{KeyValue, Write};
+
+/// Maximum queued commands. Further callers wait.
+const QUEUE_LENGTH: usize = 4096;
 
 struct Link {
     number: u64,
@@ -47,7 +51,7 @@ struct Link {
     votes: bool,
     /// Since when an acknowledgement is outstanding.
     waiting_since: Option<Instant>,
-    ended: Option<oneshot::Sender<Ended>>,
+    ended: oneshot::Sender<Ended>,
     /// When reads and evaluation last failed over from this zone.
     failed_over_at: Option<Instant>,
     /// Its applier's progress at the last check.
@@ -85,15 +89,14 @@ struct InFlight {
 }
 
 pub(super) struct Sequencer<M: Machine> {
-    pub machine: Arc<M>,
-    pub settings: SequencerSettings,
-    pub clock: Arc<dyn Clock>,
-    pub executor: Arc<dyn Executor>,
-    pub shared: Arc<Shared>,
+    machine: Arc<M>,
+    settings: SequencerSettings,
+    clock: Arc<dyn Clock>,
+    shared: Arc<Shared>,
     pub store: StoreId,
-    pub epoch: u64,
-    pub time: CatalogTime,
-    slot: Arc<Slot<M>>,
+    epoch: u64,
+    time: CatalogTime,
+    slot: Arc<Slot<Box<Self>>>,
     /// Bounded, for backpressure.
     commands: mpsc::Receiver<Event<M>>,
     events: mpsc::UnboundedReceiver<Event<M>>,
@@ -129,31 +132,31 @@ pub(super) struct Sequencer<M: Machine> {
     abandoned: bool,
 }
 
-/// The sequencer's dependencies.
-pub(super) struct Dependencies<M: Machine> {
-    pub machine: Arc<M>,
-    pub settings: SequencerSettings,
-    pub clock: Arc<dyn Clock>,
-    pub executor: Arc<dyn Executor>,
-    pub shared: Arc<Shared>,
-    pub slot: Arc<Slot<M>>,
-    pub commands: mpsc::Receiver<Event<M>>,
-    pub events: mpsc::UnboundedReceiver<Event<M>>,
-}
-
 impl<M: Machine> Sequencer<M> {
-    pub(super) fn new(surroundings: Dependencies<M>, store: StoreId, epoch: u64, history: Base) -> Self {
-        let Dependencies { machine, settings, clock, executor, shared, slot, commands, events } = surroundings;
-        let time = CatalogTime::resume(history.time_ms, clock.monotonic());
-        Self {
+    /// Starts a sequencer that continues after `history`, and its watchdog. Returns the queues for commands and for events.
+    pub(super) fn spawn(
+        environment: &Environment,
+        machine: Arc<M>,
+        settings: SequencerSettings,
+        shared: Arc<Shared>,
+        (store, epoch): (StoreId, u64),
+        history: Base,
+    ) -> (mpsc::Sender<Event<M>>, mpsc::UnboundedSender<Event<M>>) {
+        let (command_sender, commands) = mpsc::channel(QUEUE_LENGTH);
+        let (event_sender, events) = mpsc::unbounded_channel();
+        let (slot, executor) = (Arc::new(Slot::new()), environment.executor.clone());
+        let watchdog = watch(Arc::downgrade(&slot), settings.failover_after, move |mut sequencer: Box<Self>| {
+            sequencer.abandon_call();
+            executor.spawn_worker("sequencer", Box::pin(sequencer.run()));
+        });
+        let sequencer = Box::new(Self {
             machine,
             settings,
-            clock,
-            executor,
+            clock: environment.clock.clone(),
             shared,
             store,
             epoch,
-            time,
+            time: CatalogTime::resume(history.time_ms, environment.clock.monotonic()),
             slot,
             commands,
             events,
@@ -180,7 +183,10 @@ impl<M: Machine> Sequencer<M> {
             unreadable_at: None,
             stopping: None,
             abandoned: false,
-        }
+        });
+        environment.executor.spawn_worker("sequencer", Box::pin(sequencer.run()));
+        environment.executor.spawn_worker("watch sequencer", Box::pin(watchdog));
+        (command_sender, event_sender)
     }
 
     /// Runs until it is stopped, all senders are dropped, or the watchdog moves the sequencer to another thread.
@@ -235,9 +241,8 @@ impl<M: Machine> Sequencer<M> {
 
     fn end(mut self: Box<Self>) {
         *self.shared.reader.write() = None;
-        let stopped = || Unavailable::Refused("the service is stopping".to_owned());
         for (_, reply) in self.waiting.drain(..) {
-            let _ = reply.send(Err(stopped()));
+            let _ = reply.send(Err(Unavailable::stopping()));
         }
         if let Some(in_flight) = self.in_flight.take() {
             for release in in_flight.releases {
@@ -253,7 +258,7 @@ impl<M: Machine> Sequencer<M> {
         match event {
             Event::Command(command, reply) => {
                 if self.stopping.is_some() {
-                    let _ = reply.send(Err(Unavailable::Refused("the service is stopping".to_owned())));
+                    let _ = reply.send(Err(Unavailable::stopping()));
                 } else if let Some(message) = self.without_quorum() {
                     let _ = reply.send(Err(Unavailable::Refused(message)));
                 } else if !reply.is_closed() {
@@ -315,7 +320,7 @@ impl<M: Machine> Sequencer<M> {
         let known = if last.index == self.last.index {
             last.checksum == self.last.checksum
         } else {
-            self.recent.iter().any(|batch| batch.position.index == last.index + 1 && batch.previous == last.checksum)
+            self.recent.iter().any(|batch| batch.follows(last))
         };
         if !known && holds(Rule::L1) {
             return Linked::Behind;
@@ -328,20 +333,18 @@ impl<M: Machine> Sequencer<M> {
         tracing::debug!(%zone, last = last.index, votes, "linked");
         let (ended, receiver) = oneshot::channel();
         self.unlink(zone, Ended::Offline("it was reopened".to_owned()));
-        let (durable, failed_over_at) = (last.index, None);
-        let link = Link {
+        self.links[zone.get()] = Some(Link {
             number,
             worker,
             applier,
             state,
-            durable,
+            durable: last.index,
             votes,
             waiting_since,
-            ended: Some(ended),
-            failed_over_at,
+            ended,
+            failed_over_at: None,
             seen_progress: 0,
-        };
-        self.links[zone.get()] = Some(link);
+        });
         self.holds[zone.get()] = None;
         self.marks[zone.get()].log_index = last.index;
         self.shared.statistics.durable(zone, last.index);
@@ -355,15 +358,13 @@ impl<M: Machine> Sequencer<M> {
     }
 
     fn unlink(&mut self, zone: ZoneIndex, reason: Ended) {
-        let Some(mut link) = self.links[zone.get()].take() else {
+        let Some(link) = self.links[zone.get()].take() else {
             return;
         };
         // Other tasks may still hold handles to the worker, and the zone can be reopened only after it has stopped.
         link.worker.close();
         self.holds[zone.get()] = Some((link.durable, self.appended_bytes));
-        if let Some(ended) = link.ended.take() {
-            let _ = ended.send(reason);
-        }
+        let _ = link.ended.send(reason);
         if matches!(self.primary, Primary::Ready(primary) | Primary::TakingOver(primary, ..) if primary == zone) {
             self.primary = Primary::None;
             *self.shared.reader.write() = None;
@@ -428,14 +429,12 @@ impl<M: Machine> Sequencer<M> {
         let Some(in_flight) = self.in_flight.as_mut() else { return };
         in_flight.committed = true;
         self.committed = in_flight.batch.position;
+        self.publish_committed();
         if !self.established {
             self.established = true;
-            self.publish_committed();
             self.finish();
             self.choose_primary();
-            return;
         }
-        self.publish_committed();
     }
 
     /// Releases the outcomes of the batch in flight, which is now durable and readable.
@@ -461,10 +460,10 @@ impl<M: Machine> Sequencer<M> {
         let Some(zone) = candidate.max_by_key(|zone| (voting(zone), Reverse(zone.get()))) else {
             return;
         };
-        self.ask_to_take_over(zone, Instant::now());
+        self.request_takeover(zone, Instant::now());
     }
 
-    fn ask_to_take_over(&mut self, zone: ZoneIndex, since: Instant) {
+    fn request_takeover(&mut self, zone: ZoneIndex, since: Instant) {
         if let Some(link) = &self.links[zone.get()] {
             self.request_next += 1;
             self.primary = Primary::TakingOver(zone, self.request_next, since);
@@ -473,13 +472,13 @@ impl<M: Machine> Sequencer<M> {
     }
 
     fn taken_over(&mut self, zone: ZoneIndex, request: u64, applied: u64) {
-        let Primary::TakingOver(expected, asked, since) = self.primary else { return };
-        if (expected, asked) != (zone, request) {
+        let Primary::TakingOver(expected, requested, since) = self.primary else { return };
+        if (expected, requested) != (zone, request) {
             return;
         }
         if applied < self.committed.index {
             // A batch was committed meanwhile.
-            return self.ask_to_take_over(zone, since);
+            return self.request_takeover(zone, since);
         }
         let Some(link) = &self.links[zone.get()] else { return };
         self.primary = Primary::Ready(zone);
@@ -502,9 +501,8 @@ impl<M: Machine> Sequencer<M> {
         let (zone, state) = ready?;
         match &self.in_flight {
             Some(in_flight) if in_flight.committed => {
-                let Position { index, epoch, checksum } = in_flight.batch.position;
                 self.calling = Some(Calling::Apply(zone));
-                Some(Work::Apply { state, writes: in_flight.writes.clone(), applied: Applied { index, epoch, checksum } })
+                Some(Work::Apply { state, writes: in_flight.writes.clone(), applied: in_flight.batch.position })
             }
             Some(_) => None,
             None if self.waiting.is_empty() && self.retirements.is_empty() => None,
@@ -517,10 +515,9 @@ impl<M: Machine> Sequencer<M> {
         match (self.calling.take(), done) {
             (Some(Calling::Snapshot(reply)), Done::Snapshot(snapshot)) => {
                 // Everything in the snapshot is committed (L4).
-                let _ = reply.send(snapshot.map(|(view, Applied { index, epoch, checksum })| {
-                    let position = Position { index, epoch, checksum };
-                    (view, Base { position, time_ms: self.last_time_ms, marks: self.marks })
-                }));
+                let _ = reply.send(
+                    snapshot.map(|(view, position)| (view, Base { position, time_ms: self.last_time_ms, marks: self.marks })),
+                );
             }
             (Some(Calling::Apply(_)), Done::Applied(Ok(()))) => self.finish(),
             (Some(Calling::Apply(zone)), Done::Applied(Err(error))) => self.unlink(zone, Ended::by(&error)),
@@ -532,10 +529,10 @@ impl<M: Machine> Sequencer<M> {
     }
 
     /// Continues without a call that has not returned in time.
-    pub(super) fn abandon_call(&mut self) {
+    fn abandon_call(&mut self) {
         match self.calling.take() {
             Some(Calling::Evaluate(zone, commands, retirements)) => {
-                self.put_back(commands, retirements);
+                self.requeue(commands, retirements);
                 self.fail_over(zone);
             }
             Some(Calling::Apply(zone)) => self.fail_over(zone),
@@ -548,7 +545,7 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
-    fn put_back(&mut self, commands: Vec<Waiting<M>>, retirements: Vec<Retirement>) {
+    fn requeue(&mut self, commands: Vec<Waiting<M>>, retirements: Vec<Retirement>) {
         commands.into_iter().rev().for_each(|waiting| self.waiting.push_front(waiting));
         retirements.into_iter().rev().for_each(|retirement| self.retirements.push_front(retirement));
     }
@@ -564,10 +561,10 @@ impl<M: Machine> Sequencer<M> {
         let retirements = self.next_retirements();
         let mut ending = Vec::new();
         for (zone, incarnation, _) in &retirements {
-            let life = &mut incarnations[zone.get()];
-            if *life == *incarnation {
-                *life = Incarnation(incarnation.0 + 1);
-                ending.push((*zone, *life));
+            let current = &mut incarnations[zone.get()];
+            if *current == *incarnation {
+                *current = Incarnation(incarnation.0 + 1);
+                ending.push((*zone, *current));
             }
         }
         let commands_max = self.commands_max.unwrap_or(self.settings.batch_commands_max);
@@ -600,7 +597,7 @@ impl<M: Machine> Sequencer<M> {
         evaluated: Evaluated<M>,
     ) {
         if let Some(reason) = evaluated.too_large {
-            return self.make_smaller(commands, retirements, evaluated.outcomes.len(), &reason);
+            return self.split_batch(commands, retirements, evaluated.outcomes.len(), &reason);
         }
         self.commands_max = None;
         let mut rest = commands.split_off(evaluated.outcomes.len().min(commands.len()));
@@ -611,7 +608,7 @@ impl<M: Machine> Sequencer<M> {
             let (_, reply) = rest.remove(0);
             let _ = reply.send(Err(Unavailable::Refused(format!("the catalog could not be read: {reason}"))));
         }
-        self.put_back(rest, Vec::new());
+        self.requeue(rest, Vec::new());
         let mut releases: Vec<Release> = Vec::new();
         let mut ended = Vec::new();
         let mut marks = self.marks;
@@ -657,18 +654,18 @@ impl<M: Machine> Sequencer<M> {
 
     /// Handles commands that are too large for one batch: retries with half of them, and rejects a single command that is too
     /// large.
-    fn make_smaller(&mut self, mut commands: Vec<Waiting<M>>, retirements: Vec<Retirement>, evaluated: usize, reason: &str) {
+    fn split_batch(&mut self, mut commands: Vec<Waiting<M>>, retirements: Vec<Retirement>, evaluated: usize, reason: &str) {
         if evaluated > 1 || !retirements.is_empty() {
             self.commands_max = (evaluated > 0).then_some(evaluated / 2);
             if evaluated == 0 {
                 tracing::error!(%reason, "cannot retire a zone's incarnation");
-                return self.put_back(commands, Vec::new());
+                return self.requeue(commands, Vec::new());
             }
         } else if !commands.is_empty() {
             let (_, reply) = commands.remove(0);
             let _ = reply.send(Err(Unavailable::Refused(reason.to_owned())));
         }
-        self.put_back(commands, retirements);
+        self.requeue(commands, retirements);
     }
 
     fn now_ms(&mut self) -> u64 {
@@ -680,10 +677,10 @@ impl<M: Machine> Sequencer<M> {
     fn append_batch(&mut self, writes: Arc<Vec<Write>>, payload: &[u8], releases: Vec<Release>) {
         self.last_time_ms = self.now_ms();
         for zone in ZoneIndex::ALL {
-            let life = *self.shared.incarnations[zone.get()].lock();
+            let current = *self.shared.incarnations[zone.get()].lock();
             let mark = &mut self.marks[zone.get()];
-            if mark.incarnation == life.incarnation.0 {
-                mark.segment_position = mark.segment_position.max(life.segment_position);
+            if mark.incarnation == current.incarnation.0 {
+                mark.segment_position = mark.segment_position.max(current.segment_position);
             }
         }
         let batch = Arc::new(Batch::new(self.store, self.last, self.epoch, self.last_time_ms, self.marks, payload));
@@ -711,9 +708,7 @@ impl<M: Machine> Sequencer<M> {
             let Some(link) = self.links[zone.get()].as_mut() else {
                 continue;
             };
-            if link.waiting_since.is_none() {
-                link.waiting_since = Some(Instant::now());
-            }
+            link.waiting_since.get_or_insert_with(Instant::now);
             if link.durable + 1 < oldest_kept {
                 self.unlink(zone, Ended::Offline("it lags too far behind".to_owned()));
             } else if link.worker.append(vec![batch.clone()]).is_err() {

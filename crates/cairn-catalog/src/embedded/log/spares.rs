@@ -11,7 +11,7 @@ use cairn_disk::{Disk, OpenMode};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::zone_log::{COUNT_MAX, LogSettings};
+use super::batch::COUNT_MAX;
 
 /// Bytes written at a time.
 const PREWRITE_BYTES: usize = 1 << 20;
@@ -20,7 +20,8 @@ const PREWRITE_BYTES: usize = 1 << 20;
 pub struct Spares {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    settings: LogSettings,
+    file_bytes: u64,
+    files_max: usize,
     ready: Mutex<Ready>,
     wanted: Notify,
 }
@@ -33,14 +34,14 @@ struct Ready {
 
 impl Spares {
     /// Finds the spare files that an earlier process left.
-    pub(super) async fn find(disk: Arc<dyn Disk>, path: PathBuf, settings: LogSettings) -> io::Result<Arc<Self>> {
+    pub(super) async fn find(disk: Arc<dyn Disk>, path: PathBuf, file_bytes: u64, files_max: usize) -> io::Result<Arc<Self>> {
         let mut ready = Ready::default();
         for name in disk.read_directory(&path).await? {
             let Some(number) = name.strip_prefix("spare-") else { continue };
             if let Some(number) = number.parse::<u64>().ok().filter(|number| *number <= COUNT_MAX) {
                 ready.number_next = ready.number_next.max(number + 1);
                 let file = path.join(&name);
-                if ready.files.len() < settings.spare_files && disk.metadata(&file).await?.length >= settings.file_bytes {
+                if ready.files.len() < files_max && disk.metadata(&file).await?.length >= file_bytes {
                     ready.files.push_back(file);
                     continue;
                 }
@@ -48,7 +49,7 @@ impl Spares {
             // The file is incomplete, too small, surplus or misnamed.
             disk.remove_file(&path.join(&name)).await?;
         }
-        Ok(Arc::new(Self { disk, path, settings, ready: Mutex::new(ready), wanted: Notify::new() }))
+        Ok(Arc::new(Self { disk, path, file_bytes, files_max, ready: Mutex::new(ready), wanted: Notify::new() }))
     }
 
     /// Takes a spare file, if there is one.
@@ -67,7 +68,7 @@ impl Spares {
     pub(super) async fn recycle(&self, file: &Path, generation: Option<u64>) -> io::Result<()> {
         let target = {
             let mut ready = self.ready.lock();
-            generation.filter(|_| ready.files.len() < self.settings.spare_files).map(|generation| {
+            generation.filter(|_| ready.files.len() < self.files_max).map(|generation| {
                 ready.number_next = ready.number_next.max(generation);
                 self.name(&mut ready)
             })
@@ -83,7 +84,7 @@ impl Spares {
     /// Keeps the supply of spare files full. It stops at the first error, and appends continue without spares.
     pub async fn run(self: Arc<Self>) -> io::Result<()> {
         loop {
-            while self.ready.lock().files.len() < self.settings.spare_files {
+            while self.ready.lock().files.len() < self.files_max {
                 let file = self.make().await?;
                 self.ready.lock().files.push_back(file);
             }
@@ -96,8 +97,8 @@ impl Spares {
         let file = self.disk.open(&path, OpenMode::CreateNew).await?;
         let zeros = Bytes::from(vec![0; PREWRITE_BYTES]);
         let mut offset = 0;
-        while offset < self.settings.file_bytes {
-            let length = PREWRITE_BYTES.min((self.settings.file_bytes - offset) as usize);
+        while offset < self.file_bytes {
+            let length = PREWRITE_BYTES.min((self.file_bytes - offset) as usize);
             file.write_at(offset, &[zeros.slice(..length)]).await?;
             offset += length as u64;
         }

@@ -14,7 +14,8 @@ use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Incarnation, StoreFormat, StoreId, ZoneIndex};
 use tokio::sync::oneshot;
 
-use super::decide::{Found, majority, rank};
+use super::decide::majority;
+use super::found::{Found, rank};
 use super::location::{Location, Probed};
 use super::rules::{Rule, holds};
 use super::zone_log::{Base, LogFound, ZoneLog};
@@ -52,16 +53,16 @@ fn hangs(limit: Duration) -> String {
 
 /// Probes all zones, and returns which of them any zone recorded as mount points. Changes nothing.
 pub(super) async fn probe_all(
-    places: &[Location; ZONE_COUNT],
+    locations: &[Location; ZONE_COUNT],
     locks: Locks,
     limit: Duration,
 ) -> ([Probed; ZONE_COUNT], [bool; ZONE_COUNT]) {
-    let inspect = async |place: &Location| {
-        let (executor, place) = (place.environment.executor.clone(), place.clone());
-        let name = format!("probe {}", place.names[place.zone.get()]);
-        bounded(&executor, &name, limit, Arc::default(), async move { place.inspect().await }).await
+    let inspect = async |location: &Location| {
+        let (executor, location) = (location.environment.executor.clone(), location.clone());
+        let name = format!("probe {}", location.name());
+        bounded(&executor, &name, limit, Arc::default(), async move { location.inspect().await }).await
     };
-    let [first, second, third] = places;
+    let [first, second, third] = locations;
     let inspections: [_; ZONE_COUNT] = futures::join!(inspect(first), inspect(second), inspect(third)).into();
     let mut mount_points = [false; ZONE_COUNT];
     let mut stores = Vec::new();
@@ -75,17 +76,17 @@ pub(super) async fn probe_all(
     }
     let store = majority(&stores);
     let [first_lock, second_lock, third_lock] = locks;
-    let probe = async |place: &Location, lock: Option<Arc<ZoneLock>>| {
-        let index = place.zone.get();
+    let probe = async |location: &Location, lock: Option<Arc<ZoneLock>>| {
+        let index = location.zone.get();
         if inspections[index].is_none() {
-            return Probed::away(hangs(limit));
+            return Probed::offline(hangs(limit));
         }
-        let (executor, place) = (place.environment.executor.clone(), place.clone());
+        let (executor, location) = (location.environment.executor.clone(), location.clone());
         let (progress, was_mount_point) = (Arc::new(AtomicU64::new(0)), mount_points[index]);
-        let name = format!("probe {}", place.names[index]);
+        let name = format!("probe {}", location.names[index]);
         let seen = progress.clone();
-        let probing = async move { place.probe(store, was_mount_point, lock, &seen).await };
-        bounded(&executor, &name, limit, progress, probing).await.unwrap_or_else(|| Probed::away(hangs(limit)))
+        let probing = async move { location.probe(store, was_mount_point, lock, &seen).await };
+        bounded(&executor, &name, limit, progress, probing).await.unwrap_or_else(|| Probed::offline(hangs(limit)))
     };
     let probed = futures::join!(probe(first, first_lock), probe(second, second_lock), probe(third, third_lock));
     (probed.into(), mount_points)
@@ -95,20 +96,20 @@ pub(super) async fn probe_all(
 /// acknowledged.
 pub(super) async fn form(
     environment: Environment,
-    places: [Location; ZONE_COUNT],
+    locations: [Location; ZONE_COUNT],
     locks: Locks,
     store: Option<StoreId>,
     limit: Duration,
 ) -> io::Result<Locks> {
     let executor = environment.executor.clone();
-    let forming = form_now(environment, places, locks, store);
+    let forming = form_now(environment, locations, locks, store);
     let formed = bounded(&executor, "form", limit, Arc::default(), forming).await;
     formed.unwrap_or_else(|| Err(io::Error::other(format!("a zone has not responded for {} s", limit.as_secs_f32()))))
 }
 
 async fn form_now(
     environment: Environment,
-    places: [Location; ZONE_COUNT],
+    locations: [Location; ZONE_COUNT],
     mut locks: Locks,
     store: Option<StoreId>,
 ) -> io::Result<Locks> {
@@ -119,13 +120,13 @@ async fn form_now(
         StoreId(u128::from_le_bytes(bytes))
     });
     let mut mount_points = [false; ZONE_COUNT];
-    for (place, mount_point) in places.iter().zip(&mut mount_points) {
-        disk.create_directory(&place.path).await?;
-        *mount_point = disk.is_mount_point(&place.path).await?;
+    for (location, mount_point) in locations.iter().zip(&mut mount_points) {
+        disk.create_directory(&location.path).await?;
+        *mount_point = disk.is_mount_point(&location.path).await?;
     }
     let mut directories = Vec::new();
-    for (place, lock) in places.iter().zip(&mut locks) {
-        if let Inspection::Identity(identity) = place.inspect().await?
+    for (location, lock) in locations.iter().zip(&mut locks) {
+        if let Inspection::Identity(identity) = location.inspect().await?
             && identity.state == ZoneState::Formed
         {
             continue;
@@ -134,8 +135,8 @@ async fn form_now(
             // The format is raised afterwards, unless this is the target of a migration from an older store.
             format: StoreFormat::V1.0,
             store,
-            zone: place.names[place.zone.get()].clone(),
-            zones: place.names.clone(),
+            zone: location.name().clone(),
+            zones: location.names.clone(),
             mount_points,
             incarnation: Incarnation(1),
             state: ZoneState::Forming,
@@ -143,14 +144,14 @@ async fn form_now(
             catalog: 0,
             origin: None,
         };
-        let directory = Arc::new(ZoneDirectory::create_with(disk.clone(), &place.path, identity, lock.take()).await?);
+        let directory = Arc::new(ZoneDirectory::create_with(disk.clone(), &location.path, identity, lock.take()).await?);
         *lock = Some(directory.lock().clone());
         let time_ms = u64::try_from(environment.clock.wall().as_millis()).unwrap_or(u64::MAX);
         let mut base = Base { time_ms, ..Base::default() };
         for mark in &mut base.marks {
             mark.incarnation = 1;
         }
-        ZoneLog::create(directory.clone(), directory.log_path(), place.log_settings, base, 0).await?;
+        ZoneLog::create(directory.clone(), directory.log_path(), location.log_settings, base, 0).await?;
         directories.push(directory);
         if !holds(Rule::L8) {
             break;
@@ -164,7 +165,7 @@ async fn form_now(
 
 /// Opens a voting zone and records its promise for the epoch. Two zones must promise before the epoch's first batch (L2).
 pub(super) async fn make_ready(
-    place: &Location,
+    location: &Location,
     found: &Found,
     lock: Option<Arc<ZoneLock>>,
     log: Option<LogFound>,
@@ -174,10 +175,10 @@ pub(super) async fn make_ready(
     let (Found::Member(member), Some(log)) = (found, log) else {
         return Err("it has no log".to_owned());
     };
-    let (executor, place, identity) = (place.environment.executor.clone(), place.clone(), member.identity.clone());
-    let name = format!("open {}", place.names[place.zone.get()]);
+    let (executor, location, identity) = (location.environment.executor.clone(), location.clone(), member.identity.clone());
+    let name = format!("open {}", location.name());
     let taking = async move {
-        let (directory, log) = place.take(&identity, lock, log, None).await.map_err(|error| error.to_string())?;
+        let (directory, log) = location.take(&identity, lock, log, None).await.map_err(|error| error.to_string())?;
         if holds(Rule::L2) {
             directory.update(|identity| identity.promise = epoch).await.map_err(|error| error.to_string())?;
         }
@@ -190,5 +191,5 @@ pub(super) async fn make_ready(
 pub(super) fn newest(ready: &[Option<Ready>; ZONE_COUNT]) -> Option<(ZoneIndex, Base)> {
     let logs = ZoneIndex::ALL.into_iter().filter_map(|zone| ready[zone.get()].as_ref().map(|(_, log)| (zone, log)));
     let (zone, log) = logs.max_by_key(|(_, log)| rank(log.last()))?;
-    Some((zone, Base { position: log.last(), time_ms: log.last_time_ms(), marks: log.last_marks() }))
+    Some((zone, log.end()))
 }

@@ -7,8 +7,8 @@
 
 mod compare;
 mod copying;
+mod task;
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -21,44 +21,21 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use self::compare::{check_history, common_position, matches_log};
-use self::copying::Old;
+pub(super) use self::task::Task;
+pub use self::task::ZonePhase;
+use self::task::{Failure, NO_LOG_TO_COMPARE, Old, gone};
 use super::applier::{Applier, ApplierEvent, ApplierSettings, Parts};
 use super::batch::{Batch, Position};
-use super::decide::Found;
-use super::events::{Ended, Event, History, Linked, Linking, Machine, Reply, Shared};
+use super::decide::swapped;
+use super::ended::Ended;
+use super::events::{Event, History, Linked, Linking, Machine, Reply, Shared};
+use super::found::{Found, behind_mark};
 use super::location::{Location, Probed};
 use super::mounts;
 use super::rules::{Rule, holds};
 use super::worker::{LogWorker, Report};
 use super::zone_log::{OpenError, ZoneLog};
 use crate::embedded::keyvalue::{KeyValue, KeyValueEngine, KeyValueError};
-
-/// The state of a zone.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ZonePhase {
-    /// Being opened.
-    Opening,
-    /// Reading what it missed from the other zones' logs.
-    CatchingUp {
-        /// The last batch that it has.
-        at: u64,
-        /// The last batch of the log.
-        of: u64,
-    },
-    /// Its catalog is being copied from another zone.
-    Rebuilding {
-        /// The cause of the rebuild.
-        reason: String,
-        /// Rows copied so far.
-        rows: u64,
-    },
-    /// Takes part in every commit.
-    Voting,
-    /// Offline. The supervisor keeps retrying.
-    Offline(String),
-    /// The directory must not be modified (L9).
-    Refused(String),
-}
 
 /// A zone's published status.
 #[derive(Clone)]
@@ -106,21 +83,8 @@ impl Default for SupervisorSettings {
     }
 }
 
-/// The next action of a supervisor. Startup decides the first one.
-pub(super) enum Task {
-    Join(Arc<ZoneDirectory>, ZoneLog),
-    /// The zone lost its data and needs a new incarnation, which is given if the old one is already retired.
-    NewIncarnation(String, Option<Incarnation>, Keep),
-    /// The zone keeps its incarnation and gets a new catalog. It cannot vote until then.
-    NewCatalog(String),
-    /// The zone keeps its incarnation and its vote, and gets a newer catalog: its rows are corrupt, or the batches that it missed
-    /// have been trimmed.
-    Refresh(String, Old),
-    Reprobe(ZonePhase),
-}
-
 pub(super) struct Supervisor<M: Machine> {
-    pub place: Location,
+    pub location: Location,
     pub store: StoreId,
     pub settings: SupervisorSettings,
     pub applier_settings: ApplierSettings,
@@ -146,38 +110,6 @@ pub(super) struct Supervisor<M: Machine> {
     pub directory: Option<Arc<ZoneDirectory>>,
 }
 
-/// Why a zone could not be joined.
-enum Failure {
-    Retry(String),
-    /// Its log or its checkpoint cannot be used.
-    NewCatalog(String),
-    /// Its log is intact, but its checkpoint is unusable.
-    StateLost(String),
-    /// The other zones have trimmed the batches that it lacks.
-    TooFarBehind,
-}
-
-impl From<io::Error> for Failure {
-    fn from(error: io::Error) -> Self {
-        Self::Retry(error.to_string())
-    }
-}
-
-impl From<OpenError> for Failure {
-    fn from(error: OpenError) -> Self {
-        match error {
-            OpenError::Io(error) => error.into(),
-            other => Self::NewCatalog(other.to_string()),
-        }
-    }
-}
-
-const NO_LOG_TO_COMPARE: &str = "no other zone's log is available for comparison";
-
-fn gone<E>(_: E) -> Failure {
-    Failure::Retry("the service is stopping".to_owned())
-}
-
 impl<M: Machine> Supervisor<M> {
     /// Supervises the zone until the sequencer stops.
     pub(super) async fn run(mut self, first: Task) {
@@ -186,7 +118,7 @@ impl<M: Machine> Supervisor<M> {
         let mut pause = backoff.min;
         loop {
             let began = Instant::now();
-            let zone = self.place.names[self.place.zone.get()].clone();
+            let zone = self.location.name().clone();
             let result = match task {
                 Task::Join(directory, log) => self.join(directory, log).await,
                 Task::NewIncarnation(reason, begun, keep) => {
@@ -253,10 +185,11 @@ impl<M: Machine> Supervisor<M> {
         let Ok(history) = self.history().await else {
             return Task::Reprobe(ZonePhase::Opening);
         };
-        let index = self.place.zone.get();
+        let index = self.location.zone.get();
         let was_mount_point = self.mount_points.borrow()[index];
         let progress = AtomicU64::new(0);
-        let Probed { found, lock, log } = self.place.probe(Some(self.store), was_mount_point, self.lock.take(), &progress).await;
+        let Probed { found, lock, log } =
+            self.location.probe(Some(self.store), was_mount_point, self.lock.take(), &progress).await;
         self.lock = lock;
         let is_unverifiable = matches!(&found, Found::Voteless(identity, _) if self.may_have_another_history(identity));
         if !is_unverifiable && !matches!(found, Found::Empty | Found::DataLost(_)) {
@@ -275,29 +208,14 @@ impl<M: Machine> Supervisor<M> {
             if identity.store != self.store {
                 return Task::Reprobe(ZonePhase::Refused(format!("it belongs to another store, {}", identity.store)));
             }
-            if identity.zone != self.place.names[index] {
-                let own = &self.place.names[index];
-                let message = format!(
-                    "it holds the zone {}, not {own}: were directories swapped? Put it back in its place.",
-                    identity.zone
-                );
-                return Task::Reprobe(ZonePhase::Refused(message));
+            if identity.zone != *self.location.name() {
+                return Task::Reprobe(ZonePhase::Refused(swapped(identity, self.location.name())));
             }
         }
         if let (Found::Voteless(_, reason), true) = (&found, is_unverifiable) {
             return self.lost(reason, Keep::Everything).await;
         }
-        let lost = match &found {
-            _ if !holds(Rule::L7) => None,
-            _ if identity.incarnation.0 != mark.incarnation => {
-                Some(format!("its incarnation {} was retired", identity.incarnation))
-            }
-            Found::Member(member) if member.last.index < mark.log_index => {
-                let (has, had) = (member.last.index, mark.log_index);
-                Some(format!("its log ends with batch {has}, but it once had batch {had}; it may be an old copy"))
-            }
-            _ => None,
-        };
+        let lost = behind_mark(identity, found.member(), mark, &"the store");
         if let Found::Member(member) = &found
             && holds(Rule::L12)
         {
@@ -313,7 +231,7 @@ impl<M: Machine> Supervisor<M> {
         }
         match (found, log) {
             (Found::Member(found), Some(log)) => {
-                match self.place.take(&found.identity, self.lock.clone(), log, self.trusted_index).await {
+                match self.location.take(&found.identity, self.lock.clone(), log, self.trusted_index).await {
                     Ok((directory, log)) => {
                         self.lock = Some(directory.lock().clone());
                         self.committed_index = self.committed_index.min(log.last().index);
@@ -330,7 +248,7 @@ impl<M: Machine> Supervisor<M> {
 
     /// L12: whether this zone, whose log cannot be read, may not have served with the other two.
     fn may_have_another_history(&self, identity: &Identity) -> bool {
-        let is_in_place = identity.origin == self.lock.as_ref().map(|lock| lock.origin(&self.place.path));
+        let is_in_place = identity.has_origin(self.lock.as_deref(), &self.location.path);
         identity.origin.is_some() && !(is_in_place && *self.shared.is_in_place.borrow()) && holds(Rule::L12)
     }
 
@@ -354,15 +272,13 @@ impl<M: Machine> Supervisor<M> {
         match &phase {
             ZonePhase::Offline(reason) | ZonePhase::Refused(reason) => {
                 if self.logged_reason.as_deref() != Some(reason) {
-                    let zone = &self.place.names[self.place.zone.get()];
-                    tracing::warn!(%zone, %reason, "the zone is offline; retrying");
+                    tracing::warn!(zone = %self.location.name(), %reason, "the zone is offline; retrying");
                     self.logged_reason = Some(reason.clone());
                 }
             }
             ZonePhase::Voting => {
                 if self.logged_reason.take().is_some() {
-                    let zone = &self.place.names[self.place.zone.get()];
-                    tracing::info!(%zone, "the zone is back online");
+                    tracing::info!(zone = %self.location.name(), "the zone is back online");
                 }
             }
             ZonePhase::Opening | ZonePhase::CatchingUp { .. } | ZonePhase::Rebuilding { .. } => {}
@@ -371,14 +287,14 @@ impl<M: Machine> Supervisor<M> {
     }
 
     /// Sends a request to the sequencer.
-    async fn ask<Response>(&self, request: impl FnOnce(Reply<Response>) -> Event<M>) -> Result<Response, Failure> {
+    async fn request<Response>(&self, request: impl FnOnce(Reply<Response>) -> Event<M>) -> Result<Response, Failure> {
         let (reply, response) = oneshot::channel();
         self.events.send(request(reply)).map_err(gone)?;
         response.await.map_err(gone)
     }
 
     async fn history(&self) -> Result<History, Failure> {
-        self.ask(Event::History).await
+        self.request(Event::History).await
     }
 
     fn open_state(&self, path: &Path) -> Result<Arc<dyn KeyValue>, Failure> {
@@ -390,13 +306,24 @@ impl<M: Machine> Supervisor<M> {
         })
     }
 
+    /// Starts one of the zone's workers. The receiver closes when it has stopped.
+    fn spawn_worker(&self, role: &str, worker: impl Future<Output = ()> + Send + 'static) -> oneshot::Receiver<()> {
+        let (sender, ended) = oneshot::channel();
+        let running = async move {
+            worker.await;
+            drop(sender);
+        };
+        self.location.environment.executor.spawn_worker(&format!("{role} {}", self.location.name()), Box::pin(running));
+        ended
+    }
+
     /// Joins a zone that has its data. Returns the reason when it is unlinked.
     async fn join(&mut self, directory: Arc<ZoneDirectory>, log: ZoneLog) -> Result<Ended, Failure> {
         self.publish(ZonePhase::Opening, None);
         self.directory = Some(directory.clone());
         let epoch = self.history().await?.epoch;
         // L12: a zone that appends batches without an origin could later be taken for a copy.
-        let is_in_place = *self.shared.is_in_place.borrow() || directory.identity().origin == Some(directory.origin());
+        let is_in_place = *self.shared.is_in_place.borrow() || directory.is_at_origin();
         let origin = is_in_place.then(|| directory.origin());
         directory.update(|identity| (identity.promise, identity.origin) = (identity.promise.max(epoch), origin)).await?;
         directory.remove_other_catalogs().await?;
@@ -420,7 +347,7 @@ impl<M: Machine> Supervisor<M> {
         has_vote: bool,
     ) -> Result<Ended, Failure> {
         self.link += 1;
-        let (zone, number) = (self.place.zone, self.link);
+        let (zone, number) = (self.location.zone, self.link);
         let mut last = log.last();
         let spares = log.spares();
         let (durable_sender, mut durable) = watch::channel(last.index);
@@ -431,16 +358,7 @@ impl<M: Machine> Supervisor<M> {
             }
             let _ = events.send(Event::Report(zone, number, report));
         });
-        let (worker_ended_sender, worker_ended) = oneshot::channel::<()>();
-        let executor = self.place.environment.executor.clone();
-        let name = &self.place.names[zone.get()];
-        executor.spawn_worker(
-            &format!("log {name}"),
-            Box::pin(async move {
-                running.await;
-                drop(worker_ended_sender);
-            }),
-        );
+        let worker_ended = self.spawn_worker("log", running);
         let result = self.participate_with(&directory, &worker, &mut last, &mut durable, state, has_vote, spares).await;
         // The files may be reopened only after the worker has stopped writing to them.
         self.trusted_index = Some(*durable.borrow());
@@ -462,10 +380,8 @@ impl<M: Machine> Supervisor<M> {
         has_vote: bool,
         spares: Arc<super::spares::Spares>,
     ) -> Result<Ended, Failure> {
-        let (zone, number) = (self.place.zone, self.link);
-        let executor = self.place.environment.executor.clone();
+        let (zone, number) = (self.location.zone, self.link);
         let events = self.events.clone();
-        let (applier_ended_sender, applier_ended) = oneshot::channel::<()>();
         let parts = Parts {
             state: state.clone(),
             log: worker.clone(),
@@ -480,13 +396,7 @@ impl<M: Machine> Supervisor<M> {
                 ApplierEvent::Failed(ended) => events.send(Event::Unlink(zone, number, ended)),
             };
         });
-        executor.spawn_worker(
-            &format!("apply {}", self.place.names[zone.get()]),
-            Box::pin(async move {
-                running.await;
-                drop(applier_ended_sender);
-            }),
-        );
+        let applier_ended = self.spawn_worker("apply", running);
         let applied = state.applied();
         let result = async {
             let mut ended = loop {
@@ -506,7 +416,7 @@ impl<M: Machine> Supervisor<M> {
                     last: *last,
                     votes: has_vote,
                 };
-                match self.ask(|reply| Event::Link(Box::new(linking), reply)).await? {
+                match self.request(|reply| Event::Link(Box::new(linking), reply)).await? {
                     Linked::Yes(ended) => break ended,
                     Linked::Behind => tokio::task::yield_now().await,
                 }
@@ -520,7 +430,7 @@ impl<M: Machine> Supervisor<M> {
                 self.events.send(Event::Vote(zone, number)).map_err(gone)?;
                 self.events.send(Event::Hold(zone, None)).map_err(gone)?;
             }
-            self.place.check_mount(&self.mount_points).await?;
+            self.location.check_mount(&self.mount_points).await?;
             let mut known = self.mount_points.subscribe();
             let mount_points = *known.borrow_and_update();
             directory.update(|identity| identity.mount_points = mount_points).await?;
@@ -607,7 +517,7 @@ impl<M: Machine> Supervisor<M> {
     /// a success.
     async fn read_other_logs(&self, history: &History, from: u64, copy_bytes: &mut u64) -> Result<Vec<Arc<Batch>>, Failure> {
         let (mut is_trimmed, mut timed_out) = (false, false);
-        for (source, log) in history.sources.iter().filter(|(source, _)| *source != self.place.zone) {
+        for (source, log) in history.sources.iter().filter(|(source, _)| *source != self.location.zone) {
             match tokio::time::timeout(self.settings.source_timeout, log.read(from, *copy_bytes)).await {
                 Ok(Ok(batches)) if !batches.is_empty() => {
                     *copy_bytes = (*copy_bytes * 4).min(self.settings.copy_bytes);
@@ -615,7 +525,7 @@ impl<M: Machine> Supervisor<M> {
                 }
                 Ok(Err(OpenError::Trimmed { .. })) => is_trimmed = true,
                 Ok(Err(OpenError::Corruption(corruption))) => {
-                    let zone = &self.place.names[source.get()];
+                    let zone = &self.location.names[source.get()];
                     tracing::warn!(%zone, %corruption, "the zone's log is corrupt; reading another zone's log");
                 }
                 // Empty or unavailable: try the next zone.
@@ -639,19 +549,19 @@ impl<M: Machine> Supervisor<M> {
         self.wait_until_serving().await?;
         self.trusted_index = None;
         let history = self.history().await?;
-        let index = self.place.zone.get();
-        let (disk, path) = (self.place.environment.disk.clone(), self.place.path.clone());
+        let index = self.location.zone.get();
+        let (disk, path) = (self.location.environment.disk.clone(), self.location.path.clone());
         let old = Incarnation(history.marks[index].incarnation);
         let incarnation = if begun == Some(old) {
             // This incarnation was created for this rebuild and has never held data.
             old
         } else {
-            self.ask(|reply| Event::Retire(self.place.zone, old, reply))
+            self.request(|reply| Event::Retire(self.location.zone, old, reply))
                 .await?
                 .map_err(|error| Failure::Retry(error.to_string()))?
         };
-        self.place.check_mount(&self.mount_points).await?;
-        self.place.check_own(self.store).await?;
+        self.location.check_mount(&self.mount_points).await?;
+        self.location.check_own(self.store).await?;
         zone_directory::retire_contents(&*disk, &path, &old.to_string(), keep).await?;
         if keep != Keep::Nothing {
             tracing::warn!(directory = %path.display(), "the zone's other history is kept in a subdirectory named diverged-N-M");
@@ -660,8 +570,8 @@ impl<M: Machine> Supervisor<M> {
         let identity = Identity {
             format,
             store: self.store,
-            zone: self.place.names[index].clone(),
-            zones: self.place.names.clone(),
+            zone: self.location.name().clone(),
+            zones: self.location.names.clone(),
             mount_points: *self.mount_points.borrow(),
             incarnation,
             state: ZoneState::Rebuilding,
@@ -680,12 +590,12 @@ impl<M: Machine> Supervisor<M> {
         self.wait_until_serving().await?;
         self.wait_for_two_voters().await?;
         self.trusted_index = None;
-        let (disk, path) = (self.place.environment.disk.clone(), self.place.path.clone());
-        let Inspection::Identity(identity) = self.place.inspect().await? else {
+        let (disk, path) = (self.location.environment.disk.clone(), self.location.path.clone());
+        let Inspection::Identity(identity) = self.location.inspect().await? else {
             return Err(Failure::Retry("its identity file is missing".to_owned()));
         };
         let History { epoch, marks, .. } = self.history().await?;
-        if identity.incarnation.0 != marks[self.place.zone.get()].incarnation && holds(Rule::L7) {
+        if identity.incarnation.0 != marks[self.location.zone.get()].incarnation && holds(Rule::L7) {
             return Err(Failure::Retry(format!("its incarnation {} is not the current one", identity.incarnation)));
         }
         let directory = Arc::new(ZoneDirectory::open_with(disk, &path, &identity, self.lock.take()).await?);
@@ -729,7 +639,7 @@ impl<M: Machine> Supervisor<M> {
 
     /// Whether the store has a quorum without this zone.
     async fn can_be_spared(&self) -> Result<bool, Failure> {
-        self.ask(|reply| Event::CanSpare(self.place.zone, reply)).await
+        self.request(|reply| Event::CanSpare(self.location.zone, reply)).await
     }
 
     /// A zone may drop its vote only while the other two form a quorum.

@@ -2,7 +2,7 @@
 //!
 //! A hung disk blocks the reading thread indefinitely, so the sequencer parks itself in a [`Slot`] before such a call. If the
 //! call returns in time, the sequencer takes itself back, at the cost of one lock. If the call neither returns nor makes progress
-//! ([`Effort`]), the watchdog takes the sequencer and resumes it on another thread with another zone.
+//! ([`CpuMonitor`]), the watchdog takes the sequencer and resumes it on another thread with another zone.
 //!
 //! The result of a late call is discarded. An evaluation changes nothing. A batch that is applied late was already committed and
 //! is also applied from the zone's log, and the store rejects whichever of the two comes second.
@@ -17,10 +17,9 @@ use tokio::time::Instant;
 
 use super::batch::PAYLOAD_LENGTH_MAX;
 use super::events::{Context, Machine, View};
-use super::sequencer::Sequencer;
 use super::writes;
-use crate::embedded::effort::Effort;
-use crate::embedded::keyvalue::{Applied, KeyValue, KeyValueError, MAXIMUM_KEY_LENGTH, MAXIMUM_VALUE_LENGTH, Write};
+use crate::embedded::cpu_monitor::CpuMonitor;
+use crate::embedded::keyvalue::{KeyValue, KeyValueError, MAXIMUM_KEY_LENGTH, MAXIMUM_VALUE_LENGTH, Position, Write};
 
 /// A call to a zone's store.
 pub(super) enum Work<M: Machine> {
@@ -28,7 +27,7 @@ pub(super) enum Work<M: Machine> {
     Apply {
         state: Arc<dyn KeyValue>,
         writes: Arc<Vec<Write>>,
-        applied: Applied,
+        applied: Position,
     },
     /// Takes a snapshot of the most advanced of these stores.
     Snapshot(Vec<Arc<dyn KeyValue>>),
@@ -49,7 +48,7 @@ pub(super) struct Evaluate<M: Machine> {
 pub(super) enum Done<M: Machine> {
     Evaluated(Evaluated<M>),
     Applied(Result<(), KeyValueError>),
-    Snapshot(Option<(View, Applied)>),
+    Snapshot(Option<(View, Position)>),
 }
 
 /// An evaluated batch that has not been written anywhere yet.
@@ -132,16 +131,16 @@ fn too_large(writes: &[Write]) -> Option<String> {
 }
 
 /// Holds the sequencer while it waits for a zone's store.
-pub(super) struct Slot<M: Machine> {
-    inner: Mutex<Waits<M>>,
+pub(super) struct Slot<Sequencer> {
+    inner: Mutex<Parked<Sequencer>>,
     /// Closes when the slot is dropped, to wake the watchdog at shutdown.
     ended: tokio::sync::watch::Sender<()>,
 }
 
-struct Waits<M: Machine> {
+struct Parked<Sequencer> {
     /// Increases with each call.
     ticket: u64,
-    waiting: Option<(Box<Sequencer<M>>, Call)>,
+    waiting: Option<(Sequencer, Call)>,
 }
 
 /// A call in progress.
@@ -150,18 +149,18 @@ struct Call {
     began: Instant,
     /// When it was last seen making progress.
     worked: Instant,
-    effort: Effort,
+    cpu: CpuMonitor,
 }
 
-impl<M: Machine> Slot<M> {
+impl<Sequencer> Slot<Sequencer> {
     pub(super) fn new() -> Self {
-        Self { inner: Mutex::new(Waits { ticket: 0, waiting: None }), ended: tokio::sync::watch::Sender::new(()) }
+        Self { inner: Mutex::new(Parked { ticket: 0, waiting: None }), ended: tokio::sync::watch::Sender::new(()) }
     }
 
     /// Leaves the sequencer here until [`Slot::reclaim`].
-    pub(super) fn park(&self, sequencer: Box<Sequencer<M>>) -> u64 {
+    pub(super) fn park(&self, sequencer: Sequencer) -> u64 {
         let now = Instant::now();
-        let call = Call { began: now, worked: now, effort: Effort::of_this_thread() };
+        let call = Call { began: now, worked: now, cpu: CpuMonitor::of_this_thread() };
         let mut inner = self.inner.lock();
         inner.ticket += 1;
         inner.waiting = Some((sequencer, call));
@@ -169,7 +168,7 @@ impl<M: Machine> Slot<M> {
     }
 
     /// Returns `None` if the call took too long and the sequencer continued without it.
-    pub(super) fn reclaim(&self, ticket: u64) -> Option<Box<Sequencer<M>>> {
+    pub(super) fn reclaim(&self, ticket: u64) -> Option<Sequencer> {
         let mut inner = self.inner.lock();
         if inner.ticket != ticket {
             return None;
@@ -178,12 +177,12 @@ impl<M: Machine> Slot<M> {
     }
 
     /// Takes the sequencer if its call has made no progress for this long.
-    fn take_hung(&self, after: Duration) -> Option<Box<Sequencer<M>>> {
+    fn take_hung(&self, after: Duration) -> Option<Sequencer> {
         let (ticket, mut call) = {
             let inner = self.inner.lock();
             (inner.ticket, inner.waiting.as_ref()?.1)
         };
-        if call.effort.goes_on(call.began.elapsed(), after) {
+        if call.cpu.is_busy(call.began.elapsed(), after) {
             call.worked = Instant::now();
         }
         let mut inner = self.inner.lock();
@@ -197,14 +196,12 @@ impl<M: Machine> Slot<M> {
     }
 }
 
-/// The watchdog: moves the sequencer away from a zone whose store does not respond. Runs until the sequencer stops.
-pub(super) async fn watch<M: Machine>(slot: Weak<Slot<M>>, hang_after: Duration) {
+/// The watchdog: passes the sequencer to `resume` when a zone's store does not respond. Runs until the sequencer stops.
+pub(super) async fn watch<Sequencer>(slot: Weak<Slot<Sequencer>>, hang_after: Duration, resume: impl Fn(Sequencer)) {
     let Some(mut ended) = slot.upgrade().map(|slot| slot.ended.subscribe()) else { return };
     while let Some(slot) = slot.upgrade() {
-        if let Some(mut sequencer) = slot.take_hung(hang_after) {
-            sequencer.abandon_call();
-            let executor = sequencer.executor.clone();
-            executor.spawn_worker("sequencer", Box::pin(sequencer.run()));
+        if let Some(sequencer) = slot.take_hung(hang_after) {
+            resume(sequencer);
         }
         drop(slot);
         tokio::select! {

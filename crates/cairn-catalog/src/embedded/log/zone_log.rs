@@ -22,7 +22,8 @@ use cairn_disk::{Disk, File, OpenMode};
 use cairn_types::StoreId;
 
 use super::batch::{
-    Batch, FILE_HEADER_LENGTH, FRAME_ALIGNMENT, FRAME_HEADER_LENGTH, FileHeader, FrameHeader, Marks, Position, frame_length,
+    Batch, COUNT_MAX, FILE_HEADER_LENGTH, FRAME_ALIGNMENT, FRAME_HEADER_LENGTH, FileHeader, FrameHeader, Marks, Position,
+    frame_length,
 };
 use super::outline::{FindChange, Outline, any_write};
 use super::rules::{Rule, holds};
@@ -30,8 +31,6 @@ use super::spares::Spares;
 
 /// The file system's block size in bytes.
 const BLOCK_BYTES: u64 = 4096;
-/// The highest valid generation or index. A higher one was not written by Cairn, and counting on from it could overflow.
-pub(super) const COUNT_MAX: u64 = u64::MAX / 2;
 static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
 
 /// Sizes of a zone's log.
@@ -58,15 +57,25 @@ impl Default for LogSettings {
     }
 }
 
-/// The start of a log. The zone's checkpoint holds everything up to here.
+/// What a log needs to continue after a batch. A log starts after one, and the zone's checkpoint holds everything up to there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Base {
-    /// The last batch that the log does not hold.
+    /// The batch.
     pub position: Position,
     /// Catalog time at that batch, ms.
     pub time_ms: u64,
     /// The marks of that batch.
     pub marks: Marks,
+}
+
+impl Base {
+    fn of_batch(batch: &Batch) -> Self {
+        Self { position: batch.position, time_ms: batch.time_ms, marks: batch.marks }
+    }
+
+    fn of_file(header: &FileHeader) -> Self {
+        Self { position: header.base, time_ms: header.base_time_ms, marks: header.base_marks }
+    }
 }
 
 /// A corrupt log. The zone loses its vote and is rebuilt (L5).
@@ -118,9 +127,7 @@ struct LogFile {
 pub struct LogFound {
     path: PathBuf,
     files: VecDeque<LogFile>,
-    last: Position,
-    last_time_ms: u64,
-    last_marks: Marks,
+    end: Base,
     /// Whether frames follow the torn one.
     stale: bool,
     recorded_sync_index: u64,
@@ -131,13 +138,8 @@ pub struct LogFound {
 
 impl LogFound {
     /// The last batch, or the base if the log is empty.
-    pub fn last(&self) -> Position {
-        self.last
-    }
-
-    /// The marks that the last batch carries (L7).
-    pub fn last_marks(&self) -> Marks {
-        self.last_marks
+    pub fn end(&self) -> Base {
+        self.end
     }
 
     /// The epoch of the last truncation that the log records, or 0.
@@ -154,9 +156,7 @@ pub struct ZoneLog {
     spares: Arc<Spares>,
     /// Oldest first; never empty.
     files: VecDeque<LogFile>,
-    last: Position,
-    last_time_ms: u64,
-    last_marks: Marks,
+    end: Base,
     synced_index: u64,
     generation_next: u64,
 }
@@ -187,7 +187,7 @@ impl ZoneLog {
         }
         disk.create_subdirectory(&path).await?;
         disk.sync_directory(directory.path()).await?;
-        let spares = Spares::find(disk.clone(), path.clone(), settings).await?;
+        let spares = Spares::find(disk.clone(), path.clone(), settings.file_bytes, settings.spare_files).await?;
         let header = FileHeader {
             store: directory.identity().store,
             incarnation: directory.identity().incarnation.0,
@@ -206,9 +206,7 @@ impl ZoneLog {
             settings,
             spares,
             files: VecDeque::from([file]),
-            last: base.position,
-            last_time_ms: base.time_ms,
-            last_marks: base.marks,
+            end: base,
             synced_index: base.position.index,
             generation_next: 2,
         })
@@ -256,12 +254,11 @@ impl ZoneLog {
             }
             // A frame is corrupt, or the file is shorter than the next file's base proves it was.
             if let Some(before) = scans.last()
-                && before.end() != scan.file.header.base
+                && before.end.position != scan.file.header.base
             {
                 let what = format!(
                     "the next file starts after batch {}, this one ends with {}",
-                    scan.file.header.base.index,
-                    before.end().index
+                    scan.file.header.base.index, before.end.position.index
                 );
                 return Err(corruption(&before.file.name, before.file.end, &what).into());
             }
@@ -270,19 +267,16 @@ impl ZoneLog {
         let Some(last_scan) = scans.last() else {
             return Err(OpenError::Missing);
         };
-        if last_scan.recorded_sync_index > last_scan.end().index && holds(Rule::L5) {
-            let what = format!("batch {} was synced but cannot be read", last_scan.end().index + 1);
+        if last_scan.recorded_sync_index > last_scan.end.position.index && holds(Rule::L5) {
+            let what = format!("batch {} was synced but cannot be read", last_scan.end.position.index + 1);
             return Err(corruption(&last_scan.file.name, last_scan.file.end, &what).into());
         }
         if let Some(foreign) = scans.iter().find(|scan| scan.file.header.store != store) {
             return Err(corruption(&foreign.file.name, 0, "the file belongs to another store").into());
         }
-        let (last, last_time_ms, last_marks, stale) =
-            (last_scan.end(), last_scan.time_ms, last_scan.marks, last_scan.stale_follows);
-        let recorded_sync_index = last_scan.recorded_sync_index;
+        let Scan { end, stale_follows: stale, recorded_sync_index, .. } = *last_scan;
         let (files, outlines): (_, Vec<_>) = scans.into_iter().map(|scan| (scan.file, scan.outline)).unzip();
-        let found =
-            LogFound { path, files, last, last_time_ms, last_marks, stale, recorded_sync_index, generation_next, obsolete };
+        let found = LogFound { path, files, end, stale, recorded_sync_index, generation_next, obsolete };
         Ok((found, outlines.into_iter().reduce(Outline::followed_by).unwrap_or_default()))
     }
 
@@ -294,15 +288,14 @@ impl ZoneLog {
         found: LogFound,
     ) -> Result<Self, OpenError> {
         let disk = directory.disk().clone();
-        let LogFound { path, files, last, last_time_ms, last_marks, stale, recorded_sync_index, generation_next, obsolete } =
-            found;
+        let LogFound { path, files, end, stale, recorded_sync_index, generation_next, obsolete } = found;
+        let last = end.position;
         for name in obsolete {
             disk.remove_file(&path.join(name)).await?;
         }
-        let spares = Spares::find(disk.clone(), path.clone(), settings).await?;
+        let spares = Spares::find(disk.clone(), path.clone(), settings.file_bytes, settings.spare_files).await?;
         let generation_next = generation_next.max(spares.number_next());
-        let mut log =
-            Self { directory, path, settings, spares, files, last, last_time_ms, last_marks, synced_index: 0, generation_next };
+        let mut log = Self { directory, path, settings, spares, files, end, synced_index: 0, generation_next };
         let trusted_index = trusted_index.map_or(last.index, |trusted| trusted.clamp(log.active().header.base.index, last.index));
         if trusted_index < last.index {
             let cut_epoch = log.cut_epoch();
@@ -317,23 +310,18 @@ impl ZoneLog {
         log.write_again_above(recorded_sync_index).await?;
         disk.sync_directory(&log.path).await?;
         log.sync().await?;
-        tracing::debug!(log = %log.path.display(), last = log.last.index, scanned = last.index, stale, "opened a log");
+        tracing::debug!(log = %log.path.display(), last = log.last().index, scanned = last.index, stale, "opened a log");
         Ok(log)
     }
 
     /// The last batch, or the base if the log is empty.
     pub fn last(&self) -> Position {
-        self.last
+        self.end.position
     }
 
-    /// Catalog time of the last batch, ms.
-    pub fn last_time_ms(&self) -> u64 {
-        self.last_time_ms
-    }
-
-    /// The marks that the last batch carries (L7).
-    pub fn last_marks(&self) -> Marks {
-        self.last_marks
+    /// The last batch with its catalog time and marks (L7).
+    pub fn end(&self) -> Base {
+        self.end
     }
 
     /// The last trimmed batch.
@@ -356,19 +344,13 @@ impl ZoneLog {
         self.files.iter().map(|file| file.header.cut_epoch).max().unwrap_or(0)
     }
 
-    /// Bytes between the oldest and the newest frame.
-    pub fn retained_bytes(&self) -> u64 {
-        self.files.iter().map(|file| file.end).sum()
-    }
-
     /// Appends batches. They are not durable before [`ZoneLog::sync`]. After an error the log must be reopened.
     pub async fn append(&mut self, batches: &[Arc<Batch>]) -> io::Result<()> {
         let mut pieces: Vec<Bytes> = Vec::with_capacity(batches.len() * 3);
         let mut pieces_start = self.active().end;
         for batch in batches {
-            let follows = batch.position.index == self.last.index + 1 && batch.previous == self.last.checksum;
-            if !follows && holds(Rule::L1) {
-                let (index, last) = (batch.position.index, self.last.index);
+            if !batch.follows(self.last()) && holds(Rule::L1) {
+                let (index, last) = (batch.position.index, self.last().index);
                 return Err(io::Error::other(format!("batch {index} does not follow batch {last} of this zone's log (L1)")));
             }
             let length = batch.frame_length();
@@ -383,9 +365,7 @@ impl ZoneLog {
             pieces.extend(batch.frame(&active.header, synced_index));
             active.starts.push((active.end / FRAME_ALIGNMENT) as u32);
             active.end += length;
-            self.last = batch.position;
-            self.last_time_ms = batch.time_ms;
-            self.last_marks = batch.marks;
+            self.end = Base::of_batch(batch);
         }
         self.write_pieces(pieces_start, &mut pieces).await
     }
@@ -400,14 +380,14 @@ impl ZoneLog {
         if holds(Rule::L6) {
             self.directory.check_linked(&*file).await?;
         }
-        self.synced_index = self.last.index;
+        self.synced_index = self.last().index;
         Ok(self.synced_index)
     }
 
     /// The position of the batch with this index, or `None` if the log does not cover it.
     pub async fn position_at(&self, index: u64) -> Result<Option<Position>, OpenError> {
-        if index == self.last.index {
-            return Ok(Some(self.last));
+        if index == self.last().index {
+            return Ok(Some(self.last()));
         }
         if let Some(file) = self.files.iter().find(|file| file.header.base.index == index) {
             return Ok(Some(file.header.base));
@@ -456,10 +436,10 @@ impl ZoneLog {
 
     /// Durably truncates everything after `index`, because a divergent log won in `epoch` (L3).
     pub async fn cut_after(&mut self, index: u64, epoch: u64) -> Result<(), OpenError> {
-        if index >= self.last.index {
+        if index >= self.last().index {
             return Ok(());
         }
-        let keep =
+        let position =
             self.position_at(index).await?.ok_or_else(|| corruption("log", 0, "cannot truncate before the start of the log"))?;
         let kept_batch = match self.read(index, 1).await {
             Ok(batches) => batches.into_iter().next(),
@@ -477,11 +457,7 @@ impl ZoneLog {
         let kept_frames = usize::try_from(index - active.header.base.index).unwrap_or(usize::MAX);
         active.end = active.starts.get(kept_frames).map_or(active.end, |start| u64::from(*start) * FRAME_ALIGNMENT);
         active.starts.truncate(kept_frames);
-        self.last = keep;
-        (self.last_time_ms, self.last_marks) = match kept_batch {
-            Some(batch) => (batch.time_ms, batch.marks),
-            None => (self.active().header.base_time_ms, self.active().header.base_marks),
-        };
+        self.end = Base { position, ..kept_batch.map_or(Base::of_file(&self.active().header), |batch| Base::of_batch(&batch)) };
         self.rewrite_last_file(index, epoch.max(self.cut_epoch())).await?;
         self.sync().await?;
         Ok(())
@@ -550,9 +526,9 @@ impl ZoneLog {
         let header = FileHeader {
             generation: self.generation_next,
             nonce: self.settings.nonce(self.generation_next),
-            base: self.last,
-            base_time_ms: self.last_time_ms,
-            base_marks: self.last_marks,
+            base: self.last(),
+            base_time_ms: self.end.time_ms,
+            base_marks: self.end.marks,
             ..self.active().header
         };
         self.generation_next += 1;
@@ -641,19 +617,11 @@ async fn new_file(
 struct Scan {
     file: LogFile,
     outline: Outline,
-    last: Position,
-    time_ms: u64,
-    marks: Marks,
+    end: Base,
     /// The highest synced index recorded by any frame of this file, including frames after an invalid one (L5).
     recorded_sync_index: u64,
     /// Whether frames of this generation follow the last good one.
     stale_follows: bool,
-}
-
-impl Scan {
-    fn end(&self) -> Position {
-        self.last
-    }
 }
 
 /// Bytes read at a time during a scan.
@@ -682,9 +650,7 @@ async fn scan_file(
     let mut scan = Scan {
         file: LogFile { name, header, file: file.clone(), starts: Vec::new(), end: FILE_HEADER_LENGTH, length },
         outline: Outline::new(header.base),
-        last: header.base,
-        time_ms: header.base_time_ms,
-        marks: header.base_marks,
+        end: Base::of_file(&header),
         recorded_sync_index: header.base.index,
         stale_follows: false,
     };
@@ -703,20 +669,17 @@ async fn scan_file(
             break;
         };
         let Ok(batch) = Batch::decode(&encoded) else { break };
-        let follows = batch.position.index == scan.last.index + 1 && batch.previous == scan.last.checksum;
-        if (!follows && holds(Rule::L1)) || batch.store != header.store {
+        if (!batch.follows(scan.end.position) && holds(Rule::L1)) || batch.store != header.store {
             break;
         }
         scan.file.starts.push((offset / FRAME_ALIGNMENT) as u32);
         scan.file.end += frame_length(frame.batch_length as usize);
         scan.outline.push(&batch, find_change);
-        scan.last = batch.position;
-        scan.time_ms = batch.time_ms;
-        scan.marks = batch.marks;
+        scan.end = Base::of_batch(&batch);
     }
-    if let Some(vouched) = later_frames(&*file, scan.file.end, length, header, progress).await? {
+    if let Some(synced_index) = later_frames(&*file, scan.file.end, length, header, progress).await? {
         scan.stale_follows = true;
-        scan.recorded_sync_index = scan.recorded_sync_index.max(vouched);
+        scan.recorded_sync_index = scan.recorded_sync_index.max(synced_index);
     }
     Ok(scan)
 }

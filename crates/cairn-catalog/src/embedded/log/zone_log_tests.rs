@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_disk::Disk;
-use cairn_disk::zone_directory::{IDENTITY_FORMAT, Identity, ZoneDirectory, ZoneState};
+use cairn_disk::zone_directory::ZoneDirectory;
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::simulate;
-use cairn_types::{Incarnation, StoreId};
+use cairn_testkit::zone_identity::identity;
+use cairn_types::StoreId;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -18,33 +19,17 @@ const STORE: StoreId = StoreId(77);
 const ZONE: &str = "/data/geneva";
 const SETTINGS: LogSettings = LogSettings { file_bytes: 16 << 10, spare_files: 1, nonce_seed: 5 };
 
-fn identity() -> Identity {
-    let zones: [cairn_types::ZoneName; 3] = ["geneva", "gland", "lucerne"].map(|name| name.parse().unwrap());
-    Identity {
-        format: IDENTITY_FORMAT,
-        store: STORE,
-        zone: zones[0].clone(),
-        zones,
-        mount_points: [false; 3],
-        incarnation: Incarnation(1),
-        state: ZoneState::Formed,
-        promise: 1,
-        catalog: 0,
-        origin: None,
-    }
-}
-
 async fn create(disk: &SimDisk) -> ZoneLog {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     disk.create_directory(Path::new("/data")).await.unwrap();
     disk.sync_directory(Path::new("/")).await.unwrap();
-    let directory = ZoneDirectory::create(disk, Path::new(ZONE), identity()).await.unwrap();
+    let directory = ZoneDirectory::create(disk, Path::new(ZONE), identity(STORE, 0)).await.unwrap();
     let path = directory.log_path();
     ZoneLog::create(Arc::new(directory), path, SETTINGS, Base::default(), 0).await.unwrap()
 }
 
 async fn open(disk: &SimDisk) -> Result<ZoneLog, OpenError> {
-    let directory = ZoneDirectory::open(Arc::new(disk.clone()), Path::new(ZONE), &identity()).await?;
+    let directory = ZoneDirectory::open(Arc::new(disk.clone()), Path::new(ZONE), &identity(STORE, 0)).await?;
     ZoneLog::open(Arc::new(directory), SETTINGS, None).await
 }
 
@@ -111,14 +96,9 @@ async fn run(seed: u64, rounds: usize) -> Result<(), String> {
                     }
                     model.retain(|index, _| *index <= previous.index);
                     match log.append(&batches).await {
-                        Ok(()) if random.random_bool(0.7) => match log.sync().await {
-                            Ok(index) => {
-                                durable = index;
-                                durable_floor = index;
-                                Ok(())
-                            }
-                            Err(error) => Err(error),
-                        },
+                        Ok(()) if random.random_bool(0.7) => {
+                            log.sync().await.map(|index| (durable, durable_floor) = (index, index))
+                        }
                         other => other,
                     }
                 }
@@ -201,7 +181,7 @@ fn a_missing_sync_is_noticed() {
 /// L5: a flipped bit in synced data is reported as corruption, and is never truncated as a torn tail.
 #[test]
 fn corruption_of_synced_data_is_not_a_torn_tail() {
-    let mut damaged = 0;
+    let mut corrupt = 0;
     for seed in 0..300 {
         simulate(async {
             let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -214,23 +194,23 @@ fn corruption_of_synced_data_is_not_a_torn_tail() {
                 log.append(&[next]).await.unwrap();
                 log.sync().await.unwrap();
             }
-            let vouched = log.last().index - 1;
+            let recorded = log.last().index - 1;
             drop(log);
             let disk = disk.kill();
             let files = disk.files(Path::new("/data/geneva/log-0"));
             let (name, length) = &files[random.random_range(0..files.len())];
             disk.flip_bit(name, random.random_range(0..length * 8));
             match open(&disk).await {
-                Err(OpenError::Corruption(_)) => damaged += 1,
+                Err(OpenError::Corruption(_)) => corrupt += 1,
                 Err(error) => panic!("seed {seed}: {error}"),
                 Ok(log) => {
-                    assert!(log.last().index >= vouched, "seed {seed}: {} of {vouched}", log.last().index);
+                    assert!(log.last().index >= recorded, "seed {seed}: {} of {recorded}", log.last().index);
                     check(&log, &model, &format!("seed {seed}")).await;
                 }
             }
         });
     }
-    assert!(damaged > 30, "{damaged}");
+    assert!(corrupt > 30, "{corrupt}");
 }
 
 /// L6: the sync of a file in a removed or replaced directory does not count.

@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 use tokio::time::error::Elapsed;
 
-use crate::embedded::effort::Effort;
+use crate::embedded::cpu_monitor::CpuMonitor;
 use crate::embedded::keyvalue::KeyValue;
 use crate::{CatalogError, CatalogResult};
 
@@ -99,7 +99,7 @@ impl PermitsByStore {
 /// The progress of one read.
 #[derive(Default)]
 pub(super) struct Progress {
-    started: OnceLock<(Instant, Effort)>,
+    started: OnceLock<(Instant, CpuMonitor)>,
     steps: AtomicU64,
 }
 
@@ -123,13 +123,13 @@ pub(super) struct HangDetector {
     hangs_after: Duration,
     /// The last observed progress, and when it was observed.
     seen: Option<((bool, u64), Instant)>,
-    effort: Option<Effort>,
+    cpu: Option<CpuMonitor>,
 }
 
 impl HangDetector {
     /// Observes one read. Without `progress`, it observes the reads that hold the permits.
     pub(super) fn new(progress: Option<Arc<Progress>>, permits: Arc<StorePermits>, hangs_after: Duration) -> Self {
-        Self { progress, permits, hangs_after, seen: None, effort: None }
+        Self { progress, permits, hangs_after, seen: None, cpu: None }
     }
 
     /// Whether the read has made no progress for too long. While it waits for a permit: whether none of the permit holders has
@@ -137,8 +137,8 @@ impl HangDetector {
     pub(super) fn hangs(&mut self) -> bool {
         let started = self.progress.as_ref().and_then(|progress| progress.started.get().map(|started| (progress, *started)));
         let (mark, since) = match started {
-            Some((progress, (started, effort))) => {
-                if self.effort.get_or_insert(effort).goes_on(started.elapsed(), self.hangs_after) {
+            Some((progress, (started, cpu))) => {
+                if self.cpu.get_or_insert(cpu).is_busy(started.elapsed(), self.hangs_after) {
                     progress.step();
                     self.permits.activity.fetch_add(1, Ordering::Relaxed);
                 }
@@ -197,7 +197,7 @@ impl<T> ReadTask<T> {
     /// Runs the read, which may block, and then releases the permit. The read is skipped if the caller has already gone.
     pub(super) fn run(self, read: impl FnOnce() -> T, permit: OwnedSemaphorePermit) {
         if !self.reply.is_closed() {
-            self.progress.started.get_or_init(|| (Instant::now(), Effort::of_this_thread()));
+            self.progress.started.get_or_init(|| (Instant::now(), CpuMonitor::of_this_thread()));
             let answer = read();
             self.permits.activity.fetch_add(1, Ordering::Relaxed);
             drop(permit);

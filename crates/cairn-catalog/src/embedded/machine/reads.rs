@@ -50,7 +50,7 @@ pub(super) fn is_point_read(query: &Query) -> bool {
         | Query::AssignedNumbers(())
         | Query::Time(()) => true,
         Query::Blobs(ids) => ids.len() <= POINTS_MAX,
-        Query::AreReferenced(places) => places.len() <= POINTS_MAX,
+        Query::AreReferenced(chunks) => chunks.len() <= POINTS_MAX,
         Query::ManifestParts(request) => request.limit as usize <= POINTS_MAX,
         Query::ListObjects(_)
         | Query::ListVersions(_)
@@ -85,14 +85,14 @@ pub(super) struct MonitoredSnapshot {
 #[derive(Debug, Clone)]
 pub struct Unreadable {
     /// Whether the data is corrupt. Otherwise the failure may be transient.
-    pub is_damaged: bool,
+    pub is_corrupt: bool,
     /// The error message, without file names.
     pub detail: String,
 }
 
 impl From<Unreadable> for KeyValueError {
-    fn from(Unreadable { is_damaged, detail }: Unreadable) -> Self {
-        if is_damaged { Self::Corrupt { file: PathBuf::from("the checkpoint"), detail } } else { Self::Stalled { detail } }
+    fn from(Unreadable { is_corrupt, detail }: Unreadable) -> Self {
+        if is_corrupt { Self::Corrupt { file: PathBuf::from("the checkpoint"), detail } } else { Self::Stalled { detail } }
     }
 }
 
@@ -107,11 +107,11 @@ impl MonitoredSnapshot {
         self.failed.borrow().clone()
     }
 
-    fn note(&self, error: KeyValueError) -> CatalogError {
-        let is_damaged = matches!(error, KeyValueError::Corrupt { .. });
+    fn record_failure(&self, error: KeyValueError) -> CatalogError {
+        let is_corrupt = matches!(error, KeyValueError::Corrupt { .. });
         // The conversion drops file names, because the message may reach clients.
         let error = CatalogError::from(error);
-        self.failed.borrow_mut().get_or_insert_with(|| Unreadable { is_damaged, detail: error.to_string() });
+        self.failed.borrow_mut().get_or_insert_with(|| Unreadable { is_corrupt, detail: error.to_string() });
         error
     }
 }
@@ -119,19 +119,19 @@ impl MonitoredSnapshot {
 impl StateReader for MonitoredSnapshot {
     fn get(&self, table: Table, key: &[u8]) -> CatalogResult<Option<Bytes>> {
         self.progress.step();
-        Snapshot::get(self.snapshot.as_ref(), table, key).map_err(|error| self.note(error))
+        Snapshot::get(self.snapshot.as_ref(), table, key).map_err(|error| self.record_failure(error))
     }
 
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> RowIterator<'_> {
         self.progress.step();
         let rows = Snapshot::range(self.snapshot.as_ref(), table, from, to);
-        Box::new(rows.inspect(|_| self.progress.step()).map(|row| row.map_err(|error| self.note(error))))
+        Box::new(rows.inspect(|_| self.progress.step()).map(|row| row.map_err(|error| self.record_failure(error))))
     }
 
     fn skip_to(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> RowIterator<'_> {
         self.progress.step();
         let rows = Snapshot::skip_to(self.snapshot.as_ref(), table, from, to);
-        Box::new(rows.inspect(|_| self.progress.step()).map(|row| row.map_err(|error| self.note(error))))
+        Box::new(rows.inspect(|_| self.progress.step()).map(|row| row.map_err(|error| self.record_failure(error))))
     }
 }
 

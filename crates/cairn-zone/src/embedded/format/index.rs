@@ -24,11 +24,12 @@
 //!
 //! Entries and states are durable before either header is written, so a valid header implies a complete index.
 
+use bytes::{Buf, BufMut};
 use cairn_disk::SECTOR_BYTES;
 use cairn_types::{ChunkId, SessionId};
 
 use super::record::{RECORD_HEADER_BYTES, record_bytes};
-use super::{BLOCK_BYTES, FORMAT_VERSION, Get, ParseError, Put, RecordState, ends_with_crc, seal_with_crc};
+use super::{BLOCK_BYTES, FORMAT_VERSION, ParseError, RecordState, get_array, header_fields, seal_with_crc};
 
 /// Size of the index header.
 pub const INDEX_HEADER_BYTES: usize = 512;
@@ -86,49 +87,37 @@ impl IndexHeader {
     #[must_use]
     pub fn encode(&self) -> [u8; INDEX_HEADER_BYTES] {
         let mut out = [0; INDEX_HEADER_BYTES];
-        Put::new(&mut out)
-            .bytes(&MAGIC)
-            .u16(FORMAT_VERSION)
-            .u16(0)
-            .u32(self.count)
-            .u64(self.generation)
-            .u64(self.nonce)
-            .u64(self.base_position)
-            .u64(self.last_sequence)
-            .u64(self.offset)
-            .u64(self.payload_bytes)
-            .u64(self.session_max.0)
-            .u32(self.entries_crc);
+        let mut fields = out.as_mut_slice();
+        fields.put_slice(&MAGIC);
+        fields.put_u16_le(FORMAT_VERSION);
+        fields.put_u16_le(0);
+        fields.put_u32_le(self.count);
+        fields.put_u64_le(self.generation);
+        fields.put_u64_le(self.nonce);
+        fields.put_u64_le(self.base_position);
+        fields.put_u64_le(self.last_sequence);
+        fields.put_u64_le(self.offset);
+        fields.put_u64_le(self.payload_bytes);
+        fields.put_u64_le(self.session_max.0);
+        fields.put_u32_le(self.entries_crc);
         seal_with_crc(&mut out);
         out
     }
 
     /// Parses a header. The caller checks that it belongs to the file it came from.
     pub fn parse(bytes: &[u8]) -> Result<Self, ParseError> {
-        let bytes: &[u8; INDEX_HEADER_BYTES] = bytes.first_chunk().ok_or(ParseError::Short)?;
-        let mut get = Get::new(bytes);
-        if get.bytes() != MAGIC {
-            return Err(ParseError::Other);
-        }
-        if !ends_with_crc(bytes) {
-            return Err(ParseError::Corrupt);
-        }
-        let version = get.u16();
-        if version != FORMAT_VERSION {
-            return Err(ParseError::Version(version));
-        }
-        let _ = get.u16();
-        let count = get.u32();
+        let mut fields = header_fields(bytes, MAGIC, INDEX_HEADER_BYTES)?;
+        fields.advance(2);
         Ok(Self {
-            count,
-            generation: get.u64(),
-            nonce: get.u64(),
-            base_position: get.u64(),
-            last_sequence: get.u64(),
-            offset: get.u64(),
-            payload_bytes: get.u64(),
-            session_max: SessionId(get.u64()),
-            entries_crc: get.u32(),
+            count: fields.get_u32_le(),
+            generation: fields.get_u64_le(),
+            nonce: fields.get_u64_le(),
+            base_position: fields.get_u64_le(),
+            last_sequence: fields.get_u64_le(),
+            offset: fields.get_u64_le(),
+            payload_bytes: fields.get_u64_le(),
+            session_max: SessionId(fields.get_u64_le()),
+            entries_crc: fields.get_u32_le(),
         })
     }
 
@@ -169,27 +158,27 @@ impl Entry {
     pub fn encode(&self) -> [u8; ENTRY_BYTES] {
         let mut out = [0; ENTRY_BYTES];
         let blocks = u32::try_from(self.offset / BLOCK_BYTES).unwrap_or(u32::MAX);
-        Put::new(&mut out)
-            .u32(blocks)
-            .u32(self.payload_length)
-            .u64(self.sequence)
-            .u64(self.session.0)
-            .bytes(&self.id.encode())
-            .u32(self.payload_crc);
+        let mut fields = out.as_mut_slice();
+        fields.put_u32_le(blocks);
+        fields.put_u32_le(self.payload_length);
+        fields.put_u64_le(self.sequence);
+        fields.put_u64_le(self.session.0);
+        fields.put_slice(&self.id.encode());
+        fields.put_u32_le(self.payload_crc);
         out
     }
 
     /// Decodes an entry. The state is stored separately.
     #[must_use]
     pub fn decode(bytes: &[u8; ENTRY_BYTES], state: RecordState) -> Self {
-        let mut get = Get::new(bytes);
+        let mut fields = bytes.as_slice();
         Self {
-            offset: u64::from(get.u32()) * BLOCK_BYTES,
-            payload_length: get.u32(),
-            sequence: get.u64(),
-            session: SessionId(get.u64()),
-            id: ChunkId::decode(&get.bytes()),
-            payload_crc: get.u32(),
+            offset: u64::from(fields.get_u32_le()) * BLOCK_BYTES,
+            payload_length: fields.get_u32_le(),
+            sequence: fields.get_u64_le(),
+            session: SessionId(fields.get_u64_le()),
+            id: ChunkId::decode(&get_array(&mut fields)),
+            payload_crc: fields.get_u32_le(),
             state,
         }
     }

@@ -18,7 +18,7 @@ const NUMBER_BYTES_MAX: usize = 10;
 
 /// A decoded locator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct RecordAddress {
     /// The zone's incarnation.
     pub incarnation: Incarnation,
     /// The upper half of the generation's nonce. The lower half never leaves the disk.
@@ -31,7 +31,7 @@ pub struct Place {
     pub sequence: u64,
 }
 
-impl Place {
+impl RecordAddress {
     /// Encodes the address as an opaque locator.
     #[must_use]
     pub fn encode(&self) -> Locator {
@@ -45,7 +45,7 @@ impl Place {
         Locator::new(Bytes::from(out)).unwrap_or_else(|| unreachable!("a locator of at most 45 bytes"))
     }
 
-    /// Returns `None` for bytes that [`Place::encode`] cannot produce.
+    /// Returns `None` for bytes that [`RecordAddress::encode`] cannot produce.
     #[must_use]
     pub fn decode(locator: &Locator) -> Option<Self> {
         let (version, mut rest) = locator.as_bytes().split_first()?;

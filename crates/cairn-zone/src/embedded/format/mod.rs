@@ -3,6 +3,7 @@
 //! Everything here is a pure function of bytes. The parsers accept input of any length, never panic, and are fuzzed. Numbers are
 //! little-endian. Chunk IDs are big-endian, which preserves their order.
 
+use bytes::Buf;
 use cairn_types::crc;
 
 pub mod index;
@@ -11,7 +12,7 @@ pub mod record;
 pub mod segment;
 
 pub use index::{Entry, IndexHeader};
-pub use locator::Place;
+pub use locator::RecordAddress;
 pub use record::{RecordHeader, RecordState};
 pub use segment::{SegmentHeader, SegmentState};
 
@@ -45,76 +46,33 @@ pub const fn blocks_up(bytes: u64) -> u64 {
     bytes.saturating_add(BLOCK_BYTES - 1) / BLOCK_BYTES * BLOCK_BYTES
 }
 
-/// Writes consecutive fields into a fixed-size buffer.
-pub(crate) struct Put<'a> {
-    buffer: &'a mut [u8],
-    at: usize,
+/// Consumes an array. The caller has checked the length of the input.
+fn get_array<const N: usize>(bytes: &mut &[u8]) -> [u8; N] {
+    let mut array = [0; N];
+    bytes.copy_to_slice(&mut array);
+    array
 }
 
-impl<'a> Put<'a> {
-    pub(crate) fn new(buffer: &'a mut [u8]) -> Self {
-        Self { buffer, at: 0 }
+/// Verifies the magic, the checksum and the version of a header of `length` bytes, and returns the fields after the version.
+fn header_fields(bytes: &[u8], magic: [u8; 8], length: usize) -> Result<&[u8], ParseError> {
+    let header = bytes.get(..length).ok_or(ParseError::Short)?;
+    let mut fields = header.strip_prefix(&magic).ok_or(ParseError::Other)?;
+    if !ends_with_crc(header) {
+        return Err(ParseError::Corrupt);
     }
-
-    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
-        self.buffer[self.at..self.at + bytes.len()].copy_from_slice(bytes);
-        self.at += bytes.len();
-        self
-    }
-
-    pub(crate) fn u16(&mut self, value: u16) -> &mut Self {
-        self.bytes(&value.to_le_bytes())
-    }
-
-    pub(crate) fn u32(&mut self, value: u32) -> &mut Self {
-        self.bytes(&value.to_le_bytes())
-    }
-
-    pub(crate) fn u64(&mut self, value: u64) -> &mut Self {
-        self.bytes(&value.to_le_bytes())
-    }
-}
-
-/// Reads consecutive fields. Reads past the end return zeros, so callers check the length first.
-pub(crate) struct Get<'a> {
-    rest: &'a [u8],
-}
-
-impl<'a> Get<'a> {
-    pub(crate) fn new(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes }
-    }
-
-    pub(crate) fn bytes<const N: usize>(&mut self) -> [u8; N] {
-        if let Some((first, rest)) = self.rest.split_first_chunk::<N>() {
-            self.rest = rest;
-            *first
-        } else {
-            self.rest = &[];
-            [0; N]
-        }
-    }
-
-    pub(crate) fn u16(&mut self) -> u16 {
-        u16::from_le_bytes(self.bytes())
-    }
-
-    pub(crate) fn u32(&mut self) -> u32 {
-        u32::from_le_bytes(self.bytes())
-    }
-
-    pub(crate) fn u64(&mut self) -> u64 {
-        u64::from_le_bytes(self.bytes())
+    match fields.get_u16_le() {
+        FORMAT_VERSION => Ok(fields),
+        version => Err(ParseError::Version(version)),
     }
 }
 
 /// Whether the last four bytes are the CRC32C of the preceding bytes.
-pub(crate) fn ends_with_crc(bytes: &[u8]) -> bool {
+fn ends_with_crc(bytes: &[u8]) -> bool {
     bytes.split_last_chunk::<4>().is_some_and(|(body, stored)| crc::of(body) == u32::from_le_bytes(*stored))
 }
 
 /// Stores the CRC32C of the preceding bytes in the last four bytes.
-pub(crate) fn seal_with_crc(bytes: &mut [u8]) {
+fn seal_with_crc(bytes: &mut [u8]) {
     if let Some((body, stored)) = bytes.split_last_chunk_mut::<4>() {
         *stored = crc::of(body).to_le_bytes();
     }

@@ -24,9 +24,10 @@
 //! use of a file and never leaves the disk. A client therefore cannot upload a payload that passes for a record, not even a copy
 //! of one of this store's own files.
 
+use bytes::{Buf, BufMut};
 use cairn_types::{ChunkId, SessionId, crc};
 
-use super::{BLOCK_BYTES, FORMAT_VERSION, Get, ParseError, Put, blocks_up};
+use super::{BLOCK_BYTES, FORMAT_VERSION, ParseError, blocks_up, get_array};
 
 /// Size of the record header. It lies within one sector, so the deletion mark is written atomically.
 pub const RECORD_HEADER_BYTES: usize = 128;
@@ -103,20 +104,20 @@ impl RecordHeader {
     #[must_use]
     pub fn encode(&self) -> [u8; RECORD_HEADER_BYTES] {
         let mut out = [0; RECORD_HEADER_BYTES];
-        Put::new(&mut out)
-            .bytes(&MAGIC)
-            .bytes(&RecordState::Live.word())
-            .u16(FORMAT_VERSION)
-            .bytes(&[0; 6])
-            .u64(self.generation)
-            .u64(self.nonce)
-            .u64(self.sequence)
-            .u64(self.durable_position)
-            .u64(self.offset)
-            .bytes(&self.id.encode())
-            .u32(self.payload_length)
-            .u32(self.payload_crc)
-            .u64(self.session.0);
+        let mut fields = out.as_mut_slice();
+        fields.put_slice(&MAGIC);
+        fields.put_slice(&RecordState::Live.word());
+        fields.put_u16_le(FORMAT_VERSION);
+        fields.put_slice(&[0; 6]);
+        fields.put_u64_le(self.generation);
+        fields.put_u64_le(self.nonce);
+        fields.put_u64_le(self.sequence);
+        fields.put_u64_le(self.durable_position);
+        fields.put_u64_le(self.offset);
+        fields.put_slice(&self.id.encode());
+        fields.put_u32_le(self.payload_length);
+        fields.put_u32_le(self.payload_crc);
+        fields.put_u64_le(self.session.0);
         let crc = header_crc(&out);
         if let Some((_, last)) = out.split_last_chunk_mut::<4>() {
             *last = crc.to_le_bytes();
@@ -127,26 +128,23 @@ impl RecordHeader {
     /// Parses the first [`RECORD_HEADER_BYTES`]. The caller checks that the record belongs to the location it came from.
     pub fn parse(bytes: &[u8]) -> Result<(Self, RecordState), ParseError> {
         let bytes: &[u8; RECORD_HEADER_BYTES] = bytes.first_chunk().ok_or(ParseError::Short)?;
-        let mut get = Get::new(bytes);
-        if get.bytes() != MAGIC {
-            return Err(ParseError::Other);
-        }
-        let state = RecordState::from_word(get.bytes());
-        let version = get.u16();
-        let _: [u8; 6] = get.bytes();
+        let mut fields = bytes.strip_prefix(&MAGIC).ok_or(ParseError::Other)?;
+        let state = RecordState::from_word(get_array(&mut fields));
+        let version = fields.get_u16_le();
+        fields.advance(6);
         let header = Self {
-            generation: get.u64(),
-            nonce: get.u64(),
-            sequence: get.u64(),
-            durable_position: get.u64(),
-            offset: get.u64(),
-            id: ChunkId::decode(&get.bytes()),
-            payload_length: get.u32(),
-            payload_crc: get.u32(),
-            session: SessionId(get.u64()),
+            generation: fields.get_u64_le(),
+            nonce: fields.get_u64_le(),
+            sequence: fields.get_u64_le(),
+            durable_position: fields.get_u64_le(),
+            offset: fields.get_u64_le(),
+            id: ChunkId::decode(&get_array(&mut fields)),
+            payload_length: fields.get_u32_le(),
+            payload_crc: fields.get_u32_le(),
+            session: SessionId(fields.get_u64_le()),
         };
-        let _: [u8; 24] = get.bytes();
-        if header_crc(bytes) != get.u32() {
+        fields.advance(24);
+        if header_crc(bytes) != fields.get_u32_le() {
             return Err(ParseError::Corrupt);
         }
         if version != FORMAT_VERSION {

@@ -20,9 +20,10 @@
 //! The copies are in separate sectors. A torn write leaves one old and one new copy, and [`SegmentHeader::parse_block`] chooses
 //! between them. Every update is designed so that either copy is correct until the update is synced.
 
+use bytes::{Buf, BufMut};
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
 
-use super::{BLOCK_BYTES, FORMAT_VERSION, Get, ParseError, Put, ends_with_crc, seal_with_crc};
+use super::{BLOCK_BYTES, FORMAT_VERSION, ParseError, get_array, header_fields, seal_with_crc};
 
 const HEADER_BYTES: usize = 512;
 const SECOND_COPY: usize = 2048;
@@ -68,16 +69,16 @@ impl SegmentHeader {
             SegmentState::InUse => 2,
             SegmentState::Retired => 3,
         };
-        Put::new(&mut header)
-            .bytes(&MAGIC)
-            .u16(FORMAT_VERSION)
-            .bytes(&[self.zone.0, 0])
-            .u32(state)
-            .bytes(&self.store.0.to_be_bytes())
-            .u64(self.incarnation.0)
-            .u64(self.generation)
-            .u64(self.nonce)
-            .u64(self.base_position);
+        let mut fields = header.as_mut_slice();
+        fields.put_slice(&MAGIC);
+        fields.put_u16_le(FORMAT_VERSION);
+        fields.put_slice(&[self.zone.0, 0]);
+        fields.put_u32_le(state);
+        fields.put_slice(&self.store.0.to_be_bytes());
+        fields.put_u64_le(self.incarnation.0);
+        fields.put_u64_le(self.generation);
+        fields.put_u64_le(self.nonce);
+        fields.put_u64_le(self.base_position);
         seal_with_crc(&mut header);
         let mut block = vec![0; BLOCK_BYTES as usize];
         for start in [0, SECOND_COPY] {
@@ -88,33 +89,22 @@ impl SegmentHeader {
 
     /// Parses one copy.
     pub fn parse(bytes: &[u8]) -> Result<Self, ParseError> {
-        let bytes: &[u8; HEADER_BYTES] = bytes.first_chunk().ok_or(ParseError::Short)?;
-        let mut get = Get::new(bytes);
-        if get.bytes() != MAGIC {
-            return Err(ParseError::Other);
-        }
-        if !ends_with_crc(bytes) {
-            return Err(ParseError::Corrupt);
-        }
-        let version = get.u16();
-        if version != FORMAT_VERSION {
-            return Err(ParseError::Version(version));
-        }
-        let [zone, _] = get.bytes();
-        let state = match get.u32() {
+        let mut fields = header_fields(bytes, MAGIC, HEADER_BYTES)?;
+        let [zone, _] = get_array(&mut fields);
+        let state = match fields.get_u32_le() {
             1 => SegmentState::Spare,
             2 => SegmentState::InUse,
             3 => SegmentState::Retired,
             _ => return Err(ParseError::Corrupt),
         };
         Ok(Self {
-            store: StoreId(u128::from_be_bytes(get.bytes())),
+            store: StoreId(fields.get_u128()),
             zone: ZoneIndex(zone),
-            incarnation: Incarnation(get.u64()),
+            incarnation: Incarnation(fields.get_u64_le()),
             state,
-            generation: get.u64(),
-            nonce: get.u64(),
-            base_position: get.u64(),
+            generation: fields.get_u64_le(),
+            nonce: fields.get_u64_le(),
+            base_position: fields.get_u64_le(),
         })
     }
 

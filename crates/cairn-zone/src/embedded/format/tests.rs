@@ -137,15 +137,15 @@ fn a_hole_leaves_the_header_and_the_neighbours() {
 proptest! {
     #[test]
     fn locators_round_trip(incarnation: u64, tag: u32, generation: u64, blocks in 0..u64::from(u32::MAX), sequence: u64) {
-        let place = Place { incarnation: Incarnation(incarnation), tag, generation, offset: blocks * BLOCK_BYTES, sequence };
-        prop_assert_eq!(Place::decode(&place.encode()), Some(place));
+        let address = RecordAddress { incarnation: Incarnation(incarnation), tag, generation, offset: blocks * BLOCK_BYTES, sequence };
+        prop_assert_eq!(RecordAddress::decode(&address.encode()), Some(address));
     }
 
     #[test]
     fn a_locator_has_one_encoding(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
         let locator = Locator::new(Bytes::from(bytes)).expect("short");
-        if let Some(place) = Place::decode(&locator) {
-            prop_assert_eq!(place.encode(), locator);
+        if let Some(address) = RecordAddress::decode(&locator) {
+            prop_assert_eq!(address.encode(), locator);
         }
     }
 

@@ -11,37 +11,37 @@ fn ids() -> impl Strategy<Value = ChunkId> {
 proptest! {
     #[test]
     fn headers_round_trip_and_reject_corruption(
-        (store, zone, incarnation, session) in any::<(u128, u8, u64, u64)>(), id in ids(), bit in 0..HEAD_BYTES * 8,
+        (store, zone, incarnation, session) in any::<(u128, u8, u64, u64)>(), id in ids(), bit in 0..HEADER_BYTES * 8,
     ) {
-        let head = Head {
+        let header = ChunkHeader {
             store: StoreId(store), zone: ZoneIndex(zone), incarnation: Incarnation(incarnation), session: SessionId(session), id,
         };
-        let bytes = head.encode();
-        prop_assert_eq!(bytes.len(), HEAD_BYTES);
-        prop_assert_eq!(Head::decode(&bytes), Some(head));
+        let bytes = header.encode();
+        prop_assert_eq!(bytes.len(), HEADER_BYTES);
+        prop_assert_eq!(ChunkHeader::decode(&bytes), Some(header));
         let mut flipped = bytes.to_vec();
         flipped[bit / 8] ^= 1 << (bit % 8);
-        prop_assert_eq!(Head::decode(&flipped), None);
-        prop_assert_eq!(Head::decode(&bytes[1..]), None);
+        prop_assert_eq!(ChunkHeader::decode(&flipped), None);
+        prop_assert_eq!(ChunkHeader::decode(&bytes[1..]), None);
     }
 
     #[test]
     fn locators_round_trip_and_reject_corruption(
         (incarnation, volume, key, cookie, length) in any::<(u64, u32, u64, u32, u32)>(), id in ids(), bit in 0..8_usize,
     ) {
-        let place = Place { incarnation: Incarnation(incarnation), fid: Fid { volume, key, cookie }, length, id };
-        let locator = place.encode();
-        prop_assert_eq!(Place::decode(&locator), Some(place));
+        let address = NeedleAddress { incarnation: Incarnation(incarnation), fid: Fid { volume, key, cookie }, length, id };
+        let locator = address.encode();
+        prop_assert_eq!(NeedleAddress::decode(&locator), Some(address));
         for at in 0..locator.as_bytes().len() {
             let mut flipped = locator.as_bytes().to_vec();
             flipped[at] ^= 1 << bit;
-            prop_assert_eq!(Place::decode(&Locator::new(Bytes::from(flipped)).unwrap()), None);
+            prop_assert_eq!(NeedleAddress::decode(&Locator::new(Bytes::from(flipped)).unwrap()), None);
         }
     }
 
     #[test]
-    fn cursors_round_trip((walk, volume, key) in any::<(u64, u32, u64)>(), other in proptest::collection::vec(any::<u8>(), 0..40)) {
-        let cursor = Cursor { walk, volume, key };
+    fn cursors_round_trip((scan, volume, key) in any::<(u64, u32, u64)>(), other in proptest::collection::vec(any::<u8>(), 0..40)) {
+        let cursor = Cursor { scan, volume, key };
         prop_assert_eq!(Cursor::decode(&cursor.encode()), Some(cursor));
         prop_assert!(Cursor::decode(&other).is_none_or(|cursor| cursor.encode() == other));
     }
@@ -59,16 +59,16 @@ proptest! {
 
     #[test]
     fn seals_round_trip_and_do_not_parse_as_chunk_headers(
-        (store, zone, incarnation, volume, number) in any::<(u128, u8, u64, u32, u64)>(), nonce in any::<[u8; 16]>(), bit in 0..HEAD_BYTES * 8,
+        (store, zone, incarnation, volume, number) in any::<(u128, u8, u64, u32, u64)>(), nonce in any::<[u8; 16]>(), bit in 0..HEADER_BYTES * 8,
     ) {
-        let seal = SealHead { store: StoreId(store), zone: ZoneIndex(zone), incarnation: Incarnation(incarnation), volume, number, nonce };
+        let seal = SealHeader { store: StoreId(store), zone: ZoneIndex(zone), incarnation: Incarnation(incarnation), volume, number, nonce };
         let bytes = seal.encode();
-        prop_assert_eq!(bytes.len(), HEAD_BYTES);
-        prop_assert_eq!(SealHead::decode(&bytes), Some(seal));
-        prop_assert_eq!(Head::decode(&bytes), None);
+        prop_assert_eq!(bytes.len(), HEADER_BYTES);
+        prop_assert_eq!(SealHeader::decode(&bytes), Some(seal));
+        prop_assert_eq!(ChunkHeader::decode(&bytes), None);
         let mut flipped = bytes.to_vec();
         flipped[bit / 8] ^= 1 << (bit % 8);
-        prop_assert_eq!(SealHead::decode(&flipped), None);
+        prop_assert_eq!(SealHeader::decode(&flipped), None);
     }
 }
 

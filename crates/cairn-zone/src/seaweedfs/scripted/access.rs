@@ -17,8 +17,7 @@ async fn open_copy(fake: &Fake, original: &SharedRecord, access: Access) -> Seaw
 /// P8.
 #[tokio::test]
 async fn an_idle_original_outdates_its_copy() {
-    let (fake, record) = (Fake::start().await, SharedRecord::default());
-    let original = open_with(&fake, short_timeouts(), &record).await;
+    let (fake, record, original) = start(short_timeouts()).await;
     original.probe_and_renew().await.expect("a probe");
     let copy = open_copy(&fake, &record, Access::AppendOnly).await;
     assert!(copy.probe_and_renew().await.expect("a probe").unsealed.is_empty());
@@ -32,8 +31,7 @@ async fn an_idle_original_outdates_its_copy() {
 /// P8.
 #[tokio::test]
 async fn a_copy_without_full_access_removes_only_its_own_chunks() {
-    let (fake, record) = (Fake::start().await, SharedRecord::default());
-    let original = open_with(&fake, short_timeouts(), &record).await;
+    let (fake, record, original) = start(short_timeouts()).await;
     let theirs = (write(&original, 1).await.expect("writing").locator, id(1));
     let copy = open_copy(&fake, &record, Access::AppendOnly).await;
     fake.clear_log();
@@ -43,7 +41,7 @@ async fn a_copy_without_full_access_removes_only_its_own_chunks() {
     assert!(matches!(results[..], [Err(ZoneError::Offline(_)), Ok(())]), "{results:?}");
 
     copy.set_access(Access::ReadOnly("a test".to_owned()));
-    copy.suspect(&BTreeSet::from([VOLUME]), "before the backup").await.expect("a quarantine");
+    copy.quarantine(&BTreeSet::from([VOLUME]), "before the backup").await.expect("a quarantine");
     assert!(copy.release_quarantine(VOLUME).await.is_err());
     assert!(expect_unavailable(write(&copy, 3).await).contains("a test"));
     assert!(copy.delete(std::slice::from_ref(&theirs)).await[0].is_err());
@@ -54,14 +52,13 @@ async fn a_copy_without_full_access_removes_only_its_own_chunks() {
 /// P8: the copy's seals have lower numbers than the original's, so only the missing seal shows what happened.
 #[tokio::test]
 async fn a_takeover_outdates_the_original() {
-    let (fake, record) = (Fake::start().await, SharedRecord::default());
-    let original = open_with(&fake, short_timeouts(), &record).await;
+    let (fake, record, original) = start(short_timeouts()).await;
     original.probe_and_renew().await.expect("a probe");
     let copy = open_copy(&fake, &record, Access::Full).await;
     for _ in 0..5 {
         original.probe_and_renew().await.expect("a probe");
     }
-    copy.suspect(&copy.probe(false).await.expect("a probe").unsealed, "a restore").await.expect("a quarantine");
+    copy.quarantine(&copy.probe(false).await.expect("a probe").unsealed, "a restore").await.expect("a quarantine");
     copy.release_quarantine(VOLUME).await.expect("a release");
     original.set_access(Access::AppendOnly);
     for _ in 0..3 {
@@ -73,8 +70,7 @@ async fn a_takeover_outdates_the_original() {
 /// P8: the copy does not know the newer volume, although it has the lower number.
 #[tokio::test]
 async fn the_oldest_volume_stays_the_one_that_is_renewed() {
-    let (fake, record) = (Fake::start().await, SharedRecord::default());
-    let original = open_with(&fake, short_timeouts(), &record).await;
+    let (fake, record, original) = start(short_timeouts()).await;
     original.probe_and_renew().await.expect("a probe");
     let copy = open_copy(&fake, &record, Access::AppendOnly).await;
     assign(&fake, &[&original], VOLUME - 1);
@@ -88,9 +84,8 @@ async fn the_oldest_volume_stays_the_one_that_is_renewed() {
 /// P8.
 #[tokio::test]
 async fn a_copy_with_only_first_seals_is_outdated_too() {
-    let (fake, record) = (Fake::start().await, SharedRecord::default());
-    let original = open_with(&fake, short_timeouts(), &record).await;
-    assert!(record.memory().expected().all(|(_, known)| known.seal == known.birth));
+    let (fake, record, original) = start(short_timeouts()).await;
+    assert!(record.memory().expected().all(|(_, known)| known.seal == known.first_seal));
     let copy = open_copy(&fake, &record, Access::AppendOnly).await;
     for _ in 0..2 {
         original.probe_and_renew().await.expect("a probe");
@@ -101,8 +96,7 @@ async fn a_copy_with_only_first_seals_is_outdated_too() {
 /// P8.
 #[tokio::test]
 async fn the_right_to_delete_expires() {
-    let (fake, record) = (Fake::start().await, SharedRecord::default());
-    let writer = open_with(&fake, short_timeouts(), &record).await;
+    let (fake, record, writer) = start(short_timeouts()).await;
     let chunk = [(write(&writer, 1).await.expect("writing").locator, id(1))];
     let (zone, now) = (open_with(&fake, short_timeouts(), &record).await, tokio::time::Instant::now());
     zone.set_access(Access::FullUntil(now));

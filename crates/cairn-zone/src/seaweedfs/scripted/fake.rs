@@ -71,7 +71,7 @@ pub struct Needle {
     /// A wrong offset for the index to report.
     pub listed_offset: Option<u64>,
     /// The chunk header.
-    pub head: Bytes,
+    pub header: Bytes,
 }
 
 impl Needle {
@@ -88,7 +88,7 @@ impl Needle {
             &self.key.to_be_bytes(),
             &200_u32.to_be_bytes(),
             &164_u32.to_be_bytes(),
-            &self.head,
+            &self.header,
             &[0; 120],
         ]
         .concat()
@@ -122,7 +122,7 @@ pub struct FakeVolume {
     /// Its files are closed.
     pub closed: bool,
     /// It is erasure-coded.
-    pub cut: bool,
+    pub erasure_coded: bool,
     /// It refuses writes.
     pub read_only: bool,
     /// If set, the index lists these instead of the written chunks.
@@ -196,10 +196,10 @@ struct State {
     deletion: Mutex<Option<(i32, &'static str)>>,
     syncs_held: Mutex<Option<Arc<Semaphore>>>,
     syncs_failing: AtomicUsize,
-    sync_asked: Notify,
+    sync_requested: Notify,
     reads_failing: AtomicUsize,
     failed_reads_abort: AtomicBool,
-    damaged: Mutex<BTreeSet<u64>>,
+    corrupt: Mutex<BTreeSet<u64>>,
     volumes: Mutex<BTreeMap<u32, FakeVolume>>,
     assigned: AtomicUsize,
     /// Names of other collections in the cluster.
@@ -210,7 +210,7 @@ struct State {
     connections: watch::Sender<()>,
     http_connections: watch::Sender<()>,
     listing_held: Mutex<Option<Arc<Semaphore>>>,
-    listing_asked: Notify,
+    listing_requested: Notify,
 }
 
 /// A scripted SeaweedFS cluster.
@@ -281,7 +281,7 @@ impl Fake {
     /// Clears the log.
     pub fn clear_log(&self) {
         self.state.log.lock().clear();
-        let _ = self.state.sync_asked.notified().now_or_never();
+        let _ = self.state.sync_requested.notified().now_or_never();
     }
 
     /// Queues faults for the next chunk writes. Later writes succeed.
@@ -307,8 +307,8 @@ impl Fake {
     }
 
     /// Waits for a sync request.
-    pub async fn sync_asked(&self) {
-        self.state.sync_asked.notified().await;
+    pub async fn sync_requested(&self) {
+        self.state.sync_requested.notified().await;
     }
 
     /// Fails the next syncs.
@@ -327,8 +327,8 @@ impl Fake {
     }
 
     /// Makes the needle with this key unreadable.
-    pub fn damage(&self, key: u64) {
-        self.state.damaged.lock().insert(key);
+    pub fn corrupt(&self, key: u64) {
+        self.state.corrupt.lock().insert(key);
     }
 
     /// Sets the volume that the master assigns. An assignment creates it if needed.
@@ -384,8 +384,8 @@ impl Fake {
     }
 
     /// Waits until that listing is requested.
-    pub async fn listing_asked(&self) {
-        self.state.listing_asked.notified().await;
+    pub async fn listing_requested(&self) {
+        self.state.listing_requested.notified().await;
     }
 
     /// Stops blocking syncs.
@@ -556,10 +556,9 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
             let volume: u32 = request.volume_or_file_ids[0].parse().expect("a volume");
             let volumes = state.volumes.lock();
             // A master ignores shards if the given collection has normal volumes.
-            let found = volumes
-                .get(&volume)
-                .filter(|found| !found.unlisted)
-                .is_some_and(|found| request.collection.is_empty() || (!found.cut && request.collection == found.collection));
+            let found = volumes.get(&volume).filter(|found| !found.unlisted).is_some_and(|found| {
+                request.collection.is_empty() || (!found.erasure_coded && request.collection == found.collection)
+            });
             let found =
                 VolumeIdLocation { locations: found.then(|| state.location()).into_iter().collect(), error: String::new() };
             Ok(LookupVolumeResponse { volume_id_locations: vec![found] }.encode_to_vec())
@@ -568,7 +567,7 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
             let request = VolumeListRequest::decode(message).expect("a message");
             let gate = state.listing_held.lock().take();
             if let Some(gate) = gate {
-                state.listing_asked.notify_one();
+                state.listing_requested.notify_one();
                 gate.acquire().await.expect("open").forget();
             }
             Ok(listing(&state, &request.collection).encode_to_vec())
@@ -580,7 +579,7 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
         }
         CopyFileRequest::PATH => {
             let request = CopyFileRequest::decode(message).expect("a message");
-            if state.volumes.lock().get(&request.volume_id).is_none_or(|volume| volume.lost || volume.cut) {
+            if state.volumes.lock().get(&request.volume_id).is_none_or(|volume| volume.lost || volume.erasure_coded) {
                 return Ok(grpc_response(Err("not found volume id")));
             }
             if request.stop_offset > 0 {
@@ -590,7 +589,7 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
                     Ok(CopyFileResponse { file_content: index.unwrap_or_default().into() }.encode_to_vec()),
                 ));
             }
-            state.sync_asked.notify_one();
+            state.sync_requested.notify_one();
             let gate = state.syncs_held.lock().clone();
             if let Some(gate) = gate {
                 gate.acquire().await.expect("open").forget();
@@ -608,7 +607,7 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
         ReadVolumeFileStatusRequest::PATH => {
             let request = ReadVolumeFileStatusRequest::decode(message).expect("a message");
             let volumes = state.volumes.lock();
-            let found = volumes.get(&request.volume_id).filter(|found| !found.lost && !found.cut);
+            let found = volumes.get(&request.volume_id).filter(|found| !found.lost && !found.erasure_coded);
             found
                 .map(|found| {
                     let dat_file_size = if found.closed { 0 } else { 8 + found.written };
@@ -645,9 +644,9 @@ fn inspection(state: &State, path: &str, message: &[u8]) -> Option<Response<Fram
 }
 
 fn listing(state: &State, collection: &str) -> VolumeListResponse {
-    let is_asked = |name: &str| collection.is_empty() || name == collection;
+    let is_requested = |name: &str| collection.is_empty() || name == collection;
     let volumes = state.volumes.lock();
-    let listed = || volumes.iter().filter(|(_, found)| !found.unlisted && is_asked(&found.collection));
+    let listed = || volumes.iter().filter(|(_, found)| !found.unlisted && is_requested(&found.collection));
     let information = |id: u32, collection: &str, read_only| VolumeInformation {
         id,
         collection: collection.to_owned(),
@@ -655,12 +654,12 @@ fn listing(state: &State, collection: &str) -> VolumeListResponse {
         ..Default::default()
     };
     let mut volume_infos: Vec<_> = listed()
-        .filter(|(_, found)| !found.cut)
+        .filter(|(_, found)| !found.erasure_coded)
         .map(|(volume, found)| information(*volume, &found.collection, found.read_only))
         .collect();
-    volume_infos.extend(state.others.lock().iter().filter(|name| is_asked(name)).map(|name| information(999, name, false)));
+    volume_infos.extend(state.others.lock().iter().filter(|name| is_requested(name)).map(|name| information(999, name, false)));
     let shards = |(volume, found): (&u32, &FakeVolume)| EcShardInformation { id: *volume, collection: found.collection.clone() };
-    let ec_shard_infos = listed().filter(|(_, found)| found.cut).map(shards).collect();
+    let ec_shard_infos = listed().filter(|(_, found)| found.erasure_coded).map(shards).collect();
     let disk = DiskInfo { volume_infos, ec_shard_infos, ..Default::default() };
     let location = state.location();
     let node = DataNodeInfo {
@@ -687,13 +686,13 @@ fn delete(state: &State, file_id: &str, skip_cookie_check: bool) -> DeleteResult
     let Some(found) = volumes.get_mut(&volume.parse().expect("a volume")).filter(|found| !found.lost) else {
         return result(404, &format!("volume {volume} not found"));
     };
-    let is_damaged = state.damaged.lock().contains(&key);
-    assert!(is_damaged || !skip_cookie_check, "a deletion that would hit whatever has the key (B7)");
+    let is_corrupt = state.corrupt.lock().contains(&key);
+    assert!(is_corrupt || !skip_cookie_check, "a deletion that would hit whatever has the key (B7)");
     match found.stored.get_mut(&key) {
         _ if found.closed => result(404, "not found"),
         None => result(404, "not found"),
         Some(stored) if stored.deleted => result(404, "already deleted"),
-        Some(_) if is_damaged && !skip_cookie_check => result(404, "invalid CRC for needle"),
+        Some(_) if is_corrupt && !skip_cookie_check => result(404, "invalid CRC for needle"),
         Some(stored) if stored.cookie != cookie => result(400, "File Random Cookie does not match."),
         Some(stored) => {
             stored.deleted = true;

@@ -6,10 +6,10 @@ use super::*;
 /// Gateways that probe and write concurrently agree on one seal per volume, keep every adopted volume, and quarantine none.
 #[tokio::test]
 async fn concurrent_probes_agree() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let (fake, record) = (Fake::start().await, SharedRecord::default());
     let settings = || Settings { trust_age_max: Duration::ZERO, ..Settings::default() };
     // They also start the incarnation concurrently.
-    let opening = join_all((0..3).map(|_| async { opened(&fake, settings(), &kept).await.expect("opening") })).await;
+    let opening = join_all((0..3).map(|_| async { opened(&fake, settings(), &record).await.expect("opening") })).await;
     join_all(opening.iter().map(async |zone| {
         for _ in 0..20 {
             if zone.probe(true).await.is_ok_and(|probed| probed.unverified.is_none()) {
@@ -23,9 +23,9 @@ async fn concurrent_probes_agree() {
     for round in 0..12_u64 {
         let zones: Vec<&SeaweedZone> = opening.iter().collect();
         assign(&fake, &zones, VOLUME + round as u32 % 4);
-        let looking = join_all(opening.iter().map(|zone| zone.probe(true)));
+        let probing = join_all(opening.iter().map(|zone| zone.probe(true)));
         let writing = join_all(opening.iter().zip(0_u64..).map(|(zone, number)| write(zone, round * 10 + number)));
-        let (probed, written) = futures::join!(looking, writing);
+        let (probed, written) = futures::join!(probing, writing);
         for probed in probed {
             let probed = probed.expect("a probe");
             assert_eq!((probed.unverified, probed.quarantined_volumes.len(), probed.ahead.len()), (None, 0, 0));
@@ -34,38 +34,35 @@ async fn concurrent_probes_agree() {
             placed.push((id(round * 10 + number), response.expect("writing").locator));
         }
     }
-    let volumes: Vec<u32> = kept.memory().volumes.keys().copied().collect();
+    let volumes: Vec<u32> = record.memory().volumes.keys().copied().collect();
     assert_eq!(volumes, (VOLUME..VOLUME + 4).collect::<Vec<_>>());
     for (id, locator) in placed {
         assert_eq!(opening[0].read(&locator, id, 0, 4).await.expect("it is there"), Bytes::from_static(b"some"));
     }
-    assert!(kept.revision() > 12, "they did change it");
+    assert!(record.revision() > 12, "they did change it");
 }
 
 /// Of two concurrent seals, the second is not recorded. The volume was rolled back between them, and the next probe detects that.
 #[tokio::test]
 async fn a_concurrent_seal_does_not_hide_data_loss() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let (first, second) = (open_with(&fake, short_timeouts(), &kept).await, open_with(&fake, short_timeouts(), &kept).await);
+    let (fake, record) = (Fake::start().await, SharedRecord::default());
+    let (first, second) = (open_with(&fake, short_timeouts(), &record).await, open_with(&fake, short_timeouts(), &record).await);
     write(&first, 1).await.expect("writing");
     let earlier = fake.snapshot();
     let gate = fake.hold_listing();
     let mut late = pin!(second.probe(true));
-    tokio::select! {
-        probed = &mut late => panic!("it did not wait: {probed:?}"),
-        () = fake.listing_asked() => {}
-    }
+    pending_until(&mut late, fake.listing_requested()).await;
     // The late probe has loaded the record and done nothing else yet.
     write(&first, 2).await.expect("writing");
-    first.probe(true).await.expect("a probe");
-    let seal = kept.memory().volumes[&VOLUME].seal;
+    probe(&first).await;
+    let seal = record.memory().volumes[&VOLUME].seal;
     fake.restore(earlier);
     gate.add_permits(1);
     late.await.expect("a probe");
-    assert_eq!(kept.memory().volumes[&VOLUME].seal, seal, "the one of the first");
+    assert_eq!(record.memory().volumes[&VOLUME].seal, seal, "the one of the first");
     assert_eq!(fake.logged("unseal ").len(), 1, "its own is deleted again");
     for _ in 0..2 {
-        second.probe(true).await.expect("a probe");
+        probe(&second).await;
     }
     assert_eq!(second.quarantined_volumes(), BTreeSet::from([VOLUME]));
 }
@@ -73,63 +70,54 @@ async fn a_concurrent_seal_does_not_hide_data_loss() {
 /// A volume is rolled back during a probe, between the check of the old seal and the write of the new one.
 #[tokio::test]
 async fn the_old_seal_is_checked_after_writing_the_new_one() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     let earlier = fake.snapshot();
     write(&zone, 1).await.expect("writing");
-    zone.probe(true).await.expect("a probe");
+    probe(&zone).await;
     write(&zone, 2).await.expect("writing");
     fake.clear_log();
     let _ = fake.hold_syncs();
     {
-        let mut looking = pin!(zone.probe(true));
-        tokio::select! {
-            probed = &mut looking => panic!("it did not wait: {probed:?}"),
-            () = fake.sync_asked() => {}
-        }
+        let mut probing = pin!(zone.probe(true));
+        pending_until(&mut probing, fake.sync_requested()).await;
         fake.restore(earlier);
         fake.release_syncs();
-        looking.await.expect("a probe");
+        probing.await.expect("a probe");
     }
     assert_eq!(fake.logged("seal ").len(), 1);
-    zone.probe(true).await.expect("a probe");
+    probe(&zone).await;
     assert_eq!(zone.quarantined_volumes(), BTreeSet::from([VOLUME]));
 }
 
 /// A release applies to the quarantine reason that it started with. A newer reason stays.
 #[tokio::test]
 async fn a_release_does_not_clear_a_newer_quarantine() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     write(&zone, 1).await.expect("writing");
     let change = |why: &str| {
-        let mut memory = kept.memory();
-        memory.volumes.get_mut(&VOLUME).expect("it").suspect = Some(why.to_owned());
-        *kept.0.record.lock() = Some((kept.revision() + 1, memory.encode().expect("a record")));
+        let mut memory = record.memory();
+        memory.volumes.get_mut(&VOLUME).expect("it").quarantine = Some(why.to_owned());
+        *record.0.record.lock() = Some((record.revision() + 1, memory.encode().expect("a record")));
     };
     change("first");
     fake.clear_log();
     let _ = fake.hold_syncs();
     {
-        let mut acquitting = pin!(zone.release_quarantine(VOLUME));
-        tokio::select! {
-            response = &mut acquitting => panic!("it did not wait: {response:?}"),
-            () = fake.sync_asked() => {}
-        }
+        let mut releasing = pin!(zone.release_quarantine(VOLUME));
+        pending_until(&mut releasing, fake.sync_requested()).await;
         change("second");
         fake.release_syncs();
-        assert!(matches!(acquitting.await, Err(ZoneError::Offline(_))));
+        assert!(matches!(releasing.await, Err(ZoneError::Offline(_))));
     }
-    assert_eq!(kept.memory().volumes[&VOLUME].suspect.as_deref(), Some("second"));
+    assert_eq!(record.memory().volumes[&VOLUME].quarantine.as_deref(), Some("second"));
     zone.release_quarantine(VOLUME).await.expect("this time");
-    assert_eq!(kept.memory().volumes[&VOLUME].suspect, None);
+    assert_eq!(record.memory().volumes[&VOLUME].quarantine, None);
 }
 
 /// A probe that started before a release does not quarantine the volume again.
 #[tokio::test]
 async fn an_earlier_probe_does_not_undo_a_release() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     // A second volume keeps the cluster verified.
     assign(&fake, &[&zone], 8);
     write(&zone, 0).await.expect("writing");
@@ -137,38 +125,35 @@ async fn an_earlier_probe_does_not_undo_a_release() {
     write(&zone, 1).await.expect("writing");
     let earlier = fake.snapshot()[&VOLUME].clone();
     write(&zone, 2).await.expect("writing");
-    zone.probe(true).await.expect("a probe");
+    probe(&zone).await;
     fake.change(|volume| *volume = earlier);
     for _ in 0..2 {
-        zone.probe(true).await.expect("a probe");
+        probe(&zone).await;
     }
     assert_eq!(zone.quarantined_volumes(), BTreeSet::from([VOLUME]));
     let gate = fake.hold_listing();
     {
-        let mut looking = pin!(zone.probe(true));
-        tokio::select! {
-            probed = &mut looking => panic!("it did not wait: {probed:?}"),
-            () = fake.listing_asked() => {}
-        }
-        zone.release_quarantine(VOLUME).await.expect("acquitting");
+        let mut probing = pin!(zone.probe(true));
+        pending_until(&mut probing, fake.listing_requested()).await;
+        zone.release_quarantine(VOLUME).await.expect("a release");
         gate.add_permits(1);
-        looking.await.expect("a probe");
+        probing.await.expect("a probe");
     }
-    assert_eq!(kept.memory().volumes[&VOLUME].suspect, None);
-    assert_eq!(zone.probe(true).await.expect("a probe").quarantined_volumes, BTreeSet::new());
+    assert_eq!(record.memory().volumes[&VOLUME].quarantine, None);
+    assert_eq!(probe(&zone).await.quarantined_volumes, BTreeSet::new());
 }
 
 /// Two gateways that start an incarnation together, but reach different clusters, start it on only one of them.
 #[tokio::test]
 async fn an_incarnation_starts_on_one_cluster() {
-    let (fakes, kept) = ([Fake::start().await, Fake::start().await], SharedRecord::default());
+    let (fakes, record) = ([Fake::start().await, Fake::start().await], SharedRecord::default());
     fakes[1].assign(VOLUME + 1);
-    let zones = join_all(fakes.iter().map(|fake| opened(fake, short_timeouts(), &kept))).await;
+    let zones = join_all(fakes.iter().map(|fake| opened(fake, short_timeouts(), &record))).await;
     let zones: Vec<SeaweedZone> = zones.into_iter().map(|zone| zone.expect("opening")).collect();
     for _ in 0..3 {
         join_all(zones.iter().map(|zone| zone.probe(true))).await;
     }
-    assert_eq!(kept.memory().volumes.len(), 1);
+    assert_eq!(record.memory().volumes.len(), 1);
     let written = join_all(zones.iter().map(|zone| write(zone, 1))).await;
     assert_eq!(written.iter().filter(|response| response.is_ok()).count(), 1, "{written:?}");
 }
@@ -176,24 +161,23 @@ async fn an_incarnation_starts_on_one_cluster() {
 /// A probe without sealing writes no seal and records only data loss.
 #[tokio::test]
 async fn a_probe_without_sealing_records_only_data_loss() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let sealing = open_with(&fake, short_timeouts(), &kept).await;
-    let looking_on = open_with(&fake, short_timeouts(), &kept).await;
-    write(&looking_on, 1).await.expect("writing");
-    let (revision, earlier) = (kept.revision(), fake.snapshot());
+    let (fake, record, sealing) = start(short_timeouts()).await;
+    let observer = open_with(&fake, short_timeouts(), &record).await;
+    write(&observer, 1).await.expect("writing");
+    let (revision, earlier) = (record.revision(), fake.snapshot());
     fake.clear_log();
-    looking_on.probe(false).await.expect("a probe");
-    assert_eq!((kept.revision(), fake.logged("seal ").len()), (revision, 0));
-    write(&looking_on, 2).await.expect("writing");
-    sealing.probe(true).await.expect("a probe");
-    assert!(kept.revision() > revision && fake.logged("seal ").len() == 1);
-    looking_on.probe(false).await.expect("a probe");
-    write(&looking_on, 3).await.expect("under the seal of the other");
-    sealing.probe(true).await.expect("a probe");
+    observer.probe(false).await.expect("a probe");
+    assert_eq!((record.revision(), fake.logged("seal ").len()), (revision, 0));
+    write(&observer, 2).await.expect("writing");
+    probe(&sealing).await;
+    assert!(record.revision() > revision && fake.logged("seal ").len() == 1);
+    observer.probe(false).await.expect("a probe");
+    write(&observer, 3).await.expect("under the seal of the other");
+    probe(&sealing).await;
     fake.end_connections().await;
     fake.restore(earlier);
     for _ in 0..2 {
-        looking_on.probe(false).await.expect("a probe");
+        observer.probe(false).await.expect("a probe");
     }
-    assert_eq!(kept.memory().volumes[&VOLUME].suspect.as_deref(), Some("its latest seal is missing"));
+    assert_eq!(record.memory().volumes[&VOLUME].quarantine.as_deref(), Some("its latest seal is missing"));
 }

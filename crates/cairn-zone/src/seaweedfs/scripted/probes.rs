@@ -17,11 +17,10 @@ pub fn expect_unavailable<T: std::fmt::Debug>(response: Result<T, ZoneError>) ->
 
 #[tokio::test]
 async fn an_assigned_volume_stays_verified_between_probes_until_it_loses_its_seal() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, short_timeouts()).await;
+    let (fake, _, zone) = start(short_timeouts()).await;
     let earlier = fake.snapshot()[&VOLUME].clone();
     write(&zone, 1).await.expect("writing");
-    zone.probe(true).await.expect("a probe");
+    probe(&zone).await;
     zone.wait_for_next_probe(Settings::default().trust_age_max).await;
     fake.clear_log();
     write(&zone, 2).await.expect("writing");
@@ -35,27 +34,26 @@ async fn an_assigned_volume_stays_verified_between_probes_until_it_loses_its_sea
 
 #[tokio::test]
 async fn a_late_verification_does_not_reopen_a_volume_that_was_declared_lost() {
-    let fake = Fake::start().await;
-    let zone = open(&fake, short_timeouts()).await;
+    let (fake, _, zone) = start(short_timeouts()).await;
     let assigned = zone.core.assignments.take(1).await.expect("a volume");
-    let epochs = zone.core.may_write(&assigned).await.expect("it is verified");
+    let failures = zone.core.may_write(&assigned).await.expect("it is verified");
     zone.decommission(assigned.volume).await.expect("decommissioning");
-    zone.core.trust.trust(assigned.volume, epochs);
+    zone.core.trust.trust(assigned.volume, failures);
     expect_unavailable(zone.core.may_write(&assigned).await);
 }
 
 /// A volume is recorded before the first write to it is acknowledged. If it cannot be recorded, the write fails.
 #[tokio::test]
 async fn a_volume_is_recorded_before_its_first_write_is_acknowledged() {
-    let (fake, kept) = (Arc::new(Fake::start().await), SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record) = (Arc::new(Fake::start().await), SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &record).await;
     let log = fake.clone();
-    *kept.0.saved.lock() = Some(Box::new(move |_, memory| log.note(&format!("saved {:?}", memory.volumes.keys()))));
+    *record.0.saved.lock() = Some(Box::new(move |_, memory| log.note(&format!("saved {:?}", memory.volumes.keys()))));
     assign(&fake, &[&zone], 8);
-    kept.away(Some("cut off"));
+    record.set_unavailable(Some("cut off"));
     expect_unavailable(write(&zone, 1).await);
     assert!(fake.logged("put ").is_empty(), "nothing that could be confirmed");
-    kept.away(None);
+    record.set_unavailable(None);
     write(&zone, 1).await.expect("writing");
     let log = fake.log();
     let at = |what: &str| log.iter().position(|line| line.starts_with(what)).unwrap_or_else(|| panic!("{what}: {log:?}"));
@@ -64,8 +62,8 @@ async fn a_volume_is_recorded_before_its_first_write_is_acknowledged() {
     let mut volumes = fake.snapshot();
     volumes.get_mut(&8).expect("it").unlisted = true;
     fake.restore(volumes);
-    let another = opened(&fake, short_timeouts(), &kept).await.expect("opening");
-    assert_eq!(another.probe(true).await.expect("a probe").missing, numbers(&[8]));
+    let another = opened(&fake, short_timeouts(), &record).await.expect("opening");
+    assert_eq!(probe(&another).await.missing, numbers(&[8]));
 }
 
 /// A server that returns with less data takes no write, even before the next probe. The cases: it failed a request here, its
@@ -73,8 +71,7 @@ async fn a_volume_is_recorded_before_its_first_write_is_acknowledged() {
 #[tokio::test]
 async fn a_rolled_back_volume_takes_no_writes() {
     for way in 0..3 {
-        let (fake, kept) = (Fake::start().await, SharedRecord::default());
-        let mut zone = open_with(&fake, short_timeouts(), &kept).await;
+        let (fake, record, mut zone) = start(short_timeouts()).await;
         // A second volume keeps the cluster verified.
         assign(&fake, &[&zone], 8);
         write(&zone, 0).await.expect("writing");
@@ -82,29 +79,29 @@ async fn a_rolled_back_volume_takes_no_writes() {
         write(&zone, 1).await.expect("writing");
         let earlier = fake.snapshot()[&VOLUME].clone();
         write(&zone, 2).await.expect("writing");
-        zone.probe(true).await.expect("a probe");
+        probe(&zone).await;
         match way {
             0 => {}
             1 => {
                 fake.change(|volume| volume.unlisted = true);
-                zone.probe(true).await.expect("a probe");
+                probe(&zone).await;
             }
-            _ => zone = opened(&fake, short_timeouts(), &kept).await.expect("opening"),
+            _ => zone = opened(&fake, short_timeouts(), &record).await.expect("opening"),
         }
         fake.end_connections().await;
         fake.change(|volume| *volume = earlier);
         if way == 2 {
             // The new process's first probe verifies everything but this volume.
-            assert_eq!(zone.probe(true).await.expect("a probe").quarantined_volumes, numbers(&[]));
+            assert_eq!(probe(&zone).await.quarantined_volumes, numbers(&[]));
         }
         fake.clear_log();
         expect_unavailable(write(&zone, 3).await);
         assert!(fake.logged("put ").is_empty(), "way {way}: {:?}", fake.log());
         // One miss can be transient. Two are not.
         if way < 2 {
-            assert_eq!(zone.probe(true).await.expect("a probe").quarantined_volumes, numbers(&[]));
+            assert_eq!(probe(&zone).await.quarantined_volumes, numbers(&[]));
         }
-        assert_eq!(zone.probe(true).await.expect("a probe").quarantined_volumes, numbers(&[VOLUME]), "way {way}");
+        assert_eq!(probe(&zone).await.quarantined_volumes, numbers(&[VOLUME]), "way {way}");
         expect_unavailable(write(&zone, 3).await);
     }
 }
@@ -113,8 +110,7 @@ async fn a_rolled_back_volume_takes_no_writes() {
 /// seal.
 #[tokio::test]
 async fn loss_of_writes_since_the_seal_is_detected() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     let deleted = write(&zone, 1).await.expect("writing");
     let earlier = fake.snapshot();
     zone.delete(&[(deleted.locator, id(1))]).await.remove(0).expect("deleting");
@@ -123,25 +119,21 @@ async fn loss_of_writes_since_the_seal_is_detected() {
     fake.end_connections().await;
     fake.restore(earlier);
     expect_unavailable(write(&zone, 3).await);
-    assert!(kept.memory().volumes[&VOLUME].suspect.is_some());
+    assert!(record.memory().volumes[&VOLUME].quarantine.is_some());
     // The volume has its latest seal. For a gateway that wrote nothing there, the quarantine alone stops the write.
-    let another = open_with(&fake, short_timeouts(), &kept).await;
+    let another = open_with(&fake, short_timeouts(), &record).await;
     expect_unavailable(write(&another, 3).await);
 }
 
 /// A server that fails between a write and its sync may restart without the chunk and then complete the sync.
 #[tokio::test]
 async fn a_chunk_is_rechecked_if_its_server_failed_during_the_write() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, Settings::default(), &kept).await;
+    let (fake, record, zone) = start(Settings::default()).await;
     let earlier = fake.snapshot();
     let _ = fake.hold_syncs();
     let placed = {
         let mut writing = pin!(write(&zone, 1));
-        tokio::select! {
-            response = &mut writing => panic!("confirmed without a sync: {response:?}"),
-            () = fake.sync_asked() => {}
-        }
+        pending_until(&mut writing, fake.sync_requested()).await;
         fake.end_http().await;
         fake.restore(earlier);
         fake.release_syncs();
@@ -154,14 +146,13 @@ async fn a_chunk_is_rechecked_if_its_server_failed_during_the_write() {
 /// A volume with an unchanged length but without its latest seal has also lost data.
 #[tokio::test]
 async fn the_seal_of_an_unchanged_volume_is_checked() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     write(&zone, 1).await.expect("writing");
-    zone.probe(true).await.expect("a probe");
+    probe(&zone).await;
     fake.change(FakeVolume::lose_last);
     fake.clear_log();
     for _ in 0..2 {
-        zone.probe(true).await.expect("a probe");
+        probe(&zone).await;
     }
     assert_eq!((zone.quarantined_volumes(), fake.logged("seal ").len()), (numbers(&[VOLUME]), 0));
 }
@@ -170,16 +161,15 @@ async fn the_seal_of_an_unchanged_volume_is_checked() {
 /// and listings, and takes no writes until it is released.
 #[tokio::test]
 async fn data_loss_quarantines_the_volume_and_not_the_zone() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     let first = write(&zone, 1).await.expect("writing");
     let earlier = fake.snapshot();
     let second = write(&zone, 2).await.expect("writing");
-    zone.probe(true).await.expect("a probe");
+    probe(&zone).await;
     fake.end_connections().await;
     fake.restore(earlier);
     for _ in 0..2 {
-        let probed = zone.probe(true).await.expect("a probe");
+        let probed = probe(&zone).await;
         assert_eq!((probed.unverified, probed.missing), (None, numbers(&[])));
     }
     assert_eq!(zone.quarantined_volumes(), numbers(&[VOLUME]));
@@ -194,7 +184,7 @@ async fn data_loss_quarantines_the_volume_and_not_the_zone() {
     assert_eq!(listed.iter().map(|found| found.id).collect::<Vec<_>>(), [id(1), id(3)]);
     zone.delete(&[(first.locator.clone(), id(1))]).await.remove(0).expect("deleting");
     // Another process sees the quarantine too.
-    let another = open_with(&fake, short_timeouts(), &kept).await;
+    let another = open_with(&fake, short_timeouts(), &record).await;
     assert_eq!(another.quarantined_volumes(), numbers(&[VOLUME]));
     assign(&fake, &[&another], VOLUME);
     expect_unavailable(write(&another, 4).await);
@@ -202,7 +192,7 @@ async fn data_loss_quarantines_the_volume_and_not_the_zone() {
     let above: &dyn Zone = &zone;
     assert!(matches!(above.release_quarantine(8).await, Err(ZoneError::Refused(_))));
     above.release_quarantine(VOLUME).await.expect("what should be in it was looked through");
-    another.probe(true).await.expect("a probe");
+    probe(&another).await;
     assert_eq!(another.quarantined_volumes(), numbers(&[]));
     write(&another, 4).await.expect("writing to it again");
 }
@@ -210,32 +200,30 @@ async fn data_loss_quarantines_the_volume_and_not_the_zone() {
 /// A volume that was rolled back and then vacuumed has a higher revision, but still lacks its seal.
 #[tokio::test]
 async fn a_vacuum_does_not_hide_data_loss() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     write(&zone, 1).await.expect("writing");
     let mut earlier = fake.snapshot();
     write(&zone, 2).await.expect("writing");
-    zone.probe(true).await.expect("a probe");
+    probe(&zone).await;
     earlier.get_mut(&VOLUME).expect("it").vacuum();
     fake.end_connections().await;
     fake.restore(earlier);
-    zone.probe(true).await.expect("a probe");
-    assert_eq!(zone.probe(true).await.expect("a probe").quarantined_volumes, numbers(&[VOLUME]));
+    probe(&zone).await;
+    assert_eq!(probe(&zone).await.quarantined_volumes, numbers(&[VOLUME]));
 }
 
 /// Vacuums that lose nothing cause no quarantine, even when the revision wraps after 65,535.
 #[tokio::test]
 async fn vacuums_cause_no_quarantine() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     let placed = write(&zone, 1).await.expect("writing");
     for revision in [1, 65_535, 0] {
-        zone.probe(true).await.expect("a probe");
+        probe(&zone).await;
         fake.change(|volume| {
             volume.vacuum();
             volume.revision = revision;
         });
-        let probed = zone.probe(true).await.expect("a probe");
+        let probed = probe(&zone).await;
         assert_eq!((probed.quarantined_volumes, probed.unknown.len()), (numbers(&[]), 0));
         write(&zone, 2).await.expect("writing on");
     }
@@ -245,24 +233,22 @@ async fn vacuums_cause_no_quarantine() {
 /// A read-only volume takes no seal, so its length at the same revision is the evidence.
 #[tokio::test]
 async fn a_shortened_read_only_volume_is_quarantined() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     let earlier = fake.snapshot();
     let placed = write(&zone, 1).await.expect("writing");
     fake.change(|volume| volume.read_only = true);
-    zone.probe(true).await.expect("a probe");
+    probe(&zone).await;
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
-    let zone = opened(&fake, short_timeouts(), &kept).await.expect("opening");
+    let zone = opened(&fake, short_timeouts(), &record).await.expect("opening");
     fake.restore(earlier);
-    assert_eq!(zone.probe(true).await.expect("a probe").quarantined_volumes, numbers(&[VOLUME]));
+    assert_eq!(probe(&zone).await.quarantined_volumes, numbers(&[VOLUME]));
 }
 
 /// Another cluster at the same address takes no writes and is not trusted, whatever its volume numbers. The zone recovers when
 /// its own cluster returns.
 #[tokio::test]
 async fn another_cluster_at_the_same_address_takes_nothing() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     let placed = write(&zone, 1).await.expect("writing");
     let mut own = fake.snapshot();
     // The other cluster creates volumes in our collection on request: with a known number, a new one, or both.
@@ -278,18 +264,18 @@ async fn another_cluster_at_the_same_address_takes_nothing() {
         expect_unavailable(zone.read(&placed.locator, id(1), 0, 4).await);
         expect_unavailable(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
         for _ in 0..2 {
-            let probed = zone.probe(true).await.expect("a probe");
+            let probed = probe(&zone).await;
             assert!(probed.unverified.is_some_and(|why| why.contains("none of its 1 recorded volumes")), "{volumes:?}");
             assert_eq!((probed.missing, probed.quarantined_volumes), (numbers(&[VOLUME]), numbers(&[])));
         }
         fake.clear_log();
         expect_unavailable(write(&zone, 2).await);
         assert!(fake.logged("assign ").is_empty(), "no volume is requested any more");
-        assert_eq!(kept.memory().volumes.keys().collect::<Vec<_>>(), [&VOLUME]);
+        assert_eq!(record.memory().volumes.keys().collect::<Vec<_>>(), [&VOLUME]);
         fake.end_connections().await;
         fake.restore(own);
         assign(&fake, &[&zone], VOLUME);
-        assert_eq!(zone.probe(true).await.expect("a probe").unverified, None);
+        assert_eq!(probe(&zone).await.unverified, None);
         write(&zone, 2).await.expect("writing on");
         assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
         own = fake.snapshot();
@@ -300,18 +286,17 @@ async fn another_cluster_at_the_same_address_takes_nothing() {
 /// rolled back, and the new volume is not trusted.
 #[tokio::test]
 async fn a_reused_number_is_another_volume() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     let placed = write(&zone, 1).await.expect("writing");
     assign(&fake, &[&zone], 8);
     write(&zone, 2).await.expect("writing");
-    let whole = fake.snapshot();
+    let intact = fake.snapshot();
     fake.change(|volume| {
         let again = volume.again();
         *volume = again;
     });
     for _ in 0..3 {
-        let probed = zone.probe(true).await.expect("a probe");
+        let probed = probe(&zone).await;
         assert_eq!((probed.unverified, probed.missing, probed.quarantined_volumes), (None, numbers(&[VOLUME]), numbers(&[])));
     }
     expect_unavailable(zone.read(&placed.locator, id(1), 0, 4).await);
@@ -319,8 +304,8 @@ async fn a_reused_number_is_another_volume() {
     expect_unavailable(zone.enumerate(SessionId(0), None, 10).await);
     assign(&fake, &[&zone], VOLUME);
     expect_unavailable(write(&zone, 3).await);
-    fake.restore(whole);
-    assert_eq!(zone.probe(true).await.expect("a probe").missing, numbers(&[]));
+    fake.restore(intact);
+    assert_eq!(probe(&zone).await.missing, numbers(&[]));
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
     write(&zone, 3).await.expect("writing to it again");
 }
@@ -328,20 +313,19 @@ async fn a_reused_number_is_another_volume() {
 /// After a vacuum fails in its last step, SeaweedFS closes the volume's files and reports it as empty without an error.
 #[tokio::test]
 async fn an_unloaded_volume_is_not_data_loss() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     let placed = write(&zone, 1).await.expect("writing");
-    zone.probe(true).await.expect("a probe");
+    probe(&zone).await;
     fake.change(|volume| volume.closed = true);
     for _ in 0..3 {
-        let probed = zone.probe(true).await.expect("a probe");
+        let probed = probe(&zone).await;
         assert!(probed.unverified.is_some(), "no volume can be checked");
         assert_eq!((probed.missing, probed.quarantined_volumes), (numbers(&[]), numbers(&[])));
     }
     expect_unavailable(zone.read(&placed.locator, id(1), 0, 4).await);
     expect_unavailable(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
     fake.change(|volume| volume.closed = false);
-    zone.probe(true).await.expect("a probe");
+    probe(&zone).await;
     write(&zone, 2).await.expect("writing on");
 }
 
@@ -349,17 +333,16 @@ async fn an_unloaded_volume_is_not_data_loss() {
 /// volumes does not even return the shards.
 #[tokio::test]
 async fn an_erasure_coded_volume_is_read_only() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     let placed = write(&zone, 1).await.expect("writing");
     let gone = write(&zone, 2).await.expect("writing");
     zone.delete(&[(gone.locator.clone(), id(2))]).await.remove(0).expect("deleting");
     assign(&fake, &[&zone], 8);
     write(&zone, 3).await.expect("writing");
-    fake.change(|volume| volume.cut = true);
+    fake.change(|volume| volume.erasure_coded = true);
     fake.clear_log();
     for fresh in [false, true] {
-        let zone = if fresh { open_with(&fake, short_timeouts(), &kept).await } else { zone.clone() };
+        let zone = if fresh { open_with(&fake, short_timeouts(), &record).await } else { zone.clone() };
         assert_eq!(zone.read(&placed.locator, id(1), 0, 4).await.expect("of shards"), Bytes::from_static(b"some"));
         let why = expect_unavailable(zone.read(&gone.locator, id(2), 0, 4).await);
         assert!(!fresh || why.contains("erasure-coded"), "{why}");
@@ -367,7 +350,7 @@ async fn an_erasure_coded_volume_is_read_only() {
         assert!(!fresh || why.contains("erasure-coded"), "{why}");
         let why = expect_unavailable(zone.enumerate(SessionId(0), None, 10).await);
         assert!(why.contains("erasure-coded"), "{why}");
-        let probed = zone.probe(true).await.expect("a probe");
+        let probed = probe(&zone).await;
         assert!(probed.unknown[&VOLUME].contains("erasure-coded"));
         assert_eq!((probed.missing, probed.quarantined_volumes), (numbers(&[]), numbers(&[])));
         write(&zone, 4).await.expect("writing on");
@@ -382,11 +365,10 @@ async fn an_erasure_coded_volume_is_read_only() {
 /// Any volume number can be declared lost, whether it is recorded or not.
 #[tokio::test]
 async fn any_volume_number_can_be_declared_lost() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     let placed = write(&zone, 1).await.expect("writing");
-    let place = Place::decode(&placed.locator).expect("a place");
-    let elsewhere = Place { fid: Fid { volume: 77, ..place.fid }, ..place }.encode();
+    let address = NeedleAddress::decode(&placed.locator).expect("an address");
+    let elsewhere = NeedleAddress { fid: Fid { volume: 77, ..address.fid }, ..address }.encode();
     let why = expect_unavailable(zone.read(&elsewhere, id(1), 0, 4).await);
     assert!(why.contains("77"), "{why}");
     expect_unavailable(zone.delete(&[(elsewhere.clone(), id(1))]).await.remove(0));
@@ -395,11 +377,11 @@ async fn any_volume_number_can_be_declared_lost() {
     zone.delete(&[(elsewhere, id(1))]).await.remove(0).expect("let go");
     assign(&fake, &[&zone], 77);
     expect_unavailable(write(&zone, 2).await);
-    assert!(!kept.memory().volumes.contains_key(&77));
+    assert!(!record.memory().volumes.contains_key(&77));
     assign(&fake, &[&zone], 8);
     write(&zone, 2).await.expect("writing");
     zone.decommission(8).await.expect("decommissioning");
-    zone.probe(true).await.expect("a probe");
+    probe(&zone).await;
     assign(&fake, &[&zone], 8);
     expect_unavailable(write(&zone, 3).await);
 }
@@ -407,57 +389,56 @@ async fn any_volume_number_can_be_declared_lost() {
 /// A new leader knows no server yet. That is neither another cluster nor data loss.
 #[tokio::test]
 async fn a_master_without_servers_is_not_data_loss() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     write(&zone, 1).await.expect("writing");
     fake.hide_servers(true);
-    let probed = zone.probe(true).await.expect("a probe");
+    let probed = probe(&zone).await;
     assert!(probed.unverified.is_some_and(|why| why.contains("knows no volume server")));
     fake.hide_servers(false);
-    assert_eq!(zone.probe(true).await.expect("a probe").unverified, None);
+    assert_eq!(probe(&zone).await.unverified, None);
     write(&zone, 2).await.expect("writing on");
 }
 
 /// A server does not sync a volume that it has copied, so the replica counts only after a sync.
 #[tokio::test]
 async fn a_volume_that_moved_is_synced_before_it_counts() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     write(&zone, 1).await.expect("writing");
-    zone.probe(true).await.expect("a probe");
+    probe(&zone).await;
     fake.change(|volume| volume.read_only = true);
     fake.clear_log();
-    zone.probe(true).await.expect("a probe");
+    probe(&zone).await;
     assert!(fake.logged("sync ").is_empty(), "it has not changed");
     fake.rename_server();
     fake.fail_syncs(1);
-    let probed = zone.probe(true).await.expect("a probe");
+    let probed = probe(&zone).await;
     assert!(probed.unknown.contains_key(&VOLUME));
-    let known = kept.memory().volumes[&VOLUME].servers.clone();
+    let known = record.memory().volumes[&VOLUME].servers.clone();
     assert!(known.iter().all(|server| server.starts_with("127.")), "{known:?}");
-    assert!(zone.probe(true).await.expect("a probe").unknown.is_empty());
+    assert!(probe(&zone).await.unknown.is_empty());
     assert_eq!(fake.logged("sync "), ["3"]);
-    assert!(kept.memory().volumes[&VOLUME].servers.iter().all(|server| server.starts_with("localhost")));
+    assert!(record.memory().volumes[&VOLUME].servers.iter().all(|server| server.starts_with("localhost")));
 }
 
 /// Without successful probes, data loss would go unnoticed, so writes stop. Reads continue.
 #[tokio::test]
 async fn writes_stop_while_probes_fail() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone =
-        opened(&fake, Settings { probe_age_max: Duration::from_millis(400), ..short_timeouts() }, &kept).await.expect("opening");
+    let (fake, record) = (Fake::start().await, SharedRecord::default());
+    let zone = opened(&fake, Settings { probe_age_max: Duration::from_millis(400), ..short_timeouts() }, &record)
+        .await
+        .expect("opening");
     let why = expect_unavailable(write(&zone, 1).await);
     assert!(why.contains("not been probed"), "{why}");
-    zone.probe(true).await.expect("a probe");
+    probe(&zone).await;
     let placed = write(&zone, 1).await.expect("writing");
-    kept.away(Some("cut off"));
+    record.set_unavailable(Some("cut off"));
     expect_unavailable(zone.probe(true).await);
     tokio::time::sleep(Duration::from_millis(500)).await;
     let why = expect_unavailable(write(&zone, 2).await);
     assert!(why.contains("no probe of the cluster has succeeded"), "{why}");
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
-    kept.away(None);
-    zone.probe(true).await.expect("a probe");
+    record.set_unavailable(None);
+    probe(&zone).await;
     write(&zone, 2).await.expect("writing on");
     zone.close();
     assert!(expect_unavailable(write(&zone, 3).await).contains("was closed"));
@@ -466,18 +447,17 @@ async fn writes_stop_while_probes_fail() {
 /// A record that is older than the cluster came from a restored catalog (P5). The volumes have lost nothing, but take no writes.
 #[tokio::test]
 async fn a_restored_record_is_not_a_rolled_back_volume() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let (fake, record, zone) = start(short_timeouts()).await;
     write(&zone, 8).await.expect("writing");
-    zone.probe(true).await.expect("a probe");
-    let earlier = kept.0.record.lock().clone();
+    probe(&zone).await;
+    let earlier = record.0.record.lock().clone();
     for counter in 0..5 {
         write(&zone, counter).await.expect("writing");
-        zone.probe(true).await.expect("a probe");
+        probe(&zone).await;
     }
-    *kept.0.record.lock() = earlier;
+    *record.0.record.lock() = earlier;
     for _ in 0..2 {
-        let probed = zone.probe(true).await.expect("a probe");
+        let probed = probe(&zone).await;
         assert_eq!((probed.ahead, probed.quarantined_volumes), (numbers(&[VOLUME]), numbers(&[])));
     }
     expect_unavailable(write(&zone, 9).await);
@@ -486,19 +466,19 @@ async fn a_restored_record_is_not_a_rolled_back_volume() {
 /// A corrupt record or one of an unknown format is no evidence of data loss in the cluster. The zone refuses to open.
 #[tokio::test]
 async fn an_unreadable_record_is_refused_with_a_reason() {
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
-    drop(open_with(&fake, short_timeouts(), &kept).await);
-    let (revision, record) = kept.0.record.lock().clone().expect("a record");
-    let memory = Memory { format: 2, ..kept.memory() }.encode().expect("a record");
+    let (fake, record) = (Fake::start().await, SharedRecord::default());
+    drop(open_with(&fake, short_timeouts(), &record).await);
+    let (revision, record) = record.0.record.lock().clone().expect("a record");
+    let memory = ClusterRecord { format: 2, ..record.memory() }.encode().expect("a record");
     let mut flipped = record.to_vec();
     flipped[20] ^= 1;
     for (bad, message) in [(memory, "another version of Cairn"), (flipped.into(), "corrupt")] {
-        *kept.0.record.lock() = Some((revision, bad));
-        let response = opened(&fake, short_timeouts(), &kept).await.map(drop);
+        *record.0.record.lock() = Some((revision, bad));
+        let response = opened(&fake, short_timeouts(), &record).await.map(drop);
         assert!(matches!(&response, Err(ZoneError::Refused(why)) if why.contains(message)), "{response:?}");
     }
-    *kept.0.record.lock() = Some((revision, record));
-    open_with(&fake, short_timeouts(), &kept).await;
+    *record.0.record.lock() = Some((revision, record));
+    open_with(&fake, short_timeouts(), &record).await;
 }
 
 /// A zone does not start on a cluster that holds another zone of its store, whatever their collection prefixes.
@@ -509,16 +489,16 @@ async fn a_zone_does_not_start_on_another_zones_cluster() {
         Some((ZoneIndex(2), Incarnation(7)))
     );
     assert_eq!(incarnation_of(StoreId(2), &collection("cairn", StoreId(1), ZoneIndex(2), Incarnation(7))), None);
-    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let (fake, record) = (Fake::start().await, SharedRecord::default());
     fake.add_collection(&collection("another", StoreId(1), ZoneIndex(2), Incarnation(1)));
-    let zone = opened(&fake, short_timeouts(), &kept).await.expect("opening");
-    let probed = zone.probe(true).await.expect("a probe");
+    let zone = opened(&fake, short_timeouts(), &record).await.expect("opening");
+    let probed = probe(&zone).await;
     assert!(probed.unverified.is_some_and(|why| why.contains("zone number 3")));
     expect_unavailable(write(&zone, 1).await);
-    assert_eq!(kept.revision(), 0, "nothing is recorded");
+    assert_eq!(record.revision(), 0, "nothing is recorded");
     let fake = Fake::start().await;
-    let zone = open_with(&fake, short_timeouts(), &kept).await;
+    let zone = open_with(&fake, short_timeouts(), &record).await;
     fake.add_collection(&collection("cairn", StoreId(1), ZoneIndex(0), Incarnation(2)));
-    let probed = zone.probe(true).await.expect("a probe");
+    let probed = probe(&zone).await;
     assert!(probed.unverified.is_some_and(|why| why.contains("older than the cluster")));
 }

@@ -19,8 +19,10 @@ use std::{collections::BTreeMap, ops::Bound};
 
 use bytes::Bytes;
 
-use super::COPY_BELOW;
 use crate::embedded::keyvalue::{Table, Write};
+
+/// Shorter values are copied out of the block cache, so that a small value does not pin a whole block. Gaps cache only those.
+pub(super) const COPY_BELOW: usize = 1024;
 
 /// The size limit of one key-value store's cache in bytes: tens of thousands of prefixes.
 const BYTES_MAX: usize = 4 << 20;

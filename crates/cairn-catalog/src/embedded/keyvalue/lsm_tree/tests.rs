@@ -16,8 +16,8 @@ fn small() -> LsmTreeEngine {
     })
 }
 
-fn at(index: u64) -> Applied {
-    Applied { index, epoch: 3, checksum: 4 }
+fn at(index: u64) -> Position {
+    Position { index, epoch: 3, checksum: 4 }
 }
 
 fn put(number: u32, length: usize) -> Write {

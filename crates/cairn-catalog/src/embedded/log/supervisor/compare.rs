@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use cairn_disk::zone_directory::Keep;
 
-use super::{Failure, NO_LOG_TO_COMPARE, Task, ZonePhase};
-use crate::embedded::keyvalue::Applied;
+use super::task::{Failure, NO_LOG_TO_COMPARE, Task, ZonePhase};
 use crate::embedded::log::batch::{Position, ZoneMark};
 use crate::embedded::log::decide::{DIVERGED, Member};
 use crate::embedded::log::divergence::{Evidence, with_mark};
@@ -60,13 +59,13 @@ async fn includes(history: &History, batch: Position, timeout: Duration) -> Resu
 }
 
 /// Whether a store's last applied batch matches the log. A batch that has been trimmed cannot be checked.
-pub(super) async fn matches_log(applied: Applied, history: &History, worker: &LogWorker) -> Result<bool, Failure> {
+pub(super) async fn matches_log(applied: Position, history: &History, worker: &LogWorker) -> Result<bool, Failure> {
     let known = match worker.position_at(applied.index).await? {
         Some(position) => Some(position),
         None => history.recent.iter().map(|batch| batch.position).find(|position| position.index == applied.index),
     };
     Ok(match known {
-        Some(known) => (known.epoch, known.checksum) == (applied.epoch, applied.checksum),
+        Some(known) => known == applied,
         None => applied.index <= history.last.index,
     })
 }

@@ -14,25 +14,15 @@ use bytes::Bytes;
 use cairn_disk::zone_directory::ZoneDirectory;
 use tokio::time::Instant;
 
-use super::{Batch, Ended, Event, Failure, Machine, Supervisor, ZoneLog, ZonePhase, gone};
-use crate::embedded::keyvalue::{Applied, KeyValue, KeyValueError, Table, Write};
+use super::task::{Failure, Old, ZonePhase, gone};
+use super::{Batch, Ended, Event, Machine, Supervisor, ZoneLog};
+use crate::embedded::keyvalue::{KeyValue, KeyValueError, Position, Table, Write};
 use crate::embedded::log::events::{Source, View};
 use crate::embedded::log::writes;
 use crate::embedded::log::zone_log::Base;
 
-/// The condition of the zone's existing catalog.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::embedded::log) enum Old {
-    /// Unusable. The zone cannot vote until it has a new one.
-    Voteless,
-    /// Its log counts at startup, but the zone cannot join with it.
-    Useless,
-    /// The zone was unlinked only because it was not needed, and can rejoin with it.
-    Usable,
-}
-
 /// The position that a store reports while it is being filled.
-const UNFINISHED: Applied = Applied { index: 0, epoch: 0, checksum: 0 };
+const UNFINISHED: Position = Position { index: 0, epoch: 0, checksum: 0 };
 
 /// A copy in progress.
 struct Copying<'copy> {
@@ -42,10 +32,10 @@ struct Copying<'copy> {
     /// Whether to abandon the copy as soon as writes need this zone's vote.
     is_optional: bool,
     /// When that was last checked.
-    asked: Instant,
+    checked_at: Instant,
     rows: u64,
     /// The current table and the last key copied from it.
-    place: (u8, Option<Bytes>),
+    cursor: (u8, Option<Bytes>),
 }
 
 /// Why a source returns no more rows.
@@ -61,7 +51,7 @@ impl<M: Machine> Supervisor<M> {
     /// Builds the new catalog and joins with it. Returns the reason when the zone is unlinked.
     pub(super) async fn copy_catalog(&mut self, directory: Arc<ZoneDirectory>, reason: &str, old: Old) -> Result<Ended, Failure> {
         self.directory = Some(directory.clone());
-        let zone = self.place.zone;
+        let zone = self.location.zone;
         let history = self.history().await?;
         let had = if old == Old::Usable { history.marks[zone.get()].log_index } else { u64::MAX };
         // An old log that may be used again must be able to catch up, so its hold stays if the copy fails.
@@ -99,18 +89,15 @@ impl<M: Machine> Supervisor<M> {
         let (view, base) = self.snapshot().await?;
         let epoch = self.history().await?.epoch;
         let state = self.open_state(&directory.path().join(format!("checkpoint-{catalog}")))?;
-        let (is_optional, place) = (old == Old::Usable, (Table::MINIMUM, None));
-        let mut copying = Copying { state: &*state, directory, reason, is_optional, asked: Instant::now(), rows: 0, place };
+        let (is_optional, cursor) = (old == Old::Usable, (Table::MINIMUM, None));
+        let mut copying = Copying { state: &*state, directory, reason, is_optional, checked_at: Instant::now(), rows: 0, cursor };
         let base = self.copy_state(&mut copying, view, base).await?;
-        let position = base.position;
-        state
-            .apply(&[], Applied { index: position.index, epoch: position.epoch, checksum: position.checksum })
-            .map_err(failed)?;
+        state.apply(&[], base.position).map_err(failed)?;
         state.persist().map_err(failed)?;
         let path = directory.path();
-        self.place.environment.disk.sync_directory(path).await?;
+        self.location.environment.disk.sync_directory(path).await?;
         let log_path = path.join(format!("log-{catalog}"));
-        let mut log = ZoneLog::create(directory.clone(), log_path, self.place.log_settings, base, epoch).await?;
+        let mut log = ZoneLog::create(directory.clone(), log_path, self.location.log_settings, base, epoch).await?;
         if old != Old::Voteless {
             self.reach_history(&mut copying, &mut log).await?;
         }
@@ -121,7 +108,7 @@ impl<M: Machine> Supervisor<M> {
     async fn snapshot(&self) -> Result<(View, Base), Failure> {
         let end = Instant::now() + self.settings.probe_timeout;
         while Instant::now() < end {
-            if let Some(taken) = self.ask(|reply| Event::Snapshot(Source::Newest, reply)).await? {
+            if let Some(taken) = self.request(|reply| Event::Snapshot(Source::Newest, reply)).await? {
                 return Ok(taken);
             }
             // No linked zone has applied anything yet.
@@ -140,7 +127,7 @@ impl<M: Machine> Supervisor<M> {
     ) -> Result<Option<(View, Base)>, Failure> {
         let end = Instant::now() + self.settings.source_timeout;
         while Instant::now() < end {
-            match self.ask(|reply| Event::Snapshot(Source::OtherThan(source.clone()), reply)).await? {
+            match self.request(|reply| Event::Snapshot(Source::OtherThan(source.clone()), reply)).await? {
                 Some((_, base)) if base.position.index < index => {}
                 taken => return Ok(taken),
             }
@@ -165,7 +152,7 @@ impl<M: Machine> Supervisor<M> {
                         let _ = self.events.send(Event::ReadElsewhere(source));
                     }
                     let why = format!("the source catalog cannot be read: {error}");
-                    if failed_at.replace(copying.place.clone()).is_some_and(|before| before == copying.place) {
+                    if failed_at.replace(copying.cursor.clone()).is_some_and(|before| before == copying.cursor) {
                         return Err(Failure::Retry(why));
                     }
                     why
@@ -175,7 +162,7 @@ impl<M: Machine> Supervisor<M> {
                 return Err(Failure::Retry(why));
             };
             (view, base) = other;
-            tracing::warn!(zone = %self.place.names[self.place.zone.get()], reason = why, "continuing the catalog copy from another zone");
+            tracing::warn!(zone = %self.location.name(), reason = why, "continuing the catalog copy from another zone");
         }
         let (mut next, mut copy_bytes) = (first + 1, self.settings.copy_bytes);
         while next <= base.position.index {
@@ -192,14 +179,14 @@ impl<M: Machine> Supervisor<M> {
     /// Copies rows from the current position onwards.
     async fn copy_rows(&mut self, copying: &mut Copying<'_>, view: View) -> Result<Stop, Failure> {
         let (mut writes, mut stop) = (Vec::new(), Stop::Finished);
-        'tables: for number in copying.place.0..=Table::MAXIMUM {
-            if number != copying.place.0 {
-                copying.place = (number, None);
+        'tables: for number in copying.cursor.0..=Table::MAXIMUM {
+            if number != copying.cursor.0 {
+                copying.cursor = (number, None);
             }
-            let (table, after) = (Table::new(number), copying.place.1.clone());
+            let (table, after) = (Table::new(number), copying.cursor.1.clone());
             for row in view.snapshot.range(table, after.as_deref().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded) {
                 let Ok((key, value)) = row.map_err(|error| stop = Stop::Unreadable(error)) else { break 'tables };
-                copying.place.1 = Some(key.clone());
+                copying.cursor.1 = Some(key.clone());
                 copying.rows += 1;
                 writes.push(Write::Put { table, key, value });
                 if writes.len() >= self.settings.copy_rows {
@@ -226,8 +213,8 @@ impl<M: Machine> Supervisor<M> {
 
     /// Abandons an optional copy if writes need this zone's vote.
     async fn yield_to_writes(&self, copying: &mut Copying<'_>) -> Result<(), Failure> {
-        if copying.is_optional && copying.asked.elapsed() >= self.settings.retry_min {
-            copying.asked = Instant::now();
+        if copying.is_optional && copying.checked_at.elapsed() >= self.settings.retry_min {
+            copying.checked_at = Instant::now();
             if !self.can_be_spared().await? {
                 return Err(Failure::Retry("the catalog copy is postponed because writes need this zone's vote".to_owned()));
             }

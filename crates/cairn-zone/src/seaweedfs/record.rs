@@ -90,9 +90,10 @@ pub struct Seal {
 /// The record of one volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Known {
+pub struct VolumeRecord {
     /// The first seal, which is never deleted. A volume without it is another volume with the same number.
-    pub birth: Seal,
+    #[serde(rename = "birth")]
+    pub first_seal: Seal,
     /// The latest seal. A volume without it has lost data.
     pub seal: Seal,
     /// The seal before the latest. It is obsolete and is deleted before the next one is written.
@@ -105,34 +106,35 @@ pub struct Known {
     pub copies: usize,
     /// Why the volume is quarantined. It serves reads and deletions but takes no writes until its chunks have been verified
     /// against the catalog.
-    pub suspect: Option<String>,
+    #[serde(rename = "suspect")]
+    pub quarantine: Option<String>,
 }
 
-impl Known {
+impl VolumeRecord {
     /// The record of a volume that has only its first seal.
     #[must_use]
-    pub fn born(seal: Seal, mark: Mark, servers: BTreeSet<String>) -> Self {
+    pub fn new_volume(seal: Seal, mark: Mark, servers: BTreeSet<String>) -> Self {
         let copies = servers.len();
-        Self { birth: seal, seal, previous: None, mark, servers, copies, suspect: None }
+        Self { first_seal: seal, seal, previous: None, mark, servers, copies, quarantine: None }
     }
 
     /// The number of seal needles in the volume.
     #[must_use]
     pub fn seals(&self) -> u64 {
-        1 + u64::from(self.seal != self.birth) + u64::from(self.previous.is_some())
+        1 + u64::from(self.seal != self.first_seal) + u64::from(self.previous.is_some())
     }
 
     /// Records a new latest seal.
     pub fn take_seal(&mut self, seal: Seal) {
         let before = std::mem::replace(&mut self.seal, seal);
-        self.previous = (before != self.birth).then_some(before);
+        self.previous = (before != self.first_seal).then_some(before);
     }
 }
 
 /// The cluster record of one zone incarnation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Memory {
+pub struct ClusterRecord {
     /// [`FORMAT`].
     pub format: u32,
     /// The store ID, as 32 hexadecimal digits.
@@ -142,12 +144,13 @@ pub struct Memory {
     /// The zone's incarnation.
     pub incarnation: u64,
     /// Every volume that may hold an acknowledged chunk.
-    pub volumes: BTreeMap<u32, Known>,
+    pub volumes: BTreeMap<u32, VolumeRecord>,
     /// Volumes that an administrator has declared lost, whether recorded or not.
-    pub given_up: BTreeSet<u32>,
+    #[serde(rename = "given_up")]
+    pub declared_lost: BTreeSet<u32>,
 }
 
-impl Memory {
+impl ClusterRecord {
     /// The empty record of a new incarnation.
     #[must_use]
     pub fn new(store: StoreId, zone: ZoneIndex, incarnation: Incarnation) -> Self {
@@ -157,13 +160,13 @@ impl Memory {
             zone: zone.0,
             incarnation: incarnation.0,
             volumes: BTreeMap::new(),
-            given_up: BTreeSet::new(),
+            declared_lost: BTreeSet::new(),
         }
     }
 
     /// The recorded volumes that were not declared lost.
-    pub fn expected(&self) -> impl Iterator<Item = (u32, &Known)> {
-        self.volumes.iter().filter(|(volume, _)| !self.given_up.contains(volume)).map(|(volume, known)| (*volume, known))
+    pub fn expected(&self) -> impl Iterator<Item = (u32, &VolumeRecord)> {
+        self.volumes.iter().filter(|(volume, _)| !self.declared_lost.contains(volume)).map(|(volume, known)| (*volume, known))
     }
 
     /// Encodes the record with a checksum.
@@ -177,7 +180,7 @@ impl Memory {
         Ok(text.into())
     }
 
-    /// Decodes the output of [`Memory::encode`].
+    /// Decodes the output of [`ClusterRecord::encode`].
     ///
     /// # Errors
     /// If the record is corrupt or has another format version. Neither implies anything about the cluster.
@@ -186,14 +189,14 @@ impl Memory {
         struct Format {
             format: u32,
         }
-        let damaged = || "the cluster record is corrupt".to_owned();
-        let text = bytes.strip_suffix(b"\n").ok_or_else(damaged)?;
-        let end = text.iter().rposition(|byte| *byte == b'\n').ok_or_else(damaged)?;
+        let corrupt = || "the cluster record is corrupt".to_owned();
+        let text = bytes.strip_suffix(b"\n").ok_or_else(corrupt)?;
+        let end = text.iter().rposition(|byte| *byte == b'\n').ok_or_else(corrupt)?;
         let (text, check) = (text.get(..end).unwrap_or_default(), text.get(end + 1..).unwrap_or_default());
         if check != format!("{:08x}", crc::of(text)).as_bytes() {
-            return Err(damaged());
+            return Err(corrupt());
         }
-        let Format { format } = serde_json::from_slice(text).map_err(|error| format!("{}: {error}", damaged()))?;
+        let Format { format } = serde_json::from_slice(text).map_err(|error| format!("{}: {error}", corrupt()))?;
         if format != FORMAT {
             return Err(format!(
                 "the cluster record has format {format}, but this version reads format {FORMAT}: another version of Cairn wrote it"
@@ -209,13 +212,13 @@ pub struct VersionedRecord {
     /// The revision, or 0 if no record was ever saved.
     pub revision: u64,
     /// The record.
-    pub memory: Memory,
+    pub record: ClusterRecord,
 }
 
 /// Caches and updates the cluster record of one incarnation.
 pub struct RecordCache {
-    port: Arc<dyn ClusterRecordStore>,
-    blank: Memory,
+    store: Arc<dyn ClusterRecordStore>,
+    blank: ClusterRecord,
     timeout: Duration,
     /// Serializes loads and updates, so that the cached revision never decreases.
     busy: tokio::sync::Mutex<()>,
@@ -224,9 +227,9 @@ pub struct RecordCache {
 
 impl RecordCache {
     /// Starts with the blank record, without loading.
-    pub fn new(port: Arc<dyn ClusterRecordStore>, blank: Memory, timeout: Duration) -> Self {
-        let seen = VersionedRecord { revision: 0, memory: blank.clone() };
-        Self { port, blank, timeout, busy: tokio::sync::Mutex::default(), seen: RwLock::new(Arc::new(seen)) }
+    pub fn new(store: Arc<dyn ClusterRecordStore>, blank: ClusterRecord, timeout: Duration) -> Self {
+        let seen = VersionedRecord { revision: 0, record: blank.clone() };
+        Self { store, blank, timeout, busy: tokio::sync::Mutex::default(), seen: RwLock::new(Arc::new(seen)) }
     }
 
     /// The cached record.
@@ -244,23 +247,23 @@ impl RecordCache {
     }
 
     async fn fetch(&self) -> Result<Arc<VersionedRecord>, ZoneError> {
-        let loaded = self.timed(self.port.load()).await?;
+        let loaded = self.timed(self.store.load()).await?;
         let recorded = match loaded {
-            None => VersionedRecord { revision: 0, memory: self.blank.clone() },
-            Some((revision, record)) => VersionedRecord { revision, memory: self.decoded(&record)? },
+            None => VersionedRecord { revision: 0, record: self.blank.clone() },
+            Some((revision, record)) => VersionedRecord { revision, record: self.decoded(&record)? },
         };
         Ok(self.keep(recorded))
     }
 
-    fn decoded(&self, record: &[u8]) -> Result<Memory, ZoneError> {
-        let memory = Memory::decode(record).map_err(ZoneError::Refused)?;
-        let whose = |memory: &Memory| (memory.store.clone(), memory.zone, memory.incarnation);
-        if whose(&memory) == whose(&self.blank) {
-            return Ok(memory);
+    fn decoded(&self, encoded: &[u8]) -> Result<ClusterRecord, ZoneError> {
+        let record = ClusterRecord::decode(encoded).map_err(ZoneError::Refused)?;
+        let owner = |record: &ClusterRecord| (record.store.clone(), record.zone, record.incarnation);
+        if owner(&record) == owner(&self.blank) {
+            return Ok(record);
         }
         Err(ZoneError::Refused(format!(
             "the cluster record belongs to zone {} of store {}, incarnation {}, not to zone {} of store {}, incarnation {}",
-            memory.zone, memory.store, memory.incarnation, self.blank.zone, self.blank.store, self.blank.incarnation
+            record.zone, record.store, record.incarnation, self.blank.zone, self.blank.store, self.blank.incarnation
         )))
     }
 
@@ -275,26 +278,26 @@ impl RecordCache {
     ///
     /// # Errors
     /// As for [`RecordCache::load`]. The change may still have been saved.
-    pub async fn update<T>(&self, mut change: impl FnMut(&mut Memory) -> T) -> Result<T, ZoneError> {
+    pub async fn update<T>(&self, mut change: impl FnMut(&mut ClusterRecord) -> T) -> Result<T, ZoneError> {
         let _busy = self.busy.lock().await;
         for _ in 0..ATTEMPTS_MAX {
             let before = self.fetch().await?;
-            let mut memory = before.memory.clone();
-            let made = change(&mut memory);
-            if memory == before.memory {
-                return Ok(made);
+            let mut record = before.record.clone();
+            let result = change(&mut record);
+            if record == before.record {
+                return Ok(result);
             }
-            let record = memory.encode().map_err(|error| ZoneError::Refused(error.to_string()))?;
-            if self.timed(self.port.save(before.revision, record)).await? {
-                self.keep(VersionedRecord { revision: before.revision + 1, memory });
-                return Ok(made);
+            let encoded = record.encode().map_err(|error| ZoneError::Refused(error.to_string()))?;
+            if self.timed(self.store.save(before.revision, encoded)).await? {
+                self.keep(VersionedRecord { revision: before.revision + 1, record });
+                return Ok(result);
             }
         }
         Err(ZoneError::Offline("cannot update the cluster record: too many concurrent updates".to_owned()))
     }
 
-    async fn timed<T>(&self, asked: BoxFuture<'_, Result<T, String>>) -> Result<T, ZoneError> {
-        let why = match tokio::time::timeout(self.timeout, asked).await {
+    async fn timed<T>(&self, call: BoxFuture<'_, Result<T, String>>) -> Result<T, ZoneError> {
+        let why = match tokio::time::timeout(self.timeout, call).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(why)) => why,
             Err(_) => format!("no response within {:?}", self.timeout),

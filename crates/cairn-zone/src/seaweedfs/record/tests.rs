@@ -11,9 +11,9 @@ fn seal(number: u64) -> Seal {
     Seal { key: number * 100, cookie: 9, number, nonce: [number as u8; 16] }
 }
 
-fn memory(volumes: &[u32]) -> Memory {
-    let mut memory = Memory::new(STORE, OWN, INCARNATION);
-    let known = Known::born(seal(1), Mark { revision: 0, bytes: 8 }, BTreeSet::from(["volume:8080".to_owned()]));
+fn memory(volumes: &[u32]) -> ClusterRecord {
+    let mut memory = ClusterRecord::new(STORE, OWN, INCARNATION);
+    let known = VolumeRecord::new_volume(seal(1), Mark { revision: 0, bytes: 8 }, BTreeSet::from(["volume:8080".to_owned()]));
     memory.volumes = volumes.iter().map(|volume| (*volume, known.clone())).collect();
     memory
 }
@@ -22,7 +22,7 @@ fn memory(volumes: &[u32]) -> Memory {
 struct SharedRecord {
     record: Mutex<Option<(u64, Bytes)>>,
     /// Records that other gateways save between the next loads and saves.
-    others: Mutex<Vec<Memory>>,
+    others: Mutex<Vec<ClusterRecord>>,
     failing: Mutex<bool>,
 }
 
@@ -52,7 +52,7 @@ impl ClusterRecordStore for SharedRecord {
 }
 
 fn record_cache(kept: &Arc<SharedRecord>) -> RecordCache {
-    RecordCache::new(kept.clone(), Memory::new(STORE, OWN, INCARNATION), Duration::from_secs(1))
+    RecordCache::new(kept.clone(), ClusterRecord::new(STORE, OWN, INCARNATION), Duration::from_secs(1))
 }
 
 #[tokio::test]
@@ -71,20 +71,20 @@ async fn an_update_is_retried_after_a_concurrent_save() {
         .unwrap();
     assert_eq!(seen, [0, 1, 2], "the change ran again after each conflict");
     let recorded = record_cache.seen();
-    assert_eq!((recorded.revision, recorded.memory.volumes.keys().copied().collect::<Vec<_>>()), (3, vec![1, 2, 3]));
+    assert_eq!((recorded.revision, recorded.record.volumes.keys().copied().collect::<Vec<_>>()), (3, vec![1, 2, 3]));
     assert_eq!(record_cache.load().await.unwrap(), recorded);
     record_cache.update(|_| ()).await.unwrap();
     assert_eq!(record_cache.seen().revision, 3, "an unchanged record is not saved");
     *kept.failing.lock() = true;
-    let result = record_cache.update(|memory| memory.given_up.insert(3)).await;
+    let result = record_cache.update(|memory| memory.declared_lost.insert(3)).await;
     assert!(matches!(result, Err(ZoneError::Offline(why)) if why.contains("the response was lost")));
-    assert!(record_cache.seen().memory.given_up.is_empty(), "a save with an unknown outcome is not cached");
+    assert!(record_cache.seen().record.declared_lost.is_empty(), "a save with an unknown outcome is not cached");
 }
 
 #[tokio::test]
 async fn the_record_of_another_incarnation_is_refused() {
     let kept = Arc::new(SharedRecord::default());
-    let other = Memory::new(STORE, OWN, Incarnation(5));
+    let other = ClusterRecord::new(STORE, OWN, Incarnation(5));
     *kept.record.lock() = Some((1, other.encode().unwrap()));
     assert!(matches!(record_cache(&kept).load().await, Err(ZoneError::Refused(why)) if why.contains("incarnation 5")));
 }
@@ -92,17 +92,17 @@ async fn the_record_of_another_incarnation_is_refused() {
 #[test]
 fn a_record_round_trips_and_rejects_corruption() {
     let mut memory = memory(&[1, 2]);
-    memory.given_up.insert(9);
+    memory.declared_lost.insert(9);
     let known = memory.volumes.get_mut(&1).unwrap();
     known.take_seal(seal(2));
-    known.suspect = Some("it is shorter".to_owned());
+    known.quarantine = Some("it is shorter".to_owned());
     let bytes = memory.encode().unwrap();
-    assert_eq!(Memory::decode(&bytes), Ok(memory));
+    assert_eq!(ClusterRecord::decode(&bytes), Ok(memory));
     for at in 0..bytes.len() {
         let mut bad = bytes.to_vec();
         bad[at] ^= 1;
-        assert!(Memory::decode(&bad).is_err(), "byte {at}");
-        assert!(Memory::decode(&bytes[..at]).is_err(), "the first {at} bytes");
+        assert!(ClusterRecord::decode(&bad).is_err(), "byte {at}");
+        assert!(ClusterRecord::decode(&bytes[..at]).is_err(), "the first {at} bytes");
     }
 }
 
@@ -112,11 +112,11 @@ fn seals_follow_each_other() {
     let mut known = memory(&[1]).volumes[&1].clone();
     assert_eq!((known.seals(), known.previous), (1, None));
     known.take_seal(seal(2));
-    assert_eq!((known.seals(), known.previous, known.birth), (2, None, seal(1)));
+    assert_eq!((known.seals(), known.previous, known.first_seal), (2, None, seal(1)));
     known.take_seal(seal(3));
     assert_eq!((known.seals(), known.previous, known.seal), (3, Some(seal(2)), seal(3)));
     known.take_seal(seal(4));
-    assert_eq!((known.seals(), known.previous, known.birth), (3, Some(seal(3)), seal(1)));
+    assert_eq!((known.seals(), known.previous, known.first_seal), (3, Some(seal(3)), seal(1)));
 }
 
 #[test]

@@ -14,13 +14,13 @@ const BUSY_SHARE_DIVISOR: u32 = 10;
 
 /// Samples one thread's CPU time from other threads.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Effort {
+pub(super) struct CpuMonitor {
     thread: Option<u32>,
     /// The call's duration and the thread's CPU time at the last sample.
     last_sample: Option<(Duration, Duration)>,
 }
 
-impl Effort {
+impl CpuMonitor {
     /// Observes the calling thread. Only the first call in each thread reads `/proc`.
     pub(super) fn of_this_thread() -> Self {
         thread_local! {
@@ -31,7 +31,7 @@ impl Effort {
     }
 
     /// Whether the thread is busy, in a call that has run for `taken` and would otherwise count as hung after `hangs_after`.
-    pub(super) fn goes_on(&mut self, taken: Duration, hangs_after: Duration) -> bool {
+    pub(super) fn is_busy(&mut self, taken: Duration, hangs_after: Duration) -> bool {
         let Some((is_runnable, computed)) = self.thread.and_then(read_thread_stat) else { return false };
         let has_computed = self.last_sample.replace((taken, computed)).is_some_and(|(taken_then, computed_then)| {
             computed.saturating_sub(computed_then) > taken.saturating_sub(taken_then) / BUSY_SHARE_DIVISOR
