@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::bucket::{Bucket, BucketStatus};
 use crate::gateway::{Block, BlockLevel, BucketState, Field, GatewayError};
-use crate::reconcile::{Failure, Operator};
+use crate::operator::{Failure, MANAGER, Operator};
 use crate::roles;
 use crate::status::{CONFIGURED, ConditionUpdate};
 
@@ -109,7 +109,7 @@ impl Target<'_> {
             // The gateway reports the URL only once the bucket has a website.
             website_url = self.operator.gateway.bucket(self.tenant, self.name).await?.and_then(|found| found.website_url);
         }
-        let role_arns = roles::reconcile(self, bucket, &mut failures).await;
+        let role_arns = roles::reconcile(self.operator, self.tenant, bucket, &mut failures).await;
         let is_stalled = |failure: &Failure| matches!(failure, Failure::Stalled { .. });
         failures.sort_by_key(|failure| !is_stalled(failure));
         let mut messages: Vec<String> = failures.iter().map(ToString::to_string).collect();
@@ -239,23 +239,11 @@ impl<'a> Record<'a> {
             { "op": "add", "path": "/status/applied", "value": applied },
         ]);
         let patch = Patch::<()>::Json(serde_json::from_value(operations).map_err(kube::Error::SerdeError)?);
-        let parameters = PatchParams { field_manager: Some(crate::reconcile::MANAGER.to_owned()), ..PatchParams::default() };
+        let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
         self.operator.failpoint.before_write();
         self.buckets.patch_status(&self.bucket.name_any(), &parameters, &patch).await?;
         self.applied = applied;
         Ok(())
-    }
-}
-
-impl Operator {
-    /// Fails unless the store has the format that `field` needs. Before that, a gateway would accept an ownership setting
-    /// without enabling ACLs.
-    pub(crate) async fn require_upgrade(&self, field: &str) -> Result<(), Failure> {
-        if self.gateway.is_upgraded().await? {
-            return Ok(());
-        }
-        let message = format!("{field}: an administrator must first upgrade all gateways and run `cairn admin upgrade finalize`");
-        Err(Failure::Stalled { reason: "UpgradeRequired", message })
     }
 }
 

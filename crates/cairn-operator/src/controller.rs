@@ -22,7 +22,8 @@ use crate::finalizer;
 use crate::gateway::Gateway;
 use crate::leader::Election;
 use crate::metrics::Metrics;
-use crate::reconcile::{self, Operator};
+use crate::operator::Operator;
+use crate::reconcile;
 use crate::roles;
 use crate::secrets::{Endpoint, MANAGED_BY};
 
@@ -66,11 +67,7 @@ pub struct OperatorError(pub String);
 /// # Errors
 /// Fails if a startup request to the API server fails, if the CRD is missing, if another API server serves the group, or if the
 /// Lease is lost.
-pub async fn run(
-    settings: Settings,
-    gateway: Arc<dyn Gateway>,
-    stop: impl Future<Output = ()> + Send,
-) -> Result<(), OperatorError> {
+pub async fn run(settings: Settings, gateway: Gateway, stop: impl Future<Output = ()> + Send) -> Result<(), OperatorError> {
     let unreachable = |error: &dyn std::fmt::Display| {
         OperatorError(format!(
             "cannot reach the Kubernetes API server: {error}. In a pod the operator uses its service account, and elsewhere $KUBECONFIG or ~/.kube/config."

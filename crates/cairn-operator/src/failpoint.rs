@@ -10,8 +10,8 @@ pub struct Failpoint(Option<Arc<AtomicU64>>);
 impl Failpoint {
     /// Allows this many writes.
     #[must_use]
-    pub fn after_writes(changes: u64) -> Self {
-        Self(Some(Arc::new(AtomicU64::new(changes))))
+    pub fn after_writes(writes: u64) -> Self {
+        Self(Some(Arc::new(AtomicU64::new(writes))))
     }
 
     /// Call before each write to the gateway or the API server.

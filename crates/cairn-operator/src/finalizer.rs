@@ -18,7 +18,7 @@ use crate::bucket::{Bucket, DeletionPolicy};
 use crate::configuration::{Applied, Target};
 use crate::credentials::Owner;
 use crate::gateway::{GatewayError, Key};
-use crate::reconcile::{Failure, Operator};
+use crate::operator::{Failure, Operator};
 
 /// The label of cleanup records.
 const LABEL: (&str, &str) = ("apps.cozystack.io/ended-bucket", "yes");

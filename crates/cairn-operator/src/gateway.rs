@@ -1,12 +1,12 @@
 //! The operator's interface to the gateways: the admin API, and S3 probes with a user's key.
 
-use std::time::Duration;
+mod client;
 
-use cairn_types::BucketName;
-use futures::future::BoxFuture;
+pub use cairn_admin_api::{Access, Quota};
+use cairn_admin_api::{Failure, FailureCode};
 
+pub use self::client::Gateway;
 use crate::bucket::Prefix;
-use crate::secrets::Endpoint;
 
 /// A failed gateway request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -34,17 +34,22 @@ pub enum GatewayError {
     Other(String),
 }
 
-/// The future that a gateway request returns.
-pub type GatewayFuture<'a, T> = BoxFuture<'a, Result<T, GatewayError>>;
-
-/// A tenant, which holds the buckets of one namespace.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tenant {
-    /// The tenant's name.
-    pub name: String,
-    /// The UID of its namespace.
-    pub uid: Option<String>,
+impl From<Failure> for GatewayError {
+    fn from(failure: Failure) -> Self {
+        match failure.code {
+            FailureCode::Exists => Self::Exists(failure.message),
+            FailureCode::NotFound => Self::NotFound(failure.message),
+            FailureCode::InUse => Self::InUse(failure.message),
+            FailureCode::Retained => Self::Retained(failure.message),
+            FailureCode::TooManyBuckets => Self::TooMany(failure.message),
+            FailureCode::Invalid | FailureCode::TooLarge => Self::Invalid(failure.message),
+            _ => Self::Other(failure.message),
+        }
+    }
 }
+
+/// The result of a gateway request.
+pub type GatewayResult<T> = Result<T, GatewayError>;
 
 /// A bucket's state in the gateway.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -124,15 +129,6 @@ pub enum BlockLevel {
     Bucket,
 }
 
-/// A bucket's limits. `None` is unlimited.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Quota {
-    /// The limit on [`BucketState::objects`].
-    pub objects: Option<u64>,
-    /// The limit on [`BucketState::bytes`].
-    pub bytes: Option<u64>,
-}
-
 impl BucketState {
     /// Whether the bucket has reached its quota.
     #[must_use]
@@ -150,15 +146,6 @@ impl BucketState {
         let reaches = |held: u64, most: Option<u64>| most.is_some_and(|most| u128::from(held) * 10 >= u128::from(most) * tenths);
         reaches(self.objects, self.quota.objects) || reaches(self.bytes, self.quota.bytes)
     }
-}
-
-/// A level of access to a bucket.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Access {
-    /// Read and list.
-    Read,
-    /// Read, list, write and delete.
-    Write,
 }
 
 /// What a key or a role may do in its bucket.
@@ -221,105 +208,4 @@ impl std::fmt::Debug for Credentials {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Credentials").field("access_key_id", &self.access_key_id).finish_non_exhaustive()
     }
-}
-
-/// The result of probing a bucket with a user's key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ProbeResult {
-    /// The key works.
-    Succeeded,
-    /// The probe failed, with this message. The operator retries.
-    Failed(String),
-}
-
-/// One gateway, or several behind one address.
-pub trait Gateway: Send + Sync {
-    /// Returns the tenant with this name.
-    fn tenant<'a>(&'a self, name: &'a str) -> GatewayFuture<'a, Option<Tenant>>;
-
-    /// Creates a tenant. Errors: [`GatewayError::Exists`].
-    fn create_tenant<'a>(&'a self, name: &'a str, uid: &'a str) -> GatewayFuture<'a, ()>;
-
-    /// Returns a bucket of a tenant.
-    fn bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName) -> GatewayFuture<'a, Option<BucketState>>;
-
-    /// Creates a bucket. Errors: [`GatewayError::Exists`], [`GatewayError::TooMany`].
-    fn create_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName) -> GatewayFuture<'a, ()>;
-
-    /// Enables or suspends versioning.
-    fn set_versioning<'a>(&'a self, tenant: &'a str, name: &'a BucketName, enabled: bool) -> GatewayFuture<'a, ()>;
-
-    /// Enables Object Lock on a versioned bucket, with a default retention in compliance mode.
-    fn set_lock<'a>(&'a self, tenant: &'a str, name: &'a BucketName, days: u32) -> GatewayFuture<'a, ()>;
-
-    /// Sets a bucket's quota.
-    fn set_quota<'a>(&'a self, tenant: &'a str, name: &'a BucketName, quota: Quota) -> GatewayFuture<'a, ()>;
-
-    /// Deletes an empty bucket. `created` keeps a delayed request from deleting a recreated bucket. Errors:
-    /// [`GatewayError::NotFound`], [`GatewayError::InUse`].
-    fn delete_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName, created: &'a str) -> GatewayFuture<'a, ()>;
-
-    /// Moves a bucket with its contents to the trash. Errors: [`GatewayError::NotFound`], [`GatewayError::Retained`].
-    fn trash_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName, created: &'a str) -> GatewayFuture<'a, ()>;
-
-    /// Whether the store has format 2, which every [`Field`], prefixes and roles need.
-    fn is_upgraded(&self) -> GatewayFuture<'_, bool>;
-
-    /// Returns a bucket's stored document.
-    fn configuration<'a>(&'a self, tenant: &'a str, name: &'a BucketName, field: Field) -> GatewayFuture<'a, Option<String>>;
-
-    /// Stores a document, and returns it as [`Self::configuration`] will. Errors: [`GatewayError::Invalid`].
-    fn set_configuration<'a>(
-        &'a self,
-        tenant: &'a str,
-        name: &'a BucketName,
-        field: Field,
-        document: &'a str,
-    ) -> GatewayFuture<'a, Option<String>>;
-
-    /// Deletes a document.
-    fn delete_configuration<'a>(&'a self, tenant: &'a str, name: &'a BucketName, field: Field) -> GatewayFuture<'a, ()>;
-
-    /// Returns the blocks that affect a bucket's public prefixes.
-    fn blocks<'a>(&'a self, tenant: &'a str, name: &'a BucketName) -> GatewayFuture<'a, Vec<Block>>;
-
-    /// Ends all anonymous access to a bucket. Succeeds on a gateway that predates anonymous access.
-    fn make_private<'a>(&'a self, tenant: &'a str, name: &'a BucketName, created: &'a str) -> GatewayFuture<'a, ()>;
-
-    /// Lists the tenant's roles whose description starts with `description`, with their ARNs. A gateway that predates roles has
-    /// none.
-    fn roles<'a>(&'a self, tenant: &'a str, description: &'a str) -> GatewayFuture<'a, Vec<(Role, String)>>;
-
-    /// Creates a role and returns its ARN. Errors: [`GatewayError::Exists`], [`GatewayError::Invalid`].
-    fn create_role<'a>(&'a self, tenant: &'a str, role: &'a Role) -> GatewayFuture<'a, String>;
-
-    /// Deletes a role, which ends its sessions. Succeeds if the role does not exist.
-    fn delete_role<'a>(&'a self, tenant: &'a str, name: &'a str) -> GatewayFuture<'a, ()>;
-
-    /// Lists the tenant's keys whose description starts with `description`.
-    fn keys<'a>(&'a self, tenant: &'a str, description: &'a str) -> GatewayFuture<'a, Vec<Key>>;
-
-    /// Creates a key for one bucket.
-    fn create_key<'a>(
-        &'a self,
-        tenant: &'a str,
-        bucket: &'a BucketName,
-        permissions: &'a Permissions,
-        description: &'a str,
-    ) -> GatewayFuture<'a, Credentials>;
-
-    /// Sets a key to expire after a delay. Errors: [`GatewayError::NotFound`].
-    fn expire_key<'a>(&'a self, access_key_id: &'a str, after: Duration) -> GatewayFuture<'a, ()>;
-
-    /// Revokes a key. Succeeds if the key does not exist.
-    fn revoke_key<'a>(&'a self, access_key_id: &'a str) -> GatewayFuture<'a, ()>;
-
-    /// Sends requests with a user's key to the published endpoint. They leave no object behind.
-    fn probe<'a>(
-        &'a self,
-        endpoint: &'a Endpoint,
-        bucket: &'a BucketName,
-        permissions: &'a Permissions,
-        credentials: &'a Credentials,
-    ) -> BoxFuture<'a, ProbeResult>;
 }

@@ -10,7 +10,7 @@
 //! - A namespace's tenant is bound to the namespace's UID, so a recreated namespace does not see the old buckets.
 //!
 //! [`credentials`], [`secrets`], `cozystack` and [`status`] make the decisions without I/O, and `reconcile` carries them out.
-//! `configuration` and `roles` handle the remaining fields. The binary implements [`gateway::Gateway`].
+//! `configuration` and `roles` handle the remaining fields. [`Gateway`] sends the requests to the store.
 
 pub mod bucket;
 mod client;
@@ -23,6 +23,7 @@ mod finalizer;
 pub mod gateway;
 mod leader;
 pub mod metrics;
+mod operator;
 pub mod quantity;
 mod reconcile;
 mod roles;
@@ -32,6 +33,6 @@ pub mod status;
 pub use bucket::{ApiGroup, Bucket, GROUP, definition};
 pub use controller::{OperatorError, Settings, run};
 pub use failpoint::Failpoint;
-pub use gateway::{Gateway, GatewayError};
+pub use gateway::Gateway;
 pub use metrics::Metrics;
 pub use secrets::Endpoint;

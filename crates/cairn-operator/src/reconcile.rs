@@ -1,10 +1,11 @@
 //! Reconciles one Bucket resource with its bucket, keys and Secrets. Every step is idempotent, so the operator can crash after
 //! any of them.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_admin_api::Tenant;
 use cairn_types::object::InvalidBucketName;
 use cairn_types::{Backoff, BucketName};
 use k8s_openapi::api::core::v1::{Namespace, Secret};
@@ -12,28 +13,25 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::runtime::controller::Action;
-use kube::runtime::events::{Event, EventType, Recorder};
+use kube::runtime::events::{Event, EventType};
 use kube::runtime::finalizer::{self, finalizer};
 use kube::runtime::reflector::Store;
-use kube::{Api, Client, Resource, ResourceExt};
-use parking_lot::Mutex;
+use kube::{Api, Resource, ResourceExt};
 use tokio::time::Instant;
 
-use crate::bucket::{ApiGroup, Bucket, BucketStatus};
+use crate::bucket::{Bucket, BucketStatus};
 use crate::configuration::{Applied, Report, Target};
 use crate::credentials::{Owner, Plan, plan};
-use crate::failpoint::Failpoint;
 use crate::finalizer::{Cleanup, CleanupResult};
-use crate::gateway::{BucketState, Credentials, Gateway, GatewayError, Key, Permissions, ProbeResult, Quota, Tenant};
-use crate::metrics::{DONE, Metrics};
-use crate::secrets::{self, Endpoint, Ownership};
+use crate::gateway::{BucketState, Credentials, GatewayError, Key, Permissions, Quota};
+use crate::metrics::DONE;
+use crate::operator::{Failure, MANAGER, Operator};
+use crate::secrets::{self, Ownership};
 use crate::status::{self, COZYSTACK_SECRETS_READY, CREDENTIALS_READY, ConditionUpdate, READY, STALLED};
 use crate::{cozystack, quantity};
 
 /// Keeps a deleted resource until its bucket is cleaned up.
 const FINALIZER: &str = "apps.cozystack.io/bucket";
-/// The field manager for server-side apply.
-pub const MANAGER: &str = "cairn-operator";
 /// How often an unchanged resource is reconciled.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
 /// The same for a bucket with a quota, so that its status soon explains a `QuotaExceeded` error, after a conflict over a
@@ -56,76 +54,6 @@ const KEYS_MAX: usize = 6;
 const KEY_RATE_WINDOW: Duration = Duration::from_secs(60);
 /// The maximum length of a DNS label.
 const USER_LENGTH_MAX: usize = 63;
-
-/// Why a reconcile failed.
-#[derive(Debug, thiserror::Error)]
-pub enum Failure {
-    /// A request to the API server failed.
-    #[error("Kubernetes API request failed: {0}")]
-    Kubernetes(#[from] kube::Error),
-    /// A request to the gateway failed.
-    #[error("admin API request failed: {0}")]
-    Gateway(#[from] GatewayError),
-    /// A condition that is expected to clear by itself.
-    #[error("{message}")]
-    Pending {
-        /// The condition's reason.
-        reason: &'static str,
-        /// The condition's message.
-        message: String,
-    },
-    /// A condition that a user or an administrator must resolve.
-    #[error("{message}")]
-    Stalled {
-        /// The condition's reason.
-        reason: &'static str,
-        /// The cause and the next step.
-        message: String,
-    },
-    /// The finalizer could not be added or removed.
-    #[error("Kubernetes API request failed: {0}")]
-    Finalizer(String),
-}
-
-impl Failure {
-    /// Whether a request failed, as opposed to a condition of the resource.
-    pub fn is_request(&self) -> bool {
-        !matches!(self, Self::Pending { .. } | Self::Stalled { .. })
-    }
-
-    pub fn reason(&self) -> &'static str {
-        match self {
-            Self::Kubernetes(_) | Self::Finalizer(_) => "KubernetesError",
-            Self::Gateway(_) => "GatewayError",
-            Self::Pending { reason, .. } | Self::Stalled { reason, .. } => reason,
-        }
-    }
-}
-
-/// State shared by all reconciles. [`crate::Settings`] describes the configuration fields.
-pub struct Operator {
-    pub client: Client,
-    pub group: ApiGroup,
-    pub gateway: Arc<dyn Gateway>,
-    pub endpoint: Endpoint,
-    pub overlap: Duration,
-    pub cluster: String,
-    pub pool: Option<String>,
-    pub issuer: Option<String>,
-    /// The name of the Lease, which also marks this operator's cleanup records.
-    pub lease: String,
-    pub recorder: Recorder,
-    /// The number of consecutive failures and the time of the last one, by resource UID.
-    pub failures: Mutex<HashMap<String, (u32, Instant)>>,
-    /// When keys were recently issued, by resource UID and user.
-    pub issued_at: Mutex<HashMap<(String, String), Vec<Instant>>>,
-    /// The UIDs of the resources seen since startup.
-    pub seen: Mutex<HashSet<String>>,
-    /// The cached Buckets of each watch.
-    pub caches: Mutex<Vec<Store<Bucket>>>,
-    pub metrics: Arc<Metrics>,
-    pub failpoint: Failpoint,
-}
 
 /// The Secrets that carry a Bucket's label, by name.
 type Listed = BTreeMap<String, Secret>;
@@ -411,12 +339,12 @@ impl Operator {
     /// Returns the tenant that is bound to the namespace's UID, and optionally creates it. A recreated namespace gets a new
     /// tenant.
     pub(crate) async fn tenant(&self, namespace: &str, uid: &str, create: bool) -> Result<Option<String>, Failure> {
-        let is_it = |found: &Tenant| found.uid.as_deref() == Some(uid);
+        let is_ours = |found: &Tenant| found.uid.as_deref() == Some(uid);
         // Check both names before creating one: the first may have become free after the second was taken.
         let mut free = None;
         for candidate in self.tenant_names(namespace, uid) {
             match self.gateway.tenant(&candidate).await? {
-                Some(found) if is_it(&found) => return Ok(Some(candidate)),
+                Some(found) if is_ours(&found) => return Ok(Some(candidate)),
                 Some(_) => {}
                 None => free = free.or(Some(candidate)),
             }
@@ -424,7 +352,7 @@ impl Operator {
         let Some(free) = free.filter(|_| create) else { return Ok(None) };
         match self.gateway.create_tenant(&free, uid).await {
             // Concurrent reconciles in a new namespace race to create the tenant.
-            Err(GatewayError::Exists(_)) if self.gateway.tenant(&free).await?.as_ref().is_some_and(is_it) => {}
+            Err(GatewayError::Exists(_)) if self.gateway.tenant(&free).await?.as_ref().is_some_and(is_ours) => {}
             outcome => outcome?,
         }
         Ok(Some(free))
@@ -489,7 +417,7 @@ impl<'a> Reconcile<'a> {
     /// Reconciles the bucket, its keys and its Secrets. A failure to write a Cozystack Secret is returned beside the bucket,
     /// because it must not make the Bucket unready. `report` is set even if a later step fails.
     async fn run(&self, report: &mut Option<Report>) -> Result<(BucketState, Option<Failure>), Failure> {
-        let gateway = &*self.operator.gateway;
+        let gateway = &self.operator.gateway;
         let mut found = gateway.bucket(&self.tenant, &self.name).await?;
         if found.is_none() {
             match gateway.create_bucket(&self.tenant, &self.name).await {
@@ -559,7 +487,7 @@ impl<'a> Reconcile<'a> {
 
     /// Applies the versioning, Object Lock and quota settings.
     async fn configure(&self, found: &mut BucketState) -> Result<(), Failure> {
-        let (gateway, spec) = (&*self.operator.gateway, &self.bucket.spec);
+        let (gateway, spec) = (&self.operator.gateway, &self.bucket.spec);
         let is_locked = spec.locking.unwrap_or(false);
         if let Some(wanted) = spec.wanted_versioning()
             && wanted != found.versioning.unwrap_or(false)
@@ -613,10 +541,8 @@ impl<'a> Reconcile<'a> {
             let wanted = secrets::cosi(self.bucket, group, endpoint, credentials);
             self.write(self.primary_secret(listed, &wanted.name_any()).await?, wanted).await?;
         }
-        match gateway.probe(endpoint, &self.name, permissions, credentials).await {
-            ProbeResult::Succeeded => Ok(()),
-            ProbeResult::Failed(message) => Err(Failure::Pending { reason: "NotAnswering", message }),
-        }
+        let outcome = gateway.probe(endpoint, &self.name, permissions, credentials).await;
+        outcome.map_err(|message| Failure::Pending { reason: "NotAnswering", message })
     }
 
     /// Deletes the Secrets and keys of removed users, and the keys of earlier resources with the same name.

@@ -11,10 +11,9 @@ use kube::api::ObjectMeta;
 use sha2::{Digest as _, Sha256};
 
 use crate::bucket::Bucket;
-use crate::configuration::Target;
 use crate::credentials::Owner;
 use crate::gateway::{GatewayError, Permissions, Role};
-use crate::reconcile::{Failure, Operator};
+use crate::operator::{Failure, Operator};
 
 /// AWS's limit on the length of a role name.
 const NAME_LENGTH_MAX: usize = 64;
@@ -60,8 +59,13 @@ async fn wanted<'a>(
 }
 
 /// Returns the role ARNs by service account, or `None` if a request failed. Adds every failure to `failures`.
-pub async fn reconcile(target: &Target<'_>, bucket: &Bucket, failures: &mut Vec<Failure>) -> Option<BTreeMap<String, String>> {
-    let (Target { operator, tenant, .. }, mut arns) = (*target, BTreeMap::new());
+pub async fn reconcile(
+    operator: &Operator,
+    tenant: &str,
+    bucket: &Bucket,
+    failures: &mut Vec<Failure>,
+) -> Option<BTreeMap<String, String>> {
+    let mut arns = BTreeMap::new();
     let outcome = async {
         let wanted = wanted(operator, bucket, failures).await?;
         let found = operator.gateway.roles(tenant, &Owner::of(bucket).description_prefix()).await?;

@@ -136,8 +136,8 @@ pub fn credentials(
         ("bucketInfo", serde_json::to_string(&info).unwrap_or_default()),
     ]);
     let mut secret = secret(bucket, group, credentials_name(&name, user), data);
-    if let Some(authority) = &endpoint.ca_bundle {
-        secret.data.get_or_insert_default().insert(CA_KEY.to_owned(), ByteString(authority.clone().into_bytes()));
+    if let Some(ca_bundle) = &endpoint.ca_bundle {
+        secret.data.get_or_insert_default().insert(CA_KEY.to_owned(), ByteString(ca_bundle.clone().into_bytes()));
     }
     secret.annotations_mut().insert(DIGEST.to_owned(), digest(credentials));
     if let Some(requested) = bucket.annotations().get(ROTATE) {
@@ -158,9 +158,7 @@ pub(crate) fn cozystack_fields(bucket: &Bucket, endpoint: &Endpoint, credentials
 
 /// The secret access key has 238 random bits, so its digest reveals nothing.
 fn digest(credentials: &Credentials) -> String {
-    let text = format!("{}\n{}", credentials.access_key_id, credentials.secret_access_key);
-    let digits = Sha256::digest(text.as_bytes()).into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+    hex::encode(Sha256::digest(format!("{}\n{}", credentials.access_key_id, credentials.secret_access_key)))
 }
 
 /// Returns the name of the Secret that [`credentials`] builds.
@@ -418,8 +416,8 @@ mod tests {
 
     #[test]
     fn obsolete_ca_is_removed() {
-        let of = |authority: Option<&str>| {
-            let endpoint = Endpoint::parse("https://s3.example", "us-east-1", authority.map(str::to_owned)).unwrap();
+        let of = |ca_bundle: Option<&str>| {
+            let endpoint = Endpoint::parse("https://s3.example", "us-east-1", ca_bundle.map(str::to_owned)).unwrap();
             credentials(&bucket("my-data", "1"), &group(), None, &endpoint, &key())
         };
         let (before, now) = (of(Some("PEM")), of(None));

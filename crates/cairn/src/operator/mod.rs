@@ -1,6 +1,5 @@
 //! The commands `cairn operator` and `cairn crd`. They wire [`cairn_operator`] to a gateway's admin API.
 
-mod gateway;
 mod monitoring;
 
 use std::net::SocketAddr;
@@ -12,12 +11,11 @@ use cairn_admin_client::Client;
 use cairn_admin_client::endpoint::{Endpoint as AdminEndpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_config::value::{choice, duration_in, listen_address};
 use cairn_engines::ServeError;
-use cairn_operator::{ApiGroup, Endpoint, Failpoint, Metrics, OperatorError, Settings, definition};
+use cairn_operator::{ApiGroup, Endpoint, Failpoint, Gateway, Metrics, OperatorError, Settings, definition};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use tokio::sync::watch;
 
-use self::gateway::GatewayClient;
 use crate::cli::days;
 use crate::config::Sources;
 use crate::logging::LogFormat;
@@ -133,17 +131,17 @@ pub fn run(options: OperatorOptions) -> Result<(), ServeError> {
 
 /// Reads the failpoint that tests set. Release builds ignore it.
 fn failpoint() -> Failpoint {
-    let changes = std::env::var("CAIRN_TEST_CHANGES_MAX").ok().filter(|_| cfg!(debug_assertions));
-    changes.and_then(|changes| changes.parse().ok()).map_or_else(Failpoint::default, Failpoint::after_writes)
+    let writes = std::env::var("CAIRN_TEST_CHANGES_MAX").ok().filter(|_| cfg!(debug_assertions));
+    writes.and_then(|writes| writes.parse().ok()).map_or_else(Failpoint::default, Failpoint::after_writes)
 }
 
 async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
     let (failpoint, metrics) = (failpoint(), Arc::new(Metrics::default()));
     let listener = bind(options.listen, options.sources.name("listen")).await?;
-    let authority = options.s3_ca_cert.as_deref().map(cairn_config::file::read_pem).transpose();
-    let authority = authority.map_err(|error| ServeError(format!("{}: {error}", options.sources.name("s3_ca_cert"))))?;
-    let authority = authority.map(|pem| pem.to_string());
-    let endpoint = Endpoint::parse(&options.s3_endpoint, &options.region, authority).map_err(ServeError)?;
+    let ca_bundle = options.s3_ca_cert.as_deref().map(cairn_config::file::read_pem).transpose();
+    let ca_bundle = ca_bundle.map_err(|error| ServeError(format!("{}: {error}", options.sources.name("s3_ca_cert"))))?;
+    let ca_bundle = ca_bundle.map(|pem| pem.to_string());
+    let endpoint = Endpoint::parse(&options.s3_endpoint, &options.region, ca_bundle).map_err(ServeError)?;
     if options.s3_ca_cert.is_some() && options.s3_endpoint.starts_with("http://") {
         tracing::warn!("--s3-ca-cert has no effect: the Secrets direct clients to plain HTTP. Use https:// in --s3-endpoint");
     }
@@ -154,7 +152,7 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
     };
     let admin = AdminEndpoint::new(&options.admin_endpoint, &files, cairn_config::variable(TOKEN_VARIABLE));
     let admin = Client::of_endpoint(admin.map_err(|failure| ServeError(failure.message))?);
-    let gateway = GatewayClient::new(admin, options.s3_ca_cert.as_deref(), failpoint.clone()).map_err(ServeError)?;
+    let gateway = Gateway::new(admin, options.s3_ca_cert.as_deref(), failpoint.clone()).map_err(ServeError)?;
     let identity =
         std::env::var("POD_NAME").or_else(|_| std::env::var("HOSTNAME")).unwrap_or_else(|_| "cairn-operator".to_owned());
     // A random suffix distinguishes two operators on one host.
@@ -180,7 +178,7 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
     };
     let (stop, stopped) = watch::channel(false);
     let server = listener.map(|listener| tokio::spawn(monitoring::run(metrics, listener, stopped)));
-    let outcome = cairn_operator::run(settings, Arc::new(gateway), crate::serve::wait_for_signal()).await;
+    let outcome = cairn_operator::run(settings, gateway, crate::serve::wait_for_signal()).await;
     stop.send_replace(true);
     if let Some(server) = server {
         let _ = server.await;

@@ -1,0 +1,442 @@
+//! The operator's client of the gateways: admin API requests, and signed S3 requests that probe a user's key.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::IgnoredAny;
+
+use cairn_admin_api::{
+    self as api, CreatedKey, DEFAULT_ACCOUNT, ExpireKey, Failure, FailureCode, Grant, NewBucket, NewKey, NewTenant, Scope,
+    SetVersioning, Tenant, Versioning,
+};
+use cairn_admin_client::{Client, encode};
+use cairn_config::tls;
+use cairn_disk::{Clock, Environment};
+use cairn_http::{Limits, Origin, Server};
+
+use cairn_s3::auth::client::{Unsigned, sign};
+use cairn_s3::text::date::iso8601;
+use cairn_types::{BucketName, StoreFormat};
+
+use http::{Request, StatusCode};
+use tokio_rustls::rustls::ClientConfig;
+
+use super::{
+    Access, Block, BlockLevel, BucketState, Credentials, Field, GatewayError, GatewayResult, Key, Permissions, Quota, Role,
+};
+use crate::failpoint::Failpoint;
+use crate::secrets::Endpoint;
+
+/// The timeout of each request of a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most bytes that a probe reads from a response.
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// The object key of the write probe. Its precondition always fails, so the object is never written.
+const PROBED_KEY: &str = ".cairn-operator-probe";
+/// The claim of a Kubernetes token that holds the UID of its service account.
+const ACCOUNT_UID_CLAIM: &str = "/kubernetes.io/serviceaccount/uid";
+
+/// A client of the gateways behind one address.
+pub struct Gateway {
+    admin: Client,
+    tls: Arc<ClientConfig>,
+    clock: Arc<dyn Clock>,
+    failpoint: Failpoint,
+    /// Set once the store was seen in format 2. A format is never lowered.
+    is_upgraded: AtomicBool,
+}
+
+/// Maps "not found" to `None`.
+fn found<T>(response: Result<T, Failure>) -> GatewayResult<Option<T>> {
+    match response {
+        Ok(found) => Ok(Some(found)),
+        Err(failure) if failure.code == FailureCode::NotFound => Ok(None),
+        Err(failure) => Err(failure.into()),
+    }
+}
+
+/// Like [`found`], but also returns `None` if the gateway predates the route.
+fn supported<T>(response: Result<T, Failure>) -> GatewayResult<Option<T>> {
+    match response {
+        Err(failure) if failure.code == FailureCode::UnknownPath => Ok(None),
+        response => found(response),
+    }
+}
+
+fn bucket_path(tenant: &str, name: &BucketName, rest: &str) -> String {
+    format!("/v1/buckets/{}{rest}?tenant={}", encode(name.as_str()), encode(tenant))
+}
+
+fn configuration_path(tenant: &str, name: &BucketName, field: Field) -> String {
+    let rest = match field {
+        Field::Public => "/public-prefixes",
+        Field::Lifecycle => "/config/lifecycle",
+        Field::ObjectOwnership => "/config/ownership",
+        Field::Website => "/config/website",
+        Field::Cors => "/config/cors",
+        Field::Encryption => "/config/encryption",
+    };
+    bucket_path(tenant, name, rest)
+}
+
+fn prefixes_document(public: api::PublicPrefixes) -> Option<String> {
+    (!public.prefixes.is_empty()).then(|| serde_json::Value::from(public.prefixes).to_string())
+}
+
+/// Converts permissions to the admin API's form.
+fn grant_and_scope(bucket: &str, permissions: &Permissions) -> (Grant, api::KeyScope) {
+    let scope = api::KeyScope { prefix: permissions.prefix.clone(), ..api::KeyScope::default() };
+    (Grant { scope: Scope::Bucket, bucket: Some(bucket.to_owned()), access: permissions.access }, scope)
+}
+
+/// The inverse of [`grant_and_scope`]. Returns `None` for anything that it cannot produce.
+fn permissions(grants: &[Grant], mut scope: api::KeyScope) -> Option<(String, Permissions)> {
+    let &[Grant { scope: Scope::Bucket, bucket: Some(ref bucket), access: access @ (Access::Read | Access::Write) }] = grants
+    else {
+        return None;
+    };
+    let prefix = scope.prefix.take();
+    scope.is_empty().then(|| (bucket.clone(), Permissions { access, prefix }))
+}
+
+fn role(mut found: api::Role) -> (Role, String) {
+    let (account_uid, grant) = (found.claims.remove(ACCOUNT_UID_CLAIM), permissions(&found.grants, found.scope));
+    let api::Role { name, description, issuer, subjects, arn, .. } = found;
+    (Role { name, description, issuer, subjects, account_uid, grant }, arn)
+}
+
+/// Converts a key from the admin API. `now` is in ISO 8601. An expired key has no grant, so it is revoked like an orphaned one.
+fn key(found: api::Key, now: &str) -> Key {
+    let has_expired = found.expires.as_deref().is_some_and(|ends| ends <= now);
+    let grant = permissions(&found.grants, found.scope);
+    Key {
+        access_key_id: found.access_key_id,
+        description: found.description,
+        expires: found.expires.is_some() && !has_expired,
+        grant: grant.filter(|_| found.enabled && !has_expired),
+    }
+}
+
+/// One request of a probe.
+struct ProbeRequest<'a> {
+    method: &'a str,
+    path: &'a str,
+    query: &'a str,
+    /// Whether it carries a precondition that always fails.
+    is_conditional: bool,
+}
+
+impl Gateway {
+    /// Creates a client. `ca_cert` is the CA certificate file that verifies the S3 endpoint.
+    pub fn new(admin: Client, ca_cert: Option<&Path>, failpoint: Failpoint) -> Result<Self, String> {
+        let config = tls::client_config(ca_cert, None).map_err(|error| error.to_string())?;
+        Ok(Self {
+            admin,
+            tls: Arc::new(config),
+            clock: Environment::real().clock,
+            failpoint,
+            is_upgraded: AtomicBool::new(false),
+        })
+    }
+
+    /// Returns the admin client for a write, after passing the failpoint.
+    fn admin_for_write(&self) -> &Client {
+        self.failpoint.before_write();
+        &self.admin
+    }
+
+    /// Sends a `POST` whose response is not needed.
+    async fn change(&self, path: &str, request: &impl Serialize) -> GatewayResult<()> {
+        self.admin_for_write().post::<IgnoredAny>(path, request).await?;
+        Ok(())
+    }
+
+    /// Returns a client of the S3 endpoint. Each probe has its own, so that it also tests connecting.
+    fn s3_client(&self, endpoint: &Endpoint) -> Result<cairn_http::Client, Box<dyn std::error::Error>> {
+        let server = Server::tcp(&Origin::of(&endpoint.url().parse()?)?, Some(self.tls.clone()));
+        Ok(cairn_http::Client::new(server, Limits::new(PROBE_TIMEOUT, RESPONSE_BYTES_MAX)))
+    }
+
+    /// Sends one request, and returns the status and the S3 error code, or else the reason why the probe failed.
+    async fn send(
+        &self,
+        client: &cairn_http::Client,
+        endpoint: &Endpoint,
+        credentials: &Credentials,
+        request: &ProbeRequest<'_>,
+    ) -> Result<(StatusCode, String), String> {
+        let host = endpoint.authority();
+        let seconds = self.clock.wall().as_secs();
+        let ProbeRequest { method, path, query, is_conditional } = request;
+        let unsigned = Unsigned { method, host: &host, path, query };
+        let (id, secret) = (&credentials.access_key_id, credentials.secret_access_key.as_bytes());
+        let separator = if query.is_empty() { "" } else { "?" };
+        let mut built = Request::builder().method(*method).uri(format!("{path}{separator}{query}")).header("host", &host);
+        for (name, value) in sign(&unsigned, id, secret, &endpoint.region, seconds) {
+            built = built.header(name, value);
+        }
+        if *is_conditional {
+            built = built.header("if-match", "\"00000000000000000000000000000000\"").header("content-length", "0");
+        }
+        let url = endpoint.url();
+        let built = built.body(Bytes::new()).map_err(|error| format!("cannot reach {url}: {error}"))?;
+        let response = client.send(built).await.map_err(|error| match error {
+            cairn_http::Error::TimedOut(deadline) => format!("{url} did not respond within {} s", deadline.as_secs()),
+            error => format!("cannot reach {url}: {error}"),
+        })?;
+        let (status, body) = (response.status(), String::from_utf8_lossy(response.body()));
+        let code = body.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")).map_or("", |(code, _)| code);
+        Ok((status, code.to_owned()))
+    }
+
+    /// Tests a user's key at the published endpoint, and explains a failure.
+    ///
+    /// It sends an empty listing and, for a read-write key, a PUT whose precondition always fails. The gateway checks permissions
+    /// before preconditions, so that failure proves write access and leaves no object behind.
+    pub(crate) async fn probe(
+        &self,
+        endpoint: &Endpoint,
+        bucket: &BucketName,
+        permissions: &Permissions,
+        credentials: &Credentials,
+    ) -> Result<(), String> {
+        let bucket_uri = format!("/{bucket}");
+        let prefix = permissions.prefix.as_deref().map(encode);
+        let object = format!("{bucket_uri}/{}{PROBED_KEY}", prefix.as_deref().unwrap_or_default().replace("%2F", "/"));
+        let mut query = "list-type=2&max-keys=0".to_owned();
+        query.extend(prefix.map(|prefix| format!("&prefix={prefix}")));
+        let lists = ProbeRequest { method: "GET", path: &bucket_uri, query: &query, is_conditional: false };
+        let writes = ProbeRequest { method: "PUT", path: &object, query: "", is_conditional: true };
+        let wanted: &[ProbeRequest<'_>] = if permissions.access == Access::Write { &[lists, writes] } else { &[lists] };
+        let url = endpoint.url();
+        let client = self.s3_client(endpoint).map_err(|error| format!("cannot reach {url}: {error}"))?;
+        for request in wanted {
+            match self.send(&client, endpoint, credentials, request).await? {
+                (status, _) if status.is_success() && !request.is_conditional => {}
+                (StatusCode::PRECONDITION_FAILED | StatusCode::NOT_FOUND, code)
+                    if request.is_conditional && matches!(code.as_str(), "PreconditionFailed" | "NoSuchKey") => {}
+                (status, code) => return Err(format!("{url} returned {status} {code} for a request with the bucket's key")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the tenant with this name.
+    pub(crate) async fn tenant(&self, name: &str) -> GatewayResult<Option<Tenant>> {
+        found(self.admin.get(&format!("/v1/tenants/{}", encode(name))).await)
+    }
+
+    /// Creates a tenant. Errors: [`GatewayError::Exists`].
+    pub(crate) async fn create_tenant(&self, name: &str, uid: &str) -> GatewayResult<()> {
+        let new = NewTenant { name: name.to_owned(), uid: Some(uid.to_owned()) };
+        self.change("/v1/tenants", &new).await
+    }
+
+    /// Returns a bucket of a tenant.
+    pub(crate) async fn bucket(&self, tenant: &str, name: &BucketName) -> GatewayResult<Option<BucketState>> {
+        let found: Option<api::Bucket> = found(self.admin.get(&bucket_path(tenant, name, "")).await)?;
+        let Some(found) = found else { return Ok(None) };
+        if let Some(problem) = found.problem {
+            return Err(GatewayError::Other(problem));
+        }
+        let versioning = match found.versioning {
+            Versioning::Unversioned => None,
+            Versioning::Enabled => Some(true),
+            Versioning::Suspended => Some(false),
+        };
+        let default = found.object_lock.and_then(|lock| lock.default_retention);
+        let retained = default.filter(|default| default.mode == api::RetentionMode::Compliance);
+
+        Ok(Some(BucketState {
+            versioning,
+            retention_days: retained.map_or(0, |default| default.days),
+            quota: found.quota,
+            objects: found.usage.objects,
+            bytes: found.usage.total_bytes,
+            created: found.created,
+            alias: found.alias,
+            website_url: found.urls.website,
+        }))
+    }
+
+    /// Creates a bucket. Errors: [`GatewayError::Exists`], [`GatewayError::TooMany`].
+    pub(crate) async fn create_bucket(&self, tenant: &str, name: &BucketName) -> GatewayResult<()> {
+        let new = NewBucket { name: name.to_string(), tenant: Some(tenant.to_owned()), account: None };
+        self.change("/v1/buckets", &new).await
+    }
+
+    /// Enables or suspends versioning.
+    pub(crate) async fn set_versioning(&self, tenant: &str, name: &BucketName, enabled: bool) -> GatewayResult<()> {
+        self.change(&bucket_path(tenant, name, "/versioning"), &SetVersioning { enabled }).await
+    }
+
+    /// Enables Object Lock on a versioned bucket, with a default retention in compliance mode.
+    pub(crate) async fn set_lock(&self, tenant: &str, name: &BucketName, days: u32) -> GatewayResult<()> {
+        let default = api::DefaultRetention { mode: api::RetentionMode::Compliance, days };
+        let lock = api::ObjectLock { default_retention: Some(default) };
+        self.change(&bucket_path(tenant, name, "/object-lock"), &lock).await
+    }
+
+    /// Sets a bucket's quota.
+    pub(crate) async fn set_quota(&self, tenant: &str, name: &BucketName, quota: Quota) -> GatewayResult<()> {
+        self.change(&bucket_path(tenant, name, "/quota"), &quota).await
+    }
+
+    /// Deletes an empty bucket. `created` keeps a delayed request from deleting a recreated bucket. Errors:
+    /// [`GatewayError::NotFound`], [`GatewayError::InUse`].
+    pub(crate) async fn delete_bucket(&self, tenant: &str, name: &BucketName, created: &str) -> GatewayResult<()> {
+        let path = format!("{}&created={}", bucket_path(tenant, name, ""), encode(created));
+        self.admin_for_write().delete::<api::Empty>(&path).await.map(drop).map_err(Into::into)
+    }
+
+    /// Moves a bucket with its contents to the trash. Errors: [`GatewayError::NotFound`], [`GatewayError::Retained`].
+    pub(crate) async fn trash_bucket(&self, tenant: &str, name: &BucketName, created: &str) -> GatewayResult<()> {
+        let path = format!("{}&created={}", bucket_path(tenant, name, "/trash"), encode(created));
+        self.change(&path, &api::Empty {}).await
+    }
+
+    /// Whether the store has format 2, which every [`Field`], prefixes and roles need.
+    pub(crate) async fn is_upgraded(&self) -> GatewayResult<bool> {
+        if !self.is_upgraded.load(Ordering::Relaxed) {
+            let status: Option<api::UpgradeStatus> = supported(self.admin.get("/v1/upgrade").await)?;
+            self.is_upgraded.fetch_or(status.is_some_and(|status| status.format >= StoreFormat::V2.0), Ordering::Relaxed);
+        }
+        Ok(self.is_upgraded.load(Ordering::Relaxed))
+    }
+
+    /// Returns a bucket's stored document.
+    pub(crate) async fn configuration(&self, tenant: &str, name: &BucketName, field: Field) -> GatewayResult<Option<String>> {
+        let path = configuration_path(tenant, name, field);
+        let document = if field == Field::Public {
+            self.admin.get(&path).await.map(prefixes_document)
+        } else {
+            self.admin.get(&path).await.map(|found: api::BucketConfigDocument| found.document)
+        };
+        document.map_err(Into::into)
+    }
+
+    /// Stores a document, and returns it as [`Self::configuration`] will. Errors: [`GatewayError::Invalid`].
+    pub(crate) async fn set_configuration(
+        &self,
+        tenant: &str,
+        name: &BucketName,
+        field: Field,
+        document: &str,
+    ) -> GatewayResult<Option<String>> {
+        let path = configuration_path(tenant, name, field);
+        let stored = if field == Field::Public {
+            let prefixes = serde_json::from_str(document).map_err(|error| GatewayError::Invalid(error.to_string()))?;
+            self.admin_for_write().post(&path, &api::PublicPrefixes { prefixes }).await.map(prefixes_document)
+        } else {
+            let request = api::SetBucketConfig { document: document.to_owned() };
+            self.admin_for_write().post(&path, &request).await.map(|stored: api::BucketConfigDocument| stored.document)
+        };
+        stored.map_err(Into::into)
+    }
+
+    /// Deletes a document.
+    pub(crate) async fn delete_configuration(&self, tenant: &str, name: &BucketName, field: Field) -> GatewayResult<()> {
+        let path = configuration_path(tenant, name, field);
+        self.admin_for_write().delete::<serde_json::Value>(&path).await.map(drop).map_err(Into::into)
+    }
+
+    /// Returns the blocks that affect a bucket's public prefixes.
+    pub(crate) async fn blocks(&self, tenant: &str, name: &BucketName) -> GatewayResult<Vec<Block>> {
+        let path = format!("/v1/public-access-block?tenant={}&bucket={}", encode(tenant), encode(name.as_str()));
+        let found: api::PublicAccessBlocks = self.admin.get(&path).await?;
+        let levels =
+            [(BlockLevel::Service, Some(found.service)), (BlockLevel::Tenant, found.tenant), (BlockLevel::Bucket, found.bucket)];
+        let blocks = levels.into_iter().filter_map(|(level, block)| {
+            let block = block.filter(|block| block.block_public_policy || block.restrict_public_buckets)?;
+            Some(Block { level, restricts_existing: block.restrict_public_buckets })
+        });
+        Ok(blocks.collect())
+    }
+
+    /// Ends all anonymous access to a bucket. Succeeds on a gateway that predates anonymous access.
+    pub(crate) async fn make_private(&self, tenant: &str, name: &BucketName, created: &str) -> GatewayResult<()> {
+        let path = format!("{}&created={}", bucket_path(tenant, name, "/make-private"), encode(created));
+        supported(self.admin_for_write().post::<api::Bucket>(&path, &api::Empty {}).await).map(drop)
+    }
+
+    /// Lists the tenant's roles whose description starts with `description`, with their ARNs. A gateway that predates roles has
+    /// none.
+    pub(crate) async fn roles(&self, tenant: &str, description: &str) -> GatewayResult<Vec<(Role, String)>> {
+        let path = format!("/v1/roles?tenant={}&description={}", encode(tenant), encode(description));
+        let roles: Option<Vec<api::Role>> = supported(self.admin.list(&path).await)?;
+        Ok(roles.unwrap_or_default().into_iter().map(role).collect())
+    }
+
+    /// Creates a role and returns its ARN. Errors: [`GatewayError::Exists`], [`GatewayError::Invalid`].
+    pub(crate) async fn create_role(&self, tenant: &str, role: &Role) -> GatewayResult<String> {
+        let (grant, scope) = role.grant.as_ref().map(|(bucket, permissions)| grant_and_scope(bucket, permissions)).unzip();
+        let new = api::NewRole {
+            name: role.name.clone(),
+            tenant: Some(tenant.to_owned()),
+            account: Some(DEFAULT_ACCOUNT.to_owned()),
+            description: Some(role.description.clone()),
+            issuer: Some(role.issuer.clone()),
+            subjects: role.subjects.clone(),
+            claims: role.account_uid.iter().map(|uid| (ACCOUNT_UID_CLAIM.to_owned(), uid.clone())).collect(),
+            grants: grant.into_iter().collect(),
+            scope: scope.unwrap_or_default(),
+        };
+        self.admin_for_write().post("/v1/roles", &new).await.map(|made: api::Role| made.arn).map_err(Into::into)
+    }
+
+    /// Deletes a role, which ends its sessions. Succeeds if the role does not exist.
+    pub(crate) async fn delete_role(&self, tenant: &str, name: &str) -> GatewayResult<()> {
+        let path = format!("/v1/roles/{}?tenant={}", encode(name), encode(tenant));
+        found(self.admin_for_write().delete::<api::Empty>(&path).await).map(drop)
+    }
+
+    /// Lists the tenant's keys whose description starts with `description`.
+    pub(crate) async fn keys(&self, tenant: &str, description: &str) -> GatewayResult<Vec<Key>> {
+        let (tenant, description) = (encode(tenant), encode(description));
+        let path = format!("/v1/keys?tenant={tenant}&account={DEFAULT_ACCOUNT}&description={description}");
+        let keys: Option<Vec<api::Key>> = found(self.admin.list(&path).await)?;
+        let now = iso8601(u64::try_from(self.clock.wall().as_millis()).unwrap_or(u64::MAX));
+        let now = String::from_utf8_lossy(&now);
+        Ok(keys.unwrap_or_default().into_iter().map(|found| key(found, &now)).collect())
+    }
+
+    /// Creates a key for one bucket.
+    pub(crate) async fn create_key(
+        &self,
+        tenant: &str,
+        bucket: &BucketName,
+        permissions: &Permissions,
+        description: &str,
+    ) -> GatewayResult<Credentials> {
+        let (grant, scope) = grant_and_scope(bucket.as_str(), permissions);
+        let new = NewKey {
+            grants: vec![grant],
+            scope,
+            tenant: Some(tenant.to_owned()),
+            // `keys` lists this account, so use it even if another account owns the bucket.
+            account: Some(DEFAULT_ACCOUNT.to_owned()),
+            description: Some(description.to_owned()),
+            ..NewKey::default()
+        };
+        let made: CreatedKey = self.admin_for_write().post("/v1/keys", &new).await?;
+        let secret = made
+            .secret_access_key
+            .ok_or_else(|| GatewayError::Other("the gateway returned a new key without its secret".to_owned()))?;
+        Ok(Credentials { access_key_id: made.key.access_key_id, secret_access_key: secret.0 })
+    }
+
+    /// Sets a key to expire after a delay. Errors: [`GatewayError::NotFound`].
+    pub(crate) async fn expire_key(&self, access_key_id: &str, after: Duration) -> GatewayResult<()> {
+        let path = format!("/v1/keys/{}/expiry", encode(access_key_id));
+        self.change(&path, &ExpireKey { seconds: after.as_secs() }).await
+    }
+
+    /// Revokes a key. Succeeds if the key does not exist.
+    pub(crate) async fn revoke_key(&self, access_key_id: &str) -> GatewayResult<()> {
+        found(self.admin_for_write().delete::<api::Empty>(&format!("/v1/keys/{}", encode(access_key_id))).await).map(drop)
+    }
+}
