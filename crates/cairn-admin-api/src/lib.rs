@@ -101,6 +101,18 @@ pub struct Failure {
     pub message: String,
 }
 
+impl Failure {
+    /// Creates an error.
+    pub fn new(code: FailureCode, message: impl fmt::Display) -> Self {
+        Self { code, message: message.to_string() }
+    }
+
+    /// Creates an error with the code `Invalid`.
+    pub fn invalid(message: impl fmt::Display) -> Self {
+        Self::new(FailureCode::Invalid, message)
+    }
+}
+
 /// An empty object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Empty {}
@@ -154,7 +166,7 @@ impl Zone {
     /// Whether the zone is online, serves reads and writes, is not being rebuilt, and reports no problem with its volumes.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
-        let is_online = matches!(self.phase, ZonePhase::Voting | ZonePhase::Serving) && self.chunks.is_some();
+        let is_online = self.phase.is_online() && self.chunks.is_some();
         is_online && self.takes_writes && self.takes_reads && self.notices.is_empty() && self.rebuild.is_none()
     }
 }
@@ -255,6 +267,14 @@ pub enum ZonePhase {
     },
 }
 
+impl ZonePhase {
+    /// Whether the zone is voting or serving.
+    #[must_use]
+    pub fn is_online(&self) -> bool {
+        matches!(self, Self::Voting | Self::Serving)
+    }
+}
+
 /// The chunk usage of a zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -339,7 +359,7 @@ pub struct ZoneReplacement {
 // -- the catalog ----------------------------------------------------------------------------------------------------------------
 
 /// Whether the catalog may have lost acknowledged writes, through a restore or the promotion of a lagging standby.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CatalogStatus {
     /// The verified PostgreSQL primary. Absent in embedded mode, or while there is none.

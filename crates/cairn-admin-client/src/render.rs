@@ -100,7 +100,7 @@ pub fn store_status(status: &StoreStatus) -> String {
     for notice in &status.notices {
         let _ = writeln!(text, "{notice}.");
     }
-    let is_online = |zone: &Zone| matches!(zone.phase, ZonePhase::Voting | ZonePhase::Serving) && zone.chunks.is_some();
+    let is_online = |zone: &Zone| zone.phase.is_online() && zone.chunks.is_some();
     text.push_str(&repair(&status.repair, status.zones.iter().all(is_online)));
     for zone in &status.zones {
         for notice in &zone.notices {

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use tracing::{Level, field};
 
 use crate::call::{Call, Input};
-use crate::caller::Caller;
+use crate::caller::{Caller, Credential};
 use crate::connections::BODY_BYTES_MAX;
 use crate::error::ApiResult;
 
@@ -31,8 +31,15 @@ macro_rules! logged_inputs {
         impl Entry {
             fn emit(&self, error: Option<&crate::ApiError>) {
                 let Self { caller, operation, action, inputs } = self;
-                let (uid, pid, from, token, certificate) =
-                    (caller.uid(), caller.pid(), caller.from(), caller.token(), caller.certificate());
+                let (uid, pid, from, token, certificate) = match caller {
+                    Caller::Local { uid, pid } => (Some(*uid), *pid, None, None, None),
+                    Caller::Network { from, credential: Credential::Token(name) } => {
+                        (None, None, Some(from.to_string()), Some(name.as_str()), None)
+                    }
+                    Caller::Network { from, credential: Credential::Certificate(fingerprint) } => {
+                        (None, None, Some(from.to_string()), None, Some(fingerprint.as_str()))
+                    }
+                };
                 $(let $field = inputs.pointer($pointer).and_then(log_value);)*
                 let (status, error) = error.map(|error| (error.status().as_u16(), error.message.as_str())).unzip();
                 if error.is_none() {

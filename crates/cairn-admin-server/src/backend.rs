@@ -1,6 +1,5 @@
 //! What the admin server needs from the storage engines. The binary implements the traits for a migration's destination.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -18,70 +17,15 @@ use cairn_store::Store;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::ZoneSet;
 use cairn_types::{StoreId, ZoneIndex};
-use cairn_zone::Zone;
+use cairn_zone::Zone as _;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use cairn_admin_api as api;
 
-/// A zone's chunk store.
-pub trait ZoneHandle: Zone {
-    /// The directories that hold the data of the zone's earlier incarnations, oldest first.
-    fn retired_directories(&self) -> Vec<String>;
-}
 
-impl ZoneHandle for ZoneSlot {
-    fn retired_directories(&self) -> Vec<String> {
-        self.kept_aside()
-    }
-}
 
-/// A zone's SeaweedFS cluster, as of its last health check.
-pub trait Cluster: Send + Sync {
-    /// One of `Opening`, `Serving`, `Unreachable` and `Unproven`.
-    fn phase(&self) -> api::ZonePhase;
-    /// How long the cluster has been in this phase.
-    fn phase_duration(&self) -> Duration;
-    /// Problems with its volumes, one sentence each.
-    fn notices(&self) -> Vec<String>;
-    /// Volumes that no reachable volume server holds.
-    fn missing_volumes(&self) -> BTreeSet<u32>;
-    /// The number of unsupported volume servers that the zone uses or has refused.
-    fn unsupported_servers(&self) -> usize;
-    /// Declares missing volumes permanently lost. Fails for any other volume.
-    fn abandon_volumes<'a>(&'a self, volumes: &'a BTreeSet<u32>) -> BoxFuture<'a, Result<(), String>>;
-}
 
-impl Cluster for ClusterState {
-    fn phase(&self) -> api::ZonePhase {
-        match ClusterState::phase(self) {
-            Phase::Opening => api::ZonePhase::Opening,
-            Phase::Serving => api::ZonePhase::Serving,
-            Phase::Unreachable(reason) => api::ZonePhase::Unreachable { reason },
-            Phase::Unproven(reason) => api::ZonePhase::Unproven { reason },
-        }
-    }
-
-    fn phase_duration(&self) -> Duration {
-        self.lasts()
-    }
-
-    fn notices(&self) -> Vec<String> {
-        ClusterState::notices(self)
-    }
-
-    fn missing_volumes(&self) -> BTreeSet<u32> {
-        self.missing()
-    }
-
-    fn unsupported_servers(&self) -> usize {
-        ClusterState::unsupported_servers(self)
-    }
-
-    fn abandon_volumes<'a>(&'a self, volumes: &'a BTreeSet<u32>) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(self.decommission(volumes))
-    }
-}
 
 /// Reads and validates the configuration file of a migration's destination store. Opens nothing.
 pub type LoadDestination = fn(&Path) -> Result<Box<dyn Destination>, String>;
@@ -105,7 +49,7 @@ pub trait DestinationEngines: Send + Sync {
 /// The storage engines of one catalog database.
 pub struct Backend {
     /// Each zone's chunk store.
-    pub slots: [Arc<dyn ZoneHandle>; ZONE_COUNT],
+    pub slots: [Arc<ZoneSlot>; ZONE_COUNT],
     /// The engines that depend on the deployment mode.
     pub form: Mode,
     /// The shares of the master keys, in embedded mode.
@@ -169,13 +113,18 @@ impl Backend {
                 supervisor::ZonePhase::Offline(reason) => api::ZonePhase::Away { reason: reason.clone() },
                 supervisor::ZonePhase::Refused(reason) => api::ZonePhase::Refused { reason: reason.clone() },
             },
-            Mode::Clusters { states, .. } => Cluster::phase(&*states[zone.get()]),
+            Mode::Clusters { states, .. } => match states[zone.get()].phase() {
+Phase::Opening => api::ZonePhase::Opening,
+Phase::Serving => api::ZonePhase::Serving,
+Phase::Unreachable(reason) => api::ZonePhase::Unreachable { reason },
+Phase::Unproven(reason) => api::ZonePhase::Unproven { reason },
+},
         }
     }
 
     /// Whether a zone is voting or serving.
     pub fn is_online(&self, zone: ZoneIndex) -> bool {
-        matches!(self.phase(zone), api::ZonePhase::Voting | api::ZonePhase::Serving)
+        self.phase(zone).is_online()
     }
 
     /// Whether reads use PostgreSQL's standbys (P6). It stays true during the short pauses after new WAL and after a promotion.

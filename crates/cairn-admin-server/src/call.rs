@@ -43,6 +43,9 @@ pub struct Call<P = NoParameters, Q = NoParameters, B = ()> {
     pub body: B,
 }
 
+/// A call that has only a request body.
+pub type WithBody<B> = Call<NoParameters, NoParameters, B>;
+
 fn has_body<B: 'static>() -> bool {
     TypeId::of::<B>() != TypeId::of::<()>()
 }

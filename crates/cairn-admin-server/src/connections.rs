@@ -8,9 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
+use tokio::net::TcpListener;
+use axum::response::IntoResponse;
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use http::{HeaderValue, Request, Response, StatusCode};
+use http::{HeaderValue, Request, Response, StatusCode, Method, Uri};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -22,7 +24,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::error::ApiError;
 use super::write_timeout::WriteTimeout;
-use cairn_admin_api::FailureCode;
+use cairn_admin_api::{FailureCode, Failure};
 
 /// The size limit of the request line and headers.
 const HEADER_BYTES_MAX: usize = 16 << 10;
@@ -142,6 +144,27 @@ pub async fn serve<Handler, Responding>(
     }
 }
 
+/// Serves requests without a body over plain TCP until `stop` is true. Returns the permits, for [`all_closed`].
+pub async fn serve_plain<Responding>(
+listener: TcpListener,
+connections_max: usize,
+mut stop: watch::Receiver<bool>,
+respond: impl Fn(Method, Uri) -> Responding + Clone + Send + Sync + 'static,
+) -> Arc<Semaphore>
+where
+Responding: Future<Output = HttpResponse> + Send,
+{
+let slots = slots(connections_max);
+while let Some((slot, (stream, _))) = next(&slots, || listener.accept(), &mut stop).await {
+let (respond, stop) = (respond.clone(), stop.clone());
+tokio::spawn(async move {
+serve(stream, None, stop, |request| respond(request.method().clone(), request.uri().clone())).await;
+drop(slot);
+});
+}
+slots
+}
+
 /// Reads a request body within the size and time limits.
 pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
@@ -170,7 +193,8 @@ pub fn text(status: StatusCode, body: impl Into<String>) -> HttpResponse {
     response(status, "text/plain; charset=utf-8", Bytes::from(body.into()))
 }
 
-fn response(status: StatusCode, content_type: &'static str, body: Bytes) -> HttpResponse {
+/// Builds a response that must not be cached.
+pub fn response(status: StatusCode, content_type: &'static str, body: Bytes) -> HttpResponse {
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
@@ -178,3 +202,10 @@ fn response(status: StatusCode, content_type: &'static str, body: Bytes) -> Http
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> HttpResponse {
+        json(self.status(), &Failure { code: self.code, message: self.message })
+    }
+}
+

@@ -4,8 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use axum::body::Body;
-use cairn_admin_api::{ConsoleLink, Empty, FailureCode};
-use futures::future::BoxFuture;
+use cairn_admin_api::{Empty, FailureCode};
 use http::Request;
 
 use crate::call::Call;
@@ -14,13 +13,8 @@ use crate::connections::HttpResponse;
 pub use crate::handlers::lifecycle::preview as preview_lifecycle;
 use crate::parameters::NoParameters;
 use crate::router::{self, Routes, operation};
-use crate::{Admin, ApiError};
+use crate::{Admin, ApiError, LinkIssuer};
 
-/// Issues sign-in links.
-pub trait LinkIssuer: Send + Sync {
-    /// Issues a link for the administrator `name`. With `is_token`, that is a token's name, and the link ends with the token.
-    fn issue(&self, name: String, is_token: bool) -> BoxFuture<'_, Result<ConsoleLink, String>>;
-}
 
 /// Records that the gateway serves the console.
 pub fn register(admin: &Admin, issuer: Weak<dyn LinkIssuer>) {

@@ -1,11 +1,10 @@
 //! The errors of the admin API, their HTTP statuses, and conversions from the store's errors.
 
-use axum::response::{IntoResponse, Response};
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::StoreError;
 use http::StatusCode;
 
-use cairn_admin_api::{Failure, FailureCode};
+use cairn_admin_api::{FailureCode};
 
 /// A failed request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -61,11 +60,6 @@ impl ApiError {
     }
 }
 
-impl IntoResponse for ApiError {
-    fn into_response(self) -> Response {
-        crate::connections::json(self.status(), &Failure { code: self.code, message: self.message })
-    }
-}
 
 impl From<AdministrationError> for ApiError {
     fn from(error: AdministrationError) -> Self {

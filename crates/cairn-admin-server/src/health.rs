@@ -4,31 +4,44 @@
 //! serves reads from PostgreSQL's standbys. Otherwise it gives the reason.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use http::{Method, StatusCode};
+use http::{Method, StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::Admin;
+use super::{Admin, STARTING};
+use super::handlers::{space, zones};
 use super::connections::{self, HttpResponse};
 
 const CONNECTIONS_MAX: usize = 64;
 
-/// Serves health checks until `stop` is true.
-pub async fn run(admin: Arc<Admin>, listener: TcpListener, mut stop: watch::Receiver<bool>) {
-    let slots = connections::slots(CONNECTIONS_MAX);
-    while let Some((slot, (stream, _))) = connections::next(&slots, || listener.accept(), &mut stop).await {
-        let (admin, stop) = (admin.clone(), stop.clone());
-        tokio::spawn(async move {
-            let handler = |request: http::Request<_>| {
-                let response = respond(&admin, request.method(), request.uri().path());
-                async move { response }
-            };
-            connections::serve(stream, None, stop, handler).await;
-            drop(slot);
-        });
+impl Admin {
+    /// Explains why clients get 507, if they do. The gateway stays ready then, because clients must reach it to delete objects.
+    pub fn space_shortage(&self) -> Option<String> {
+        self.open.get()?.databases().find_map(|database| space::shortage(self, database, space::full_zones(database)))
     }
-    drop(listener);
+
+    /// Succeeds if the gateway accepts writes, apart from a lack of space, and otherwise explains why not.
+    pub fn readiness(&self) -> Result<(), String> {
+        if self.stopping.load(Ordering::Relaxed) {
+            return Err("the gateway is shutting down".to_owned());
+        }
+        let open = self.open.get().ok_or(STARTING)?;
+        if open.is_ready() { Ok(()) } else { Err(zones::why_not_ready(self, open)) }
+    }
+
+    /// Whether the gateway serves reads although PostgreSQL has no primary.
+    pub fn serves_reads_without_a_primary(&self) -> bool {
+        !self.stopping.load(Ordering::Relaxed)
+            && self.open.get().is_some_and(|open| open.below.reads_from_standbys() && open.below.has_two_zones())
+    }
+}
+
+/// Serves health checks until `stop` is true.
+pub async fn run(admin: Arc<Admin>, listener: TcpListener, stop: watch::Receiver<bool>) {
+    let handler = move |method: Method, uri: Uri| std::future::ready(respond(&admin, &method, uri.path()));
+let slots = connections::serve_plain(listener, CONNECTIONS_MAX, stop, handler).await;
     connections::all_closed(&slots, CONNECTIONS_MAX).await;
 }
 

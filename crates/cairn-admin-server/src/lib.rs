@@ -4,7 +4,7 @@
 //! locked, before the store is open, so that a slow or stuck start can be inspected.
 //!
 //! `routes.rs` declares the operations, `handlers/` implements them, and `router.rs` connects them to HTTP. The binary supplies
-//! the running store as an [`Database`], and implements the traits in `backend.rs`.
+//! the running store as a [`Database`], and implements the traits in `backend.rs`.
 
 mod audit_log;
 mod backend;
@@ -17,6 +17,7 @@ mod error;
 pub mod fuzz;
 mod handlers;
 mod health;
+mod listeners;
 pub mod network;
 pub mod openapi;
 mod parameters;
@@ -26,28 +27,24 @@ mod routes;
 mod socket;
 mod write_timeout;
 
-use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use cairn_admin_api::socket::SOCKET_NAME;
+use cairn_admin_api::ConsoleLink;
+use futures::future::BoxFuture;
 use cairn_catalog::Catalog;
 use cairn_disk::Random;
 use cairn_store::Store;
 use cairn_store::api::{ObjectOwnership, ObjectStore};
 use cairn_types::{BucketId, ZoneName};
-use tokio::net::TcpListener;
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
-pub use self::backend::{Backend, Cluster, Destination, DestinationEngines, LoadDestination, Mode, ZoneHandle};
+pub use self::backend::{Backend, Destination, DestinationEngines, LoadDestination, Mode};
 pub use self::endpoints::{Endpoints, PublicUrl};
 pub use self::error::{ApiError, ApiResult};
 pub use self::handlers::directory::TenantNames;
 pub use self::handlers::zones::status as zone_status;
-use self::handlers::{migration, space, zones};
+use self::handlers::migration;
+pub use self::listeners::Listeners;
 pub use self::probes::Probes;
 
 /// Handles to one open catalog database and the store on it.
@@ -95,6 +92,12 @@ impl Database {
     }
 }
 
+/// Issues the console's sign-in links.
+pub trait LinkIssuer: Send + Sync {
+    /// Issues a link for the administrator `name`. With `is_token`, that is a token's name, and the link ends with the token.
+    fn issue(&self, name: String, is_token: bool) -> BoxFuture<'_, Result<ConsoleLink, String>>;
+}
+
 /// The gateway's state, as the admin server sees it.
 pub struct Admin {
     /// Each zone's name and location, in index order.
@@ -109,7 +112,7 @@ pub struct Admin {
     /// The OpenID Connect issuers that roles may name.
     oidc_issuers: OnceLock<Vec<String>>,
     /// Set if the gateway serves the console.
-    console: OnceLock<std::sync::Weak<dyn console::LinkIssuer>>,
+    console: OnceLock<std::sync::Weak<dyn LinkIssuer>>,
     /// Held during each mutation, so that what it has read is still true when it writes.
     changing: tokio::sync::Mutex<()>,
 }
@@ -161,74 +164,10 @@ impl Admin {
         self.open.get().ok_or_else(|| ApiError::unavailable(STARTING))
     }
 
-    /// Explains why clients get 507, if they do. The gateway stays ready then, because clients must reach it to delete objects.
-    pub fn space_shortage(&self) -> Option<String> {
-        self.open.get()?.databases().find_map(|database| space::shortage(self, database, space::full_zones(database)))
-    }
 
-    /// Succeeds if the gateway accepts writes, apart from a lack of space, and otherwise explains why not.
-    pub fn readiness(&self) -> Result<(), String> {
-        if self.stopping.load(Ordering::Relaxed) {
-            return Err("the gateway is shutting down".to_owned());
-        }
-        let open = self.open.get().ok_or(STARTING)?;
-        if open.is_ready() { Ok(()) } else { Err(zones::why_not_ready(self, open)) }
-    }
 
-    /// Whether the gateway serves reads although PostgreSQL has no primary.
-    pub fn serves_reads_without_a_primary(&self) -> bool {
-        !self.stopping.load(Ordering::Relaxed)
-            && self.open.get().is_some_and(|open| open.below.reads_from_standbys() && open.below.has_two_zones())
-    }
 }
 
-/// How long shutdown waits for a running mutation.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const STARTING: &str = "the gateway is starting and has not opened the catalog yet";
 
-/// The running listeners: health checks, the admin socket and the network API.
-pub struct Listeners {
-    /// The bound address of the health checks.
-    pub health: Option<SocketAddr>,
-    /// The bound address of the network API.
-    pub network: Option<SocketAddr>,
-    admin: Arc<Admin>,
-    stop: watch::Sender<bool>,
-    running: Vec<JoinHandle<()>>,
-}
 
-impl Listeners {
-    /// Starts the listeners. The caller must hold the lock of the data directory.
-    pub fn start(
-        admin: &Arc<Admin>,
-        data: &Path,
-        health: Option<TcpListener>,
-        network: Option<(network::Settings, TcpListener)>,
-    ) -> Result<Self, String> {
-        let stop = watch::Sender::new(false);
-        let socket = socket::Listener::bind(data)
-            .map_err(|error| format!("cannot create the admin socket {}: {error}", data.join(SOCKET_NAME).display()))?;
-        let mut listeners = Self { health: None, network: None, admin: admin.clone(), running: Vec::new(), stop };
-        if let Some(listener) = health {
-            listeners.health = listener.local_addr().ok();
-            listeners.running.push(tokio::spawn(health::run(admin.clone(), listener, listeners.stop.subscribe())));
-        }
-        if let Some((settings, listener)) = network {
-            listeners.network = listener.local_addr().ok();
-            listeners.running.push(tokio::spawn(network::run(admin.clone(), settings, listener, listeners.stop.subscribe())));
-        }
-        listeners.running.push(tokio::spawn(socket.run(admin.clone(), listeners.stop.subscribe())));
-        Ok(listeners)
-    }
-
-    /// Stops listening, removes the socket, and waits a limited time for running requests and mutations.
-    pub async fn stop(self) {
-        self.stop.send_replace(true);
-        for running in self.running {
-            let _ = running.await;
-        }
-        if tokio::time::timeout(CHANGE_TIMEOUT, self.admin.changing.lock()).await.is_err() {
-            tracing::warn!("shut down during an admin change; check whether it took effect");
-        }
-    }
-}

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_admin_api::ZonePhase;
 use cairn_s3::{Health, Probe};
 use cairn_types::ZoneIndex;
 use futures::future::BoxFuture;
@@ -70,7 +69,7 @@ fn has_read_quorum(database: &Database) -> bool {
     let readable = ZoneIndex::ALL.into_iter().zip(&status.zones).filter(|(zone, health)| {
         health.incarnation.is_some()
             && health.reads_pass
-            && matches!(database.below.phase(*zone), ZonePhase::Voting | ZonePhase::Serving)
+            && database.below.is_online(*zone)
     });
     readable.count() >= 2
 }

@@ -180,7 +180,7 @@ fn mutate<P: Input, Q: Input, B: Input, H: Handler<Call<P, Q, B>>>(
     call: Call<P, Q, B>,
 ) -> BoxFuture<'static, Reply<H::Body>> {
     let task = tokio::spawn(async move {
-        if operation.socket_only && call.caller.uid().is_none() {
+        if operation.socket_only && !matches!(call.caller, Caller::Local { .. }) {
             let message = "this operation reads a file on the gateway's machine: run it there, through the admin socket";
             return Err(ApiError::new(FailureCode::Forbidden, message));
         }

@@ -11,7 +11,7 @@ use cairn_admin_api::{
     ObjectLock, Quota, ReplaceZone, RestoreBucket, RestoredCatalog, ReviewedCatalog, SetVersioning, TenantQuota,
 };
 
-use crate::call::Call;
+use crate::call::{Call, WithBody};
 use crate::handlers::{audit, buckets, clusters, directory, explain, keys, migration, roles, trash, upgrade, zones};
 use crate::openapi;
 use crate::parameters::{
@@ -20,8 +20,6 @@ use crate::parameters::{
 };
 use crate::router::{Routes, operation};
 
-/// A call that has only a request body.
-type WithBody<B> = Call<NoParameters, NoParameters, B>;
 
 /// All routes.
 pub fn all() -> Routes {
@@ -239,7 +237,7 @@ fn key_routes(routes: Routes) -> Routes {
             "/v1/access",
             operation("explainAccess", "Evaluate an S3 request without performing it, and report what decides it.")
                 .fails(&[NotFound]),
-            async |call: Call<NoParameters, explain::Question>| explain::explain(&call.admin, call.query).await,
+            async |call: Call<NoParameters, explain::AccessQuery>| explain::explain(&call.admin, call.query).await,
         )
         .get(
             "/v1/keys",

@@ -7,7 +7,7 @@ use cairn_admin_api::{StoreStatus, Zone, ZonePhase};
 /// Advice for each unhealthy zone, and a warning against touching the others. Empty if the store is healthy.
 pub fn steps(status: &StoreStatus) -> String {
     let mut text = String::new();
-    let online = status.zones.iter().filter(|zone| matches!(zone.phase, ZonePhase::Voting | ZonePhase::Serving)).count();
+    let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
     for zone in &status.zones {
         if let Some(step) = step(zone, online) {
             let _ = writeln!(text, "\nZone {} {step}", zone.name);

@@ -29,12 +29,12 @@ pub async fn find_bucket(store: &Store, tenant: &administered::Tenant, name: &st
 
 /// Finds a bucket with its settings, which [`find_bucket`] lacks for a bucket in an additional database.
 pub async fn find_with_settings(open: &Database, tenant: &administered::Tenant, name: &str) -> ApiResult<stored::Bucket> {
-    let named = find_bucket(&open.store, tenant, name).await?;
-    if named.id.database() == 0 {
-        return Ok(named);
+    let entry = find_bucket(&open.store, tenant, name).await?;
+    if entry.id.database() == 0 {
+        return Ok(entry);
     }
-    let cached = open.front.bucket_by_id(named.id).await?.ok_or(StoreError::NoSuchBucket)?;
-    Ok(stored::Bucket { config: open.front.bucket_config(named.id).await?, ..stored::Bucket::clone(&cached) })
+    let cached = open.front.bucket_by_id(entry.id).await?.ok_or(StoreError::NoSuchBucket)?;
+    Ok(stored::Bucket { config: open.front.bucket_config(entry.id).await?, ..stored::Bucket::clone(&cached) })
 }
 
 /// Parses the name for a new or restored bucket.
@@ -174,13 +174,13 @@ pub async fn delete(open: &Database, name: &str, removal: &BucketRemoval) -> Api
 
 /// Describes a bucket from the database that holds it. For a bucket in an additional database, the first database has only the
 /// name and the owner. Returns `None` if the bucket was deleted.
-async fn view(open: &Database, tenant: &administered::Tenant, named: &stored::Bucket) -> ApiResult<Option<Bucket>> {
+async fn view(open: &Database, tenant: &administered::Tenant, entry: &stored::Bucket) -> ApiResult<Option<Bucket>> {
     let lookup = async {
-        if named.id.database() == 0 {
-            return Ok(Some((named.clone(), open.store.usage(named.id).await?)));
+        if entry.id.database() == 0 {
+            return Ok(Some((entry.clone(), open.store.usage(entry.id).await?)));
         }
-        let found = open.front.bucket(named.tenant, named.name.as_str()).await?;
-        let Some(found) = found.filter(|found| found.id == named.id) else { return Ok(None) };
+        let found = open.front.bucket(entry.tenant, entry.name.as_str()).await?;
+        let Some(found) = found.filter(|found| found.id == entry.id) else { return Ok(None) };
         let usage = open.database_of(found.id).store.usage(found.id).await?;
         Ok(Some((stored::Bucket::clone(&found), usage)))
     };
@@ -188,7 +188,7 @@ async fn view(open: &Database, tenant: &administered::Tenant, named: &stored::Bu
         Ok(Some((found, usage))) => (found, usage, None),
         Ok(None) | Err(StoreError::NoSuchBucket) => return Ok(None),
         // An unavailable additional database affects only its own buckets.
-        Err(error) if named.id.database() != 0 => (named.clone(), UsageRecord::default(), Some(error.to_string())),
+        Err(error) if entry.id.database() != 0 => (entry.clone(), UsageRecord::default(), Some(error.to_string())),
         Err(error) => return Err(error.into()),
     };
     let access = authorizer::bucket_facts(&found, open.front.inherited_block(found.tenant).await?);

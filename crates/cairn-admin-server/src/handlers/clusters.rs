@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cairn_catalog::{Generations, RetireIncarnation};
-use cairn_engines::clustered::take_over;
+use cairn_engines::clustered::{ClusterState, Phase, take_over};
 use cairn_types::{Incarnation, ZoneIndex};
 
 use crate::error::{ApiError, ApiResult};
-use crate::{Admin, Cluster, Database, Mode};
+use crate::{Admin, Database, Mode};
 use cairn_admin_api::{
     self as api, CatalogStatus, Empty, FailureCode, GiveUpVolumes, ReplaceZone, RestoredCatalog, ReviewedCatalog, ZonePhase,
     ZoneReplacement,
@@ -20,17 +20,7 @@ pub async fn catalog(open: &Database) -> ApiResult<CatalogStatus> {
     let mut status = catalog_of(open).await?;
     for database in &open.additional {
         let outcome = catalog_of(database).await;
-        status.further.push(outcome.unwrap_or_else(|error| CatalogStatus {
-            primary: None,
-            may_lack: true,
-            generation: 0,
-            reviewed: 0,
-            unattested: None,
-            zones_differ: false,
-            standby_reads_disabled: None,
-            problem: Some(error.to_string()),
-            further: Vec::new(),
-        }));
+        status.further.push(outcome.unwrap_or_else(|error| CatalogStatus { may_lack: true, problem: Some(error.to_string()), ..CatalogStatus::default() }));
     }
     Ok(status)
 }
@@ -109,9 +99,8 @@ fn failed(error: cairn_catalog::CatalogError) -> ApiError {
 const OUTAGE_MIN: Duration = Duration::from_secs(60);
 
 /// Finds a zone and its cluster by name.
-fn find<'a>(admin: &Admin, open: &'a Database, name: &str) -> ApiResult<(ZoneIndex, &'a dyn Cluster)> {
-    let place = admin.places.iter().position(|(zone, _)| zone.as_str() == name);
-    let zone = place.and_then(|place| ZoneIndex::ALL.get(place).copied());
+fn find<'a>(admin: &Admin, open: &'a Database, name: &str) -> ApiResult<(ZoneIndex, &'a ClusterState)> {
+    let zone = ZoneIndex::ALL.into_iter().zip(&admin.places).find_map(|(zone, (own, _))| (own.as_str() == name).then_some(zone));
     let zone = zone.ok_or_else(|| ApiError::not_found(format!("there is no zone {name:?}")))?;
     match &open.below.form {
         Mode::Clusters { states, .. } => Ok((zone, &*states[zone.get()])),
@@ -139,7 +128,7 @@ pub async fn replace(admin: &Admin, open: &Database, name: &str, request: Replac
     // An interruption or a restore can leave a database on an older incarnation. Only such databases advance.
     let before = request.life.or_else(|| incarnations.iter().min().copied());
     let of = |confirm| ReplaceZone { life: before, confirm };
-    let behind = || open.databases().zip(&incarnations).filter(|(_, life)| Some(**life) <= before).map(|(database, _)| database);
+    let behind = || open.databases().zip(&incarnations).filter(|(_, incarnation)| Some(**incarnation) <= before).map(|(database, _)| database);
     let mut response = None;
     for database in behind() {
         response = Some(replace_in(admin, database, name, of(false)).await?);
@@ -168,8 +157,8 @@ async fn replace_in(admin: &Admin, open: &Database, name: &str, request: Replace
         return refused(&format!("zone {name} is at incarnation {}, not {}", present.0, before.0));
     }
     match state.phase() {
-        ZonePhase::Unreachable { .. } | ZonePhase::Unproven { .. } if state.phase_duration() >= OUTAGE_MIN => {}
-        ZonePhase::Serving => {
+        Phase::Unreachable(_) | Phase::Unproven(_) if state.lasts() >= OUTAGE_MIN => {}
+        Phase::Serving => {
             return refused(&format!(
                 "zone {name} is online, so it cannot be replaced. If only some of its volumes are lost, use \
                  `cairn admin zone give-up-volume`"
@@ -210,17 +199,17 @@ pub async fn decommission(admin: &Admin, open: &Database, name: &str, request: G
     let mut by_database = Vec::new();
     for database in open.databases() {
         let (_, state) = find(admin, database, name)?;
-        let missing = state.missing_volumes();
+        let missing = state.missing();
         let (own_volumes, others) = volumes.into_iter().partition::<BTreeSet<u32>, _>(|volume| missing.contains(volume));
         volumes = others;
         by_database.push((state, own_volumes));
     }
-    if let Some(there) = volumes.first() {
-        return refused(&format!("volume {there} is not missing; `cairn admin zone status` lists the missing volumes"));
+    if let Some(volume) = volumes.first() {
+        return refused(&format!("volume {volume} is not missing; `cairn admin zone status` lists the missing volumes"));
     }
     let mut done = Vec::new();
     for (state, volumes) in by_database.into_iter().filter(|(_, volumes)| !volumes.is_empty()) {
-        match state.abandon_volumes(&volumes).await {
+        match state.decommission(&volumes).await {
             Ok(()) => done.extend(volumes.iter().map(u32::to_string)),
             Err(why) if done.is_empty() => return refused(&why),
             Err(why) => {

@@ -79,12 +79,8 @@ fn tenant(found: administered::Tenant) -> Tenant {
 
 /// `GET /v1/tenants`.
 pub async fn list_tenants(store: &Store, after: Option<&str>, limit: u32) -> ApiResult<List<Tenant>> {
-    let after = match after {
-        None => None,
-        Some(text) => {
-            Some(TenantId(text.parse().map_err(|_| ApiError::invalid("`after` must be the `next` value of a page of tenants"))?))
-        }
-    };
+    let invalid = |_| ApiError::invalid("`after` must be the `next` value of a page of tenants");
+let after = after.map(|text| text.parse().map(TenantId).map_err(invalid)).transpose()?;
     let page = store.list_tenants(after, limit).await?;
     Ok(list(page, |last| last.id.0.to_string(), tenant))
 }
@@ -175,12 +171,8 @@ fn account(found: administered::Account, tenant: String) -> Account {
 
 /// `GET /v1/accounts`.
 pub async fn list_accounts(store: &Store, tenant: Option<&str>, after: Option<&str>, limit: u32) -> ApiResult<List<Account>> {
-    let after = match after {
-        None => None,
-        Some(text) => Some(
-            AccountId::parse(text).ok_or_else(|| ApiError::invalid("`after` must be the `next` value of a page of accounts"))?,
-        ),
-    };
+    let invalid = || ApiError::invalid("`after` must be the `next` value of a page of accounts");
+let after = after.map(|text| AccountId::parse(text).ok_or_else(invalid)).transpose()?;
     let only = match tenant {
         None => None,
         Some(_) => Some(find_tenant(store, tenant).await?.id),
@@ -198,7 +190,7 @@ pub async fn list_accounts(store: &Store, tenant: Option<&str>, after: Option<&s
 
 /// Returns a tenant's accounts with this name. There can be several, because only [`create_account`] checks for duplicates, not
 /// the catalog.
-async fn accounts_named(store: &Store, tenant: TenantId, name: &str) -> ApiResult<Vec<administered::Account>> {
+async fn accounts_by_name(store: &Store, tenant: TenantId, name: &str) -> ApiResult<Vec<administered::Account>> {
     let mut found = Vec::new();
     let mut after = None;
     loop {
@@ -213,9 +205,7 @@ async fn accounts_named(store: &Store, tenant: TenantId, name: &str) -> ApiResul
 
 /// Finds a tenant's account by canonical ID, number or name.
 pub async fn find_account(store: &Store, tenant: &administered::Tenant, text: &str) -> ApiResult<administered::Account> {
-    let missing = || {
-        let place = &tenant.name;
-        ApiError::not_found(format!("the tenant {place} has no account {text:?}; see `cairn admin account list`"))
+    let missing = || ApiError::not_found(format!("the tenant {} has no account {text:?}; see `cairn admin account list`", tenant.name)); see `cairn admin account list`"))
     };
     if let Some(id) = AccountId::parse(text) {
         return store.account(id).await?.filter(|found| found.tenant == tenant.id).ok_or_else(missing);
@@ -232,7 +222,7 @@ pub async fn find_account(store: &Store, tenant: &administered::Tenant, text: &s
     }
     let mut named = accounts_named(store, tenant.id, text).await?;
     if named.len() > 1 {
-        return Err(ApiError::invalid(format!("{} accounts are named {text:?}; use the ID of one", named.len())));
+        return Err(ApiError::invalid(format!("{} accounts are matching {text:?}; use the ID of one", named.len())));
     }
     named.pop().ok_or_else(missing)
 }

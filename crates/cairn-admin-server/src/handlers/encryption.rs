@@ -12,12 +12,11 @@ use cairn_store::encryption::{NamedKey, StoreEncryptionRecord};
 
 use super::directory::{find_tenant, iso8601, list, wall_time};
 use crate::Database;
-use crate::call::Call;
+use crate::call::{Call, WithBody};
 use crate::error::{ApiError, ApiResult};
 use crate::parameters::{BucketFilter, InTenant, KmsKeyPath, MasterKeyPath, NoParameters};
 use crate::router::{Routes, operation};
 
-type WithBody<B> = Call<NoParameters, NoParameters, B>;
 type OfKmsKey = Call<KmsKeyPath, InTenant, Empty>;
 
 pub fn routes(routes: Routes) -> Routes {

@@ -23,7 +23,7 @@ use crate::{Admin, Database};
 /// The request to evaluate.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Question {
+pub struct AccessQuery {
     /// The bucket's name or alias. Only `s3:ListAllMyBuckets` needs none.
     bucket: Option<String>,
     /// The object key, or the prefix of a listing.
@@ -49,21 +49,21 @@ pub struct Question {
 }
 
 /// `GET /v1/access`.
-pub async fn explain(admin: &Admin, question: Question) -> ApiResult<AccessExplanation> {
+pub async fn explain(admin: &Admin, query: AccessQuery) -> ApiResult<AccessExplanation> {
     let open = admin.open()?;
-    let action = question.action()?;
-    let mut context = NotingContext { values: question.context(admin)?, notes: RefCell::default() };
-    let (access_key, tenant) = find_client(open, &question, WallTime(context.values.now_ms)).await?;
-    let bucket_name = question.bucket.as_deref().unwrap_or_default();
+    let action = query.action()?;
+    let mut context = NotingContext { values: query.context(admin)?, notes: RefCell::default() };
+    let (access_key, tenant) = find_client(open, &query, WallTime(context.values.now_ms)).await?;
+    let bucket_name = query.bucket.as_deref().unwrap_or_default();
     let bucket = find_bucket(open, tenant, bucket_name).await?;
     if action == Action::PutObject {
         add_kms_key(&mut context.values.headers, bucket.as_deref());
     }
     let inherited_block = open.front.inherited_block(bucket.as_ref().map_or(tenant, |bucket| bucket.tenant)).await?;
-    let key = question.key.as_deref().filter(|_| action.resource_type() == ResourceType::Object);
+    let key = query.key.as_deref().filter(|_| action.resource_type() == ResourceType::Object);
     let head = match (&bucket, key) {
         (Some(bucket), Some(key)) if action.needs_existing_object() => {
-            find_version(open, bucket, key, question.version_id.as_deref()).await?
+            find_version(open, bucket, key, query.version_id.as_deref()).await?
         }
         _ => None,
     };
@@ -104,7 +104,7 @@ pub async fn explain(admin: &Admin, question: Question) -> ApiResult<AccessExpla
     })
 }
 
-impl Question {
+impl AccessQuery {
     fn action(&self) -> ApiResult<Action> {
         let action = match self.action.as_deref().map(str::trim) {
             None if self.key.is_some() => Action::GetObject,
@@ -172,9 +172,9 @@ fn pairs(lines: Option<&str>, separator: char, problem: &str) -> ApiResult<Vec<(
 }
 
 /// Returns the client's credentials, and the tenant in which to find the bucket.
-async fn find_client(open: &Database, question: &Question, now: WallTime) -> ApiResult<(Option<Arc<AccessKey>>, TenantId)> {
-    let tenant = find_tenant(&open.store, question.tenant.as_deref()).await?;
-    let key = match (question.access_key_id.as_deref(), question.role.as_deref()) {
+async fn find_client(open: &Database, query: &AccessQuery, now: WallTime) -> ApiResult<(Option<Arc<AccessKey>>, TenantId)> {
+    let tenant = find_tenant(&open.store, query.tenant.as_deref()).await?;
+    let key = match (query.access_key_id.as_deref(), query.role.as_deref()) {
         (None, None) => return Ok((None, tenant.id)),
         (Some(_), Some(_)) => return Err(ApiError::invalid("name an access key or a role, not both")),
         (Some(id), None) => open.front.access_key(id).await?.filter(|key| !key.has_expired(now)).ok_or_else(|| {
@@ -192,7 +192,7 @@ async fn find_client(open: &Database, question: &Question, now: WallTime) -> Api
             Arc::new(AccessKey { session: Some(session.into()), ..AccessKey::clone(&role) })
         }
     };
-    let tenant = if question.tenant.is_some() { tenant.id } else { key.tenant };
+    let tenant = if query.tenant.is_some() { tenant.id } else { key.tenant };
     Ok((Some(key), tenant))
 }
 
@@ -219,7 +219,7 @@ async fn find_version(open: &Database, bucket: &Bucket, key: &str, version_id: O
     }
 }
 
-/// Notes the values that a policy reads and the question lacks, because the real request may have them.
+/// Notes the values that a policy reads and the query lacks, because the real request may have them.
 struct NotingContext {
     values: PlainContext,
     notes: RefCell<BTreeSet<String>>,

@@ -122,9 +122,9 @@ impl<'a> Selection<'a> {
 
     /// Whether a key passes every filter but the account, which the catalog applies.
     pub(super) fn contains(&self, key: &AccessKeyInfo) -> bool {
-        let opens = |id| key.grants.iter().any(|grant| grant.scope == records::GrantScope::Bucket(id));
+        let has_grant_on = |id| key.grants.iter().any(|grant| grant.scope == records::GrantScope::Bucket(id));
         self.tenant.is_none_or(|tenant| tenant == key.tenant)
-            && self.bucket.is_none_or(opens)
+            && self.bucket.is_none_or(has_grant_on)
             && key.description.starts_with(self.description)
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cairn_admin_api::{LifecycleCounts, LifecyclePass, LifecyclePreview, LifecycleStatus, List, PreviewLifecycle};
-use cairn_disk::{Clock, SystemClock};
+
 use cairn_s3::operation::imported_lifecycle;
 use cairn_s3::text::base64;
 use cairn_s3::xml::documents;
@@ -11,11 +11,11 @@ use cairn_s3::xml::import::Imported;
 use cairn_store::api::StoreError;
 use cairn_types::codec::Record;
 use cairn_types::records::{self, LifecycleCursor, LifecycleRecord};
-use cairn_types::{BucketId, WallTime};
+use cairn_types::{BucketId};
 
 use super::bucket_config::rejected;
 use super::buckets::find_bucket;
-use super::directory::{TenantNames, find_tenant, iso8601};
+use super::directory::{TenantNames, find_tenant, iso8601, wall_time};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
 
@@ -70,7 +70,7 @@ pub async fn preview(
     };
     let decode = |text: String| LifecycleCursor::decode(&base64::decode(text.as_bytes())?.into()).ok();
     let from = request.after.map(|text| decode(text).ok_or_else(invalid_position)).transpose()?.unwrap_or_default();
-    let wall = WallTime(u64::try_from(SystemClock::new().wall().as_millis()).unwrap_or(u64::MAX));
+    let wall = wall_time();
     let (found, next) = open.database_of(bucket).store.preview_lifecycle(bucket, rules, wall, from, PREVIEW_TIME).await?;
     Ok(LifecyclePreview { counts: counts(&found), next: next.map(|cursor| base64::encode(&cursor.encode())) })
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_catalog::ListIncomplete;
+use cairn_zone::Zone as _;
 use cairn_store::StoreStatus;
 use cairn_types::ZoneIndex;
 use cairn_types::records::ZoneSet;
@@ -105,7 +106,7 @@ async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> ap
             phase,
             chunks,
             chunks_reason,
-            kept_aside: open.below.slots[index.get()].retired_directories(),
+            kept_aside: open.below.slots[index.get()].kept_aside(),
             notices: open.below.notices(index),
             takes_writes: is_open && health.writes_pass && !is_unwritable && !full.contains(index),
             takes_reads: is_open && health.reads_pass,

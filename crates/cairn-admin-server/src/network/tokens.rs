@@ -36,9 +36,9 @@ impl Tokens {
     pub fn find(&self, sent: &[u8]) -> Option<&str> {
         let sent = hash(sent);
         let mut found = 0u64;
-        for (place, known) in (1u64..).zip(&self.0) {
+        for (position, known) in (1u64..).zip(&self.0) {
             let is_this: Choice = sent.as_slice().ct_eq(&known.hash);
-            found.conditional_assign(&place, is_this);
+            found.conditional_assign(&position, is_this);
         }
         self.0.get(usize::try_from(found).ok()?.checked_sub(1)?).map(|known| known.name.as_str())
     }

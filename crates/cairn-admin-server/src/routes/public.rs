@@ -3,8 +3,8 @@
 use cairn_admin_api::FailureCode::{Exists, InUse, NotFound};
 use cairn_admin_api::{Empty, NewDomain, PublicAccessBlock, PublicPrefixes, SetBucketConfig};
 
-use super::WithBody;
-use crate::call::Call;
+
+use crate::call::{Call, WithBody};
 use crate::handlers::{bucket_config, domains, private, public_access};
 use crate::parameters::{BlockLevel, BucketConfigPath, BucketPath, BucketRemoval, DomainPath, InTenant, NoParameters, Page};
 use crate::router::{Routes, operation};

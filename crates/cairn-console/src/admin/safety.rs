@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{CatalogStatus, StoreStatus, Zone, ZonePhase};
+use cairn_admin_api::{CatalogStatus, StoreStatus, Zone};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::json;
@@ -37,7 +37,7 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome {
     let weak_points = weak_points.unwrap_or_else(|_| vec!["The check of the disks or the standbys timed out.".to_owned()]);
     let (status, catalog) = (status?, catalog.ok().and_then(Result::ok));
     let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).collect();
-    let online = status.zones.iter().filter(|zone| is_online(zone)).count();
+    let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
     let describe = |zone: &Zone| {
         let advice = cairn_admin_client::zone_advice(zone, online);
         json!({ "status": zone, "healthy": zone.is_healthy(), "advice": advice })
@@ -54,9 +54,6 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome {
     Ok(Reply::Page("admin/overview.html", values))
 }
 
-fn is_online(zone: &Zone) -> bool {
-    matches!(zone.phase, ZonePhase::Voting | ZonePhase::Serving)
-}
 
 /// Whether the zone is healthy, or needs only repair to become so.
 fn is_in_service(zone: &Zone) -> bool {

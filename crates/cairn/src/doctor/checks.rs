@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cairn_admin_api::{FailureCode, StoreStatus, ZonePhase};
+use cairn_admin_api::{FailureCode, StoreStatus};
 use cairn_admin_client::Client;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::Environment;
@@ -388,11 +388,8 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
         ),
     }];
     for zone in &status.zones {
-        let is_healthy = matches!(zone.phase, ZonePhase::Voting | ZonePhase::Serving)
-            && zone.chunks.is_some()
-            && zone.takes_writes
-            && zone.takes_reads
-            && zone.rebuild.is_none();
+        let is_healthy =
+            zone.phase.is_online() && zone.chunks.is_some() && zone.takes_writes && zone.takes_reads && zone.rebuild.is_none();
         findings.push(if is_healthy {
             Finding::good("zoneState", format!("Zone {} is online and accepts reads and writes.", zone.name))
         } else {

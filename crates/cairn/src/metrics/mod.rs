@@ -14,8 +14,8 @@ use cairn_admin_server::Admin;
 use cairn_admin_server::connections::{self, HttpResponse};
 use cairn_metrics::CONTENT_TYPE;
 use cairn_s3::S3Service;
-use http::header::CONTENT_TYPE as CONTENT_TYPE_HEADER;
-use http::{HeaderValue, Method, StatusCode};
+
+use http::{Method, StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -70,29 +70,18 @@ impl Metrics {
             return connections::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET and HEAD are allowed.\n");
         }
         match tokio::time::timeout(GATHER_TIMEOUT, self.text()).await {
-            Ok(text) => {
-                let mut response = connections::text(StatusCode::OK, text);
-                response.headers_mut().insert(CONTENT_TYPE_HEADER, HeaderValue::from_static(CONTENT_TYPE));
-                response
-            }
+            Ok(text) => connections::response(StatusCode::OK, CONTENT_TYPE, text.into()),
             Err(_) => connections::text(StatusCode::SERVICE_UNAVAILABLE, "Collecting the metrics timed out.\n"),
         }
     }
 
     /// Serves until `stop` is true.
-    pub async fn run(self: Arc<Self>, listener: TcpListener, mut stop: watch::Receiver<bool>) {
-        let slots = connections::slots(CONNECTIONS_MAX);
-        while let Some((slot, (stream, _))) = connections::next(&slots, || listener.accept(), &mut stop).await {
-            let (metrics, stop) = (self.clone(), stop.clone());
-            tokio::spawn(async move {
-                let handler = |request: http::Request<_>| {
-                    let metrics = metrics.clone();
-                    async move { metrics.respond(request.method(), request.uri().path()).await }
-                };
-                connections::serve(stream, None, stop, handler).await;
-                drop(slot);
-            });
-        }
+    pub async fn run(self: Arc<Self>, listener: TcpListener, stop: watch::Receiver<bool>) {
+        let handler = move |method: Method, uri: Uri| {
+            let metrics = self.clone();
+            async move { metrics.respond(&method, uri.path()).await }
+        };
+        connections::serve_plain(listener, CONNECTIONS_MAX, stop, handler).await;
     }
 }
 

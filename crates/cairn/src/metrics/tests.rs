@@ -42,7 +42,7 @@ async fn metrics_are_served_before_the_store_is_open() {
     let metrics = Metrics::new(Admin::new([], crate::admin::load_destination), Arc::default(), Vec::new());
     let response = metrics.respond(&Method::GET, "/metrics").await;
     assert_eq!(response.status(), StatusCode::OK);
-    assert_eq!(response.headers()[CONTENT_TYPE_HEADER], CONTENT_TYPE);
+    assert_eq!(response.headers()[http::header::CONTENT_TYPE], CONTENT_TYPE);
     let exposed = exposition::parse(&metrics.text().await).unwrap();
     assert!(exposed.value("cairn_ready", &[]) < 0.5);
     assert!(exposed.value("process_resident_memory_bytes", &[]) > 100_000.0);

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use cairn_admin_server::connections::{self, HttpResponse};
 use cairn_metrics::{CONTENT_TYPE, Exposition, Family, Kind};
 use cairn_operator::Metrics;
-use http::header::CONTENT_TYPE as CONTENT_TYPE_HEADER;
-use http::{HeaderValue, Method, StatusCode};
+use http::{Method, StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -24,19 +23,9 @@ families! {
 }
 
 /// Serves until `stop` becomes true.
-pub async fn run(metrics: Arc<Metrics>, listener: TcpListener, mut stop: watch::Receiver<bool>) {
-    let slots = connections::slots(CONNECTIONS_MAX);
-    while let Some((slot, (stream, _))) = connections::next(&slots, || listener.accept(), &mut stop).await {
-        let (metrics, stop) = (Arc::clone(&metrics), stop.clone());
-        tokio::spawn(async move {
-            let handler = |request: http::Request<_>| {
-                let response = respond(&metrics, request.method(), request.uri().path());
-                async move { response }
-            };
-            connections::serve(stream, None, stop, handler).await;
-            drop(slot);
-        });
-    }
+pub async fn run(metrics: Arc<Metrics>, listener: TcpListener, stop: watch::Receiver<bool>) {
+    let handler = move |method: Method, uri: Uri| std::future::ready(respond(&metrics, &method, uri.path()));
+    connections::serve_plain(listener, CONNECTIONS_MAX, stop, handler).await;
 }
 
 fn respond(metrics: &Metrics, method: &Method, path: &str) -> HttpResponse {
@@ -47,9 +36,7 @@ fn respond(metrics: &Metrics, method: &Method, path: &str) -> HttpResponse {
         return connections::text(StatusCode::METHOD_NOT_ALLOWED, "Use GET or HEAD.\n");
     }
     if path == "/metrics" {
-        let mut response = connections::text(StatusCode::OK, text(metrics));
-        response.headers_mut().insert(CONTENT_TYPE_HEADER, HeaderValue::from_static(CONTENT_TYPE));
-        return response;
+        return connections::response(StatusCode::OK, CONTENT_TYPE, text(metrics).into());
     }
     // A standby is healthy, and a leader that loses its Lease exits. Scripts may match these two bodies.
     connections::text(StatusCode::OK, if metrics.is_leader.get() == 1 { "works\n" } else { "waits\n" })
