@@ -12,7 +12,6 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{self, AlertDescription, CertificateError, ClientConfig};
 use zeroize::Zeroizing;
 
-use crate::ClientResult;
 use cairn_admin_api::tokens;
 use cairn_admin_api::{Failure, FailureCode};
 use cairn_config::file::{Kind, read_secret};
@@ -27,7 +26,7 @@ pub struct EndpointFiles {
     /// The token file.
     pub token_file: Option<PathBuf>,
     /// CA certificates (PEM) to use instead of the system's.
-    pub authority: Option<PathBuf>,
+    pub ca_cert: Option<PathBuf>,
     /// The client certificate and its private key (PEM).
     pub certificate: Option<(PathBuf, PathBuf)>,
 }
@@ -40,10 +39,6 @@ pub struct Endpoint {
     token: Option<Zeroizing<String>>,
     has_certificate: bool,
     has_custom_ca: bool,
-}
-
-fn invalid(message: String) -> Failure {
-    Failure { code: FailureCode::Invalid, message }
 }
 
 /// Parses a URL such as `https://host:9443`.
@@ -63,9 +58,9 @@ pub(crate) fn parse(url: &str) -> Result<Origin, String> {
 
 impl Endpoint {
     /// Validates the URL and reads the credential files. Does not connect.
-    pub fn new(url: &str, files: &EndpointFiles, given_token: Option<String>) -> ClientResult<Self> {
+    pub fn new(url: &str, files: &EndpointFiles, given_token: Option<String>) -> Result<Self, Failure> {
         let wrong = |message: String| {
-            invalid(format!(
+            Failure::invalid(format!(
                 "--admin-endpoint (CAIRN_ADMIN_ENDPOINT) is invalid: {message}. Use https://HOST:PORT. No request was sent."
             ))
         };
@@ -73,20 +68,20 @@ impl Endpoint {
         ServerName::try_from(origin.host.as_str()).map_err(|error| wrong(error.to_string()))?;
         let token = token(files.token_file.as_deref(), given_token)?;
         if token.is_none() && files.certificate.is_none() {
-            return Err(invalid(format!(
+            return Err(Failure::invalid(format!(
                 "{url} requires credentials. Set --token-file (CAIRN_ADMIN_TOKEN_FILE), {TOKEN_VARIABLE}, or --client-cert and \
                  --client-key."
             )));
         }
         let certificate = files.certificate.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
-        let config = tls::client_config(files.authority.as_deref(), certificate);
+        let config = tls::client_config(files.ca_cert.as_deref(), certificate);
         let mut config = config.map_err(|error| {
             let option = match error.role {
                 Role::Ca => "--ca-cert (CAIRN_ADMIN_CA_CERT)",
                 Role::Certificate => "--client-cert (CAIRN_ADMIN_CLIENT_CERT)",
                 Role::Key => "--client-key (CAIRN_ADMIN_CLIENT_KEY)",
             };
-            invalid(format!("{option}: {error}. No request was sent."))
+            Failure::invalid(format!("{option}: {error}. No request was sent."))
         })?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self {
@@ -95,7 +90,7 @@ impl Endpoint {
             tls: Arc::new(config),
             token,
             has_certificate: files.certificate.is_some(),
-            has_custom_ca: files.authority.is_some(),
+            has_custom_ca: files.ca_cert.is_some(),
         })
     }
 
@@ -122,7 +117,7 @@ impl Endpoint {
             "Cannot connect to {}: {error}. Check that the gateway is running and that this is its --admin-api-listen address.",
             self.url
         );
-        Failure { code: FailureCode::Unavailable, message }
+        Failure::new(FailureCode::Unavailable, message)
     }
 
     /// Describes a failed handshake.
@@ -159,7 +154,7 @@ impl Endpoint {
             Some(rustls::Error::InvalidMessage(_)) => "it does not use TLS".to_owned(),
             _ => return self.unreachable(error),
         };
-        Failure { code: FailureCode::Forbidden, message: format!("{url} is not trusted: {message}. No request was sent.") }
+        Failure::new(FailureCode::Forbidden, format!("{url} is not trusted: {message}. No request was sent."))
     }
 
     /// Describes a TLS alert from the gateway, if `error` is one. With TLS 1.3, a rejected client certificate is reported only
@@ -183,11 +178,11 @@ impl Endpoint {
             other => {
                 let message =
                     format!("{} aborted the handshake with TLS alert {}. Nothing was changed.", self.url, u8::from(*other));
-                return Some(Failure { code: FailureCode::Unavailable, message });
+                return Some(Failure::new(FailureCode::Unavailable, message));
             }
         };
         let message = format!("{} rejected the client certificate: {message}. Nothing was changed.", self.url);
-        Some(Failure { code: FailureCode::Unauthenticated, message })
+        Some(Failure::new(FailureCode::Unauthenticated, message))
     }
 }
 
@@ -209,17 +204,17 @@ fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
 }
 
 /// Returns the first token of the file, or else of the variable.
-fn token(file: Option<&Path>, given: Option<String>) -> ClientResult<Option<Zeroizing<String>>> {
+fn token(file: Option<&Path>, given: Option<String>) -> Result<Option<Zeroizing<String>>, Failure> {
     const OPTION: &str = "--token-file (CAIRN_ADMIN_TOKEN_FILE)";
-    let (text, place) = match (file, given) {
+    let (text, source) = match (file, given) {
         (Some(file), _) => {
-            let text = read_secret(file, Kind::OrPipe).map_err(|error| invalid(format!("{OPTION}: {error}.")))?;
+            let text = read_secret(file, Kind::OrPipe).map_err(|error| Failure::invalid(format!("{OPTION}: {error}.")))?;
             (text, format!("{OPTION}: {}", file.display()))
         }
         (None, Some(text)) => (Zeroizing::new(text), TOKEN_VARIABLE.to_owned()),
         (None, None) => return Ok(None),
     };
-    let found = tokens::parse(&text).map_err(|message| invalid(format!("{place}: {message}.")))?;
+    let found = tokens::parse(&text).map_err(|message| Failure::invalid(format!("{source}: {message}.")))?;
     Ok(found.into_iter().next().map(|token| token.secret))
 }
 

@@ -23,7 +23,7 @@ use tokio::net::UnixStream;
 use self::endpoint::Endpoint;
 pub use self::render::catalog_time_notice;
 pub use self::render::next::step as zone_advice;
-pub use self::render::{bytes, count, minute, number, opens as key_permissions};
+pub use self::render::{bytes, count, key_permissions, minute, number};
 pub use cairn_admin_api::encode;
 use cairn_admin_api::socket::{Address, SOCKET_NAME};
 use cairn_admin_api::{Failure, FailureCode, List};
@@ -40,12 +40,12 @@ pub type ClientResult<T> = Result<T, Failure>;
 
 /// A client of one gateway.
 pub struct Client {
-    service: Service,
+    transport: Transport,
     http: cairn_http::Client,
 }
 
 /// How the gateway is reached.
-enum Service {
+enum Transport {
     /// Through the admin socket in this data directory.
     Data(PathBuf),
     /// Over the network.
@@ -56,18 +56,18 @@ impl Client {
     /// Creates a client for the gateway that runs on a data directory. It connects on first use.
     pub fn of_data(data: &Path) -> Self {
         let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
-        let service = Service::Data(data.clone());
+        let transport = Transport::Data(data.clone());
         let server = Server::unix(move || {
             let address = Address::of(&data);
             async move { UnixStream::connect(&address?.path).await }
         });
-        Self { service, http: cairn_http::Client::new(server, LIMITS) }
+        Self { transport, http: cairn_http::Client::new(server, LIMITS) }
     }
 
     /// Creates a client for a gateway on the network. It connects on first use.
     pub fn of_endpoint(endpoint: Endpoint) -> Self {
         let http = cairn_http::Client::new(endpoint.server(), LIMITS);
-        Self { service: Service::Endpoint(Box::new(endpoint)), http }
+        Self { transport: Transport::Endpoint(Box::new(endpoint)), http }
     }
 
     /// Sends a `GET` request.
@@ -92,7 +92,7 @@ impl Client {
 
     /// Sends a `POST` request with a JSON body.
     pub async fn post<T: DeserializeOwned>(&self, path: &str, request: &impl Serialize) -> ClientResult<T> {
-        let body = serde_json::to_vec(request).map_err(|error| internal(&error))?;
+        let body = serde_json::to_vec(request).map_err(|error| Failure::new(FailureCode::Internal, error))?;
         self.call(Method::POST, path, body.into()).await
     }
 
@@ -103,12 +103,12 @@ impl Client {
 
     async fn call<T: DeserializeOwned>(&self, method: Method, path: &str, body: Bytes) -> ClientResult<T> {
         let request = Request::builder().method(method).uri(path).header(CONTENT_TYPE, "application/json");
-        let mut request = request.body(body).map_err(|error| internal(&error))?;
-        if let Service::Endpoint(endpoint) = &self.service {
+        let mut request = request.body(body).map_err(|error| Failure::new(FailureCode::Internal, error))?;
+        if let Transport::Endpoint(endpoint) = &self.transport {
             request.headers_mut().extend(endpoint.authorization().map(|token| (AUTHORIZATION, token)));
         }
-        let (head, body) = self.http.send(request).await.map_err(|error| self.service.describe(&error))?.into_parts();
-        let is_other = |error: &dyn std::fmt::Display| unexpected_response(&self.service, &head.headers, head.status, error);
+        let (head, body) = self.http.send(request).await.map_err(|error| self.transport.describe(&error))?.into_parts();
+        let is_other = |error: &dyn std::fmt::Display| unexpected_response(&self.transport, &head.headers, head.status, error);
         if head.status.is_success() {
             return serde_json::from_slice(&body).map_err(|error| is_other(&error));
         }
@@ -121,26 +121,26 @@ impl Client {
 
 /// Describes a response that is not in the API's format.
 fn unexpected_response(
-    service: &Service,
+    transport: &Transport,
     headers: &HeaderMap,
     status: http::StatusCode,
     error: &dyn std::fmt::Display,
 ) -> Failure {
-    let message = match (other_version(headers), service) {
+    let message = match (other_version(headers), transport) {
         (Some(version), _) => {
             format!(
                 "Cannot parse the response ({error}). The gateway is version {version}, and this command is \
                  version {OWN_VERSION}."
             )
         }
-        (None, Service::Endpoint(endpoint)) => format!(
+        (None, Transport::Endpoint(endpoint)) => format!(
             "{} returned status {status}, but not an admin API response ({error}). Use the gateway's --admin-api-listen \
              address, not its S3 or health address.",
             endpoint.url()
         ),
-        (None, Service::Data(_)) => format!("Cannot parse the gateway's response with status {status}: {error}"),
+        (None, Transport::Data(_)) => format!("Cannot parse the gateway's response with status {status}: {error}"),
     };
-    internal(&message)
+    Failure::new(FailureCode::Internal, message)
 }
 
 /// Adds the gateway's version to an error that a version mismatch could explain.
@@ -164,7 +164,7 @@ fn other_version(headers: &HeaderMap) -> Option<&str> {
     (version != OWN_VERSION).then_some(version)
 }
 
-impl Service {
+impl Transport {
     /// Describes a request that has no response.
     fn describe(&self, error: &cairn_http::Error) -> Failure {
         use cairn_http::Error::{Connect, TimedOut, Tls};
@@ -172,7 +172,7 @@ impl Service {
             (Self::Data(data), Connect(error)) => unreachable(data, error),
             (Self::Endpoint(endpoint), Connect(error)) => endpoint.unreachable(error),
             (Self::Endpoint(endpoint), Tls(error)) => endpoint.not_trusted(error),
-            (_, TimedOut(deadline)) => failure(
+            (_, TimedOut(deadline)) => Failure::new(
                 FailureCode::OutcomeUnknown,
                 format!("The gateway did not respond within {} s. Check whether the change took effect.", deadline.as_secs()),
             ),
@@ -187,7 +187,7 @@ impl Service {
             Self::Endpoint(endpoint) => endpoint.refused(error),
         };
         refused.unwrap_or_else(|| {
-            failure(FailureCode::OutcomeUnknown, format!("The connection closed before the gateway responded ({error})."))
+            Failure::new(FailureCode::OutcomeUnknown, format!("The connection closed before the gateway responded ({error})."))
         })
     }
 }
@@ -210,15 +210,7 @@ fn unreachable(data: &Path, error: &io::Error) -> Failure {
         }
         _ => format!("Cannot connect to {shown}/{SOCKET_NAME}: {error}"),
     };
-    failure(FailureCode::Unavailable, message)
-}
-
-fn failure(code: FailureCode, message: String) -> Failure {
-    Failure { code, message }
-}
-
-fn internal(error: &dyn std::fmt::Display) -> Failure {
-    failure(FailureCode::Internal, error.to_string())
+    Failure::new(FailureCode::Unavailable, message)
 }
 
 #[cfg(test)]
@@ -235,7 +227,7 @@ mod tests {
     #[test]
     fn a_version_mismatch_is_reported_if_it_could_be_the_cause() {
         let of = |version: &'static str| HeaderMap::from_iter([(SERVER, HeaderValue::from_static(version))]);
-        let unknown = || failure(FailureCode::UnknownPath, "No such path.".to_owned());
+        let unknown = || Failure::new(FailureCode::UnknownPath, "No such path.".to_owned());
         let output = with_version(unknown(), &of("cairn/0.0.1")).message;
         assert!(output.contains("is version 0.0.1, and this command is ") && output.contains(OWN_VERSION), "{output}");
         let own = concat!("cairn/", env!("CARGO_PKG_VERSION"));
@@ -243,7 +235,7 @@ mod tests {
             (unknown(), of(own)),
             (unknown(), HeaderMap::new()),
             (unknown(), of("nginx")),
-            (failure(FailureCode::NotFound, String::new()), of("cairn/0.0.1")),
+            (Failure::new(FailureCode::NotFound, String::new()), of("cairn/0.0.1")),
         ] {
             assert_eq!(with_version(failure.clone(), &headers), failure);
         }

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::ValueEnum;
 use serde::Serialize;
 
-use cairn_admin_api::{Failure, FailureCode};
+use cairn_admin_api::{Failure, FailureCode, List};
 
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -23,9 +23,8 @@ impl Output {
         let printed = match self {
             Self::Text => text(),
             Self::Json => {
-                let mut json = serde_json::to_string_pretty(value).map_err(|error| Failure {
-                    code: FailureCode::Internal,
-                    message: format!("the result could not be written as JSON: {error}"),
+                let mut json = serde_json::to_string_pretty(value).map_err(|error| {
+                    Failure::new(FailureCode::Internal, format!("the result could not be written as JSON: {error}"))
                 })?;
                 json.push('\n');
                 json
@@ -34,10 +33,16 @@ impl Output {
         // A closed pipe, as with `| head`, is not an error.
         match io::stdout().lock().write_all(printed.as_bytes()) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-                Err(Failure { code: FailureCode::Internal, message: format!("the result could not be printed: {error}") })
+                Err(Failure::new(FailureCode::Internal, format!("the result could not be printed: {error}")))
             }
             _ => Ok(()),
         }
+    }
+
+    /// Prints a whole list. In JSON it is one page.
+    pub fn list<T: Serialize>(self, items: Vec<T>, text: impl FnOnce(&[T]) -> String) -> Result<(), Failure> {
+        let list = List { items, next: None };
+        self.result(&list, || text(&list.items))
     }
 
     /// Prints a note to standard error, in text format only.

@@ -39,6 +39,19 @@ pub fn table(rows: &[Vec<String>]) -> String {
     text
 }
 
+/// A table with a header and a row for each item, or the text `if_empty`.
+pub fn table_of<T, const COUNT: usize>(
+    items: &[T],
+    if_empty: &str,
+    header: [&str; COUNT],
+    cells: impl Fn(&T) -> Vec<String>,
+) -> String {
+    if items.is_empty() {
+        return if_empty.to_owned();
+    }
+    table(&std::iter::once(row(header)).chain(items.iter().map(cells)).collect::<Vec<_>>())
+}
+
 pub fn row<const COUNT: usize>(cells: [&str; COUNT]) -> Vec<String> {
     cells.map(str::to_owned).into()
 }
@@ -290,7 +303,7 @@ fn permissions(grants: &[Grant], own_buckets: bool, scope: &KeyScope, shown_max:
 }
 
 /// Summarizes a key's permissions for a table.
-pub fn opens(key: &Key) -> String {
+pub fn key_permissions(key: &Key) -> String {
     if key.enabled {
         permissions(&key.grants, key.own_buckets, &key.scope, GRANTS_SHOWN_MAX)
     } else {
@@ -300,15 +313,15 @@ pub fn opens(key: &Key) -> String {
 
 /// Describes a key's access in one sentence.
 pub fn key_sentence(key: &Key) -> String {
-    let things = permissions(&key.grants, key.own_buckets, &key.scope, usize::MAX);
+    let access = permissions(&key.grants, key.own_buckets, &key.scope, usize::MAX);
     let until = key.expires.as_deref().map(|ends| format!(" until {} UTC", minute(ends))).unwrap_or_default();
-    format!("The key {} has access to {things} in the tenant {}{until}.", key.access_key_id, key.tenant)
+    format!("The key {} has access to {access} in the tenant {}{until}.", key.access_key_id, key.tenant)
 }
 
 /// Describes a role's access in one sentence.
 pub fn role_sentence(role: &Role) -> String {
-    let things = permissions(&role.grants, false, &role.scope, usize::MAX);
-    format!("The role {} has access to {things} in the tenant {}.", role.name, role.tenant)
+    let access = permissions(&role.grants, false, &role.scope, usize::MAX);
+    format!("The role {} has access to {access} in the tenant {}.", role.name, role.tenant)
 }
 
 fn minute_or_dash(time: Option<&str>) -> String {
@@ -317,11 +330,7 @@ fn minute_or_dash(time: Option<&str>) -> String {
 
 /// A table of roles.
 pub fn roles(roles: &[Role]) -> String {
-    if roles.is_empty() {
-        return "No roles.\n".to_owned();
-    }
-    let mut rows = vec![row(["ARN", "ACCESS", "LAST USED (UTC)", "ISSUER", "SUBJECTS", "NOTE"])];
-    rows.extend(roles.iter().map(|role| {
+    table_of(roles, "No roles.\n", ["ARN", "ACCESS", "LAST USED (UTC)", "ISSUER", "SUBJECTS", "NOTE"], |role| {
         let access = permissions(&role.grants, false, &role.scope, GRANTS_SHOWN_MAX);
         let claims = role.claims.iter().map(|(name, value)| format!("[{name}={value}]"));
         let subjects: Vec<_> = role.subjects.iter().cloned().chain(claims).collect();
@@ -333,8 +342,7 @@ pub fn roles(roles: &[Role]) -> String {
             &subjects.join(" "),
             &role.description,
         ])
-    }));
-    table(&rows)
+    })
 }
 
 /// Formats a key as lines of an AWS credentials file.
@@ -345,85 +353,73 @@ pub fn credentials(made: &CreatedKey) -> String {
 
 /// A table of keys.
 pub fn keys(keys: &[Key]) -> String {
-    if keys.is_empty() {
-        return "No keys.\n".to_owned();
-    }
-    let mut rows = vec![row(["ACCESS KEY ID", "ACCESS", "TENANT", "ACCOUNT", "CREATED (UTC)", "EXPIRES", "LAST USED", "NOTE"])];
-    rows.extend(keys.iter().map(|key| {
-        let [expires, used] = [&key.expires, &key.last_used].map(|time| minute_or_dash(time.as_deref()));
-        row([
-            &key.access_key_id,
-            &opens(key),
-            &key.tenant,
-            &key.account,
-            &minute(&key.created),
-            &expires,
-            &used,
-            &key.description,
-        ])
-    }));
-    table(&rows)
+    table_of(
+        keys,
+        "No keys.\n",
+        ["ACCESS KEY ID", "ACCESS", "TENANT", "ACCOUNT", "CREATED (UTC)", "EXPIRES", "LAST USED", "NOTE"],
+        |key| {
+            let [expires, used] = [&key.expires, &key.last_used].map(|time| minute_or_dash(time.as_deref()));
+            row([
+                &key.access_key_id,
+                &key_permissions(key),
+                &key.tenant,
+                &key.account,
+                &minute(&key.created),
+                &expires,
+                &used,
+                &key.description,
+            ])
+        },
+    )
 }
 
 // -- tenants, accounts, buckets -------------------------------------------------------------------------------------------------
 
 /// A table of tenants.
 pub fn tenants(tenants: &[Tenant]) -> String {
-    if tenants.is_empty() {
-        return "No tenants.\n".to_owned();
-    }
-    let mut rows = vec![row(["TENANT", "CREATED (UTC)", "MAX BUCKETS", "UID"])];
-    rows.extend(tenants.iter().map(|tenant| {
+    table_of(tenants, "No tenants.\n", ["TENANT", "CREATED (UTC)", "MAX BUCKETS", "UID"], |tenant| {
         let buckets = tenant.buckets_max.map_or_else(|| "-".to_owned(), number);
         row([&tenant.name, &minute(&tenant.created), &buckets, tenant.uid.as_deref().unwrap_or_default()])
-    }));
-    table(&rows)
+    })
 }
 
 /// A table of accounts.
 pub fn accounts(accounts: &[Account]) -> String {
-    if accounts.is_empty() {
-        return "No accounts.\n".to_owned();
-    }
-    let mut rows = vec![row(["ACCOUNT", "TENANT", "CREATED (UTC)", "NUMBER", "ID"])];
-    rows.extend(
-        accounts
-            .iter()
-            .map(|account| row([&account.name, &account.tenant, &minute(&account.created), &account.number, &account.id])),
-    );
-    table(&rows)
+    table_of(accounts, "No accounts.\n", ["ACCOUNT", "TENANT", "CREATED (UTC)", "NUMBER", "ID"], |account| {
+        row([&account.name, &account.tenant, &minute(&account.created), &account.number, &account.id])
+    })
 }
 
 /// A table of buckets.
 pub fn buckets(buckets: &[Bucket]) -> String {
-    if buckets.is_empty() {
-        return "No buckets.\n".to_owned();
-    }
-    let mut rows = vec![row(["BUCKET", "OBJECTS", "SIZE", "NONCURRENT", "VERSIONING", "OWNER", "CREATED (UTC)", "PUBLIC"])];
-    rows.extend(buckets.iter().map(|bucket| {
-        let usage = &bucket.usage;
-        let versioning = match bucket.versioning {
-            Versioning::Unversioned => "off",
-            Versioning::Enabled => "on",
-            Versioning::Suspended => "suspended",
-        };
-        let others = count_and_size(usage.noncurrent_versions, usage.noncurrent_bytes);
-        let of = |held: String, most: Option<String>| most.map_or(held.clone(), |most| format!("{held} of {most}"));
-        let objects = of(number(usage.objects), bucket.quota.objects.map(number));
-        // A quota also counts noncurrent versions and incomplete uploads.
-        let size = match bucket.quota.bytes {
-            None => bytes(usage.object_bytes),
-            most => of(bytes(usage.total_bytes), most.map(bytes)),
-        };
-        let public = match bucket {
-            Bucket { problem: Some(_), .. } => "unknown",
-            Bucket { public: true, .. } => "yes",
-            Bucket { objects_can_be_public: true, .. } => "by object ACL",
-            _ => "no",
-        };
-        row([&bucket.name, &objects, &size, &others, versioning, &bucket.owner, &minute(&bucket.created), public])
-    }));
-    table(&rows) + &unknown(buckets)
+    table_of(
+        buckets,
+        "No buckets.\n",
+        ["BUCKET", "OBJECTS", "SIZE", "NONCURRENT", "VERSIONING", "OWNER", "CREATED (UTC)", "PUBLIC"],
+        |bucket| {
+            let usage = &bucket.usage;
+            let versioning = match bucket.versioning {
+                Versioning::Unversioned => "off",
+                Versioning::Enabled => "on",
+                Versioning::Suspended => "suspended",
+            };
+            let others = count_and_size(usage.noncurrent_versions, usage.noncurrent_bytes);
+            let of = |held: String, most: Option<String>| most.map_or(held.clone(), |most| format!("{held} of {most}"));
+            let objects = of(number(usage.objects), bucket.quota.objects.map(number));
+            // A quota also counts noncurrent versions and incomplete uploads.
+            let size = match bucket.quota.bytes {
+                None => bytes(usage.object_bytes),
+                most => of(bytes(usage.total_bytes), most.map(bytes)),
+            };
+            let public = match bucket {
+                Bucket { problem: Some(_), .. } => "unknown",
+                Bucket { public: true, .. } => "yes",
+                Bucket { objects_can_be_public: true, .. } => "by object ACL",
+                _ => "no",
+            };
+            row([&bucket.name, &objects, &size, &others, versioning, &bucket.owner, &minute(&bucket.created), public])
+        },
+    ) + &unknown(buckets)
 }
 
 /// One sentence for each bucket whose usage is unavailable.
@@ -438,4 +434,4 @@ pub fn unknown<'a>(buckets: impl IntoIterator<Item = &'a Bucket>) -> String {
 }
 
 #[cfg(test)]
-mod tests;
+pub mod tests;

@@ -42,8 +42,7 @@ pub async fn run(client: &Client, output: Output, command: AccountCommand) -> Cl
             })
         }
         AccountCommand::List { tenant } => {
-            let items: Vec<Account> = client.list(&format!("/v1/accounts?{}", filters(&[("tenant", tenant)]))).await?;
-            output.result(&List { items: items.clone(), next: None }, || render::accounts(&items))
+            output.list(client.list(&format!("/v1/accounts?{}", filters(&[("tenant", tenant)]))).await?, render::accounts)
         }
         AccountCommand::Delete { id } => {
             let done: Empty = client.delete(&format!("/v1/accounts/{}", encode(&id))).await?;

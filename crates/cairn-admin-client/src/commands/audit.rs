@@ -78,16 +78,13 @@ pub async fn run(client: &Client, output: Output, options: AuditOptions) -> Clie
         }
     }
     output.result(&audit, || text(&audit))?;
-    match audit.state {
-        AuditState::Done if !audit.whole => Err(audit_failure("The audit found problems; see above. Nothing was deleted.")),
-        AuditState::Failed => Err(audit_failure("The audit could not check all data; see above.")),
-        AuditState::Stopped if !options.show => Err(audit_failure("The audit was stopped before it finished.")),
-        _ => Ok(()),
-    }
-}
-
-fn audit_failure(message: &str) -> Failure {
-    Failure { code: FailureCode::Internal, message: message.to_owned() }
+    let message = match audit.state {
+        AuditState::Done if !audit.whole => "The audit found problems; see above. Nothing was deleted.",
+        AuditState::Failed => "The audit could not check all data; see above.",
+        AuditState::Stopped if !options.show => "The audit was stopped before it finished.",
+        _ => return Ok(()),
+    };
+    Err(Failure::new(FailureCode::Internal, message))
 }
 
 fn is_running(state: AuditState) -> bool {

@@ -2,10 +2,10 @@
 
 use clap::Subcommand;
 
-use super::bucket_access::{self, BucketAccessCommand};
+use super::bucket_access::{self, BucketAccessCommand, BucketArguments};
 use super::filters;
 use crate::output::Output;
-use crate::render::{self, bytes, count, minute, number, row, table};
+use crate::render::{self, bytes, count, minute, number, row, table_of};
 use crate::{Client, ClientResult, encode};
 use cairn_admin_api::{Bucket, Empty, Failure, FailureCode, List, Quota, RestoreBucket, TrashedBucket};
 
@@ -24,13 +24,7 @@ pub enum BucketCommand {
     /// Delete a bucket; one that is not empty goes to the trash
     ///
     /// The name can be reused at once. A bucket in the trash can be restored until the gateway's --trash-retention has passed.
-    Delete {
-        /// The bucket's name
-        name: String,
-        /// The tenant [default: the default tenant]
-        #[arg(long)]
-        tenant: Option<String>,
-    },
+    Delete(BucketArguments),
     /// List the buckets in the trash
     Trash,
     /// Restore a bucket and its contents from the trash
@@ -47,11 +41,9 @@ pub enum BucketCommand {
     ///
     /// Data above a new limit is kept.
     SetQuota {
-        /// The bucket's name
-        name: String,
-        /// The tenant [default: the default tenant]
-        #[arg(long)]
-        tenant: Option<String>,
+        /// The bucket.
+        #[command(flatten)]
+        bucket: BucketArguments,
         /// Maximum number of objects
         #[arg(long)]
         objects: Option<u64>,
@@ -63,29 +55,25 @@ pub enum BucketCommand {
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: BucketCommand) -> ClientResult<()> {
-    let path = |name: &str, rest: &str, tenant| format!("/v1/buckets/{}{rest}?{}", encode(name), filters(&[("tenant", tenant)]));
     match command {
         BucketCommand::List { tenant } => {
-            let items: Vec<Bucket> = client.list(&format!("/v1/buckets?{}", filters(&[("tenant", tenant)]))).await?;
-            output.result(&List { items: items.clone(), next: None }, || render::buckets(&items))
+            output.list(client.list(&format!("/v1/buckets?{}", filters(&[("tenant", tenant)]))).await?, render::buckets)
         }
         BucketCommand::Access(command) => bucket_access::run(client, output, command).await,
-        BucketCommand::Delete { name, tenant } => match client.delete::<Empty>(&path(&name, "", tenant.clone())).await {
+        BucketCommand::Delete(bucket) => match client.delete::<Empty>(&bucket.path("")).await {
             Err(failure) if failure.code == FailureCode::InUse => {
-                let trashed: TrashedBucket = client.post(&path(&name, "/trash", tenant), &Empty {}).await?;
+                let trashed: TrashedBucket = client.post(&bucket.path("/trash"), &Empty {}).await?;
                 output.result(&trashed, || {
+                    let name = &bucket.name;
                     let (objects, size) = (count(trashed.objects, "object", "objects"), bytes(trashed.total_bytes));
                     format!(
                         "Moved {name} to the trash ({objects}, {size}). To undo this, run `cairn admin bucket restore {name}`.\n"
                     )
                 })
             }
-            outcome => output.result(&outcome?, || format!("Deleted the empty bucket {name}.\n")),
+            outcome => output.result(&outcome?, || format!("Deleted the empty bucket {}.\n", bucket.name)),
         },
-        BucketCommand::Trash => {
-            let items: Vec<TrashedBucket> = client.list("/v1/trash").await?;
-            output.result(&List { items: items.clone(), next: None }, || trash(&items))
-        }
+        BucketCommand::Trash => output.list(client.list("/v1/trash").await?, trash),
         BucketCommand::Restore { name, new_name } => {
             let items: Vec<TrashedBucket> = client.list("/v1/trash").await?;
             let matching: Vec<&str> =
@@ -95,34 +83,26 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
                 // The gateway reports the unknown name.
                 [] => name.as_str(),
                 several => {
-                    return Err(Failure {
-                        code: FailureCode::Invalid,
-                        message: format!(
-                            "several buckets in the trash have that name; restore one by its ID: {}",
-                            several.join(", ")
-                        ),
-                    });
+                    return Err(Failure::invalid(format!(
+                        "several buckets in the trash have that name; restore one by its ID: {}",
+                        several.join(", ")
+                    )));
                 }
             };
             let bucket: Bucket =
                 client.post(&format!("/v1/trash/{}/restore", encode(id)), &RestoreBucket { name: new_name }).await?;
             output.result(&bucket, || render::buckets(std::slice::from_ref(&bucket)))
         }
-        BucketCommand::SetQuota { name, tenant, objects, size } => {
-            let bucket: Bucket = client.post(&path(&name, "/quota", tenant), &Quota { objects, bytes: size }).await?;
+        BucketCommand::SetQuota { bucket, objects, size } => {
+            let bucket: Bucket = client.post(&bucket.path("/quota"), &Quota { objects, bytes: size }).await?;
             output.result(&bucket, || render::buckets(std::slice::from_ref(&bucket)))
         }
     }
 }
 
 fn trash(items: &[TrashedBucket]) -> String {
-    if items.is_empty() {
-        return "The trash is empty.\n".to_owned();
-    }
-    let mut rows = vec![row(["BUCKET", "TENANT", "OBJECTS", "SIZE", "DELETED (UTC)", "ID"])];
-    rows.extend(items.iter().map(|item| {
+    table_of(items, "The trash is empty.\n", ["BUCKET", "TENANT", "OBJECTS", "SIZE", "DELETED (UTC)", "ID"], |item| {
         let (objects, size, deleted) = (number(item.objects), bytes(item.total_bytes), minute(&item.deleted));
         row([&item.name, &item.tenant, &objects, &size, &deleted, &item.id])
-    }));
-    table(&rows)
+    })
 }

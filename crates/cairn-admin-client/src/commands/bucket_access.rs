@@ -14,25 +14,25 @@ use crate::{Client, ClientResult, encode};
 
 /// Selects a bucket.
 #[derive(Debug, Clone, Args)]
-pub struct NamedBucket {
+pub struct BucketArguments {
     /// The bucket's name
-    name: String,
+    pub(super) name: String,
     /// The tenant [default: the default tenant]
     #[arg(long)]
     tenant: Option<String>,
 }
 
-impl NamedBucket {
-    fn path(&self, rest: &str) -> String {
+impl BucketArguments {
+    pub(super) fn path(&self, rest: &str) -> String {
         format!("/v1/buckets/{}{rest}?{}", encode(&self.name), filters(&[("tenant", self.tenant.clone())]))
     }
 }
 
 /// Selects one kind of a bucket's configuration.
 #[derive(Debug, Clone, Args)]
-pub struct NamedConfig {
+pub struct ConfigArguments {
     #[command(flatten)]
-    bucket: NamedBucket,
+    bucket: BucketArguments,
     /// The kind of configuration: cors, encryption, lifecycle, ownership or website
     kind: String,
 }
@@ -41,14 +41,14 @@ pub struct NamedConfig {
 #[derive(Debug, Clone, Subcommand)]
 pub enum BucketAccessCommand {
     /// Show a bucket with its alias, URLs and public prefixes
-    Show(NamedBucket),
+    Show(BucketArguments),
     /// Let anonymous clients read the objects under a prefix; they cannot list them
     ///
     /// Prefixes that are already public stay public. A Deny in the bucket policy and Block Public Access override them.
     Publish {
         /// The bucket.
         #[command(flatten)]
-        bucket: NamedBucket,
+        bucket: BucketArguments,
         /// The start of the public keys, such as img/; can be repeated
         #[arg(long = "prefix", value_name = "PREFIX", required_unless_present = "all")]
         #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -61,7 +61,7 @@ pub enum BucketAccessCommand {
     Unpublish {
         /// The bucket.
         #[command(flatten)]
-        bucket: NamedBucket,
+        bucket: BucketArguments,
         /// A public prefix; can be repeated [default: all of them]
         #[arg(long = "prefix", value_name = "PREFIX")]
         prefixes: Vec<String>,
@@ -70,7 +70,7 @@ pub enum BucketAccessCommand {
     ///
     /// Deletes the public prefixes and the website configuration. If the bucket has a public policy or ACLs, blocks public access
     /// for it. From a policy that is not public, removes the statements that allow everyone, such as everyone in one network.
-    MakePrivate(NamedBucket),
+    MakePrivate(BucketArguments),
     /// Get, set or delete a bucket's configuration
     #[command(subcommand)]
     Config(ConfigCommand),
@@ -80,17 +80,17 @@ pub enum BucketAccessCommand {
 #[derive(Debug, Clone, Subcommand)]
 pub enum ConfigCommand {
     /// Print the document in S3's XML
-    Get(NamedConfig),
+    Get(ConfigArguments),
     /// Replace the document
     Set {
         /// The configuration.
         #[command(flatten)]
-        config: NamedConfig,
+        config: ConfigArguments,
         /// The file, in S3's XML or as the AWS CLI, the AWS console or mc exports it; - reads standard input
         file: PathBuf,
     },
     /// Delete the document
-    Delete(NamedConfig),
+    Delete(ConfigArguments),
 }
 
 const PREFIXES: &str = "/public-prefixes";
@@ -115,7 +115,7 @@ pub(super) async fn run(client: &Client, output: Output, command: BucketAccessCo
                 if let Some(unknown) = prefixes.iter().find(|prefix| !public.prefixes.contains(prefix)) {
                     let message =
                         format!("{unknown:?} is not one of the public prefixes: {}. Nothing was changed.", list(&public));
-                    return Err(Failure { code: FailureCode::NotFound, message });
+                    return Err(Failure::new(FailureCode::NotFound, message));
                 }
                 public.prefixes.retain(|prefix| !prefixes.contains(prefix));
             }
@@ -129,7 +129,7 @@ pub(super) async fn run(client: &Client, output: Output, command: BucketAccessCo
     }
 }
 
-async fn set_prefixes(client: &Client, output: Output, bucket: &NamedBucket, public: &PublicPrefixes) -> ClientResult<()> {
+async fn set_prefixes(client: &Client, output: Output, bucket: &BucketArguments, public: &PublicPrefixes) -> ClientResult<()> {
     let public: PublicPrefixes = client.post(&bucket.path(PREFIXES), public).await?;
     if public.prefixes.is_empty() {
         return output.result(&public, || format!("The bucket {} has no public prefixes.\n", bucket.name));
@@ -143,7 +143,7 @@ async fn set_prefixes(client: &Client, output: Output, bucket: &NamedBucket, pub
 }
 
 async fn configure(client: &Client, output: Output, command: ConfigCommand) -> ClientResult<()> {
-    let path = |config: &NamedConfig| config.bucket.path(&format!("/config/{}", encode(&config.kind)));
+    let path = |config: &ConfigArguments| config.bucket.path(&format!("/config/{}", encode(&config.kind)));
     let (found, config): (BucketConfigDocument, _) = match command {
         ConfigCommand::Get(config) => (client.get(&path(&config)).await?, config),
         ConfigCommand::Delete(config) => (client.delete(&path(&config)).await?, config),

@@ -109,25 +109,16 @@ mod tests {
 
     #[test]
     fn a_pending_review_prints_the_command_that_resolves_it() {
-        let status = CatalogStatus {
-            primary: None,
-            may_lack: true,
-            generation: 3,
-            reviewed: 2,
-            unattested: Some(7),
-            zones_differ: false,
-            standby_reads_disabled: None,
-            problem: None,
-            further: Vec::new(),
-        };
+        let status =
+            CatalogStatus { may_lack: true, generation: 3, reviewed: 2, unattested: Some(7), ..CatalogStatus::default() };
         assert!(text(&status).ends_with("\n  cairn admin catalog reviewed 3 --timeline 7\n"), "{}", text(&status));
-        let well = CatalogStatus { may_lack: false, unattested: None, ..status.clone() };
+        let healthy = CatalogStatus { may_lack: false, unattested: None, ..status.clone() };
         let copy = CatalogStatus { zones_differ: true, ..status.clone() };
         assert!(text(&copy).ends_with("\n  cairn admin catalog restored\n"), "{}", text(&copy));
-        let several = CatalogStatus { further: vec![status], ..well.clone() };
+        let several = CatalogStatus { further: vec![status], ..healthy.clone() };
         let output = text(&several);
         assert!(output.starts_with("Catalog database 0. The catalog needs no review."), "{output}");
         assert!(output.ends_with("\n  cairn admin catalog reviewed 3 --timeline 7 --database 1\n"), "{output}");
-        assert_eq!(text(&well), "The catalog needs no review.\n");
+        assert_eq!(text(&healthy), "The catalog needs no review.\n");
     }
 }

@@ -4,7 +4,7 @@ use cairn_admin_api::{Domain, Empty, List, NewDomain};
 use clap::Subcommand;
 
 use crate::output::Output;
-use crate::render::{row, table};
+use crate::render::{row, table_of};
 use crate::{Client, ClientResult, encode};
 
 /// The subcommands of `cairn admin domain`.
@@ -43,10 +43,7 @@ pub async fn run(client: &Client, output: Output, command: DomainCommand) -> Cli
             let added: Domain = client.post("/v1/domains", &NewDomain { domain, bucket, tenant, website }).await?;
             output.result(&added, || domains(std::slice::from_ref(&added)))
         }
-        DomainCommand::List => {
-            let items: Vec<Domain> = client.list("/v1/domains").await?;
-            output.result(&List { items: items.clone(), next: None }, || domains(&items))
-        }
+        DomainCommand::List => output.list(client.list("/v1/domains").await?, domains),
         DomainCommand::Remove { domain } => {
             let removed: Empty = client.delete(&format!("/v1/domains/{}", encode(&domain))).await?;
             output.result(&removed, || format!("Removed the domain {domain}.\n"))
@@ -55,13 +52,8 @@ pub async fn run(client: &Client, output: Output, command: DomainCommand) -> Cli
 }
 
 fn domains(items: &[Domain]) -> String {
-    if items.is_empty() {
-        return "No custom domains.\n".to_owned();
-    }
-    let mut rows = vec![row(["DOMAIN", "BUCKET", "TENANT", "SERVES"])];
-    rows.extend(items.iter().map(|item| {
+    table_of(items, "No custom domains.\n", ["DOMAIN", "BUCKET", "TENANT", "SERVES"], |item| {
         let (bucket, tenant) = (item.bucket.as_deref().unwrap_or("(not found)"), item.tenant.as_deref().unwrap_or("-"));
         row([&item.domain, bucket, tenant, if item.website { "website" } else { "S3 API" }])
-    }));
-    table(&rows)
+    })
 }

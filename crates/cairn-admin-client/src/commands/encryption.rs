@@ -133,8 +133,7 @@ pub async fn run_kms(client: &Client, output: Output, command: KmsCommand) -> Cl
     };
     let (key, done, next): (KmsKey, _, _) = match command {
         KmsCommand::List { tenant } => {
-            let items: Vec<KmsKey> = client.list(&format!("/v1/kms-keys?{}", filters(&[("tenant", tenant)]))).await?;
-            return output.result(&List { items: items.clone(), next: None }, || kms_keys(&items));
+            return output.list(client.list(&format!("/v1/kms-keys?{}", filters(&[("tenant", tenant)]))).await?, kms_keys);
         }
         KmsCommand::Create(KeyName { name, tenant }) => {
             (client.post("/v1/kms-keys", &NewKmsKey { name, tenant }).await?, "Created", BACK_UP_THE_CATALOG)
@@ -149,14 +148,10 @@ pub async fn run_kms(client: &Client, output: Output, command: KmsCommand) -> Cl
 }
 
 fn kms_keys(keys: &[KmsKey]) -> String {
-    if keys.is_empty() {
-        return "The tenant has no KMS keys. Create one with `cairn admin kms create NAME`.\n".to_owned();
-    }
-    let mut rows = vec![render::row(["NAME", "STATE", "VERSIONS", "CREATED", "ROTATED"])];
-    for key in keys {
+    let if_empty = "The tenant has no KMS keys. Create one with `cairn admin kms create NAME`.\n";
+    render::table_of(keys, if_empty, ["NAME", "STATE", "VERSIONS", "CREATED", "ROTATED"], |key| {
         let state = if key.enabled { "enabled" } else { "disabled" };
         let rotated = if key.versions > 1 { render::minute(&key.rotated) } else { "never".to_owned() };
-        rows.push(render::row([&key.name, state, &key.versions.to_string(), &render::minute(&key.created), &rotated]));
-    }
-    render::table(&rows)
+        render::row([&key.name, state, &key.versions.to_string(), &render::minute(&key.created), &rotated])
+    })
 }

@@ -4,9 +4,7 @@ use std::fmt;
 use std::io::{self, BufRead, Read};
 use std::path::PathBuf;
 
-use cairn_admin_api::{
-    Access, CreatedKey, Credentials, Empty, Failure, FailureCode, Grant, Key, KeyScope, List, NewKey, Scope, Secret,
-};
+use cairn_admin_api::{Access, CreatedKey, Credentials, Empty, Failure, Grant, KeyScope, List, NewKey, Scope, Secret};
 use cairn_config::file::{Cause, before_comment, decode};
 use clap::{ArgGroup, Args, Subcommand};
 use zeroize::Zeroizing;
@@ -128,7 +126,7 @@ impl std::str::FromStr for SecretArgument {
 
 impl fmt::Debug for SecretArgument {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("HiddenText(…)")
+        formatter.write_str("SecretArgument(…)")
     }
 }
 
@@ -138,7 +136,7 @@ impl SecretArgument {
         if self.0 != "-" {
             return Ok(Secret(self.0));
         }
-        let unreadable = |cause: Cause| invalid(&format!("the secret on standard input {cause}"));
+        let unreadable = |cause: Cause| Failure::invalid(format!("the secret on standard input {cause}"));
         let (mut input, mut bytes) = (io::BufReader::new(input.take(SECRET_BYTES_MAX)), Zeroizing::new(Vec::new()));
         // A terminal sends no end of file after the secret, so this reads one line at a time.
         loop {
@@ -152,15 +150,11 @@ impl SecretArgument {
             let is_comment = |line: &str| line == "#" || line.starts_with('#') && line.contains(char::is_whitespace);
             match text.lines().map(str::trim).find(|line| !line.is_empty() && !is_comment(line)) {
                 Some(line) => return Ok(Secret(before_comment(line).to_owned())),
-                None if is_end => return Err(invalid("there is no secret on standard input")),
+                None if is_end => return Err(Failure::invalid("there is no secret on standard input")),
                 None => {}
             }
         }
     }
-}
-
-pub(super) fn invalid(message: &str) -> Failure {
-    Failure { code: FailureCode::Invalid, message: message.to_owned() }
 }
 
 impl Permissions {
@@ -175,7 +169,8 @@ impl Permissions {
 
     pub(super) fn scope(&self) -> ClientResult<KeyScope> {
         let policy = self.policy.as_deref().map(read_document).transpose();
-        let policy = policy.map_err(|error| invalid(&format!("--policy: {}", error.message)))?.map(|text| text.trim().to_owned());
+        let policy =
+            policy.map_err(|error| Failure::invalid(format!("--policy: {}", error.message)))?.map(|text| text.trim().to_owned());
         Ok(KeyScope { prefix: self.prefix.clone(), no_delete: self.no_delete, allow_delete: self.allow_delete.clone(), policy })
     }
 }
@@ -210,8 +205,7 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
         }
         KeyCommand::List { tenant, account, bucket } => {
             let filters = filters(&[("tenant", tenant), ("account", account), ("bucket", bucket)]);
-            let items: Vec<Key> = client.list(&format!("/v1/keys?{filters}")).await?;
-            output.result(&List { items: items.clone(), next: None }, || render::keys(&items))
+            output.list(client.list(&format!("/v1/keys?{filters}")).await?, render::keys)
         }
         KeyCommand::Revoke { access_key_id } => {
             let done: Empty = client.delete(&format!("/v1/keys/{}", encode(&access_key_id))).await?;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cairn_admin_api::{LifecycleCounts, LifecyclePreview, LifecycleStatus, List, PreviewLifecycle};
+use cairn_admin_api::{LifecycleCounts, LifecyclePreview, LifecycleStatus, PreviewLifecycle};
 use clap::Subcommand;
 
 use super::{filters, read_document};
@@ -44,10 +44,7 @@ pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> 
                 output.remark(&format!("Examined {} so far.", number(total.counts.examined)));
             }
         }
-        LifecycleCommand::Status => {
-            let items: Vec<LifecycleStatus> = client.list("/v1/lifecycle").await?;
-            output.result(&List { items: items.clone(), next: None }, || status(&items))
-        }
+        LifecycleCommand::Status => output.list(client.list("/v1/lifecycle").await?, status),
     }
 }
 

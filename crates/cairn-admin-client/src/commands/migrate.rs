@@ -42,10 +42,7 @@ pub async fn run(client: &Client, output: Output, command: MigrateCommand) -> Cl
     let migration: Migration = match command {
         MigrateCommand::Start { to } => {
             let path = std::path::absolute(&to).unwrap_or(to);
-            let Some(configuration) = path.to_str().map(str::to_owned) else {
-                let message = "the path of --to is not valid UTF-8".to_owned();
-                return Err(Failure { code: FailureCode::Invalid, message });
-            };
+            let configuration = path.to_str().ok_or_else(|| Failure::invalid("the path of --to is not valid UTF-8"))?.to_owned();
             client.post(PATH, &NewMigration { configuration }).await?
         }
         MigrateCommand::Status { wait: false } => client.get(PATH).await?,
@@ -65,17 +62,15 @@ pub async fn run(client: &Client, output: Output, command: MigrateCommand) -> Cl
                 output.result(&migration, || text(&migration))?;
                 let message = "The migration could not finish; see above. This store still serves clients. Fix the problem and \
                                run `cairn admin migrate finish` again.";
-                return Err(Failure { code: FailureCode::InUse, message: message.to_owned() });
+                return Err(Failure::new(FailureCode::InUse, message));
             }
             migration
         }
     };
     output.result(&migration, || text(&migration))?;
     match migration.state {
-        MigrationState::Failed => Err(Failure { code: FailureCode::Internal, message: "The store was not migrated.".to_owned() }),
-        MigrationState::Stopped if awaits_copy => {
-            Err(Failure { code: FailureCode::Internal, message: "The copy was stopped.".to_owned() })
-        }
+        MigrationState::Failed => Err(Failure::new(FailureCode::Internal, "The store was not migrated.")),
+        MigrationState::Stopped if awaits_copy => Err(Failure::new(FailureCode::Internal, "The copy was stopped.")),
         _ => Ok(()),
     }
 }

@@ -39,7 +39,7 @@ fn read_document(path: &std::path::Path) -> crate::ClientResult<String> {
             cairn_config::file::read_text(path, FILE_BYTES_MAX)
         }
     };
-    text.map(|text| text.to_string()).map_err(|error| key::invalid(&error.to_string()))
+    text.map(|text| text.to_string()).map_err(cairn_admin_api::Failure::invalid)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! `cairn admin role`.
 
-use cairn_admin_api::{Empty, List, NewRole, Role};
+use cairn_admin_api::{Empty, Failure, List, NewRole, Role};
 use clap::{ArgGroup, Args, Subcommand};
 
 use super::filters;
@@ -63,7 +63,7 @@ impl RoleOptions {
         let count = given.len();
         let claims: std::collections::BTreeMap<_, _> = given.into_iter().collect();
         if claims.len() < count {
-            return Err(super::key::invalid("--claim names a claim twice; a role requires one value for each"));
+            return Err(Failure::invalid("--claim names a claim twice; a role requires one value for each"));
         }
         let (grants, scope) = (permissions.grants(), permissions.scope()?);
         let Permissions { tenant, account, description, .. } = permissions;
@@ -83,7 +83,7 @@ pub async fn run(client: &Client, output: Output, command: RoleCommand) -> Clien
             let filters = filters(&[("tenant", tenant), ("bucket", bucket)]);
             let mut items: Vec<Role> = client.list(&format!("/v1/roles?{filters}")).await?;
             items.sort_by(|one, other| one.arn.cmp(&other.arn));
-            output.result(&List { items: items.clone(), next: None }, || render::roles(&items))
+            output.list(items, render::roles)
         }
         RoleCommand::Delete { name, tenant } => {
             let done: Empty = client.delete(&format!("/v1/roles/{}?{}", encode(&name), filters(&[("tenant", tenant)]))).await?;

@@ -67,10 +67,7 @@ pub async fn run(client: &Client, output: Output, command: TenantCommand) -> Cli
                 None => format!("The tenant {} can now have any number of buckets.\n", tenant.name),
             })
         }
-        TenantCommand::List => {
-            let items: Vec<Tenant> = client.list("/v1/tenants").await?;
-            output.result(&List { items: items.clone(), next: None }, || render::tenants(&items))
-        }
+        TenantCommand::List => output.list(client.list("/v1/tenants").await?, render::tenants),
         TenantCommand::Delete { name } => {
             let done: Empty = client.delete(&format!("/v1/tenants/{}", encode(&name))).await?;
             output.result(&done, || format!("Deleted the tenant {name}.\n"))

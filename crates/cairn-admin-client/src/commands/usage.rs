@@ -33,11 +33,11 @@ pub struct UsageReport {
 
 /// Prints the usage of one tenant, or of all.
 pub async fn run(client: &Client, output: Output, tenant: Option<String>) -> ClientResult<()> {
-    let report = ask(client, tenant).await?;
+    let report = fetch(client, tenant).await?;
     output.result(&report, || text(&report))
 }
 
-async fn ask(client: &Client, tenant: Option<String>) -> ClientResult<UsageReport> {
+async fn fetch(client: &Client, tenant: Option<String>) -> ClientResult<UsageReport> {
     let mut trash: Vec<TrashedBucket> = client.list("/v1/trash").await?;
     trash.retain(|bucket| tenant.as_ref().is_none_or(|name| *name == bucket.tenant));
     let names = match tenant {
@@ -105,26 +105,7 @@ pub fn text(report: &UsageReport) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cairn_admin_api::{Quota, Versioning};
-
-    fn bucket(name: &str, usage: Usage) -> Bucket {
-        Bucket {
-            name: name.to_owned(),
-            tenant: "default".to_owned(),
-            owner: "root".to_owned(),
-            owner_id: "0".repeat(64),
-            public: false,
-            objects_can_be_public: false,
-            alias: None,
-            urls: cairn_admin_api::BucketUrls::default(),
-            versioning: Versioning::Enabled,
-            created: "2026-03-01T09:08:07.006Z".to_owned(),
-            usage,
-            problem: None,
-            object_lock: None,
-            quota: Quota::default(),
-        }
-    }
+    use crate::render::tests::bucket;
 
     #[test]
     fn usage_is_aligned_and_summed() {

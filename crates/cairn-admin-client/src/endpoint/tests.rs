@@ -50,11 +50,11 @@ fn bad_credentials_are_reported_before_connecting() {
     let root = tempfile::tempdir().unwrap();
     let empty = root.path().join("empty.pem");
     std::fs::write(&empty, "").unwrap();
-    let authority = EndpointFiles { authority: Some(empty.clone()), ..EndpointFiles::default() };
+    let empty_ca = EndpointFiles { ca_cert: Some(empty.clone()), ..EndpointFiles::default() };
     assert!(
-        fails(&authority, Some(TOKEN)).contains("empty.pem cannot be used: it holds no certificate"),
+        fails(&empty_ca, Some(TOKEN)).contains("empty.pem cannot be used: it holds no certificate"),
         "{}",
-        fails(&authority, Some(TOKEN))
+        fails(&empty_ca, Some(TOKEN))
     );
     let certificate = EndpointFiles { certificate: Some((empty.clone(), empty)), ..EndpointFiles::default() };
     assert!(fails(&certificate, None).contains("empty.pem cannot be used"));
@@ -105,7 +105,7 @@ async fn a_ca_certificate_on_the_server_is_rejected_with_advice() {
                 stream.flush().await.unwrap();
             }
         });
-        let files = EndpointFiles { authority: Some(file), ..EndpointFiles::default() };
+        let files = EndpointFiles { ca_cert: Some(file), ..EndpointFiles::default() };
         let endpoint = Endpoint::new(&url, &files, Some(TOKEN.to_owned())).unwrap();
         match (crate::Client::of_endpoint(endpoint).get::<()>("/").await, message) {
             (Err(failure), Some(message)) => assert!(failure.message.contains(message), "{}", failure.message),

@@ -137,6 +137,25 @@ fn numbers_and_sizes_are_formatted() {
     assert_eq!(sizes.map(bytes), ["0 B", "1023 B", "1.0 KiB", "1023.9 KiB", "1.0 MiB", "5.0 TiB", "15.9 EiB"]);
 }
 
+pub fn bucket(name: &str, usage: Usage) -> Bucket {
+    Bucket {
+        name: name.to_owned(),
+        tenant: "default".to_owned(),
+        owner: "root".to_owned(),
+        owner_id: "0".repeat(64),
+        public: false,
+        objects_can_be_public: false,
+        alias: None,
+        urls: cairn_admin_api::BucketUrls::default(),
+        versioning: Versioning::Enabled,
+        created: "2026-03-01T09:08:07.006Z".to_owned(),
+        usage,
+        problem: None,
+        object_lock: None,
+        quota: Quota::default(),
+    }
+}
+
 fn key(grants: Vec<Grant>) -> Key {
     Key {
         access_key_id: "CAIRNX".to_owned(),
@@ -174,12 +193,12 @@ CAIRNX         nothing (disabled)  default  root     2026-03-01 09:08  -        
 "
     );
     let many = key((0..5).map(|index| in_bucket(Some(&format!("b{index}")), Access::Write)).collect());
-    assert_eq!(opens(&many), "b0 (read and write), b1 (read and write), b2 (read and write), and 2 more");
-    assert_eq!(opens(&key(vec![in_bucket(None, Access::Write)])), "a deleted bucket");
+    assert_eq!(key_permissions(&many), "b0 (read and write), b1 (read and write), b2 (read and write), and 2 more");
+    assert_eq!(key_permissions(&key(vec![in_bucket(None, Access::Write)])), "a deleted bucket");
     let text = |text: &str| Some(text.to_owned());
     let scope = KeyScope { prefix: text("a/"), no_delete: true, allow_delete: text("a/locks/"), policy: text("{}") };
     let scoped = Key { own_buckets: true, scope, ..key(Vec::new()) };
-    assert_eq!(opens(&scoped), "its account's buckets [prefix a/, no delete except a/locks/, policy]");
+    assert_eq!(key_permissions(&scoped), "its account's buckets [prefix a/, no delete except a/locks/, policy]");
     assert_eq!(keys(&[]), "No keys.\n");
 }
 
@@ -196,24 +215,9 @@ fn a_new_key_can_be_pasted_into_a_credentials_file() {
 #[test]
 fn a_list_of_buckets_shows_what_each_holds() {
     let usage = Usage { objects: 1200, object_bytes: 1536, noncurrent_versions: 3, noncurrent_bytes: 10, ..Usage::default() };
-    let bucket = Bucket {
-        name: "photos".to_owned(),
-        tenant: "default".to_owned(),
-        owner: "root".to_owned(),
-        owner_id: "0".repeat(64),
-        public: false,
-        objects_can_be_public: false,
-        alias: None,
-        urls: cairn_admin_api::BucketUrls::default(),
-        versioning: Versioning::Enabled,
-        created: "2026-03-01T09:08:07.006Z".to_owned(),
-        usage,
-        problem: None,
-        object_lock: None,
-        quota: Quota::default(),
-    };
+
     assert_eq!(
-        buckets(&[bucket]),
+        buckets(&[bucket("photos", usage)]),
         "\
 BUCKET  OBJECTS  SIZE     NONCURRENT  VERSIONING  OWNER  CREATED (UTC)     PUBLIC
 photos  1,200    1.5 KiB  3, 10 B     on          root   2026-03-01 09:08  no

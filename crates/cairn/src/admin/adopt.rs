@@ -49,7 +49,7 @@ struct Zone {
 }
 
 fn failed(message: String) -> Failure {
-    Failure { code: FailureCode::InUse, message }
+    Failure::new(FailureCode::InUse, message)
 }
 
 /// Validates the directories, adopts them if `--confirm` is set, and prints the outcome.

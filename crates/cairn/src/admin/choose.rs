@@ -111,7 +111,7 @@ fn quoted(word: &str) -> String {
 }
 
 fn failed(message: impl std::fmt::Display) -> Failure {
-    Failure { code: FailureCode::Invalid, message: message.to_string() }
+    Failure::invalid(message)
 }
 
 /// Lists the histories, or chooses one.
@@ -134,9 +134,11 @@ pub async fn run(data: &Path, options: ChooseOptions, output: Output) -> ClientR
         check_recoverable(&environment, &zones, zone).await.map_err(failed)?;
     }
     if confirm {
-        let kept = candidates.choose(&chosen).await.map_err(|error| Failure {
-            code: FailureCode::Internal,
-            message: format!("{error}. The chosen history is intact. Correct the cause, and run the command again."),
+        let kept = candidates.choose(&chosen).await.map_err(|error| {
+            Failure::new(
+                FailureCode::Internal,
+                format!("{error}. The chosen history is intact. Correct the cause, and run the command again."),
+            )
         })?;
         report.kept_aside = kept.iter().map(|path| path.display().to_string()).collect();
     }

@@ -152,7 +152,7 @@ pub fn run(mut options: AdminOptions) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let outcome = match runtime {
         Ok(runtime) => runtime.block_on(dispatch(options)),
-        Err(error) => Err(Failure { code: FailureCode::Internal, message: error.to_string() }),
+        Err(error) => Err(Failure::new(FailureCode::Internal, error)),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -163,16 +163,16 @@ pub fn run(mut options: AdminOptions) -> ExitCode {
 /// Builds the client. Any option for a remote gateway rules out the local one, so a command cannot change the wrong store.
 fn client(options: &AdminOptions) -> ClientResult<Client> {
     let AdminOptions { admin_endpoint, token_file, ca_cert, client_cert, client_key, .. } = options;
-    let invalid = |message: &str| Failure { code: FailureCode::Invalid, message: message.to_owned() };
+    let invalid = |message: &str| Failure::invalid(message);
     let certificate = match (client_cert.clone(), client_key.clone()) {
         (Some(certificate), Some(key)) => Some((certificate, key)),
         (None, None) => None,
         _ => return Err(invalid("Set both --client-cert and --client-key, or neither. No request was sent.")),
     };
-    let files = EndpointFiles { token_file: token_file.clone(), authority: ca_cert.clone(), certificate };
+    let files = EndpointFiles { token_file: token_file.clone(), ca_cert: ca_cert.clone(), certificate };
     match admin_endpoint {
         Some(url) => Ok(Client::of_endpoint(Endpoint::new(url, &files, cairn_config::variable(TOKEN_VARIABLE))?)),
-        None if files.token_file.is_some() || files.authority.is_some() || files.certificate.is_some() => {
+        None if files.token_file.is_some() || files.ca_cert.is_some() || files.certificate.is_some() => {
             Err(invalid("--token-file, --ca-cert and --client-cert require --admin-endpoint. No request was sent."))
         }
         None => Ok(Client::of_data(&options.data)),
@@ -181,7 +181,7 @@ fn client(options: &AdminOptions) -> ClientResult<Client> {
 
 fn only_local(command: &str) -> Failure {
     let message = format!("{command} works only on local directories; remove --admin-endpoint. Nothing was changed.");
-    Failure { code: FailureCode::Invalid, message }
+    Failure::invalid(message)
 }
 
 async fn dispatch(options: AdminOptions) -> ClientResult<()> {

@@ -147,7 +147,7 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
     }
     let files = EndpointFiles {
         token_file: options.token_file.clone(),
-        authority: options.ca_cert.clone(),
+        ca_cert: options.ca_cert.clone(),
         certificate: options.client_cert.clone().zip(options.client_key.clone()),
     };
     let admin = AdminEndpoint::new(&options.admin_endpoint, &files, cairn_config::variable(TOKEN_VARIABLE));

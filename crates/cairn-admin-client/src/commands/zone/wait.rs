@@ -20,7 +20,7 @@ pub async fn run(client: &Client, output: Output, timeout: Option<Duration>) -> 
         return Ok(());
     }
     let message = "Timed out before the store was fully replicated; see above. Do not take another zone offline.";
-    Err(Failure { code: FailureCode::Unavailable, message: message.to_owned() })
+    Err(Failure::new(FailureCode::Unavailable, message))
 }
 
 /// Returns the first status that is fully replicated, or the status at the timeout.
