@@ -10,8 +10,8 @@ use cairn_catalog::embedded::log::replicated::Replicated;
 use cairn_catalog::embedded::log::supervisor;
 use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_catalog::postgres::PostgresCatalog;
-use cairn_engines::clustered::{ClusterState, Phase};
-use cairn_engines::embedded::ZoneSlot;
+use cairn_engines::clustered::{ClusterState, Phase, self};
+use cairn_engines::embedded::{ZoneSlot, self};
 use cairn_engines::master_key::ShareSupervisor;
 use cairn_store::Store;
 use cairn_types::ids::ZONE_COUNT;
@@ -76,7 +76,20 @@ pub enum Mode {
 }
 
 impl Backend {
-    /// The store's ID.
+/// The engines of an embedded store.
+pub fn embedded(engines: &embedded::Engines) -> Self {
+let (key_shares, full_zones) = (Some(engines.key_shares.clone()), Some(engines.full_zones.clone()));
+let form = Mode::Directories(engines.log.clone());
+Self { slots: engines.slots.clone(), form, key_shares, full_zones, rebuilt: Default::default() }
+}
+
+/// One catalog database and its SeaweedFS clusters.
+pub fn clustered(engines: &clustered::Engines) -> Self {
+let form = Mode::Clusters { store: engines.store, catalog: engines.catalog.clone(), states: engines.states.clone() };
+Self { slots: engines.slots.clone(), form, key_shares: None, full_zones: None, rebuilt: Default::default() }
+}
+
+/// The store's ID.
     pub fn store(&self) -> StoreId {
         match &self.form {
             Mode::Directories(log) => log.store(),

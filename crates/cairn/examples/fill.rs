@@ -43,8 +43,8 @@ struct CommandLine {
     #[arg(long)]
     one_folder: bool,
     /// The number of concurrent commits.
-    #[arg(long, default_value_t = 2048)]
-    at_once: usize,
+    #[arg(long = "at-once", default_value_t = 2048)]
+    concurrency: usize,
 }
 
 fn main() -> ExitCode {
@@ -64,13 +64,13 @@ fn to_message(error: impl std::fmt::Display) -> String {
 
 async fn fill(command: CommandLine) -> Result<(), String> {
     let environment = Environment::real();
-    let mut places = Vec::new();
+    let mut locations = Vec::new();
     for name in ["geneva", "gland", "lucerne"] {
-        places.push(ZoneLocation { name: name.parse().map_err(to_message)?, path: command.data.join(name) });
+        locations.push(ZoneLocation { name: name.parse().map_err(to_message)?, path: command.data.join(name) });
     }
     std::fs::create_dir_all(&command.data).map_err(to_message)?;
-    let places = places.try_into().map_err(|_| "three places")?;
-    let engines = Engines::open(&environment, &places, EngineSettings::default()).await.map_err(to_message)?;
+    let locations = locations.try_into().map_err(|_| "expected three zones")?;
+    let engines = Engines::open(&environment, &locations, EngineSettings::default()).await.map_err(to_message)?;
     let filled = put_objects(&environment, &engines, &command).await;
     // Close after an error too: the engines' threads panic if the runtime ends first.
     engines.close().await;
@@ -110,7 +110,7 @@ async fn put_objects(environment: &Environment, engines: &Engines, command: &Com
             put.await.map_err(to_message)?;
             Ok::<_, String>(())
         })
-        .buffer_unordered(command.at_once.max(1))
+        .buffer_unordered(command.concurrency.max(1))
         .try_collect::<()>()
         .await?;
     catalog.close_session(session).await.map_err(to_message)?;

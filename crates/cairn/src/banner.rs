@@ -29,36 +29,36 @@ pub struct Banner<'a> {
 
 impl Banner<'_> {
     pub fn print(&self, format: LogFormat) {
-        let say = |line: String| format.announce(&line);
+        let print = |line: String| format.announce(&line);
         let everywhere = if self.s3.ip().is_unspecified() { " and on every other address of this machine" } else { "" };
-        say(format!("Cairn serves S3 at {}{everywhere} (region {}).", self.endpoint(), self.region));
-        say(format!("Its three zones are in {}.", self.zone_locations()));
+        print(format!("Cairn serves S3 at {}{everywhere} (region {}).", self.endpoint(), self.region));
+        print(format!("Its three zones are in {}.", self.zone_locations()));
         if let Some(root) = self.root {
             let id = &root.credentials.access_key_id;
-            say(match &root.file {
+            print(match &root.file {
                 Some(file) if root.is_new => format!("Created the root key {id} in {} (mode 0600).", file.display()),
                 Some(file) => format!("The root key {id} is in {}.", file.display()),
                 None => format!("The root key {id} comes from the environment."),
             });
             if format == LogFormat::Text {
-                say(self.example(root));
+                print(self.example(root));
             }
         } else {
-            say("The root key is held by the administrator who created the store.".to_owned());
+            print("The root key is held by the administrator who created the store.".to_owned());
         }
         if let Some(url) = self.console {
-            say(format!("The console is at {url} (sign in with a key, or run `cairn admin console`)."));
+            print(format!("The console is at {url} (sign in with a key, or run `cairn admin console`)."));
         }
         if let Some(health) = self.health {
-            say(format!("Health is at http://{health}/healthz and http://{health}/readyz."));
+            print(format!("Health is at http://{health}/healthz and http://{health}/readyz."));
         }
         if let Some(address) = self.admin_api {
-            say(format!("The administration API is at https://{address} (TLS only)."));
+            print(format!("The administration API is at https://{address} (TLS only)."));
         }
         if let Some(metrics) = self.metrics {
-            say(format!("Metrics are at http://{metrics}/metrics."));
+            print(format!("Metrics are at http://{metrics}/metrics."));
         }
-        say(format!("Manage it with `cairn admin --data {}`. Press Ctrl-C to stop.", quoted(&self.data.to_string_lossy())));
+        print(format!("Manage it with `cairn admin --data {}`. Press Ctrl-C to stop.", quoted(&self.data.to_string_lossy())));
     }
 
     /// A client cannot connect to the unspecified address, so the URL has the loopback address in its place.

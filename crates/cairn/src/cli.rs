@@ -22,14 +22,12 @@ use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 use crate::admin::command::AdminOptions;
 use crate::cloudnativepg::CloudNativePgOptions;
 use crate::config::{DatabaseSettings, Sources, ZoneSettings};
-use crate::doctor::DoctorOptions;
-use crate::limits::LimitOptions;
+use crate::data_directory::parse_zone;
+
+use crate::limits::{LimitOptions, days};
 use crate::logging::LogFormat;
 use crate::oidc::OidcOptions;
 use crate::operator::{GroupOptions, OperatorOptions};
-
-/// The zone names when none are configured.
-pub const DEFAULT_ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
 
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
@@ -176,7 +174,7 @@ pub struct ServeOptions {
     #[command(flatten)]
     pub admin_api: AdminApiOptions,
     #[command(flatten)]
-    pub console: crate::console::ConsoleOptions,
+    pub console: ConsoleOptions,
     #[command(flatten)]
     pub postgresql: PostgresqlOptions,
     #[command(flatten)]
@@ -281,6 +279,17 @@ pub struct ServeOptions {
     /// Where each option was set, for error messages.
     #[arg(skip)]
     pub sources: Sources,
+}
+
+/// Options of `cairn doctor`.
+#[derive(Debug, Clone, Args)]
+pub struct DoctorOptions {
+    /// The same options and variables as `cairn serve`.
+    #[command(flatten)]
+    pub serve: ServeOptions,
+    /// Print the findings as JSON.
+    #[arg(long)]
+    pub json: bool,
 }
 
 /// Options that have no effect without another one: the first of each pair requires the second.
@@ -476,6 +485,36 @@ pub struct AdminApiOptions {
     pub client_ca: Option<PathBuf>,
 }
 
+/// The web console.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Web console")]
+pub struct ConsoleOptions {
+    /// Address of the web console, or off
+    ///
+    /// It uses the S3 certificate if there is one. Signing in from another machine requires TLS, here or at a trusted proxy. If
+    /// the default port is taken, the gateway starts without the console.
+    #[arg(id = "console.listen", long = "console-listen", env = "CAIRN_CONSOLE_LISTEN", value_name = "ADDR:PORT")]
+    #[arg(default_value = "127.0.0.1:9002", value_parser = parse_listen)]
+    pub listen: Listen,
+    /// URL at which browsers reach the console, if it differs from the listen address
+    ///
+    /// The links of `cairn admin console` start with it.
+    #[arg(id = "console.url", long = "console-url", env = "CAIRN_CONSOLE_URL", value_name = "URL", hide_short_help = true)]
+    pub url: Option<cairn_admin_server::PublicUrl>,
+}
+
+/// An address, or `None` for `off`.
+#[derive(Debug, Clone, Copy)]
+pub struct Listen(pub Option<SocketAddr>);
+
+fn parse_listen(text: &str) -> Result<Listen, String> {
+    match listen_address(text) {
+        Ok(address) => Ok(Listen(Some(address))),
+        Err(_) if matches!(boolean(text), Ok(false)) => Ok(Listen(None)),
+        Err(error) => Err(format!("{error}, or off")),
+    }
+}
+
 /// Health checks, metrics and logs.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Health checks, metrics and logs")]
@@ -545,10 +584,6 @@ impl MonitoringOptions {
     }
 }
 
-pub(crate) const fn days(count: u64) -> Duration {
-    Duration::from_hours(24 * count)
-}
-
 /// Hosts are matched without their port. If a domain can never match, a virtual-hosted `PUT /key` would create a bucket `key`.
 fn parse_domain(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
@@ -556,9 +591,4 @@ fn parse_domain(text: &str) -> Result<String, &'static str> {
         return Err("expected a name without a scheme, a port or a wildcard, such as s3.example.org");
     }
     Ok(text.to_owned())
-}
-
-pub(crate) fn parse_zone(text: &str) -> Result<(ZoneName, PathBuf), String> {
-    let (name, directory) = text.split_once('=').filter(|(_, directory)| !directory.is_empty()).ok_or("expected NAME=DIR")?;
-    Ok((name.parse().map_err(|error: cairn_types::ids::InvalidZoneName| error.to_string())?, PathBuf::from(directory)))
 }

@@ -107,36 +107,23 @@ fn additional(
     first: &PostgresqlOptions,
     own_zone: Option<&ZoneName>,
 ) -> Result<Database, ServeError> {
-    let DatabaseSettings {
-        connection,
-        password_file,
-        ca,
-        schema,
-        patroni_etcd,
-        patroni_etcd_ca,
-        patroni_scope,
-        patroni_namespace,
-        new_buckets,
-    } = database.clone();
-    let first = first.clone();
-    let patroni_etcd = patroni_etcd.unwrap_or(first.patroni_etcd);
+    let (own, first) = (database.clone(), first.clone());
+    let patroni_etcd = own.patroni_etcd.unwrap_or(first.patroni_etcd);
     let is_encrypted = patroni_etcd.iter().any(|endpoint| !is_plain(endpoint));
     let options = PostgresqlOptions {
-        password_file: password_file.or(first.password_file),
-        ca: ca.or(first.ca),
-        schema: schema.unwrap_or(first.schema),
-        patroni_etcd_ca: patroni_etcd_ca.or(first.patroni_etcd_ca.filter(|_| is_encrypted)),
+        password_file: own.password_file.or(first.password_file),
+        ca: own.ca.or(first.ca),
+        schema: own.schema.unwrap_or(first.schema),
+        patroni_etcd_ca: own.patroni_etcd_ca.or(first.patroni_etcd_ca.filter(|_| is_encrypted)),
         patroni_etcd_cert: first.patroni_etcd_cert.filter(|_| is_encrypted),
         patroni_etcd_key: first.patroni_etcd_key.filter(|_| is_encrypted),
         patroni_early_failover: first.patroni_early_failover && !patroni_etcd.is_empty(),
         patroni_etcd,
-        patroni_scope: patroni_scope.unwrap_or(first.patroni_scope),
-        patroni_namespace: patroni_namespace.unwrap_or(first.patroni_namespace),
-        connection: Some(connection.clone()),
-        new_buckets,
+        patroni_scope: own.patroni_scope.unwrap_or(first.patroni_scope),
+        patroni_namespace: own.patroni_namespace.unwrap_or(first.patroni_namespace),
         ..first
     };
-    Ok(Database { postgres: postgres(&connection, &options, own_zone)?, takes_buckets: new_buckets })
+    Ok(Database { postgres: postgres(&own.connection, &options, own_zone)?, takes_buckets: own.new_buckets })
 }
 
 fn postgres(connection: &str, options: &PostgresqlOptions, own_zone: Option<&ZoneName>) -> Result<PostgresSettings, ServeError> {

@@ -8,8 +8,10 @@ use cairn_engines::ServeError;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ZoneIndex, ZoneName};
 
-use crate::cli::{DEFAULT_ZONES, ServeOptions};
 use crate::config::ZoneSettings;
+
+/// The zone names when none are configured.
+const DEFAULT_ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
 
 /// The locked data directory of this process.
 pub struct DataDirectory {
@@ -51,39 +53,40 @@ impl DataDirectory {
 }
 
 /// The three zones' directories: those in `zones`, or the default ones in `data` if `zones` is empty.
-pub fn places(data: &std::path::Path, zones: &[(ZoneName, PathBuf)]) -> Result<[ZoneLocation; ZONE_COUNT], ServeError> {
-    let places: Vec<ZoneLocation> = if zones.is_empty() {
-        let place = |name: &str| name.parse().ok().map(|name| ZoneLocation { path: data.join(format!("{name}")), name });
-        DEFAULT_ZONES.into_iter().filter_map(place).collect()
+pub fn zone_locations(data: &std::path::Path, zones: &[(ZoneName, PathBuf)]) -> Result<[ZoneLocation; ZONE_COUNT], ServeError> {
+    let locations: Vec<ZoneLocation> = if zones.is_empty() {
+        let location = |name: &str| name.parse().ok().map(|name| ZoneLocation { path: data.join(format!("{name}")), name });
+        DEFAULT_ZONES.into_iter().filter_map(location).collect()
     } else {
         let absolute = |directory: &PathBuf| std::path::absolute(directory).unwrap_or_else(|_| directory.clone());
         zones.iter().map(|(name, directory)| ZoneLocation { name: name.clone(), path: absolute(directory) }).collect()
     };
-    let places: [ZoneLocation; ZONE_COUNT] = places.try_into().map_err(|given: Vec<_>| {
+    let locations: [ZoneLocation; ZONE_COUNT] = locations.try_into().map_err(|given: Vec<_>| {
         ServeError(format!(
             "a store has three zones: use --zone NAME=DIR three times or not at all. It was used {} times.",
             given.len()
         ))
     })?;
-    for (index, place) in places.iter().enumerate() {
-        for other in &places[index + 1..] {
-            if place.name == other.name || place.path == other.path {
+    for (index, location) in locations.iter().enumerate() {
+        for other in &locations[index + 1..] {
+            if location.name == other.name || location.path == other.path {
                 return Err(ServeError(format!(
                     "the zones {} and {} must differ in name and in directory. Give each its own directory with --zone NAME=DIR.",
-                    place.name, other.name
+                    location.name, other.name
                 )));
             }
         }
     }
-    Ok(places)
+    Ok(locations)
 }
 
-/// [`places`] for the zones of a gateway's flags or configuration file.
-pub fn zone_places(data: &Path, options: &ServeOptions) -> Result<[ZoneLocation; ZONE_COUNT], ServeError> {
-    if options.file_zones.is_empty() {
-        return places(data, &options.zones);
-    }
-    places(data, &directories(data, &options.file_zones))
+/// [`zone_locations`] for a gateway's `--zone` flags, or for the zones of its configuration file.
+pub fn configured_locations(
+    data: &Path,
+    flags: &[(ZoneName, PathBuf)],
+    file: &[ZoneSettings],
+) -> Result<[ZoneLocation; ZONE_COUNT], ServeError> {
+    if file.is_empty() { zone_locations(data, flags) } else { zone_locations(data, &directories(data, file)) }
 }
 
 /// The name and directory of each zone of a configuration file.
@@ -102,4 +105,10 @@ pub fn preference(zones: [&ZoneName; ZONE_COUNT], own: Option<&ZoneName>) -> Res
     let mut preference = ZoneIndex::ALL;
     preference.rotate_left(at);
     Ok(preference)
+}
+
+/// Parses the value of `--zone`.
+pub fn parse_zone(text: &str) -> Result<(ZoneName, PathBuf), String> {
+    let (name, directory) = text.split_once('=').filter(|(_, directory)| !directory.is_empty()).ok_or("expected NAME=DIR")?;
+    Ok((name.parse().map_err(|error: cairn_types::ids::InvalidZoneName| error.to_string())?, PathBuf::from(directory)))
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_admin_server::Database;
+use cairn_admin_server::{Backend, Database};
 use cairn_disk::Environment;
 use cairn_replica::jobs::leases::Work;
 use cairn_store::api::ObjectStore;
@@ -14,7 +14,6 @@ use cairn_store::{Store, StoreConfig, StoreParts};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::admin::clustered_backend;
 use crate::foundation::Engines;
 
 /// When a gateway first reconciles bucket names across databases, and the interval after that.
@@ -87,7 +86,7 @@ impl Databases {
         };
         let additional = self.additional.iter().zip(engines.additional());
         let additional =
-            additional.map(|(store, engines)| one(store, engines.catalog.clone(), clustered_backend(engines), Vec::new()));
+            additional.map(|(store, engines)| one(store, engines.catalog.clone(), Backend::clustered(engines), Vec::new()));
         one(&self.first, engines.catalog(), engines.below(), additional.collect())
     }
 

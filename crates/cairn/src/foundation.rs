@@ -1,5 +1,6 @@
 //! Selects the engines for the configured deployment mode. Everything above them is the same in both modes.
 
+use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_zone::Zone;
 
-use crate::admin::{choose, clustered_backend, embedded_backend};
+use crate::admin::choose;
 use crate::cli::ServeOptions;
 use crate::{clustered_options, data_directory, memory};
 
@@ -63,13 +64,18 @@ impl Foundation {
         };
         let key_value = Arc::new(LsmTreeEngine::new(rows));
         let settings = EngineSettings { key_value, limits, reads, ..EngineSettings::default() };
-        Ok(Self::Directories(data_directory::zone_places(data, options)?, Box::new(settings)))
+        Ok(Self::Directories(
+            data_directory::configured_locations(data, &options.zones, &options.file_zones)?,
+            Box::new(settings),
+        ))
     }
 
     /// Each zone's name and location, for messages.
     pub fn zones(&self) -> [(ZoneName, String); ZONE_COUNT] {
         match self {
-            Self::Directories(places, _) => places.each_ref().map(|place| (place.name.clone(), place.path.display().to_string())),
+            Self::Directories(locations, _) => {
+                locations.each_ref().map(|location| (location.name.clone(), location.path.display().to_string()))
+            }
             Self::Clusters(settings) => {
                 settings.zones.each_ref().map(|zone| (zone.name.clone(), format!("SeaweedFS at {}", zone.masters)))
             }
@@ -79,9 +85,9 @@ impl Foundation {
     /// Opens the store, or creates it if there is none.
     pub async fn open(self, environment: &Environment) -> Result<Engines, ServeError> {
         match self {
-            Self::Directories(places, settings) => match embedded::Engines::open(environment, &places, *settings).await {
+            Self::Directories(locations, settings) => match embedded::Engines::open(environment, &locations, *settings).await {
                 Ok(engines) => Ok(Engines::Directories(engines)),
-                Err(error) => Err(with_free_space(environment, &places, start_error(&places, &error)).await),
+                Err(error) => Err(with_free_space(environment, &locations, start_error(&locations, &error)).await),
             },
             Self::Clusters(settings) => {
                 let keys = settings.keys.clone();
@@ -133,8 +139,8 @@ impl Engines {
     /// The admin server's view of the engines.
     pub fn below(&self) -> Backend {
         match self {
-            Self::Directories(engines) => embedded_backend(engines),
-            Self::Clusters(engines, _) => clustered_backend(engines),
+            Self::Directories(engines) => Backend::embedded(engines),
+            Self::Clusters(engines, _) => Backend::clustered(engines),
         }
     }
 
@@ -180,27 +186,26 @@ pub(crate) fn clustered_store_config(primary_wait: Duration) -> StoreConfig {
 }
 
 /// Adds the next step to the reason why an embedded store does not start.
-fn start_error(places: &[ZoneLocation; ZONE_COUNT], error: &StartError) -> ServeError {
+fn start_error(locations: &[ZoneLocation; ZONE_COUNT], error: &StartError) -> ServeError {
     ServeError(match error {
         StartError::Refused(refusal) if refusal.histories.is_empty() => {
             format!("{refusal}\nFor each zone that is missing, mount its disk or put its directory back. Then start Cairn again.")
         }
-        StartError::Refused(refusal) => format!("{refusal}\n{}", choose::advice(places, &refusal.histories).trim_end()),
+        StartError::Refused(refusal) => format!("{refusal}\n{}", choose::advice(locations, &refusal.histories).trim_end()),
         StartError::Failed(reason) => format!("cannot start the store: {reason}"),
     })
 }
 
 /// Adds the zones that are low on space to a startup error, since that may be its cause.
-async fn with_free_space(environment: &Environment, places: &[ZoneLocation; ZONE_COUNT], error: ServeError) -> ServeError {
+async fn with_free_space(environment: &Environment, locations: &[ZoneLocation; ZONE_COUNT], error: ServeError) -> ServeError {
     let mut message = error.0;
-    for place in places {
+    for location in locations {
         // A zone that could not be created has no directory yet, so try its parent too.
-        for directory in place.path.ancestors().take(2) {
+        for directory in location.path.ancestors().take(2) {
             let Ok(free) = environment.disk.free_bytes(directory).await else { continue };
             if free < NEW_ZONE_BYTES {
                 let (free, wanted) = (free >> 20, NEW_ZONE_BYTES >> 20);
-                let place = format!("\n  {} has {free} MiB free; a new zone needs about {wanted} MiB.", directory.display());
-                message += &place;
+                let _ = write!(message, "\n  {} has {free} MiB free; a new zone needs about {wanted} MiB.", directory.display());
                 message += " Free some space, or set other directories with --data or --zone.";
             }
             break;

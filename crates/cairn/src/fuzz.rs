@@ -6,8 +6,9 @@ pub use cairn_admin_server::fuzz::{bearer_token, request, tokens};
 use cairn_config::value;
 use cairn_operator::{ApiGroup, Endpoint, quantity};
 
+use crate::data_directory::parse_zone;
 use crate::doctor::certificate::validity;
-use crate::{cli, clustered_options, config, root_key};
+use crate::{clustered_options, config, root_key};
 
 /// `cairn.toml`. Every error has a message and a valid position.
 pub fn configuration(data: &[u8]) {
@@ -40,7 +41,7 @@ pub fn option_value(data: &[u8]) {
     if let Ok(endpoint) = Endpoint::parse(text, "", None) {
         assert_eq!(Endpoint::parse(&endpoint.url(), "", None), Ok(endpoint));
     }
-    let _ = (text.parse::<ApiGroup>(), clustered_options::grpc_address(text), cli::parse_zone(text));
+    let _ = (text.parse::<ApiGroup>(), clustered_options::grpc_address(text), parse_zone(text));
 }
 
 /// A DER certificate. Trailing bytes do not affect its validity period.

@@ -17,6 +17,7 @@ mod encryption;
 mod foundation;
 pub mod fuzz;
 mod limits;
+mod listen;
 mod logging;
 mod memory;
 mod metrics;

@@ -7,8 +7,6 @@ use cairn_config::value::{boolean, count_in, duration_in, rate_in, size, size_in
 use cairn_s3::{Http2Limits, Limits};
 use clap::{ArgAction, Args};
 
-use crate::cli::days;
-
 const TIMEOUT: RangeInclusive<Duration> = Duration::from_millis(1)..=days(1);
 /// A window starts at 65,535 bytes (RFC 9113, section 6.9.2). No real link benefits from more than 64 MiB.
 const WINDOW: RangeInclusive<u64> = 65_535..=64 << 20;
@@ -166,4 +164,8 @@ impl LimitOptions {
             ..Limits::default()
         }
     }
+}
+
+pub const fn days(count: u64) -> Duration {
+    Duration::from_hours(24 * count)
 }

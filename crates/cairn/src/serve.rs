@@ -18,7 +18,7 @@ use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::TenantName;
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
@@ -30,6 +30,7 @@ use crate::data_directory::{self, DataDirectory};
 use crate::databases::Databases;
 use crate::encryption;
 use crate::foundation::{Engines, Foundation};
+use crate::listen::{bind, cannot_listen, listen};
 use crate::metrics::Metrics;
 use crate::open_files;
 use crate::root_key::{self, RootKey};
@@ -64,7 +65,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         (Some(certificate), Some(key)) => {
             // The files are reloaded later, so their paths must not depend on the working directory.
             let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-            let files = Files { certificate: absolute(certificate), key: absolute(key), client_authority: None };
+            let files = Files { certificate: absolute(certificate), key: absolute(key), client_ca: None };
             let certificates = Certificates::load(Purpose::S3 { http2: options.limits.http2 }, files);
             Some(Arc::new(certificates.map_err(|message| ServeError(format!("the TLS file {message}")))?))
         }
@@ -144,7 +145,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         server = server.with_handshake(Arc::new(Tls(tls)));
     }
     let address = listener.local_addr().unwrap_or(options.listen);
-    let following = tokio::spawn(crate::tls::follow(certificates, hangups, stopped.clone()));
+    let reloading = tokio::spawn(crate::tls::reload_periodically(certificates, hangups, stopped.clone()));
     let serving = tokio::spawn(server.run(listener, stopped));
     // Install the signal handlers first: a supervisor may send SIGTERM as soon as it sees the banner.
     let stop_signal = wait_for_signal();
@@ -179,32 +180,13 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     if let Some((_, running)) = console {
         let _ = running.await;
     }
-    let _ = following.await;
+    let _ = reloading.await;
     telemetry.stop().await;
     administration.stop().await;
     databases.stop(drain_max).await;
     engines.close().await;
     log_format.announce("Stopped. All acknowledged writes are durable.");
     Ok(())
-}
-
-/// Listens on `address` if there is one. An error refers to `option`, the flag, variable or key that set it.
-pub(crate) async fn bind(address: Option<SocketAddr>, option: &str) -> Result<Option<TcpListener>, ServeError> {
-    let Some(address) = address else { return Ok(None) };
-    TcpListener::bind(address).await.map(Some).map_err(|error| cannot_listen(address, option, &error))
-}
-
-fn cannot_listen(address: SocketAddr, option: &str, error: &std::io::Error) -> ServeError {
-    ServeError(format!("cannot listen on {address}: {error}. Set another address with {option}."))
-}
-
-/// Listens with a backlog as large as the connection limit, as far as `net.core.somaxconn` allows. With a smaller one, a burst of
-/// clients would see connection resets.
-fn listen(address: SocketAddr, connections_max: u32) -> std::io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    socket.listen(connections_max.clamp(128, 65_535))
 }
 
 /// Refuses to serve the source of a completed migration, or the target of an unfinished one.

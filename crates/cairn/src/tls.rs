@@ -1,7 +1,7 @@
 //! TLS certificates for S3 and the admin API, reloaded when their files change.
 //!
 //! Invalid files replace nothing: the last valid certificates stay in use, and the log and a metric report the failure. All files
-//! are checked every few seconds and on SIGHUP ([`follow`]), and the admin API's also for each connection.
+//! are checked every few seconds and on SIGHUP ([`reload_periodically`]), and the admin API's also for each connection.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -60,12 +60,12 @@ pub struct Files {
     /// Its private key.
     pub key: PathBuf,
     /// The CAs of client certificates, if those are accepted.
-    pub client_authority: Option<PathBuf>,
+    pub client_ca: Option<PathBuf>,
 }
 
 impl Files {
     fn all(&self) -> impl Iterator<Item = &Path> {
-        [&self.certificate, &self.key].into_iter().chain(&self.client_authority).map(PathBuf::as_path)
+        [&self.certificate, &self.key].into_iter().chain(&self.client_ca).map(PathBuf::as_path)
     }
 }
 
@@ -196,7 +196,7 @@ pub fn hangups() -> Option<Signal> {
 }
 
 /// Reloads certificates every few seconds and on SIGHUP, until `stop` is true.
-pub async fn follow(all: Vec<Arc<Certificates>>, mut hangup: Option<Signal>, mut stop: watch::Receiver<bool>) {
+pub async fn reload_periodically(all: Vec<Arc<Certificates>>, mut hangup: Option<Signal>, mut stop: watch::Receiver<bool>) {
     loop {
         let hung_up = async {
             match &mut hangup {
@@ -275,7 +275,7 @@ impl Contents {
     }
 
     fn config(&self, purpose: Purpose, files: &Files) -> Result<Loaded, String> {
-        let [certificate, key, authority @ ..] = self.0.as_slice() else {
+        let [certificate, key, ca @ ..] = self.0.as_slice() else {
             return Err("there is no certificate".to_owned());
         };
         let unusable = |file: &Path, error: &dyn std::fmt::Display| format!("{} cannot be used: {error}", file.display());
@@ -287,10 +287,10 @@ impl Contents {
             Purpose::S3 { .. } => ServerConfig::builder(),
             Purpose::Administration => ServerConfig::builder_with_protocol_versions(&[&version::TLS13]),
         };
-        let builder = match (authority, &files.client_authority) {
-            ([authority], Some(file)) => {
+        let builder = match (ca, &files.client_ca) {
+            ([ca], Some(file)) => {
                 let mut roots = RootCertStore::empty();
-                for certificate in certificates(authority).map_err(|message| unusable(file, &message))? {
+                for certificate in certificates(ca).map_err(|message| unusable(file, &message))? {
                     roots.add(certificate).map_err(|error| unusable(file, &error))?;
                 }
                 // A client without a certificate may send a token, or else gets an HTTP error.

@@ -1,37 +1,21 @@
 //! `cairn admin zone adopt-directory`: accepts a zone directory that is no longer a mount point. It works on the directories
 //! directly, so the gateway must be stopped (L10).
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use cairn_catalog::embedded::log::adopt::{Adopted, examine};
 use cairn_disk::Environment;
 use cairn_types::ZoneName;
-use clap::Args;
 use serde::Serialize;
 
-use crate::cli::parse_zone;
-use crate::data_directory::{DataDirectory, places};
+use crate::data_directory::{DataDirectory, zone_locations};
 use cairn_admin_api::{Failure, FailureCode};
 use cairn_admin_client::ClientResult;
 use cairn_admin_client::output::Output;
 
-/// The options of `cairn admin zone adopt-directory`.
-#[derive(Debug, Clone, Args)]
-pub struct AdoptOptions {
-    /// The zones to adopt; name all moved zones in one command
-    #[arg(required = true, value_name = "ZONE")]
-    pub names: Vec<ZoneName>,
-    /// A zone's directory, as given to `cairn serve`; set all three or none
-    #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone)]
-    pub zones: Vec<(ZoneName, PathBuf)>,
-    /// Make the change instead of doing a dry run
-    #[arg(long)]
-    pub confirm: bool,
-}
-
 /// The output of the command.
 #[derive(Debug, Serialize)]
-struct Result {
+struct Report {
     done: bool,
     zones: Vec<Zone>,
 }
@@ -53,15 +37,20 @@ fn failed(message: String) -> Failure {
 }
 
 /// Validates the directories, adopts them if `--confirm` is set, and prints the outcome.
-pub async fn run(data: &std::path::Path, options: AdoptOptions, output: Output) -> ClientResult<()> {
-    let AdoptOptions { names, zones, confirm } = options;
+pub async fn run(
+    data: &Path,
+    zones: &[(ZoneName, PathBuf)],
+    names: &[ZoneName],
+    confirm: bool,
+    output: Output,
+) -> ClientResult<()> {
     if !data.is_dir() {
         return Err(failed(format!("There is no data directory {}. Nothing was changed.", data.display())));
     }
     let data = DataDirectory::open(data, "--data").await.map_err(|error| failed(error.0))?;
-    let places = places(&data.path, &zones).map_err(|error| failed(error.0))?;
+    let locations = zone_locations(&data.path, zones).map_err(|error| failed(error.0))?;
     let environment = Environment::real();
-    let adoption = examine(&environment, &places, &names).await.map_err(|error| failed(error.to_string()))?;
+    let adoption = examine(&environment, &locations, names).await.map_err(|error| failed(error.to_string()))?;
     let zones: Vec<Zone> = adoption
         .zones()
         .map(|(name, path, adopted)| {
@@ -79,13 +68,13 @@ pub async fn run(data: &std::path::Path, options: AdoptOptions, output: Output) 
             ))
         })?;
     }
-    let result = Result { done: confirm, zones };
-    output.result(&result, || text(&result))
+    let report = Report { done: confirm, zones };
+    output.result(&report, || text(&report))
 }
 
-fn text(result: &Result) -> String {
+fn text(report: &Report) -> String {
     let mut text = String::new();
-    for Zone { name, path, batch, incarnation, .. } in &result.zones {
+    for Zone { name, path, batch, incarnation, .. } in &report.zones {
         let line = match (batch, incarnation) {
             (Some(batch), Some(incarnation)) => format!(
                 "{name}: {path} has this zone's log up to batch {batch} (incarnation {incarnation}), which matches the other \
@@ -98,7 +87,7 @@ fn text(result: &Result) -> String {
         };
         text.push_str(&line);
     }
-    text += if result.done {
+    text += if report.done {
         "Done: the directory no longer has to be a mount point. Start the gateway and check `cairn admin zone status`.\n"
     } else {
         "This would only clear the mount point flag in each zone's identity file. The disk that was mounted there would no \

@@ -1,42 +1,16 @@
-//! Implements the admin server's backend traits for this binary's engines.
+//! Opens the destination store of a migration for the admin server.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cairn_admin_server::{Backend, Destination, DestinationEngines, Mode};
+use cairn_admin_server::{Destination, DestinationEngines};
 use cairn_catalog::Catalog;
 use cairn_disk::Environment;
-use cairn_engines::{clustered, embedded};
 use cairn_store::{Store, StoreParts};
 use futures::future::BoxFuture;
 
 use crate::data_directory::DataDirectory;
 use crate::foundation::{Engines, Foundation};
-
-/// The admin server's view of an embedded store.
-pub fn embedded_backend(engines: &embedded::Engines) -> Backend {
-    let (form, key_shares) = (Mode::Directories(engines.log.clone()), Some(engines.key_shares.clone()));
-    Backend {
-        slots: engines.slots.clone().map(|slot| slot as _),
-        form,
-        key_shares,
-        full_zones: Some(engines.full_zones.clone()),
-        rebuilt: Default::default(),
-    }
-}
-
-/// The admin server's view of one catalog database and its SeaweedFS clusters.
-pub fn clustered_backend(engines: &clustered::Engines) -> Backend {
-    let states = engines.states.clone();
-    let form = Mode::Clusters { store: engines.store, catalog: engines.catalog.clone(), states };
-    Backend {
-        slots: engines.slots.clone().map(|slot| slot as _),
-        form,
-        key_shares: None,
-        full_zones: None,
-        rebuilt: Default::default(),
-    }
-}
 
 /// Reads the configuration file of a migration's destination store.
 pub fn load_destination(configuration: &Path) -> Result<Box<dyn Destination>, String> {

@@ -17,25 +17,9 @@ use cairn_engines::master_key::check_recoverable;
 use cairn_s3::text::date::iso8601;
 use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
-use clap::Args;
 use serde::Serialize;
 
-use crate::cli::parse_zone;
-use crate::data_directory::places;
-
-/// The options of `cairn admin zone choose-history`.
-#[derive(Debug, Clone, Args)]
-pub struct ChooseOptions {
-    /// A zone that holds the history to keep; omit it to list the histories
-    #[arg(value_name = "ZONE")]
-    pub name: Option<ZoneName>,
-    /// A zone's directory, as given to `cairn serve`; set all three or none
-    #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone)]
-    pub zones: Vec<(ZoneName, PathBuf)>,
-    /// Make the change instead of doing a dry run
-    #[arg(long, requires = "name")]
-    pub confirm: bool,
-}
+use crate::data_directory::zone_locations;
 
 /// The output of the command.
 #[derive(Debug, Serialize)]
@@ -86,7 +70,7 @@ impl Summary {
 
 /// Describes each history, with the command that chooses it.
 pub fn advice(zones: &[ZoneLocation; ZONE_COUNT], histories: &[History]) -> String {
-    let data = zones[0].path.parent().filter(|data| places(data, &[]).is_ok_and(|default| default == *zones));
+    let data = zones[0].path.parent().filter(|data| zone_locations(data, &[]).is_ok_and(|default| default == *zones));
     let location = if let Some(data) = data {
         format!(" --data {}", quoted(&data.to_string_lossy()))
     } else {
@@ -110,18 +94,19 @@ fn quoted(word: &str) -> String {
     if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
-fn failed(message: impl std::fmt::Display) -> Failure {
-    Failure::invalid(message)
-}
-
 /// Lists the histories, or chooses one.
-pub async fn run(data: &Path, options: ChooseOptions, output: Output) -> ClientResult<()> {
-    let ChooseOptions { name, zones, confirm } = options;
-    let zones = places(&std::path::absolute(data).map_err(failed)?, &zones).map_err(failed)?;
+pub async fn run(
+    data: &Path,
+    zones: &[(ZoneName, PathBuf)],
+    name: Option<ZoneName>,
+    confirm: bool,
+    output: Output,
+) -> ClientResult<()> {
+    let zones = zone_locations(&std::path::absolute(data).map_err(Failure::invalid)?, zones).map_err(Failure::invalid)?;
     let environment = Environment::real();
-    let candidates = examine::<CatalogMachine>(&environment, &zones, LogSettings::default()).await.map_err(failed)?;
+    let candidates = examine::<CatalogMachine>(&environment, &zones, LogSettings::default()).await.map_err(Failure::invalid)?;
     let histories = candidates.histories.clone();
-    let chosen = name.map(|name| candidates.history_of(&name).cloned()).transpose().map_err(failed)?;
+    let chosen = name.map(|name| candidates.history_of(&name).cloned()).transpose().map_err(Failure::invalid)?;
     let summaries = histories.iter().map(|history| Summary::of(history, Some(history) == chosen.as_ref())).collect();
     let mut report = Report { done: confirm, histories: summaries, kept_aside: Vec::new() };
     let Some(chosen) = chosen else {
@@ -131,7 +116,7 @@ pub async fn run(data: &Path, options: ChooseOptions, output: Output) -> ClientR
         });
     };
     if let [zone] = &chosen.zones[..] {
-        check_recoverable(&environment, &zones, zone).await.map_err(failed)?;
+        check_recoverable(&environment, &zones, zone).await.map_err(Failure::invalid)?;
     }
     if confirm {
         let kept = candidates.choose(&chosen).await.map_err(|error| {
@@ -174,10 +159,10 @@ mod tests {
         let name = |name: &str| name.parse::<ZoneName>().unwrap();
         let history = |zones: [&str; 2]| History { zones: zones.map(name).into(), last: Position::default(), last_change: None };
         let histories = [history(["gland", "geneva"]), history(["lucerne", "geneva"])];
-        let default = advice(&places(Path::new("/srv/it's here"), &[]).unwrap(), &histories);
+        let default = advice(&zone_locations(Path::new("/srv/it's here"), &[]).unwrap(), &histories);
         assert!(default.contains(r"choose-history gland --data '/srv/it'\''s here' --confirm"), "{default}");
         let own = ["geneva", "gland", "lucerne"].map(|zone| (name(zone), PathBuf::from(format!("/{zone}/z"))));
-        let own = advice(&places(Path::new("/srv"), &own).unwrap(), &histories);
+        let own = advice(&zone_locations(Path::new("/srv"), &own).unwrap(), &histories);
         let command = "choose-history lucerne --zone geneva=/geneva/z --zone gland=/gland/z --zone lucerne=/lucerne/z --confirm";
         assert!(own.contains(command), "{own}");
     }

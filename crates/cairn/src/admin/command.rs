@@ -2,7 +2,7 @@
 //!
 //! Exit codes: 0 for success, 1 for a failure (explained on standard error), 2 for an invalid command line.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use cairn_admin_api::{Failure, FailureCode};
@@ -14,10 +14,12 @@ use cairn_admin_client::endpoint::{Endpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult};
 use cairn_admin_server::openapi;
+use cairn_types::ZoneName;
 use clap::{Args, Subcommand};
 
-use super::adopt::{self, AdoptOptions};
-use super::choose::{self, ChooseOptions};
+use super::{adopt, choose};
+use crate::config::ZoneSettings;
+use crate::data_directory::{directories, parse_zone};
 
 const CONNECTION: &str = "Connection";
 const OUTPUT: &str = "Output";
@@ -30,7 +32,7 @@ pub struct AdminOptions {
     pub config: Option<PathBuf>,
     /// The zones of that file.
     #[arg(skip)]
-    pub file_zones: Vec<crate::config::ZoneSettings>,
+    pub file_zones: Vec<ZoneSettings>,
     /// Data directory of the local gateway, which holds its admin socket; ignored with --admin-endpoint
     #[arg(long, env = "CAIRN_DATA", value_name = "DIR", default_value = "cairn-data", global = true, help_heading = CONNECTION)]
     pub data: PathBuf,
@@ -135,12 +137,43 @@ pub enum ZoneCommand {
     ///
     /// Cairn rejects such a directory, because the usual cause is a failed mount. Use this command if you moved the zone on
     /// purpose. Stop the gateway first. Without --confirm, this is a dry run.
-    AdoptDirectory(AdoptOptions),
+    AdoptDirectory {
+        /// The zones to adopt; name all moved zones in one command
+        #[arg(required = true, value_name = "ZONE")]
+        names: Vec<ZoneName>,
+        #[command(flatten)]
+        options: OfflineOptions,
+    },
     /// Choose which history to keep when the zone directories disagree
     ///
     /// Zones disagree when some are from a backup or a copy of the store. The command sets the other zones' contents aside, and
     /// the next start rebuilds those zones. Stop the gateway first. Without --confirm, this is a dry run.
-    ChooseHistory(ChooseOptions),
+    #[command(mut_arg("confirm", |confirm| confirm.requires("name")))]
+    ChooseHistory {
+        /// A zone that holds the history to keep; omit it to list the histories
+        #[arg(value_name = "ZONE")]
+        name: Option<ZoneName>,
+        #[command(flatten)]
+        options: OfflineOptions,
+    },
+}
+
+/// The options of the commands that work directly on the zone directories.
+#[derive(Debug, Clone, Args)]
+pub struct OfflineOptions {
+    /// A zone's directory, as given to `cairn serve`; set all three or none
+    #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone)]
+    zones: Vec<(ZoneName, PathBuf)>,
+    /// Make the change instead of doing a dry run
+    #[arg(long)]
+    confirm: bool,
+}
+
+impl OfflineOptions {
+    /// The directories from the command line, or else from the configuration file.
+    fn zones(&self, data: &Path, file_zones: &[ZoneSettings]) -> Vec<(ZoneName, PathBuf)> {
+        if self.zones.is_empty() { directories(data, file_zones) } else { self.zones.clone() }
+    }
 }
 
 /// Runs a command.
@@ -163,17 +196,17 @@ pub fn run(mut options: AdminOptions) -> ExitCode {
 /// Builds the client. Any option for a remote gateway rules out the local one, so a command cannot change the wrong store.
 fn client(options: &AdminOptions) -> ClientResult<Client> {
     let AdminOptions { admin_endpoint, token_file, ca_cert, client_cert, client_key, .. } = options;
-    let invalid = |message: &str| Failure::invalid(message);
+
     let certificate = match (client_cert.clone(), client_key.clone()) {
         (Some(certificate), Some(key)) => Some((certificate, key)),
         (None, None) => None,
-        _ => return Err(invalid("Set both --client-cert and --client-key, or neither. No request was sent.")),
+        _ => return Err(Failure::invalid("Set both --client-cert and --client-key, or neither. No request was sent.")),
     };
     let files = EndpointFiles { token_file: token_file.clone(), ca_cert: ca_cert.clone(), certificate };
     match admin_endpoint {
         Some(url) => Ok(Client::of_endpoint(Endpoint::new(url, &files, cairn_config::variable(TOKEN_VARIABLE))?)),
         None if files.token_file.is_some() || files.ca_cert.is_some() || files.certificate.is_some() => {
-            Err(invalid("--token-file, --ca-cert and --client-cert require --admin-endpoint. No request was sent."))
+            Err(Failure::invalid("--token-file, --ca-cert and --client-cert require --admin-endpoint. No request was sent."))
         }
         None => Ok(Client::of_data(&options.data)),
     }
@@ -193,19 +226,13 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
     match command {
         AdminCommand::Zone(ZoneCommand::Online(command)) => zone::run(&client, output, command).await,
         // A command aimed at another machine must not change this one.
-        AdminCommand::Zone(ZoneCommand::AdoptDirectory(_)) if admin_endpoint.is_some() => Err(only_local("adopt-directory")),
-        AdminCommand::Zone(ZoneCommand::ChooseHistory(_)) if admin_endpoint.is_some() => Err(only_local("choose-history")),
-        AdminCommand::Zone(ZoneCommand::ChooseHistory(mut options)) => {
-            if options.zones.is_empty() {
-                options.zones = crate::data_directory::directories(&data, &file_zones);
-            }
-            choose::run(&data, options, output).await
+        AdminCommand::Zone(ZoneCommand::AdoptDirectory { .. }) if admin_endpoint.is_some() => Err(only_local("adopt-directory")),
+        AdminCommand::Zone(ZoneCommand::ChooseHistory { .. }) if admin_endpoint.is_some() => Err(only_local("choose-history")),
+        AdminCommand::Zone(ZoneCommand::ChooseHistory { name, options }) => {
+            choose::run(&data, &options.zones(&data, &file_zones), name, options.confirm, output).await
         }
-        AdminCommand::Zone(ZoneCommand::AdoptDirectory(mut options)) => {
-            if options.zones.is_empty() {
-                options.zones = crate::data_directory::directories(&data, &file_zones);
-            }
-            adopt::run(&data, options, output).await
+        AdminCommand::Zone(ZoneCommand::AdoptDirectory { names, options }) => {
+            adopt::run(&data, &options.zones(&data, &file_zones), &names, options.confirm, output).await
         }
         AdminCommand::Catalog(command) => catalog::run(&client, output, command).await,
         AdminCommand::Console => console::run(&client, output).await,

@@ -6,4 +6,4 @@ pub mod choose;
 pub mod command;
 pub mod network;
 
-pub use self::backend::{clustered_backend, embedded_backend, load_destination};
+pub use self::backend::load_destination;

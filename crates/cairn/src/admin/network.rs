@@ -35,8 +35,8 @@ pub fn settings(options: &ServeOptions) -> Result<Option<(Settings, Arc<Certific
              client certificates, or both"
         )));
     }
-    let client_authority = api.client_ca.as_deref().map(absolute);
-    let files = Files { certificate: absolute(certificate), key: absolute(key), client_authority };
+    let client_ca = api.client_ca.as_deref().map(absolute);
+    let files = Files { certificate: absolute(certificate), key: absolute(key), client_ca };
     let certificates = Certificates::load(Purpose::Administration, files);
     let certificates = Arc::new(certificates.map_err(|reason| refuse(&with_option(options, &reason)))?);
     let current = certificates.clone();

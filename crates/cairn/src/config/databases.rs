@@ -2,13 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use cairn_config::suggest::{did_you_mean, nearest};
-use toml::de::{DeTable, DeValue};
+use toml::de::DeTable;
 
-use super::read::{ParseError, Value, entries, error_at, path, scalar, string, strings};
+use super::values::{ParseError, Value, entries, error_at, file, scalar, string, strings, tables, unknown_key};
 
 /// One table. Each field is the option of the same name for the first database, and `None` inherits its value.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DatabaseSettings {
     pub connection: String,
     pub password_file: Option<PathBuf>,
@@ -38,15 +37,10 @@ pub const KEYS: [&str; 9] = [
 /// tables.
 pub fn settings(list: &str, value: &Value<'_>, offset: usize, directory: &Path) -> Result<Vec<DatabaseSettings>, ParseError> {
     let advice = format!("write one [[{list}]] table with a connection for each database");
-    let DeValue::Array(tables) = value.get_ref() else {
-        return error_at(offset, format!("{list} must be an array of tables: {advice}"));
-    };
+
     let mut databases: Vec<DatabaseSettings> = Vec::new();
-    for table in tables {
-        let offset = table.span().start;
-        let DeValue::Table(keys) = table.get_ref() else {
-            return error_at(offset, format!("a database must be a table: {advice}"));
-        };
+    for table in tables(list, "a database", &advice, value, offset)? {
+        let (keys, offset) = table?;
         let database = database(list, keys, offset, directory)?;
         if databases.iter().any(|other| other.connection == database.connection && other.schema == database.schema) {
             return error_at(offset, "this database and schema are listed twice");
@@ -57,36 +51,24 @@ pub fn settings(list: &str, value: &Value<'_>, offset: usize, directory: &Path) 
 }
 
 fn database(list: &str, table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<DatabaseSettings, ParseError> {
-    let mut found = DatabaseSettings {
-        connection: String::new(),
-        password_file: None,
-        ca: None,
-        schema: None,
-        patroni_etcd: None,
-        patroni_etcd_ca: None,
-        patroni_scope: None,
-        patroni_namespace: None,
-        new_buckets: true,
-    };
-    let file = |key: &str, value: &Value<'_>| string(key, value).map(|given| Some(PathBuf::from(path(given, directory))));
+    let mut found = DatabaseSettings { new_buckets: true, ..DatabaseSettings::default() };
     for (key, value) in entries(table) {
-        match &**key.get_ref() {
-            "connection" => string("connection", value)?.clone_into(&mut found.connection),
-            "password_file" => found.password_file = file("password_file", value)?,
-            "ca" => found.ca = file("ca", value)?,
-            "schema" => found.schema = Some(string("schema", value)?.to_owned()),
-            "patroni_etcd" => found.patroni_etcd = Some(strings("patroni_etcd", value)?),
-            "patroni_etcd_ca" => found.patroni_etcd_ca = file("patroni_etcd_ca", value)?,
-            "patroni_scope" => found.patroni_scope = Some(string("patroni_scope", value)?.to_owned()),
-            "patroni_namespace" => found.patroni_namespace = Some(string("patroni_namespace", value)?.to_owned()),
+        let name = &**key.get_ref();
+        let text = || string(name, value).map(str::to_owned);
+        match name {
+            "connection" => found.connection = text()?,
+            "password_file" => found.password_file = Some(file(name, value, directory)?),
+            "ca" => found.ca = Some(file(name, value, directory)?),
+            "schema" => found.schema = Some(text()?),
+            "patroni_etcd" => found.patroni_etcd = Some(strings(name, value)?),
+            "patroni_etcd_ca" => found.patroni_etcd_ca = Some(file(name, value, directory)?),
+            "patroni_scope" => found.patroni_scope = Some(text()?),
+            "patroni_namespace" => found.patroni_namespace = Some(text()?),
             "new_buckets" => {
                 let parsed = cairn_config::value::boolean(&scalar(value.get_ref()).unwrap_or_default());
                 found.new_buckets = parsed.or_else(|error| error_at(value.span().start, format!("new_buckets: {error}")))?;
             }
-            other => {
-                let suggestion = nearest(other, KEYS);
-                return error_at(key.span().start, format!("unknown key {other} in [[{list}]].{}", did_you_mean(suggestion)));
-            }
+            _ => return unknown_key(list, key, &KEYS),
         }
     }
     if found.connection.is_empty() {

@@ -1,12 +1,11 @@
 //! Parses the `[[oidc_issuers]]` tables: the OpenID Connect issuers besides the one in `[oidc]`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use cairn_config::suggest::{did_you_mean, nearest};
 use cairn_s3::sts::IssuerConfig;
-use toml::de::{DeTable, DeValue};
+use toml::de::DeTable;
 
-use super::read::{ParseError, Value, entries, error_at, path, string};
+use super::values::{ParseError, Value, entries, error_at, file, string, tables, unknown_key};
 use crate::oidc::DEFAULT_AUDIENCE;
 
 const KEYS: [&str; 6] = ["issuer", "audience", "ca_file", "token_file", "jwks_url", "jwks_file"];
@@ -14,14 +13,8 @@ const ADVICE: &str = "write one [[oidc_issuers]] table with issuer = \"https://â
 
 /// Returns the issuers in file order.
 pub fn settings(value: &Value<'_>, offset: usize, directory: &Path) -> Result<Vec<IssuerConfig>, ParseError> {
-    let DeValue::Array(tables) = value.get_ref() else {
-        return error_at(offset, format!("oidc_issuers must be an array of tables: {ADVICE}"));
-    };
-    let one = |table: &Value<'_>| match table.get_ref() {
-        DeValue::Table(keys) => issuer(keys, table.span().start, directory),
-        _ => error_at(table.span().start, format!("an issuer must be a table: {ADVICE}")),
-    };
-    tables.iter().map(one).collect()
+    let tables = tables("oidc_issuers", "an issuer", ADVICE, value, offset)?;
+    tables.map(|table| table.and_then(|(keys, offset)| issuer(keys, offset, directory))).collect()
 }
 
 fn issuer(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<IssuerConfig, ParseError> {
@@ -29,7 +22,7 @@ fn issuer(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<Issuer
     for (key, value) in entries(table) {
         let name = &**key.get_ref();
         let text = || string(name, value).map(str::to_owned);
-        let file = || string(name, value).map(|given| Some(PathBuf::from(path(given, directory))));
+        let file = || file(name, value, directory).map(Some);
         match name {
             "issuer" => found.issuer = text()?,
             "audience" => found.audience = text()?,
@@ -37,12 +30,7 @@ fn issuer(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<Issuer
             "token_file" => found.token_file = file()?,
             "jwks_url" => found.jwks_url = Some(text()?),
             "jwks_file" => found.jwks_file = file()?,
-            _ => {
-                return error_at(
-                    key.span().start,
-                    format!("unknown key {name} in [[oidc_issuers]].{}", did_you_mean(nearest(name, KEYS))),
-                );
-            }
+            _ => return unknown_key("oidc_issuers", key, &KEYS),
         }
     }
     if found.issuer.is_empty() { error_at(offset, format!("this table has no issuer: {ADVICE}")) } else { Ok(found) }

@@ -9,6 +9,7 @@ mod issuers;
 pub(crate) mod read;
 mod renamed;
 mod setting;
+mod values;
 mod variables;
 mod zones;
 
@@ -27,8 +28,8 @@ use self::setting::Setting;
 pub use self::setting::Sources;
 use self::variables::Variables;
 pub use self::zones::{ClusterSettings, TlsFiles, ZoneSettings};
-use crate::cli::{Cli, Command, ServeOptions};
-use crate::doctor::DoctorOptions;
+use crate::cli::{Cli, Command, DoctorOptions, ServeOptions};
+
 use crate::logging::LogFormat;
 
 /// Size limit of the configuration file.

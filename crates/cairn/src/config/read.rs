@@ -15,6 +15,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::renamed::RENAMED;
 use super::setting::Setting;
+use super::values::{ParseError, Value, entries, error_at, path, scalar};
 use super::{DatabaseSettings, ZoneSettings, databases, issuers, zones};
 use crate::cli::ServeOptions;
 
@@ -30,20 +31,6 @@ pub struct FileSettings {
     /// The OpenID Connect issuers besides the one in `[oidc]`.
     pub issuers: Vec<cairn_s3::sts::IssuerConfig>,
 }
-
-/// An error at a byte offset of the file.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ParseError {
-    pub offset: usize,
-    pub message: String,
-}
-
-pub fn error_at<T>(offset: usize, message: impl Into<String>) -> Result<T, ParseError> {
-    Err(ParseError { offset, message: message.into() })
-}
-
-/// A TOML value with its position.
-pub type Value<'a> = Spanned<DeValue<'a>>;
 
 /// The options that have a key: those of `cairn serve` with a variable, except the one that names the file.
 pub fn keyed_options() -> Vec<Arg> {
@@ -97,13 +84,6 @@ pub fn settings(text: &str, directory: &Path) -> Result<FileSettings, ParseError
         }
     }
     Ok(reader.settings)
-}
-
-/// The entries of a table in file order.
-pub fn entries<'a, 'b>(table: &'b DeTable<'a>) -> Vec<(&'b Spanned<Cow<'a, str>>, &'b Value<'a>)> {
-    let mut entries: Vec<_> = table.iter().collect();
-    entries.sort_by_key(|(name, _)| name.span().start);
-    entries
 }
 
 struct Reader<'a> {
@@ -172,38 +152,4 @@ impl Reader<'_> {
         };
         format!("unknown key {name} {}.{advice}", location(table))
     }
-}
-
-/// Formats a string, number or boolean as it would be written after a flag.
-pub fn scalar(value: &DeValue<'_>) -> Option<String> {
-    match value {
-        DeValue::String(text) => Some(text.to_string()),
-        DeValue::Integer(number) => Some(i128::from_str_radix(number.as_str(), number.radix()).ok()?.to_string()),
-        DeValue::Float(number) => Some(number.as_str().to_owned()),
-        DeValue::Boolean(value) => Some(value.to_string()),
-        _ => None,
-    }
-}
-
-/// Resolves a path against the file's directory. If that directory's name is not UTF-8, the path stays as written.
-pub fn path(text: &str, directory: &Path) -> String {
-    directory.join(text).to_str().map_or_else(|| text.to_owned(), str::to_owned)
-}
-
-/// Reads a string that must not be empty.
-pub fn string<'a>(key: &str, value: &'a Value<'_>) -> Result<&'a str, ParseError> {
-    let text = value.get_ref().as_str().filter(|text| !text.is_empty());
-    text.map_or_else(|| error_at(value.span().start, format!("{key} must be a string in quotes")), Ok)
-}
-
-/// Reads a list of at least one string: an array, or one string with commas as a flag takes it.
-pub fn strings(key: &str, value: &Value<'_>) -> Result<Vec<String>, ParseError> {
-    let texts: Vec<&str> = match value.get_ref() {
-        DeValue::String(text) => text.split(',').map(str::trim).filter(|text| !text.is_empty()).collect(),
-        other => other.as_array().into_iter().flatten().map(|value| string(key, value)).collect::<Result<_, _>>()?,
-    };
-    if texts.is_empty() {
-        return error_at(value.span().start, format!("{key} must be a list of strings, such as [\"a\", \"b\"]"));
-    }
-    Ok(texts.into_iter().map(str::to_owned).collect())
 }

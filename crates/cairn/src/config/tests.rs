@@ -268,9 +268,9 @@ fn there_are_three_zones_with_distinct_names() {
     let three = with("name = \"c\"\ndirectory = \"/mnt/c\"\n");
     assert_error(serve("--zone x=1 --zone y=2 --zone z=3", &[], &three), &["use only one"]);
     let options = serve("--own-zone a", &[], &three).unwrap();
-    let places = crate::data_directory::zone_places(Path::new("/data"), &options).unwrap();
-    assert_eq!(places.each_ref().map(|place| place.path.display().to_string()), ["/mnt/c", "/data/a", "/data/b"]);
-    let names = places.each_ref().map(|place| &place.name);
+    let locations = crate::data_directory::configured_locations(Path::new("/data"), &[], &options.file_zones).unwrap();
+    assert_eq!(locations.each_ref().map(|location| location.path.display().to_string()), ["/mnt/c", "/data/a", "/data/b"]);
+    let names = locations.each_ref().map(|location| &location.name);
     assert_eq!(names.map(cairn_types::ZoneName::as_str), ["c", "a", "b"], "file order");
     let preference = crate::data_directory::preference(names, options.own_zone.as_ref()).unwrap();
     assert_eq!(preference.map(cairn_types::ZoneIndex::get), [1, 2, 0]);

@@ -39,8 +39,8 @@ pub struct Variables(BTreeMap<String, OsString>);
 impl Variables {
     pub fn new(all: impl IntoIterator<Item = (OsString, OsString)>) -> Self {
         let set = all.into_iter().filter(|(_, value)| !value.to_string_lossy().trim().is_empty());
-        let named = set.map(|(name, value)| (name.to_string_lossy().into_owned(), value));
-        Self(named.filter(|(name, _)| name.starts_with(PREFIX)).collect())
+        let decoded = set.map(|(name, value)| (name.to_string_lossy().into_owned(), value));
+        Self(decoded.filter(|(name, _)| name.starts_with(PREFIX)).collect())
     }
 
     pub fn get(&self, name: &str) -> Option<&OsString> {

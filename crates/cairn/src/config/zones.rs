@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use cairn_config::suggest::{did_you_mean, nearest};
 use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
-use toml::de::{DeTable, DeValue};
+use toml::de::DeTable;
 
-use super::read::{ParseError, Value, entries, error_at, path, scalar, string, strings};
+use super::values::{ParseError, Value, entries, error_at, path, scalar, string, strings, tables, unknown_key};
 
 /// One `[[zones]]` table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,15 +81,9 @@ const ADVICE: &str = "write three [[zones]] tables, each with a name, or none";
 
 /// Returns the zones in file order.
 pub fn settings(value: &Value<'_>, offset: usize, directory: &Path) -> Result<Vec<ZoneSettings>, ParseError> {
-    let DeValue::Array(tables) = value.get_ref() else {
-        return error_at(offset, format!("zones must be an array of tables: {ADVICE}"));
-    };
     let mut zones: Vec<ZoneSettings> = Vec::new();
-    for table in tables {
-        let offset = table.span().start;
-        let DeValue::Table(keys) = table.get_ref() else {
-            return error_at(offset, format!("a zone must be a table: {ADVICE}"));
-        };
+    for table in tables("zones", "a zone", ADVICE, value, offset)? {
+        let (keys, offset) = table?;
         let zone = zone(keys, offset, directory)?;
         if zones.iter().any(|other| other.name == zone.name) {
             return error_at(offset, format!("zone {} is listed twice", zone.name));
@@ -134,8 +127,7 @@ fn zone(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<ZoneSett
             }
             other => {
                 let Some(known) = KEYS.into_iter().find(|known| *known == other) else {
-                    let suggestion = nearest(other, KEYS);
-                    return error_at(key.span().start, format!("unknown key {other} in [[zones]].{}", did_you_mean(suggestion)));
+                    return unknown_key("zones", key, &KEYS);
                 };
                 let given = string(known, value)?;
                 texts.insert(known, if PATHS.contains(&known) { path(given, directory) } else { given.to_owned() });

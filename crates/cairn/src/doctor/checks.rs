@@ -15,7 +15,8 @@ use cairn_types::ids::ZONE_COUNT;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 
-use super::{Finding, certificate, clusters, disk};
+use super::finding::Finding;
+use super::{certificate, clusters, disk};
 use crate::cli::ServeOptions;
 use crate::foundation::Foundation;
 use crate::tls::{Certificates, Files, Purpose};
@@ -45,14 +46,14 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
             findings.extend(clusters::all(&environment, &settings).await);
             findings.push(clock(&environment, &[]));
         }
-        Ok(Foundation::Directories(places, _)) => {
-            findings.push(same_disk(&environment, &places).await);
-            findings.extend(zones(&environment, &places).await);
-            for place in &places {
-                findings.push(space(&environment, place).await);
-                findings.push(disk_speed(place));
+        Ok(Foundation::Directories(locations, _)) => {
+            findings.push(same_disk(&environment, &locations).await);
+            findings.extend(zones(&environment, &locations).await);
+            for location in &locations {
+                findings.push(space(&environment, location).await);
+                findings.push(disk_speed(location));
             }
-            findings.push(clock(&environment, &places));
+            findings.push(clock(&environment, &locations));
         }
         Err(error) => findings.push(Finding::problem(
             "zones",
@@ -89,11 +90,11 @@ fn existing(path: &Path) -> PathBuf {
     path.ancestors().find(|path| path.is_dir()).unwrap_or(path).to_owned()
 }
 
-pub(super) async fn same_disk(environment: &Environment, places: &[ZoneLocation; ZONE_COUNT]) -> Finding {
+pub(super) async fn same_disk(environment: &Environment, locations: &[ZoneLocation; ZONE_COUNT]) -> Finding {
     let mut devices = Vec::new();
-    for place in places {
-        if let Ok(metadata) = environment.disk.metadata(&existing(&place.path)).await {
-            devices.push((metadata.device, place.name.to_string()));
+    for location in locations {
+        if let Ok(metadata) = environment.disk.metadata(&existing(&location.path)).await {
+            devices.push((metadata.device, location.name.to_string()));
         }
     }
     devices.sort();
@@ -113,23 +114,23 @@ pub(super) async fn same_disk(environment: &Environment, places: &[ZoneLocation;
     )
 }
 
-async fn zones(environment: &Environment, places: &[ZoneLocation; ZONE_COUNT]) -> Vec<Finding> {
+async fn zones(environment: &Environment, locations: &[ZoneLocation; ZONE_COUNT]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut found = Vec::new();
-    for place in places {
-        found.push((place, zone_directory::inspect(&*environment.disk, &place.path).await));
+    for location in locations {
+        found.push((location, zone_directory::inspect(&*environment.disk, &location.path).await));
     }
     let has_identity = |inspection: &std::io::Result<Inspection>| matches!(inspection, Ok(Inspection::Identity(_)));
     let is_new = !found.iter().any(|(_, inspection)| has_identity(inspection));
     let mut unmounted = Vec::new();
-    for place in places {
-        if found.iter().any(|(_, inspection)| was_mount_point(inspection, &place.name))
-            && !environment.disk.is_mount_point(&place.path).await.unwrap_or_else(|error| error.kind() != ErrorKind::NotFound)
+    for location in locations {
+        if found.iter().any(|(_, inspection)| was_mount_point(inspection, &location.name))
+            && !environment.disk.is_mount_point(&location.path).await.unwrap_or_else(|error| error.kind() != ErrorKind::NotFound)
         {
-            unmounted.push(&place.name);
+            unmounted.push(&location.name);
         }
     }
-    let known = found.iter().filter(|(place, found)| has_identity(found) && !unmounted.contains(&&place.name)).count();
+    let known = found.iter().filter(|(location, found)| has_identity(found) && !unmounted.contains(&&location.name)).count();
     let without = if known < 2 {
         "`cairn serve` does not start, because it needs two zones with their data (L9). It changes nothing."
     } else {
@@ -140,8 +141,8 @@ async fn zones(environment: &Environment, places: &[ZoneLocation; ZONE_COUNT]) -
         found.iter().filter(|(_, found)| matches!(found, Ok(Inspection::Identity(own)) if own.format >= IDENTITY_FORMAT));
     let is_finalized = fenced.count() >= 2;
     let mut stores = Vec::new();
-    for (place, inspection) in found {
-        let (name, path) = (&place.name, place.path.display());
+    for (location, inspection) in found {
+        let (name, path) = (&location.name, location.path.display());
         findings.push(match inspection {
             Ok(_) if unmounted.contains(&name) => Finding::problem(
                 "zone",
@@ -227,9 +228,9 @@ fn was_mount_point(inspection: &std::io::Result<Inspection>, name: &ZoneName) ->
     identity.zones.iter().zip(identity.mount_points).any(|(zone, was_mounted)| zone == name && was_mounted)
 }
 
-async fn space(environment: &Environment, place: &ZoneLocation) -> Finding {
-    let name = &place.name;
-    match environment.disk.free_bytes(&existing(&place.path)).await {
+async fn space(environment: &Environment, location: &ZoneLocation) -> Finding {
+    let name = &location.name;
+    match environment.disk.free_bytes(&existing(&location.path)).await {
         Ok(free) => {
             let found = format!("Zone {name} has {} MiB free.", free >> 20);
             if free < FREE_BYTES_MIN {
@@ -250,8 +251,8 @@ async fn space(environment: &Environment, place: &ZoneLocation) -> Finding {
     }
 }
 
-fn disk_speed(place: &ZoneLocation) -> Finding {
-    let (name, directory) = (&place.name, existing(&place.path));
+fn disk_speed(location: &ZoneLocation) -> Finding {
+    let (name, directory) = (&location.name, existing(&location.path));
     match disk::measure(&directory) {
         Ok(latency) => {
             let (median, longest) = (latency.sync_median.as_micros(), latency.sync_longest.as_micros());
@@ -283,10 +284,10 @@ fn disk_speed(place: &ZoneLocation) -> Finding {
     }
 }
 
-fn clock(environment: &Environment, places: &[ZoneLocation]) -> Finding {
+fn clock(environment: &Environment, locations: &[ZoneLocation]) -> Finding {
     let now = environment.clock.wall().as_secs();
-    let written = places.iter().filter_map(|place| {
-        let modified = std::fs::metadata(place.path.join("identity")).and_then(|metadata| metadata.modified()).ok()?;
+    let written = locations.iter().filter_map(|location| {
+        let modified = std::fs::metadata(location.path.join("identity")).and_then(|metadata| metadata.modified()).ok()?;
         modified.duration_since(std::time::UNIX_EPOCH).ok().map(|since| since.as_secs())
     });
     let newest = written.max().unwrap_or(0);
@@ -321,7 +322,7 @@ fn open_files() -> Finding {
 
 fn certificate_file(check: &'static str, chain: &Path, key: &Path, now: u64) -> Finding {
     let file = chain.display();
-    let files = Files { certificate: chain.to_owned(), key: key.to_owned(), client_authority: None };
+    let files = Files { certificate: chain.to_owned(), key: key.to_owned(), client_ca: None };
     if let Err(message) = Certificates::load(Purpose::S3 { http2: true }, files) {
         let means = "`cairn serve` does not start with these files.";
         return Finding::problem(

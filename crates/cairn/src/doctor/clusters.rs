@@ -14,7 +14,8 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Finding, headroom};
+use super::finding::Finding;
+use super::headroom;
 
 /// Size of the test chunk.
 const TEST_CHUNK_BYTES: usize = 64 * 1024;
@@ -83,10 +84,10 @@ async fn database(settings: &PostgresSettings) -> Vec<Finding> {
             )];
         }
     };
-    let place = inspected.address.as_deref().unwrap_or("this machine");
+    let address = inspected.address.as_deref().unwrap_or("this machine");
     let round_trip = inspected.round_trip.as_micros();
     let found = format!(
-        "PostgreSQL {} on {place} accepts writes. Round trip: {}.{:02} ms. Synchronous standbys connected: {} ({}).",
+        "PostgreSQL {} on {address} accepts writes. Round trip: {}.{:02} ms. Synchronous standbys connected: {} ({}).",
         inspected.version,
         round_trip / 1000,
         round_trip % 1000 / 10,
@@ -221,15 +222,15 @@ async fn write_and_read(zone: &SeaweedZone) -> Result<(Duration, Duration), Zone
     // The first write opens the connections and is not timed.
     let first = zone.write(SessionId(1), id, vec![bytes.clone()]).await?;
     let began = Instant::now();
-    let placed = zone.write(SessionId(1), id, vec![bytes.clone()]).await?;
+    let second = zone.write(SessionId(1), id, vec![bytes.clone()]).await?;
     let written = began.elapsed();
     let began = Instant::now();
-    let read = zone.read(&placed.locator, id, 0, TEST_CHUNK_BYTES).await?;
+    let read = zone.read(&second.locator, id, 0, TEST_CHUNK_BYTES).await?;
     let read_after = began.elapsed();
     if read != bytes {
         return Err(ZoneError::Corrupt("the data read differs from the data written".to_owned()));
     }
-    for deleted in zone.delete(&[(first.locator, id), (placed.locator, id)]).await {
+    for deleted in zone.delete(&[(first.locator, id), (second.locator, id)]).await {
         deleted?;
     }
     Ok((written, read_after))

@@ -7,7 +7,7 @@ use cairn_catalog::postgres::InactiveSlot;
 use cairn_zone::ZoneError;
 use cairn_zone::seaweedfs::VacuumReserve;
 
-use super::Finding;
+use super::finding::Finding;
 
 /// Evaluates `max_slot_wal_keep_size` and the primary's inactive replication slots.
 pub fn wal(limit_mib: Option<u64>, inactive_slots: &[InactiveSlot]) -> Vec<Finding> {
@@ -74,7 +74,7 @@ pub fn vacuum(zone: &impl Display, reserves: Result<Vec<VacuumReserve>, ZoneErro
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::Level;
+    use crate::doctor::finding::Level;
 
     #[test]
     fn unlimited_wal_and_inactive_slots_are_warnings() {

@@ -2,7 +2,7 @@
 
 use cairn_admin_api::{EncryptionStatus, MasterKeyState};
 
-use super::Finding;
+use super::finding::Finding;
 
 const CHECK: &str = "masterKey";
 

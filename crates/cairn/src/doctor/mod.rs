@@ -9,6 +9,7 @@ pub mod certificate;
 mod checks;
 mod clusters;
 mod disk;
+mod finding;
 mod headroom;
 mod master_key;
 pub mod redundancy;
@@ -17,65 +18,10 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use clap::Args;
 use serde::Serialize;
 
-use crate::cli::ServeOptions;
-
-/// Options of `cairn doctor`.
-#[derive(Debug, Clone, Args)]
-pub struct DoctorOptions {
-    /// The same options and variables as `cairn serve`.
-    #[command(flatten)]
-    pub serve: ServeOptions,
-    /// Print the findings as JSON.
-    #[arg(long)]
-    pub json: bool,
-}
-
-/// The severity of a finding.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Level {
-    /// The check passed.
-    Good,
-    /// It works now but may fail later.
-    Warning,
-    /// It does not work, or data is at risk.
-    Problem,
-}
-
-/// The result of one check.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Finding {
-    /// The check's stable name, for scripts.
-    pub check: &'static str,
-    /// The severity.
-    pub level: Level,
-    /// The observation.
-    pub found: String,
-    /// The consequence. Empty if the check passed.
-    #[serde(skip_serializing_if = "str::is_empty")]
-    pub means: &'static str,
-    /// The next step. Empty if the check passed.
-    #[serde(rename = "do", skip_serializing_if = "str::is_empty")]
-    pub remedy: &'static str,
-}
-
-impl Finding {
-    fn good(check: &'static str, found: impl Into<String>) -> Self {
-        Self { check, level: Level::Good, found: found.into(), means: "", remedy: "" }
-    }
-
-    fn warning(check: &'static str, found: impl Into<String>, means: &'static str, remedy: &'static str) -> Self {
-        Self { check, level: Level::Warning, found: found.into(), means, remedy }
-    }
-
-    fn problem(check: &'static str, found: impl Into<String>, means: &'static str, remedy: &'static str) -> Self {
-        Self { check, level: Level::Problem, found: found.into(), means, remedy }
-    }
-}
+use self::finding::{Finding, Level};
+use crate::cli::DoctorOptions;
 
 /// The JSON output.
 #[derive(Debug, Serialize)]

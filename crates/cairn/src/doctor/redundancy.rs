@@ -4,17 +4,19 @@ use cairn_catalog::postgres::{PostgresSettings, Replication, inspect};
 use cairn_console::WeakPoints;
 use cairn_disk::Environment;
 
-use super::{Level, checks};
+use super::checks;
+use super::finding::Level;
 use crate::foundation::Foundation;
 
 pub fn weak_points(environment: &Environment, foundation: &Foundation) -> WeakPoints {
     match foundation {
-        Foundation::Directories(places, _) => {
-            let inputs = (environment.clone(), places.clone());
+        Foundation::Directories(locations, _) => {
+            let inputs = (environment.clone(), locations.clone());
             Box::new(move || {
-                let (environment, places) = inputs.clone();
+                let (environment, locations) = inputs.clone();
                 Box::pin(async move {
-                    let finding = Some(checks::same_disk(&environment, &places).await).filter(|found| found.level != Level::Good);
+                    let finding =
+                        Some(checks::same_disk(&environment, &locations).await).filter(|found| found.level != Level::Good);
                     finding.map(|finding| [&finding.found, finding.means, finding.remedy].join(" ")).into_iter().collect()
                 })
             })

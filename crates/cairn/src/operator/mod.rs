@@ -16,10 +16,10 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use tokio::sync::watch;
 
-use crate::cli::days;
 use crate::config::Sources;
+use crate::limits::days;
+use crate::listen::bind;
 use crate::logging::LogFormat;
-use crate::serve::bind;
 
 /// The options of `cairn operator`.
 #[derive(Debug, Clone, Args)]

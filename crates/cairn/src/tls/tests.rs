@@ -11,8 +11,16 @@ impl Fixture {
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name);
-        let files = Files { certificate: at("chain.pem"), key: at("key.pem"), client_authority: None };
+        let files = Files { certificate: at("chain.pem"), key: at("key.pem"), client_ca: None };
         Self { directory, files }
+    }
+
+    /// Loads a certificate that is valid until 2040, and also returns its PEM and its key's.
+    fn loaded() -> (Self, Certificates, (String, String)) {
+        let (fixture, pem) = (Self::new(), Self::issue(2040));
+        fixture.write(&pem.0, &pem.1);
+        let certificates = fixture.load();
+        (fixture, certificates, pem)
     }
 
     /// Returns a certificate and its key in PEM.
@@ -41,10 +49,7 @@ fn counts(certificates: &Certificates) -> (u64, u64, bool) {
 
 #[test]
 fn only_changed_files_are_reloaded() {
-    let fixture = Fixture::new();
-    let (certificate, key) = Fixture::issue(2040);
-    fixture.write(&certificate, &key);
-    let certificates = fixture.load();
+    let (fixture, certificates, (certificate, key)) = Fixture::loaded();
     let first = certificates.in_use();
     assert_eq!(first.alpn_protocols, [b"h2".to_vec(), b"http/1.1".to_vec()]);
     assert_eq!(certificates.status().not_after_seconds, Some(2_208_988_800));
@@ -62,10 +67,7 @@ fn only_changed_files_are_reloaded() {
 
 #[test]
 fn invalid_files_replace_nothing() {
-    let fixture = Fixture::new();
-    let (certificate, key) = Fixture::issue(2040);
-    fixture.write(&certificate, &key);
-    let certificates = fixture.load();
+    let (fixture, certificates, (_, key)) = Fixture::loaded();
     let first = certificates.in_use();
     let (other, other_key) = Fixture::issue(2041);
     let stays = || Arc::ptr_eq(&first, &certificates.current());
@@ -115,10 +117,7 @@ fn an_expired_certificate_does_not_replace_a_valid_one() {
 
 #[test]
 fn restoring_the_previous_files_clears_the_failure() {
-    let fixture = Fixture::new();
-    let (certificate, key) = Fixture::issue(2040);
-    fixture.write(&certificate, &key);
-    let certificates = fixture.load();
+    let (fixture, certificates, (certificate, key)) = Fixture::loaded();
     fixture.write("broken", &key);
     certificates.current();
     assert_eq!(counts(&certificates), (0, 1, true));

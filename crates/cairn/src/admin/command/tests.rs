@@ -14,7 +14,7 @@ fn parse(line: &str) -> Result<AdminOptions, clap::Error> {
 /// Falling back to the local gateway would change the wrong store.
 #[test]
 fn remote_options_never_fall_back_to_the_local_gateway() {
-    for (line, words) in [
+    for (line, message) in [
         ("zone status --admin-endpoint http://other:9443 --token-file t", "without TLS"),
         ("zone status --admin-endpoint other --token-file t", "https://HOST:PORT"),
         ("zone status --admin-endpoint https://other:9443", "requires credentials"),
@@ -25,7 +25,7 @@ fn remote_options_never_fall_back_to_the_local_gateway() {
     ] {
         let options = parse(line).unwrap();
         let failure = client(&options).err().unwrap_or_else(|| panic!("{line}: accepted"));
-        assert!(failure.message.contains(words), "{line}: {}", failure.message);
+        assert!(failure.message.contains(message), "{line}: {}", failure.message);
         assert_eq!(run(options), ExitCode::FAILURE, "{line}");
     }
 }
@@ -39,6 +39,7 @@ fn invalid_command_lines_are_rejected() {
         ("key create --root --tenant t", ErrorKind::ArgumentConflict),
         ("key create --whole-tenant --bucket photos", ErrorKind::ArgumentConflict),
         ("key import --access-key-id AK", ErrorKind::MissingRequiredArgument),
+        ("zone choose-history --confirm", ErrorKind::MissingRequiredArgument),
         ("zone", ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand),
         ("zone status --output yaml", ErrorKind::InvalidValue),
     ] {

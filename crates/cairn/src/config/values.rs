@@ -1,0 +1,91 @@
+//! Reads TOML values, with errors that carry a position.
+
+use std::borrow::Cow;
+use std::path::{Path, PathBuf};
+
+use cairn_config::suggest::{did_you_mean, nearest};
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+/// An error at a byte offset of the file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ParseError {
+    pub offset: usize,
+    pub message: String,
+}
+
+pub fn error_at<T>(offset: usize, message: impl Into<String>) -> Result<T, ParseError> {
+    Err(ParseError { offset, message: message.into() })
+}
+
+/// A TOML value with its position.
+pub type Value<'a> = Spanned<DeValue<'a>>;
+
+/// The entries of a table in file order.
+pub fn entries<'a, 'b>(table: &'b DeTable<'a>) -> Vec<(&'b Spanned<Cow<'a, str>>, &'b Value<'a>)> {
+    let mut entries: Vec<_> = table.iter().collect();
+    entries.sort_by_key(|(name, _)| name.span().start);
+    entries
+}
+
+/// Formats a string, number or boolean as it would be written after a flag.
+pub fn scalar(value: &DeValue<'_>) -> Option<String> {
+    match value {
+        DeValue::String(text) => Some(text.to_string()),
+        DeValue::Integer(number) => Some(i128::from_str_radix(number.as_str(), number.radix()).ok()?.to_string()),
+        DeValue::Float(number) => Some(number.as_str().to_owned()),
+        DeValue::Boolean(value) => Some(value.to_string()),
+        _ => None,
+    }
+}
+
+/// Resolves a path against the file's directory. If that directory's name is not UTF-8, the path stays as written.
+pub fn path(text: &str, directory: &Path) -> String {
+    directory.join(text).to_str().map_or_else(|| text.to_owned(), str::to_owned)
+}
+
+/// Reads a string that must not be empty.
+pub fn string<'a>(key: &str, value: &'a Value<'_>) -> Result<&'a str, ParseError> {
+    let text = value.get_ref().as_str().filter(|text| !text.is_empty());
+    text.map_or_else(|| error_at(value.span().start, format!("{key} must be a string in quotes")), Ok)
+}
+
+/// Reads a list of at least one string: an array, or one string with commas as a flag takes it.
+pub fn strings(key: &str, value: &Value<'_>) -> Result<Vec<String>, ParseError> {
+    let texts: Vec<&str> = match value.get_ref() {
+        DeValue::String(text) => text.split(',').map(str::trim).filter(|text| !text.is_empty()).collect(),
+        other => other.as_array().into_iter().flatten().map(|value| string(key, value)).collect::<Result<_, _>>()?,
+    };
+    if texts.is_empty() {
+        return error_at(value.span().start, format!("{key} must be a list of strings, such as [\"a\", \"b\"]"));
+    }
+    Ok(texts.into_iter().map(str::to_owned).collect())
+}
+
+/// Reads a path, relative to the file's directory.
+pub fn file(key: &str, value: &Value<'_>, directory: &Path) -> Result<PathBuf, ParseError> {
+    Ok(path(string(key, value)?, directory).into())
+}
+
+/// Yields each table of the array `list` with its offset. `item` and `advice` complete the error messages.
+pub fn tables<'a, 'b>(
+    list: &str,
+    item: &'b str,
+    advice: &'b str,
+    value: &'b Value<'a>,
+    offset: usize,
+) -> Result<impl Iterator<Item = Result<(&'b DeTable<'a>, usize), ParseError>> + use<'a, 'b>, ParseError> {
+    let DeValue::Array(tables) = value.get_ref() else {
+        return error_at(offset, format!("{list} must be an array of tables: {advice}"));
+    };
+    Ok(tables.iter().map(move |table| match table.get_ref() {
+        DeValue::Table(keys) => Ok((keys, table.span().start)),
+        _ => error_at(table.span().start, format!("{item} must be a table: {advice}")),
+    }))
+}
+
+/// The error for a key that the tables of `list` do not have.
+pub fn unknown_key<T>(list: &str, key: &Spanned<Cow<'_, str>>, known: &[&str]) -> Result<T, ParseError> {
+    let suggestion = did_you_mean(nearest(key.get_ref(), known.iter().copied()));
+    error_at(key.span().start, format!("unknown key {} in [[{list}]].{suggestion}", key.get_ref()))
+}

@@ -1,0 +1,47 @@
+//! The result of one of the doctor's checks.
+
+use serde::Serialize;
+
+/// The severity of a finding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Level {
+    /// The check passed.
+    Good,
+    /// It works now but may fail later.
+    Warning,
+    /// It does not work, or data is at risk.
+    Problem,
+}
+
+/// The result of one check.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Finding {
+    /// The check's stable name, for scripts.
+    pub check: &'static str,
+    /// The severity.
+    pub level: Level,
+    /// The observation.
+    pub found: String,
+    /// The consequence. Empty if the check passed.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub means: &'static str,
+    /// The next step. Empty if the check passed.
+    #[serde(rename = "do", skip_serializing_if = "str::is_empty")]
+    pub remedy: &'static str,
+}
+
+impl Finding {
+    pub fn good(check: &'static str, found: impl Into<String>) -> Self {
+        Self { check, level: Level::Good, found: found.into(), means: "", remedy: "" }
+    }
+
+    pub fn warning(check: &'static str, found: impl Into<String>, means: &'static str, remedy: &'static str) -> Self {
+        Self { check, level: Level::Warning, found: found.into(), means, remedy }
+    }
+
+    pub fn problem(check: &'static str, found: impl Into<String>, means: &'static str, remedy: &'static str) -> Self {
+        Self { check, level: Level::Problem, found: found.into(), means, remedy }
+    }
+}
