@@ -10,8 +10,8 @@ use cairn_catalog::embedded::log::replicated::Replicated;
 use cairn_catalog::embedded::log::supervisor;
 use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_catalog::postgres::PostgresCatalog;
-use cairn_engines::clustered::{ClusterState, Phase, self};
-use cairn_engines::embedded::{ZoneSlot, self};
+use cairn_engines::clustered::{self, ClusterState, Phase};
+use cairn_engines::embedded::{self, ZoneSlot};
 use cairn_engines::master_key::ShareSupervisor;
 use cairn_store::Store;
 use cairn_types::ids::ZONE_COUNT;
@@ -22,10 +22,6 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use cairn_admin_api as api;
-
-
-
-
 
 /// Reads and validates the configuration file of a migration's destination store. Opens nothing.
 pub type LoadDestination = fn(&Path) -> Result<Box<dyn Destination>, String>;
@@ -76,20 +72,20 @@ pub enum Mode {
 }
 
 impl Backend {
-/// The engines of an embedded store.
-pub fn embedded(engines: &embedded::Engines) -> Self {
-let (key_shares, full_zones) = (Some(engines.key_shares.clone()), Some(engines.full_zones.clone()));
-let form = Mode::Directories(engines.log.clone());
-Self { slots: engines.slots.clone(), form, key_shares, full_zones, rebuilt: Default::default() }
-}
+    /// The engines of an embedded store.
+    pub fn embedded(engines: &embedded::Engines) -> Self {
+        let (key_shares, full_zones) = (Some(engines.key_shares.clone()), Some(engines.full_zones.clone()));
+        let form = Mode::Directories(engines.log.clone());
+        Self { slots: engines.slots.clone(), form, key_shares, full_zones, rebuilt: Default::default() }
+    }
 
-/// One catalog database and its SeaweedFS clusters.
-pub fn clustered(engines: &clustered::Engines) -> Self {
-let form = Mode::Clusters { store: engines.store, catalog: engines.catalog.clone(), states: engines.states.clone() };
-Self { slots: engines.slots.clone(), form, key_shares: None, full_zones: None, rebuilt: Default::default() }
-}
+    /// One catalog database and its SeaweedFS clusters.
+    pub fn clustered(engines: &clustered::Engines) -> Self {
+        let form = Mode::Clusters { store: engines.store, catalog: engines.catalog.clone(), states: engines.states.clone() };
+        Self { slots: engines.slots.clone(), form, key_shares: None, full_zones: None, rebuilt: Default::default() }
+    }
 
-/// The store's ID.
+    /// The store's ID.
     pub fn store(&self) -> StoreId {
         match &self.form {
             Mode::Directories(log) => log.store(),
@@ -127,11 +123,11 @@ Self { slots: engines.slots.clone(), form, key_shares: None, full_zones: None, r
                 supervisor::ZonePhase::Refused(reason) => api::ZonePhase::Refused { reason: reason.clone() },
             },
             Mode::Clusters { states, .. } => match states[zone.get()].phase() {
-Phase::Opening => api::ZonePhase::Opening,
-Phase::Serving => api::ZonePhase::Serving,
-Phase::Unreachable(reason) => api::ZonePhase::Unreachable { reason },
-Phase::Unproven(reason) => api::ZonePhase::Unproven { reason },
-},
+                Phase::Opening => api::ZonePhase::Opening,
+                Phase::Serving => api::ZonePhase::Serving,
+                Phase::Unreachable(reason) => api::ZonePhase::Unreachable { reason },
+                Phase::Unproven(reason) => api::ZonePhase::Unproven { reason },
+            },
         }
     }
 

@@ -19,4 +19,3 @@ pub enum Credential {
     /// The SHA-256 fingerprint of the client certificate, in hexadecimal.
     Certificate(String),
 }
-

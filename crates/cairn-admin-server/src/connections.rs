@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use tokio::net::TcpListener;
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use http::{HeaderValue, Request, Response, StatusCode, Method, Uri};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -20,11 +19,12 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde::Serialize;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::error::ApiError;
 use super::write_timeout::WriteTimeout;
-use cairn_admin_api::{FailureCode, Failure};
+use cairn_admin_api::{Failure, FailureCode};
 
 /// The size limit of the request line and headers.
 const HEADER_BYTES_MAX: usize = 16 << 10;
@@ -146,23 +146,23 @@ pub async fn serve<Handler, Responding>(
 
 /// Serves requests without a body over plain TCP until `stop` is true. Returns the permits, for [`all_closed`].
 pub async fn serve_plain<Responding>(
-listener: TcpListener,
-connections_max: usize,
-mut stop: watch::Receiver<bool>,
-respond: impl Fn(Method, Uri) -> Responding + Clone + Send + Sync + 'static,
+    listener: TcpListener,
+    connections_max: usize,
+    mut stop: watch::Receiver<bool>,
+    respond: impl Fn(Method, Uri) -> Responding + Clone + Send + Sync + 'static,
 ) -> Arc<Semaphore>
 where
-Responding: Future<Output = HttpResponse> + Send,
+    Responding: Future<Output = HttpResponse> + Send,
 {
-let slots = slots(connections_max);
-while let Some((slot, (stream, _))) = next(&slots, || listener.accept(), &mut stop).await {
-let (respond, stop) = (respond.clone(), stop.clone());
-tokio::spawn(async move {
-serve(stream, None, stop, |request| respond(request.method().clone(), request.uri().clone())).await;
-drop(slot);
-});
-}
-slots
+    let slots = slots(connections_max);
+    while let Some((slot, (stream, _))) = next(&slots, || listener.accept(), &mut stop).await {
+        let (respond, stop) = (respond.clone(), stop.clone());
+        tokio::spawn(async move {
+            serve(stream, None, stop, |request| respond(request.method().clone(), request.uri().clone())).await;
+            drop(slot);
+        });
+    }
+    slots
 }
 
 /// Reads a request body within the size and time limits.
@@ -208,4 +208,3 @@ impl IntoResponse for ApiError {
         json(self.status(), &Failure { code: self.code, message: self.message })
     }
 }
-

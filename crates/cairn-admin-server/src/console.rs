@@ -15,7 +15,6 @@ use crate::parameters::NoParameters;
 use crate::router::{self, Routes, operation};
 use crate::{Admin, ApiError, LinkIssuer};
 
-
 /// Records that the gateway serves the console.
 pub fn register(admin: &Admin, issuer: Weak<dyn LinkIssuer>) {
     admin.console.get_or_init(|| issuer);

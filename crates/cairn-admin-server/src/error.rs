@@ -4,7 +4,7 @@ use cairn_store::administration::AdministrationError;
 use cairn_store::api::StoreError;
 use http::StatusCode;
 
-use cairn_admin_api::{FailureCode};
+use cairn_admin_api::FailureCode;
 
 /// A failed request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -59,7 +59,6 @@ impl ApiError {
         }
     }
 }
-
 
 impl From<AdministrationError> for ApiError {
     fn from(error: AdministrationError) -> Self {

@@ -10,9 +10,9 @@ use http::{Method, StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::{Admin, STARTING};
-use super::handlers::{space, zones};
 use super::connections::{self, HttpResponse};
+use super::handlers::{space, zones};
+use super::{Admin, STARTING};
 
 const CONNECTIONS_MAX: usize = 64;
 
@@ -41,7 +41,7 @@ impl Admin {
 /// Serves health checks until `stop` is true.
 pub async fn run(admin: Arc<Admin>, listener: TcpListener, stop: watch::Receiver<bool>) {
     let handler = move |method: Method, uri: Uri| std::future::ready(respond(&admin, &method, uri.path()));
-let slots = connections::serve_plain(listener, CONNECTIONS_MAX, stop, handler).await;
+    let slots = connections::serve_plain(listener, CONNECTIONS_MAX, stop, handler).await;
     connections::all_closed(&slots, CONNECTIONS_MAX).await;
 }
 

@@ -31,19 +31,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use cairn_admin_api::ConsoleLink;
-use futures::future::BoxFuture;
 use cairn_catalog::Catalog;
 use cairn_disk::Random;
 use cairn_store::Store;
 use cairn_store::api::{ObjectOwnership, ObjectStore};
 use cairn_types::{BucketId, ZoneName};
+use futures::future::BoxFuture;
 
 pub use self::backend::{Backend, Destination, DestinationEngines, LoadDestination, Mode};
 pub use self::endpoints::{Endpoints, PublicUrl};
 pub use self::error::{ApiError, ApiResult};
 pub use self::handlers::directory::TenantNames;
-pub use self::handlers::zones::status as zone_status;
 use self::handlers::migration;
+pub use self::handlers::zones::status as zone_status;
 pub use self::listeners::Listeners;
 pub use self::probes::Probes;
 
@@ -163,11 +163,6 @@ impl Admin {
     pub fn open(&self) -> ApiResult<&Database> {
         self.open.get().ok_or_else(|| ApiError::unavailable(STARTING))
     }
-
-
-
 }
 
 const STARTING: &str = "the gateway is starting and has not opened the catalog yet";
-
-

@@ -66,10 +66,9 @@ impl Health for Probes {
 /// Every acknowledged write is in two zones (B3), so any two readable zones include a copy.
 fn has_read_quorum(database: &Database) -> bool {
     let status = database.store.status();
-    let readable = ZoneIndex::ALL.into_iter().zip(&status.zones).filter(|(zone, health)| {
-        health.incarnation.is_some()
-            && health.reads_pass
-            && database.below.is_online(*zone)
-    });
+    let readable = ZoneIndex::ALL
+        .into_iter()
+        .zip(&status.zones)
+        .filter(|(zone, health)| health.incarnation.is_some() && health.reads_pass && database.below.is_online(*zone));
     readable.count() >= 2
 }

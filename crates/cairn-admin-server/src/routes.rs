@@ -20,7 +20,6 @@ use crate::parameters::{
 };
 use crate::router::{Routes, operation};
 
-
 /// All routes.
 pub fn all() -> Routes {
     let groups = [zone_routes, audit_routes, migration_routes, upgrade_routes, tenant_routes, key_routes, bucket_routes];

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use cairn_admin_api::ConsoleLink;
-use cairn_admin_server::{LinkIssuer, connections};
 use cairn_admin_server::network::{Tokens, Verdict};
+use cairn_admin_server::{LinkIssuer, connections};
 use cairn_s3::Source;
 use cairn_s3::http::service::CONSOLE_COOKIE;
 use cairn_store::api::AccessKey;

@@ -20,7 +20,11 @@ pub async fn catalog(open: &Database) -> ApiResult<CatalogStatus> {
     let mut status = catalog_of(open).await?;
     for database in &open.additional {
         let outcome = catalog_of(database).await;
-        status.further.push(outcome.unwrap_or_else(|error| CatalogStatus { may_lack: true, problem: Some(error.to_string()), ..CatalogStatus::default() }));
+        status.further.push(outcome.unwrap_or_else(|error| CatalogStatus {
+            may_lack: true,
+            problem: Some(error.to_string()),
+            ..CatalogStatus::default()
+        }));
     }
     Ok(status)
 }
@@ -128,7 +132,9 @@ pub async fn replace(admin: &Admin, open: &Database, name: &str, request: Replac
     // An interruption or a restore can leave a database on an older incarnation. Only such databases advance.
     let before = request.life.or_else(|| incarnations.iter().min().copied());
     let of = |confirm| ReplaceZone { life: before, confirm };
-    let behind = || open.databases().zip(&incarnations).filter(|(_, incarnation)| Some(**incarnation) <= before).map(|(database, _)| database);
+    let behind = || {
+        open.databases().zip(&incarnations).filter(|(_, incarnation)| Some(**incarnation) <= before).map(|(database, _)| database)
+    };
     let mut response = None;
     for database in behind() {
         response = Some(replace_in(admin, database, name, of(false)).await?);

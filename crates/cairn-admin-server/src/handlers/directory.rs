@@ -80,7 +80,7 @@ fn tenant(found: administered::Tenant) -> Tenant {
 /// `GET /v1/tenants`.
 pub async fn list_tenants(store: &Store, after: Option<&str>, limit: u32) -> ApiResult<List<Tenant>> {
     let invalid = |_| ApiError::invalid("`after` must be the `next` value of a page of tenants");
-let after = after.map(|text| text.parse().map(TenantId).map_err(invalid)).transpose()?;
+    let after = after.map(|text| text.parse().map(TenantId).map_err(invalid)).transpose()?;
     let page = store.list_tenants(after, limit).await?;
     Ok(list(page, |last| last.id.0.to_string(), tenant))
 }
@@ -172,7 +172,7 @@ fn account(found: administered::Account, tenant: String) -> Account {
 /// `GET /v1/accounts`.
 pub async fn list_accounts(store: &Store, tenant: Option<&str>, after: Option<&str>, limit: u32) -> ApiResult<List<Account>> {
     let invalid = || ApiError::invalid("`after` must be the `next` value of a page of accounts");
-let after = after.map(|text| AccountId::parse(text).ok_or_else(invalid)).transpose()?;
+    let after = after.map(|text| AccountId::parse(text).ok_or_else(invalid)).transpose()?;
     let only = match tenant {
         None => None,
         Some(_) => Some(find_tenant(store, tenant).await?.id),
@@ -205,8 +205,8 @@ async fn accounts_by_name(store: &Store, tenant: TenantId, name: &str) -> ApiRes
 
 /// Finds a tenant's account by canonical ID, number or name.
 pub async fn find_account(store: &Store, tenant: &administered::Tenant, text: &str) -> ApiResult<administered::Account> {
-    let missing = || ApiError::not_found(format!("the tenant {} has no account {text:?}; see `cairn admin account list`", tenant.name)); see `cairn admin account list`"))
-    };
+    let missing =
+        || ApiError::not_found(format!("the tenant {} has no account {text:?}; see `cairn admin account list`", tenant.name));
     if let Some(id) = AccountId::parse(text) {
         return store.account(id).await?.filter(|found| found.tenant == tenant.id).ok_or_else(missing);
     }
@@ -220,11 +220,11 @@ pub async fn find_account(store: &Store, tenant: &administered::Tenant, text: &s
     {
         return Ok(found);
     }
-    let mut named = accounts_named(store, tenant.id, text).await?;
-    if named.len() > 1 {
-        return Err(ApiError::invalid(format!("{} accounts are matching {text:?}; use the ID of one", named.len())));
+    let mut matching = accounts_by_name(store, tenant.id, text).await?;
+    if matching.len() > 1 {
+        return Err(ApiError::invalid(format!("{} accounts are named {text:?}; use the ID of one", matching.len())));
     }
-    named.pop().ok_or_else(missing)
+    matching.pop().ok_or_else(missing)
 }
 
 /// Returns the tenant's default account, and creates it if needed. Concurrent calls on different gateways return the same
@@ -240,7 +240,7 @@ async fn existing_default_account(store: &Store, tenant: &administered::Tenant) 
     match store.own_account(tenant, DEFAULT_ACCOUNT).await? {
         Some(found) => Ok(Some(found)),
         // An administrator may have created an account with that name first.
-        None => Ok(accounts_named(store, tenant.id, DEFAULT_ACCOUNT).await?.into_iter().next()),
+        None => Ok(accounts_by_name(store, tenant.id, DEFAULT_ACCOUNT).await?.into_iter().next()),
     }
 }
 
@@ -251,7 +251,7 @@ pub async fn create_account(store: &Store, request: NewAccount) -> ApiResult<Acc
         return Err(ApiError::invalid("an account's name must not be empty or have the form of an account ID"));
     }
     let tenant = find_tenant(store, request.tenant.as_deref()).await?;
-    if !accounts_named(store, tenant.id, &request.name).await?.is_empty() {
+    if !accounts_by_name(store, tenant.id, &request.name).await?.is_empty() {
         let message = format!("the tenant {} already has an account {:?}", tenant.name, request.name);
         return Err(ApiError::new(FailureCode::Exists, message));
     }

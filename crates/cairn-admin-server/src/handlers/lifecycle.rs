@@ -9,9 +9,9 @@ use cairn_s3::text::base64;
 use cairn_s3::xml::documents;
 use cairn_s3::xml::import::Imported;
 use cairn_store::api::StoreError;
+use cairn_types::BucketId;
 use cairn_types::codec::Record;
 use cairn_types::records::{self, LifecycleCursor, LifecycleRecord};
-use cairn_types::{BucketId};
 
 use super::bucket_config::rejected;
 use super::buckets::find_bucket;

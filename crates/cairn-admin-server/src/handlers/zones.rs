@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_catalog::ListIncomplete;
-use cairn_zone::Zone as _;
 use cairn_store::StoreStatus;
 use cairn_types::ZoneIndex;
 use cairn_types::records::ZoneSet;
+use cairn_zone::Zone as _;
 
 use super::space;
 use crate::error::ApiResult;

@@ -3,7 +3,6 @@
 use cairn_admin_api::FailureCode::{Exists, InUse, NotFound};
 use cairn_admin_api::{Empty, NewDomain, PublicAccessBlock, PublicPrefixes, SetBucketConfig};
 
-
 use crate::call::{Call, WithBody};
 use crate::handlers::{bucket_config, domains, private, public_access};
 use crate::parameters::{BlockLevel, BucketConfigPath, BucketPath, BucketRemoval, DomainPath, InTenant, NoParameters, Page};

@@ -54,7 +54,6 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome {
     Ok(Reply::Page("admin/overview.html", values))
 }
 
-
 /// Whether the zone is healthy, or needs only repair to become so.
 fn is_in_service(zone: &Zone) -> bool {
     Zone { rebuild: None, ..zone.clone() }.is_healthy()
