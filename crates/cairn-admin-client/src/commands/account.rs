@@ -1,6 +1,6 @@
 //! `cairn admin account`.
 
-use cairn_admin_api::{Account, Empty, List, NewAccount};
+use cairn_admin_api::{Account, Empty, NewAccount};
 use clap::Subcommand;
 
 use super::filters;

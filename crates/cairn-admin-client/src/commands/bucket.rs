@@ -7,7 +7,7 @@ use super::filters;
 use crate::output::Output;
 use crate::render::{self, bytes, count, minute, number, row, table_of};
 use crate::{Client, ClientResult, encode};
-use cairn_admin_api::{Bucket, Empty, Failure, FailureCode, List, Quota, RestoreBucket, TrashedBucket};
+use cairn_admin_api::{Bucket, Empty, Failure, FailureCode, Quota, RestoreBucket, TrashedBucket};
 
 /// The subcommands of `cairn admin bucket`.
 #[derive(Debug, Clone, Subcommand)]

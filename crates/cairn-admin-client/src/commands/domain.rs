@@ -1,6 +1,6 @@
 //! `cairn admin domain`.
 
-use cairn_admin_api::{Domain, Empty, List, NewDomain};
+use cairn_admin_api::{Domain, Empty, NewDomain};
 use clap::Subcommand;
 
 use crate::output::Output;

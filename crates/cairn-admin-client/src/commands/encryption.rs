@@ -1,6 +1,6 @@
 //! `cairn admin encryption`, `cairn admin master-key` and `cairn admin kms`.
 
-use cairn_admin_api::{Empty, EncryptionStatus, KmsKey, List, MasterKeyState, NewKmsKey, SetEncryption};
+use cairn_admin_api::{Empty, EncryptionStatus, KmsKey, MasterKeyState, NewKmsKey, SetEncryption};
 use clap::{Args, Subcommand};
 
 use super::filters;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::{self, BufRead, Read};
 use std::path::PathBuf;
 
-use cairn_admin_api::{Access, CreatedKey, Credentials, Empty, Failure, Grant, KeyScope, List, NewKey, Scope, Secret};
+use cairn_admin_api::{Access, CreatedKey, Credentials, Empty, Failure, Grant, KeyScope, NewKey, Scope, Secret};
 use cairn_config::file::{Cause, before_comment, decode};
 use clap::{ArgGroup, Args, Subcommand};
 use zeroize::Zeroizing;

@@ -1,6 +1,6 @@
 //! `cairn admin role`.
 
-use cairn_admin_api::{Empty, Failure, List, NewRole, Role};
+use cairn_admin_api::{Empty, Failure, NewRole, Role};
 use clap::{ArgGroup, Args, Subcommand};
 
 use super::filters;

@@ -1,6 +1,6 @@
 //! `cairn admin tenant`.
 
-use cairn_admin_api::{AdoptTenant, Empty, List, NewTenant, Tenant, TenantQuota};
+use cairn_admin_api::{AdoptTenant, Empty, NewTenant, Tenant, TenantQuota};
 use clap::Subcommand;
 
 use crate::output::Output;

@@ -6,10 +6,9 @@ use std::path::Path;
 use cairn_testkit::s3_client::{S3Request, path};
 use serde_json::{Value, json};
 
-use crate::operations::Scene;
+use crate::common::{ZONES, assert_contains, create_bucket, create_versioned_bucket, expect, part_list};
+use crate::operations::Fixture;
 use crate::service::{Service, status};
-
-const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
 
 /// The number of objects. Each has one chunk.
 const OBJECTS: u64 = 3;
@@ -38,11 +37,10 @@ fn corrupt(zone: &Path, object: u64) {
 async fn filled() -> Service {
     let service = Service::start();
     // These objects are small enough to be stored in the catalog.
-    Scene::make(&service.root, "photos").await;
-    assert_eq!(status(&service.root, &S3Request::new("PUT", path("films", ""))).await, 200);
+    Fixture::create(&service.root, "photos").await;
+    create_bucket(&service.root, "films").await;
     for object in 0..OBJECTS {
-        let put = S3Request::new("PUT", path("films", &object.to_string())).body(body(object));
-        assert_eq!(status(&service.root, &put).await, 200);
+        expect(&service.root, S3Request::new("PUT", path("films", &object.to_string())).body(body(object)), 200).await;
     }
     let copy = S3Request::new("PUT", path("films", "copy")).header("x-amz-copy-source", "/films/0");
     assert_eq!(status(&service.root, &copy).await, 200);
@@ -59,8 +57,7 @@ fn audit(service: &Service, code: i32) -> Value {
 #[tokio::test]
 async fn an_intact_store_passes() {
     let service = filled().await;
-    let none = service.run("audit --show");
-    assert!(none.code == 1 && none.error.contains("no audit has run since the gateway started"), "{none:?}");
+    service.assert_fails("audit --show", 1, &["no audit has run since the gateway started"]);
     let found = audit(&service, 0);
     assert_eq!(
         (&found["whole"], &found["state"], &found["chunks"]),
@@ -124,16 +121,13 @@ async fn a_lost_chunk_is_reported_and_fails_the_command() {
         assert_eq!((&zone["good"], &zone["damaged"]), (&json!(OBJECTS - 1), &json!(1)), "{found:#}");
     }
     let outcome = service.run("audit --settle-seconds 1");
-    assert!(
-        outcome.output.starts_with("PROBLEMS FOUND.") && outcome.output.contains("ATTENTION: 1 chunk has no intact copy"),
-        "{}",
-        outcome.output
-    );
+    assert!(outcome.output.starts_with("PROBLEMS FOUND."), "{outcome:?}");
+    assert_contains(&outcome.output, &["ATTENTION: 1 chunk has no intact copy"]);
     assert!(outcome.output.contains("NO GOOD COPY") && outcome.error.contains("The audit found problems"), "{outcome:?}");
 }
 
 /// Returns the tenant, bucket, key and version of each object that a report names.
-fn named(report: &Value) -> Vec<String> {
+fn damaged_objects(report: &Value) -> Vec<String> {
     let fields = |object: &Value| ["tenant", "bucket", "key", "versionId"].map(|name| object[name].as_str().unwrap()).join(" ");
     report["damagedObjects"].as_array().unwrap().iter().map(fields).collect()
 }
@@ -143,21 +137,12 @@ async fn every_version_that_needs_a_lost_chunk_is_named() {
     let service = filled().await;
     service.text("tenant create acme");
     let client = service.key("--tenant acme --whole-tenant");
-    let send = async |request: S3Request| {
-        let response = client.send(&request).await.unwrap();
-        assert_eq!(response.status, 200, "{}", response.text());
-        response
-    };
-    let element = |text: String, name: &str| text.split(&format!("{name}>")).nth(1).unwrap().trim_end_matches("</").to_owned();
-    send(S3Request::new("PUT", path("videos", ""))).await;
-    let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-    send(S3Request::new("PUT", path("videos", "")).query("versioning", "").body(enabled)).await;
+    let send = async |request| expect(&client, request, 200).await;
+    create_versioned_bucket(&client, "videos").await;
     let key = path("videos", "two\nlines");
-    let upload = element(send(S3Request::new("POST", &key).query("uploads", "")).await.text(), "UploadId");
+    let upload = send(S3Request::new("POST", &key).query("uploads", "")).await.element("UploadId").unwrap();
     let part = send(S3Request::new("PUT", &key).query("uploadId", &upload).query("partNumber", "1").body(body(7))).await;
-    let etag = part.header("etag").unwrap();
-    let parts =
-        format!("<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>");
+    let parts = part_list([(1, part.header("etag").unwrap())]);
     let completed = send(S3Request::new("POST", &key).query("uploadId", &upload).body(parts)).await;
     let version = completed.header("x-amz-version-id").unwrap();
     send(S3Request::new("PUT", &key).body(body(8))).await;
@@ -169,7 +154,7 @@ async fn every_version_that_needs_a_lost_chunk_is_named() {
 
     let found = audit(&service, 1);
     let noncurrent = format!("acme videos two\nlines {version}");
-    assert_eq!(named(&found), [&noncurrent, "default films 0 null", "default films copy null"], "{found:#}");
+    assert_eq!(damaged_objects(&found), [&noncurrent, "default films 0 null", "default films copy null"], "{found:#}");
     assert_eq!((&found["damagedObjectCount"], &found["damagedObjectsTruncated"]), (&json!(3), &json!(false)));
     assert_eq!(found["objects"]["versions"], OBJECTS + 1 + 3 + 2, "the second scan counts nothing");
     let text = service.run("audit --show").output;
@@ -195,7 +180,7 @@ pub fn flip_bits(zone: &Path) {
 async fn data_without_a_valid_copy_gets_an_error_status() {
     for is_encrypted in [false, true] {
         let service = Service::start_with(&["--encrypt-new-store", &is_encrypted.to_string()], &[]);
-        assert_eq!(status(&service.root, &S3Request::new("PUT", path("films", ""))).await, 200);
+        create_bucket(&service.root, "films").await;
         assert_eq!(status(&service.root, &S3Request::new("PUT", path("films", "lost")).body(body(1))).await, 200);
         service.text("zone wait");
         for zone in ZONES {
@@ -208,9 +193,7 @@ async fn data_without_a_valid_copy_gets_an_error_status() {
             get.clone().query("partNumber", "1"),
             S3Request::new("PUT", path("films", "copy")).header("x-amz-copy-source", "/films/lost"),
         ] {
-            let response = service.root.send(&request).await.unwrap();
-            assert_eq!(response.status, 500, "{request:?}");
-            assert!(response.text().contains("<Code>InternalError</Code>"), "{}", response.text());
+            assert_eq!(expect(&service.root, request, 500).await.code(), "InternalError");
         }
         assert_eq!(status(&service.root, &get.header("range", "bytes=0-999")).await, 206, "the first frame is intact");
     }

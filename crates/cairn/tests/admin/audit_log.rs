@@ -3,14 +3,14 @@
 use cairn_testkit::s3_client::S3Request;
 use serde_json::{Value, json};
 
+use crate::common::assert_contains;
 use crate::service::{Service, status};
 
 const SECRET: &str = "hunter2-hunter2";
 
 /// Makes changes, two of which fail.
 fn make_changes(service: &Service) -> String {
-    let head = "host: cairn\r\ncontent-length: 17\r\nconnection: close";
-    assert_eq!(crate::exchange(service, &format!("POST /v1/buckets HTTP/1.1\r\n{head}\r\n\r\n{{\"name\":\"photos\"}}")).0, 200);
+    assert_eq!(service.post("/v1/buckets", r#"{"name":"photos"}"#).0, 200);
     service.text("tenant create acme --uid 1f2e");
     service.text("bucket set-quota photos --tenant default --size 1Ki --objects 5");
     service.text(&format!("key import --bucket photos --readonly --access-key-id OLD --secret-access-key {SECRET}"));
@@ -51,10 +51,7 @@ fn the_text_log_has_no_debug_output_and_no_forged_line() {
     let service = Service::start();
     make_changes(&service);
     let log = service.log();
-    assert!(
-        log.contains(r#"action="set a bucket's quota" tenant="default" bucket="photos" max_objects=5 max_bytes=1024"#),
-        "{log}"
-    );
+    assert_contains(&log, &[r#"action="set a bucket's quota" tenant="default" bucket="photos" max_objects=5 max_bytes=1024"#]);
     for unwanted in ["Some(", "None", " { ", "\nbreak", SECRET] {
         assert!(!log.contains(unwanted), "{unwanted:?} in {log}");
     }

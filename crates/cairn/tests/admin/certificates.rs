@@ -1,14 +1,23 @@
-//! Writes CAs and valid and invalid certificates to files.
+//! Writes CAs and valid and invalid certificates to files, and connects with them.
 
+use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
     date_time_ymd,
 };
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 /// A CA that writes its certificates to a directory.
-pub struct Authority {
+pub struct Ca {
     directory: PathBuf,
     name: String,
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -51,7 +60,7 @@ fn write(directory: &Path, name: &str, certificate: &str, key: &KeyPair) -> File
     files
 }
 
-impl Authority {
+impl Ca {
     pub fn new(directory: &Path, name: &str) -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -75,4 +84,28 @@ pub fn self_signed_client(directory: &Path) -> Files {
     let key = KeyPair::generate().unwrap();
     let certificate = params("self-signed", Kind::Client).self_signed(&key).unwrap();
     write(directory, "self-signed", &certificate.pem(), &key)
+}
+
+/// Opens a TLS connection that trusts the CA in this file, and offers a client certificate and these ALPN protocols.
+pub async fn connect(
+    address: SocketAddr,
+    ca: &Path,
+    client: Option<&Files>,
+    protocols: &[&str],
+) -> io::Result<TlsStream<TcpStream>> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
+    let builder = ClientConfig::builder().with_root_certificates(roots);
+    let mut config = match client {
+        None => builder.with_no_client_auth(),
+        Some(files) => {
+            let chain = vec![CertificateDer::from_pem_file(&files.certificate).unwrap()];
+            builder.with_client_auth_cert(chain, PrivateKeyDer::from_pem_file(&files.key).unwrap()).unwrap()
+        }
+    };
+    config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
+    let stream = TcpStream::connect(address).await?;
+    // Otherwise Nagle's algorithm can delay the request until the handshake is acknowledged, about 40 ms later.
+    stream.set_nodelay(true)?;
+    TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), stream).await
 }

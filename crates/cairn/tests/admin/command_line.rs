@@ -5,7 +5,8 @@ use std::process::Command;
 
 use cairn_testkit::s3_client::{S3Request, path};
 
-use crate::service::{CAIRN, Outcome, Service, cairn, status};
+use crate::common::Outcome;
+use crate::service::{CAIRN, Service, cairn, status};
 
 fn run(arguments: &[&str]) -> Outcome {
     Outcome::of(cairn(Path::new("/")).args(arguments).env("CAIRN_POSTGRESQL", "password=not-for-the-manual"))
@@ -49,8 +50,7 @@ fn man_pages_name_variables_without_their_values() {
 
 #[tokio::test]
 async fn zone_wait_returns_when_repair_is_complete() {
-    let service = Service::start();
-    assert_eq!(status(&service.root, &S3Request::new("PUT", path("mine", ""))).await, 200);
+    let service = Service::with_bucket("mine").await;
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("mine", "a")).body(vec![7; 1 << 20])).await, 200);
     service.block_zone("gland").await;
     let late = service.run("zone wait --timeout 100ms");

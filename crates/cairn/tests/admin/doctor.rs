@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use cairn_disk::RealDisk;
 use cairn_disk::zone_directory::{IDENTITY_FORMAT, Inspection, ZoneDirectory, inspect};
-use cairn_types::crc;
 use serde_json::Value;
 
-use crate::service::{Outcome, Service, cairn};
+use crate::common::{Outcome, edit_identity};
+use crate::service::{Service, cairn};
 
-fn doctor(data: &Path, arguments: &[&str]) -> (i32, Value) {
+pub fn doctor(data: &Path, arguments: &[&str]) -> (i32, Value) {
     let outcome = Outcome::of(cairn(data).arg("doctor").arg("--data").arg(data).arg("--json").args(arguments));
     let report = serde_json::from_str(&outcome.output).unwrap_or_else(|error| panic!("{error}: {outcome:?}"));
     (outcome.code, report)
 }
 
-fn levels<'a>(report: &'a Value, check: &str) -> Vec<&'a str> {
+pub fn levels<'a>(report: &'a Value, check: &str) -> Vec<&'a str> {
     let findings = report["findings"].as_array().unwrap().iter().filter(|finding| finding["check"] == check);
     findings.map(|finding| finding["level"].as_str().unwrap()).collect()
 }
@@ -92,21 +92,12 @@ async fn a_stopped_gateway_is_checked_without_changing_anything() {
     assert_eq!((code, levels(&report, "zones")), (1, vec!["problem"]));
 }
 
-/// Records in an identity file that `gland` was a mount point, because a test cannot mount anything.
-fn note_mount_of_gland(identity: &Path) {
-    let text = std::fs::read_to_string(identity).unwrap();
-    let (body, _) = text.rsplit_once("\ncrc32c ").unwrap();
-    let mut noted: Value = serde_json::from_str(body).unwrap();
-    noted["mount_points"][1] = true.into();
-    let body = serde_json::to_string_pretty(&noted).unwrap();
-    std::fs::write(identity, format!("{body}\ncrc32c {:08x}\n", crc::of(body.as_bytes()))).unwrap();
-}
-
 #[tokio::test]
 async fn what_would_keep_a_zone_offline_is_a_problem() {
     let free = ["--listen", "127.0.0.1:0"];
     let started = Service::start().stop_and_restart(|data| {
-        note_mount_of_gland(&data.join("geneva/identity"));
+        // A test cannot mount anything, so it records that `gland` was a mount point.
+        edit_identity(&data.join("geneva"), |identity| identity["mount_points"][1] = true.into());
         let (code, report) = doctor(data, &free);
         assert_eq!((code, levels(&report, "zone")), (1, vec!["good", "problem", "good"]), "not mounted: {report:#}");
         for zone in ["gland", "lucerne"] {

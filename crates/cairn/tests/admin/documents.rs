@@ -5,13 +5,8 @@ use std::fs::File;
 use cairn_testkit::s3_client::{S3Request, path};
 use serde_json::{Value, json};
 
-use crate::service::{Outcome, Service, status};
-
-async fn start() -> Service {
-    let service = Service::start();
-    assert_eq!(status(&service.root, &S3Request::new("PUT", path("files", ""))).await, 200);
-    service
-}
+use crate::common::Outcome;
+use crate::service::{Service, status};
 
 /// Saves a file and returns its path.
 fn saved(service: &Service, content: impl AsRef<[u8]>) -> String {
@@ -43,7 +38,7 @@ fn assert_stores(service: &Service, kind: &str, forms: &[Value], expected: &str)
 
 #[tokio::test]
 async fn each_kind_is_read_as_the_tools_export_it() {
-    let service = start().await;
+    let service = Service::with_bucket("files").await;
     let rules = json!([{ "AllowedMethods": ["GET"], "AllowedOrigins": ["https://a.example"], "ExposeHeaders": ["ETag"] }]);
     let of_mc = json!([{
         "AllowedHeader": null, "AllowedMethod": ["GET"], "AllowedOrigin": ["https://a.example"], "ExposeHeader": ["ETag"], "ID": "",
@@ -97,14 +92,14 @@ async fn each_kind_is_read_as_the_tools_export_it() {
 
 #[tokio::test]
 async fn the_redirection_rules_of_the_aws_console_keep_the_rest_of_the_website() {
-    let service = start().await;
+    let service = Service::with_bucket("files").await;
     let rules = json!([{ "Condition": { "KeyPrefixEquals": "a/" }, "Redirect": { "ReplaceKeyPrefixWith": "b/" } }]);
     assert!(set(&service, "website", rules.to_string()).error.contains("IndexDocument"));
     let index = "<IndexDocument><Suffix>i.html</Suffix></IndexDocument>";
     let list = "<RoutingRules><RoutingRule><Condition><KeyPrefixEquals>a/</KeyPrefixEquals></Condition><Redirect>\
                 <ReplaceKeyPrefixWith>b/</ReplaceKeyPrefixWith></Redirect></RoutingRule></RoutingRules>";
-    let whole = json!({ "IndexDocument": { "Suffix": "i.html" }, "RoutingRules": rules });
-    assert_stores(&service, "website", &[whole], &format!("{index}{list}"));
+    let website = json!({ "IndexDocument": { "Suffix": "i.html" }, "RoutingRules": rules });
+    assert_stores(&service, "website", &[website], &format!("{index}{list}"));
     for (text, expected) in [(rules.to_string().as_str(), list), ("[]", ""), (list, list)] {
         let outcome = set(&service, "website", text);
         assert!(outcome.output.ends_with(&format!("\">{index}{expected}</WebsiteConfiguration>\n")), "{text}: {outcome:?}");
@@ -113,7 +108,7 @@ async fn the_redirection_rules_of_the_aws_console_keep_the_rest_of_the_website()
 
 #[tokio::test]
 async fn a_mistake_is_named_and_changes_nothing() {
-    let service = start().await;
+    let service = Service::with_bucket("files").await;
     let rule = |members: &str| format!(r#"{{"Rules": [{{"Status": "Enabled", "Expiration": {{"Days": 1}}, {members}}}]}}"#);
     let misspelled = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>aws:kms\
         </SSEAlgorithm><KMSMasterKeyId>a</KMSMasterKeyId></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
@@ -156,7 +151,7 @@ async fn a_mistake_is_named_and_changes_nothing() {
 
 #[tokio::test]
 async fn a_rule_without_a_filter_covers_the_bucket_and_a_thousand_rules_fit() {
-    let service = start().await;
+    let service = Service::with_bucket("files").await;
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("files", "old"))).await, 200);
     let past = json!({ "Date": "2020-01-01T00:00:00Z" });
     let file = saved(&service, json!({ "Rules": [{ "Expiration": past, "ID": "all", "Status": "Enabled" }] }).to_string());
@@ -176,7 +171,7 @@ async fn a_rule_without_a_filter_covers_the_bucket_and_a_thousand_rules_fit() {
 
 #[tokio::test]
 async fn an_exported_policy_and_a_pasted_secret_make_a_working_key() {
-    let service = start().await;
+    let service = Service::with_bucket("files").await;
     let policy = json!({ "Statement": { "Effect": "Allow", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::files/in/*" } });
     let export = saved(&service, as_powershell_saves(&format!("{:#}", json!({ "Policy": policy.to_string() }))));
     let secret = "s".repeat(40);

@@ -4,13 +4,14 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, path};
+use cairn_testkit::s3_client::{S3Request, path};
 use rand::{RngCore, SeedableRng};
 use serde_json::Value;
 
-use crate::service::{Outcome, Service, cairn, eventually, status};
+use crate::common::{ZONES, part_list};
+use crate::doctor::{doctor, levels};
+use crate::service::{Service, eventually, status, succeed};
 
-const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
 const SECRET: &str = "plaintext of an encrypted object";
 /// Empty, inline, at the inline limit, one frame, and several frames.
 const LENGTHS: [usize; 6] = [0, 64, 16_368, 16_384, 65_520, 300_000];
@@ -42,28 +43,22 @@ fn request(method: &str, key: &str, headers: Headers) -> S3Request {
     headers.iter().fold(S3Request::new(method, path("bucket", key)), |request, (name, value)| request.header(name, *value))
 }
 
-async fn send(client: &S3Client, request: S3Request) -> TestResponse {
-    let response = client.send(&request).await.unwrap();
-    assert!(response.status < 300, "{} {}: {}", request.method, request.path, response.text());
-    response
-}
-
 /// A new store that encrypts everything, with objects of every size class and a multipart object in every mode.
 async fn filled() -> Service {
     let service = Service::start_with(&["--encrypt-new-store", "true"], &[]);
     service.text("kms create app");
-    send(&service.root, request("PUT", "", &[])).await;
+    succeed(&service.root, request("PUT", "", &[])).await;
     for (mode, writing, reading) in MODES {
         for length in LENGTHS {
-            send(&service.root, request("PUT", &format!("{mode}/{length}"), writing).body(marked(length, SECRET))).await;
+            succeed(&service.root, request("PUT", &format!("{mode}/{length}"), writing).body(marked(length, SECRET))).await;
         }
         let key = format!("{mode}/parts");
-        let upload = send(&service.root, request("POST", &key, writing).query("uploads", "")).await.element("UploadId").unwrap();
+        let upload =
+            succeed(&service.root, request("POST", &key, writing).query("uploads", "")).await.element("UploadId").unwrap();
         let part = request("PUT", &key, reading).query("uploadId", &upload).query("partNumber", "2").body(marked(99_000, SECRET));
-        let part = send(&service.root, part).await;
-        let list = format!("<Part><PartNumber>2</PartNumber><ETag>{}</ETag></Part>", part.header("etag").unwrap());
-        let list = format!("<CompleteMultipartUpload>{list}</CompleteMultipartUpload>");
-        send(&service.root, request("POST", &key, &[]).query("uploadId", upload).body(list)).await;
+        let part = succeed(&service.root, part).await;
+        let list = part_list([(2, part.header("etag").unwrap())]);
+        succeed(&service.root, request("POST", &key, &[]).query("uploadId", upload).body(list)).await;
     }
     service
 }
@@ -72,7 +67,7 @@ async fn assert_intact(service: &Service) {
     for (mode, _, reading) in MODES {
         let objects = LENGTHS.map(|length| (length.to_string(), length)).into_iter().chain([("parts".to_owned(), 99_000)]);
         for (name, length) in objects {
-            let response = send(&service.root, request("GET", &format!("{mode}/{name}"), reading)).await;
+            let response = succeed(&service.root, request("GET", &format!("{mode}/{name}"), reading)).await;
             assert!(response.body == marked(length, SECRET), "{mode}/{name}");
         }
     }
@@ -88,17 +83,13 @@ fn share_count(data: &Path, zone: &str) -> usize {
     names.filter(|name| name.to_string_lossy().strip_prefix("key-share-").is_some_and(|rest| rest.parse::<u64>().is_ok())).count()
 }
 
-fn restart(service: Service, change: impl FnOnce(&Path)) -> Service {
-    service.stop_and_restart(change).unwrap_or_else(|(printed, _)| panic!("{printed}"))
-}
-
 // C1, C5
 #[tokio::test]
 async fn no_zone_holds_plaintext_and_objects_survive_the_loss_of_each_zone() {
     let mut service = filled().await;
     service.text("master-key rotate");
     for zone in &ZONES[..2] {
-        service = restart(service, |data| std::fs::remove_dir_all(data.join(zone)).unwrap());
+        service = service.stop_and_restart(|data| std::fs::remove_dir_all(data.join(zone)).unwrap()).unwrap();
         assert_intact(&service).await;
         eventually("the zone is rebuilt, with shares of both master keys", async || {
             let status = service.json("zone status");
@@ -115,15 +106,16 @@ async fn no_zone_holds_plaintext_and_objects_survive_the_loss_of_each_zone() {
     service.text("encryption disable");
     let controls = [(100, "an inline control object"), (100_000, "a large control object")];
     for (length, marker) in controls {
-        send(&service.root, request("PUT", &length.to_string(), &[]).body(marked(length, marker))).await;
+        succeed(&service.root, request("PUT", &length.to_string(), &[]).body(marked(length, marker))).await;
     }
-    restart(service, |data| {
+    let restarted = service.stop_and_restart(|data| {
         assert!(controls.iter().all(|(_, marker)| contains(data, marker)));
         // The parent directory also has the log.
         for secret in [SECRET, CUSTOMER_KEY[0], CUSTOMER_KEY[1]] {
             assert!(!contains(data.parent().unwrap(), secret), "{secret}");
         }
     });
+    restarted.unwrap();
 }
 
 // C4, C5
@@ -178,7 +170,7 @@ async fn a_store_refuses_to_start_with_only_a_retired_master_key() {
 async fn a_read_needs_its_key_even_when_the_data_is_cached_or_public() {
     let service = filled().await;
     assert_intact(&service).await;
-    let etag = send(&service.root, request("HEAD", "customer/300000", CUSTOMER)).await.header("etag").unwrap().to_owned();
+    let etag = succeed(&service.root, request("HEAD", "customer/300000", CUSTOMER)).await.header("etag").unwrap().to_owned();
     assert_eq!(status(&service.root, &request("GET", "customer/300000", &[]).header("if-none-match", etag)).await, 400);
     for proxied in ["x-forwarded-for", "forwarded", "x-forwarded-proto"] {
         let response = service.root.send(&request("GET", "customer/64", CUSTOMER).header(proxied, "https")).await.unwrap();
@@ -187,7 +179,7 @@ async fn a_read_needs_its_key_even_when_the_data_is_cached_or_public() {
 
     let policy =
         r#"{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bucket/*"}}"#;
-    send(&service.root, request("PUT", "", &[]).query("policy", "").body(policy)).await;
+    succeed(&service.root, request("PUT", "", &[]).query("policy", "").body(policy)).await;
     for (key, expected) in [("s3/64", 200), ("kms/64", 400), ("customer/64", 400)] {
         let response = service.root.send_raw(&service.root.anonymous(&request("GET", key, &[])), false).await.unwrap();
         assert_eq!(response.status, expected, "{key}");
@@ -205,7 +197,7 @@ async fn a_read_needs_its_key_even_when_the_data_is_cached_or_public() {
 
     service.text("tenant create other");
     let other = service.key("--whole-tenant --tenant other");
-    send(&other, request("PUT", "", &[])).await;
+    succeed(&other, request("PUT", "", &[])).await;
     assert_eq!(other.send(&request("PUT", "new", KMS)).await.unwrap().code(), "KMS.NotFoundException");
     assert_eq!(service.json("kms list --tenant other")["items"], Value::Array(Vec::new()));
 }
@@ -213,7 +205,7 @@ async fn a_read_needs_its_key_even_when_the_data_is_cached_or_public() {
 #[tokio::test]
 async fn a_post_upload_is_encrypted_by_its_fields_and_refused_with_headers() {
     let (service, name) = (Service::start(), "x-amz-server-side-encryption");
-    send(&service.root, request("PUT", "", &[])).await;
+    succeed(&service.root, request("PUT", "", &[])).await;
     let mut fields = service.root.form_fields(&format!(r#"{{"bucket": "bucket"}}, {{"key": "a"}}, {{"{name}": "AES256"}}"#), 60);
     fields.extend([("key", "a"), (name, "AES256"), ("file", "data")].map(|(name, value)| (name.to_owned(), value.to_owned())));
     let part =
@@ -224,36 +216,32 @@ async fn a_post_upload_is_encrypted_by_its_fields_and_refused_with_headers() {
         let response = service.root.send_raw(&service.root.anonymous(&post), false).await.unwrap();
         assert_eq!(response.status, expected, "{}", response.text());
     }
-    let found = send(&service.root, request("GET", "a", &[])).await;
+    let found = succeed(&service.root, request("GET", "a", &[])).await;
     assert_eq!((found.header(name), found.text().as_str()), (Some("AES256"), "data"));
 }
 
 #[tokio::test]
 async fn the_admin_api_sets_and_deletes_the_default_of_a_bucket() {
     let service = Service::start();
-    send(&service.root, request("PUT", "", &[])).await;
+    succeed(&service.root, request("PUT", "", &[])).await;
     let (client, route) = (cairn_admin_client::Client::of_data(&service.data), "/v1/buckets/bucket/config/encryption");
     let document = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>\
                     </ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
     let set: Value = client.post(route, &serde_json::json!({ "document": document })).await.unwrap();
     assert_eq!(client.get::<Value>(route).await.unwrap(), set);
     let header = "x-amz-server-side-encryption";
-    assert_eq!(send(&service.root, request("PUT", "a", &[])).await.header(header), Some("AES256"));
+    assert_eq!(succeed(&service.root, request("PUT", "a", &[])).await.header(header), Some("AES256"));
     client.delete::<Value>(route).await.unwrap();
-    assert_eq!(send(&service.root, request("PUT", "a", &[])).await.header(header), None);
+    assert_eq!(succeed(&service.root, request("PUT", "a", &[])).await.header(header), None);
 }
 
 #[tokio::test]
 async fn the_doctor_warns_until_the_current_master_key_is_backed_up() {
     let service = Service::start_with(&["--allow-sse-c-without-tls", "true"], &[]);
-    let level = || {
-        let report = Outcome::of(cairn(&service.data).args(["doctor", "--json", "--data"]).arg(&service.data)).output;
-        let report: Value = serde_json::from_str(&report).unwrap();
-        report["findings"].as_array().unwrap().iter().find(|finding| finding["check"] == "masterKey").unwrap()["level"].clone()
-    };
-    send(&service.root, request("PUT", "", &[])).await;
-    assert_eq!(send(&service.root, request("PUT", "plain", &[])).await.header("x-amz-server-side-encryption"), None);
-    send(&service.root, request("PUT", "proxied", CUSTOMER).header("x-forwarded-for", "192.0.2.1")).await;
+    let level = || levels(&doctor(&service.data, &[]).1, "masterKey")[0].to_owned();
+    succeed(&service.root, request("PUT", "", &[])).await;
+    assert_eq!(succeed(&service.root, request("PUT", "plain", &[])).await.header("x-amz-server-side-encryption"), None);
+    succeed(&service.root, request("PUT", "proxied", CUSTOMER).header("x-forwarded-for", "192.0.2.1")).await;
     assert_eq!(level(), "good");
     for (command, expected) in
         [("encryption enable", "warning"), ("master-key confirm-backup", "good"), ("master-key rotate", "warning")]
@@ -261,5 +249,5 @@ async fn the_doctor_warns_until_the_current_master_key_is_backed_up() {
         assert_eq!(service.text(command).contains("WARNING: losing the master key"), expected == "warning", "{command}");
         assert_eq!(level(), expected, "{command}");
     }
-    send(&service.root, request("GET", "plain", &[])).await;
+    succeed(&service.root, request("GET", "plain", &[])).await;
 }

@@ -3,24 +3,19 @@
 use cairn_testkit::s3_client::{S3Client, S3Request, path};
 use serde_json::{Value, json};
 
-use crate::service::{Service, status};
-
-async fn succeed(service: &Service, request: S3Request) {
-    let response = service.root.send(&request).await.unwrap();
-    assert!(response.status < 300, "{request:?}: {}", response.text());
-}
+use crate::service::{Service, status, succeed};
 
 async fn start() -> Service {
     let service = Service::start();
     for key in ["", "img/logo", "img/secret", "private"] {
-        succeed(&service, S3Request::new("PUT", path("assets", key))).await;
+        succeed(&service.root, S3Request::new("PUT", path("assets", key))).await;
     }
     service
 }
 
 async fn set_policy(service: &Service, statements: Value) {
     let policy = json!({"Version": "2012-10-17", "Statement": statements}).to_string();
-    succeed(service, S3Request::new("PUT", path("assets", "")).query("policy", "").body(policy)).await;
+    succeed(&service.root, S3Request::new("PUT", path("assets", "")).query("policy", "").body(policy)).await;
 }
 
 fn statement(effect: &str, keys: &str, condition: &Value) -> Value {
@@ -46,7 +41,7 @@ async fn explanation_sees_the_default_kms_key() {
     service.text("kms create app");
     let default = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>aws:kms</SSEAlgorithm>\
         <KMSMasterKeyID>app</KMSMasterKeyID></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
-    succeed(&service, S3Request::new("PUT", path("assets", "")).query("encryption", "").body(default)).await;
+    succeed(&service.root, S3Request::new("PUT", path("assets", "")).query("encryption", "").body(default)).await;
     let condition = json!({"StringEquals": {"s3:x-amz-server-side-encryption-aws-kms-key-id": "alias/app"}});
     set_policy(&service, statement("Deny", "*", &condition)).await;
     assert_eq!(service.json("access explain assets/new --action PutObject")["code"], "deny-statement");
@@ -69,7 +64,7 @@ async fn explanations_agree_with_the_s3_endpoint() {
     assert_eq!(explain_get(&service, Some(&scoped), "").await, "outside-prefix");
     assert_eq!(public_marks(&service), (false, false, "no".into()));
 
-    succeed(&service, S3Request::new("PUT", path("assets", "img/secret")).header("x-amz-tagging", "class=secret")).await;
+    succeed(&service.root, S3Request::new("PUT", path("assets", "img/secret")).header("x-amz-tagging", "class=secret")).await;
     let is_secret = json!({"StringEquals": {"s3:ExistingObjectTag/class": "secret", "aws:RequestedRegion": "us-east-1"}});
     set_policy(&service, json!([statement("Allow", "img/*", &json!({})), statement("Deny", "*", &is_secret)])).await;
     assert_eq!(explain_get(&service, None, "img/logo").await, "allow-statement");
@@ -78,18 +73,18 @@ async fn explanations_agree_with_the_s3_endpoint() {
     assert_eq!(public_marks(&service), (true, false, "yes".into()));
 
     let ownership = "<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></OwnershipControls>";
-    succeed(&service, S3Request::new("PUT", path("assets", "")).query("ownershipControls", "").body(ownership)).await;
-    succeed(&service, S3Request::new("PUT", path("assets", "shared")).header("x-amz-acl", "public-read")).await;
+    succeed(&service.root, S3Request::new("PUT", path("assets", "")).query("ownershipControls", "").body(ownership)).await;
+    succeed(&service.root, S3Request::new("PUT", path("assets", "shared")).header("x-amz-acl", "public-read")).await;
     assert_eq!(explain_get(&service, None, "shared").await, "object-acl");
 
     let block = |flags: &str| {
         let body = format!("<PublicAccessBlockConfiguration>{flags}</PublicAccessBlockConfiguration>");
         S3Request::new("PUT", path("assets", "")).query("publicAccessBlock", "").body(body)
     };
-    succeed(&service, block("<RestrictPublicBuckets>true</RestrictPublicBuckets>")).await;
+    succeed(&service.root, block("<RestrictPublicBuckets>true</RestrictPublicBuckets>")).await;
     assert_eq!(explain_get(&service, None, "img/logo").await, "restrict-public-buckets");
     assert_eq!(public_marks(&service), (false, true, "by object ACL".into()));
-    succeed(&service, block("<IgnorePublicAcls>true</IgnorePublicAcls>")).await;
+    succeed(&service.root, block("<IgnorePublicAcls>true</IgnorePublicAcls>")).await;
     assert_eq!(explain_get(&service, None, "shared").await, "ignore-public-acls");
 }
 
@@ -134,7 +129,7 @@ async fn a_bucket_is_found_in_the_tenant_of_the_key() {
 }
 
 #[tokio::test]
-async fn an_invalid_question_is_explained() {
+async fn an_invalid_query_is_explained() {
     let service = start().await;
     for (arguments, expected) in [
         ("assets --action s3:Fetch", "is not an action"),
@@ -147,7 +142,6 @@ async fn an_invalid_question_is_explained() {
         ("assets/k --version-id 1", "32 hexadecimal digits"),
         ("assets/k --header Referer", "NAME: VALUE"),
     ] {
-        let outcome = service.run(&format!("access explain {arguments}"));
-        assert!(outcome.code == 1 && outcome.error.contains(expected), "{arguments}: {}", outcome.error);
+        service.assert_fails(&format!("access explain {arguments}"), 1, &[expected]);
     }
 }

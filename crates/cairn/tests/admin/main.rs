@@ -4,6 +4,8 @@ mod audit;
 mod audit_log;
 mod certificates;
 mod command_line;
+#[path = "../common/mod.rs"]
+mod common;
 mod doctor;
 mod documents;
 mod encryption;
@@ -13,6 +15,7 @@ mod minio;
 mod network;
 mod operations;
 mod public_access;
+mod refusals;
 mod reload;
 mod schema;
 mod service;
@@ -21,22 +24,20 @@ mod upgrade;
 mod usage;
 mod zone_status;
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
-use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
 use cairn_testkit::s3_client::{S3Client, S3Request, path};
-use operations::Scene;
-use service::{CAIRN, Outcome, Service, cairn, eventually, status};
+use common::{Outcome, ZONES, create_bucket, expect, remove};
+use operations::Fixture;
+use service::{CAIRN, Service, cairn, eventually, status};
 
 async fn names_of_buckets(client: &S3Client) -> Vec<String> {
-    let response = client.send(&S3Request::new("GET", "/")).await.unwrap();
-    assert_eq!(response.status, 200, "{}", response.text());
-    response.elements("Name")
+    expect(client, S3Request::new("GET", "/"), 200).await.elements("Name")
 }
 
 /// Asserts that every request is denied with the same error, whether or not its target exists.
@@ -53,8 +54,8 @@ async fn all_denied(client: &S3Client, requests: Vec<S3Request>, who: &str) {
 #[tokio::test]
 async fn a_bucket_key_can_access_only_its_bucket() {
     let service = Service::start();
-    let theirs = Scene::make(&service.root, "theirs").await;
-    assert_eq!(status(&service.root, &S3Request::new("PUT", path("mine", ""))).await, 200);
+    let theirs = Fixture::create(&service.root, "theirs").await;
+    create_bucket(&service.root, "mine").await;
     let key = service.key("--bucket mine");
 
     assert_eq!(status(&key, &S3Request::new("PUT", path("mine", "source")).body("mine")).await, 200);
@@ -114,33 +115,32 @@ async fn a_bucket_key_can_access_only_its_bucket() {
 #[tokio::test]
 async fn a_readonly_key_reads_everything_of_its_bucket_and_writes_nothing() {
     let service = Service::start();
-    let scene = Scene::make(&service.root, "photos").await;
+    let fixture = Fixture::create(&service.root, "photos").await;
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("photos", "source")).body("x")).await, 200);
     let key = service.key("--bucket photos --readonly");
-    let whole = service.key("--whole-tenant --readonly");
+    let tenant_key = service.key("--whole-tenant --readonly");
 
-    let before = scene.state(&service.root).await;
-    for (key, who) in [(&key, "a readonly key"), (&whole, "a readonly key of the tenant")] {
+    let before = fixture.state(&service.root).await;
+    for (key, who) in [(&key, "a readonly key"), (&tenant_key, "a readonly key of the tenant")] {
         assert_eq!(key.send(&S3Request::new("GET", path("photos", "object"))).await.unwrap().text(), "two");
-        for request in scene.reads() {
+        for request in fixture.reads() {
             // A request may get 404 or 501, but is never denied.
             assert_ne!(status(key, &request).await, 403, "{who}: {request:?}");
         }
-        all_denied(key, scene.writes("photos"), who).await;
-        all_denied(key, scene.bucket_changes(), who).await;
+        all_denied(key, fixture.writes("photos"), who).await;
+        all_denied(key, fixture.bucket_changes(), who).await;
         all_denied(key, vec![S3Request::new("PUT", path("new-bucket", ""))], who).await;
-        for request in scene.missing_changes() {
+        for request in fixture.missing_changes() {
             assert!(matches!(status(key, &request).await, 403 | 501), "{who}: {request:?}");
         }
     }
-    assert_eq!(scene.state(&service.root).await, before);
+    assert_eq!(fixture.state(&service.root).await, before);
 }
 
 // R3: a revocation takes effect within a second.
 #[tokio::test]
 async fn a_revocation_takes_effect_within_a_second_and_survives_a_crash() {
-    let service = Service::start();
-    assert_eq!(status(&service.root, &S3Request::new("PUT", path("mine", ""))).await, 200);
+    let service = Service::with_bucket("mine").await;
     let (key, kept) = (service.key("--bucket mine"), service.key("--bucket mine"));
     assert_eq!(status(&key, &S3Request::new("PUT", path("mine", "a")).body("a")).await, 200);
 
@@ -166,21 +166,21 @@ async fn a_revocation_takes_effect_within_a_second_and_survives_a_crash() {
 #[tokio::test]
 async fn tenants_are_isolated() {
     let service = Service::start();
-    let scene = Scene::make(&service.root, "photos").await;
+    let fixture = Fixture::create(&service.root, "photos").await;
     assert_eq!(service.text("tenant create acme --uid 1f2e"), "Created the tenant acme.\n");
     let theirs = service.key("--whole-tenant --tenant acme");
 
-    let before = scene.state(&service.root).await;
+    let before = fixture.state(&service.root).await;
     assert_eq!(names_of_buckets(&theirs).await, Vec::<String>::new());
-    for requests in [scene.reads(), scene.writes("photos"), scene.bucket_changes()] {
+    for requests in [fixture.reads(), fixture.writes("photos"), fixture.bucket_changes()] {
         for request in requests {
             // Their tenant has no such bucket, and a key that can create buckets may learn that.
             assert_eq!(status(&theirs, &request).await, 404, "{request:?}");
         }
     }
-    assert_eq!(status(&theirs, &S3Request::new("PUT", path("photos", ""))).await, 200);
+    create_bucket(&theirs, "photos").await;
     assert_eq!(status(&theirs, &S3Request::new("PUT", path("photos", "object")).body("theirs")).await, 200);
-    assert_eq!(scene.state(&service.root).await, before);
+    assert_eq!(fixture.state(&service.root).await, before);
     assert_eq!(names_of_buckets(&theirs).await, ["photos"]);
 
     // Their key for the same bucket name reaches their bucket.
@@ -191,9 +191,7 @@ async fn tenants_are_isolated() {
     assert_eq!(service.json("key list --tenant acme")["items"].as_array().unwrap().len(), 2);
     assert_eq!(service.json("key list --tenant acme --bucket photos")["items"][0]["accessKeyId"], key.access_key_id.as_str());
 
-    let refused = service.run("tenant delete acme");
-    assert_eq!(refused.code, 1);
-    assert!(refused.error.contains("has buckets or accounts"), "{}", refused.error);
+    service.assert_fails("tenant delete acme", 1, &["has buckets or accounts"]);
     assert!(service.text("tenant list").contains("acme"));
     assert_eq!(service.run("tenant delete default").code, 1);
     assert_eq!(service.run("tenant create acme").code, 1);
@@ -204,8 +202,7 @@ async fn tenants_are_isolated() {
 
 #[tokio::test]
 async fn keys_are_imported_shown_and_logged_without_their_secrets() {
-    let service = Service::start();
-    assert_eq!(status(&service.root, &S3Request::new("PUT", path("mine", ""))).await, 200);
+    let service = Service::with_bucket("mine").await;
     service.text(&format!("key import --bucket mine --access-key-id OLD=ONE+1 --secret-access-key {}", SECRETS[0]));
     let by_variable =
         Outcome::of(service.command("key import").env("CAIRN_ACCESS_KEY_ID", "OLD2").env("CAIRN_SECRET_ACCESS_KEY", SECRETS[1]));
@@ -222,8 +219,11 @@ async fn keys_are_imported_shown_and_logged_without_their_secrets() {
     }
     assert_eq!(status(&service.root.with_key("OLD3", SECRETS[2]), &S3Request::new("GET", path("mine", "a"))).await, 200);
 
-    let taken = service.run("key import --access-key-id OLD2 --secret-access-key another-secret");
-    assert!(taken.code == 1 && taken.error.contains("the key OLD2 already exists"), "{taken:?}");
+    service.assert_fails(
+        "key import --access-key-id OLD2 --secret-access-key another-secret",
+        1,
+        &["the key OLD2 already exists"],
+    );
     assert_eq!(status(&service.root.with_key("OLD2", SECRETS[1]), &put).await, 200);
     assert_eq!(service.run("key import --access-key-id OLD4 --secret-access-key short").code, 1);
     assert_eq!(service.run("key import --access-key-id OLD/5 --secret-access-key long-enough").code, 1);
@@ -276,8 +276,7 @@ async fn only_the_serving_user_and_root_reach_the_socket() {
     let (socket, data) = (service.data.join("admin.sock"), service.data.clone());
     let copy = tempfile::tempdir().unwrap();
     drop(std::os::unix::net::UnixListener::bind(copy.path().join("admin.sock")).unwrap());
-    let (well, printed) = service.stop();
-    assert!(well && printed.contains("Stopped."), "{printed}");
+    service.stop();
     assert!(!socket.exists());
 
     // Without a gateway, the error says how to start one.
@@ -292,9 +291,6 @@ async fn only_the_serving_user_and_root_reach_the_socket() {
     assert_eq!(Outcome::of(cairn(copy.path()).args(["admin", "key", "create"])).code, 2);
 }
 
-/// Each zone holds a share of the master key.
-const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
-
 fn copy(from: &Path, to: &Path) {
     let outcome = std::process::Command::new("cp").arg("--archive").arg(from).arg(to).status().unwrap();
     assert!(outcome.success());
@@ -303,15 +299,14 @@ fn copy(from: &Path, to: &Path) {
 // K1: any two shares recover the master key, and without it nothing is changed.
 #[tokio::test]
 async fn two_shares_recover_the_master_key_and_a_backup_restores_the_store() {
-    let service = Service::start();
-    assert_eq!(status(&service.root, &S3Request::new("PUT", path("mine", ""))).await, 200);
+    let service = Service::with_bucket("mine").await;
     let key = service.key("--bucket mine");
-    let opens = async |service: &Service, expected: u16, name: &str| {
+    let assert_serves = async |service: &Service, expected: u16, name: &str| {
         let key = service.root.with_key(&key.access_key_id, &key.secret_access_key);
         assert_eq!(status(&key, &S3Request::new("GET", path("mine", name))).await, expected, "{name}");
         assert_eq!(status(&key, &S3Request::new("PUT", path("mine", name)).body("x")).await, 200, "{name}");
     };
-    opens(&service, 404, "first").await;
+    assert_serves(&service, 404, "first").await;
 
     // No file holds the secret in plaintext.
     let holding =
@@ -330,10 +325,9 @@ async fn two_shares_recover_the_master_key_and_a_backup_restores_the_store() {
     let Err((printed, stopped)) = refused else { panic!("it started with one share") };
     assert!(printed.contains("cannot reconstruct the master key") && printed.contains("Nothing was changed"), "{printed}");
     let backup = kept.path().join("backup");
-    let service = stopped.restart(|data| copy(&share(&backup, "gland"), &share(data, "gland")));
-    let service = service.unwrap_or_else(|(printed, _)| panic!("{printed}"));
-    opens(&service, 200, "first").await;
-    opens(&service, 404, "second").await;
+    let service = stopped.restart(|data| copy(&share(&backup, "gland"), &share(data, "gland"))).unwrap();
+    assert_serves(&service, 200, "first").await;
+    assert_serves(&service, 404, "second").await;
     // New shares replace the lost one.
     eventually("three new shares", async || {
         ZONES.iter().all(|zone| service.data.join(zone).join("key-share-2").exists()).then_some(())
@@ -341,30 +335,23 @@ async fn two_shares_recover_the_master_key_and_a_backup_restores_the_store() {
     .await;
 
     // Restoring the whole backup rolls the store back.
-    let service = service.stop_and_restart(|data| {
-        std::fs::remove_dir_all(data).unwrap();
-        copy(&backup, data);
-    });
-    let service = service.unwrap_or_else(|(printed, _)| panic!("{printed}"));
-    opens(&service, 200, "first").await;
-    opens(&service, 404, "second").await;
+    let service = service
+        .stop_and_restart(|data| {
+            std::fs::remove_dir_all(data).unwrap();
+            copy(&backup, data);
+        })
+        .unwrap();
+    assert_serves(&service, 200, "first").await;
+    assert_serves(&service, 404, "second").await;
 
     // After the root key is replaced, the old one exists until it is revoked.
     let old = service.root.access_key_id.clone();
-    let service = service.stop_and_restart(|data| std::fs::remove_file(data.join("root-credentials")).unwrap());
-    let service = service.unwrap_or_else(|(printed, _)| panic!("{printed}"));
+    let service = service.stop_and_restart(|data| std::fs::remove_file(data.join("root-credentials")).unwrap()).unwrap();
     assert_ne!(service.root.access_key_id, old);
     assert_eq!(names_of_buckets(&service.root).await, ["mine"]);
     assert!(service.text("key list").contains(&old));
     service.text(&format!("key revoke {old}"));
     assert!(!service.text("key list").contains(&old));
-}
-
-/// Removes a directory in which the gateway may be creating files.
-fn remove(directory: &Path) {
-    while let Err(error) = std::fs::remove_dir_all(directory) {
-        assert_eq!(error.kind(), std::io::ErrorKind::DirectoryNotEmpty);
-    }
 }
 
 #[tokio::test]
@@ -387,7 +374,7 @@ async fn zone_status_and_health_checks_explain_failures() {
     assert!(text.contains("\nWrites are accepted.\nRepair: nothing to repair.\n"), "{text}");
 
     // A zone whose directory is removed starts a new incarnation, and its chunks are restored (L7, B2).
-    assert_eq!(status(&service.root, &S3Request::new("PUT", path("mine", ""))).await, 200);
+    create_bucket(&service.root, "mine").await;
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("mine", "a")).body(vec![7; 1 << 20])).await, 200);
     remove(&service.data.join("gland"));
     let rebuilt = eventually("gland is rebuilt", async || {
@@ -428,33 +415,15 @@ async fn zone_status_and_health_checks_explain_failures() {
 /// Secrets to import, one for each way of passing them.
 const SECRETS: [&str; 3] = ["on-the-line-of-commands", "in/the+environment", "from-standard-input"];
 
-/// Sends a raw request to the admin socket, and returns the status and the body.
-fn exchange(service: &Service, request: &str) -> (u16, String) {
-    let mut stream = UnixStream::connect(service.data.join("admin.sock")).unwrap();
-    // The server may respond and close before it has read everything.
-    let _ = stream.write_all(request.as_bytes());
-    let mut response = String::new();
-    let _ = stream.read_to_string(&mut response);
-    let status = response.split(' ').nth(1).and_then(|status| status.parse().ok());
-    let body = response.split("\r\n\r\n").nth(1).unwrap_or_default();
-    (status.unwrap_or_else(|| panic!("{response}")), body.to_owned())
-}
-
 #[tokio::test]
 async fn requests_to_the_api_are_bounded_and_checked() {
     let service = Service::start();
-    let post = |path: &str, body: &str| {
-        let length = body.len();
-        exchange(
-            &service,
-            &format!("POST {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"),
-        )
-    };
-    let get = |path: &str| exchange(&service, &format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n"));
+    let post = |path, body: &str| service.post(path, body);
+    let get = |path: &str| service.exchange(&format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n"));
 
     assert_eq!(post("/v1/tenants", &format!(r#"{{"name":"{}"}}"#, "a".repeat(70_000))).0, 413);
     let many = "x: y\r\n".repeat(100);
-    assert_eq!(exchange(&service, &format!("GET /v1/zones HTTP/1.1\r\nhost: x\r\n{many}\r\n")).0, 431);
+    assert_eq!(service.exchange(&format!("GET /v1/zones HTTP/1.1\r\nhost: x\r\n{many}\r\n")).0, 431);
     for (body, expected_text) in [
         ("", "invalid request body"),
         ("{", "invalid request body"),
@@ -504,7 +473,6 @@ async fn requests_to_the_api_are_bounded_and_checked() {
         found["id"].as_str().unwrap().to_owned()
     };
     service.text(&format!("account delete {}", id_of("team-1")));
-    let in_use = service.run(&format!("account delete {}", id_of("root")));
-    assert!(in_use.code == 1 && in_use.error.contains("has keys or buckets"), "{in_use:?}");
+    service.assert_fails(&format!("account delete {}", id_of("root")), 1, &["has keys or buckets"]);
     assert_eq!(service.json("account list")["items"].as_array().unwrap().len(), 5);
 }

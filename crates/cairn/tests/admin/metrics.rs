@@ -1,19 +1,19 @@
 //! The metrics of the real binary are well-formed, complete and correct, and hold no secrets.
 
-#![allow(clippy::float_cmp, reason = "counts are whole")]
+#![allow(clippy::float_cmp, reason = "counts are integers")]
 
 use std::collections::BTreeSet;
 
 use cairn_testkit::s3_client::{S3Request, path};
 
+use crate::common::ZONES;
 use crate::service::{Service, eventually, status};
 
 const PAGE: &str = include_str!("../../../../docs/reference/metrics.md");
 
 #[tokio::test]
 async fn metrics_match_the_requests_and_the_documentation() {
-    let service = Service::start();
-    assert_eq!(status(&service.root, &S3Request::new("PUT", path("photos", ""))).await, 200);
+    let service = Service::with_bucket("photos").await;
     let body = vec![7; 100_000];
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("photos", "hidden-name")).body(body)).await, 200);
     for _ in 0..3 {
@@ -39,7 +39,7 @@ async fn metrics_match_the_requests_and_the_documentation() {
     assert_eq!(exposed.value("cairn_bucket_requests_total", &[photos[0], photos[1], ("status", "2xx")]), 4.0);
     assert_eq!((exposed.value("cairn_bucket_objects", &photos), exposed.value("cairn_bucket_bytes", &photos)), (1.0, 100_000.0));
     assert_eq!(exposed.find("cairn_bucket_sent_bytes_total", &[]).len(), 2, "photos and _other: {text}");
-    for zone in ["geneva", "gland", "lucerne"] {
+    for zone in ZONES {
         let value = |name: &str| exposed.value(name, &[("zone", zone)]);
         assert_eq!(exposed.value("cairn_zone_state", &[("zone", zone), ("state", "voting")]), 1.0);
         assert_eq!((value("cairn_zone_incarnation"), value("cairn_zone_takes_writes")), (1.0, 1.0));

@@ -2,6 +2,7 @@
 
 use cairn_testkit::s3_client::{S3Request, exchange, path};
 
+use crate::common::create_bucket;
 use crate::service::{Service, eventually, status};
 
 async fn probe(service: &Service, method: &str, host: &str, name: &str) -> u16 {
@@ -10,7 +11,7 @@ async fn probe(service: &Service, method: &str, host: &str, name: &str) -> u16 {
 }
 
 /// Waits for these statuses of the liveness, readiness, write, read and maintenance probes.
-async fn expect(service: &Service, statuses: [u16; 5]) {
+async fn until_statuses(service: &Service, statuses: [u16; 5]) {
     for (name, expected) in ["live", "ready", "cluster", "cluster/read", "cluster?maintenance=true"].into_iter().zip(statuses) {
         // The second host could be a custom domain, which only the catalog knows.
         for (method, host) in [("GET", "localhost"), ("HEAD", "gateway.example")] {
@@ -23,16 +24,16 @@ async fn expect(service: &Service, statuses: [u16; 5]) {
 async fn probes_follow_the_quorum_and_are_not_counted() {
     let service = Service::start();
     service.block_zone("gland").await;
-    expect(&service, [200, 200, 200, 200, 412]).await;
+    until_statuses(&service, [200, 200, 200, 200, 412]).await;
     service.block_zone("lucerne").await;
-    expect(&service, [200, 503, 503, 503, 412]).await;
+    until_statuses(&service, [200, 503, 503, 503, 412]).await;
     assert!(!service.metrics().await.0.contains("cairn_s3_requests_total{"));
 }
 
 #[tokio::test]
 async fn objects_with_the_same_paths_stay_objects() {
     let service = Service::start_with(&["--domain", "s3.example"], &[]);
-    assert_eq!(status(&service.root, &S3Request::new("PUT", path("minio", ""))).await, 200);
+    create_bucket(&service.root, "minio").await;
     for key in ["health/live", "admin/v3/info"] {
         assert_eq!(status(&service.root, &S3Request::new("PUT", path("minio", key)).body("mine")).await, 200);
         assert_eq!(service.root.send(&S3Request::new("GET", path("minio", key))).await.unwrap().text(), "mine");

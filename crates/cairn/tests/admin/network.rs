@@ -5,31 +5,27 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_testkit::s3_client::{S3Request, TestResponse, path as s3_path, read_response};
+use cairn_testkit::s3_client::{TestResponse, read_response};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use crate::certificates::{Authority, Files, Kind, self_signed_client};
+use crate::certificates::{Ca, Files, Kind, connect, self_signed_client};
+use crate::common::{Outcome, assert_contains, create_bucket};
 use crate::schema;
-use crate::service::{Outcome, Service, cairn, eventually, status};
+use crate::service::{Service, cairn, eventually, status};
 
 const TOKEN: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
 const OTHER_TOKEN: &str = "1f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
 
 /// A gateway whose network API accepts a token and client certificates.
-struct Scene {
+struct Fixture {
     service: Service,
-    authority: Authority,
-    clients: Authority,
+    ca: Ca,
+    clients: Ca,
     client: Files,
     tokens: PathBuf,
     directory: tempfile::TempDir,
@@ -46,12 +42,12 @@ fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-impl Scene {
+impl Fixture {
     fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let authority = Authority::new(directory.path(), "authority");
-        let clients = Authority::new(directory.path(), "clients");
-        let own = authority.issue("service", Kind::Service);
+        let ca = Ca::new(directory.path(), "ca");
+        let clients = Ca::new(directory.path(), "clients");
+        let own = ca.issue("service", Kind::Service);
         let client = clients.issue("operator", Kind::Client);
         let tokens = directory.path().join("tokens");
         write_tokens(&tokens, &format!("operator {TOKEN}\n"));
@@ -64,7 +60,7 @@ impl Scene {
         ];
         let arguments: Vec<String> = options.iter().map(|(name, value)| format!("--admin-api-{name}={value}")).collect();
         let service = Service::start_with(&arguments, &[]);
-        Self { service, authority, clients, client, tokens, directory }
+        Self { service, ca, clients, client, tokens, directory }
     }
 
     fn address(&self) -> SocketAddr {
@@ -72,37 +68,24 @@ impl Scene {
     }
 
     /// A `cairn admin` command for the network API, without credentials.
-    fn bare(&self, line: &str) -> Command {
+    fn command(&self, line: &str) -> Command {
         let mut command = cairn(self.directory.path());
         command.args(["admin", "--admin-endpoint", &format!("https://{}", self.address()), "--ca-cert"]);
-        command.arg(&self.authority.file).args(line.split(' '));
+        command.arg(&self.ca.file).args(line.split(' '));
         command
     }
 
     /// Runs a command with the token.
     fn run(&self, line: &str) -> Outcome {
-        Outcome::of(self.bare(line).arg("--token-file").arg(&self.tokens))
+        Outcome::of(self.command(line).arg("--token-file").arg(&self.tokens))
     }
 
     fn run_with_certificate(&self, line: &str, files: &Files) -> Outcome {
-        Outcome::of(self.bare(line).arg("--client-cert").arg(&files.certificate).arg("--client-key").arg(&files.key))
+        Outcome::of(self.command(line).arg("--client-cert").arg(&files.certificate).arg("--client-key").arg(&files.key))
     }
 
     async fn connect(&self, client: Option<&Files>) -> io::Result<TlsStream<TcpStream>> {
-        let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_file(&self.authority.file).unwrap()).unwrap();
-        let builder = ClientConfig::builder().with_root_certificates(roots);
-        let config = match client {
-            None => builder.with_no_client_auth(),
-            Some(files) => {
-                let chain = vec![CertificateDer::from_pem_file(&files.certificate).unwrap()];
-                builder.with_client_auth_cert(chain, PrivateKeyDer::from_pem_file(&files.key).unwrap()).unwrap()
-            }
-        };
-        let stream = TcpStream::connect(self.address()).await?;
-        // Otherwise Nagle's algorithm can delay the request until the handshake is acknowledged, about 40 ms later.
-        stream.set_nodelay(true)?;
-        TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), stream).await
+        connect(self.address(), &self.ca.file, client, &[]).await
     }
 
     async fn send(&self, client: Option<&Files>, request: &str) -> io::Result<TestResponse> {
@@ -144,18 +127,18 @@ fn all_routes(document: &Value) -> Vec<(String, String, &'static str)> {
     routes
 }
 
-fn state(scene: &Scene) -> String {
+fn state(fixture: &Fixture) -> String {
     ["tenant list", "account list", "key list", "bucket list"]
-        .map(|line| scene.service.text(&format!("{line} --output json")))
+        .map(|line| fixture.service.text(&format!("{line} --output json")))
         .concat()
 }
 
 // K2: the network API requires TLS, and a token or a client certificate.
 #[tokio::test]
 async fn every_route_requires_credentials() {
-    let scene = Scene::start();
-    let before = state(&scene);
-    let document: Value = serde_json::from_str(&scene.service.text("openapi")).unwrap();
+    let fixture = Fixture::start();
+    let before = state(&fixture);
+    let document: Value = serde_json::from_str(&fixture.service.text("openapi")).unwrap();
     let bad_headers = [
         String::new(),
         bearer(OTHER_TOKEN),
@@ -169,7 +152,7 @@ async fn every_route_requires_credentials() {
     let mut statuses = Vec::new();
     for (method, path, body) in all_routes(&document) {
         for headers in &bad_headers {
-            let response = scene.send(None, &request(&method, &path, headers, body)).await.unwrap();
+            let response = fixture.send(None, &request(&method, &path, headers, body)).await.unwrap();
             // The rate limit sets in at some point, but no request gets through.
             assert!(matches!(response.status, 401 | 429), "{method} {path} {headers:?}: {}", response.text());
             assert_eq!(response.header("connection"), Some("close"), "{method} {path}");
@@ -177,7 +160,7 @@ async fn every_route_requires_credentials() {
             statuses.push(response.status);
         }
         // Even a valid token is rejected without TLS.
-        let mut stream = BufReader::new(TcpStream::connect(scene.address()).await.unwrap());
+        let mut stream = BufReader::new(TcpStream::connect(fixture.address()).await.unwrap());
         stream.write_all(request(&method, &path, &bearer(TOKEN), body).as_bytes()).await.unwrap();
         let response = read_response(&mut stream, false).await.unwrap();
         assert_eq!(response.status, 400, "{method} {path}");
@@ -187,34 +170,30 @@ async fn every_route_requires_credentials() {
     assert!(statuses.contains(&429), "{} failures in a row were not rate limited", statuses.len());
 
     // Invalid certificates: from another CA, self-signed, expired, for a server, and from the server's CA.
-    let others = Authority::new(scene.directory.path(), "others");
+    let others = Ca::new(fixture.directory.path(), "others");
     let bad = [
-        ("another authority's", others.issue("operator", Kind::Client), "was not issued by the CA"),
-        ("self-signed", self_signed_client(scene.directory.path()), "was not issued by the CA"),
-        ("expired", scene.clients.issue("former", Kind::ExpiredClient), "has expired"),
-        ("a service's", scene.clients.issue("server", Kind::Service), "not meant for client authentication"),
-        ("the service's own", scene.authority.issue("client", Kind::Client), "was not issued by the CA"),
+        ("another CA's", others.issue("operator", Kind::Client), "was not issued by the CA"),
+        ("self-signed", self_signed_client(fixture.directory.path()), "was not issued by the CA"),
+        ("expired", fixture.clients.issue("former", Kind::ExpiredClient), "has expired"),
+        ("a service's", fixture.clients.issue("server", Kind::Service), "not meant for client authentication"),
+        ("the service's own", fixture.ca.issue("client", Kind::Client), "was not issued by the CA"),
     ];
     for (which, files, expected_text) in &bad {
         for (method, path, body) in all_routes(&document) {
             // A valid token does not make up for the certificate.
-            let response = scene.send(Some(files), &request(&method, &path, &bearer(TOKEN), body)).await;
+            let response = fixture.send(Some(files), &request(&method, &path, &bearer(TOKEN), body)).await;
             assert!(response.is_err(), "{which}: {method} {path}: {}", response.unwrap().text());
         }
-        let outcome = scene.run_with_certificate("zone status", files);
+        let outcome = fixture.run_with_certificate("zone status", files);
         assert_eq!((outcome.code, outcome.output.as_str()), (1, ""), "{which}");
-        assert!(
-            outcome.error.contains("rejected the client certificate") && outcome.error.contains(expected_text),
-            "{which}: {}",
-            outcome.error
-        );
+        assert_contains(&outcome.error, &["rejected the client certificate", expected_text]);
     }
 
     // Valid credentials still work, and nothing was changed.
-    assert_eq!(scene.run("zone status").code, 0, "{}", scene.run("zone status").error);
-    assert_eq!(scene.run_with_certificate("zone status", &scene.client).code, 0);
-    assert_eq!(state(&scene), before);
-    let log = scene.service.log();
+    assert_eq!(fixture.run("zone status").code, 0, "{}", fixture.run("zone status").error);
+    assert_eq!(fixture.run_with_certificate("zone status", &fixture.client).code, 0);
+    assert_eq!(state(&fixture), before);
+    let log = fixture.service.log();
     let refused = log.matches("administration: refused").count();
     assert!((10..statuses.len()).contains(&refused), "{refused} of {} failures are in the log", statuses.len());
     assert!(log.contains("from=127.0.0.1:") && log.contains("the token is not valid"), "{log}");
@@ -235,40 +214,43 @@ fn assert_matches_schema(document: &Value, operation: &Value, response: &TestRes
 
 #[tokio::test]
 async fn commands_behave_the_same_over_the_network_and_the_socket() {
-    let scene = Scene::start();
-    assert_eq!(status(&scene.service.root, &S3Request::new("PUT", s3_path("photos", ""))).await, 200);
-    let by_token = |line: &str| scene.run(line);
-    let by_certificate = |line: &str| scene.run_with_certificate(line, &scene.client);
-    let by_socket = |line: &str| scene.service.run(line);
+    let fixture = Fixture::start();
+    create_bucket(&fixture.service.root, "photos").await;
+    let by_token = |line: &str| fixture.run(line);
+    let by_certificate = |line: &str| fixture.run_with_certificate(line, &fixture.client);
+    let by_socket = |line: &str| fixture.service.run(line);
     // Masks the values that differ between runs.
     let plain = |text: &str, values: &[String]| values.iter().fold(text.to_owned(), |text, value| text.replace(value, "…"));
 
     // Each transport runs the same commands with different names.
     let mut printed = Vec::new();
-    for (way, run) in [("s", &by_socket as &dyn Fn(&str) -> Outcome), ("t", &by_token), ("c", &by_certificate)] {
+    for (transport, run) in [("s", &by_socket as &dyn Fn(&str) -> Outcome), ("t", &by_token), ("c", &by_certificate)] {
         let mut outcome = Vec::new();
         let mut done = |line: &str| {
             outcome.push(run(line));
             outcome[outcome.len() - 1].output.clone()
         };
-        done(&format!("tenant create tenant-{way} --uid 1"));
-        done(&format!("tenant create tenant-{way}"));
-        let created = done(&format!("account create team-{way} --tenant tenant-{way}"));
+        done(&format!("tenant create tenant-{transport} --uid 1"));
+        done(&format!("tenant create tenant-{transport}"));
+        let created = done(&format!("account create team-{transport} --tenant tenant-{transport}"));
         let account = created.lines().last().unwrap().to_owned();
         let number = cairn_types::AccountId::parse(&account).unwrap().number().to_string();
-        let key = run(&format!("key create --whole-tenant --readonly --tenant tenant-{way} --output json"));
+        let key = run(&format!("key create --whole-tenant --readonly --tenant tenant-{transport} --output json"));
         let key: Value = serde_json::from_str(&key.output).unwrap_or_else(|_| panic!("{}", key.error));
         let id = key["accessKeyId"].as_str().unwrap().to_owned();
         assert_eq!(key["secretAccessKey"].as_str().unwrap().len(), 40);
-        done(&format!("key import --tenant tenant-{way} --access-key-id OLD-{way} --secret-access-key imported-secret"));
+        done(&format!(
+            "key import --tenant tenant-{transport} --access-key-id OLD-{transport} --secret-access-key imported-secret"
+        ));
         done("key create --bucket missing");
         done(&format!("key revoke {id}"));
         done(&format!("key revoke {id}"));
-        done(&format!("tenant delete tenant-{way}"));
+        done(&format!("tenant delete tenant-{transport}"));
         done(&format!("account delete {account}"));
         done(&format!("account delete {account}"));
         done("account delete 12");
-        let values = [format!("tenant-{way}"), format!("team-{way}"), format!("OLD-{way}"), account, number, id];
+        let values =
+            [format!("tenant-{transport}"), format!("team-{transport}"), format!("OLD-{transport}"), account, number, id];
         let lines = outcome.iter().map(|outcome| (outcome.code, plain(&outcome.output, &values), plain(&outcome.error, &values)));
         printed.push(lines.collect::<Vec<_>>());
     }
@@ -302,7 +284,7 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
     let document: Value = serde_json::from_str(&by_socket("openapi").output).unwrap();
     for (path, operations) in document["paths"].as_object().unwrap() {
         let Some(operation) = operations.get("get") else { continue };
-        let response = scene.send(None, &request("GET", &path.replace("{name}", "photos"), &bearer(TOKEN), "")).await.unwrap();
+        let response = fixture.send(None, &request("GET", &path.replace("{name}", "photos"), &bearer(TOKEN), "")).await.unwrap();
         assert_matches_schema(&document, operation, &response);
     }
     for (path, body) in [
@@ -313,7 +295,7 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
         ("/v1/keys", r#"{"grants":[]}"#),
         ("/v1/audit", r#"{"bytesPerSecond":1000000,"settleSeconds":60}"#),
     ] {
-        let response = scene.send(None, &request("POST", path, &bearer(TOKEN), body)).await.unwrap();
+        let response = fixture.send(None, &request("POST", path, &bearer(TOKEN), body)).await.unwrap();
         let operation = &document["paths"][path]["post"];
         assert_matches_schema(&document, operation, &response);
         if response.status == 200 {
@@ -323,10 +305,10 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
     }
 
     // The served document is the printed one, and the audit log names each caller.
-    let served = scene.send(None, &request("GET", "/v1/openapi.json", &bearer(TOKEN), "")).await.unwrap();
+    let served = fixture.send(None, &request("GET", "/v1/openapi.json", &bearer(TOKEN), "")).await.unwrap();
     assert_eq!((served.status, served.header("content-type")), (200, Some("application/json")));
     assert_eq!(serde_json::from_str::<Value>(&served.text()).unwrap(), document);
-    let log = scene.service.log();
+    let log = fixture.service.log();
     let changes = |who: &str| log.lines().filter(|line| line.contains("administration: done") && line.contains(who)).count();
     assert_eq!((changes("token=\"operator\""), changes("certificate=\""), changes("uid=")), (10, 6, 6), "{log}");
     assert!(!log.contains("imported-secret") && !log.contains(&TOKEN[..16]), "{log}");
@@ -335,54 +317,50 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
 #[tokio::test]
 async fn connection_errors_explain_the_cause() {
     let directory = tempfile::tempdir().unwrap();
-    let authority = Authority::new(directory.path(), "authority");
-    let others = Authority::new(directory.path(), "others");
-    let own = authority.issue("service", Kind::Service);
+    let ca = Ca::new(directory.path(), "ca");
+    let others = Ca::new(directory.path(), "others");
+    let own = ca.issue("service", Kind::Service);
     // The API uses the S3 certificate, and the tokens come from the environment.
     let arguments = ["--tls-cert", text(&own.certificate), "--tls-key", text(&own.key), "--admin-api-listen", "0.0.0.0:0"];
     let service = Service::start_with(&arguments, &[("CAIRN_ADMIN_API_TOKEN", &format!("first {TOKEN}\n{OTHER_TOKEN}"))]);
     let network = SocketAddr::from(([127, 0, 0, 1], service.network.unwrap().port()));
-    let ask = |endpoint: &str, authority: Option<&Path>, token: &str| {
+    let zone_status = |endpoint: &str, ca: Option<&Path>, token: &str| {
         let mut command = cairn(directory.path());
         command.args(["admin", "zone", "status", "--admin-endpoint", endpoint]).env("CAIRN_ADMIN_TOKEN", token);
-        command.args(authority.into_iter().flat_map(|file| ["--ca-cert", text(file)]));
+        command.args(ca.into_iter().flat_map(|file| ["--ca-cert", text(file)]));
         Outcome::of(&mut command)
     };
     let endpoint = format!("https://{network}");
     for token in [TOKEN, OTHER_TOKEN] {
-        let outcome = ask(&endpoint, Some(&authority.file), token);
+        let outcome = zone_status(&endpoint, Some(&ca.file), token);
         assert!(outcome.code == 0 && outcome.output.contains("voting"), "{}", outcome.error);
     }
     let wrong_token = TOKEN.replace('0', "5");
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    for (endpoint, authority, token, expected_text) in [
-        (&endpoint, Some(&authority.file), wrong_token.as_str(), "the token is not valid. Send a token"),
+    for (endpoint, ca, token, expected_text) in [
+        (&endpoint, Some(&ca.file), wrong_token.as_str(), "the token is not valid. Send a token"),
         (&endpoint, Some(&others.file), TOKEN, "is not trusted: its certificate was not issued by a CA in --ca-cert"),
         (&endpoint, None, TOKEN, "not issued by a CA that this machine trusts. Pass the CA certificate with --ca-cert"),
         (
             &format!("https://127.0.0.2:{}", network.port()),
-            Some(&authority.file),
+            Some(&ca.file),
             TOKEN,
             "its certificate is not valid for \"127.0.0.2\"",
         ),
-        (&format!("https://{free}"), Some(&authority.file), TOKEN, "this is its --admin-api-listen address"),
-        (&format!("https://{}", service.health), Some(&authority.file), TOKEN, "it does not use TLS"),
-        (&format!("https://{}", service.address), Some(&authority.file), TOKEN, "not an admin API response"),
-        (&format!("http://{network}"), Some(&authority.file), TOKEN, "must not be sent without TLS"),
-        (&endpoint, Some(&authority.file), "short-secret", "a token needs at least 32 random bytes"),
+        (&format!("https://{free}"), Some(&ca.file), TOKEN, "this is its --admin-api-listen address"),
+        (&format!("https://{}", service.health), Some(&ca.file), TOKEN, "it does not use TLS"),
+        (&format!("https://{}", service.address), Some(&ca.file), TOKEN, "not an admin API response"),
+        (&format!("http://{network}"), Some(&ca.file), TOKEN, "must not be sent without TLS"),
+        (&endpoint, Some(&ca.file), "short-secret", "a token needs at least 32 random bytes"),
     ] {
-        let outcome = ask(endpoint, authority.map(PathBuf::as_path), token);
+        let outcome = zone_status(endpoint, ca.map(PathBuf::as_path), token);
         assert_eq!((outcome.code, outcome.output.as_str()), (1, ""), "{endpoint} {expected_text}");
-        assert!(
-            outcome.error.starts_with("cairn: ") && outcome.error.contains(expected_text),
-            "{expected_text}: {}",
-            outcome.error
-        );
+        assert!(outcome.error.starts_with("cairn: ") && outcome.error.contains(expected_text), "{expected_text}: {outcome:?}");
         assert!(!outcome.error.contains(&token[..12]), "{}", outcome.error);
     }
     // The certificate is valid for the host name too.
-    let named = ask(&format!("https://localhost:{}", network.port()), Some(&authority.file), TOKEN);
-    assert_eq!(named.code, 0, "{}", named.error);
+    let by_name = zone_status(&format!("https://localhost:{}", network.port()), Some(&ca.file), TOKEN);
+    assert_eq!(by_name.code, 0, "{}", by_name.error);
 
     // A token file that others can read is rejected.
     let file = directory.path().join("token");
@@ -396,50 +374,50 @@ async fn connection_errors_explain_the_cause() {
 
 #[tokio::test]
 async fn tokens_and_certificates_are_replaced_while_it_serves() {
-    let scene = Scene::start();
-    let status = async |token: &str| scene.send(None, &request("GET", "/v1/tenants", &bearer(token), "")).await.unwrap().status;
+    let fixture = Fixture::start();
+    let status = async |token: &str| fixture.send(None, &request("GET", "/v1/tenants", &bearer(token), "")).await.unwrap().status;
     assert_eq!((status(TOKEN).await, status(OTHER_TOKEN).await), (200, 401));
-    write_tokens(&scene.tokens, &format!("old {TOKEN}\nnew {OTHER_TOKEN}\n"));
+    write_tokens(&fixture.tokens, &format!("old {TOKEN}\nnew {OTHER_TOKEN}\n"));
     assert_eq!((status(TOKEN).await, status(OTHER_TOKEN).await), (200, 200));
     // A removed token is rejected at once, even on an open connection.
-    let mut stream = BufReader::new(scene.connect(None).await.unwrap());
-    let ask = request("GET", "/v1/tenants", &bearer(TOKEN), "");
-    stream.write_all(ask.as_bytes()).await.unwrap();
+    let mut stream = BufReader::new(fixture.connect(None).await.unwrap());
+    let list = request("GET", "/v1/tenants", &bearer(TOKEN), "");
+    stream.write_all(list.as_bytes()).await.unwrap();
     assert_eq!(read_response(&mut stream, false).await.unwrap().status, 200);
-    write_tokens(&scene.tokens, &format!("new {OTHER_TOKEN}\n"));
-    stream.write_all(ask.as_bytes()).await.unwrap();
+    write_tokens(&fixture.tokens, &format!("new {OTHER_TOKEN}\n"));
+    stream.write_all(list.as_bytes()).await.unwrap();
     assert_eq!(read_response(&mut stream, false).await.unwrap().status, 401);
     assert_eq!((status(TOKEN).await, status(OTHER_TOKEN).await), (401, 200));
 
     // An unusable file rejects all tokens instead of keeping the old ones. Certificates still work.
-    std::fs::set_permissions(&scene.tokens, std::fs::Permissions::from_mode(0o644)).unwrap();
+    std::fs::set_permissions(&fixture.tokens, std::fs::Permissions::from_mode(0o644)).unwrap();
     assert_eq!((status(TOKEN).await, status(OTHER_TOKEN).await), (503, 503));
-    assert!(scene.service.log().contains("chmod 600"), "{}", scene.service.log());
-    assert_eq!(scene.run_with_certificate("tenant list", &scene.client).code, 0);
-    write_tokens(&scene.tokens, &format!("{TOKEN}\n"));
+    assert!(fixture.service.log().contains("chmod 600"), "{}", fixture.service.log());
+    assert_eq!(fixture.run_with_certificate("tenant list", &fixture.client).code, 0);
+    write_tokens(&fixture.tokens, &format!("{TOKEN}\n"));
     assert_eq!(status(TOKEN).await, 200);
 
     // After the CA is replaced, its certificates are rejected, even on an open connection.
-    let mut stream = BufReader::new(scene.connect(Some(&scene.client)).await.unwrap());
-    let ask = request("GET", "/v1/tenants", "", "");
-    stream.write_all(ask.as_bytes()).await.unwrap();
+    let mut stream = BufReader::new(fixture.connect(Some(&fixture.client)).await.unwrap());
+    let list = request("GET", "/v1/tenants", "", "");
+    stream.write_all(list.as_bytes()).await.unwrap();
     assert_eq!(read_response(&mut stream, false).await.unwrap().status, 200);
-    let old = std::fs::read(&scene.clients.file).unwrap();
-    let others = Authority::new(scene.directory.path(), "others");
+    let old = std::fs::read(&fixture.clients.file).unwrap();
+    let others = Ca::new(fixture.directory.path(), "others");
     let other_client = others.issue("operator", Kind::Client);
-    std::fs::copy(&others.file, &scene.clients.file).unwrap();
-    stream.write_all(ask.as_bytes()).await.unwrap();
+    std::fs::copy(&others.file, &fixture.clients.file).unwrap();
+    stream.write_all(list.as_bytes()).await.unwrap();
     let response = read_response(&mut stream, false).await.unwrap();
     assert_eq!((response.status, response.header("connection")), (503, Some("close")), "{}", response.text());
-    assert_eq!(scene.run_with_certificate("tenant list", &scene.client).code, 1);
-    assert_eq!(scene.run_with_certificate("tenant list", &other_client).code, 0);
+    assert_eq!(fixture.run_with_certificate("tenant list", &fixture.client).code, 1);
+    assert_eq!(fixture.run_with_certificate("tenant list", &other_client).code, 0);
 
     // An unusable CA file leaves the previous CA in effect.
-    std::fs::write(&scene.clients.file, "no certificate").unwrap();
-    assert_eq!(scene.run_with_certificate("tenant list", &other_client).code, 0);
-    assert!(scene.service.log().contains("cannot reload the TLS certificates"), "{}", scene.service.log());
-    std::fs::write(&scene.clients.file, old).unwrap();
-    assert_eq!(scene.run_with_certificate("tenant list", &scene.client).code, 0);
+    std::fs::write(&fixture.clients.file, "no certificate").unwrap();
+    assert_eq!(fixture.run_with_certificate("tenant list", &other_client).code, 0);
+    assert!(fixture.service.log().contains("cannot reload the TLS certificates"), "{}", fixture.service.log());
+    std::fs::write(&fixture.clients.file, old).unwrap();
+    assert_eq!(fixture.run_with_certificate("tenant list", &fixture.client).code, 0);
 }
 
 /// Rewrites a file as a Windows editor saves it.
@@ -450,18 +428,18 @@ fn add_bom_and_crlf(file: &Path) {
 
 #[test]
 fn token_and_pem_files_may_have_a_bom_and_crlf() {
-    let scene = Scene::start();
+    let fixture = Fixture::start();
     // The gateway rereads the token file for every request, so this covers both sides.
-    for file in [&scene.tokens, &scene.authority.file, &scene.client.certificate, &scene.client.key] {
+    for file in [&fixture.tokens, &fixture.ca.file, &fixture.client.certificate, &fixture.client.key] {
         add_bom_and_crlf(file);
     }
-    let by_variable = Outcome::of(scene.bare("tenant list").env("CAIRN_ADMIN_TOKEN", format!("\u{feff}{TOKEN}\r")));
+    let by_variable = Outcome::of(fixture.command("tenant list").env("CAIRN_ADMIN_TOKEN", format!("\u{feff}{TOKEN}\r")));
     let blank_variable = Outcome::of(
-        (scene.bare("tenant list").env("CAIRN_ADMIN_TOKEN", "").env("CAIRN_ADMIN_CLIENT_CERT", &scene.client.certificate))
-            .env("CAIRN_ADMIN_CLIENT_KEY", &scene.client.key),
+        (fixture.command("tenant list").env("CAIRN_ADMIN_TOKEN", "").env("CAIRN_ADMIN_CLIENT_CERT", &fixture.client.certificate))
+            .env("CAIRN_ADMIN_CLIENT_KEY", &fixture.client.key),
     );
     for outcome in
-        [scene.run("tenant list"), scene.run_with_certificate("tenant list", &scene.client), by_variable, blank_variable]
+        [fixture.run("tenant list"), fixture.run_with_certificate("tenant list", &fixture.client), by_variable, blank_variable]
     {
         assert!(outcome.code == 0 && outcome.output.contains("default"), "{outcome:?}");
     }
@@ -470,7 +448,7 @@ fn token_and_pem_files_may_have_a_bom_and_crlf() {
 #[test]
 fn an_unusable_credential_is_reported_with_its_flag_and_variable() {
     let directory = tempfile::tempdir().unwrap();
-    let ca = Authority::new(directory.path(), "ca");
+    let ca = Ca::new(directory.path(), "ca");
     let (client, other) = (ca.issue("client", Kind::Client), ca.issue("other", Kind::Client));
     let missing = directory.path().join("missing");
     for (flag, variable, value, cause) in [
@@ -485,24 +463,22 @@ fn an_unusable_credential_is_reported_with_its_flag_and_variable() {
         command.args(["admin", "zone", "status"]).env("CAIRN_ADMIN_ENDPOINT", "https://localhost:1");
         command.env("CAIRN_ADMIN_CLIENT_CERT", &client.certificate).env("CAIRN_ADMIN_CLIENT_KEY", &client.key);
         let outcome = Outcome::of(command.env(variable, value));
-        assert!(
-            outcome.code == 1 && outcome.error.contains(&format!("{flag} ({variable})")) && outcome.error.contains(cause),
-            "{outcome:?}"
-        );
+        assert_eq!(outcome.code, 1, "{outcome:?}");
+        assert_contains(&outcome.error, &[&format!("{flag} ({variable})"), cause]);
         assert!(!outcome.error.contains("hunter2"), "{outcome:?}");
     }
 }
 
 /// Opens the maximum number of idle connections, and returns them with whether one more was closed unanswered. Idle connections
 /// time out after 10 s, so a slow machine gets several attempts.
-async fn one_too_many(scene: &Scene) -> (Vec<TcpStream>, bool) {
+async fn one_too_many(fixture: &Fixture) -> (Vec<TcpStream>, bool) {
     let mut many = Vec::new();
     for _ in 0..5 {
         many.clear();
         for _ in 0..32 {
-            many.push(TcpStream::connect(scene.address()).await.unwrap());
+            many.push(TcpStream::connect(fixture.address()).await.unwrap());
         }
-        let mut last = TcpStream::connect(scene.address()).await.unwrap();
+        let mut last = TcpStream::connect(fixture.address()).await.unwrap();
         let _ = last.write_all(b"GET / HTTP/1.1\r\n\r\n").await;
         let mut response = Vec::new();
         let _ = last.read_to_end(&mut response).await;
@@ -515,32 +491,32 @@ async fn one_too_many(scene: &Scene) -> (Vec<TcpStream>, bool) {
 
 #[tokio::test]
 async fn large_requests_and_slow_clients_are_bounded() {
-    let scene = Scene::start();
+    let fixture = Fixture::start();
     let post = |body: &str| request("POST", "/v1/tenants", &bearer(TOKEN), body);
-    let large = scene.send(None, &post(&format!(r#"{{"name":"{}"}}"#, "a".repeat(70_000)))).await.unwrap();
+    let large = fixture.send(None, &post(&format!(r#"{{"name":"{}"}}"#, "a".repeat(70_000)))).await.unwrap();
     assert_eq!(large.status, 413, "{}", large.text());
     for headers in ["x: y\r\n".repeat(100), format!("x: {}\r\n", "y".repeat(20 << 10))] {
-        let response = scene.send(None, &request("GET", "/v1/zones", &(bearer(TOKEN) + &headers), "")).await.unwrap();
+        let response = fixture.send(None, &request("GET", "/v1/zones", &(bearer(TOKEN) + &headers), "")).await.unwrap();
         assert_eq!(response.status, 431, "{}", response.text());
     }
     // An unauthenticated request is rejected before its body is read.
-    let mut stream = BufReader::new(scene.connect(None).await.unwrap());
+    let mut stream = BufReader::new(fixture.connect(None).await.unwrap());
     stream.write_all(b"POST /v1/tenants HTTP/1.1\r\nhost: x\r\ncontent-length: 60000\r\n\r\n").await.unwrap();
     assert_eq!(read_response(&mut stream, false).await.unwrap().status, 401);
 
     // The gateway closes connections that stall before or in the handshake, the headers or the body.
-    let mut silent = TcpStream::connect(scene.address()).await.unwrap();
-    let mut halting = TcpStream::connect(scene.address()).await.unwrap();
+    let mut silent = TcpStream::connect(fixture.address()).await.unwrap();
+    let mut halting = TcpStream::connect(fixture.address()).await.unwrap();
     halting.write_all(&[22, 3, 1, 2, 0, 1]).await.unwrap();
-    let mut idle = scene.connect(None).await.unwrap();
-    let mut in_head = scene.connect(None).await.unwrap();
+    let mut idle = fixture.connect(None).await.unwrap();
+    let mut in_head = fixture.connect(None).await.unwrap();
     in_head.write_all(b"GET /v1/zones HTTP/1.1\r\nhost:").await.unwrap();
-    let mut in_body = scene.connect(None).await.unwrap();
+    let mut in_body = fixture.connect(None).await.unwrap();
     let head = format!("POST /v1/tenants HTTP/1.1\r\nhost: x\r\ncontent-length: 100\r\n{}\r\n{{\"name\":", bearer(TOKEN));
     in_body.write_all(head.as_bytes()).await.unwrap();
     // Other clients are served meanwhile, up to the limit per source.
-    assert_eq!(scene.run("tenant list").code, 0);
-    let (many, was_closed) = one_too_many(&scene).await;
+    assert_eq!(fixture.run("tenant list").code, 0);
+    let (many, was_closed) = one_too_many(&fixture).await;
     assert!(was_closed, "more than 32 connections of one source are held");
     let ended = async {
         let mut rest = Vec::new();
@@ -557,23 +533,23 @@ async fn large_requests_and_slow_clients_are_bounded() {
         }
     };
     tokio::time::timeout(Duration::from_secs(120), ended).await.expect("slow connections are held for ever");
-    eventually("connections are accepted again", async || (scene.run("tenant list").code == 0).then_some(())).await;
-    assert_eq!(scene.service.json("tenant list")["items"].as_array().unwrap().len(), 1, "nothing was created");
+    eventually("connections are accepted again", async || (fixture.run("tenant list").code == 0).then_some(())).await;
+    assert_eq!(fixture.service.json("tenant list")["items"].as_array().unwrap().len(), 1, "nothing was created");
 }
 
 #[tokio::test]
 async fn shutdown_finishes_a_request_in_progress() {
-    let mut scene = Scene::start();
-    let mut stream = BufReader::new(scene.connect(None).await.unwrap());
+    let mut fixture = Fixture::start();
+    let mut stream = BufReader::new(fixture.connect(None).await.unwrap());
     let body = r#"{"name":"last"}"#;
-    let whole = request("POST", "/v1/tenants", &bearer(TOKEN), body);
-    let (head, rest) = whole.split_at(whole.len() - 5);
+    let post = request("POST", "/v1/tenants", &bearer(TOKEN), body);
+    let (head, rest) = post.split_at(post.len() - 5);
     stream.write_all(head.as_bytes()).await.unwrap();
-    let mut idle = scene.connect(None).await.unwrap();
-    let mut silent = TcpStream::connect(scene.address()).await.unwrap();
+    let mut idle = fixture.connect(None).await.unwrap();
+    let mut silent = TcpStream::connect(fixture.address()).await.unwrap();
     // Once a later request is served, the gateway has read the headers of the first.
-    assert_eq!(scene.run("tenant list").code, 0);
-    scene.service.begin_to_stop();
+    assert_eq!(fixture.run("tenant list").code, 0);
+    fixture.service.begin_to_stop();
     // Idle connections close when the listener has seen the shutdown.
     let mut nothing = Vec::new();
     let _ = idle.read_to_end(&mut nothing).await;
@@ -582,6 +558,5 @@ async fn shutdown_finishes_a_request_in_progress() {
     assert_eq!((response.status, response.header("connection")), (200, Some("close")), "{}", response.text());
     let _ = silent.read_to_end(&mut nothing).await;
     assert!(nothing.is_empty());
-    let (well, printed) = scene.service.stop();
-    assert!(well && printed.contains("Stopped."), "{printed}");
+    fixture.service.stop();
 }

@@ -2,10 +2,13 @@
 
 use cairn_testkit::s3_client::{Checksum, S3Client, S3Request, path};
 
+use crate::common::{create_versioned_bucket, expect};
+use crate::service::succeed;
+
 const CRC32: Checksum = Checksum::Crc32;
 
 /// A bucket with versions, a delete marker and an incomplete upload.
-pub struct Scene {
+pub struct Fixture {
     pub bucket: String,
     /// An incomplete upload to the key `upload`.
     pub upload_id: String,
@@ -42,17 +45,11 @@ const BUCKET_SUBRESOURCES: &[&str] = &[
 ];
 const OBJECT_SUBRESOURCES: &[&str] = &["acl", "attributes", "legal-hold", "retention", "tagging", "torrent"];
 
-impl Scene {
+impl Fixture {
     /// Creates a versioned bucket with two versions of `object`, a delete marker on `deleted`, and an upload with one part.
-    pub async fn make(owner: &S3Client, bucket: &str) -> Self {
-        let send = async |request: S3Request| {
-            let response = owner.send(&request).await.unwrap();
-            assert!(response.status < 300, "{request:?}: {}", response.text());
-            response
-        };
-        send(S3Request::new("PUT", path(bucket, ""))).await;
-        let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-        send(S3Request::new("PUT", path(bucket, "")).query("versioning", "").body(enabled)).await;
+    pub async fn create(owner: &S3Client, bucket: &str) -> Self {
+        let send = async |request| succeed(owner, request).await;
+        create_versioned_bucket(owner, bucket).await;
         let first = send(S3Request::new("PUT", path(bucket, "object")).body("one")).await;
         send(S3Request::new("PUT", path(bucket, "object")).body("two")).await;
         send(S3Request::new("PUT", path(bucket, "deleted")).body("gone")).await;
@@ -64,10 +61,6 @@ impl Scene {
         Self { bucket: bucket.to_owned(), upload_id, version_id: first.header("x-amz-version-id").unwrap().to_owned() }
     }
 
-    fn on_bucket(&self, method: &str) -> S3Request {
-        S3Request::new(method, path(&self.bucket, ""))
-    }
-
     fn on(&self, method: &str, key: &str) -> S3Request {
         S3Request::new(method, path(&self.bucket, key))
     }
@@ -75,13 +68,13 @@ impl Scene {
     /// Every operation that reads.
     pub fn reads(&self) -> Vec<S3Request> {
         let mut all = vec![
-            self.on_bucket("HEAD"),
-            self.on_bucket("GET"),
-            self.on_bucket("GET").query("list-type", "2"),
-            self.on_bucket("GET").query("versions", ""),
-            self.on_bucket("GET").query("uploads", ""),
-            self.on_bucket("GET").query("location", ""),
-            self.on_bucket("GET").query("versioning", ""),
+            self.on("HEAD", ""),
+            self.on("GET", ""),
+            self.on("GET", "").query("list-type", "2"),
+            self.on("GET", "").query("versions", ""),
+            self.on("GET", "").query("uploads", ""),
+            self.on("GET", "").query("location", ""),
+            self.on("GET", "").query("versioning", ""),
             self.on("GET", "object"),
             self.on("GET", "object").header("range", "bytes=0-0"),
             self.on("GET", "object").query("versionId", &self.version_id),
@@ -91,7 +84,7 @@ impl Scene {
             self.on("GET", "missing"),
             self.on("GET", "upload").query("uploadId", &self.upload_id),
         ];
-        all.extend(BUCKET_SUBRESOURCES.iter().map(|name| self.on_bucket("GET").query(name, "")));
+        all.extend(BUCKET_SUBRESOURCES.iter().map(|name| self.on("GET", "").query(name, "")));
         all.extend(OBJECT_SUBRESOURCES.iter().map(|name| self.on("GET", "object").query(name, "")));
         all
     }
@@ -110,8 +103,8 @@ impl Scene {
             self.on("PUT", "new").header("x-amz-copy-source", &source),
             self.on("DELETE", "object"),
             self.on("DELETE", "object").query("versionId", &self.version_id),
-            self.on_bucket("POST").query("delete", "").body(delete).header(CRC32.header(), CRC32.value(delete.as_bytes())),
-            self.on_bucket("POST").query("delete", "").body(&*version).header(CRC32.header(), CRC32.value(version.as_bytes())),
+            self.on("POST", "").query("delete", "").body(delete).header(CRC32.header(), CRC32.value(delete.as_bytes())),
+            self.on("POST", "").query("delete", "").body(&*version).header(CRC32.header(), CRC32.value(version.as_bytes())),
             self.on("POST", "new").query("uploads", ""),
             part(self.on("PUT", "upload")).body("part"),
             part(self.on("PUT", "upload")).header("x-amz-copy-source", &source),
@@ -123,15 +116,15 @@ impl Scene {
     /// The implemented operations that change the bucket.
     pub fn bucket_changes(&self) -> Vec<S3Request> {
         let suspended = "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>";
-        let mut all = vec![self.on_bucket("DELETE"), self.on_bucket("PUT").query("versioning", "").body(suspended)];
+        let mut all = vec![self.on("DELETE", ""), self.on("PUT", "").query("versioning", "").body(suspended)];
         let removable = ["cors", "encryption", "lifecycle", "policy", "publicAccessBlock", "replication", "tagging", "website"];
-        all.extend(removable.map(|name| self.on_bucket("DELETE").query(name, "")));
+        all.extend(removable.map(|name| self.on("DELETE", "").query(name, "")));
         all
     }
 
     /// Changes that Cairn may not implement. A caller without read access must not even learn that.
     pub fn missing_changes(&self) -> Vec<S3Request> {
-        let mut all: Vec<_> = BUCKET_SUBRESOURCES.iter().map(|name| self.on_bucket("PUT").query(name, "")).collect();
+        let mut all: Vec<_> = BUCKET_SUBRESOURCES.iter().map(|name| self.on("PUT", "").query(name, "")).collect();
         all.extend(OBJECT_SUBRESOURCES.iter().map(|name| self.on("PUT", "object").query(name, "")));
         all.push(self.on("POST", "object").query("restore", ""));
         all.push(self.on("POST", "object").query("select", "").query("select-type", "2"));
@@ -156,17 +149,15 @@ impl Scene {
     pub async fn state(&self, owner: &S3Client) -> Vec<String> {
         let mut state = Vec::new();
         for request in [
-            self.on_bucket("GET").query("versions", ""),
-            self.on_bucket("GET").query("uploads", ""),
-            self.on_bucket("GET").query("versioning", ""),
+            self.on("GET", "").query("versions", ""),
+            self.on("GET", "").query("uploads", ""),
+            self.on("GET", "").query("versioning", ""),
             self.on("GET", "upload").query("uploadId", &self.upload_id),
             self.on("GET", "object"),
             self.on("GET", "object").query("versionId", &self.version_id),
             S3Request::new("GET", "/"),
         ] {
-            let response = owner.send(&request).await.unwrap();
-            assert_eq!(response.status, 200, "{request:?}: {}", response.text());
-            state.push(response.text());
+            state.push(expect(owner, request, 200).await.text());
         }
         state
     }

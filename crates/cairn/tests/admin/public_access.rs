@@ -24,20 +24,14 @@ fn alias(service: &Service, name: &str) -> String {
     service.json(&format!("bucket show {name} --tenant acme"))["alias"].as_str().unwrap().to_owned()
 }
 
-#[track_caller]
-fn assert_refused(service: &Service, line: &str, expected: &str) {
-    let outcome = service.run(line);
-    assert!(outcome.code != 0 && outcome.error.contains(expected), "{line}: {outcome:?}");
-}
-
 #[tokio::test]
 async fn a_published_prefix_is_public_until_any_level_blocks_it() {
     let (service, _) = start(&["--public-url", "https://store.example"]).await;
     let alias = alias(&service, "assets");
     let read = async |key| anonymous(&service, "s3.test", &path(&alias, key)).await;
     assert_eq!(read("img/a").await, 403);
-    assert_refused(&service, "bucket publish assets --tenant acme", "--prefix");
-    assert_refused(&service, "bucket publish assets --tenant acme --prefix img/*", "wildcard");
+    service.assert_fails("bucket publish assets --tenant acme", 2, &["--prefix"]);
+    service.assert_fails("bucket publish assets --tenant acme --prefix img/*", 1, &["wildcard"]);
     let published = service.text("bucket publish assets --tenant acme --prefix img/");
     assert!(published.contains(&format!("https://store.example/{alias}/")), "{published}");
     assert_eq!((read("img/a").await, read("index.html").await), (200, 403));
@@ -45,17 +39,17 @@ async fn a_published_prefix_is_public_until_any_level_blocks_it() {
         service.text(&format!("public-access block{level}"));
         assert_eq!(read("img/a").await, 403, "{level}");
         assert_eq!(service.json("public-access show --tenant acme --bucket assets")["effective"]["ignorePublicAcls"], true);
-        assert_refused(
-            &service,
+        service.assert_fails(
             "bucket publish assets --tenant acme --all",
-            &format!("`cairn admin public-access unblock{level}`"),
+            1,
+            &[&format!("`cairn admin public-access unblock{level}`")],
         );
         service.text(&format!("public-access unblock{level}"));
         assert_eq!(read("img/a").await, 200, "{level}");
     }
     service.text("bucket publish assets --tenant acme --all");
     assert!(service.text("bucket show assets --tenant acme").contains("the whole bucket, \"img/\""));
-    assert_refused(&service, "bucket unpublish assets --tenant acme --prefix img", "not one of the public prefixes");
+    service.assert_fails("bucket unpublish assets --tenant acme --prefix img", 1, &["not one of the public prefixes"]);
     service.text("bucket unpublish assets --tenant acme");
     assert_eq!(read("img/a").await, 403);
 }
@@ -68,22 +62,23 @@ async fn a_domain_follows_one_bucket_and_a_restored_bucket_is_private() {
     let file = service.data.join("website.xml");
     let document = "\u{feff}<WebsiteConfiguration>\r\n<IndexDocument>\r\n<Suffix>index.html</Suffix></IndexDocument></WebsiteConfiguration>\r\n";
     std::fs::write(&file, document).unwrap();
-    assert_refused(
-        &service,
+    service.assert_fails(
         &format!("bucket config set assets cors {} --tenant acme", file.display()),
         "must be CORSConfiguration",
+        1,
+        &[],
     );
     service.text(&format!("bucket config set assets website {} --tenant acme", file.display()));
     service.text("bucket publish assets --tenant acme --all");
     for (domain, cause) in
         [("a.s3.test", "itself"), ("web.test", "itself"), ("10.0.0.1", "host name"), ("https://a.example", "host name")]
     {
-        assert_refused(&service, &format!("domain add {domain} --bucket assets --tenant acme"), cause);
+        service.assert_fails(&format!("domain add {domain} --bucket assets --tenant acme"), 1, &[cause]);
     }
     for _ in 0..2 {
         service.text("domain add WWW.example --bucket assets --tenant acme --website");
     }
-    assert_refused(&service, "domain add www.example --bucket assets --tenant acme", "in use");
+    service.assert_fails("domain add www.example --bucket assets --tenant acme", 1, &["in use"]);
     assert_eq!(service.json("domain list")["items"][0]["bucket"], "assets");
     assert_eq!(anonymous(&service, "www.example", "/").await, 200);
 
@@ -99,7 +94,7 @@ async fn a_domain_follows_one_bucket_and_a_restored_bucket_is_private() {
     assert_eq!(status(&owner, &S3Request::new("PUT", "/assets")).await, 200);
     assert_ne!(alias(&service, "assets"), first);
     assert!(service.text("domain list").contains("(not found)"));
-    assert_refused(&service, "domain remove www.exam", "no custom domain");
+    service.assert_fails("domain remove www.exam", 1, &["no custom domain"]);
     service.text("domain remove www.example");
     assert_eq!(service.text("domain list"), "No custom domains.\n");
 }
@@ -137,9 +132,7 @@ async fn make_private_overrides_policies_and_acls() {
 #[tokio::test]
 async fn buckets_of_the_admin_api_get_the_default_ownership() {
     let service = Service::start_with(&["--default-object-ownership", "object-writer"], &[]);
-    let body = r#"{"name":"made"}"#;
-    let head = format!("host: cairn\r\ncontent-length: {}\r\nconnection: close", body.len());
-    crate::exchange(&service, &format!("POST /v1/buckets HTTP/1.1\r\n{head}\r\n\r\n{body}"));
+    service.post("/v1/buckets", r#"{"name":"made"}"#);
     assert!(service.text("bucket config get made ownership").contains("ObjectWriter"));
 }
 
@@ -153,7 +146,7 @@ async fn a_restore_under_another_name_cannot_void_a_deny() {
     };
     assert_eq!(status(&owner, &deny("assets*")).await, 204);
     service.text("bucket delete assets --tenant acme");
-    assert_refused(&service, "bucket restore assets --as old", "old name");
+    service.assert_fails("bucket restore assets --as old", 1, &["old name"]);
     service.text("bucket restore assets");
     assert_eq!(status(&owner, &deny("assets")).await, 204);
     service.text("bucket delete assets --tenant acme");

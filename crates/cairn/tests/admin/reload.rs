@@ -1,36 +1,17 @@
 //! S3 over TLS: certificate reloading and protocol negotiation.
 
-#![allow(clippy::float_cmp, reason = "counts are whole")]
-
-use std::io;
-use std::path::Path;
-use std::sync::Arc;
+#![allow(clippy::float_cmp, reason = "counts are integers")]
 
 use cairn_testkit::s3_client::{S3Client, S3Request, http2, path, read_response};
 use rustix::process::Signal;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::pki_types::CertificateDer;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, version};
 
-use crate::certificates::{Authority, Files, Kind};
+use crate::certificates::{Ca, Files, Kind, connect};
 use crate::service::{Service, eventually};
 
-/// Connects with this trusted CA and these ALPN protocols.
-async fn connect(service: &Service, trusted: &Path, protocols: &[&str]) -> io::Result<TlsStream<TcpStream>> {
-    let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(trusted).unwrap()).unwrap();
-    let builder = ClientConfig::builder_with_protocol_versions(&[&version::TLS12, &version::TLS13]);
-    let mut config = builder.with_root_certificates(roots).with_no_client_auth();
-    config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
-    let stream = TcpStream::connect(service.address).await?;
-    TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), stream).await
-}
-
-async fn ask(connection: &mut BufReader<TlsStream<TcpStream>>, client: &S3Client, request: &S3Request) -> u16 {
+async fn status_on(connection: &mut BufReader<TlsStream<TcpStream>>, client: &S3Client, request: &S3Request) -> u16 {
     connection.get_mut().write_all(&client.signed(request)).await.unwrap();
     connection.get_mut().flush().await.unwrap();
     read_response(connection, request.method == "HEAD").await.unwrap().status
@@ -49,29 +30,33 @@ fn start(own: &Files, more: &[&str]) -> Service {
 #[tokio::test]
 async fn certificates_are_replaced_while_it_serves() {
     let directory = tempfile::tempdir().unwrap();
-    let (old, new) = (Authority::new(directory.path(), "old"), Authority::new(directory.path(), "new"));
+    let (old, new) = (Ca::new(directory.path(), "old"), Ca::new(directory.path(), "new"));
     let own = old.issue("service", Kind::Service);
     let service = start(&own, &[]);
-    let mut begun = BufReader::new(connect(&service, &old.file, &[]).await.unwrap());
-    assert_eq!(ask(&mut begun, &service.root, &S3Request::new("PUT", path("photos", ""))).await, 200);
-    assert!(connect(&service, &new.file, &[]).await.is_err());
+    let mut begun = BufReader::new(connect(service.address, &old.file, None, &[]).await.unwrap());
+    assert_eq!(status_on(&mut begun, &service.root, &S3Request::new("PUT", path("photos", ""))).await, 200);
+    assert!(connect(service.address, &new.file, None, &[]).await.is_err());
 
     // With a truncated file the old certificate stays in use, and the log and a metric report it.
-    let (whole, whole_key) = (std::fs::read(&own.certificate).unwrap(), std::fs::read(&own.key).unwrap());
-    std::fs::write(&own.certificate, &whole[..whole.len() / 2]).unwrap();
+    let (certificate, key) = (std::fs::read(&own.certificate).unwrap(), std::fs::read(&own.key).unwrap());
+    std::fs::write(&own.certificate, &certificate[..certificate.len() / 2]).unwrap();
     service.signal(Signal::HUP);
     let tls = [("listener", "s3")];
     eventually("the metric reports it", async || (service.metrics().await.1.value("cairn_tls_stale", &tls) == 1.0).then_some(()))
         .await;
     let log = service.log();
     assert!(log.contains("ERROR") && log.contains("cannot reload the TLS certificates; keeping the previous ones"), "{log}");
-    connect(&service, &old.file, &[]).await.unwrap();
+    connect(service.address, &old.file, None, &[]).await.unwrap();
 
     // A certificate from another CA is loaded without a signal.
     replace(&own, &new.issue("service", Kind::Service));
-    eventually("the new one is in force", async || connect(&service, &new.file, &[]).await.ok().map(drop)).await;
-    assert!(connect(&service, &old.file, &[]).await.is_err());
-    assert_eq!(ask(&mut begun, &service.root, &S3Request::new("HEAD", path("photos", ""))).await, 200, "what was open goes on");
+    eventually("the new one is in force", async || connect(service.address, &new.file, None, &[]).await.ok().map(drop)).await;
+    assert!(connect(service.address, &old.file, None, &[]).await.is_err());
+    assert_eq!(
+        status_on(&mut begun, &service.root, &S3Request::new("HEAD", path("photos", ""))).await,
+        200,
+        "what was open goes on"
+    );
     let exposed = service.metrics().await.1;
     assert_eq!(exposed.value("cairn_tls_stale", &tls), 0.0);
     assert!(exposed.value("cairn_tls_reloads_total", &[tls[0], ("result", "failed")]) >= 1.0);
@@ -79,13 +64,12 @@ async fn certificates_are_replaced_while_it_serves() {
     assert!(exposed.value("cairn_tls_not_after_seconds", &tls) > 2e9);
 
     // SIGHUP reloads at once.
-    std::fs::write(&own.certificate, whole).unwrap();
-    std::fs::write(&own.key, whole_key).unwrap();
+    std::fs::write(&own.certificate, certificate).unwrap();
+    std::fs::write(&own.key, key).unwrap();
     service.signal(Signal::HUP);
-    eventually("the old one is in force", async || connect(&service, &old.file, &[]).await.ok().map(drop)).await;
+    eventually("the old one is in force", async || connect(service.address, &old.file, None, &[]).await.ok().map(drop)).await;
     drop(begun);
-    let (well, printed) = service.stop();
-    assert!(well, "{printed}");
+    service.stop();
 }
 
 /// The documented command creates a certificate that strict clients accept. They reject a CA certificate on a server.
@@ -103,25 +87,25 @@ async fn the_documented_certificate_command_works() {
     assert!(made.status.success(), "{line}{}", String::from_utf8_lossy(&made.stderr));
     let own = Files { certificate: directory.path().join("chain.pem"), key: directory.path().join("key.pem") };
     let service = start(&own, &[]);
-    let mut connection = BufReader::new(connect(&service, &own.certificate, &[]).await.unwrap());
-    assert_eq!(ask(&mut connection, &service.root, &S3Request::new("GET", "/")).await, 200);
+    let mut connection = BufReader::new(connect(service.address, &own.certificate, None, &[]).await.unwrap());
+    assert_eq!(status_on(&mut connection, &service.root, &S3Request::new("GET", "/")).await, 200);
 }
 
 #[tokio::test]
 async fn http2_is_negotiated_with_alpn() {
     let directory = tempfile::tempdir().unwrap();
-    let authority = Authority::new(directory.path(), "authority");
-    let own = authority.issue("service", Kind::Service);
+    let ca = Ca::new(directory.path(), "ca");
+    let own = ca.issue("service", Kind::Service);
     let service = start(&own, &[]);
     let agreed = |stream: &TlsStream<TcpStream>| {
         let protocol = stream.get_ref().1.alpn_protocol().map(|protocol| String::from_utf8_lossy(protocol).into_owned());
         protocol.unwrap_or_default()
     };
-    for (asked, expected) in [(&["http/1.1"][..], "http/1.1"), (&[], ""), (&["http/1.1", "h2"], "h2")] {
-        let stream = connect(&service, &authority.file, asked).await.unwrap();
-        assert_eq!(agreed(&stream), expected, "{asked:?}");
+    for (offered, expected) in [(&["http/1.1"][..], "http/1.1"), (&[], ""), (&["http/1.1", "h2"], "h2")] {
+        let stream = connect(service.address, &ca.file, None, offered).await.unwrap();
+        assert_eq!(agreed(&stream), expected, "{offered:?}");
     }
-    let stream = connect(&service, &authority.file, &["h2"]).await.unwrap();
+    let stream = connect(service.address, &ca.file, None, &["h2"]).await.unwrap();
     let mut connection = http2::Connection::over(stream).await.unwrap();
     let send = |request: S3Request| service.root.signed(&request);
     assert_eq!(connection.send(&send(S3Request::new("PUT", path("photos", "")))).await.unwrap().status, 200);
@@ -137,6 +121,6 @@ async fn http2_is_negotiated_with_alpn() {
     drop(connection);
 
     let without = start(&own, &["--http2", "false"]);
-    let stream = connect(&without, &authority.file, &["h2", "http/1.1"]).await.unwrap();
+    let stream = connect(without.address, &ca.file, None, &["h2", "http/1.1"]).await.unwrap();
     assert_eq!(agreed(&stream), "http/1.1");
 }

@@ -9,24 +9,24 @@ use serde_json::Value;
 
 /// Validates a value.
 pub fn check(document: &Value, schema: &Value, value: &Value) -> Result<(), String> {
-    let mut named = BTreeSet::new();
-    check_value(document, schema, value, &mut named)?;
-    let unnamed = value.as_object().into_iter().flatten().map(|(name, _)| name).find(|name| !named.contains(*name));
-    match unnamed {
+    let mut declared = BTreeSet::new();
+    check_value(document, schema, value, &mut declared)?;
+    let undeclared = value.as_object().into_iter().flatten().map(|(name, _)| name).find(|name| !declared.contains(*name));
+    match undeclared {
         // A schema without properties accepts any object.
-        Some(name) if !named.is_empty() => Err(format!("the field {name:?} is not in the schema")),
+        Some(name) if !declared.is_empty() => Err(format!("the field {name:?} is not in the schema")),
         _ => Ok(()),
     }
 }
 
-/// Validates a value, and adds the schema's properties to `named`.
-fn check_value(document: &Value, schema: &Value, value: &Value, named: &mut BTreeSet<String>) -> Result<(), String> {
+/// Validates a value, and adds the schema's properties to `declared`.
+fn check_value(document: &Value, schema: &Value, value: &Value, declared: &mut BTreeSet<String>) -> Result<(), String> {
     for (keyword, operand) in schema.as_object().ok_or("there is no schema")? {
         match keyword.as_str() {
             "description" | "format" | "default" | "additionalProperties" => {}
             "$ref" => {
                 let target = operand.as_str().and_then(|reference| document.pointer(reference.strip_prefix('#')?));
-                check_value(document, target.ok_or("a reference does not resolve")?, value, named)?;
+                check_value(document, target.ok_or("a reference does not resolve")?, value, declared)?;
             }
             "type" => {
                 let is = |name: &Value| match name.as_str() {
@@ -58,7 +58,7 @@ fn check_value(document: &Value, schema: &Value, value: &Value, named: &mut BTre
             }
             "properties" => {
                 for (name, schema) in operand.as_object().into_iter().flatten() {
-                    named.insert(name.clone());
+                    declared.insert(name.clone());
                     if let Some(field) = value.get(name) {
                         check(document, schema, field).map_err(|error| format!("{name}: {error}"))?;
                     }
@@ -72,15 +72,15 @@ fn check_value(document: &Value, schema: &Value, value: &Value, named: &mut BTre
             "oneOf" | "anyOf" => {
                 let mut fitting = Vec::new();
                 for branch in operand.as_array().into_iter().flatten() {
-                    let mut named = BTreeSet::new();
-                    if check_value(document, branch, value, &mut named).is_ok() {
-                        fitting.push(named);
+                    let mut declared = BTreeSet::new();
+                    if check_value(document, branch, value, &mut declared).is_ok() {
+                        fitting.push(declared);
                     }
                 }
                 if fitting.is_empty() || keyword == "oneOf" && fitting.len() > 1 {
                     return Err(format!("{value} fits {} of the schemas of {keyword}", fitting.len()));
                 }
-                named.extend(fitting.into_iter().flatten());
+                declared.extend(fitting.into_iter().flatten());
             }
             other => return Err(format!("the keyword {other:?} is not supported")),
         }

@@ -1,17 +1,18 @@
 //! Runs the real binary as a gateway in a temporary directory, and runs `cairn admin` against it.
 
 use std::ffi::OsStr;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Output, Stdio};
-use std::sync::Arc;
+use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-use cairn_disk::SystemClock;
-use cairn_testkit::exposition::{self, Exposed};
+use cairn_testkit::exposition::Exposed;
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse};
 use serde_json::Value;
+
+use crate::common::{Outcome, address_after, assert_contains, create_bucket, get, isolated, root_client, scrape};
 
 /// The binary under test.
 pub const CAIRN: &str = env!("CARGO_BIN_EXE_cairn");
@@ -36,21 +37,19 @@ pub struct Service {
 impl Service {
     /// Starts a gateway in an empty directory and waits until it serves.
     pub fn start() -> Self {
-        Self::start_in(tempfile::tempdir().unwrap())
+        Self::start_with::<&str>(&[], &[])
+    }
+
+    /// Starts a gateway with one bucket.
+    pub async fn with_bucket(bucket: &str) -> Self {
+        let service = Self::start();
+        create_bucket(&service.root, bucket).await;
+        service
     }
 
     /// Like [`Service::start`], with additional arguments and environment variables.
     pub fn start_with<A: AsRef<OsStr>>(arguments: &[A], variables: &[(&str, &str)]) -> Self {
-        let started = Self::try_start(tempfile::tempdir().unwrap(), arguments, variables);
-        started.unwrap_or_else(|(printed, _)| panic!("it ended: {printed}"))
-    }
-
-    fn start_in(directory: tempfile::TempDir) -> Self {
-        Self::try_start_in(directory).unwrap_or_else(|(printed, _)| panic!("it ended: {printed}"))
-    }
-
-    fn try_start_in(directory: tempfile::TempDir) -> Result<Self, (String, Stopped)> {
-        Self::try_start(directory, &[] as &[&str], &[])
+        Self::try_start(tempfile::tempdir().unwrap(), arguments, variables).unwrap()
     }
 
     fn try_start<A: AsRef<OsStr>>(
@@ -61,16 +60,8 @@ impl Service {
         let data = directory.path().join("data");
         let log = std::fs::File::options().append(true).create(true).open(directory.path().join("log")).unwrap();
         let mut child = cairn(&data)
-            .args([
-                "serve",
-                "--listen",
-                "127.0.0.1:0",
-                "--admin-listen",
-                "127.0.0.1:0",
-                "--metrics-listen",
-                "127.0.0.1:0",
-                "--data",
-            ])
+            .args(["serve", "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"])
+            .args(["--metrics-listen", "127.0.0.1:0", "--data"])
             .arg(&data)
             .args(arguments)
             .envs(variables.iter().copied())
@@ -86,27 +77,10 @@ impl Service {
                 return Err((std::fs::read_to_string(directory.path().join("log")).unwrap(), Stopped(directory)));
             }
         }
-        let after = |expected_text: &str| {
-            let rest = printed.split(expected_text).nth(1)?.split_once("://").unwrap().1;
-            Some(rest.split([' ', '/', '\n']).next().unwrap().trim_end_matches('.').parse::<SocketAddr>().unwrap())
-        };
-        let (address, health) = (after("Cairn serves S3 at ").unwrap(), after("Health is at ").unwrap());
-        let network = after("The administration API is at ");
-        let metrics = after("Metrics are at ").unwrap();
-        let credentials = std::fs::read_to_string(data.join("root-credentials")).unwrap();
-        let half = |name: &str| {
-            let line = credentials.lines().find(|line| line.starts_with(name)).unwrap();
-            line.split('=').nth(1).unwrap().trim().to_owned()
-        };
-        let root = S3Client {
-            address,
-            host: address.to_string(),
-            access_key_id: half("aws_access_key_id"),
-            secret_access_key: half("aws_secret_access_key"),
-            region: "us-east-1".to_owned(),
-            clock: Arc::new(SystemClock::new()),
-        };
-        Ok(Self { data, health, network, address, metrics, root, child, output, directory })
+        let after = |text| address_after(&printed, text);
+        let (health, metrics) = (after("Health is at ").unwrap(), after("Metrics are at ").unwrap());
+        let (network, root) = (after("The administration API is at "), root_client(&printed, &data));
+        Ok(Self { data, health, network, address: root.address, metrics, root, child, output, directory })
     }
 
     /// Kills the gateway and starts it again.
@@ -115,38 +89,34 @@ impl Service {
         self.child.wait().unwrap();
         let directory = std::mem::replace(&mut self.directory, tempfile::tempdir().unwrap());
         drop(self);
-        Self::start_in(directory)
+        Stopped(directory).restart(|_| {}).unwrap()
     }
 
     /// Stops the gateway, lets `change` modify its files, and starts it again. The error has the log of a failed start.
     pub fn stop_and_restart(mut self, change: impl FnOnce(&Path)) -> Result<Self, (String, Stopped)> {
         let directory = std::mem::replace(&mut self.directory, tempfile::tempdir().unwrap());
-        let (well, printed) = self.stop();
-        assert!(well, "{printed}");
+        self.stop();
         Stopped(directory).restart(change)
     }
 
     /// Sends SIGTERM and waits until the shutdown has begun.
     pub fn begin_to_stop(&mut self) {
-        let pid = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
+        self.signal(rustix::process::Signal::TERM);
         let mut printed = String::new();
         while !printed.contains("Stopping") {
             assert_ne!(self.output.read_line(&mut printed).unwrap(), 0, "{printed}");
         }
     }
 
-    /// Sends SIGTERM, and returns whether the gateway exited successfully and its remaining output.
-    pub fn stop(mut self) -> (bool, String) {
-        let pid = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
+    /// Sends SIGTERM and asserts a clean shutdown.
+    pub fn stop(mut self) {
+        self.signal(rustix::process::Signal::TERM);
         let mut printed = String::new();
         self.output.read_to_string(&mut printed).unwrap();
-        let well = self.child.wait().unwrap().success();
+        assert!(self.child.wait().unwrap().success() && printed.contains("Stopped."), "{printed}");
         // There is no log if the directory was handed over for a restart.
         let log = std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default();
         assert!(!log.contains("panicked"), "{log}");
-        (well, printed)
     }
 
     pub fn signal(&self, signal: rustix::process::Signal) {
@@ -177,6 +147,32 @@ impl Service {
         outcome.output
     }
 
+    /// Runs `cairn admin`, and asserts its exit code and these parts of its error message.
+    #[track_caller]
+    pub fn assert_fails(&self, line: &str, code: i32, parts: &[&str]) {
+        let outcome = self.run(line);
+        assert_eq!(outcome.code, code, "{line}: {outcome:?}");
+        assert_contains(&outcome.error, parts);
+    }
+
+    /// Sends a raw request to the admin socket, and returns the status and the body.
+    pub fn exchange(&self, request: &str) -> (u16, String) {
+        let mut stream = UnixStream::connect(self.data.join("admin.sock")).unwrap();
+        // The server may respond and close before it has read everything.
+        let _ = stream.write_all(request.as_bytes());
+        let mut response = String::new();
+        let _ = stream.read_to_string(&mut response);
+        let status = response.split(' ').nth(1).and_then(|status| status.parse().ok());
+        let body = response.split("\r\n\r\n").nth(1).unwrap_or_default();
+        (status.unwrap_or_else(|| panic!("{response}")), body.to_owned())
+    }
+
+    /// Sends a `POST` request to the admin socket.
+    pub fn post(&self, path: &str, body: &str) -> (u16, String) {
+        let length = body.len();
+        self.exchange(&format!("POST {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"))
+    }
+
     /// Like [`Service::text`], with `--output json`.
     pub fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.text(&format!("{line} --output json"))).unwrap()
@@ -203,28 +199,24 @@ impl Service {
 
     /// Scrapes the metrics and asserts that they are well-formed.
     pub async fn metrics(&self) -> (String, Exposed) {
-        let request = b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
-        let response = cairn_testkit::s3_client::exchange(self.metrics, request, false).await.unwrap();
-        assert_eq!(response.status, 200, "{}", response.text());
-        let exposed = exposition::parse(&response.text()).unwrap();
-        (response.text(), exposed)
+        scrape(self.metrics).await
     }
 
     /// Sends a `GET` request to the health address.
     pub async fn health(&self, path: &str) -> TestResponse {
-        let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
-        cairn_testkit::s3_client::exchange(self.health, request.as_bytes(), false).await.unwrap()
+        get(self.health, path).await
     }
 }
 
 /// The directory of a stopped gateway.
+#[derive(Debug)]
 pub struct Stopped(tempfile::TempDir);
 
 impl Stopped {
     /// Lets `change` modify the files, and starts the gateway.
     pub fn restart(self, change: impl FnOnce(&Path)) -> Result<Service, (String, Stopped)> {
         change(&self.0.path().join("data"));
-        Service::try_start_in(self.0)
+        Service::try_start::<&str>(self.0, &[], &[])
     }
 }
 
@@ -237,33 +229,19 @@ impl Drop for Service {
 
 /// The binary, without the `CAIRN_*` variables of the test's environment.
 pub fn cairn(home: &Path) -> Command {
-    let mut command = Command::new(CAIRN);
-    command.stdin(Stdio::null()).env("HOME", home);
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CAIRN_")) {
-        command.env_remove(name);
-    }
-    command
-}
-
-/// The result of a command.
-#[derive(Debug)]
-pub struct Outcome {
-    pub code: i32,
-    pub output: String,
-    pub error: String,
-}
-
-impl Outcome {
-    pub fn of(command: &mut Command) -> Self {
-        let Output { status, stdout, stderr } = command.output().unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        Self { code: status.code().unwrap(), output: text(stdout), error: text(stderr) }
-    }
+    isolated(CAIRN, home)
 }
 
 /// Sends a request and returns its status.
 pub async fn status(client: &S3Client, request: &S3Request) -> u16 {
     client.send(request).await.unwrap().status
+}
+
+/// Sends a request and asserts that it succeeds.
+pub async fn succeed(client: &S3Client, request: S3Request) -> TestResponse {
+    let response = client.send(&request).await.unwrap();
+    assert!(response.status < 300, "{} {} {:?}: {}", request.method, request.path, request.query, response.text());
+    response
 }
 
 /// Polls for up to 30 s until the probe returns a value.

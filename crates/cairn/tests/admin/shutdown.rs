@@ -2,6 +2,7 @@
 
 use cairn_testkit::s3_client::{S3Request, path};
 
+use crate::common::create_bucket;
 use crate::service::{Service, eventually, status};
 
 #[tokio::test]
@@ -11,11 +12,10 @@ async fn during_the_shutdown_delay_the_gateway_serves_but_is_not_ready() {
     let ready = service.health("/readyz").await;
     assert_eq!((ready.status, ready.text().as_str()), (503, "not ready: the gateway is shutting down\n"));
     assert_eq!(service.health("/healthz").await.status, 200);
-    assert_eq!(status(&service.root, &S3Request::new("PUT", path("late", ""))).await, 200);
+    create_bucket(&service.root, "late").await;
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("late", "a")).body("x")).await, 200);
     // The second signal ends the delay.
-    let (is_success, printed) = service.stop();
-    assert!(is_success && printed.contains("Stopped."), "{printed}");
+    service.stop();
 }
 
 #[tokio::test]

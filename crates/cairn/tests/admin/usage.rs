@@ -3,15 +3,16 @@
 use cairn_testkit::s3_client::{S3Request, path};
 use serde_json::{Value, json};
 
-use crate::operations::Scene;
+use crate::common::{assert_contains, create_bucket};
+use crate::operations::Fixture;
 use crate::service::{Service, status};
 
 #[tokio::test]
 async fn usage_counts_versions_and_open_uploads() {
     let service = Service::start();
     // `one`, `two`, a deleted `gone`, and an open upload with the part `part`.
-    Scene::make(&service.root, "photos").await;
-    assert_eq!(status(&service.root, &S3Request::new("PUT", path("films", ""))).await, 200);
+    Fixture::create(&service.root, "photos").await;
+    create_bucket(&service.root, "films").await;
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("films", "f")).body(vec![1; 1000])).await, 200);
     service.text("tenant create acme");
 
@@ -43,9 +44,8 @@ async fn usage_counts_versions_and_open_uploads() {
 async fn the_trash_is_listed_across_pages() {
     let service = Service::start();
     for name in (0..1001).map(|number| format!("bucket-{number}")) {
-        assert_eq!(status(&service.root, &S3Request::new("PUT", path(&name, ""))).await, 200);
-        let head = "host: cairn\r\ncontent-type: application/json\r\ncontent-length: 2\r\nconnection: close";
-        crate::exchange(&service, &format!("POST /v1/buckets/{name}/trash HTTP/1.1\r\n{head}\r\n\r\n{{}}"));
+        create_bucket(&service.root, &name).await;
+        service.post(&format!("/v1/buckets/{name}/trash"), "{}");
     }
     assert_eq!(service.json("bucket trash")["items"].as_array().map(Vec::len), Some(1001));
     assert!(service.text("usage").contains("in 1,001 buckets"));
@@ -53,20 +53,15 @@ async fn the_trash_is_listed_across_pages() {
 
 #[tokio::test]
 async fn a_quota_takes_the_units_that_cairn_prints_and_kubernetes_quantities() {
-    let service = Service::start();
-    assert_eq!(status(&service.root, &S3Request::new("PUT", path("photos", ""))).await, 200);
+    let service = Service::with_bucket("photos").await;
     let (binary, decimal) = (10_u64 << 30, 10_000_000_000);
     for (size, bytes) in [("10GiB", binary), ("10Gi", binary), ("10GB", decimal), ("10G", decimal), ("1e10", decimal), ("7", 7)] {
         let bucket: Value =
             serde_json::from_str(&service.text(&format!("bucket set-quota photos --size {size} --output JSON"))).unwrap();
         assert_eq!(bucket["quota"]["bytes"], bytes, "{size}");
     }
-    let refused = service.run("bucket set-quota photos --size large");
-    assert!(refused.code == 2 && refused.error.contains("--size") && refused.error.contains("512MiB"), "{refused:?}");
+    service.assert_fails("bucket set-quota photos --size large", 2, &["--size", "512MiB"]);
     let started = service.json("audit --no-wait --mebibytes-per-second 1GiB --settle-seconds 1m");
-    assert!(
-        started["state"].is_string() && service.log().contains("bytes_per_second=1073741824 settle_seconds=60"),
-        "{}",
-        service.log()
-    );
+    assert!(started["state"].is_string(), "{started}");
+    assert_contains(&service.log(), &["bytes_per_second=1073741824 settle_seconds=60"]);
 }

@@ -7,8 +7,7 @@ use crate::service::{Service, eventually, status};
 
 #[tokio::test]
 async fn a_zone_is_shown_as_rebuilding_until_it_has_its_chunks() {
-    let service = Service::start();
-    assert_eq!(status(&service.root, &S3Request::new("PUT", path("films", ""))).await, 200);
+    let service = Service::with_bucket("films").await;
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("films", "a")).body(vec![7; 1 << 20])).await, 200);
     service.text("zone wait");
     // Without an intact source, the rebuild cannot finish before the test has seen it.
@@ -21,7 +20,7 @@ async fn a_zone_is_shown_as_rebuilding_until_it_has_its_chunks() {
         flip(data);
         std::fs::remove_dir_all(data.join("gland")).unwrap();
     };
-    let service = service.stop_and_restart(lose_gland).unwrap_or_else(|(log, _)| panic!("{log}"));
+    let service = service.stop_and_restart(lose_gland).unwrap();
     let found = eventually("the scan for lost copies has ended", async || {
         let found = service.json("zone status");
         let is_scanned = found["repair"]["rebuilding"] == false && found["repair"]["incompleteBlobs"] == 1;
@@ -36,7 +35,7 @@ async fn a_zone_is_shown_as_rebuilding_until_it_has_its_chunks() {
     assert_eq!(["geneva", "gland"].map(|zone| metrics.value("cairn_zone_rebuilding", &[("zone", zone)]) > 0.5), [false, true]);
 
     // A restart spares the minute after which repair would try again.
-    let service = service.stop_and_restart(flip).unwrap_or_else(|(log, _)| panic!("{log}"));
+    let service = service.stop_and_restart(flip).unwrap();
     service.text("zone wait --timeout 2m");
     assert!(service.text("zone status").contains("gland    voting  incarnation 2  1 chunk, 1.0 MiB"));
 }

@@ -46,11 +46,7 @@ impl Connection {
     /// Signs and sends a request, and reads the response.
     pub async fn send(&mut self, request: &S3Request) -> io::Result<TestResponse> {
         let bytes = self.client.signed(request);
-        self.send_raw(&bytes, request.method == "HEAD").await
-    }
 
-    /// Sends a raw request and reads the response.
-    pub async fn send_raw(&mut self, bytes: &[u8], is_head: bool) -> io::Result<TestResponse> {
         let mut halves = match self.open.take() {
             Some(halves) => halves,
             None => Halves::open(self.client.address).await?,
@@ -58,8 +54,8 @@ impl Connection {
         // Read while sending: a gateway that rejects a body responds before it has read all of it.
         let (reader, writer) = (&mut halves.reader, &mut halves.writer);
         let (response, sent) = {
-            let mut sending = std::pin::pin!(writer.write_all(bytes));
-            let mut reading = std::pin::pin!(read_response(reader, is_head));
+            let mut sending = std::pin::pin!(writer.write_all(&bytes));
+            let mut reading = std::pin::pin!(read_response(reader, request.method == "HEAD"));
             tokio::select! {
                 response = &mut reading => (response?, false),
                 sent = &mut sending => {
@@ -73,6 +69,13 @@ impl Connection {
             self.open = Some(halves);
         }
         Ok(response)
+    }
+
+    /// Sends a request and asserts the status of its response.
+    pub async fn expect(&mut self, request: S3Request, status: u16) -> TestResponse {
+        let response = self.send(&request).await.unwrap();
+        assert_eq!(response.status, status, "{} {} {:?}: {}", request.method, request.path, request.query, response.text());
+        response
     }
 
     /// Sends the first `count` bytes of a request and disconnects.

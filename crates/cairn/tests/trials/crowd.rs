@@ -10,9 +10,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
+use crate::common::get;
 use crate::connection::{Connection, Halves};
 use crate::seed;
-use crate::service::{DEADLINE, Service, TestDirectory, eventually, get, metric};
+use crate::service::{DEADLINE, Service, TestDirectory, eventually};
 
 /// The number of normal connections, and also of slow ones.
 const HALF: usize = 1000;
@@ -29,22 +30,16 @@ fn raise_open_files() {
     assert!(limit.maximum.is_none_or(|most| most > 3 * HALF as u64), "this machine allows too few open files: {limit:?}");
 }
 
-async fn expect(connection: &mut Connection, request: S3Request, status: u16) -> TestResponse {
-    let response = connection.send(&request).await.unwrap();
-    assert_eq!(response.status, status, "{} {}: {}", request.method, request.path, response.text());
-    response
-}
-
 /// Checks that health checks, the admin API and metrics still respond.
 async fn assert_other_listeners_respond(service: &Service) {
-    assert_eq!(get(service.told("Health is at"), "/healthz").await.text(), "alive\n");
-    assert_eq!(get(service.told("Health is at"), "/readyz").await.text(), "ready\n");
+    assert_eq!(get(service.address_after("Health is at"), "/healthz").await.text(), "alive\n");
+    assert_eq!(get(service.address_after("Health is at"), "/readyz").await.text(), "ready\n");
     assert_eq!(service.status().await["zones"].as_array().unwrap().len(), 3);
-    assert!(metric(service, "cairn_ready", &[]).await == 1);
+    assert!(service.metric("cairn_ready", &[]).await == 1);
 }
 
 /// Misbehaves in one of five ways until the gateway closes the connection.
-async fn slow_client(client: S3Client, number: usize, all_there: Arc<Barrier>) {
+async fn slow_client(client: S3Client, number: usize, barrier: Arc<Barrier>) {
     let Halves { mut reader, mut writer } = Halves::open(client.address).await.unwrap();
     let put = client.signed(&S3Request::new("PUT", path("crowd", "never")).body(vec![7; 100_000]));
     let read_large = client.signed(&S3Request::new("GET", path("crowd", "large")));
@@ -57,7 +52,7 @@ async fn slow_client(client: S3Client, number: usize, all_there: Arc<Barrier>) {
         _ => &read_large,
     };
     writer.write_all(begin).await.unwrap();
-    all_there.wait().await;
+    barrier.wait().await;
     match number % 5 {
         // Trickle the headers or the body one byte at a time.
         kind @ (1 | 3) => {
@@ -81,22 +76,22 @@ async fn slow_client(client: S3Client, number: usize, all_there: Arc<Barrier>) {
     }
 }
 
-fn slow_clients(client: &S3Client, all_there: &Arc<Barrier>) -> JoinSet<()> {
-    (0..HALF).map(|number| slow_client(client.clone(), number, all_there.clone())).collect()
+fn slow_clients(client: &S3Client, barrier: &Arc<Barrier>) -> JoinSet<()> {
+    (0..HALF).map(|number| slow_client(client.clone(), number, barrier.clone())).collect()
 }
 
 /// A normal client. Returns the number of its successful requests.
-async fn normal_client(client: S3Client, seed: u64, number: usize, all_there: Arc<Barrier>) -> usize {
+async fn normal_client(client: S3Client, seed: u64, number: usize, barrier: Arc<Barrier>) -> usize {
     let mut connection = Connection::new(client);
     connection.open().await.unwrap();
-    all_there.wait().await;
+    barrier.wait().await;
     let target = path("crowd", &format!("customer-{number}"));
     let body = seed::body(seed, number as u64, if number.is_multiple_of(20) { 100_000 } else { 4096 });
     for round in 0..REQUESTS_EACH {
         if round % 2 == 0 {
-            expect(&mut connection, S3Request::new("PUT", target.clone()).body(body.clone()), 200).await;
+            connection.expect(S3Request::new("PUT", target.clone()).body(body.clone()), 200).await;
         } else {
-            assert!(expect(&mut connection, S3Request::new("GET", target.clone()), 200).await.body == body);
+            assert!(connection.expect(S3Request::new("GET", target.clone()), 200).await.body == body);
         }
     }
     REQUESTS_EACH
@@ -109,52 +104,49 @@ async fn a_thousand_slow_clients_do_not_block_a_thousand_others() {
     let home = TestDirectory::new("crowd");
     let listen = ["--admin-listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0"];
     // Long timeouts keep the slow connections open for the whole phase.
-    let patient = ["--header-timeout-ms", "3600000", "--body-timeout-ms", "3600000", "--idle-timeout-ms", "3600000"];
-    let service = Service::start_with(&home, &[&listen[..], &patient[..]].concat()).await;
+    let lenient = ["--header-timeout-ms", "3600000", "--body-timeout-ms", "3600000", "--idle-timeout-ms", "3600000"];
+    let service = Service::start_with(&home, &[&listen[..], &lenient[..]].concat()).await;
     let mut one = Connection::new(service.root.clone());
-    expect(&mut one, S3Request::new("PUT", path("crowd", "")), 200).await;
-    expect(&mut one, S3Request::new("PUT", path("crowd", "large")).body(vec![7; LARGE_BYTES]), 200).await;
+    one.expect(S3Request::new("PUT", path("crowd", "")), 200).await;
+    one.expect(S3Request::new("PUT", path("crowd", "large")).body(vec![7; LARGE_BYTES]), 200).await;
 
-    let all_there = Arc::new(Barrier::new(2 * HALF + 1));
-    let mut slow_now = slow_clients(&service.root, &all_there);
+    let barrier = Arc::new(Barrier::new(2 * HALF + 1));
+    let mut slow_now = slow_clients(&service.root, &barrier);
     let normal_clients: JoinSet<usize> =
-        (0..HALF).map(|number| normal_client(service.root.clone(), seed, number, all_there.clone())).collect();
+        (0..HALF).map(|number| normal_client(service.root.clone(), seed, number, barrier.clone())).collect();
     let start = tokio::time::Instant::now();
-    all_there.wait().await;
+    barrier.wait().await;
     assert_other_listeners_respond(&service).await;
-    let answered: usize = tokio::time::timeout(DEADLINE, normal_clients.join_all()).await.unwrap().iter().sum();
-    assert_eq!(answered, HALF * REQUESTS_EACH);
-    println!(
-        "crowd: {answered} requests on {HALF} connections in {:.1} s beside {HALF} slow ones",
-        start.elapsed().as_secs_f64()
-    );
+    let served: usize = tokio::time::timeout(DEADLINE, normal_clients.join_all()).await.unwrap().iter().sum();
+    assert_eq!(served, HALF * REQUESTS_EACH);
+    println!("crowd: {served} requests on {HALF} connections in {:.1} s beside {HALF} slow ones", start.elapsed().as_secs_f64());
     assert!(slow_now.try_join_next().is_none(), "a slow connection was closed early");
-    eventually("only slow connections remain", async || metric(&service, "cairn_s3_connections", &[]).await <= HALF as u64 + 1)
+    eventually("only slow connections remain", async || service.metric("cairn_s3_connections", &[]).await <= HALF as u64 + 1)
         .await;
-    let run = async || metric(&service, "cairn_s3_requests_running", &[]).await == 3 * HALF as u64 / 5;
+    let run = async || service.metric("cairn_s3_requests_running", &[]).await == 3 * HALF as u64 / 5;
     eventually("only slow requests are in progress", run).await;
-    assert_eq!(metric(&service, "cairn_s3_requests_slowed_down_total", &[]).await, 0);
+    assert_eq!(service.metric("cairn_s3_requests_slowed_down_total", &[]).await, 0);
     slow_now.abort_all();
     drop(one);
-    eventually("all have gone", async || metric(&service, "cairn_s3_requests_running", &[]).await == 0).await;
+    eventually("all have gone", async || service.metric("cairn_s3_requests_running", &[]).await == 0).await;
     service.stop().await;
 
     // With short timeouts, every slow connection is closed.
     let strict =
         ["--header-timeout-ms", "2000", "--body-timeout-ms", "3000", "--idle-timeout-ms", "2000", "--min-body-rate", "1000"];
     let service = Service::start_with(&home, &[&listen[..], &strict[..]].concat()).await;
-    let all_there = Arc::new(Barrier::new(HALF));
-    let given_up = tokio::time::timeout(DEADLINE, slow_clients(&service.root, &all_there).join_all()).await;
+    let barrier = Arc::new(Barrier::new(HALF));
+    let given_up = tokio::time::timeout(DEADLINE, slow_clients(&service.root, &barrier).join_all()).await;
     assert!(given_up.is_ok(), "some are still there");
-    eventually("none is open", async || metric(&service, "cairn_s3_connections", &[]).await == 0).await;
+    eventually("none is open", async || service.metric("cairn_s3_connections", &[]).await == 0).await;
     for (waited_for, kinds) in [("head", 2), ("body", 2), ("reader", 1)] {
         // If the machine stalls, a connection may time out in an earlier phase than intended.
-        let count = metric(&service, "cairn_s3_timeouts_total", &[("waited_for", waited_for)]).await;
+        let count = service.metric("cairn_s3_timeouts_total", &[("waited_for", waited_for)]).await;
         assert!(count > 0 && count <= (HALF * kinds / 5 * 2) as u64, "{waited_for}: {count}");
         println!("crowd: {count} timed out waiting for: {waited_for}");
     }
     let mut one = Connection::new(service.root.clone());
-    expect(&mut one, S3Request::new("GET", path("crowd", "customer-1")), 200).await;
+    one.expect(S3Request::new("GET", path("crowd", "customer-1")), 200).await;
     service.stop().await;
 }
 
@@ -182,7 +174,7 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
     )
     .await;
     let mut one = Connection::new(service.root.clone());
-    expect(&mut one, S3Request::new("PUT", path("burst", "")), 200).await;
+    one.expect(S3Request::new("PUT", path("burst", "")), 200).await;
     let put = |number: usize| {
         S3Request::new("PUT", path("burst", &format!("key-{number}"))).body(seed::body(seed, number as u64, 20_000))
     };
@@ -195,7 +187,7 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
         halves.writer.write_all(&bytes[..bytes.len() - 1]).await.unwrap();
         held.push((halves, bytes));
     }
-    eventually("all run", async || metric(&service, "cairn_s3_requests_running", &[]).await == RUNNING_OF_ONE as u64).await;
+    eventually("all run", async || service.metric("cairn_s3_requests_running", &[]).await == RUNNING_OF_ONE as u64).await;
     let mut responses = BTreeMap::<String, usize>::new();
     for response in burst(&service, put).await {
         assert_eq!((response.status, response.header("retry-after")), (503, Some("1")), "{}", response.text());
@@ -203,7 +195,7 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
     }
     assert_eq!(responses, BTreeMap::from([("SlowDown".to_owned(), BURST)]));
     assert_other_listeners_respond(&service).await;
-    let slowed_down = async || metric(&service, "cairn_s3_requests_slowed_down_total", &[]).await == BURST as u64;
+    let slowed_down = async || service.metric("cairn_s3_requests_slowed_down_total", &[]).await == BURST as u64;
     eventually("all are counted", slowed_down).await;
     let warnings = home.log().matches("rejecting requests with SlowDown").count();
     assert!((1..BURST / 10).contains(&warnings), "the log has {warnings} overload warnings");
@@ -213,21 +205,21 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
     }
 
     // With free slots, some requests succeed and the rest get SlowDown. Clients that retry all succeed eventually.
-    let (mut done, mut told) = (0, 0);
+    let (mut done, mut rejected) = (0, 0);
     for _ in 0..5 {
         let responses = burst(&service, put).await;
-        let well = responses.iter().filter(|response| response.status == 200).count();
+        let succeeded = responses.iter().filter(|response| response.status == 200).count();
         // Whether queued requests are admitted in time depends on the disk.
-        assert!(well >= RUNNING_OF_ONE, "{well} of {BURST}");
+        assert!(succeeded >= RUNNING_OF_ONE, "{succeeded} of {BURST}");
         for response in responses.iter().filter(|response| response.status != 200) {
             assert_eq!((response.status, response.code().as_str(), response.header("retry-after")), (503, "SlowDown", Some("1")));
         }
-        done += well;
-        told += BURST - well;
+        done += succeeded;
+        rejected += BURST - succeeded;
         assert_other_listeners_respond(&service).await;
     }
-    println!("burst: of {} requests {done} were done, {told} told to slow down", 5 * BURST);
-    let mut clients: JoinSet<()> = (0..BURST)
+    println!("burst: of {} requests {done} were done, {rejected} got SlowDown", 5 * BURST);
+    let clients: JoinSet<()> = (0..BURST)
         .map(|number| {
             let (mut connection, request) = (Connection::new(service.root.clone()), put(number));
             async move {
@@ -237,30 +229,25 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
             }
         })
         .collect();
-    let all = async {
-        while let Some(one) = clients.join_next().await {
-            one.unwrap();
-        }
-    };
-    tokio::time::timeout(DEADLINE, all).await.unwrap();
+    tokio::time::timeout(DEADLINE, clients.join_all()).await.unwrap();
     for number in (0..BURST).step_by(7) {
-        let got = expect(&mut one, S3Request::new("GET", path("burst", &format!("key-{number}"))), 200).await;
+        let got = one.expect(S3Request::new("GET", path("burst", &format!("key-{number}"))), 200).await;
         assert!(got.body == seed::body(seed, number as u64, 20_000), "{number}");
     }
-    eventually("nothing is held", async || metric(&service, "cairn_s3_body_memory_bytes", &[]).await == 0).await;
+    eventually("nothing is held", async || service.metric("cairn_s3_body_memory_bytes", &[]).await == 0).await;
     service.stop().await;
 }
 
 /// Sends all requests at once, each on its own connection.
 async fn burst(service: &Service, put: impl Fn(usize) -> S3Request) -> Vec<TestResponse> {
-    let all_there = Arc::new(Barrier::new(BURST));
+    let barrier = Arc::new(Barrier::new(BURST));
     let senders: JoinSet<TestResponse> = (0..BURST)
         .map(|number| {
             let (mut connection, request) = (Connection::new(service.root.clone()), put(number));
-            let all_there = all_there.clone();
+            let barrier = barrier.clone();
             async move {
                 connection.open().await.unwrap();
-                all_there.wait().await;
+                barrier.wait().await;
                 connection.send(&request).await.unwrap()
             }
         })

@@ -12,12 +12,15 @@
 //! - `CAIRN_TRIALS_ROUNDS`: the number of kills in `crash`. `CAIRN_TRIALS_VERBOSE=1` prints each round.
 //! - `CAIRN_TRIALS_SECONDS`: the duration of the load in `soak`.
 
+#[path = "../common/mod.rs"]
+mod common;
 mod connection;
 mod crash;
 mod crowd;
 mod drills;
 mod memory;
 mod race;
+mod s3;
 mod seed;
 mod service;
 mod smoke;

@@ -7,7 +7,8 @@ use md5::{Digest, Md5};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 
-use crate::connection::{Connection, Halves};
+use crate::common::create_bucket;
+use crate::connection::Halves;
 use crate::seed;
 use crate::service::{Service, TestDirectory};
 
@@ -65,7 +66,7 @@ async fn upload(client: S3Client, bodies: Bodies, object: u64) {
     }
     let response = read_response(&mut reader, false).await.unwrap();
     assert_eq!(response.status, 200, "{}", response.text());
-    let etag = digest.finalize().iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
+    let etag = hex::encode(digest.finalize());
     assert_eq!(response.header("etag"), Some(format!("\"{etag}\"").as_str()));
 }
 
@@ -93,8 +94,7 @@ async fn sixty_four_uploads_and_slow_readers_fit_into_half_a_gigabyte() {
     let bodies = Bodies { block: seed::body(seed, 1, MIB), blocks };
     let home = TestDirectory::new("memory");
     let service = Service::start(&home).await;
-    let made = Connection::new(service.root.clone()).send(&S3Request::new("PUT", path("large", ""))).await.unwrap();
-    assert_eq!(made.status, 200, "{}", made.text());
+    create_bucket(&service.root, "large").await;
     let idle = service.kibibytes("VmHWM");
 
     let start = tokio::time::Instant::now();

@@ -10,6 +10,7 @@ use rand::Rng;
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
+use crate::common::part_list;
 use crate::connection::Connection;
 use crate::seed;
 use crate::service::{Service, TestDirectory};
@@ -74,15 +75,19 @@ impl Racers {
     }
 }
 
+/// Starts a gateway with the bucket `race`, and connects one client and the racers.
+async fn start(trial: &str) -> (TestDirectory, Service, Connection, Racers) {
+    let home = TestDirectory::new(trial);
+    let service = Service::start(&home).await;
+    let mut one = Connection::new(service.root.clone());
+    one.expect(S3Request::new("PUT", path("race", "")), 200).await;
+    let racers = Racers::new(&service.root).await;
+    (home, service, one, racers)
+}
+
 fn lengths(random: &mut seed::Random) -> usize {
     // Most bodies are inline. Chunked ones are rare, because the 63 losers' chunks fill the disk with garbage.
     if random.random_ratio(1, 40) { random.random_range(70_000..200_000) } else { random.random_range(0..2000) }
-}
-
-async fn expect(connection: &mut Connection, request: S3Request, status: u16) -> TestResponse {
-    let response = connection.send(&request).await.unwrap();
-    assert_eq!(response.status, status, "{} {:?}: {}", request.path, request.query, response.text());
-    response
 }
 
 /// Returns the winner's index, and checks that all others failed as AWS documents.
@@ -106,11 +111,7 @@ fn winner(round: u64, responses: &[TestResponse]) -> usize {
 async fn one_of_many_conditional_puts_wins() {
     let seed = seed::of_run("race");
     let mut random = seed::random(seed, 1);
-    let home = TestDirectory::new("race-put");
-    let service = Service::start(&home).await;
-    let mut one = Connection::new(service.root.clone());
-    expect(&mut one, S3Request::new("PUT", path("race", "")), 200).await;
-    let mut field = Racers::new(&service.root).await;
+    let (_home, service, mut one, mut racers) = start("race-put").await;
     let start = tokio::time::Instant::now();
     let rounds = if seed::is_long() { ROUNDS } else { PUT_ROUNDS_DEFAULT };
     for round in 0..rounds {
@@ -118,12 +119,12 @@ async fn one_of_many_conditional_puts_wins() {
         let length = lengths(&mut random);
         let body = |racer: usize| seed::body(seed, round << 8 | racer as u64, length);
         let put = |racer| S3Request::new("PUT", path("race", &key)).header("if-none-match", "*").body(body(racer));
-        let responses = field.send(put).await;
+        let responses = racers.send(put).await;
         let winner = winner(round, &responses);
-        let got = expect(&mut one, S3Request::new("GET", path("race", &key)), 200).await;
+        let got = one.expect(S3Request::new("GET", path("race", &key)), 200).await;
         assert!(got.body == body(winner), "round {round}: not the body of the winner, {winner}");
         assert_eq!(got.header("etag"), responses[winner].header("etag"));
-        expect(&mut one, S3Request::new("DELETE", path("race", &key)), 204).await;
+        one.expect(S3Request::new("DELETE", path("race", &key)), 204).await;
     }
     println!("race: {rounds} rounds of {RACERS} in {:.1} s, one winner in each", start.elapsed().as_secs_f64());
     service.stop().await;
@@ -132,43 +133,36 @@ async fn one_of_many_conditional_puts_wins() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_many_conditional_completions_wins() {
     let seed = seed::of_run("race of uploads");
-    let home = TestDirectory::new("race-upload");
-    let service = Service::start(&home).await;
-    let mut one = Connection::new(service.root.clone());
-    expect(&mut one, S3Request::new("PUT", path("race", "")), 200).await;
-    let mut field = Racers::new(&service.root).await;
+    let (_home, service, mut one, mut racers) = start("race-upload").await;
     let rounds = if seed::is_long() { ROUNDS } else { UPLOAD_ROUNDS_DEFAULT };
     let start = tokio::time::Instant::now();
     for round in 0..rounds {
         let key = format!("key-{}", round % 8);
         let target = path("race", &key);
         let body = |racer: usize| seed::body(seed, round << 8 | racer as u64, 1000);
-        let created = field.send(|_| S3Request::new("POST", target.clone()).query("uploads", "")).await;
+        let created = racers.send(|_| S3Request::new("POST", target.clone()).query("uploads", "")).await;
         let ids: Vec<String> = created.iter().map(|response| response.element("UploadId").unwrap()).collect();
         let part = |racer: usize| {
             S3Request::new("PUT", target.clone()).query("partNumber", "1").query("uploadId", &ids[racer]).body(body(racer))
         };
-        let parts = field.send(part).await;
+        let parts = racers.send(part).await;
         let complete = |racer: usize| {
-            let etag = parts[racer].header("etag").unwrap();
-            let document = format!(
-                "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
-            );
+            let document = part_list([(1, parts[racer].header("etag").unwrap())]);
             S3Request::new("POST", target.clone()).query("uploadId", &ids[racer]).header("if-none-match", "*").body(document)
         };
-        let responses = field.send(complete).await;
+        let responses = racers.send(complete).await;
         let winner = winner(round, &responses);
-        let got = expect(&mut one, S3Request::new("GET", target.clone()), 200).await;
+        let got = one.expect(S3Request::new("GET", target.clone()), 200).await;
         assert!(got.body == body(winner), "round {round}: not the body of the winner, {winner}");
         // The losers' uploads still exist with their parts, and the winner's is gone.
-        let listed = field.send(|racer| S3Request::new("GET", target.clone()).query("uploadId", &ids[racer])).await;
+        let listed = racers.send(|racer| S3Request::new("GET", target.clone()).query("uploadId", &ids[racer])).await;
         for (racer, response) in listed.iter().enumerate() {
             assert_eq!(response.status, if racer == winner { 404 } else { 200 }, "round {round}, {racer}: {}", response.text());
             assert_eq!(response.elements("PartNumber").len(), usize::from(racer != winner));
         }
         let abort = |racer: usize| S3Request::new("DELETE", target.clone()).query("uploadId", &ids[racer]);
-        field.send(abort).await;
-        expect(&mut one, S3Request::new("DELETE", target.clone()), 204).await;
+        racers.send(abort).await;
+        one.expect(S3Request::new("DELETE", target.clone()), 204).await;
     }
     println!("race: {rounds} rounds of {RACERS} uploads in {:.1} s, one winner in each", start.elapsed().as_secs_f64());
     service.stop().await;
@@ -179,23 +173,19 @@ async fn one_of_many_conditional_completions_wins() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn racing_overwrites_form_one_chain() {
     let seed = seed::of_run("race of overwrites");
-    let home = TestDirectory::new("race-chain");
-    let service = Service::start(&home).await;
-    let mut one = Connection::new(service.root.clone());
-    expect(&mut one, S3Request::new("PUT", path("race", "")), 200).await;
-    let mut field = Racers::new(&service.root).await;
+    let (_home, service, mut one, mut racers) = start("race-chain").await;
     let rounds = if seed::is_long() { ROUNDS / 10 } else { CHAIN_ROUNDS_DEFAULT };
     let start = tokio::time::Instant::now();
     let mut links = 0;
     for round in 0..rounds {
         let target = path("race", &format!("key-{round}"));
-        let first = expect(&mut one, S3Request::new("PUT", target.clone()).body(format!("first of {seed}")), 200).await;
+        let first = one.expect(S3Request::new("PUT", target.clone()).body(format!("first of {seed}")), 200).await;
         let first = first.header("etag").unwrap().to_owned();
         let given: Vec<_> = (0..RACERS).map(|racer| (racer, target.clone())).collect();
-        let succeeded = field.each(given, move |mut connection, (racer, target)| async move {
+        let succeeded = racers.each(given, move |mut connection, (racer, target)| async move {
             let mut succeeded = Vec::new();
             for number in 0..CHAIN_TRIES {
-                let head = expect(&mut connection, S3Request::new("HEAD", target.clone()), 200).await;
+                let head = connection.expect(S3Request::new("HEAD", target.clone()), 200).await;
                 let seen = head.header("etag").unwrap().to_owned();
                 let body = seed::body(seed, round << 16 | (racer as u64) << 8 | number as u64, 500);
                 let put = S3Request::new("PUT", target.clone()).header("if-match", &seen).body(body);
@@ -218,7 +208,7 @@ async fn racing_overwrites_form_one_chain() {
         }
         assert!(next.is_empty(), "round {round}: overwrites of what was never there: {next:?}");
         assert!(length > 0, "round {round}: no overwrite succeeded");
-        let head = expect(&mut one, S3Request::new("HEAD", target), 200).await;
+        let head = one.expect(S3Request::new("HEAD", target), 200).await;
         assert_eq!(head.header("etag"), Some(at.as_str()), "round {round}: the last overwrite is lost");
         links += length;
     }

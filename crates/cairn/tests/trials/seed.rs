@@ -24,6 +24,11 @@ pub fn is_long() -> bool {
     std::env::var_os("CAIRN_LONG").is_some()
 }
 
+/// Whether to print each round and each failed connection.
+pub fn is_verbose() -> bool {
+    std::env::var_os("CAIRN_TRIALS_VERBOSE").is_some()
+}
+
 /// Returns an independent random stream for each `purpose`.
 pub fn random(seed: u64, purpose: u64) -> Random {
     let mut random = ChaCha8Rng::seed_from_u64(seed);

@@ -2,20 +2,19 @@
 
 use std::fs::File;
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use std::sync::Arc;
+use std::process::Child;
 use std::time::Duration;
 
-use cairn_disk::SystemClock;
-use cairn_testkit::exposition;
-use cairn_testkit::s3_client::{S3Client, TestResponse, exchange, read_response};
+use cairn_testkit::exposition::Exposed;
+use cairn_testkit::s3_client::{S3Client, read_response};
 use serde_json::Value;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
-/// The zones in index order.
-pub const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
+use crate::common::{Outcome, ZONES, address_after, isolated, root_client, scrape};
+
 /// How long the gateway may take to print its banner.
 const START_MAX: Duration = Duration::from_secs(90);
 /// How long the store may take to become fully replicated again.
@@ -24,7 +23,7 @@ const REPLICATION_DEADLINE: Duration = Duration::from_secs(180);
 pub const DEADLINE: Duration = Duration::from_secs(300);
 
 /// The binary under test.
-pub fn binary() -> PathBuf {
+fn binary() -> PathBuf {
     std::env::var_os("CAIRN_TRIALS_BINARY").map_or_else(|| env!("CARGO_BIN_EXE_cairn").into(), PathBuf::from)
 }
 
@@ -75,15 +74,15 @@ impl TestDirectory {
     }
 
     /// Runs `cairn admin` with these arguments.
-    pub fn run_admin(&self, line: &str) -> Output {
-        cairn(&self.data()).args(["admin", "--data"]).arg(self.data()).args(line.split(' ')).output().unwrap()
+    pub fn run_admin(&self, line: &str) -> Outcome {
+        Outcome::of(isolated(binary(), &self.data()).args(["admin", "--data"]).arg(self.data()).args(line.split(' ')))
     }
 
     /// Runs `cairn admin`, checks that it succeeds, and returns its output.
     pub fn admin(&self, line: &str) -> String {
-        let Output { status, stdout, stderr } = self.run_admin(line);
-        assert!(status.success(), "{line}: {}", String::from_utf8_lossy(&stderr));
-        String::from_utf8(stdout).unwrap()
+        let outcome = self.run_admin(line);
+        assert_eq!(outcome.code, 0, "{line}: {}", outcome.error);
+        outcome.output
     }
 }
 
@@ -104,9 +103,9 @@ pub struct Service {
     /// A client with the root key.
     pub root: S3Client,
     /// The startup banner.
-    pub output: String,
+    banner: String,
     data: PathBuf,
-    child: Child,
+    child: Process,
 }
 
 impl Service {
@@ -125,7 +124,7 @@ impl Service {
         let log = File::options().append(true).create(true).open(home.beside("log")).unwrap();
         let logged_before = log.metadata().unwrap().len();
         let output = home.beside("output");
-        let child = cairn(&data)
+        let child = isolated(binary(), &data)
             .args(["serve", "--listen", "127.0.0.1:0", "--data"])
             .arg(&data)
             .args(arguments)
@@ -133,43 +132,40 @@ impl Service {
             .stderr(log)
             .spawn()
             .unwrap();
-        let mut service = Self { root: client("127.0.0.1:1".parse().unwrap(), "", ""), output: String::new(), data, child };
+        let (mut child, mut banner) = (Process(child), String::new());
         let end = tokio::time::Instant::now() + START_MAX;
-        while !service.output.contains("Ctrl-C") {
-            if let Some(status) = service.child.try_wait().unwrap() {
+        while !banner.contains("Ctrl-C") {
+            if let Some(status) = child.0.try_wait().unwrap() {
                 assert_eq!(status.code(), Some(1), "it ended badly");
                 return Err(home.log().split_off(usize::try_from(logged_before).unwrap()));
             }
             assert!(tokio::time::Instant::now() < end, "not started within {START_MAX:?}");
             tokio::time::sleep(Duration::from_millis(5)).await;
-            service.output = std::fs::read_to_string(&output).unwrap();
+            banner = std::fs::read_to_string(&output).unwrap();
         }
-        let rest = service.output.split("Cairn serves S3 at http://").nth(1).unwrap();
-        let address: SocketAddr = rest.split(' ').next().unwrap().parse().unwrap();
-        let credentials = std::fs::read_to_string(service.data.join("root-credentials")).unwrap();
-        let half = |name: &str| {
-            let line = credentials.lines().find(|line| line.starts_with(name)).unwrap();
-            line.split('=').nth(1).unwrap().trim().to_owned()
-        };
-        service.root = client(address, &half("aws_access_key_id"), &half("aws_secret_access_key"));
-        Ok(service)
+        Ok(Self { root: root_client(&banner, &data), banner, data, child })
     }
 
     /// Starts a gateway, and panics if that fails.
     pub async fn start(home: &TestDirectory) -> Self {
-        Self::try_start(home).await.unwrap_or_else(|output| panic!("it does not start: {output}"))
+        Self::start_with(home, &[]).await
     }
 
-    /// The metrics address. Requires `--metrics-listen`.
-    pub fn metrics(&self) -> SocketAddr {
-        let rest = self.output.split("Metrics are at http://").nth(1).expect("the banner has no metrics address");
-        rest.split('/').next().unwrap().parse().unwrap()
+    /// Scrapes the metrics. Requires `--metrics-listen`.
+    pub async fn metrics(&self) -> Exposed {
+        scrape(self.address_after("Metrics are at")).await.1
+    }
+
+    /// The value of one metric series.
+    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is a count")]
+    pub async fn metric(&self, name: &str, labels: &[(&str, &str)]) -> u64 {
+        self.metrics().await.value(name, labels) as u64
     }
 
     /// Sends SIGKILL and waits for the exit.
     pub fn kill(mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        self.child.0.kill().unwrap();
+        self.child.0.wait().unwrap();
     }
 
     /// Sends SIGTERM and checks for a clean exit.
@@ -177,7 +173,7 @@ impl Service {
         rustix::process::kill_process(self.process(), rustix::process::Signal::TERM).unwrap();
         let end = tokio::time::Instant::now() + Duration::from_secs(60);
         loop {
-            if let Some(status) = self.child.try_wait().unwrap() {
+            if let Some(status) = self.child.0.try_wait().unwrap() {
                 assert!(status.success(), "{status}");
                 return;
             }
@@ -187,23 +183,22 @@ impl Service {
     }
 
     pub fn process(&self) -> rustix::process::Pid {
-        rustix::process::Pid::from_child(&self.child)
+        rustix::process::Pid::from_child(&self.child.0)
     }
 
     /// The address that follows this text in the banner.
-    pub fn told(&self, message: &str) -> SocketAddr {
-        let rest = self.output.split(message).nth(1).and_then(|rest| rest.split("http://").nth(1)).unwrap();
-        rest.split(['/', ' ', '\n']).next().unwrap().parse().unwrap()
+    pub fn address_after(&self, message: &str) -> SocketAddr {
+        address_after(&self.banner, message).unwrap()
     }
 
     /// The exit status, if the process has exited. It never should by itself.
     pub fn ended(&mut self) -> Option<std::process::ExitStatus> {
-        self.child.try_wait().unwrap()
+        self.child.0.try_wait().unwrap()
     }
 
     /// A field of `/proc/PID/status` in KiB.
     pub fn kibibytes(&self, name: &str) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.0.id())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap();
         line.trim().trim_end_matches(" kB").parse().unwrap()
     }
@@ -224,8 +219,8 @@ impl Service {
         let start = tokio::time::Instant::now();
         loop {
             let status = self.status().await;
-            let is_alive = |zone: usize| status["zones"][zone]["incarnation"].as_u64() >= Some(incarnations[zone]);
-            if is_whole(&status) && (0..3).all(is_alive) {
+            let has_incarnation = |zone: usize| status["zones"][zone]["incarnation"].as_u64() >= Some(incarnations[zone]);
+            if is_replicated(&status) && (0..3).all(has_incarnation) {
                 return start.elapsed();
             }
             assert!(start.elapsed() < REPLICATION_DEADLINE, "not fully replicated within {REPLICATION_DEADLINE:?}: {status:#}");
@@ -235,69 +230,25 @@ impl Service {
 }
 
 /// Whether `zone status` reports a fully replicated store.
-pub fn is_whole(status: &Value) -> bool {
+fn is_replicated(status: &Value) -> bool {
     let zones = status["zones"].as_array().unwrap();
-    let is_in = |zone: &Value| zone["phase"] == "voting" && zone["chunks"].is_object() && zone["takesWrites"] == true;
+    let is_voting = |zone: &Value| zone["phase"] == "voting" && zone["chunks"].is_object() && zone["takesWrites"] == true;
     let repair = &status["repair"];
-    zones.iter().all(is_in)
+    zones.iter().all(is_voting)
         && repair["known"] == true
         && repair["rebuilding"] == false
         && repair["incompleteBlobs"] == 0
         && repair["damageWaiting"] == 0
 }
 
-impl Drop for Service {
+/// A child process that is killed on drop.
+struct Process(Child);
+
+impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
-}
-
-fn client(address: SocketAddr, access_key_id: &str, secret_access_key: &str) -> S3Client {
-    S3Client {
-        address,
-        host: address.to_string(),
-        access_key_id: access_key_id.to_owned(),
-        secret_access_key: secret_access_key.to_owned(),
-        region: "us-east-1".to_owned(),
-        clock: Arc::new(SystemClock::new()),
-    }
-}
-
-/// A command for the binary, without the tests' `CAIRN_*` variables.
-fn cairn(home: &Path) -> Command {
-    let mut command = Command::new(binary());
-    command.stdin(Stdio::null()).env("HOME", home);
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CAIRN_")) {
-        command.env_remove(name);
-    }
-    command
-}
-
-/// Removes a directory, retrying while the gateway creates files in it.
-pub fn remove(directory: &Path) {
-    while let Err(error) = std::fs::remove_dir_all(directory) {
-        match error.kind() {
-            std::io::ErrorKind::DirectoryNotEmpty => {}
-            std::io::ErrorKind::NotFound => return,
-            _ => panic!("{}: {error}", directory.display()),
-        }
-    }
-}
-
-/// Sends an unsigned GET on a new connection.
-pub async fn get(address: SocketAddr, target: &str) -> TestResponse {
-    let request = format!("GET {target} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
-    exchange(address, request.as_bytes(), false).await.unwrap()
-}
-
-/// The value of one metric series.
-pub async fn metric(service: &Service, name: &str, labels: &[(&str, &str)]) -> u64 {
-    let response = get(service.told("Metrics are at"), "/metrics").await;
-    assert_eq!(response.status, 200);
-    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is a count")]
-    let value = exposition::parse(&response.text()).unwrap().value(name, labels) as u64;
-    value
 }
 
 /// Waits until a condition holds.
@@ -307,4 +258,15 @@ pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
         assert!(tokio::time::Instant::now() < end, "{what}: not within {DEADLINE:?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+}
+
+/// The disk space that the files under a directory occupy, by allocated blocks.
+pub fn bytes_below(directory: &Path) -> u64 {
+    let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
+    let of = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => bytes_below(&entry.path()),
+        Ok(metadata) => metadata.blocks() * 512,
+        Err(_) => 0,
+    };
+    entries.flatten().map(of).sum()
 }

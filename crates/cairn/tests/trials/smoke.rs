@@ -2,6 +2,7 @@
 
 use cairn_testkit::s3_client::{S3Request, path};
 
+use crate::common::expect;
 use crate::seed;
 use crate::service::{Service, TestDirectory};
 
@@ -12,11 +13,7 @@ const OBJECTS: [(&str, usize); 2] = [("chunked", 9 << 20), ("inline", 100)];
 async fn objects_can_be_put_listed_read_and_deleted() {
     let home = TestDirectory::new("smoke");
     let service = Service::start(&home).await;
-    let send = async |request: S3Request, status: u16| {
-        let response = service.root.send(&request).await.unwrap();
-        assert_eq!(response.status, status, "{} {}: {}", request.method, request.path, response.text());
-        response
-    };
+    let send = async |request, status| expect(&service.root, request, status).await;
     let request = |method: &str, key: &str| S3Request::new(method, path("smoke", key));
     let list = async || send(request("GET", "").query("list-type", "2"), 200).await.elements("Key");
 

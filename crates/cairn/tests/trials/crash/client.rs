@@ -1,25 +1,24 @@
 //! A client that sends random requests one at a time and records every response.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_testkit::s3_client::{BodyMode, Checksum, S3Client, S3Request, TestResponse, encode, path};
+use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, encode};
 use rand::Rng;
 
 use super::model::{Action, Condition, Moment, Operation, ValueId};
 use super::values::{NAME, Values};
-use super::world::{BUCKETS, KEYS, Piece, Place, Upload, UploadState, World, key};
+use super::world::{KEYS, Target, Upload, UploadState, World, key};
+use crate::common::{get, part_list};
 use crate::connection::Connection;
-use crate::seed::Random;
+use crate::s3::{BUCKETS, PART_BYTES_MIN, Piece, parse_objects, random_mode, request_on, unquote};
+use crate::seed::{self, Random};
 
 /// A request that takes longer counts as hung.
 const REQUEST_MAX: Duration = Duration::from_secs(30);
 /// The most multipart uploads that are open at once.
 const UPLOADS_MAX: usize = 12;
-/// The minimum size of any part but the last (AWS, "Amazon S3 multipart upload limits").
-const PART_BYTES_MIN: usize = 5 << 20;
 /// Sizes that need more than one chunk.
 const LARGE_BYTES: std::ops::Range<usize> = 8_400_000..9_500_000;
 
@@ -32,7 +31,7 @@ pub struct Client {
 /// A sent request: its start, and its response if that has a definite outcome.
 struct Exchange {
     begun: Moment,
-    answered: Option<(Moment, TestResponse)>,
+    response: Option<(Moment, TestResponse)>,
 }
 
 impl Client {
@@ -43,25 +42,25 @@ impl Client {
     /// Sends requests until the round ends.
     pub async fn run(mut self) {
         while !self.world.is_over() {
-            let place = (self.random.random_range(0..BUCKETS.len()), key(self.random.random_range(0..KEYS)));
+            let target = (self.random.random_range(0..BUCKETS.len()), key(self.random.random_range(0..KEYS)));
             match self.random.random_range(0..100) {
-                0..30 => self.put(place).await,
-                30..38 => self.delete(place).await,
-                38..60 => self.get(place).await,
-                60..68 => self.copy(place).await,
-                68..74 => self.list(place.0).await,
-                74..90 => self.upload(place).await,
-                90..93 => self.half(place).await,
-                _ => self.delete_version(place).await,
+                0..30 => self.put(target).await,
+                30..38 => self.delete(target).await,
+                38..60 => self.get(target).await,
+                60..68 => self.copy(target).await,
+                68..74 => self.list(target.0).await,
+                74..90 => self.upload(target).await,
+                90..93 => self.half(target).await,
+                _ => self.delete_version(target).await,
             }
         }
     }
 
-    async fn ask(&mut self, request: &S3Request) -> Exchange {
+    async fn send(&mut self, request: &S3Request) -> Exchange {
         let begun = self.world.now();
-        let answered = match tokio::time::timeout(REQUEST_MAX, self.connection.send(request)).await {
+        let response = match tokio::time::timeout(REQUEST_MAX, self.connection.send(request)).await {
             Ok(Ok(response)) if response.status >= 500 => {
-                self.world.count(&format!("answered {} {}", response.status, response.code()));
+                self.world.count(&format!("status {} {}", response.status, response.code()));
                 None
             }
             Ok(Ok(response)) => Some((self.world.now(), response)),
@@ -70,16 +69,20 @@ impl Client {
                 self.world.count("connections lost");
                 // This is most likely the moment of the kill. The count shows if it happens more often.
                 tokio::time::sleep(Duration::from_millis(5)).await;
-                log_connection_failure(&error);
+                if seed::is_verbose() {
+                    println!("a connection failed: {error}");
+                }
                 None
             }
             Err(_) => {
-                self.world
-                    .wrong(format!("no answer within {REQUEST_MAX:?}: {} {} {:?}", request.method, request.path, request.query));
+                self.world.wrong(format!(
+                    "no response within {REQUEST_MAX:?}: {} {} {:?}",
+                    request.method, request.path, request.query
+                ));
                 None
             }
         };
-        Exchange { begun, answered }
+        Exchange { begun, response }
     }
 
     fn unexpected(&self, request: &S3Request, response: &TestResponse) {
@@ -99,20 +102,11 @@ impl Client {
         }
     }
 
-    fn mode(&mut self) -> BodyMode {
-        match self.random.random_range(0..4) {
-            0 => BodyMode::Signed,
-            1 => BodyMode::Unsigned,
-            2 => BodyMode::ChunkedSigned(65_536),
-            _ => BodyMode::ChunkedUnsignedTrailer(65_536, Checksum::Crc32c),
-        }
-    }
-
     /// Picks a write condition and its header.
-    fn condition(&mut self, place: &Place) -> (Condition, Option<(&'static str, String)>) {
+    fn condition(&mut self, target: &Target) -> (Condition, Option<(&'static str, String)>) {
         match self.random.random_range(0..10) {
             0..2 => (Condition::IfNone, Some(("if-none-match", "*".to_owned()))),
-            2..5 => match self.known(place) {
+            2..5 => match self.known(target) {
                 Some((id, etag)) => (Condition::IfIs(id), Some(("if-match", format!("\"{etag}\"")))),
                 None => (Condition::IfNone, Some(("if-none-match", "*".to_owned()))),
             },
@@ -120,16 +114,16 @@ impl Client {
         }
     }
 
-    fn known(&self, place: &Place) -> Option<(ValueId, String)> {
-        let id = self.world.known.lock().get(place)?.0;
+    fn known(&self, target: &Target) -> Option<(ValueId, String)> {
+        let id = self.world.known.lock().get(target)?.0;
         Some((id, self.world.values.get(id)?.etag.clone()))
     }
 
     /// Records the outcome of a write.
-    fn wrote(&self, place: &Place, request: &S3Request, asked: &Exchange, condition: Condition, value: ValueId) {
-        let operation = |action, version| Operation { begun: asked.begun, ended: None, action, version };
-        let Some((ended, response)) = &asked.answered else {
-            self.world.record(place, operation(Action::Put(condition, value), None));
+    fn wrote(&self, target: &Target, request: &S3Request, exchange: &Exchange, condition: Condition, value: ValueId) {
+        let operation = |action, version| Operation { begun: exchange.begun, ended: None, action, version };
+        let Some((ended, response)) = &exchange.response else {
+            self.world.record(target, operation(Action::Put(condition, value), None));
             return;
         };
         let conditional = condition != Condition::Always;
@@ -138,12 +132,12 @@ impl Client {
             (200, _) => {
                 let expected = self.world.values.get(value).map(|value| value.etag.clone());
                 let etag = response.element("ETag").or_else(|| response.header("etag").map(str::to_owned));
-                let etag = etag.map(|etag| etag.replace("&quot;", "").replace('"', ""));
-                if etag != expected || version.is_some() != (place.0 == 1) {
+                let etag = etag.map(|etag| unquote(&etag));
+                if etag != expected || version.is_some() != (target.0 == 1) {
                     self.unexpected(request, response);
                 }
                 let mut known = self.world.known.lock();
-                let entry = known.entry(place.clone()).or_default();
+                let entry = known.entry(target.clone()).or_default();
                 entry.0 = value;
                 entry.1.extend(version.clone());
                 Action::Put(condition, value)
@@ -153,82 +147,82 @@ impl Client {
             (409, "ConditionalRequestConflict") if conditional => return,
             _ => return self.unexpected(request, response),
         };
-        self.world.record(place, Operation { ended: Some(*ended), ..operation(action, version) });
+        self.world.record(target, Operation { ended: Some(*ended), ..operation(action, version) });
     }
 
-    async fn put(&mut self, place: Place) {
+    async fn put(&mut self, target: Target) {
         let length = self.length();
         let (value, body) = self.world.values.make(length);
-        let (condition, header) = self.condition(&place);
+        let (condition, header) = self.condition(&target);
         let mut request =
-            S3Request::new("PUT", path(BUCKETS[place.0], &place.1)).header(NAME, value.to_string()).mode(self.mode()).body(body);
+            request_on("PUT", target.0, &target.1).header(NAME, value.to_string()).mode(random_mode(&mut self.random)).body(body);
         if let Some((name, value)) = header {
             request = request.header(name, value);
         }
-        let asked = self.ask(&request).await;
+        let exchange = self.send(&request).await;
         self.world.count("writes");
-        self.wrote(&place, &request, &asked, condition, value);
+        self.wrote(&target, &request, &exchange, condition, value);
     }
 
     /// Sends a truncated body, which must have no effect.
-    async fn half(&mut self, place: Place) {
+    async fn half(&mut self, target: Target) {
         let (value, body) = self.world.values.make(100_000);
-        let request = S3Request::new("PUT", path(BUCKETS[place.0], &place.1)).header(NAME, value.to_string()).body(body);
+        let request = request_on("PUT", target.0, &target.1).header(NAME, value.to_string()).body(body);
         let count = self.random.random_range(1..100_000);
         self.world.count("bodies cut off");
         let _ = self.connection.send_half(&request, count).await;
     }
 
-    async fn delete(&mut self, place: Place) {
-        let request = S3Request::new("DELETE", path(BUCKETS[place.0], &place.1));
-        let Exchange { begun, answered } = self.ask(&request).await;
+    async fn delete(&mut self, target: Target) {
+        let request = request_on("DELETE", target.0, &target.1);
+        let Exchange { begun, response } = self.send(&request).await;
         let (mut ended, mut version) = (None, None);
-        if let Some((moment, response)) = answered {
+        if let Some((moment, response)) = response {
             if response.status != 204 {
                 return self.unexpected(&request, &response);
             }
             ended = Some(moment);
             version = response.header("x-amz-version-id").map(str::to_owned);
             if let Some(version) = &version {
-                self.world.known.lock().entry(place.clone()).or_default().1.push(version.clone());
+                self.world.known.lock().entry(target.clone()).or_default().1.push(version.clone());
             }
         }
         self.world.count("deletes");
-        self.world.record(&place, Operation { begun, ended, action: Action::Delete, version });
+        self.world.record(&target, Operation { begun, ended, action: Action::Delete, version });
     }
 
-    async fn delete_version(&mut self, place: Place) {
+    async fn delete_version(&mut self, target: Target) {
         let version = {
             let mut known = self.world.known.lock();
-            let Some((_, versions)) = known.get_mut(&place).filter(|(_, versions)| !versions.is_empty()) else { return };
+            let Some((_, versions)) = known.get_mut(&target).filter(|(_, versions)| !versions.is_empty()) else { return };
             let index = self.random.random_range(0..versions.len());
             versions.swap_remove(index)
         };
-        let request = S3Request::new("DELETE", path(BUCKETS[place.0], &place.1)).query("versionId", &version);
-        let Exchange { begun, answered } = self.ask(&request).await;
-        if let Some((_, response)) = answered.as_ref().filter(|(_, response)| response.status != 204) {
+        let request = request_on("DELETE", target.0, &target.1).query("versionId", &version);
+        let Exchange { begun, response } = self.send(&request).await;
+        if let Some((_, response)) = response.as_ref().filter(|(_, response)| response.status != 204) {
             return self.unexpected(&request, response);
         }
         self.world.count("deletes of versions");
-        let ended = answered.map(|(ended, _)| ended);
-        self.world.record(&place, Operation { begun, ended, action: Action::DeleteVersion(version), version: None });
+        let ended = response.map(|(ended, _)| ended);
+        self.world.record(&target, Operation { begun, ended, action: Action::DeleteVersion(version), version: None });
     }
 
-    async fn get(&mut self, place: Place) {
-        let mut request = S3Request::new("GET", path(BUCKETS[place.0], &place.1));
+    async fn get(&mut self, target: Target) {
+        let mut request = request_on("GET", target.0, &target.1);
         let from = self.random.random_range(0..5000);
         let to = from + self.random.random_range(1..100_000);
         let is_ranged = self.random.random();
         if is_ranged {
             request = request.header("range", format!("bytes={from}-{}", to - 1));
         }
-        let Exchange { begun, answered: Some((ended, response)) } = self.ask(&request).await else { return };
+        let Exchange { begun, response: Some((ended, response)) } = self.send(&request).await else { return };
         let range = match response.status {
             200 => None,
             206 if is_ranged => Some((from, to)),
             416 if is_ranged => return,
             404 => {
-                self.world.record(&place, Operation { begun, ended: Some(ended), action: Action::Saw(None), version: None });
+                self.world.record(&target, Operation { begun, ended: Some(ended), action: Action::Saw(None), version: None });
                 return;
             }
             _ => return self.unexpected(&request, &response),
@@ -236,28 +230,28 @@ impl Client {
         self.world.count("reads");
         match self.world.values.verify(&response, range) {
             Ok(id) => {
-                self.world.known.lock().entry(place.clone()).or_default().0 = id;
-                self.world.record(&place, Operation { begun, ended: Some(ended), action: Action::Saw(Some(id)), version: None });
+                self.world.known.lock().entry(target.clone()).or_default().0 = id;
+                self.world.record(&target, Operation { begun, ended: Some(ended), action: Action::Saw(Some(id)), version: None });
             }
-            Err(what) => self.world.wrong(format!("GET {place:?} {range:?}: {what}")),
+            Err(what) => self.world.wrong(format!("GET {target:?} {range:?}: {what}")),
         }
     }
 
-    async fn copy(&mut self, place: Place) {
+    async fn copy(&mut self, target: Target) {
         let source = (self.random.random_range(0..BUCKETS.len()), key(self.random.random_range(0..KEYS)));
         let Some((id, etag)) = self.known(&source) else { return };
         let Some(value) = self.world.values.get(id) else { return };
-        if source == place || value.pieces.len() != 1 || etag.contains('-') {
+        if source == target || value.pieces.len() != 1 || etag.contains('-') {
             return;
         }
         let copied = self.world.values.copy(id, &value);
-        let request = S3Request::new("PUT", path(BUCKETS[place.0], &place.1))
+        let request = request_on("PUT", target.0, &target.1)
             .header("x-amz-copy-source", format!("/{}/{}", BUCKETS[source.0], encode(&source.1, true)))
             .header("x-amz-copy-source-if-match", format!("\"{etag}\""))
             .header("x-amz-metadata-directive", "REPLACE")
             .header(NAME, copied.to_string());
-        let asked = self.ask(&request).await;
-        let action = match asked.answered.as_ref().map(|(_, response)| response.status) {
+        let exchange = self.send(&request).await;
+        let action = match exchange.response.as_ref().map(|(_, response)| response.status) {
             // The source matched its condition at the time of the copy.
             Some(200) => Some(Action::Listed(Some(super::model::class(id)))),
             Some(412) => Some(Action::SawOther(id)),
@@ -265,11 +259,11 @@ impl Client {
             _ => None,
         };
         self.world.count("copies");
-        if let (Some(action), Some((ended, _))) = (action, &asked.answered) {
-            self.world.record(&source, Operation { begun: asked.begun, ended: Some(*ended), action, version: None });
+        if let (Some(action), Some((ended, _))) = (action, &exchange.response) {
+            self.world.record(&source, Operation { begun: exchange.begun, ended: Some(*ended), action, version: None });
         }
-        if !matches!(asked.answered.as_ref().map(|(_, response)| response.status), Some(412 | 404)) {
-            self.wrote(&place, &request, &asked, Condition::Always, copied);
+        if !matches!(exchange.response.as_ref().map(|(_, response)| response.status), Some(412 | 404)) {
+            self.wrote(&target, &request, &exchange, Condition::Always, copied);
         }
     }
 
@@ -280,21 +274,18 @@ impl Client {
         let mut listed: Vec<(String, String)> = Vec::new();
         let (mut begun, mut token) = (None, None);
         let ended = loop {
-            let mut request = S3Request::new("GET", path(BUCKETS[bucket], ""))
-                .query("list-type", "2")
-                .query("prefix", prefix)
-                .query("max-keys", &page);
+            let mut request =
+                request_on("GET", bucket, "").query("list-type", "2").query("prefix", prefix).query("max-keys", &page);
             if let Some(token) = &token {
                 request = request.query("continuation-token", token);
             }
-            let asked = self.ask(&request).await;
-            begun = begun.or(Some(asked.begun));
-            let Some((ended, response)) = asked.answered else { return };
+            let exchange = self.send(&request).await;
+            begun = begun.or(Some(exchange.begun));
+            let Some((ended, response)) = exchange.response else { return };
             if response.status != 200 {
                 return self.unexpected(&request, &response);
             }
-            let etags = response.elements("ETag").into_iter().map(|etag| etag.replace("&quot;", "").replace('"', ""));
-            listed.extend(response.elements("Key").into_iter().zip(etags));
+            listed.extend(parse_objects(&response).map(|(key, (etag, _))| (key, etag)));
             token = response.element("NextContinuationToken");
             if token.is_none() {
                 break ended;
@@ -319,14 +310,14 @@ impl Client {
     }
 
     /// Advances an open multipart upload by one step, or starts a new one.
-    async fn upload(&mut self, place: Place) {
+    async fn upload(&mut self, target: Target) {
         let taken = {
             let mut uploads = self.world.uploads.lock();
             let open: Vec<usize> = (0..uploads.len()).filter(|index| uploads[*index].state == UploadState::Open).collect();
             let is_new = open.is_empty() || (open.len() < UPLOADS_MAX && self.random.random_ratio(1, 3));
             (!is_new).then(|| uploads.swap_remove(open[self.random.random_range(0..open.len())]))
         };
-        let Some(mut upload) = taken else { return self.create_upload(place).await };
+        let Some(mut upload) = taken else { return self.create_upload(target).await };
         match self.random.random_range(0..10) {
             0..5 => self.upload_part(&mut upload).await,
             5..6 => self.list_parts(&upload).await,
@@ -336,18 +327,17 @@ impl Client {
         self.world.uploads.lock().push(upload);
     }
 
-    async fn create_upload(&mut self, place: Place) {
+    async fn create_upload(&mut self, target: Target) {
         let value = self.world.values.number();
-        let request =
-            S3Request::new("POST", path(BUCKETS[place.0], &place.1)).query("uploads", "").header(NAME, value.to_string());
-        match self.ask(&request).await.answered {
+        let request = request_on("POST", target.0, &target.1).query("uploads", "").header(NAME, value.to_string());
+        match self.send(&request).await.response {
             None => {
                 self.world.uploads_unknown.fetch_add(1, Ordering::SeqCst);
             }
             Some((_, response)) => match response.element("UploadId") {
                 Some(id) if response.status == 200 => {
                     self.world.count("uploads");
-                    let upload = Upload { place, id, value, parts: std::collections::BTreeMap::new(), state: UploadState::Open };
+                    let upload = Upload { target, id, value, parts: std::collections::BTreeMap::new(), state: UploadState::Open };
                     self.world.uploads.lock().push(upload);
                 }
                 _ => self.unexpected(&request, &response),
@@ -356,7 +346,7 @@ impl Client {
     }
 
     fn to(upload: &Upload, method: &str) -> S3Request {
-        S3Request::new(method, path(BUCKETS[upload.place.0], &upload.place.1)).query("uploadId", &upload.id)
+        request_on(method, upload.target.0, &upload.target.1).query("uploadId", &upload.id)
     }
 
     async fn upload_part(&mut self, upload: &mut Upload) {
@@ -369,10 +359,11 @@ impl Client {
         };
         let piece = (self.world.values.number(), length);
         let body = self.world.values.piece(piece.0, piece.1);
-        let request = Self::to(upload, "PUT").query("partNumber", number.to_string()).mode(self.mode()).body(body);
-        let asked = self.ask(&request).await;
+        let request =
+            Self::to(upload, "PUT").query("partNumber", number.to_string()).mode(random_mode(&mut self.random)).body(body);
+        let exchange = self.send(&request).await;
         let part = upload.parts.entry(number).or_default();
-        match asked.answered {
+        match exchange.response {
             None => part.unknown.push(piece),
             Some((_, response)) if response.status == 200 => {
                 self.world.count("parts");
@@ -384,7 +375,7 @@ impl Client {
 
     async fn list_parts(&mut self, upload: &Upload) {
         let request = Self::to(upload, "GET");
-        let Some((_, response)) = self.ask(&request).await.answered else { return };
+        let Some((_, response)) = self.send(&request).await.response else { return };
         if response.status != 200 {
             return self.unexpected(&request, &response);
         }
@@ -395,7 +386,7 @@ impl Client {
 
     async fn abort(&mut self, upload: &mut Upload) {
         let request = Self::to(upload, "DELETE");
-        match self.ask(&request).await.answered {
+        match self.send(&request).await.response {
             None => upload.state = UploadState::Aborting,
             Some((_, response)) if response.status == 204 => {
                 self.world.count("aborts");
@@ -419,40 +410,29 @@ impl Client {
         }
         let pieces: Vec<Piece> = parts.iter().map(|(_, piece)| *piece).collect();
         self.world.values.assemble(upload.value, &pieces);
-        let mut document = String::from("<CompleteMultipartUpload>");
-        for (number, (piece, length)) in &parts {
-            let etag = self.world.values.piece_etag(*piece, *length);
-            write!(document, "<Part><PartNumber>{number}</PartNumber><ETag>\"{etag}\"</ETag></Part>").unwrap();
-        }
-        document += "</CompleteMultipartUpload>";
-        let (condition, header) = self.condition(&upload.place);
+        let etag = |(piece, length): Piece| format!("\"{}\"", self.world.values.piece_etag(piece, length));
+        let document = part_list(parts.iter().map(|(number, piece)| (*number, etag(*piece))));
+        let (condition, header) = self.condition(&upload.target);
         let mut request = Self::to(upload, "POST").body(document);
         if let Some((name, value)) = header {
             request = request.header(name, value);
         }
-        let asked = self.ask(&request).await;
-        upload.state = match asked.answered.as_ref().map(|(_, response)| response.status) {
+        let exchange = self.send(&request).await;
+        upload.state = match exchange.response.as_ref().map(|(_, response)| response.status) {
             None => UploadState::Completing,
             Some(200) => UploadState::Completed,
             Some(_) => UploadState::Open,
         };
         self.world.count("completions");
-        let place = upload.place.clone();
-        self.wrote(&place, &request, &asked, condition, upload.value);
-    }
-}
-
-/// Connection failures are only counted. Verbose mode prints them.
-fn log_connection_failure(error: &std::io::Error) {
-    if std::env::var_os("CAIRN_TRIALS_VERBOSE").is_some() {
-        println!("a connection failed: {error}");
+        let target = upload.target.clone();
+        self.wrote(&target, &request, &exchange, condition, upload.value);
     }
 }
 
 /// Checks a ListParts response against what is known about the upload.
 pub fn check_parts(values: &Values, upload: &Upload, response: &TestResponse) -> Result<(), String> {
     let numbers = response.elements("PartNumber");
-    let etags = response.elements("ETag").into_iter().map(|etag| etag.replace("&quot;", "").replace('"', ""));
+    let etags = response.elements("ETag").into_iter().map(|etag| unquote(&etag));
     let sizes = response.elements("Size");
     let listed: Vec<_> = numbers.into_iter().zip(etags.zip(sizes)).collect();
     for (number, part) in &upload.parts {
@@ -465,6 +445,6 @@ pub fn check_parts(values: &Values, upload: &Upload, response: &TestResponse) ->
             return Err(format!("the part {number} of {upload:?} is listed as {shown:?}"));
         }
     }
-    let strange = listed.iter().find(|(number, _)| !upload.parts.keys().any(|known| known.to_string() == *number));
-    strange.map_or(Ok(()), |strange| Err(format!("the part {strange:?} of {upload:?} was never uploaded")))
+    let unknown = listed.iter().find(|(number, _)| !upload.parts.keys().any(|known| known.to_string() == *number));
+    unknown.map_or(Ok(()), |unknown| Err(format!("the part {unknown:?} of {upload:?} was never uploaded")))
 }

@@ -12,21 +12,22 @@ mod verify;
 mod world;
 
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_testkit::s3_client::{S3Request, path};
 use client::Client;
 use rand::Rng;
 use tokio::task::JoinSet;
 use verify::Verifier;
-use world::{BUCKETS, World};
+use world::World;
 
+use crate::common::remove;
 use crate::connection::Connection;
+use crate::s3::create_buckets;
 use crate::seed::{self, Random};
-use crate::service::{Service, TestDirectory, ZONES, remove};
+use crate::service::{Service, TestDirectory, bytes_below};
 
 /// Concurrent clients.
 const CLIENTS: u64 = 24;
@@ -122,16 +123,6 @@ impl Run {
         }
     }
 
-    async fn make_buckets(&self, service: &Service) {
-        let mut one = Connection::new(service.root.clone());
-        for bucket in BUCKETS {
-            assert_eq!(one.send(&S3Request::new("PUT", path(bucket, ""))).await.unwrap().status, 200);
-        }
-        let document = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-        let enable = S3Request::new("PUT", path(BUCKETS[1], "")).query("versioning", "").body(document);
-        assert_eq!(one.send(&enable).await.unwrap().status, 200);
-    }
-
     /// Prepares a round: the gateway runs, and the store is healthy if the plan requires it.
     async fn prepare(&mut self, service: Service, plan: &Plan) -> Service {
         if plan.waits {
@@ -156,7 +147,7 @@ impl Run {
         self.world = Arc::new(World::new(self.seed.wrapping_add(self.stores)));
         *self.world.counts.lock() = counts;
         let service = Service::start(&self.home).await;
-        self.make_buckets(&service).await;
+        create_buckets(&service.root).await;
         service
     }
 
@@ -218,24 +209,12 @@ impl Run {
     }
 }
 
-/// The disk space that the files under a directory occupy.
-fn bytes_below(directory: &Path) -> u64 {
-    use std::os::unix::fs::MetadataExt;
-    let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
-    let of = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => bytes_below(&entry.path()),
-        Ok(metadata) => metadata.blocks() * 512,
-        Err(_) => 0,
-    };
-    entries.flatten().map(of).sum()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_survive_kills_and_a_lost_zone() {
     let seed = seed::of_run("crash");
     let mut run = Run::new(seed);
     let mut service = Service::start(&run.home).await;
-    run.make_buckets(&service).await;
+    create_buckets(&service.root).await;
     let start = tokio::time::Instant::now();
     let rounds: Option<u64> = std::env::var("CAIRN_TRIALS_ROUNDS").ok().and_then(|text| text.parse().ok());
     let rounds = rounds.or(seed::is_long().then_some(ROUNDS_LONG));
@@ -251,7 +230,7 @@ async fn acknowledged_writes_survive_kills_and_a_lost_zone() {
             Err(what) => panic!("round {} of CAIRN_TRIALS_SEED={seed}, {plan:?}:\n{what}", run.round),
         };
         removals += u64::from(plan.removal.is_some());
-        if std::env::var_os("CAIRN_TRIALS_VERBOSE").is_some() {
+        if seed::is_verbose() {
             println!("round {}: {plan:?}, waited {waited:.1?}, took {:.1?}", run.round, before.elapsed());
         }
         run.round += 1;

@@ -116,8 +116,8 @@ fn after(state: &State, operation: &Operation, is_versioned: bool) -> Option<Sta
 
 /// Whether a computed state matches the observed one. An unknown version id matches any.
 fn is_seen(state: &State, seen: &State) -> bool {
-    let agree = |(reasoned, seen): (&Version, &Version)| {
-        reasoned.content == seen.content && (reasoned.id.is_none() || reasoned.id == seen.id)
+    let agree = |(computed, seen): (&Version, &Version)| {
+        computed.content == seen.content && (computed.id.is_none() || computed.id == seen.id)
     };
     state.len() == seen.len() && state.iter().zip(seen).all(agree)
 }
@@ -175,24 +175,30 @@ fn the_checker_rejects_impossible_histories() {
     let put = |begun, ended, id| Operation { begun, ended, action: Action::Put(Condition::Always, id), version: None };
     let saw = |begun, ended, seen| Operation { begun, ended: Some(ended), action: Action::Saw(seen), version: None };
     let holds = |id: ValueId| vec![Version { id: None, content: Content::Value(id) }];
-    let judge = |operations: &[Operation], last: &State| explain(&Vec::new(), operations, last, false).is_ok();
+    let is_linearizable = |operations: &[Operation], last: &State| explain(&Vec::new(), operations, last, false).is_ok();
 
-    assert!(judge(&[put(1, Some(2), 7)], &holds(7)));
-    assert!(!judge(&[put(1, Some(2), 7)], &Vec::new()), "an acknowledged write is lost");
-    assert!(!judge(&[], &holds(7)), "an object that was never written");
-    assert!(judge(&[put(1, None, 7)], &holds(7)) && judge(&[put(1, None, 7)], &Vec::new()), "an open outcome");
-    assert!(!judge(&[put(1, Some(2), 7), put(3, Some(4), 8)], &holds(7)), "an older write over a newer one");
-    assert!(judge(&[put(1, Some(4), 7), put(2, Some(3), 8)], &holds(7)), "two at once, in either order");
-    assert!(!judge(&[put(1, Some(2), 7), saw(3, 4, None)], &holds(7)), "a read that does not see an acknowledged write");
-    assert!(!judge(&[put(1, None, 7), saw(2, 3, Some(7))], &Vec::new()), "what was once seen is gone");
+    assert!(is_linearizable(&[put(1, Some(2), 7)], &holds(7)));
+    assert!(!is_linearizable(&[put(1, Some(2), 7)], &Vec::new()), "an acknowledged write is lost");
+    assert!(!is_linearizable(&[], &holds(7)), "an object that was never written");
+    assert!(
+        is_linearizable(&[put(1, None, 7)], &holds(7)) && is_linearizable(&[put(1, None, 7)], &Vec::new()),
+        "an open outcome"
+    );
+    assert!(!is_linearizable(&[put(1, Some(2), 7), put(3, Some(4), 8)], &holds(7)), "an older write over a newer one");
+    assert!(is_linearizable(&[put(1, Some(4), 7), put(2, Some(3), 8)], &holds(7)), "two at once, in either order");
+    assert!(
+        !is_linearizable(&[put(1, Some(2), 7), saw(3, 4, None)], &holds(7)),
+        "a read that does not see an acknowledged write"
+    );
+    assert!(!is_linearizable(&[put(1, None, 7), saw(2, 3, Some(7))], &Vec::new()), "what was once seen is gone");
     let refused = Operation { begun: 1, ended: Some(2), action: Action::PutRefused(Condition::IfNone), version: None };
-    assert!(!judge(&[refused], &Vec::new()), "a condition that held is refused");
+    assert!(!is_linearizable(&[refused], &Vec::new()), "a condition that held is refused");
     let won = |id| Operation { begun: 1, ended: Some(2), action: Action::Put(Condition::IfNone, id), version: None };
-    assert!(!judge(&[won(7), won(8)], &holds(8)), "two winners");
+    assert!(!is_linearizable(&[won(7), won(8)], &holds(8)), "two winners");
 
-    let named = |begun, id, name: &str| Operation { version: Some(name.to_owned()), ..put(begun, Some(begun + 1), id) };
+    let versioned_put = |begun, id, name: &str| Operation { version: Some(name.to_owned()), ..put(begun, Some(begun + 1), id) };
     let version = |name: &str, id| Version { id: Some(name.to_owned()), content: Content::Value(id) };
-    let history = [named(1, 7, "a"), named(3, 8, "b")];
+    let history = [versioned_put(1, 7, "a"), versioned_put(3, 8, "b")];
     assert!(explain(&Vec::new(), &history, &vec![version("b", 8), version("a", 7)], true).is_ok());
     assert!(explain(&Vec::new(), &history, &vec![version("a", 7), version("b", 8)], true).is_err(), "versions out of order");
     assert!(explain(&Vec::new(), &history, &vec![version("b", 8)], true).is_err(), "a version is lost");

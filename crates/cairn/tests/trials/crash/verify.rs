@@ -4,28 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_testkit::s3_client::{S3Request, TestResponse, path};
+use cairn_testkit::s3_client::{S3Request, TestResponse};
 use rand::Rng;
 
 use super::client::check_parts;
 use super::model::{Action, Content, State, Version, explain};
-use super::world::{BUCKETS, KEYS, Part, Place, UploadState, World, key};
+use super::world::{KEYS, Part, Target, UploadState, World, key};
 use crate::connection::Connection;
+use crate::s3::{Listed, parse_objects, parse_versions, request_on};
 use crate::seed::Random;
 
 /// How long a request is retried after a start with only two zones.
 const RETRY_DEADLINE: Duration = Duration::from_secs(30);
 /// The most versions of a key that are kept for the next round.
 const VERSIONS_MAX: usize = 12;
-
-/// One entry of a version listing.
-struct Listed {
-    id: String,
-    is_latest: bool,
-    /// ETag and size; none for a delete marker.
-    object: Option<(String, String)>,
-}
-
 pub struct Verifier<'a> {
     pub world: &'a World,
     pub connection: Connection,
@@ -36,7 +28,7 @@ type Verdict<T> = Result<T, String>;
 
 impl Verifier<'_> {
     /// Sends a request, and retries server errors and connection failures.
-    pub async fn ask(&mut self, request: &S3Request) -> Verdict<TestResponse> {
+    pub async fn send(&mut self, request: &S3Request) -> Verdict<TestResponse> {
         let end = tokio::time::Instant::now() + RETRY_DEADLINE;
         loop {
             let response = match self.connection.send(request).await {
@@ -56,7 +48,7 @@ impl Verifier<'_> {
     }
 
     async fn expect_status(&mut self, request: S3Request, status: u16) -> Verdict<TestResponse> {
-        let response = self.ask(&request).await?;
+        let response = self.send(&request).await?;
         if response.status == status {
             return Ok(response);
         }
@@ -66,7 +58,7 @@ impl Verifier<'_> {
     /// Checks everything. The observed state becomes the initial state of the next round.
     pub async fn run(&mut self) -> Verdict<()> {
         self.uploads().await?;
-        let mut seen: BTreeMap<Place, State> = BTreeMap::new();
+        let mut seen: BTreeMap<Target, State> = BTreeMap::new();
         for (number, state) in self.plain().await? {
             seen.insert((0, number), state);
         }
@@ -75,12 +67,12 @@ impl Verifier<'_> {
         }
         let history = std::mem::take(&mut *self.world.history.lock());
         let nothing = State::new();
-        for place in (0..BUCKETS.len()).flat_map(|bucket| (0..KEYS).map(move |number| (bucket, key(number)))) {
+        for target in (0..BUCKETS.len()).flat_map(|bucket| (0..KEYS).map(move |number| (bucket, key(number)))) {
             let states = self.world.states.lock();
-            let first = states.get(&place).unwrap_or(&nothing);
-            let last = seen.get(&place).unwrap_or(&nothing);
-            let operations = history.get(&place).map(Vec::as_slice).unwrap_or_default();
-            explain(first, operations, last, place.0 == 1).map_err(|message| format!("{place:?}: {message}"))?;
+            let first = states.get(&target).unwrap_or(&nothing);
+            let last = seen.get(&target).unwrap_or(&nothing);
+            let operations = history.get(&target).map(Vec::as_slice).unwrap_or_default();
+            explain(first, operations, last, target.0 == 1).map_err(|message| format!("{target:?}: {message}"))?;
         }
         self.trim(&mut seen).await?;
         *self.world.states.lock() = seen;
@@ -93,13 +85,12 @@ impl Verifier<'_> {
         let mut listed: Vec<(String, (String, String))> = Vec::new();
         let mut token = String::new();
         loop {
-            let mut request = S3Request::new("GET", path(BUCKETS[bucket], "")).query("list-type", "2").query("max-keys", &page);
+            let mut request = request_on("GET", bucket, "").query("list-type", "2").query("max-keys", &page);
             if !token.is_empty() {
                 request = request.query("continuation-token", &token);
             }
             let response = self.expect_status(request, 200).await?;
-            let etags = response.elements("ETag").into_iter().map(|etag| etag.replace("&quot;", "").replace('"', ""));
-            listed.extend(response.elements("Key").into_iter().zip(etags.zip(response.elements("Size"))));
+            listed.extend(parse_objects(&response));
             match response.element("NextContinuationToken") {
                 Some(next) => token = next,
                 None => break,
@@ -111,13 +102,13 @@ impl Verifier<'_> {
         Ok(listed)
     }
 
-    async fn read(&mut self, place: &Place, version: Option<&str>, listed: &(String, String)) -> Verdict<u64> {
-        let mut request = S3Request::new("GET", path(BUCKETS[place.0], &place.1));
+    async fn read(&mut self, target: &Target, version: Option<&str>, listed: &(String, String)) -> Verdict<u64> {
+        let mut request = request_on("GET", target.0, &target.1);
         if let Some(version) = version {
             request = request.query("versionId", version);
         }
         let response = self.expect_status(request, 200).await?;
-        let wrong = |what: String| format!("{place:?} {version:?}: {what}");
+        let wrong = |what: String| format!("{target:?} {version:?}: {what}");
         let id = self.world.values.verify(&response, None).map_err(wrong)?;
         let etag = response.header("etag").unwrap_or_default().trim_matches('"').to_owned();
         if *listed != (etag, response.body.len().to_string()) {
@@ -131,12 +122,12 @@ impl Verifier<'_> {
         let listed = self.objects(0).await?;
         let mut states = Vec::new();
         for number in 0..KEYS {
-            let place = (0, key(number));
-            if let Some((_, listed)) = listed.iter().find(|(listed, _)| *listed == place.1) {
-                let id = self.read(&place, None, listed).await?;
-                states.push((place.1, vec![Version { id: None, content: Content::Value(id) }]));
+            let target = (0, key(number));
+            if let Some((_, listed)) = listed.iter().find(|(listed, _)| *listed == target.1) {
+                let id = self.read(&target, None, listed).await?;
+                states.push((target.1, vec![Version { id: None, content: Content::Value(id) }]));
             } else {
-                self.expect_status(S3Request::new("GET", path(BUCKETS[0], &place.1)), 404).await?;
+                self.expect_status(request_on("GET", 0, &target.1), 404).await?;
             }
         }
         if states.len() == listed.len() { Ok(states) } else { Err(format!("a listing has unknown keys: {listed:?}")) }
@@ -147,7 +138,7 @@ impl Verifier<'_> {
         let page = self.random.random_range(1..200).to_string();
         let mut marker: Option<(String, String)> = None;
         loop {
-            let mut request = S3Request::new("GET", path(BUCKETS[1], "")).query("versions", "").query("max-keys", &page);
+            let mut request = request_on("GET", 1, "").query("versions", "").query("max-keys", &page);
             if let Some((key, version)) = &marker {
                 request = request.query("key-marker", key).query("version-id-marker", version);
             }
@@ -167,7 +158,7 @@ impl Verifier<'_> {
         let objects: BTreeMap<_, _> = self.objects(1).await?.into_iter().collect();
         let mut states: Vec<(String, State)> = Vec::new();
         for (key, listed) in versions {
-            let place = (1, key.clone());
+            let target = (1, key.clone());
             let is_first = states.last().is_none_or(|(last, _)| *last != key);
             if listed.is_latest != is_first {
                 return Err(format!("{key}: {} is listed as the latest: {}", listed.id, listed.is_latest));
@@ -177,12 +168,12 @@ impl Verifier<'_> {
                     return Err(format!("{key}: {:?} of versions, {:?} of objects", listed.object, objects.get(&key)));
                 }
                 if listed.object.is_none() {
-                    self.expect_status(S3Request::new("GET", path(BUCKETS[1], &key)), 404).await?;
+                    self.expect_status(request_on("GET", 1, &key), 404).await?;
                 }
                 states.push((key.clone(), State::new()));
             }
             let content = match &listed.object {
-                Some(object) => Content::Value(self.read(&place, Some(&listed.id), object).await?),
+                Some(object) => Content::Value(self.read(&target, Some(&listed.id), object).await?),
                 None => Content::Marker,
             };
             if let Some((_, state)) = states.last_mut() {
@@ -193,32 +184,32 @@ impl Verifier<'_> {
     }
 
     /// Deletes old versions to keep a long run small.
-    async fn trim(&mut self, seen: &mut BTreeMap<Place, State>) -> Verdict<()> {
-        for (place, state) in seen.iter_mut().filter(|(_, state)| state.len() > VERSIONS_MAX) {
+    async fn trim(&mut self, seen: &mut BTreeMap<Target, State>) -> Verdict<()> {
+        for (target, state) in seen.iter_mut().filter(|(_, state)| state.len() > VERSIONS_MAX) {
             for version in state.split_off(VERSIONS_MAX) {
                 let id = version.id.unwrap_or_default();
-                if let Some((_, versions)) = self.world.known.lock().get_mut(place) {
+                if let Some((_, versions)) = self.world.known.lock().get_mut(target) {
                     versions.retain(|known| *known != id);
                 }
-                let request = S3Request::new("DELETE", path(BUCKETS[place.0], &place.1)).query("versionId", &id);
+                let request = request_on("DELETE", target.0, &target.1).query("versionId", &id);
                 self.expect_status(request, 204).await?;
             }
         }
         Ok(())
     }
 
-    async fn listed_uploads(&mut self, bucket: usize) -> Verdict<Vec<(Place, String)>> {
+    async fn listed_uploads(&mut self, bucket: usize) -> Verdict<Vec<(Target, String)>> {
         let page = self.random.random_range(1..20).to_string();
         let mut listed = Vec::new();
         let mut marker: Option<(String, String)> = None;
         loop {
-            let mut request = S3Request::new("GET", path(BUCKETS[bucket], "")).query("uploads", "").query("max-uploads", &page);
+            let mut request = request_on("GET", bucket, "").query("uploads", "").query("max-uploads", &page);
             if let Some((key, upload)) = &marker {
                 request = request.query("key-marker", key).query("upload-id-marker", upload);
             }
             let response = self.expect_status(request, 200).await?;
-            let places = response.elements("Key").into_iter().map(|key| (bucket, key));
-            listed.extend(places.zip(response.elements("UploadId")));
+            let targets = response.elements("Key").into_iter().map(|key| (bucket, key));
+            listed.extend(targets.zip(response.elements("UploadId")));
             if response.element("IsTruncated").as_deref() != Some("true") {
                 return Ok(listed);
             }
@@ -235,24 +226,24 @@ impl Verifier<'_> {
         let mut kept = Vec::new();
         for mut upload in uploads {
             let count = listed.len();
-            listed.retain(|(place, id)| (place, id) != (&upload.place, &upload.id));
-            let is_there = match count - listed.len() {
+            listed.retain(|(target, id)| (target, id) != (&upload.target, &upload.id));
+            let exists = match count - listed.len() {
                 0 => false,
                 1 => true,
                 _ => return Err(format!("listed twice: {upload:?}")),
             };
-            let request = S3Request::new("GET", path(BUCKETS[upload.place.0], &upload.place.1)).query("uploadId", &upload.id);
-            let response = self.ask(&request).await?;
-            if response.status != if is_there { 200 } else { 404 } {
-                return Err(format!("in the list of uploads: {is_there}, its own answer: {}; {upload:?}", response.status));
+            let request = request_on("GET", upload.target.0, &upload.target.1).query("uploadId", &upload.id);
+            let response = self.send(&request).await?;
+            if response.status != if exists { 200 } else { 404 } {
+                return Err(format!("in the list of uploads: {exists}, its own response: {}; {upload:?}", response.status));
             }
-            match (upload.state, is_there) {
+            match (upload.state, exists) {
                 (UploadState::Open, false) => return Err(format!("an upload is gone: {upload:?}")),
                 (UploadState::Completed | UploadState::Aborted, true) => return Err(format!("an upload is back: {upload:?}")),
-                (UploadState::Completing, _) => self.settle(&upload.place, upload.value, !is_there),
+                (UploadState::Completing, _) => self.settle(&upload.target, upload.value, !exists),
                 _ => {}
             }
-            if is_there {
+            if exists {
                 check_parts(&self.world.values, &upload, &response)?;
                 upload.state = UploadState::Open;
                 for (number, part) in &mut upload.parts {
@@ -274,7 +265,7 @@ impl Verifier<'_> {
             return Err(format!("unknown uploads: {listed:?}; at most {unknown} are possible"));
         }
         for ((bucket, key), id) in listed {
-            let request = S3Request::new("DELETE", path(BUCKETS[bucket], &key)).query("uploadId", id);
+            let request = request_on("DELETE", bucket, &key).query("uploadId", id);
             self.expect_status(request, 204).await?;
         }
         *self.world.uploads.lock() = kept;
@@ -282,10 +273,10 @@ impl Verifier<'_> {
     }
 
     /// A completion whose response was lost took effect exactly if the upload is gone.
-    fn settle(&self, place: &Place, value: u64, happened: bool) {
+    fn settle(&self, target: &Target, value: u64, happened: bool) {
         let now = self.world.now();
         let mut history = self.world.history.lock();
-        let operations = history.entry(place.clone()).or_default();
+        let operations = history.entry(target.clone()).or_default();
         let is_it = |action: &Action| matches!(action, Action::Put(_, id) if *id == value);
         if happened {
             operations.iter_mut().filter(|operation| is_it(&operation.action)).for_each(|operation| operation.ended = Some(now));
@@ -293,22 +284,4 @@ impl Verifier<'_> {
             operations.retain(|operation| !is_it(&operation.action));
         }
     }
-}
-
-/// Parses versions and delete markers in response order.
-fn parse_versions(response: &TestResponse) -> Verdict<Vec<(String, Listed)>> {
-    let text = response.text();
-    let mut versions = Vec::new();
-    for entry in text.split("<Version>").flat_map(|rest| rest.split("<DeleteMarker>")).skip(1) {
-        let element = |name: &str| {
-            let rest = entry.split(&format!("<{name}>")).nth(1)?;
-            Some(rest.split(&format!("</{name}>")).next()?.to_owned())
-        };
-        let object = element("ETag").map(|etag| etag.replace("&quot;", "").replace('"', "")).zip(element("Size"));
-        let (Some(key), Some(id), Some(latest)) = (element("Key"), element("VersionId"), element("IsLatest")) else {
-            return Err(format!("an incomplete version entry: {entry}"));
-        };
-        versions.push((key, Listed { id, is_latest: latest == "true", object }));
-    }
-    Ok(versions)
 }

@@ -7,14 +7,13 @@ use parking_lot::Mutex;
 
 use super::model::{Moment, Operation, State, ValueId};
 use super::values::Values;
+use crate::s3::Piece;
 
-/// An unversioned and a versioned bucket.
-pub const BUCKETS: [&str; 2] = ["plain", "versioned"];
 /// Keys per bucket.
 pub const KEYS: usize = 30;
 
 /// A bucket index and a key.
-pub type Place = (usize, String);
+pub type Target = (usize, String);
 
 /// Returns a key. Some need URL encoding or end in a slash.
 pub fn key(number: usize) -> String {
@@ -26,9 +25,6 @@ pub fn key(number: usize) -> String {
         _ => format!("key-{number}"),
     }
 }
-
-/// The content of a part: its piece number and length.
-pub type Piece = (u64, usize);
 
 /// The possible contents of a part.
 #[derive(Debug, Default, Clone)]
@@ -54,7 +50,7 @@ pub enum UploadState {
 /// A multipart upload.
 #[derive(Debug, Clone)]
 pub struct Upload {
-    pub place: Place,
+    pub target: Target,
     pub id: String,
     /// The value of the completed object.
     pub value: ValueId,
@@ -62,14 +58,15 @@ pub struct Upload {
     pub state: UploadState,
 }
 
+#[derive(Default)]
 pub struct World {
     pub values: Values,
     /// Requests of this round by key.
-    pub history: Mutex<BTreeMap<Place, Vec<Operation>>>,
+    pub history: Mutex<BTreeMap<Target, Vec<Operation>>>,
     /// The state of every key when the round began.
-    pub states: Mutex<BTreeMap<Place, State>>,
+    pub states: Mutex<BTreeMap<Target, State>>,
     /// The latest observed value and the known version ids of each key, so that requests can target existing data.
-    pub known: Mutex<BTreeMap<Place, (ValueId, Vec<String>)>>,
+    pub known: Mutex<BTreeMap<Target, (ValueId, Vec<String>)>>,
     /// Uploads that no client is using.
     pub uploads: Mutex<Vec<Upload>>,
     /// The number of CreateMultipartUpload requests with an unknown outcome.
@@ -85,18 +82,7 @@ pub struct World {
 
 impl World {
     pub fn new(seed: u64) -> Self {
-        Self {
-            values: Values::new(seed),
-            history: Mutex::default(),
-            states: Mutex::default(),
-            known: Mutex::default(),
-            uploads: Mutex::default(),
-            uploads_unknown: AtomicU64::new(0),
-            over: AtomicBool::new(false),
-            wrong: Mutex::default(),
-            counts: Mutex::default(),
-            clock: AtomicU64::new(0),
-        }
+        Self { values: Values::new(seed), ..Self::default() }
     }
 
     /// Returns a unique, increasing timestamp.
@@ -110,8 +96,8 @@ impl World {
     }
 
     /// Adds a request to the history.
-    pub fn record(&self, place: &Place, operation: Operation) {
-        self.history.lock().entry(place.clone()).or_default().push(operation);
+    pub fn record(&self, target: &Target, operation: Operation) {
+        self.history.lock().entry(target.clone()).or_default().push(operation);
     }
 
     /// Records a violation.

@@ -1,25 +1,11 @@
 //! A zone directory that used to be a mount point is not used until an administrator adopts it.
 
 use std::path::Path;
-use std::process::Output;
-
-use cairn_types::crc;
 
 use super::LENGTHS;
-use super::scene::{Fixture, contents, copy, replace, zone};
-use crate::service::{Service, TestDirectory, ZONES, remove};
-
-/// Changes a zone's identity file and keeps its checksum valid.
-pub fn edit_identity(directory: &Path, edit: impl FnOnce(&mut serde_json::Value)) {
-    let path = directory.join("identity");
-    let text = std::fs::read_to_string(&path).unwrap();
-    let (body, _) = text.rsplit_once("\ncrc32c ").unwrap();
-    let mut identity: serde_json::Value = serde_json::from_str(body).unwrap();
-    edit(&mut identity);
-    let body = serde_json::to_string_pretty(&identity).unwrap();
-    std::fs::write(&path, format!("{body}\ncrc32c {:08x}\n", crc::of(body.as_bytes()))).unwrap();
-}
-
+use super::fixture::{Fixture, contents, copy, replace, zone};
+use crate::common::{Outcome, ZONES, assert_contains, edit_identity, remove};
+use crate::service::{Service, TestDirectory};
 /// Marks these zones as mount points in an identity file, since a test cannot mount file systems.
 fn note_mounts(directory: &Path, mounted: &[usize]) {
     edit_identity(directory, |identity| mounted.iter().for_each(|zone| identity["mount_points"][*zone] = true.into()));
@@ -29,22 +15,21 @@ fn note_everywhere(home: &TestDirectory, mounted: &[usize]) {
     (0..3).map(|zone| home.zone(zone)).filter(|zone| zone.join("identity").exists()).for_each(|zone| note_mounts(&zone, mounted));
 }
 
-fn adopt(home: &TestDirectory, line: &str) -> Output {
+fn adopt(home: &TestDirectory, line: &str) -> Outcome {
     home.run_admin(&format!("zone adopt-directory {line}"))
 }
 
 /// Checks that the command fails with this message and changes nothing.
-fn is_refused(home: &TestDirectory, line: &str, message: &str) {
+fn assert_refused(home: &TestDirectory, line: &str, message: &str) {
     let before = contents(&home.data());
-    let Output { status, stdout, stderr } = adopt(home, line);
-    let output = String::from_utf8(stderr).unwrap();
-    assert_eq!((status.code(), stdout.len()), (Some(1), 0), "{line}: {output}");
-    assert!(output.contains(message) && output.contains("Nothing was changed."), "{line}: {message:?} is missing in:\n{output}");
+    let outcome = adopt(home, line);
+    assert_eq!((outcome.code, outcome.output.as_str()), (1, ""), "{line}: {outcome:?}");
+    assert_contains(&outcome.error, &[message, "Nothing was changed."]);
     assert!(contents(&home.data()) == before, "{line}: refused, and something was changed");
 }
 
 /// Checks that the command is a dry run without `--confirm`, and changes only identity files with it.
-fn is_done(home: &TestDirectory, line: &str, message: &str) {
+fn assert_adopted(home: &TestDirectory, line: &str, message: &str) {
     let before = contents(&home.data());
     let output = home.admin(&format!("zone adopt-directory {line}"));
     assert!(output.contains(message) && output.contains("Nothing was changed. To proceed"), "{output}");
@@ -62,103 +47,95 @@ const OFF_ITS_MOUNT: &str =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_zone_that_left_its_mount_can_be_adopted() {
-    let (mut scene, service) = Fixture::new("adopted").await;
-    service.stop().await;
+    let mut fixture = Fixture::stopped("adopted").await;
     let gland = zone("gland");
-    is_refused(&scene.home, "gland", "was not a mount point when it was last used");
-    note_everywhere(&scene.home, &[gland]);
-    let service = Service::start(&scene.home).await;
-    scene.write(&service, "meanwhile", &LENGTHS).await;
-    let status = scene.until_status("gland    rejected").await;
+    assert_refused(&fixture.home, "gland", "was not a mount point when it was last used");
+    note_everywhere(&fixture.home, &[gland]);
+    let service = Service::start(&fixture.home).await;
+    fixture.write(&service, "meanwhile", &LENGTHS).await;
+    let status = fixture.until_status("gland    rejected").await;
     assert!(status.contains(OFF_ITS_MOUNT), "{status}");
-    is_refused_while_it_serves(&scene.home);
+    let running = adopt(&fixture.home, "gland --confirm");
+    assert!(running.code == 1 && running.error.contains("another process is using"), "{running:?}");
     service.stop().await;
-    is_done(&scene.home, "gland", "which matches the other zones' records. The zone resumes from there");
-    let service = Service::start(&scene.home).await;
-    scene.until_status("gland    voting  incarnation 1").await;
-    scene.assert_replicated(service, gland).await;
-}
-
-fn is_refused_while_it_serves(home: &TestDirectory) {
-    let output = adopt(home, "gland --confirm");
-    assert_eq!(output.status.code(), Some(1));
-    let output = String::from_utf8(output.stderr).unwrap();
-    assert!(output.contains("another process is using"), "{output}");
+    assert_adopted(&fixture.home, "gland", "which matches the other zones' records. The zone resumes from there");
+    let service = Service::start(&fixture.home).await;
+    fixture.until_status("gland    voting  incarnation 1").await;
+    fixture.assert_replicated(service, gland).await;
 }
 
 /// All three zones were moved together.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_that_left_its_mounts_can_be_adopted() {
-    let (mut scene, service) = Fixture::new("adopted-all").await;
-    service.stop().await;
-    note_everywhere(&scene.home, &[0, 1, 2]);
-    let output = Service::try_start(&scene.home).await.err().unwrap();
+    let mut fixture = Fixture::stopped("adopted-all").await;
+    note_everywhere(&fixture.home, &[0, 1, 2]);
+    let output = Service::try_start(&fixture.home).await.err().unwrap();
     assert_eq!(output.matches(OFF_ITS_MOUNT).count(), 3, "{output}");
-    is_refused(&scene.home, "geneva gland --confirm", &format!("lucerne: {OFF_ITS_MOUNT}"));
-    is_done(&scene.home, "geneva gland lucerne", "geneva: ");
-    let service = Service::start(&scene.home).await;
-    scene.write(&service, "later", &LENGTHS).await;
-    scene.assert_replicated(service, zone("lucerne")).await;
+    assert_refused(&fixture.home, "geneva gland --confirm", &format!("lucerne: {OFF_ITS_MOUNT}"));
+    assert_adopted(&fixture.home, "geneva gland lucerne", "geneva: ");
+    let service = Service::start(&fixture.home).await;
+    fixture.write(&service, "later", &LENGTHS).await;
+    fixture.assert_replicated(service, zone("lucerne")).await;
 }
 
 /// Adoption must reject an old copy, another zone's or store's directory, and a directory that the other zones cannot vouch for.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_zones_own_and_newest_directory_can_be_adopted() {
-    let (mut scene, service) = Fixture::new("adopted-hostile").await;
-    let home = TestDirectory::new("adopted-stranger");
+    let (mut fixture, service) = Fixture::new("adopted-hostile").await;
+    let home = TestDirectory::new("adopted-other");
     Service::start(&home).await.stop().await;
     let (gland, lucerne) = (zone("gland"), zone("lucerne"));
     service.stop().await;
-    let old = scene.home.beside("old");
-    copy(&scene.home.zone(gland), &old);
-    let older = scene.home.beside("older");
-    copy(&scene.home.zone(lucerne), &older);
-    let service = Service::start(&scene.home).await;
-    scene.write(&service, "later", &LENGTHS).await;
-    service.until_replicated(scene.incarnations).await;
+    let old = fixture.home.beside("old");
+    copy(&fixture.home.zone(gland), &old);
+    let older = fixture.home.beside("older");
+    copy(&fixture.home.zone(lucerne), &older);
+    let service = Service::start(&fixture.home).await;
+    fixture.write(&service, "later", &LENGTHS).await;
+    service.until_replicated(fixture.incarnations).await;
     service.stop().await;
-    note_everywhere(&scene.home, &[gland]);
-    let own = scene.home.beside("own");
-    std::fs::rename(scene.home.zone(gland), &own).unwrap();
-    let place = scene.home.zone(gland);
-    let lay = |directory: &Path| {
-        remove(&place);
-        copy(directory, &place);
+    note_everywhere(&fixture.home, &[gland]);
+    let own = fixture.home.beside("own");
+    std::fs::rename(fixture.home.zone(gland), &own).unwrap();
+    let directory = fixture.home.zone(gland);
+    let install = |source: &Path| {
+        remove(&directory);
+        copy(source, &directory);
     };
 
-    lay(&old);
-    is_refused(&scene.home, "gland --confirm", "it may be an old copy");
-    lay(&scene.home.zone(lucerne));
-    is_refused(&scene.home, "gland --confirm", "it holds the zone lucerne, not gland");
-    lay(&home.zone(gland));
-    is_refused(&scene.home, "gland --confirm", "it belongs to another store");
-    remove(&place);
-    std::fs::create_dir(&place).unwrap();
-    std::fs::write(place.join("photos"), "of the lake").unwrap();
-    is_refused(&scene.home, "gland --confirm", "it holds \"photos\", which does not belong in a zone");
+    install(&old);
+    assert_refused(&fixture.home, "gland --confirm", "it may be an old copy");
+    install(&fixture.home.zone(lucerne));
+    assert_refused(&fixture.home, "gland --confirm", "it holds the zone lucerne, not gland");
+    install(&home.zone(gland));
+    assert_refused(&fixture.home, "gland --confirm", "it belongs to another store");
+    remove(&directory);
+    std::fs::create_dir(&directory).unwrap();
+    std::fs::write(directory.join("photos"), "of the lake").unwrap();
+    assert_refused(&fixture.home, "gland --confirm", "it holds \"photos\", which does not belong in a zone");
     // Two old copies agree with each other while the up-to-date third zone is offline.
-    lay(&old);
-    let away = scene.home.beside("away");
-    std::fs::rename(scene.home.zone(zone("geneva")), &away).unwrap();
-    let newest = scene.home.beside("newest");
-    std::fs::rename(scene.home.zone(lucerne), &newest).unwrap();
-    copy(&older, &scene.home.zone(lucerne));
-    note_everywhere(&scene.home, &[gland]);
-    is_refused(&scene.home, "gland --confirm", "geneva: its directory is empty");
-    replace(&scene.home.zone(lucerne), &newest);
+    install(&old);
+    let aside = fixture.home.beside("away");
+    std::fs::rename(fixture.home.zone(zone("geneva")), &aside).unwrap();
+    let newest = fixture.home.beside("newest");
+    std::fs::rename(fixture.home.zone(lucerne), &newest).unwrap();
+    copy(&older, &fixture.home.zone(lucerne));
+    note_everywhere(&fixture.home, &[gland]);
+    assert_refused(&fixture.home, "gland --confirm", "geneva: its directory is empty");
+    replace(&fixture.home.zone(lucerne), &newest);
     // Even the right directory is rejected while another zone is offline, because it cannot be verified.
-    lay(&own);
-    is_refused(&scene.home, "gland --confirm", "geneva: its directory is empty");
-    std::fs::rename(&away, scene.home.zone(zone("geneva"))).unwrap();
-    is_refused(&scene.home, "zurich", "The store has no zone zurich; its zones are geneva, gland, lucerne.");
+    install(&own);
+    assert_refused(&fixture.home, "gland --confirm", "geneva: its directory is empty");
+    std::fs::rename(&aside, fixture.home.zone(zone("geneva"))).unwrap();
+    assert_refused(&fixture.home, "zurich", "The store has no zone zurich; its zones are geneva, gland, lucerne.");
 
     // A missing directory is reported as data loss, and the zone is rebuilt.
-    remove(&place);
-    is_done(&scene.home, "gland", "is empty, so the zone will be rebuilt from the other two.");
-    assert!(!place.exists());
-    let service = Service::start(&scene.home).await;
-    scene.incarnations[gland] = 2;
-    scene.until_status("gland    voting  incarnation 2").await;
-    scene.assert_replicated(service, gland).await;
+    remove(&directory);
+    assert_adopted(&fixture.home, "gland", "is empty, so the zone will be rebuilt from the other two.");
+    assert!(!directory.exists());
+    let service = Service::start(&fixture.home).await;
+    fixture.incarnations[gland] = 2;
+    fixture.until_status("gland    voting  incarnation 2").await;
+    fixture.assert_replicated(service, gland).await;
     assert_eq!(ZONES.len(), 3);
 }

@@ -12,7 +12,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::LENGTHS;
-use super::scene::{Fixture, contents, zone};
+use super::fixture::{Fixture, zone};
+use crate::common::create_bucket;
 use crate::connection::Connection;
 use crate::seed;
 use crate::service::{Service, TestDirectory};
@@ -32,7 +33,7 @@ struct Put {
     number: u64,
     length: usize,
     sent: Instant,
-    answered: Instant,
+    ended: Instant,
     /// 0 if the connection failed.
     status: u16,
     text: String,
@@ -49,8 +50,7 @@ struct Load {
 
 impl Load {
     async fn start(seed: u64, root: &S3Client) -> Self {
-        let made = Connection::new(root.clone()).send(&S3Request::new("PUT", path("load", ""))).await.unwrap();
-        assert_eq!(made.status, 200, "{}", made.text());
+        create_bucket(root, "load").await;
         let puts = Arc::<Mutex<Vec<Put>>>::default();
         let wrong = Arc::<Mutex<Vec<String>>>::default();
         let (over, next) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(1 << 32)));
@@ -67,7 +67,7 @@ impl Load {
                     let response = connection.send(&request).await;
                     let (status, text) =
                         response.map_or_else(|error| (0, error.to_string()), |response| (response.status, response.text()));
-                    puts.lock().push(Put { key, number, length, sent, answered: Instant::now(), status, text });
+                    puts.lock().push(Put { key, number, length, sent, ended: Instant::now(), status, text });
                     let read = {
                         let puts = puts.lock();
                         let put = &puts[random.random_range(0..puts.len())];
@@ -97,18 +97,16 @@ impl Load {
         }
     }
 
-    async fn stop(mut self) -> (u64, Vec<Put>) {
+    async fn stop(self) -> (u64, Vec<Put>) {
         self.over.store(true, Ordering::SeqCst);
-        while let Some(ended) = self.running.join_next().await {
-            ended.unwrap();
-        }
+        self.running.join_all().await;
         assert_eq!(*self.wrong.lock(), Vec::<String>::new());
         (self.seed, std::mem::take(&mut *self.puts.lock()))
     }
 }
 
 /// Checks that acknowledged writes exist, rejected ones do not, and the others are either intact or absent.
-async fn judge(service: &Service, seed: u64, puts: &[Put]) {
+async fn verify(service: &Service, seed: u64, puts: &[Put]) {
     let mut connection = Connection::new(service.root.clone());
     for put in puts {
         let response = connection.send(&S3Request::new("GET", path("load", &put.key))).await.unwrap();
@@ -127,49 +125,44 @@ fn two_gone(home: &TestDirectory) -> [(PathBuf, PathBuf); 2] {
 }
 
 fn take_away(gone: &[(PathBuf, PathBuf)]) {
-    for (place, aside) in gone {
-        std::fs::rename(place, aside).unwrap();
+    for (directory, aside) in gone {
+        std::fs::rename(directory, aside).unwrap();
     }
 }
 
 fn put_back(gone: &[(PathBuf, PathBuf)]) {
-    for (place, aside) in gone {
-        std::fs::rename(aside, place).unwrap();
+    for (directory, aside) in gone {
+        std::fs::rename(aside, directory).unwrap();
     }
 }
 
 /// Checks that a start with one zone fails with an explanation and changes nothing.
-async fn is_refused(scene: &Fixture) {
-    let before = contents(&scene.home.data());
+async fn assert_start_fails(fixture: &Fixture) {
     for _ in 0..2 {
-        let output = Service::try_start(&scene.home).await.err().unwrap();
-        for message in [
+        let messages = [
             "The store needs two zones that can vote, and 1 can. Nothing was changed.",
             "geneva: empty",
             "gland: empty",
             "lucerne: has a log up to batch ",
-        ] {
-            assert!(output.contains(message), "{message:?} is missing in:\n{output}");
-        }
-        assert!(contents(&scene.home.data()) == before, "a refused start has changed something");
+        ];
+        fixture.assert_start_fails(&messages).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_zones_are_gone_while_nothing_runs() {
-    let (mut scene, service) = Fixture::new("two-gone").await;
-    service.stop().await;
-    let gone = two_gone(&scene.home);
+    let mut fixture = Fixture::stopped("two-gone").await;
+    let gone = two_gone(&fixture.home);
     take_away(&gone);
-    is_refused(&scene).await;
+    assert_start_fails(&fixture).await;
     put_back(&gone);
-    let service = Service::start(&scene.home).await;
-    scene.write(&service, "later", &LENGTHS).await;
-    scene.assert_replicated(service, zone("geneva")).await;
+    let service = Service::start(&fixture.home).await;
+    fixture.write(&service, "later", &LENGTHS).await;
+    fixture.assert_replicated(service, zone("geneva")).await;
 }
 
 /// Checks that an inline PUT, a chunked PUT and a DELETE all fail with an explanation.
-async fn writes_are_refused(service: &Service, moment: &str) {
+async fn assert_writes_fail(service: &Service, moment: &str) {
     let request = |method: &str, key: &str| S3Request::new(method, path("drill", key));
     let requests = [
         request("PUT", &format!("refused/{moment}/small")).body("small"),
@@ -190,65 +183,65 @@ async fn writes_are_refused(service: &Service, moment: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_zones_go_while_it_serves_and_come_back() {
-    let (scene, service) = Fixture::new("two-gone-running").await;
-    let gone = two_gone(&scene.home);
+    let (fixture, service) = Fixture::new("two-gone-running").await;
+    let gone = two_gone(&fixture.home);
     let load = Load::start(seed::of_run("two-gone load"), &service.root).await;
     load.until_acknowledged(Instant::now(), 20).await;
     take_away(&gone);
     let went = Instant::now();
-    let status = scene
+    let status = fixture
         .until_status("Writes are REJECTED: 1 of 3 zones can be written and 2 are needed (geneva is offline, gland is offline).")
         .await;
     assert!(status.contains("lucerne  voting   incarnation 1"), "{status}");
     let known = Instant::now();
-    writes_are_refused(&service, "soon").await;
+    assert_writes_fail(&service, "soon").await;
     // The remaining zone still serves everything that was fully replicated.
-    scene.read(&service).await;
+    fixture.read(&service).await;
     tokio::time::sleep(LONGER_THAN_ANY_GRACE.saturating_sub(went.elapsed())).await;
-    writes_are_refused(&service, "late").await;
-    let status = scene.home.admin("zone status");
+    assert_writes_fail(&service, "late").await;
+    let status = fixture.home.admin("zone status");
     assert!(status.contains("geneva   offline") && status.contains("gland    offline"), "{status}");
     assert!(!status.contains("nothing to repair.") && !status.contains("rebuil"), "{status}");
-    assert!(gone.iter().all(|(place, _)| !place.exists()), "a zone was made anew although only one was left");
+    assert!(gone.iter().all(|(directory, _)| !directory.exists()), "a zone was made anew although only one was left");
     let back = Instant::now();
     put_back(&gone);
     load.until_acknowledged(back, 20).await;
     // The incarnations are unchanged: no zone lost data or was rebuilt.
-    service.until_replicated(scene.incarnations).await;
+    service.until_replicated(fixture.incarnations).await;
     let status = service.status().await;
     assert!((0..3).all(|zone| status["zones"][zone]["incarnation"] == 1), "{status:#}");
     let (seed, puts) = load.stop().await;
     for put in &puts {
-        let Put { key, sent, answered, status, text, .. } = put;
-        let while_gone = *sent > went && *answered < back;
+        let Put { key, sent, ended, status, text, .. } = put;
+        let while_gone = *sent > went && *ended < back;
         assert!(!while_gone || *status != 200, "{key} was acknowledged with one zone");
         assert!(!(while_gone && *sent > known) || *status == 503, "{key}: {status}: {text}");
     }
-    judge(&service, seed, &puts).await;
+    verify(&service, seed, &puts).await;
     // Rejected writes left orphans in the remaining zone, so the chunk counts differ until they are collected.
-    scene.read(&service).await;
-    scene.assert_zone_serves_alone(service, zone("gland")).await;
+    fixture.read(&service).await;
+    fixture.assert_zone_serves_alone(service, zone("gland")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_zones_go_while_it_serves_and_it_is_killed() {
-    let (mut scene, service) = Fixture::new("two-gone-killed").await;
-    let gone = two_gone(&scene.home);
+    let (mut fixture, service) = Fixture::new("two-gone-killed").await;
+    let gone = two_gone(&fixture.home);
     let load = Load::start(seed::of_run("two-gone load"), &service.root).await;
     load.until_acknowledged(Instant::now(), 20).await;
     take_away(&gone);
-    scene.until_status("geneva is offline, gland is offline").await;
+    fixture.until_status("geneva is offline, gland is offline").await;
     tokio::time::sleep(LONGER_THAN_ANY_GRACE).await;
     load.over.store(true, Ordering::SeqCst);
     service.kill();
     let (seed, puts) = load.stop().await;
-    is_refused(&scene).await;
+    assert_start_fails(&fixture).await;
     put_back(&gone);
-    let service = Service::start(&scene.home).await;
-    judge(&service, seed, &puts).await;
-    scene.write(&service, "later", &LENGTHS).await;
-    service.until_replicated(scene.incarnations).await;
+    let service = Service::start(&fixture.home).await;
+    verify(&service, seed, &puts).await;
+    fixture.write(&service, "later", &LENGTHS).await;
+    service.until_replicated(fixture.incarnations).await;
     let status = service.status().await;
     assert!((0..3).all(|zone| status["zones"][zone]["incarnation"] == 1), "{status:#}");
-    scene.assert_zone_serves_alone(service, zone("geneva")).await;
+    fixture.assert_zone_serves_alone(service, zone("geneva")).await;
 }

@@ -5,22 +5,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_testkit::s3_client::{BodyMode, Checksum, S3Client, S3Request, TestResponse, encode, path};
+use cairn_testkit::s3_client::{Checksum, S3Client, S3Request, TestResponse, encode, path};
 use rand::Rng;
 
-use super::model::{INLINE_BYTES_MAX, Keys, Object, Piece, Version, bare, current, md5_of, pieces, stored_bytes};
+use super::model::{INLINE_BYTES_MAX, Keys, Version, current, pieces, stored_bytes};
 use super::world::{RequestKind, World};
+use crate::common::{expect, get, part_list};
 use crate::connection::Connection;
+use crate::s3::{
+    BUCKETS, Object, PART_BYTES_MIN, Piece, md5_of, parse_objects, parse_versions, random_mode, request_on, unquote,
+};
 use crate::seed::{self, Random};
 
-/// An unversioned and a versioned bucket.
-pub const BUCKETS: [&str; 2] = ["plain", "versioned"];
 /// A request that takes longer counts as hung.
 const REQUEST_MAX: Duration = Duration::from_secs(60);
 /// The most versions that a key keeps.
 const VERSIONS_MAX: usize = 4;
-/// The minimum size of any part but the last (AWS, "Amazon S3 multipart upload limits").
-const PART_BYTES_MIN: usize = 5 << 20;
 /// The most multipart uploads that a client leaves open.
 const UPLOADS_MAX: usize = 2;
 
@@ -114,33 +114,24 @@ impl Client {
         }
     }
 
-    fn mode(&mut self) -> BodyMode {
-        match self.random.random_range(0..4) {
-            0 => BodyMode::Signed,
-            1 => BodyMode::Unsigned,
-            2 => BodyMode::ChunkedSigned(65_536),
-            _ => BodyMode::ChunkedUnsignedTrailer(65_536, Checksum::Crc32c),
-        }
-    }
-
-    async fn ask(&mut self, request: &S3Request, sort: Option<RequestKind>) -> Outcome<TestResponse> {
+    async fn send(&mut self, request: &S3Request, kind: Option<RequestKind>) -> Outcome<TestResponse> {
         let begun = tokio::time::Instant::now();
         let what = || format!("{} {} {:?} {:?}", request.method, request.path, request.query, request.headers);
         match tokio::time::timeout(REQUEST_MAX, self.connection.send(request)).await {
             Ok(Ok(response)) => {
-                if let Some(sort) = sort {
-                    self.world.took(sort, begun.elapsed());
+                if let Some(kind) = kind {
+                    self.world.took(kind, begun.elapsed());
                 }
                 Ok(response)
             }
             Ok(Err(error)) => Err(format!("{}: {error}", what())),
-            Err(_) => Err(format!("{}: no answer within {REQUEST_MAX:?}", what())),
+            Err(_) => Err(format!("{}: no response within {REQUEST_MAX:?}", what())),
         }
     }
 
     /// Sends a request that must return `status`.
-    async fn expect(&mut self, request: &S3Request, sort: Option<RequestKind>, status: u16) -> Outcome<TestResponse> {
-        let response = self.ask(request, sort).await?;
+    async fn expect(&mut self, request: &S3Request, kind: Option<RequestKind>, status: u16) -> Outcome<TestResponse> {
+        let response = self.send(request, kind).await?;
         if response.status == status {
             return Ok(response);
         }
@@ -169,7 +160,7 @@ impl Client {
     async fn put(&mut self, bucket: usize, key: String) -> Outcome {
         let (number, length) = (self.number(), self.length());
         let body = seed::body(self.world.seed, number, length);
-        let object = Object::whole((number, length), &body);
+        let object = Object::single((number, length), &body);
         let present = current(&self.buckets[bucket], &key).map(|object| format!("\"{}\"", object.etag));
         let (condition, status) = match (self.random.random_range(0..10), present) {
             (0..2, None) => (Some(("if-none-match", "*".to_owned())), 200),
@@ -179,23 +170,23 @@ impl Client {
             (3, None) => (Some(("if-match", format!("\"{}\"", "0".repeat(32)))), 404),
             _ => (None, 200),
         };
-        let mut request = S3Request::new("PUT", path(BUCKETS[bucket], &key)).mode(self.mode()).body(body);
+        let mut request = request_on("PUT", bucket, &key).mode(random_mode(&mut self.random)).body(body);
         if let Some((name, value)) = condition {
             request = request.header(name, value);
         }
-        let sort = match length {
+        let kind = match length {
             _ if status != 200 || length > 262_144 => None,
             ..=INLINE_BYTES_MAX => Some(RequestKind::PutInline),
             _ => Some(RequestKind::PutChunk),
         };
-        let response = self.expect(&request, sort, status).await?;
+        let response = self.expect(&request, kind, status).await?;
         self.world.written_bytes.fetch_add(length as u64, Ordering::Relaxed);
         if status != 200 {
             self.world.count("writes refused by their condition");
             return Ok(());
         }
         self.world.count("writes");
-        let etag = response.header("etag").map(bare);
+        let etag = response.header("etag").map(unquote);
         if etag.as_deref() != Some(&object.etag) {
             return Err(format!("{key}: written as {etag:?} and not {}", object.etag));
         }
@@ -206,14 +197,14 @@ impl Client {
     /// Sends a truncated body, which must have no effect.
     async fn half(&mut self, bucket: usize, key: &str) -> Outcome {
         let (number, length) = (self.number(), self.random.random_range(1000..600_000));
-        let request = S3Request::new("PUT", path(BUCKETS[bucket], key)).body(seed::body(self.world.seed, number, length));
+        let request = request_on("PUT", bucket, key).body(seed::body(self.world.seed, number, length));
         let count = self.random.random_range(1..length);
         self.world.count("bodies cut off");
         self.connection.send_half(&request, count).await.map_err(|error| format!("{key}: {error}"))
     }
 
     async fn delete(&mut self, bucket: usize, key: &str) -> Outcome {
-        let request = S3Request::new("DELETE", path(BUCKETS[bucket], key));
+        let request = request_on("DELETE", bucket, key);
         let response = self.expect(&request, None, 204).await?;
         self.world.count("deletes");
         self.wrote(bucket, key, &response, None)?;
@@ -232,7 +223,7 @@ impl Client {
         }
         document.push_str("</Delete>");
         let checksum = Checksum::Crc32;
-        let request = S3Request::new("POST", path(BUCKETS[bucket], ""))
+        let request = request_on("POST", bucket, "")
             .query("delete", "")
             .header(checksum.header(), checksum.value(document.as_bytes()))
             .body(document);
@@ -275,7 +266,7 @@ impl Client {
         let Some(versions) = self.buckets[1].get(key).filter(|versions| !versions.is_empty()) else { return Ok(()) };
         let index = self.random.random_range(0..versions.len());
         let id = versions[index].id.clone().unwrap_or_default();
-        let request = S3Request::new("DELETE", path(BUCKETS[1], key)).query("versionId", &id);
+        let request = request_on("DELETE", 1, key).query("versionId", &id);
         self.expect(&request, None, 204).await?;
         self.world.count("deletes of versions");
         let versions = self.buckets[1].entry(key.to_owned()).or_default();
@@ -302,7 +293,7 @@ impl Client {
         let versions = self.buckets[bucket].get(key).map(Vec::as_slice).unwrap_or_default();
         let of_version = bucket == 1 && !versions.is_empty() && self.random.random_ratio(1, 3);
         let index = if of_version { self.random.random_range(0..versions.len()) } else { 0 };
-        let mut request = S3Request::new("GET", path(BUCKETS[bucket], key));
+        let mut request = request_on("GET", bucket, key);
         if of_version {
             request = request.query("versionId", versions[index].id.clone().unwrap_or_default());
         }
@@ -321,8 +312,8 @@ impl Client {
             request = request.header("range", format!("bytes={from}-{}", to - 1));
         }
         let (from, to) = range.unwrap_or((0, length));
-        let sort = (to - from <= 64 << 10).then_some(RequestKind::Get);
-        let response = self.expect(&request, sort, if range.is_some() { 206 } else { 200 }).await?;
+        let kind = (to - from <= 64 << 10).then_some(RequestKind::Get);
+        let response = self.expect(&request, kind, if range.is_some() { 206 } else { 200 }).await?;
         object.verify(self.world.seed, &response, range).map_err(|what| format!("{key} {range:?}: {what}"))?;
         self.world.count(if range.is_some() { "ranges read" } else { "reads" });
         Ok(())
@@ -334,13 +325,13 @@ impl Client {
         if (from, &source) == (bucket, &key) {
             return Ok(());
         }
-        let request = S3Request::new("PUT", path(BUCKETS[bucket], &key))
+        let request = request_on("PUT", bucket, &key)
             .header("x-amz-copy-source", format!("/{}/{}", BUCKETS[from], encode(&source, true)))
             .header("x-amz-copy-source-if-match", format!("\"{}\"", object.etag));
         let response = self.expect(&request, None, 200).await?;
-        let etag = response.element("ETag").map(|etag| bare(&etag)).unwrap_or_default();
+        let etag = response.element("ETag").map(|etag| unquote(&etag)).unwrap_or_default();
         // A copy of a multipart object may get a different ETag.
-        if etag != object.etag && !object.is_of_parts() {
+        if etag != object.etag && !object.is_multipart() {
             return Err(format!("{source}: copied as {etag} and not {}", object.etag));
         }
         self.world.count("copies");
@@ -358,17 +349,13 @@ impl Client {
         let page = self.random.random_range(20..300).to_string();
         let (mut listed, mut token) = (Vec::new(), None);
         loop {
-            let mut request = S3Request::new("GET", path(BUCKETS[bucket], ""))
-                .query("list-type", "2")
-                .query("prefix", &prefix)
-                .query("max-keys", &page);
+            let mut request =
+                request_on("GET", bucket, "").query("list-type", "2").query("prefix", &prefix).query("max-keys", &page);
             if let Some(token) = &token {
                 request = request.query("continuation-token", token);
             }
             let response = self.expect(&request, Some(RequestKind::List), 200).await?;
-            let etags = response.elements("ETag").into_iter().map(|etag| bare(&etag));
-            let sizes = response.elements("Size");
-            listed.extend(response.elements("Key").into_iter().zip(etags.zip(sizes)));
+            listed.extend(parse_objects(&response));
             token = response.element("NextContinuationToken");
             if token.is_none() {
                 break;
@@ -394,22 +381,13 @@ impl Client {
         let page = self.random.random_range(50..300).to_string();
         let (mut listed, mut marker) = (Vec::new(), None);
         loop {
-            let mut request = S3Request::new("GET", path(BUCKETS[1], ""))
-                .query("versions", "")
-                .query("prefix", &prefix)
-                .query("max-keys", &page);
+            let mut request = request_on("GET", 1, "").query("versions", "").query("prefix", &prefix).query("max-keys", &page);
             if let Some((key, id)) = &marker {
                 request = request.query("key-marker", key).query("version-id-marker", id);
             }
             let response = self.expect(&request, None, 200).await?;
-            let text = response.text();
-            for entry in text.split("<Version>").flat_map(|rest| rest.split("<DeleteMarker>")).skip(1) {
-                let element = |name: &str| {
-                    let rest = entry.split(&format!("<{name}>")).nth(1)?;
-                    Some(rest.split(&format!("</{name}>")).next()?.to_owned())
-                };
-                listed.push((element("Key"), element("VersionId"), element("ETag").map(|etag| bare(&etag))));
-            }
+            let versions = parse_versions(&response)?.into_iter();
+            listed.extend(versions.map(|(key, version)| (key, Some(version.id), version.object.map(|(etag, _)| etag))));
             if response.element("IsTruncated").as_deref() != Some("true") {
                 break;
             }
@@ -419,9 +397,7 @@ impl Client {
         let expected: Vec<_> = self.buckets[1]
             .iter()
             .flat_map(|(key, versions)| versions.iter().map(move |version| (key, version)))
-            .map(|(key, version)| {
-                (Some(key.clone()), version.id.clone(), version.object.as_ref().map(|object| object.etag.clone()))
-            })
+            .map(|(key, version)| (key.clone(), version.id.clone(), version.object.as_ref().map(|object| object.etag.clone())))
             .collect();
         // The model has the listing's order: keys by bytes, and each key's versions newest first.
         if listed != expected {
@@ -436,7 +412,7 @@ impl Client {
             let (bucket, key, id, _) = self.uploads.remove(0);
             self.abort(bucket, &key, &id).await?;
         }
-        let create = S3Request::new("POST", path(BUCKETS[bucket], &key)).query("uploads", "");
+        let create = request_on("POST", bucket, &key).query("uploads", "");
         let response = self.expect(&create, None, 200).await?;
         let id = response.element("UploadId").ok_or("an upload without an id")?;
         let mut parts: Vec<(Piece, String)> = Vec::new();
@@ -448,13 +424,13 @@ impl Client {
                 let piece = (self.number(), length);
                 let body = seed::body(self.world.seed, piece.0, piece.1);
                 let etag = md5_of(&body);
-                let put = S3Request::new("PUT", path(BUCKETS[bucket], &key))
+                let put = request_on("PUT", bucket, &key)
                     .query("partNumber", number.to_string())
                     .query("uploadId", &id)
-                    .mode(self.mode())
+                    .mode(random_mode(&mut self.random))
                     .body(body);
                 let response = self.expect(&put, None, 200).await?;
-                if response.header("etag").map(bare).as_deref() != Some(&etag) {
+                if response.header("etag").map(unquote).as_deref() != Some(&etag) {
                     return Err(format!("{key}: a part was written as {:?} and not {etag}", response.header("etag")));
                 }
                 self.world.written_bytes.fetch_add(length as u64, Ordering::Relaxed);
@@ -476,16 +452,12 @@ impl Client {
 
     async fn complete(&mut self, bucket: usize, key: String, id: &str, parts: &[(Piece, String)]) -> Outcome {
         // Sometimes omit the last part, which the store must then discard.
-        let named = if parts.len() > 1 && self.random.random_ratio(1, 4) { &parts[..parts.len() - 1] } else { parts };
-        let mut document = "<CompleteMultipartUpload>".to_owned();
-        for (number, (_, etag)) in (1..).zip(named) {
-            let _ = write!(document, "<Part><PartNumber>{number}</PartNumber><ETag>\"{etag}\"</ETag></Part>");
-        }
-        document.push_str("</CompleteMultipartUpload>");
-        let complete = S3Request::new("POST", path(BUCKETS[bucket], &key)).query("uploadId", id).body(document);
+        let listed = if parts.len() > 1 && self.random.random_ratio(1, 4) { &parts[..parts.len() - 1] } else { parts };
+        let document = part_list((1..).zip(listed.iter().map(|(_, etag)| format!("\"{etag}\""))));
+        let complete = request_on("POST", bucket, &key).query("uploadId", id).body(document);
         let response = self.expect(&complete, None, 200).await?;
-        let object = Object::of_parts(named);
-        let etag = response.element("ETag").map(|etag| bare(&etag));
+        let object = Object::multipart(listed);
+        let etag = response.element("ETag").map(|etag| unquote(&etag));
         if etag.as_deref() != Some(&object.etag) {
             return Err(format!("{key}: completed as {etag:?} and not {}: {:.600}", object.etag, response.text()));
         }
@@ -495,7 +467,7 @@ impl Client {
     }
 
     async fn abort(&mut self, bucket: usize, key: &str, id: &str) -> Outcome {
-        let request = S3Request::new("DELETE", path(BUCKETS[bucket], key)).query("uploadId", id);
+        let request = request_on("DELETE", bucket, key).query("uploadId", id);
         self.expect(&request, None, 204).await?;
         self.world.count("uploads aborted");
         Ok(())
@@ -524,8 +496,7 @@ impl Client {
             }
         }
         self.list_versions().await?;
-        let uploads =
-            S3Request::new("GET", path(BUCKETS[0], "")).query("uploads", "").query("prefix", format!("c{}/", self.number));
+        let uploads = request_on("GET", 0, "").query("uploads", "").query("prefix", format!("c{}/", self.number));
         let left = self.expect(&uploads, None, 200).await?.elements("UploadId");
         if left.is_empty() { Ok((objects, bytes)) } else { Err(format!("uploads that were ended are there: {left:?}")) }
     }

@@ -42,7 +42,7 @@ pub fn quarters(samples: &[Sample], number: usize, percent: usize) -> Option<(f6
 }
 
 /// Returns the two quarters' values. Fails if the measurement has not levelled off, was never taken, or ever exceeded its limit.
-pub fn judge(samples: &[Sample], number: usize, allowance: Allowance) -> Result<(f64, f64), String> {
+pub fn evaluate(samples: &[Sample], number: usize, allowance: Allowance) -> Result<(f64, f64), String> {
     let (third, last) = quarters(samples, number, allowance.percent).ok_or("it was never measured")?;
     let highest = samples.iter().filter_map(|sample| sample.numbers.get(number)).copied().fold(0.0, f64::max);
     if last > third * allowance.ratio + allowance.more {
@@ -63,34 +63,34 @@ const NOISE: Allowance = Allowance { percent: 50, ratio: 1.1, more: 0.0, most: 1
 #[test]
 fn a_value_that_saturates_has_levelled_off() {
     let filling = samples(|at| 100.0 * (1.0 - (-at / 15.0).exp()) + if at.rem_euclid(10.0) < 1.0 { 90.0 } else { 0.0 });
-    assert!(judge(&filling, 0, NOISE).is_ok(), "{:?}", judge(&filling, 0, NOISE));
+    assert!(evaluate(&filling, 0, NOISE).is_ok(), "{:?}", evaluate(&filling, 0, NOISE));
     let falling = samples(|at| 200.0 - at);
-    assert!(judge(&falling, 0, NOISE).is_ok());
+    assert!(evaluate(&falling, 0, NOISE).is_ok());
 }
 
 #[test]
 fn a_value_that_keeps_growing_has_not_levelled_off() {
     for growing in [samples(|at| at), samples(|at| 0.001 * at), samples(|at| 50.0 + at), samples(|at| at * at / 20.0)] {
-        let judged = judge(&growing, 0, NOISE);
-        assert!(judged.as_ref().is_err_and(|what| what.contains("in the last")), "{judged:?}");
+        let result = evaluate(&growing, 0, NOISE);
+        assert!(result.as_ref().is_err_and(|what| what.contains("in the last")), "{result:?}");
     }
     let stepping = samples(|at| if at < 80.0 { 10.0 } else { 20.0 });
-    assert!(judge(&stepping, 0, NOISE).is_err());
+    assert!(evaluate(&stepping, 0, NOISE).is_err());
 }
 
 #[test]
 fn noise_that_comes_and_goes_is_not_growth() {
     let noisy = samples(|at| if at > 75.0 && at.rem_euclid(3.0) < 2.0 { 90.0 } else { 10.0 });
-    assert!(judge(&noisy, 0, NOISE).is_err(), "by its median");
-    assert_eq!(judge(&noisy, 0, Allowance { percent: 25, ..NOISE }), Ok((10.0, 10.0)));
+    assert!(evaluate(&noisy, 0, NOISE).is_err(), "by its median");
+    assert_eq!(evaluate(&noisy, 0, Allowance { percent: 25, ..NOISE }), Ok((10.0, 10.0)));
     let slower = samples(|at| if at > 75.0 { 30.0 } else { 10.0 });
-    assert!(judge(&slower, 0, Allowance { percent: 25, ..NOISE }).is_err());
+    assert!(evaluate(&slower, 0, Allowance { percent: 25, ..NOISE }).is_err());
 }
 
 #[test]
 fn a_peak_or_a_missing_measurement_fails() {
     let peak = samples(|at| if (30.0..31.0).contains(&at) { 1001.0 } else { 10.0 });
-    assert_eq!(judge(&peak, 0, NOISE), Err("1001.0 exceeds the limit of 1000".to_owned()));
-    assert!(judge(&samples(|_| f64::NAN), 0, NOISE).is_err());
-    assert!(judge(&[], 0, NOISE).is_err());
+    assert_eq!(evaluate(&peak, 0, NOISE), Err("1001.0 exceeds the limit of 1000".to_owned()));
+    assert!(evaluate(&samples(|_| f64::NAN), 0, NOISE).is_err());
+    assert!(evaluate(&[], 0, NOISE).is_err());
 }

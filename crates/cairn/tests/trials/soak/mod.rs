@@ -18,8 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_testkit::s3_client::{S3Client, S3Request, path};
-use client::{BUCKETS, Client};
+use client::Client;
 use level::Allowance;
 use model::{pieces, stored_bytes};
 use sample::{Sample, names};
@@ -27,9 +26,10 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use world::{RequestKind, World};
 
-use crate::connection::Connection;
+use crate::common::ZONES;
+use crate::s3::create_buckets;
 use crate::seed;
-use crate::service::{Service, TestDirectory, ZONES};
+use crate::service::{Service, TestDirectory};
 
 /// The size of a run.
 struct Plan {
@@ -94,7 +94,7 @@ fn allowance(name: &str) -> Allowance {
 }
 
 /// Returns one line per measurement, or else one per measurement that has not levelled off.
-fn judge(samples: &[Sample]) -> Result<Vec<String>, Vec<String>> {
+fn evaluate(samples: &[Sample]) -> Result<Vec<String>, Vec<String>> {
     let names = names();
     // If the machine itself got slower, latencies may grow by the same factor.
     let slower = |name: &str| {
@@ -108,7 +108,7 @@ fn judge(samples: &[Sample]) -> Result<Vec<String>, Vec<String>> {
         if name.ends_with("ms") {
             allowance.ratio *= slower;
         }
-        match level::judge(samples, number, allowance) {
+        match level::evaluate(samples, number, allowance) {
             Ok((third, last)) => level.push(format!("{name}: {third:.1} in the third quarter, {last:.1} in the last")),
             Err(what) => growing.push(format!("{name}: {what}")),
         }
@@ -132,16 +132,6 @@ async fn probe(home: &TestDirectory, world: Arc<World>) {
     }
 }
 
-async fn make_buckets(client: &S3Client) {
-    let mut one = Connection::new(client.clone());
-    for bucket in BUCKETS {
-        assert_eq!(one.send(&S3Request::new("PUT", path(bucket, ""))).await.unwrap().status, 200);
-    }
-    let document = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-    let enable = S3Request::new("PUT", path(BUCKETS[1], "")).query("versioning", "").body(document);
-    assert_eq!(one.send(&enable).await.unwrap().status, 200);
-}
-
 /// Saves the samples as a tab-separated file beside the store.
 fn show(home: &TestDirectory, samples: &[Sample]) {
     let mut text = format!("seconds\t{}\n", names().join("\t"));
@@ -157,10 +147,10 @@ async fn load(plan: &Plan, home: &TestDirectory, service: &Service, world: &Arc<
     #[allow(clippy::cast_precision_loss, reason = "few")]
     let interval = Duration::from_secs_f64(plan.clients as f64 / plan.requests_per_second);
     let clients = (1..=plan.clients).map(|number| Client::new(number, world.clone(), service.root.clone(), plan.keys));
-    let mut running: JoinSet<Client> = clients.map(|client| client.run(interval)).collect();
+    let running: JoinSet<Client> = clients.map(|client| client.run(interval)).collect();
     let begun = tokio::time::Instant::now();
     let mut samples = Vec::new();
-    let looking = async {
+    let sampling = async {
         while begun.elapsed() < plan.load && !world.is_over() {
             let next = begun + plan.sample_interval * u32::try_from(samples.len() + 1).unwrap();
             while tokio::time::Instant::now() < next && !world.is_over() {
@@ -171,12 +161,8 @@ async fn load(plan: &Plan, home: &TestDirectory, service: &Service, world: &Arc<
         }
         world.over.store(true, Ordering::SeqCst);
     };
-    tokio::join!(looking, probe(home, world.clone()));
-    let mut clients = Vec::new();
-    while let Some(ended) = running.join_next().await {
-        clients.push(ended.unwrap());
-    }
-    (clients, samples)
+    tokio::join!(sampling, probe(home, world.clone()));
+    (running.join_all().await, samples)
 }
 
 /// The polling interval for the zones' stored bytes.
@@ -188,7 +174,7 @@ async fn until_nothing_else_is_stored(service: &Service, bytes: u64, at_most: Du
     let begun = tokio::time::Instant::now();
     let mut stored = [sample::NONE; ZONES.len()];
     for _ in 0..at_most.as_millis() / POLL_INTERVAL.as_millis() {
-        let exposed = sample::metrics(service.metrics()).await;
+        let exposed = service.metrics().await;
         stored = ZONES.map(|zone| sample::stored(&exposed, zone));
         #[allow(clippy::cast_precision_loss, reason = "2^53 bytes are many")]
         let is_all = stored.iter().all(|stored| (stored - bytes as f64).abs() < 0.5);
@@ -248,7 +234,7 @@ async fn resource_use_levels_off_and_the_data_is_intact() {
     // A small cache fills within minutes, so that any further growth shows.
     let options = ["--metrics-listen", "127.0.0.1:0", "--garbage-grace-s", &grace, "--catalog-cache-mib", "32"];
     let service = Service::start_with(&home, &options).await;
-    make_buckets(&service.root).await;
+    create_buckets(&service.root).await;
 
     let begun = tokio::time::Instant::now();
     let (mut clients, samples) = load(&plan, &home, &service, &world).await;
@@ -273,7 +259,7 @@ async fn resource_use_levels_off_and_the_data_is_intact() {
         service
     };
 
-    match judge(&samples) {
+    match evaluate(&samples) {
         Ok(level) => level.iter().for_each(|line| println!("soak: {line}")),
         Err(growing) if plan.levels => panic!("not level:\n{}", growing.join("\n")),
         Err(_) => println!("soak: {} samples; only a long run can show whether usage levels off", samples.len()),

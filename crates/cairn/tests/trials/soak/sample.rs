@@ -1,14 +1,12 @@
 //! Samples a gateway's resource use from outside: its directories, `/proc`, its metrics and the clients' latencies.
 
-use std::net::SocketAddr;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use cairn_testkit::exposition::{self, Exposed};
-use cairn_testkit::s3_client::exchange;
+use cairn_testkit::exposition::Exposed;
 
 use super::world::{REQUEST_KINDS, World};
-use crate::service::{Service, TestDirectory, ZONES};
+use crate::common::ZONES;
+use crate::service::{Service, TestDirectory, bytes_below};
 
 /// A missing measurement.
 pub const NONE: f64 = f64::NAN;
@@ -20,8 +18,8 @@ pub fn names() -> Vec<String> {
         names.extend(["segments", "log", "checkpoint", "stored"].map(|what| format!("{zone} {what} MiB")));
     }
     names.push("live MiB".to_owned());
-    for sort in REQUEST_KINDS {
-        names.extend(["p50", "p99"].map(|what| format!("{sort} {what} ms")));
+    for kind in REQUEST_KINDS {
+        names.extend(["p50", "p99"].map(|what| format!("{kind} {what} ms")));
     }
     names
 }
@@ -35,17 +33,6 @@ pub struct Sample {
     pub numbers: Vec<f64>,
 }
 
-/// The disk space that the files under a directory occupy, by allocated blocks.
-pub fn bytes_below(directory: &Path) -> u64 {
-    let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
-    let of = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => bytes_below(&entry.path()),
-        Ok(metadata) => metadata.blocks() * 512,
-        Err(_) => 0,
-    };
-    entries.flatten().map(of).sum()
-}
-
 /// The disk space of a zone's segments, logs and checkpoints.
 pub fn zone_bytes(zone: &Path) -> [u64; 3] {
     ["segments", "log-", "checkpoint-"].map(|begin| {
@@ -53,14 +40,6 @@ pub fn zone_bytes(zone: &Path) -> [u64; 3] {
         let is_part = |entry: &std::fs::DirEntry| entry.file_name().to_string_lossy().starts_with(begin);
         entries.flatten().filter(is_part).map(|entry| bytes_below(&entry.path())).sum()
     })
-}
-
-/// Scrapes the gateway's metrics.
-pub async fn metrics(address: SocketAddr) -> Exposed {
-    let request = b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
-    let response = exchange(address, request, false).await.unwrap();
-    assert_eq!(response.status, 200, "{}", response.text());
-    exposition::parse(&response.text()).unwrap()
 }
 
 /// The stored bytes that a zone reports.
@@ -81,7 +60,7 @@ fn percentile(sorted: &[u64], percent: usize) -> f64 {
 
 impl Sample {
     pub async fn take(at: f64, home: &TestDirectory, service: &Service, world: &World) -> Self {
-        let exposed = metrics(service.metrics()).await;
+        let exposed = service.metrics().await;
         let mut numbers = vec![
             mebibytes(service.kibibytes("VmRSS") << 10),
             exposed.value("process_open_fds", &[]),

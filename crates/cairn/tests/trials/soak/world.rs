@@ -24,6 +24,7 @@ pub enum RequestKind {
     Probe,
 }
 
+#[derive(Default)]
 pub struct World {
     /// The seed of all bodies.
     pub seed: u64,
@@ -43,15 +44,7 @@ pub struct World {
 
 impl World {
     pub fn new(seed: u64) -> Self {
-        Self {
-            seed,
-            over: AtomicBool::new(false),
-            wrong: Mutex::default(),
-            counts: Mutex::default(),
-            written_bytes: AtomicU64::new(0),
-            live_bytes: Mutex::default(),
-            times: Mutex::default(),
-        }
+        Self { seed, ..Self::default() }
     }
 
     /// Whether clients must stop.
@@ -70,8 +63,8 @@ impl World {
     }
 
     /// Records a request's latency.
-    pub fn took(&self, sort: RequestKind, time: Duration) {
-        self.times.lock()[sort as usize].push(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
+    pub fn took(&self, kind: RequestKind, time: Duration) {
+        self.times.lock()[kind as usize].push(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
     }
 
     /// Returns the sorted latencies since the previous call.

@@ -7,9 +7,10 @@ use std::time::Duration;
 use cairn_testkit::s3_client::{S3Request, path};
 use md5::{Digest, Md5};
 
+use crate::common::{ZONES, assert_contains, create_bucket, remove};
 use crate::connection::Connection;
 use crate::seed;
-use crate::service::{Service, TestDirectory, ZONES, eventually, remove};
+use crate::service::{Service, TestDirectory, eventually};
 
 /// How long a message may take to appear.
 const MESSAGE_DEADLINE: Duration = Duration::from_secs(30);
@@ -30,12 +31,25 @@ impl Fixture {
     pub async fn new(drill: &str) -> (Self, Service) {
         let home = TestDirectory::new(drill);
         let service = Service::start(&home).await;
-        let mut scene = Self { home, seed: seed::of_run(drill), objects: BTreeMap::new(), incarnations: [1; 3], number: 0 };
-        let made = Connection::new(service.root.clone()).send(&S3Request::new("PUT", path("drill", ""))).await.unwrap();
-        assert_eq!(made.status, 200, "{}", made.text());
-        scene.write(&service, "first", &[0, 10, 4000, 70_000, 300_000, 9_000_000]).await;
-        service.until_replicated(scene.incarnations).await;
-        (scene, service)
+        let mut fixture = Self { home, seed: seed::of_run(drill), objects: BTreeMap::new(), incarnations: [1; 3], number: 0 };
+        create_bucket(&service.root, "drill").await;
+        fixture.write(&service, "first", &[0, 10, 4000, 70_000, 300_000, 9_000_000]).await;
+        service.until_replicated(fixture.incarnations).await;
+        (fixture, service)
+    }
+
+    /// Like [`Fixture::new`], and stops the gateway.
+    pub async fn stopped(drill: &str) -> Self {
+        let (fixture, service) = Self::new(drill).await;
+        service.stop().await;
+        fixture
+    }
+
+    /// Checks that a start fails with these messages and changes nothing.
+    pub async fn assert_start_fails(&self, messages: &[&str]) {
+        let before = contents(&self.home.data());
+        assert_contains(&Service::try_start(&self.home).await.err().unwrap(), messages);
+        assert!(contents(&self.home.data()) == before, "a refused start has changed something");
     }
 
     /// Writes objects of these sizes. Each must succeed on the first attempt, whatever the zones' state.
@@ -45,8 +59,7 @@ impl Fixture {
             self.number += 1;
             let key = format!("{name}/{length}");
             let put = S3Request::new("PUT", path("drill", &key)).body(seed::body(self.seed, self.number, *length));
-            let response = connection.send(&put).await.unwrap();
-            assert_eq!(response.status, 200, "{key}: {}", response.text());
+            connection.expect(put, 200).await;
             self.objects.insert(key, (self.number, *length));
         }
     }

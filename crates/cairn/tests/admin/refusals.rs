@@ -4,34 +4,23 @@
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-/// The exit code and standard error of a failed start.
-struct Refused {
-    code: Option<i32>,
-    stderr: String,
-}
+use crate::common::{Outcome, assert_contains};
+use crate::service::cairn;
 
 /// Runs `cairn serve`, which must exit by itself.
-fn serve(directory: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> Refused {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_cairn"));
-    command.arg("serve").args(arguments).current_dir(directory).envs(variables.iter().copied());
-    for name in ["CAIRN_CONFIG", "CAIRN_DATA", "CAIRN_LISTEN", "CAIRN_ROOT_ACCESS_KEY_ID", "CAIRN_ROOT_SECRET_ACCESS_KEY"] {
-        if variables.iter().all(|(given, _)| *given != name) {
-            command.env_remove(name);
-        }
-    }
-    let output = command.output().unwrap();
-    assert!(output.stdout.is_empty(), "{}", String::from_utf8_lossy(&output.stdout));
-    Refused { code: output.status.code(), stderr: String::from_utf8(output.stderr).unwrap() }
+fn serve(directory: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> Outcome {
+    let outcome =
+        Outcome::of(cairn(directory).arg("serve").args(arguments).current_dir(directory).envs(variables.iter().copied()));
+    assert!(outcome.output.is_empty(), "{outcome:?}");
+    outcome
 }
 
-fn assert_fails(refused: &Refused, code: i32, parts: &[&str]) {
-    assert_eq!(refused.code, Some(code), "{}", refused.stderr);
-    assert!(!refused.stderr.contains("panicked"), "{}", refused.stderr);
-    for part in parts {
-        assert!(refused.stderr.contains(part), "it does not say {part:?}: {}", refused.stderr);
-    }
+fn assert_fails(refused: &Outcome, code: i32, parts: &[&str]) {
+    assert_eq!(refused.code, code, "{}", refused.error);
+    assert!(!refused.error.contains("panicked"), "{}", refused.error);
+    assert_contains(&refused.error, parts);
 }
 
 #[test]
@@ -114,7 +103,7 @@ fn an_invalid_root_key_is_rejected_before_the_store_is_created() {
 fn two_missing_zones_prevent_the_start() {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("cairn-data");
-    let mut service = Command::new(env!("CARGO_BIN_EXE_cairn"));
+    let mut service = cairn(root.path());
     service.args(["serve", "--listen", "127.0.0.1:0", "--data"]).arg(&data);
     service.stdout(Stdio::null()).stderr(Stdio::null());
     let mut running = service.spawn().unwrap();
@@ -214,18 +203,18 @@ fn with_json_logs_startup_errors_and_warnings_are_json() {
         (&["--data", "cairn.toml"], &[json, ("CAIRN_LOG", ""), ("CAIRN_REGOIN", "eu")], 1, "Did you mean CAIRN_REGION?"),
     ] {
         let refused = serve(root.path(), arguments, variables);
-        assert!(refused.code == Some(code) && json_messages(&refused.stderr).contains(expected), "{}", refused.stderr);
+        assert!(refused.code == code && json_messages(&refused.error).contains(expected), "{}", refused.error);
     }
-    let mut operator = Command::new(env!("CARGO_BIN_EXE_cairn"));
+    let mut operator = cairn(root.path());
     operator.args(["operator", "--log-format=json", "--admin-endpoint=none", "--s3-endpoint=none", "--s3-ca-cert=missing.pem"]);
-    let errors = operator.current_dir(root.path()).output().unwrap().stderr;
-    assert!(json_messages(&String::from_utf8(errors).unwrap()).contains("--s3-ca-cert: missing.pem cannot be read"));
+    let errors = Outcome::of(operator.current_dir(root.path())).error;
+    assert!(json_messages(&errors).contains("--s3-ca-cert: missing.pem cannot be read"));
 }
 
 #[test]
 fn with_json_logs_the_banner_and_the_shutdown_are_json() {
     let root = tempfile::tempdir().unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_cairn"));
+    let mut command = cairn(root.path());
     command.args(["serve", "--listen", "localhost:0", "--log-format", "json"]).current_dir(root.path());
     command.envs(["CAIRN_DATA", "CAIRN_ROOT_ACCESS_KEY_ID", "CAIRN_ROOT_SECRET_ACCESS_KEY"].map(|name| (name, "")));
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
