@@ -1,14 +1,14 @@
 //! The replica layer's interface to the catalog. It covers blobs, sessions and incarnations, and knows nothing of tables or
 //! objects.
 //!
-//! Besides the contract of each method, an implementation of [`BlobCatalog`] guarantees:
+//! [`BlobCatalog`] relies on the contract of [`cairn_catalog`], and guarantees:
 //!
 //! - **Linearizability.** A response reflects every commit that was acknowledged before the request. If the catalog consists of
 //!   several databases, a response covers all of them or is an error (S2).
 //! - **An error means an unknown outcome.** The change may have been applied. Callers never treat a [`PortError`] as a rejection
 //!   and delete nothing because of it.
-//! - **No retries.** An implementation does not repeat a change of unknown outcome. `Refused` after a first attempt that did
-//!   succeed would delete a referenced copy. `Added` after a first attempt that was since cleared would reference a deleted copy.
+//! - **No retries.** A change of unknown outcome is not repeated. `Refused` after a first attempt that did succeed would delete a
+//!   referenced copy. `Added` after a first attempt that was since cleared would reference a deleted copy.
 //! - **A closed session commits nothing** (S2): no blob and no locator.
 //! - **A blob's commit counts only copies of current incarnations** (B3). The commit itself drops other copies from the record,
 //!   and rejects the blob if any chunk is left below its quorum. The batch that retires an incarnation creates a rebuild cursor
@@ -18,11 +18,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_catalog::{
+    AddLocatorsBatch, AdvanceRebuild, Catalog, CatalogError, CatalogFuture, CatalogResult, ChunkLocation, ClearLocatorsBatch,
+    CloseSilentSessions, ConfirmDeletions, FoundBlob, ListBlobs, ListIncomplete, ListPendingDeletion, MoveLocatorsBatch,
+    OpenSession, ReleaseLease, SaveNote, TakeLease,
+};
 use cairn_types::frame::{ChunkShape, FrameError, FrameKind};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, ZoneIndex};
-use futures::future::BoxFuture;
 
+pub use cairn_catalog::{
+    AddLocators, AddOutcome, ClearLocators, IncompletePosition, MoveLocator, PendingDeletionPosition, SessionView,
+};
 pub use cairn_types::records::{BlobContent, ChunkRecord, Layout, Replica, ZoneSet};
 
 /// Each zone's current incarnation according to the catalog, or 0 if the zone was never initialized.
@@ -36,8 +43,20 @@ pub type PerZone<T> = [T; ZONE_COUNT];
 #[error("the catalog is unavailable: {0}")]
 pub struct PortError(pub String);
 
+impl From<CatalogError> for PortError {
+    fn from(error: CatalogError) -> Self {
+        Self(error.to_string())
+    }
+}
+
 /// The result of a catalog request.
 pub type PortResult<T> = Result<T, PortError>;
+
+/// Applies a timeout, after which the outcome is unknown.
+pub async fn with_timeout<T>(deadline: Duration, request: CatalogFuture<'_, T>) -> CatalogResult<T> {
+    let response = tokio::time::timeout(deadline, request).await;
+    response.unwrap_or_else(|_| Err(CatalogError::OutcomeUnknown("the catalog did not respond in time".to_owned())))
+}
 
 /// A blob as the replica layer sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +70,12 @@ pub struct Blob {
 }
 
 impl Blob {
+    /// The blob that a catalog record describes.
+    #[must_use]
+    pub fn new((id, record): FoundBlob) -> Arc<Self> {
+        Arc::new(Self { id, content: record.content, pending_deletion: record.pending_deletion.is_some() })
+    }
+
     /// The ID of the chunk with this ordinal.
     #[must_use]
     pub fn chunk_id(&self, ordinal: u32) -> ChunkId {
@@ -74,185 +99,28 @@ impl Blob {
     }
 }
 
-/// A snapshot of the sessions that can still commit.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct SessionView {
-    /// The open sessions, in ascending order.
-    pub open: Vec<SessionId>,
-    /// The highest session ever opened, or 0 if the catalog may have lost acknowledged commits (P5).
-    pub newest: SessionId,
-    /// The catalog's generation (P5). The view is valid only for this generation.
-    pub generation: u64,
-}
-
-impl SessionView {
-    /// Whether the session can no longer commit. A session above [`SessionView::newest`] was opened after the snapshot.
-    #[must_use]
-    pub fn is_closed(&self, session: SessionId) -> bool {
-        session <= self.newest && self.open.binary_search(&session).is_err()
-    }
-}
-
-/// A request to register new copies of one blob's chunks in one zone (B4).
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AddLocators {
-    /// The blob.
-    pub blob: BlobId,
-    /// The zone.
-    pub zone: ZoneIndex,
-    /// Chunk ordinals with their new copies, all of one incarnation.
-    pub places: Vec<(u32, Replica)>,
-}
-
-/// The outcome of [`AddLocators`], which registers all of its copies or none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AddOutcome {
-    /// The record references exactly these copies, now or from before.
-    Added,
-    /// The record does not reference them, and this request will never change that. The writer deletes its copies.
-    Refused,
-}
-
-/// A request to remove corrupt copies from a blob's record.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ClearLocators {
-    /// The blob.
-    pub blob: BlobId,
-    /// The zone.
-    pub zone: ZoneIndex,
-    /// Chunk ordinals with their corrupt copies.
-    pub places: Vec<(u32, Replica)>,
-}
-
-/// A request to replace a copy with a new one in the same zone (B4).
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MoveLocator {
-    /// The chunk.
-    pub chunk: ChunkId,
-    /// The zone.
-    pub zone: ZoneIndex,
-    /// The copy that the record references now.
-    pub from: Replica,
-    /// The copy that replaces it.
-    pub to: Replica,
-}
-
 /// A page of blobs.
-#[derive(Debug, Clone, Default)]
-pub struct BlobPage {
+#[derive(Debug, Clone)]
+pub struct BlobPage<Position> {
     /// The blobs, in the order of the listing.
     pub blobs: Vec<Arc<Blob>>,
-    /// An opaque cursor for the next page, or `None` after the last page.
-    pub next: Option<Bytes>,
+    /// The start of the next page, or `None` after the last page.
+    pub next: Option<Position>,
+}
+
+impl<Position> From<cairn_catalog::BlobPage<Position>> for BlobPage<Position> {
+    fn from(page: cairn_catalog::BlobPage<Position>) -> Self {
+        Self { blobs: page.blobs.into_iter().map(Blob::new).collect(), next: page.next }
+    }
 }
 
 /// A page of blobs that are pending deletion.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct DuePage {
     /// The blobs.
-    pub page: BlobPage,
+    pub page: BlobPage<PendingDeletionPosition>,
     /// The time since the earliest of their grace periods ended, in catalog time (T1).
     pub overdue: Duration,
-}
-
-/// The catalog operations that the replica layer uses. A page holds at most `count_max` blobs, and `from` is the `next` of the
-/// previous page.
-pub trait BlobCatalog: Send + Sync + 'static {
-    /// The current incarnations.
-    fn incarnations(&self) -> BoxFuture<'_, PortResult<Incarnations>>;
-
-    /// The number of times that the catalog has lost acknowledged commits, through a restore or the promotion of a lagging server
-    /// (P5). Decisions based on an earlier generation must be made again.
-    fn generation(&self) -> BoxFuture<'_, PortResult<u64>>;
-
-    // -- background jobs
-    // ----------------------------------------------------------------------------------------------------------
-
-    /// Whether several gateways use this catalog and divide background jobs by leases.
-    fn is_shared(&self) -> bool {
-        false
-    }
-
-    /// Acquires or confirms a job's lease for a session. Returns `false` if another live session holds it, or if this session is
-    /// closed.
-    fn take_work(&self, lease: String, session: SessionId) -> BoxFuture<'_, PortResult<bool>> {
-        let _ = (lease, session);
-        Box::pin(std::future::ready(Ok(true)))
-    }
-
-    /// Releases a lease. Does nothing if this session does not hold it.
-    fn leave_work(&self, lease: String, session: SessionId) -> BoxFuture<'_, PortResult<()>> {
-        let _ = (lease, session);
-        Box::pin(std::future::ready(Ok(())))
-    }
-
-    /// The scrub position that any gateway last saved, or `None` if the next scan starts from the beginning.
-    fn scrub_bookmark(&self) -> BoxFuture<'_, PortResult<Option<ScrubBookmark>>>;
-    /// Compare-and-swap on the scrub position. Returns `false` if it is no longer `from`.
-    fn move_scrub_bookmark(&self, from: Option<ScrubBookmark>, to: Option<ScrubBookmark>) -> BoxFuture<'_, PortResult<bool>>;
-
-    // -- sessions ---------------------------------------------------------------------------------------------------------------
-
-    /// Durably opens a session in every database, with an ID above all earlier ones (S1).
-    fn open_session(&self) -> BoxFuture<'_, PortResult<SessionId>>;
-    /// The highest known session.
-    fn newest_session(&self) -> BoxFuture<'_, PortResult<SessionId>>;
-    /// Keeps a session open. Returns `false` if it is already closed.
-    fn heartbeat(&self, session: SessionId) -> BoxFuture<'_, PortResult<bool>>;
-    /// Closes a session that its gateway no longer needs.
-    fn close_session(&self, session: SessionId) -> BoxFuture<'_, PortResult<()>>;
-    /// Closes the sessions whose heartbeats have timed out, in every database, and returns the open ones. The snapshot is taken
-    /// after the request arrived and after the closures are durable (S2).
-    fn close_dead_sessions(&self) -> BoxFuture<'_, PortResult<SessionView>>;
-
-    // -- blobs ------------------------------------------------------------------------------------------------------------------
-
-    /// Reads a blob, including one that is pending deletion.
-    fn blob(&self, id: BlobId) -> BoxFuture<'_, PortResult<Option<Arc<Blob>>>>;
-    /// Reads blobs, including those pending deletion, in the order of `ids`. Fails if any of them is unreadable.
-    fn blobs_by_id(&self, ids: Vec<BlobId>) -> BoxFuture<'_, PortResult<Vec<Option<Arc<Blob>>>>>;
-    /// Lists the blobs that are not pending deletion, in ID order.
-    fn blobs(&self, after: Option<BlobId>, count_max: usize) -> BoxFuture<'_, PortResult<BlobPage>>;
-    /// Lists the blobs that are not pending deletion and have a chunk without a copy in one of `zones` (invariant 5). A blob
-    /// whose copy belongs to a retired incarnation appears once the rebuild cursor has passed it.
-    fn incomplete(&self, zones: ZoneSet, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<BlobPage>>;
-    /// Registers copies (B4) and returns one outcome per request, in order.
-    ///
-    /// A request succeeds only if all of these hold in one commit: the session is open; the blob exists and is not pending
-    /// deletion; the copies are of the zone's current incarnation; and for each chunk, the record has either no copy of that
-    /// incarnation in that zone or this same copy. A copy of a retired incarnation is replaced.
-    fn add_locators(&self, session: SessionId, additions: Vec<AddLocators>) -> BoxFuture<'_, PortResult<Vec<AddOutcome>>>;
-    /// Removes corrupt copies from their records, which makes the blobs incomplete. Copies that are no longer referenced are
-    /// ignored. Returns whether each request changed anything. A request that would leave a chunk without any copy changes
-    /// nothing.
-    fn clear_locators(&self, clearances: Vec<ClearLocators>) -> BoxFuture<'_, PortResult<Vec<bool>>>;
-    /// Replaces old copies with new ones and returns one result per request, in order. `true` means that the record references
-    /// the new copy, now or from before. `false` means that it does not, and that this request will never change that.
-    ///
-    /// A request succeeds only if all of these hold in one commit: the session is open; the blob exists and is not pending
-    /// deletion; both copies are of the zone's current incarnation; and the record references the old one.
-    ///
-    /// A restored catalog returns an error until an administrator has reviewed it (P5), because a move deletes the old copy and
-    /// it is not yet known which of the referenced copies exist.
-    fn move_locators(&self, session: SessionId, moves: Vec<MoveLocator>) -> BoxFuture<'_, PortResult<Vec<bool>>>;
-    /// Returns, for each copy in `zone`, whether a blob references it by this exact locator and incarnation. Blobs that are
-    /// pending deletion count. A catalog that may have lost commits returns `true` for all copies until it is reviewed (P5).
-    fn named(&self, zone: ZoneIndex, places: Vec<(ChunkId, Replica)>) -> BoxFuture<'_, PortResult<Vec<bool>>>;
-
-    // -- blobs pending deletion
-    // ---------------------------------------------------------------------------------------------------
-
-    /// Lists the blobs whose grace period has ended in catalog time (T1) and whose deletion this zone has not confirmed.
-    fn deletions_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>>;
-    /// Records that this zone has deleted its copies of these blobs. The third zone's confirmation removes the record (B5). Blobs
-    /// that are unknown or not pending deletion are ignored.
-    fn confirm_deleted(&self, zone: ZoneIndex, blobs: Vec<BlobId>) -> BoxFuture<'_, PortResult<()>>;
-
-    // -- rebuilding -------------------------------------------------------------------------------------------------------------
-
-    /// For zones that lost their data, scans the next `count_max` blobs after the rebuild cursor. One commit adds those without a
-    /// copy in the zone to the index of incomplete blobs and advances the cursor (B2). Returns whether more blobs remain.
-    fn advance_rebuilds(&self, count_max: usize) -> BoxFuture<'_, PortResult<bool>>;
 }
 
 /// The position and the end of a scrub scan.
@@ -263,4 +131,253 @@ pub struct ScrubBookmark {
     /// The newest session when the scan started. Blobs of later sessions are left to the next scan, because clients may write
     /// faster than the scrub reads.
     pub last_session: SessionId,
+}
+
+/// The note with the scrub's bookmark, format 1: a blob's session and counter, and the last session, in decimal. Any other text
+/// means that the scrub starts at the beginning.
+const SCRUB_NOTE: &str = "scrub-1";
+
+impl ScrubBookmark {
+    fn decode(text: &[u8]) -> Option<Self> {
+        let mut numbers = std::str::from_utf8(text).ok()?.split(' ').map_while(|number| number.parse().ok());
+        let after = BlobId { session: SessionId(numbers.next()?), counter: numbers.next()? };
+        Some(Self { after, last_session: SessionId(numbers.next()?) })
+    }
+
+    fn encode(self) -> Bytes {
+        format!("{} {} {}", self.after.session.0, self.after.counter, self.last_session.0).into()
+    }
+}
+
+/// The catalog operations that the replica layer uses. A page holds at most `count_max` blobs, and `from` is the `next` of the
+/// previous page.
+pub struct BlobCatalog {
+    /// The catalog.
+    pub catalog: Arc<dyn Catalog>,
+    /// This gateway's display name in the list of sessions.
+    pub gateway: String,
+    /// The catalog time without a heartbeat after which a session is closed (S2).
+    pub session_silence_max: Duration,
+    /// The catalog time without a heartbeat after which a session loses its leases.
+    pub lease_silence_max: Duration,
+    /// The timeout of one request, so that a hung catalog cannot block a job or the heartbeat forever.
+    pub deadline: Duration,
+}
+
+impl BlobCatalog {
+    async fn call<T>(&self, request: CatalogFuture<'_, T>) -> PortResult<T> {
+        Ok(with_timeout(self.deadline, request).await?)
+    }
+
+    /// Like [`Self::call`], but returns `None` if the request's session is closed.
+    async fn call_in_session<T>(&self, request: CatalogFuture<'_, T>) -> PortResult<Option<T>> {
+        match with_timeout(self.deadline, request).await {
+            Err(CatalogError::SessionClosed) => Ok(None),
+            response => Ok(Some(response?)),
+        }
+    }
+
+    /// The current incarnations.
+    pub async fn incarnations(&self) -> PortResult<Incarnations> {
+        Ok(self.call(self.catalog.zones()).await?.incarnations())
+    }
+
+    /// The number of times that the catalog has lost acknowledged commits, through a restore or the promotion of a lagging server
+    /// (P5). Decisions based on an earlier generation must be made again.
+    pub async fn generation(&self) -> PortResult<u64> {
+        Ok(self.call(self.catalog.zones()).await?.generation)
+    }
+
+    /// Whether several gateways use this catalog and divide background jobs by leases.
+    pub fn is_shared(&self) -> bool {
+        self.catalog.is_shared()
+    }
+
+    /// Acquires or confirms a job's lease for a session. Returns `false` if another live session holds it, or if this session is
+    /// closed.
+    pub async fn take_work(&self, lease: String, session: SessionId) -> PortResult<bool> {
+        let request = TakeLease { name: lease, session, silent_for: self.lease_silence_max };
+        Ok(self.call_in_session(self.catalog.take_lease(request)).await?.is_some_and(|holder| holder.session == session))
+    }
+
+    /// Releases a lease. Does nothing if this session does not hold it.
+    pub async fn leave_work(&self, lease: String, session: SessionId) -> PortResult<()> {
+        self.call(self.catalog.release_lease(ReleaseLease { name: lease, session })).await
+    }
+
+    /// The scrub position that any gateway last saved, or `None` if the next scan starts from the beginning.
+    pub async fn scrub_bookmark(&self) -> PortResult<Option<ScrubBookmark>> {
+        let note = self.call(self.catalog.note(SCRUB_NOTE.to_owned())).await?;
+        Ok(note.and_then(|note| ScrubBookmark::decode(&note.text)))
+    }
+
+    /// Compare-and-swap on the scrub position. Returns `false` if it is no longer `from`.
+    pub async fn move_scrub_bookmark(&self, from: Option<ScrubBookmark>, to: Option<ScrubBookmark>) -> PortResult<bool> {
+        let note = self.call(self.catalog.note(SCRUB_NOTE.to_owned())).await?;
+        let (revision, bookmark) = note.map(|note| (note.revision, ScrubBookmark::decode(&note.text))).unwrap_or_default();
+        if bookmark != from || from == to {
+            return Ok(bookmark == from);
+        }
+        let text = to.map_or_else(Bytes::new, ScrubBookmark::encode);
+        self.call(self.catalog.save_note(SaveNote { name: SCRUB_NOTE.to_owned(), revision, text })).await
+    }
+
+    /// Durably opens a session, with an ID above all earlier ones (S1).
+    pub async fn open_session(&self) -> PortResult<SessionId> {
+        self.call(self.catalog.open_session(OpenSession { gateway: self.gateway.clone() })).await
+    }
+
+    /// The highest known session.
+    pub async fn newest_session(&self) -> PortResult<SessionId> {
+        let view = self.call(self.catalog.sessions()).await?;
+        // A catalog that may have lost commits reports only the open sessions (P5).
+        Ok(view.open_ids().fold(view.newest, Ord::max))
+    }
+
+    /// Keeps a session open. Returns `false` if it is already closed.
+    pub async fn heartbeat(&self, session: SessionId) -> PortResult<bool> {
+        self.call(self.catalog.heartbeat_session(session)).await
+    }
+
+    /// Closes a session that its gateway no longer needs.
+    pub async fn close_session(&self, session: SessionId) -> PortResult<()> {
+        self.call(self.catalog.close_session(session)).await
+    }
+
+    /// Closes the sessions whose heartbeats have timed out, and returns the open ones. The snapshot is taken after the request
+    /// arrived and after the closures are durable (S2).
+    pub async fn close_dead_sessions(&self) -> PortResult<SessionView> {
+        self.call(self.catalog.close_silent_sessions(CloseSilentSessions { silent_for: self.session_silence_max })).await
+    }
+
+    /// Reads a blob, including one that is pending deletion.
+    pub async fn blob(&self, id: BlobId) -> PortResult<Option<Arc<Blob>>> {
+        Ok(self.blobs_by_id(vec![id]).await?.pop().flatten())
+    }
+
+    /// Reads blobs, including those pending deletion, in the order of `ids`. Fails if any of them is unreadable.
+    pub async fn blobs_by_id(&self, ids: Vec<BlobId>) -> PortResult<Vec<Option<Arc<Blob>>>> {
+        Ok(self.call(self.catalog.blobs(ids)).await?.into_iter().map(|found| found.map(Blob::new)).collect())
+    }
+
+    /// Lists the blobs that are not pending deletion, in ID order.
+    pub async fn blobs(&self, mut after: Option<BlobId>, count_max: usize) -> PortResult<BlobPage<BlobId>> {
+        loop {
+            let page = self.call(self.catalog.blob_page(ListBlobs { after, limit: limit(count_max) })).await?;
+            // A page may hold only blobs pending deletion, which are omitted. The caller resumes from the last blob that it
+            // received, so an empty page is skipped here.
+            if !page.blobs.is_empty() || page.next.is_none() {
+                return Ok(page.into());
+            }
+            after = page.next;
+        }
+    }
+
+    /// Lists the blobs that are not pending deletion and have a chunk without a copy in one of `zones` (invariant 5). A blob
+    /// whose copy belongs to a retired incarnation appears once the rebuild cursor has passed it.
+    pub async fn incomplete(
+        &self,
+        zones: ZoneSet,
+        from: Option<IncompletePosition>,
+        count_max: usize,
+    ) -> PortResult<BlobPage<IncompletePosition>> {
+        Ok(self.call(self.catalog.incomplete_blobs(ListIncomplete { zones, from, limit: limit(count_max) })).await?.into())
+    }
+
+    /// Registers copies (B4) and returns one outcome per request, in order. See [`cairn_catalog::ChunkCatalog::add_locators`].
+    pub async fn add_locators(&self, session: SessionId, additions: Vec<AddLocators>) -> PortResult<Vec<AddOutcome>> {
+        let request = AddLocatorsBatch { session, additions: additions.clone() };
+        if let Some(outcomes) = self.call_in_session(self.catalog.add_locators(request)).await? {
+            return one_per_request(outcomes, additions.len());
+        }
+        // S2: the session can add nothing more, but an earlier attempt whose response was lost may have succeeded. `Refused`
+        // makes the caller delete its copies, so the current records decide.
+        let mut outcomes = Vec::with_capacity(additions.len());
+        for AddLocators { blob, zone, places } in additions {
+            let copies = places.into_iter().map(|(ordinal, replica)| (ChunkId { blob, ordinal }, replica)).collect();
+            // Additions are atomic, but some locators may have been cleared since. The caller must not delete the remaining ones.
+            let is_referenced = self.named(zone, copies).await?.contains(&true);
+            outcomes.push(if is_referenced { AddOutcome::Added } else { AddOutcome::Refused });
+        }
+        Ok(outcomes)
+    }
+
+    /// Removes corrupt copies from their records. See [`cairn_catalog::ChunkCatalog::clear_locators`].
+    pub async fn clear_locators(&self, clearances: Vec<ClearLocators>) -> PortResult<Vec<bool>> {
+        self.call(self.catalog.clear_locators(ClearLocatorsBatch { clearances })).await
+    }
+
+    /// Replaces old copies with new ones ([`cairn_catalog::ChunkCatalog::move_locators`]) and returns one result per request, in
+    /// order. `true` means that the record references the new copy, now or from before. `false` means that it does not, and that
+    /// this request will never change that.
+    ///
+    /// A restored catalog returns an error until an administrator has reviewed it (P5), because a move deletes the old copy and
+    /// it is not yet known which of the referenced copies exist.
+    pub async fn move_locators(&self, session: SessionId, moves: Vec<MoveLocator>) -> PortResult<Vec<bool>> {
+        let new: Vec<ChunkLocation> =
+            moves.iter().map(|moved| ChunkLocation { chunk: moved.chunk, zone: moved.zone, replica: moved.to.clone() }).collect();
+        match self.call_in_session(self.catalog.move_locators(MoveLocatorsBatch { session, moves })).await? {
+            Some(results) => one_per_request(results, new.len()),
+            // As for additions, an earlier attempt may have succeeded, and the current records decide.
+            None => self.call(self.catalog.are_referenced(new)).await,
+        }
+    }
+
+    /// Returns, for each copy in `zone`, whether a blob references it by this exact locator and incarnation. Blobs that are
+    /// pending deletion count. A catalog that may have lost commits returns `true` for all copies until it is reviewed (P5).
+    pub async fn named(&self, zone: ZoneIndex, copies: Vec<(ChunkId, Replica)>) -> PortResult<Vec<bool>> {
+        let copies = copies.into_iter().map(|(chunk, replica)| ChunkLocation { chunk, zone, replica }).collect();
+        self.call(self.catalog.are_referenced(copies)).await
+    }
+
+    /// Lists the blobs whose grace period has ended in catalog time (T1) and whose deletion this zone has not confirmed.
+    pub async fn deletions_due(
+        &self,
+        zone: ZoneIndex,
+        from: Option<PendingDeletionPosition>,
+        count_max: usize,
+    ) -> PortResult<DuePage> {
+        let request = ListPendingDeletion { zones: ZoneSet::EMPTY.with(zone), from, limit: limit(count_max) };
+        let page = self.call(self.catalog.blobs_pending_deletion(request)).await?;
+        let earliest = page.blobs.iter().filter_map(|(_, record)| Some(record.pending_deletion?.due)).min();
+        let overdue = match earliest {
+            Some(due) => self.call(self.catalog.time()).await?.since(due),
+            None => Duration::ZERO,
+        };
+        Ok(DuePage { page: page.into(), overdue })
+    }
+
+    /// Records that this zone has deleted its copies of these blobs. The third zone's confirmation removes the record (B5). Blobs
+    /// that are unknown or not pending deletion are ignored.
+    pub async fn confirm_deleted(&self, zone: ZoneIndex, blobs: Vec<BlobId>) -> PortResult<()> {
+        let confirmed = blobs.into_iter().map(|blob| (blob, ZoneSet::EMPTY.with(zone))).collect();
+        self.call(self.catalog.confirm_deletions(ConfirmDeletions { confirmed })).await
+    }
+
+    /// For zones that lost their data, scans the next `count_max` blobs after the rebuild cursor. One commit adds those without a
+    /// copy in the zone to the index of incomplete blobs and advances the cursor (B2). Returns whether more blobs remain.
+    pub async fn advance_rebuilds(&self, count_max: usize) -> PortResult<bool> {
+        let view = self.call(self.catalog.zones()).await?;
+        let mut more = false;
+        for (zone, record) in ZoneIndex::ALL.into_iter().zip(view.zones) {
+            if record.rebuild.is_some() {
+                let request = AdvanceRebuild { zone, incarnation: record.incarnation, to: None, limit: limit(count_max) };
+                more |= !self.call(self.catalog.advance_rebuild(request)).await?.finished;
+            }
+        }
+        Ok(more)
+    }
+}
+
+fn limit(count_max: usize) -> u32 {
+    u32::try_from(count_max).unwrap_or(u32::MAX)
+}
+
+/// Callers pair results with their requests and delete copies accordingly, so a response of another length is an error.
+fn one_per_request<T>(results: Vec<T>, requests: usize) -> PortResult<Vec<T>> {
+    if results.len() == requests {
+        Ok(results)
+    } else {
+        Err(PortError(format!("{} results for {requests} requests", results.len())))
+    }
 }

@@ -13,6 +13,7 @@ pub mod read;
 pub mod read_plan;
 pub mod sizing;
 mod stragglers;
+pub(crate) mod whole_reads;
 pub mod write;
 
 use std::sync::Arc;
@@ -27,7 +28,7 @@ impl Replicator {
     /// Starts the replica layer. Must be called in a Tokio runtime. No session is open until [`crate::SessionSupervisor`] opens
     /// one.
     #[must_use]
-    pub fn start(zones: Arc<Zones>, catalog: Arc<dyn BlobCatalog>, config: ReplicatorConfig) -> Arc<Self> {
+    pub fn start(zones: Arc<Zones>, catalog: Arc<BlobCatalog>, config: ReplicatorConfig) -> Arc<Self> {
         let (replicator, queues) = Self::new(zones, catalog, config);
         replicator.tasks.spawn(stragglers::register_stragglers(Arc::downgrade(&replicator), queues.stragglers_queue));
         for (zone, queue) in ZoneIndex::ALL.into_iter().zip(queues.deletes) {

@@ -14,8 +14,8 @@ use crate::data_path::budget::MemoryBudget;
 use crate::data_path::chunk_cache::ChunkCache;
 use crate::data_path::placement::PlacementConfig;
 use crate::data_path::progress::Straggler;
-use crate::data_path::read::WholeReads;
 use crate::data_path::read_plan::HedgeConfig;
+use crate::data_path::whole_reads::WholeReads;
 use crate::jobs::corruption_queue::{CorruptionQueue, CorruptionReport};
 use crate::jobs::leases::{JobLeases, Work};
 use crate::tasks::TaskGroup;
@@ -146,7 +146,7 @@ pub struct Replicator {
     #[cfg(test)]
     pub(crate) disabled_rule: Mutex<Option<DisabledRule>>,
     pub(crate) zones: Arc<Zones>,
-    pub(crate) catalog: Arc<dyn BlobCatalog>,
+    pub(crate) catalog: Arc<BlobCatalog>,
     pub(crate) config: ReplicatorConfig,
     pub(crate) budget: Arc<MemoryBudget>,
     pub(crate) whole_reads: WholeReads,
@@ -179,7 +179,7 @@ const HEDGES_SAVED: i64 = 16;
 
 impl Replicator {
     /// Creates the shared state. The caller starts the tasks that drain the queues.
-    pub(crate) fn new(zones: Arc<Zones>, catalog: Arc<dyn BlobCatalog>, config: ReplicatorConfig) -> (Arc<Self>, Queues) {
+    pub(crate) fn new(zones: Arc<Zones>, catalog: Arc<BlobCatalog>, config: ReplicatorConfig) -> (Arc<Self>, Queues) {
         let (stragglers_queue, straggler_receiver) = mpsc::channel(config.queue_max.max(1));
         let corruption = Mutex::new(CorruptionQueue::new(config.queue_max));
         let (deletes, delete_receivers): (Vec<_>, Vec<_>) =
@@ -215,12 +215,12 @@ impl Replicator {
             return Ok(true);
         }
         let session = self.session().filter(|session| session.is_open()).map(|session| session.id());
-        self.leases.check(&*self.catalog, work, session, self.config.preference[0], self.zones.now()).await
+        self.leases.check(&self.catalog, work, session, self.config.preference[0], self.zones.now()).await
     }
 
     /// Releases the job's lease if this gateway holds it.
     pub async fn declines(&self, work: Work) -> PortResult<()> {
-        self.leases.check(&*self.catalog, work, None, self.config.preference[0], self.zones.now()).await.map(drop)
+        self.leases.check(&self.catalog, work, None, self.config.preference[0], self.zones.now()).await.map(drop)
     }
 
     /// Whether a test has disabled this rule.

@@ -1,7 +1,7 @@
 //! Runs the replica layer under injected faults, in simulated time and from a seed.
 //!
-//! Three zones ([`zone`]) hang, fail, lose responses, apply writes late, lose their data and corrupt copies. An in-memory catalog
-//! ([`catalog`]) keeps its contract but loses responses. Gateways ([`gateway`]) crash and pause at any step. Clients ([`world`])
+//! Three zones ([`zone`]) hang, fail, lose responses, apply writes late, lose their data and corrupt copies. The [`catalog`] is the real
+//! state machine, behind a network that loses messages. Gateways ([`gateway`]) crash and pause at any step. Clients ([`world`])
 //! put, get, copy, delete and disconnect. The [`checker`] knows what was acknowledged, inspects the zones directly, and verifies:
 //!
 //! - Invariant 1: an acknowledged write is in two zones at that moment, and reads back unchanged.
@@ -14,27 +14,44 @@
 
 mod audit;
 mod catalog;
+mod catalog_port;
 mod catalog_rollback;
 mod checker;
 mod compaction;
 mod drivers;
 mod gateway;
 mod leases;
+mod link;
 mod quarantine;
 mod rate_limits;
 mod whole_reads;
 mod world;
 mod zone;
 
-use catalog::Rule;
-use world::{Outcome, Setup, World};
+use cairn_catalog::SessionView;
+use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
+use cairn_testkit::sim_environment::simulate;
+use cairn_types::records::SessionRecord;
+use cairn_types::{CatalogTime, SessionId};
+use gateway::Setup;
+use world::{Outcome, World};
 
 use crate::replicator::DisabledRule;
 
+/// A view of generation 0 with these open sessions.
+pub(crate) fn session_view(open: &[u64], newest: u64) -> SessionView {
+    let record = SessionRecord { gateway: String::new(), opened: CatalogTime(0), heartbeat: CatalogTime(0) };
+    SessionView {
+        open: open.iter().map(|id| (SessionId(*id), record.clone())).collect(),
+        newest: SessionId(newest),
+        generation: 0,
+    }
+}
+
 fn run(seed: u64, setup: Setup) -> Outcome {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-    let outcome = runtime.block_on(World::run(seed, setup));
-    drop(runtime);
+    disable_rule(setup.disabled_catalog_rule);
+    let outcome = simulate(World::run(seed, setup));
+    disable_rule(None);
     outcome
 }
 
@@ -87,19 +104,19 @@ fn assert_some_seed_fails(first: u64, setup: &Setup) {
 /// a released volume.
 #[test]
 fn volumes_that_lose_data_are_repaired_before_release() {
-    let mut forgotten = 0;
+    let mut lost_copies = 0;
     for seed in 0..seed_count() {
         let outcome = run(seed, Setup { volumes_lose_data: true, ..Setup::default() });
         assert!(outcome.problems.is_empty(), "seed {seed}: {:#?}", outcome.problems);
-        forgotten += outcome.forgotten;
+        lost_copies += outcome.lost_copies;
     }
-    assert!(forgotten as u64 > 7 * seed_count(), "only {forgotten} copies were lost: nothing was tested");
+    assert!(lost_copies as u64 > 7 * seed_count(), "only {lost_copies} copies were lost: nothing was tested");
 }
 
 #[test]
 fn l7_a_quarantined_volume_must_be_scanned() {
     assert_some_seed_fails(
-        0,
+        6,
         &Setup { disabled_rule: Some(DisabledRule::QuarantineScan), volumes_lose_data: true, ..Setup::default() },
     );
 }
@@ -113,27 +130,23 @@ fn b1_is_needed() {
 fn b3_is_needed() {
     assert_some_seed_fails(
         13,
-        &Setup {
-            disabled_rule: Some(DisabledRule::Incarnations),
-            disabled_catalog_rule: Some(Rule::B3Incarnations),
-            ..Setup::default()
-        },
+        &Setup { disabled_rule: Some(DisabledRule::Incarnations), disabled_catalog_rule: Some(Rule::B3), ..Setup::default() },
     );
 }
 
 #[test]
 fn b4_the_copiers_session_must_be_open() {
-    assert_some_seed_fails(1, &Setup { disabled_catalog_rule: Some(Rule::B4Session), ..Setup::default() });
+    assert_some_seed_fails(3, &Setup { disabled_catalog_rule: Some(Rule::B4), ..Setup::default() });
 }
 
 #[test]
 fn b5_a_blob_pending_deletion_gets_no_new_references() {
-    assert_some_seed_fails(61, &Setup { disabled_catalog_rule: Some(Rule::B5Copy), ..Setup::default() });
+    assert_some_seed_fails(61, &Setup { copies_are_unchecked: true, ..Setup::default() });
 }
 
 #[test]
 fn s2_a_closed_session_commits_nothing() {
-    assert_some_seed_fails(49, &Setup { disabled_catalog_rule: Some(Rule::S2Commit), ..Setup::default() });
+    assert_some_seed_fails(51, &Setup { disabled_catalog_rule: Some(Rule::S2), ..Setup::default() });
 }
 
 #[test]

@@ -19,7 +19,7 @@ use cairn_catalog::{
     ListRows, ListScope, ListVersions, ListedRow, ListedVersion, ManifestParts, ManifestPosition, VersionPosition,
 };
 use cairn_replica::audit::{Audit, AuditFindings, Loss};
-use cairn_replica::catalog_port::{PortResult, SessionView};
+use cairn_replica::catalog_port::{PortResult, SessionView, with_timeout};
 use cairn_types::codec::Record;
 use cairn_types::records::{BlobRecord, BucketRecord, Extent, ManifestId, ObjectEncryptionRecord, encrypted_length};
 use cairn_types::{BlobId, BucketId, BucketName, ChunkId, ObjectKey, TenantId, VersionId};
@@ -27,7 +27,6 @@ use futures::stream::{self, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::catalog_adapter::{port_error, session_view, with_timeout};
 use crate::core::Core;
 
 pub use cairn_replica::audit::{AuditConfig, Problem, ZoneFindings};
@@ -217,8 +216,7 @@ impl AuditRun {
     }
 
     async fn sessions(&self) -> PortResult<SessionView> {
-        let view = with_timeout(self.core.config.catalog_deadline, self.core.catalog.sessions()).await;
-        view.map(session_view).map_err(port_error)
+        Ok(with_timeout(self.core.config.catalog_deadline, self.core.catalog.sessions()).await?)
     }
 
     /// Runs a query, with a limited number of retries.

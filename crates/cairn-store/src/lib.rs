@@ -13,7 +13,6 @@
 
 pub mod api;
 pub mod audit;
-mod catalog_adapter;
 pub mod config;
 mod core;
 pub mod encryption;

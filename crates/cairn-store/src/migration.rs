@@ -18,6 +18,7 @@ use cairn_catalog::{
     NOTE_CUTOVER_PREFIX, NOTE_MIGRATED, SaveNote, WriteFreeze,
 };
 use cairn_replica::WriterSession;
+use cairn_replica::catalog_port::Blob;
 use cairn_replica::transfer::{TransferError, transfer};
 use cairn_types::BucketId;
 use cairn_types::codec::{DecodeError, Record};
@@ -28,7 +29,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::api::StoreError;
-use crate::catalog_adapter::port_blob;
 use crate::encryption::master_keys::migrated_setting;
 use crate::secrets::SecretError;
 use crate::store::Store;
@@ -575,7 +575,7 @@ impl StoreMigration {
         let copied = futures::stream::iter(blobs).map(|(id, record)| {
             let session = &session;
             async move {
-                let blob = port_blob(id, record.clone());
+                let blob = Blob::new((id, record.clone()));
                 let locators = transfer(&self.from.core.replicator, &self.to.core.replicator, session, &blob).await;
                 (id, record, locators)
             }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cairn_catalog::{Catalog, CatalogFuture, CloseSilentSessions, WriteFreeze};
 use cairn_disk::Random;
+use cairn_replica::catalog_port::{BlobCatalog, with_timeout};
 use cairn_replica::collector::{Collector, CollectorProgress};
 use cairn_replica::compact::{CompactionProgress, CompactionWorker};
 use cairn_replica::jobs::deletion::{DeletionProgress, DeletionWorker};
@@ -25,7 +26,6 @@ use tokio::task::JoinHandle;
 
 use crate::api::StoreResult;
 use crate::audit::{AuditConfig, AuditReport, AuditRun, Audits};
-use crate::catalog_adapter::{CatalogAdapter, with_timeout};
 use crate::config::StoreConfig;
 use crate::core::Core;
 use crate::identity::settings_cache::SettingsCache;
@@ -159,7 +159,13 @@ impl Store {
         let content_chunks_max =
             limits.content_chunks_max.min(limits.extents_max.saturating_mul(config.replicator.blob_chunks_max));
         config.replicator.content_chunks_max = config.replicator.content_chunks_max.min(content_chunks_max);
-        let adapter = CatalogAdapter::new(Arc::clone(&catalog), &config);
+        let adapter = BlobCatalog {
+            catalog: Arc::clone(&catalog),
+            gateway: config.gateway.clone(),
+            session_silence_max: config.session_silence_max,
+            lease_silence_max: config.lease_silence_max,
+            deadline: config.catalog_deadline,
+        };
         let zones = Zones::new(zones, config.zones.clone());
         let replicator = Replicator::start(zones, Arc::new(adapter), config.replicator.clone());
         let workers = Arc::new(Workers {

@@ -98,6 +98,11 @@ pub struct SessionView {
 }
 
 impl SessionView {
+    /// The ids of the open sessions, in ascending order.
+    pub fn open_ids(&self) -> impl Iterator<Item = SessionId> {
+        self.open.iter().map(|(id, _)| *id)
+    }
+
     /// Whether the session can never commit again. A session above [`SessionView::newest`] is not closed: it was opened after
     /// this snapshot, or after the backup from which the catalog was restored (P5).
     #[must_use]

@@ -17,6 +17,7 @@ use super::tables::{
     part_key, pending_deletion_key, zone_key,
 };
 use super::transaction::Transaction;
+use crate::embedded::log::rules::{Rule, holds};
 use crate::{
     AddLocators, AddLocatorsBatch, AddOutcome, CatalogError, CatalogResult, ClearLocators, ClearLocatorsBatch, ConfirmDeletions,
     IncompletePosition, Limits, MoveLocator, MoveLocatorsBatch, NewBlob, NewContent, PendingDeletionPosition,
@@ -180,7 +181,7 @@ pub(crate) fn new_record(
         return refuse("has an empty chunk");
     }
     let quorum = content.layout.write_quorum();
-    if content.chunks.iter().any(|chunk| chunk.present(incarnations).len() < quorum) {
+    if content.chunks.iter().any(|chunk| chunk.present(incarnations).len() < quorum) && holds(Rule::B3) {
         return Err(CatalogError::QuorumLost(id));
     }
     let mut record = BlobRecord { references: 1, pending_deletion: None, indexed_missing: ZoneSet::EMPTY, content };
@@ -347,7 +348,9 @@ pub(super) fn release_now(transaction: &mut Transaction<'_>, extents: &[Extent])
 
 /// See [`crate::ChunkCatalog::add_locators`] (B4).
 pub(super) fn add_locators(transaction: &mut Transaction<'_>, batch: AddLocatorsBatch) -> CatalogResult<Vec<AddOutcome>> {
-    super::sessions::check_open(transaction, batch.session)?;
+    if holds(Rule::B4) {
+        super::sessions::check_open(transaction, batch.session)?;
+    }
     let incarnations = incarnations(transaction)?;
     batch
         .additions
@@ -434,7 +437,9 @@ fn without_locators(
 
 /// See [`crate::ChunkCatalog::move_locators`] (B4).
 pub(super) fn move_locators(transaction: &mut Transaction<'_>, batch: MoveLocatorsBatch) -> CatalogResult<Vec<bool>> {
-    super::sessions::check_open(transaction, batch.session)?;
+    if holds(Rule::B4) {
+        super::sessions::check_open(transaction, batch.session)?;
+    }
     if super::sessions::has_unreviewed_loss(transaction)? {
         let why = "chunk moves are paused until an administrator has reviewed the catalog's possible loss of commits (P5)";
         return Err(CatalogError::Unavailable(why.to_owned()));

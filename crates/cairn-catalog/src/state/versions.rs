@@ -28,6 +28,7 @@ use super::tables::{
     number_value, owner_key, read_noncurrent_key, read_number, retained_key, rows_of_key,
 };
 use super::transaction::Transaction;
+use crate::embedded::log::rules::{Rule, holds};
 use crate::{
     CatalogError, CatalogResult, ChangeVersion, Changed, CopyVersion, DeleteTarget, DeleteVersion, DeleteVersions, Deleted,
     PutVersion, SourceVersion, VersionAttributes, WriteCondition, Written,
@@ -147,7 +148,9 @@ pub(super) fn change_usage(
 pub(super) fn put(transaction: &mut Transaction<'_>, request: PutVersion) -> CatalogResult<Written> {
     let PutVersion { session, bucket, key, content, attributes, condition } = request;
     let settings = bucket_record(transaction, bucket)?;
-    check_open(transaction, session)?;
+    if holds(Rule::S2) {
+        check_open(transaction, session)?;
+    }
     ObjectLock::check_new(attributes.lock, settings.lock, transaction.now().wall)?;
     let target = Target::prepare(transaction, bucket, settings, key, &condition)?;
     check_encryption(&attributes.metadata, content.encryption().is_some())?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::model::Model;
-use cairn_catalog::embedded::keyvalue::{Applied, KeyValue};
+use cairn_catalog::embedded::keyvalue::{Position, KeyValue};
 use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresMachine, PostgresSettings, migrate};
 use cairn_catalog::prelude::*;
 use cairn_catalog::{
@@ -95,7 +95,7 @@ impl OnPostgres {
 /// Checks the invariants of the rows.
 pub async fn assert_consistent(catalog: &PostgresCatalog) {
     let (model, rows) = (Model::default(), catalog.machine().rows().await.expect("the rows"));
-    model.apply(&rows, Applied { index: 1, epoch: 1, checksum: 0 }).expect("a state of these rows");
+    model.apply(&rows, Position { index: 1, epoch: 1, checksum: 0 }).expect("a state of these rows");
     assert_eq!(catalog_invariants::violations(model.snapshot().as_ref()), Vec::<String>::new());
 }
 

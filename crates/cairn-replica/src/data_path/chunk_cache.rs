@@ -25,22 +25,22 @@ const SHARDS: usize = 8;
 const ENTRY_BYTES: u64 = 128;
 
 /// A chunk and the index of a frame in it.
-type Name = (ChunkId, u32);
+type FrameKey = (ChunkId, u32);
 /// Clients do not choose the keys, so the hash needs no random seed.
 type Hashes = BuildHasherDefault<DefaultHasher>;
 
 #[derive(Clone)]
 struct Length;
 
-impl Weighter<Name, Bytes> for Length {
-    fn weight(&self, _: &Name, frame: &Bytes) -> u64 {
+impl Weighter<FrameKey, Bytes> for Length {
+    fn weight(&self, _: &FrameKey, frame: &Bytes) -> u64 {
         frame.len() as u64 + ENTRY_BYTES
     }
 }
 
 /// A size-limited cache of verified frames.
 pub(crate) struct ChunkCache {
-    frames: Cache<Name, Bytes, Length, Hashes>,
+    frames: Cache<FrameKey, Bytes, Length, Hashes>,
     /// Fingerprints of recently missed frames.
     missed: Box<[AtomicU32]>,
 }
@@ -95,7 +95,7 @@ impl ChunkCache {
     }
 
     /// Records a miss, and returns whether the frame was also missed recently.
-    fn was_missed(&self, name: Name) -> bool {
+    fn was_missed(&self, name: FrameKey) -> bool {
         let hash = Hashes::default().hash_one(name);
         // 0 marks an empty slot.
         let (slot, mark) = (hash as usize % MISSED, (hash >> 32) as u32 | 1);
@@ -108,7 +108,7 @@ fn copied(slices: &[Bytes], range: Range<usize>) -> Bytes {
     let mut copy = BytesMut::with_capacity(range.len());
     let mut at = 0;
     for slice in slices {
-        let within = |place: usize| place.clamp(at, at + slice.len()) - at;
+        let within = |offset: usize| offset.clamp(at, at + slice.len()) - at;
         copy.extend_from_slice(slice.get(within(range.start)..within(range.end)).unwrap_or_default());
         at += slice.len();
     }

@@ -67,7 +67,7 @@ impl From<&ZoneError> for Response {
 enum Slot {
     /// Not sent, because the zone's circuit breaker had tripped.
     Skipped,
-    Asked {
+    InFlight {
         attempt: u32,
     },
     Waiting {
@@ -126,7 +126,7 @@ impl Placement {
     /// Records a zone's response.
     pub fn responded(&mut self, zone: ZoneIndex, response: Response, now: Duration) {
         let Some(slot) = self.slots.get_mut(zone.get()) else { return };
-        let Slot::Asked { attempt } = *slot else { return };
+        let Slot::InFlight { attempt } = *slot else { return };
         *slot = match response {
             Response::Placed(placed) => Slot::Placed(placed),
             Response::Failed => {
@@ -153,7 +153,7 @@ impl Placement {
             return Step { send: Vec::new(), verdict: Verdict::TimedOut, wake_at: None };
         }
         let viable = self.count(|slot| match slot {
-            Slot::Placed(_) | Slot::Asked { .. } => true,
+            Slot::Placed(_) | Slot::InFlight { .. } => true,
             Slot::Waiting { .. } => first,
             Slot::Skipped | Slot::Full | Slot::Refused => false,
         });
@@ -179,7 +179,7 @@ impl Placement {
                 Slot::Skipped if send_to_skipped => 0,
                 _ => continue,
             };
-            *slot = Slot::Asked { attempt };
+            *slot = Slot::InFlight { attempt };
             send.push(zone);
         }
         Step { send, verdict: Verdict::Open, wake_at: Some(wake_at) }
@@ -187,7 +187,11 @@ impl Placement {
 
     /// The zones with a pending write.
     pub fn pending(&self) -> impl Iterator<Item = ZoneIndex> + '_ {
-        ZoneIndex::ALL.into_iter().zip(&self.slots).filter(|(_, slot)| matches!(slot, Slot::Asked { .. })).map(|(zone, _)| zone)
+        ZoneIndex::ALL
+            .into_iter()
+            .zip(&self.slots)
+            .filter(|(_, slot)| matches!(slot, Slot::InFlight { .. }))
+            .map(|(zone, _)| zone)
     }
 
     fn count(&self, is: impl Fn(&Slot) -> bool) -> usize {

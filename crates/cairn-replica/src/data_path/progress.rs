@@ -120,14 +120,14 @@ impl BlobProgress {
     }
 
     /// Records that the chunk was sent to a zone.
-    pub fn asked(&mut self, ordinal: u32, zone: ZoneIndex, now: Duration) {
+    pub fn sent(&mut self, ordinal: u32, zone: ZoneIndex, now: Duration) {
         if let Some(slot) = self.chunk_mut(ordinal).and_then(|chunk| chunk.pending.get_mut(zone.get())) {
             *slot = Some(now);
         }
     }
 
     /// Records that a zone's write failed or was abandoned.
-    pub fn gone(&mut self, ordinal: u32, zone: ZoneIndex) {
+    pub fn end_write(&mut self, ordinal: u32, zone: ZoneIndex) {
         if let Some(slot) = self.chunk_mut(ordinal).and_then(|chunk| chunk.pending.get_mut(zone.get())) {
             *slot = None;
         }
@@ -135,7 +135,7 @@ impl BlobProgress {
 
     /// Records that a zone has stored the chunk in its current incarnation.
     pub fn placed(&mut self, ordinal: u32, zone: ZoneIndex, replica: Replica) -> Disposal {
-        self.gone(ordinal, zone);
+        self.end_write(ordinal, zone);
         match self.stage {
             Stage::Writing => {
                 let slot = self.chunk_mut(ordinal).and_then(|chunk| chunk.replicas.get_mut(zone.get()));
@@ -185,7 +185,7 @@ impl BlobProgress {
             ZoneIndex::ALL
                 .into_iter()
                 .zip(&chunk.pending)
-                .filter_map(|(zone, asked)| asked.map(|asked| (zone, chunk.shape.stored_length() as usize, asked)))
+                .filter_map(|(zone, sent)| sent.map(|sent| (zone, chunk.shape.stored_length() as usize, sent)))
         })
     }
 
@@ -251,7 +251,7 @@ mod tests {
         let mut blob = BlobProgress::new(Layout::ThreeCopies, FrameKind::Crc32c);
         blob.begin_chunk(ChunkShape::new(FrameKind::Crc32c, 10).unwrap());
         for zone in ZoneIndex::ALL {
-            blob.asked(0, zone, Duration::ZERO);
+            blob.sent(0, zone, Duration::ZERO);
         }
         blob
     }
@@ -273,16 +273,16 @@ mod tests {
         }
         for outcome in [CommitOutcome::Committed, CommitOutcome::Discarded, CommitOutcome::Unknown] {
             for order in &orders {
-                let place = |event| order.iter().position(|other| *other == event).unwrap();
-                if outcome == CommitOutcome::Committed && place(3) > place(4) {
+                let position = |event| order.iter().position(|other| *other == event).unwrap();
+                if outcome == CommitOutcome::Committed && position(3) > position(4) {
                     continue;
                 }
                 let mut blob = blob();
                 let mut referenced: Vec<ZoneIndex> = Vec::new();
-                let (mut folded, mut deleted) = (Vec::new(), Vec::new());
+                let (mut registered, mut deleted) = (Vec::new(), Vec::new());
                 for event in order {
                     let (disposal, zones) = match event {
-                        3 if place(3) > place(4) => continue,
+                        3 if position(3) > position(4) => continue,
                         3 => {
                             let content = blob.seal();
                             referenced = ZoneIndex::ALL
@@ -299,20 +299,20 @@ mod tests {
                     };
                     match disposal {
                         Disposal::Keep => {}
-                        Disposal::Register => folded.extend(zones),
+                        Disposal::Register => registered.extend(zones),
                         Disposal::Delete => deleted.extend(zones),
                     }
                 }
                 let mut ends: Vec<ZoneIndex> = match outcome {
-                    CommitOutcome::Committed => [referenced, folded.clone()].concat(),
+                    CommitOutcome::Committed => [referenced, registered.clone()].concat(),
                     // An unsealed blob has no commit. If it is still abandoned this way, the garbage collector cleans up.
-                    CommitOutcome::Unknown if place(3) > place(4) => continue,
+                    CommitOutcome::Unknown if position(3) > position(4) => continue,
                     CommitOutcome::Unknown => [referenced.clone(), deleted.clone()].concat(),
                     CommitOutcome::Discarded => deleted.clone(),
                 };
                 ends.sort();
                 assert_eq!(ends, ZoneIndex::ALL, "{outcome:?} {order:?}");
-                assert!(outcome == CommitOutcome::Committed || folded.is_empty());
+                assert!(outcome == CommitOutcome::Committed || registered.is_empty());
                 assert!(outcome != CommitOutcome::Committed || deleted.is_empty());
             }
         }

@@ -8,8 +8,6 @@
 //! A reader holds the current piece and one piece of read-ahead. Pieces get smaller as the number of readers grows
 //! ([`sizing::read_data_length`]). If a zone prefers it, a piece is a whole chunk instead.
 
-mod whole_chunk;
-
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,7 +19,7 @@ use cairn_types::frame::{ChunkShape, FRAME_DATA_LENGTH, Span};
 use cairn_types::{Backoff, ChunkId, ZoneIndex};
 use cairn_zone::ZoneError;
 use futures::future::BoxFuture;
-use futures::stream::{FuturesUnordered, Stream, StreamExt};
+use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -35,7 +33,6 @@ use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::{Counters, Replicator};
 use crate::zones::circuit_breaker::Admission;
 use crate::zones::latency::Latency;
-pub(crate) use whole_chunk::WholeReads;
 
 /// Why a read ended early. The bytes returned before the error are valid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -74,12 +71,12 @@ pub struct ReadRequest {
 }
 
 /// The read-ahead task, aborted on drop.
-struct Ahead {
+struct ReadAhead {
     task: JoinHandle<Result<Fetched, ReadError>>,
     permit: Option<MemoryPermit>,
 }
 
-impl Drop for Ahead {
+impl Drop for ReadAhead {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -118,7 +115,7 @@ pub struct BlobReader {
     next: (u32, u64),
     unfetched: u64,
     fetched: u64,
-    ahead: Option<Ahead>,
+    ahead: Option<ReadAhead>,
     ready: VecDeque<Bytes>,
     /// The memory of the current piece, if that is a whole chunk.
     permit: Option<MemoryPermit>,
@@ -207,14 +204,9 @@ impl BlobReader {
             }
             if let Some((piece, permit)) = self.take_piece() {
                 let fetch = fetch(Arc::clone(&self.guard.0), self.request.clone(), piece, Arc::clone(&self.fresh));
-                self.ahead = Some(Ahead { task: tokio::spawn(fetch), permit });
+                self.ahead = Some(ReadAhead { task: tokio::spawn(fetch), permit });
             }
         }
-    }
-
-    /// The bytes as a stream.
-    pub fn into_stream(self) -> impl Stream<Item = Result<Bytes, ReadError>> + Send {
-        futures::stream::unfold(self, |mut reader| async move { reader.next().await.map(|item| (item, reader)) })
     }
 
     /// Returns `None` at the end, and if the next chunk has to wait for the memory of the current one.
@@ -229,7 +221,8 @@ impl BlobReader {
         let most = sizing::read_data_length(replicator.config.read_memory, readers, self.fetched, self.unfetched);
         let furthest = (start + self.unfetched).min(chunk_length.max(start));
         let mut permit = None;
-        if start == 0 && furthest == chunk_length && most < chunk_length && whole_chunk::is_preferred(replicator) {
+        let covers_chunk = start == 0 && furthest == chunk_length;
+        if covers_chunk && most < chunk_length && replicator.zones.prefer_whole_reads() && !replicator.whole_reads.is_paused() {
             permit = replicator.whole_reads.budget.try_acquire(chunk_length as usize);
             if permit.is_none() && self.permit.is_some() {
                 return None;
@@ -259,10 +252,12 @@ async fn fetch(
         return Ok(Fetched { slices, changed: None, unread: None });
     }
     let fetched = if piece.is_whole {
-        match whole_chunk::fetch(&replicator, &request.blob, &piece).await {
-            Some(slices) => Fetched { slices, changed: None, unread: None },
-            None => return Ok(Fetched { slices, changed: None, unread: Some(piece) }),
-        }
+        let read = tokio::time::timeout(replicator.config.hedge.failover_after, fetch_whole(&replicator, &request.blob, &piece));
+        let Ok(Some(slices)) = read.await else {
+            replicator.whole_reads.pause();
+            return Ok(Fetched { slices, changed: None, unread: Some(piece) });
+        };
+        Fetched { slices, changed: None, unread: None }
     } else {
         fetch_from_zones(&replicator, &request, &piece, &fresh_record).await?
     };
@@ -272,6 +267,17 @@ async fn fetch(
     }
     slices.extend(fetched.slices);
     Ok(Fetched { slices, ..fetched })
+}
+
+/// Reads a whole chunk from the best zone. Returns the verified data (B1), or `None` after any failure.
+async fn fetch_whole(replicator: &Arc<Replicator>, blob: &Blob, piece: &Piece) -> Option<Vec<Bytes>> {
+    let (chunk, id) = (blob.chunk(piece.ordinal)?, blob.chunk_id(piece.ordinal));
+    let shape = blob.shape(chunk).ok()?;
+    // Ranking can start a circuit breaker's probe, which must stay small.
+    let zone = *rank(replicator, chunk, id, &shape.span(0..1).ok()?).first()?;
+    let (replica, span) = (chunk.replicas.get(zone.get())?.as_ref()?, shape.span(piece.data.clone()).ok()?);
+    let stored = replicator.zones.read(zone, replica, id, span.stored.start, span.stored_length()).await.ok()?;
+    shape.verify_pieces(id, &span, &stored).ok()
 }
 
 /// Splits a piece into its cached prefix and the rest.
@@ -358,8 +364,8 @@ async fn recheck(replicator: &Replicator, request: &ReadRequest) -> Result<(), R
     if request.began.elapsed() < replicator.config.garbage_grace / 2 {
         return Ok(());
     }
-    let Some(ask) = &request.recheck else { return Ok(()) };
-    match ask().await {
+    let Some(exists) = &request.recheck else { return Ok(()) };
+    match exists().await {
         Ok(true) => Ok(()),
         Ok(false) => Err(ReadError::Gone),
         Err(_) => Err(ReadError::Unavailable),
@@ -391,10 +397,10 @@ async fn fetch_round(
     let mut failed: Vec<ZoneIndex> = Vec::new();
     replicator.earn_hedge();
     loop {
-        let ask = match attempt.step(zones.now(), hedge_after, config.failover_after, hedge_denied) {
+        let target = match attempt.step(zones.now(), hedge_after, config.failover_after, hedge_denied) {
             ReadStep::Exhausted if all_corrupt => return Err(ReadError::Lost(piece.ordinal)),
             ReadStep::Exhausted => return Err(ReadError::Unavailable),
-            ReadStep::Ask(zone) => Ok(zone),
+            ReadStep::Send(zone) => Ok(zone),
             ReadStep::Hedge(zone) if replicator.spend_hedge() => {
                 Counters::add(&replicator.counters.reads_hedged, 1);
                 Ok(zone)
@@ -405,12 +411,12 @@ async fn fetch_round(
             }
             ReadStep::Wait(until) => Err(until),
         };
-        match ask {
+        match target {
             Ok(zone) => {
-                attempt.asked(zones.now());
+                attempt.sent(zones.now());
                 let bytes = span.stored_length();
                 let next = attempt.upcoming().map(|next| zones.with_read_latency(next, bytes, Clone::clone)).unwrap_or_default();
-                hedge_after = zones.with_read_latency(zone, bytes, |asked| read_plan::hedge_after(config, asked, &next));
+                hedge_after = zones.with_read_latency(zone, bytes, |current| read_plan::hedge_after(config, current, &next));
                 let replica = chunk.replicas.get(zone.get()).cloned().flatten();
                 let span = &span;
                 reads.push(Box::pin(async move {
@@ -430,7 +436,7 @@ async fn fetch_round(
                 let is_corrupt = match result {
                     Ok(stored) => match shape.verify_pieces(id, &span, &stored) {
                         Ok(slices) => {
-                            for slower in attempt.asked_before(zone).iter().filter(|zone| !failed.contains(zone)) {
+                            for slower in attempt.sent_before(zone).iter().filter(|zone| !failed.contains(zone)) {
                                 zones.overtaken(*slower);
                             }
                             return Ok(slices);

@@ -31,16 +31,16 @@ const EXPLORE_EVERY: u64 = 32;
 #[must_use]
 pub fn rank(preference: &[ZoneIndex; ZONE_COUNT], candidates: &[Candidate], number: u64) -> Vec<ZoneIndex> {
     let explores = number.is_multiple_of(EXPLORE_EVERY);
-    let quickest = candidates.iter().filter(|candidate| candidate.healthy).filter_map(|candidate| candidate.typical).min();
+    let fastest = candidates.iter().filter(|candidate| candidate.healthy).filter_map(|candidate| candidate.typical).min();
     let mut ranked: Vec<(bool, bool, usize, ZoneIndex)> = candidates
         .iter()
         .map(|candidate| {
-            let slow = match (candidate.typical, quickest) {
-                (Some(typical), Some(quickest)) => !explores && typical > quickest * SLOWER_TIMES + NOISE,
+            let slow = match (candidate.typical, fastest) {
+                (Some(typical), Some(fastest)) => !explores && typical > fastest * SLOWER_TIMES + NOISE,
                 _ => false,
             };
-            let place = preference.iter().position(|zone| *zone == candidate.zone).unwrap_or(ZONE_COUNT);
-            (!candidate.healthy, slow, place, candidate.zone)
+            let position = preference.iter().position(|zone| *zone == candidate.zone).unwrap_or(ZONE_COUNT);
+            (!candidate.healthy, slow, position, candidate.zone)
         })
         .collect();
     ranked.sort();
@@ -80,8 +80,8 @@ const SAMPLES_MIN: u32 = 16;
 /// The delay before a hedged read: the lower of the two zones' high percentiles. A zone that has become slow is therefore
 /// measured against the next zone and not against itself.
 #[must_use]
-pub fn hedge_after(config: &HedgeConfig, asked: &Latency, next: &Latency) -> Duration {
-    [asked, next]
+pub fn hedge_after(config: &HedgeConfig, current: &Latency, next: &Latency) -> Duration {
+    [current, next]
         .into_iter()
         .filter(|recent| recent.samples() >= SAMPLES_MIN)
         .filter_map(|recent| recent.percentile(config.percent))
@@ -96,14 +96,14 @@ pub struct ReadAttempt {
     zones: Vec<ZoneIndex>,
     next: usize,
     outstanding: usize,
-    last_asked: Duration,
+    last_sent: Duration,
 }
 
 /// The next action of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadStep {
     /// Read from this zone.
-    Ask(ZoneIndex),
+    Send(ZoneIndex),
     /// Read from this zone if the hedging budget allows it, and otherwise keep waiting.
     Hedge(ZoneIndex),
     /// Wait for a response until this time, or indefinitely for `None`.
@@ -116,14 +116,14 @@ impl ReadAttempt {
     /// Creates a read that tries these zones in order.
     #[must_use]
     pub fn new(zones: Vec<ZoneIndex>) -> Self {
-        Self { zones, next: 0, outstanding: 0, last_asked: Duration::ZERO }
+        Self { zones, next: 0, outstanding: 0, last_sent: Duration::ZERO }
     }
 
     /// Records that the read was sent to the next zone.
-    pub fn asked(&mut self, now: Duration) {
+    pub fn sent(&mut self, now: Duration) {
         self.next += 1;
         self.outstanding += 1;
-        self.last_asked = now;
+        self.last_sent = now;
     }
 
     /// The next zone to try.
@@ -134,9 +134,9 @@ impl ReadAttempt {
 
     /// The zones that were tried before this one.
     #[must_use]
-    pub fn asked_before(&self, zone: ZoneIndex) -> &[ZoneIndex] {
-        let place = self.zones.iter().position(|other| *other == zone).unwrap_or(0);
-        self.zones.get(..place).unwrap_or_default()
+    pub fn sent_before(&self, zone: ZoneIndex) -> &[ZoneIndex] {
+        let position = self.zones.iter().position(|other| *other == zone).unwrap_or(0);
+        self.zones.get(..position).unwrap_or_default()
     }
 
     /// Records that a read failed or its data did not verify.
@@ -152,14 +152,14 @@ impl ReadAttempt {
             return if self.outstanding == 0 { ReadStep::Exhausted } else { ReadStep::Wait(None) };
         };
         if self.outstanding == 0 {
-            return ReadStep::Ask(next);
+            return ReadStep::Send(next);
         }
-        let failover_at = self.last_asked + failover_after;
+        let failover_at = self.last_sent + failover_after;
         if now >= failover_at {
-            return ReadStep::Ask(next);
+            return ReadStep::Send(next);
         }
         // Allow only one hedged read at a time before the timeout.
-        let hedge_at = self.last_asked + hedge_after;
+        let hedge_at = self.last_sent + hedge_after;
         if self.outstanding > 1 || hedge_denied {
             return ReadStep::Wait(Some(failover_at));
         }
@@ -218,18 +218,18 @@ mod tests {
     #[test]
     fn a_read_moves_on_after_a_hedge_failure_or_timeout() {
         let mut read = ReadAttempt::new(ZoneIndex::ALL.to_vec());
-        assert_eq!(read.step(at(0), at(10), at(1_000), false), ReadStep::Ask(ZoneIndex(0)));
-        read.asked(at(0));
+        assert_eq!(read.step(at(0), at(10), at(1_000), false), ReadStep::Send(ZoneIndex(0)));
+        read.sent(at(0));
         assert_eq!(read.step(at(0), at(10), at(1_000), false), ReadStep::Wait(Some(at(10))));
         assert_eq!(read.step(at(10), at(10), at(1_000), false), ReadStep::Hedge(ZoneIndex(1)));
         assert_eq!(read.step(at(10), at(10), at(1_000), true), ReadStep::Wait(Some(at(1_000))), "a denied hedge waits");
-        assert_eq!(read.step(at(1_000), at(10), at(1_000), true), ReadStep::Ask(ZoneIndex(1)), "but not for ever");
-        read.asked(at(10));
+        assert_eq!(read.step(at(1_000), at(10), at(1_000), true), ReadStep::Send(ZoneIndex(1)), "but not for ever");
+        read.sent(at(10));
         assert_eq!(read.step(at(500), at(10), at(1_000), false), ReadStep::Wait(Some(at(1_010))), "one hedge at a time");
         read.failed();
         read.failed();
-        assert_eq!(read.step(at(11), at(10), at(1_000), true), ReadStep::Ask(ZoneIndex(2)), "failures move on at once");
-        read.asked(at(11));
+        assert_eq!(read.step(at(11), at(10), at(1_000), true), ReadStep::Send(ZoneIndex(2)), "failures move on at once");
+        read.sent(at(11));
         assert_eq!(read.step(at(9_999), at(10), at(1_000), false), ReadStep::Wait(None), "the last one is waited for");
         read.failed();
         assert_eq!(read.step(at(12), at(10), at(1_000), false), ReadStep::Exhausted);

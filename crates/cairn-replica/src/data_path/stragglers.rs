@@ -16,6 +16,7 @@ use crate::writer_session::WriterSession;
 const STRAGGLERS_MAX: usize = 256;
 /// The maximum number of copies per delete.
 const DELETES_MAX: usize = 128;
+
 /// Registers stragglers until the replicator is dropped.
 pub(crate) async fn register_stragglers(replicator: Weak<Replicator>, mut queue: mpsc::Receiver<Straggler>) {
     let mut batch = Vec::new();
@@ -35,7 +36,7 @@ pub(crate) async fn register_stragglers(replicator: Weak<Replicator>, mut queue:
 async fn register_batch(replicator: &Arc<Replicator>, batch: Vec<Straggler>) {
     // Keep the sessions open until their copies are registered.
     let sessions: BTreeMap<SessionId, Arc<WriterSession>> =
-        batch.iter().map(|fold| (fold.session.id(), Arc::clone(&fold.session))).collect();
+        batch.iter().map(|straggler| (straggler.session.id(), Arc::clone(&straggler.session))).collect();
     let mut grouped: BTreeMap<SessionId, BTreeMap<(BlobId, ZoneIndex), AddLocators>> = BTreeMap::new();
     for Straggler { session, blob, copy } in batch {
         let additions = grouped.entry(session.id()).or_default();

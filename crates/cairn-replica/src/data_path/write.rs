@@ -123,7 +123,7 @@ struct Filling {
     /// The minimum data bytes before the chunk is sent, unless the body ends first.
     least: usize,
     memory: MemoryPermit,
-    place: OwnedSemaphorePermit,
+    slot: OwnedSemaphorePermit,
 }
 
 /// Stores one body. If it is dropped before [`BlobWriter::finish`], the stored chunks are discarded.
@@ -141,12 +141,6 @@ pub struct BlobWriter {
 }
 
 impl BlobWriter {
-    /// The session under which the body is stored and must be committed.
-    #[must_use]
-    pub fn session(&self) -> SessionId {
-        self.session.id()
-    }
-
     /// Appends bytes. Waits while two chunks are in flight or memory is short, which applies backpressure to the client.
     pub async fn push(&mut self, mut data: Bytes) -> Result<(), WriteError> {
         while !data.is_empty() {
@@ -198,7 +192,7 @@ impl BlobWriter {
     }
 
     /// Ends the body. Waits until all chunks are safe, and then briefly for the third zone. The result must be committed under
-    /// [`BlobWriter::session`]. An empty body has no blobs.
+    /// [`FinishedWrite::session`]. An empty body has no blobs.
     pub async fn finish(mut self) -> Result<FinishedWrite, WriteError> {
         self.flush()?;
         for blob in &self.blobs {
@@ -221,11 +215,6 @@ impl BlobWriter {
         })
     }
 
-    /// Abandons the body and deletes its chunks on a best-effort basis.
-    pub fn discard(self) {
-        drop(self);
-    }
-
     fn check(&self) -> Result<(), WriteError> {
         if !self.session.is_open() {
             return Err(WriteError::NoSession);
@@ -238,7 +227,7 @@ impl BlobWriter {
     }
 
     async fn begin_chunk(&mut self, first: usize) -> Result<(), WriteError> {
-        let Ok(place) = Arc::clone(&self.in_flight).acquire_owned().await else {
+        let Ok(slot) = Arc::clone(&self.in_flight).acquire_owned().await else {
             return Err(WriteError::Unavailable);
         };
         self.check()?;
@@ -266,12 +255,12 @@ impl BlobWriter {
         // The ordinal is assigned when the chunk is sent. Chunks are sent one at a time and in order, so it is known now.
         let ordinal = blob.progress.lock().chunk_count() as u32;
         let encoder = ChunkEncoder::new(blob.chunk_id(ordinal), KIND, length);
-        self.chunk = Some(Filling { encoder, least, memory, place });
+        self.chunk = Some(Filling { encoder, least, memory, slot });
         Ok(())
     }
 
     fn send(&mut self) -> Result<(), WriteError> {
-        let Some(Filling { encoder, mut memory, place, .. }) = self.chunk.take() else {
+        let Some(Filling { encoder, mut memory, slot, .. }) = self.chunk.take() else {
             return Ok(());
         };
         let (Some(blob), Some(chunk)) = (self.blobs.last(), encoder.finish()) else {
@@ -280,7 +269,7 @@ impl BlobWriter {
         self.sent += 1;
         memory.shrink_to(chunk.shape.data_length() as usize);
         let ordinal = blob.change(|progress| progress.begin_chunk(chunk.shape));
-        let task = place_chunk(Arc::clone(&self.replicator), Arc::clone(blob), ordinal, chunk, memory, place);
+        let task = write_chunk(Arc::clone(&self.replicator), Arc::clone(blob), ordinal, chunk, memory, slot);
         self.replicator.tasks.spawn(task);
         self.check()
     }
@@ -291,11 +280,11 @@ impl BlobWriter {
         let now = zones.now();
         let mut grace = Duration::ZERO;
         for blob in &self.blobs {
-            for (zone, bytes, asked) in blob.progress.lock().pending() {
-                let elapsed = now.saturating_sub(asked);
-                let worth =
+            for (zone, bytes, sent) in blob.progress.lock().pending() {
+                let elapsed = now.saturating_sub(sent);
+                let wait =
                     zones.with_write_latency(zone, bytes, |healthy, recent| sizing::third_zone_grace(elapsed, healthy, recent));
-                grace = grace.max(worth);
+                grace = grace.max(wait);
             }
         }
         if grace.is_zero() {
@@ -382,14 +371,14 @@ async fn wait_until<T>(blob: &InFlightBlob, mut check: impl FnMut(&BlobProgress)
 type PendingWrites<'a> = FuturesUnordered<BoxFuture<'a, (ZoneIndex, Result<Placed, ZoneError>)>>;
 
 /// Drives one chunk until every zone has responded or was abandoned. `memory` is held while any zone may still read the chunk's
-/// bytes. `place` is held until the chunk is safe or has failed.
-async fn place_chunk(
+/// bytes. `slot` is held until the chunk is safe or has failed.
+async fn write_chunk(
     replicator: Arc<Replicator>,
     blob: Arc<InFlightBlob>,
     ordinal: u32,
     chunk: EncodedChunk,
     memory: MemoryPermit,
-    place: OwnedSemaphorePermit,
+    slot: OwnedSemaphorePermit,
 ) {
     let zones = &replicator.zones;
     let bytes = chunk.shape.stored_length() as usize;
@@ -401,7 +390,7 @@ async fn place_chunk(
     loop {
         let step = placement.step(zones.now());
         for zone in step.send {
-            blob.change(|progress| progress.asked(ordinal, zone, zones.now()));
+            blob.change(|progress| progress.sent(ordinal, zone, zones.now()));
             let (session, pieces) = (blob.session.id(), chunk.pieces.clone());
             writes.push(Box::pin(async move { (zone, zones.write(zone, session, chunk.id, pieces).await) }));
         }
@@ -427,7 +416,7 @@ async fn place_chunk(
             placement.responded(zone, response, zones.now());
         }
     }
-    drop(place);
+    drop(slot);
     await_stragglers(&replicator, &blob, ordinal, bytes, &placement, writes).await;
     drop(memory);
 }
@@ -458,7 +447,7 @@ async fn await_stragglers(
         // The pending futures cannot be dropped individually. With three copies, at most one is pending anyway.
         Counters::add(&replicator.counters.writes_abandoned, over_limit.len());
         for zone in placement.pending() {
-            blob.change(|progress| progress.gone(ordinal, zone));
+            blob.change(|progress| progress.end_write(ordinal, zone));
         }
         return;
     }
@@ -481,7 +470,7 @@ async fn handle_response(
             let replica = Replica { incarnation: placed.incarnation, locator: placed.locator.clone() };
             if !replicator.counts(zone, placed.incarnation).await {
                 // An acknowledgement from another incarnation does not count (B3).
-                blob.change(|progress| progress.gone(ordinal, zone));
+                blob.change(|progress| progress.end_write(ordinal, zone));
                 replicator.queue_delete(zone, replica, blob.chunk_id(ordinal));
                 return Response::Failed;
             }
@@ -490,7 +479,7 @@ async fn handle_response(
             Response::Placed(placed)
         }
         Err(error) => {
-            blob.change(|progress| progress.gone(ordinal, zone));
+            blob.change(|progress| progress.end_write(ordinal, zone));
             tracing::debug!(chunk = ?blob.chunk_id(ordinal), %zone, %error, "cannot write a chunk to the zone");
             Response::from(&error)
         }

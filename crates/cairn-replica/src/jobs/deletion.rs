@@ -9,7 +9,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BlobId, ChunkId, Incarnation, Locator, ZoneIndex};
 use cairn_zone::ZoneError;
@@ -17,7 +16,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::catalog_port::{Blob, DuePage, PortResult};
+use crate::catalog_port::{Blob, DuePage, PendingDeletionPosition, PortResult};
 use crate::jobs::leases::Work;
 use crate::jobs::rate_limit::RisingRateLimiter;
 use crate::replicator::Replicator;
@@ -61,7 +60,7 @@ const BATCHES_PER_SECOND: u64 = 8;
 /// The position in one zone's part of the queue.
 struct Scan {
     /// The cursor of the next page.
-    from: Option<Bytes>,
+    from: Option<PendingDeletionPosition>,
     limiter: RisingRateLimiter,
 }
 
@@ -143,6 +142,7 @@ impl DeletionWorker {
         // A zone can confirm deletions only in the incarnation that the catalog knows.
         let current = incarnations.get(zone.get()).copied();
         let present = self.replicator.zones.incarnation(zone).filter(|own| Some(*own) == current);
+        let has_resumed = scan.from.is_some();
         let (confirmed, unconfirmed) = if let Some(incarnation) = present {
             self.page(zone, incarnation, &mut scan).await?
         } else {
@@ -156,7 +156,8 @@ impl DeletionWorker {
         if let Some(slot) = progress.confirmed.get_mut(zone.get()) {
             *slot += confirmed;
         }
-        Ok(scan.from.is_some() || confirmed > 0)
+        // Other zones' confirmations move blobs behind the cursor, so an empty later page does not mean that the queue is empty.
+        Ok(scan.from.is_some() || confirmed > 0 || (has_resumed && unconfirmed == Some(0)))
     }
 
     fn note_overdue(&self, zone: ZoneIndex, overdue: Duration) {

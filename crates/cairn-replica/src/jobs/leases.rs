@@ -89,7 +89,7 @@ impl JobLeases {
     /// zone.
     pub(crate) async fn check(
         &self,
-        catalog: &dyn BlobCatalog,
+        catalog: &BlobCatalog,
         work: Work,
         session: Option<SessionId>,
         home: ZoneIndex,

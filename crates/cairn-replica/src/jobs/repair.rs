@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::catalog_port::{
-    AddLocators, AddOutcome, Blob, ChunkRecord, ClearLocators, Incarnations, PortResult, Replica, ZoneSet,
+    AddLocators, AddOutcome, Blob, ChunkRecord, ClearLocators, Incarnations, IncompletePosition, PortResult, Replica, ZoneSet,
 };
 use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
@@ -90,7 +90,7 @@ pub struct RepairProgress {
 }
 
 struct State {
-    from: Option<Bytes>,
+    from: Option<IncompletePosition>,
     /// When each recent incomplete blob was first seen.
     first_seen: BTreeMap<BlobId, Duration>,
     seen_in_scan: u64,

@@ -62,7 +62,7 @@ struct State {
 /// Opens, renews and rotates the session of one gateway.
 pub struct SessionSupervisor {
     replicator: Arc<Replicator>,
-    catalog: Arc<dyn BlobCatalog>,
+    catalog: Arc<BlobCatalog>,
     config: SessionConfig,
     state: Mutex<State>,
 }

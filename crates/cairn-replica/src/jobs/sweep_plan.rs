@@ -31,7 +31,8 @@ impl ViewHistory {
     /// Adds a view that was taken at `now`, after dead sessions were closed. Views must be added in chronological order.
     pub fn seen(&mut self, view: SessionView, now: Duration) {
         let last = self.recent.back().map_or(&self.aged, |(_, last)| last);
-        if **last != view {
+        // Heartbeats also change a view, but they do not matter here.
+        if (last.newest, last.generation) != (view.newest, view.generation) || last.open_ids().ne(view.open_ids()) {
             self.recent.push_back((now, Arc::new(view)));
         }
     }
@@ -89,9 +90,9 @@ impl SweepHistory {
         if aged.newest == SessionId(0) {
             return None;
         }
-        let reopened = self.settled.open.iter().copied().find(|session| aged.is_closed(*session));
+        let reopened = self.settled.open_ids().find(|session| aged.is_closed(*session));
         let mut new = SessionId(self.settled.newest.0.saturating_add(1));
-        while aged.open.binary_search(&new).is_ok() {
+        while new <= aged.newest && !aged.is_closed(new) {
             new.0 += 1;
         }
         Some(reopened.or_else(|| aged.is_closed(new).then_some(new)))
@@ -123,13 +124,10 @@ impl Scope {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::simulation::session_view as view;
 
     const LATE: Duration = Duration::from_secs(60);
     const WEEK: Duration = Duration::from_secs(7 * 24 * 3_600);
-
-    fn view(open: &[u64], newest: u64) -> SessionView {
-        SessionView { open: open.iter().copied().map(SessionId).collect(), newest: SessionId(newest), generation: 0 }
-    }
 
     fn at(seconds: u64) -> Duration {
         Duration::from_secs(seconds)

@@ -1,16 +1,15 @@
 //! Tests that an audit reports good, missing, corrupt and orphaned copies, and tolerates concurrent changes.
 
-use std::future::{Ready, ready};
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_types::{Incarnation, ZoneIndex};
 use cairn_zone::Zone as _;
 
+use super::compaction::settle;
 use super::drivers::Fixture;
-use super::gateway::configuration;
 use super::zone::Health;
-use crate::catalog_port::{BlobCatalog, PortResult, SessionView};
 use crate::jobs::audit::{Audit, AuditConfig, AuditFindings};
 use crate::jobs::compact::{CompactionConfig, CompactionWorker};
 use crate::jobs::repair::{RepairConfig, RepairWorker};
@@ -19,42 +18,20 @@ fn audit(fixture: &Fixture, config: AuditConfig) -> Audit {
     Audit::new(Arc::clone(&fixture.replicator), config)
 }
 
-/// A view of the sessions that closes none of them.
-fn sessions(fixture: &Fixture) -> Ready<PortResult<SessionView>> {
-    let tables = fixture.catalog.0.tables.lock();
-    ready(Ok(SessionView { open: tables.open.keys().copied().collect(), newest: tables.newest, generation: 0 }))
-}
-
 async fn run(fixture: &Fixture, audit: &Audit) -> AuditFindings {
     audit.read_copies().await.unwrap();
     audit.list_zones().await.unwrap();
-    audit.recheck(|| sessions(fixture)).await.unwrap();
+    audit.recheck(|| ready(Ok(fixture.catalog.sessions()))).await.unwrap();
     audit.findings()
 }
 
-/// Compacts each zone until no more work is ready.
-async fn settle(worker: &CompactionWorker) {
-    for zone in ZoneIndex::ALL {
-        while worker.tick(zone).await.unwrap() {}
-    }
-}
-
-fn words(findings: &AuditFindings) -> Vec<String> {
+fn messages(findings: &AuditFindings) -> Vec<String> {
     findings.wrong.iter().map(|wrong| wrong.words.clone()).collect()
-}
-
-async fn filled(objects: u64) -> Fixture {
-    let fixture = Fixture::new(configuration()).await;
-    for object in 0..objects {
-        fixture.put(object, 1_900).await.unwrap();
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    fixture
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_healthy_store_needs_no_recheck() {
-    let fixture = filled(12).await;
+    let fixture = Fixture::filled(12, 1_900).await;
     let [stored, ..] = fixture.stored();
     let began = tokio::time::Instant::now();
     let config = AuditConfig { bytes_per_second: 2_000, ..AuditConfig::default() };
@@ -73,7 +50,7 @@ async fn a_healthy_store_needs_no_recheck() {
 
 #[tokio::test(start_paused = true)]
 async fn missing_corrupt_and_unreadable_copies_are_reported_per_zone() {
-    let fixture = filled(4).await;
+    let fixture = Fixture::filled(4, 1_900).await;
     let [first, second, third] = ZoneIndex::ALL;
     let [chunks, ..] = fixture.stored();
     // One zone has lost its data and has a new incarnation, another is corrupt, and repair is not running.
@@ -90,12 +67,12 @@ async fn missing_corrupt_and_unreadable_copies_are_reported_per_zone() {
     let found = run(&fixture, &audit(&fixture, AuditConfig { attempts: 2, ..AuditConfig::default() })).await;
     assert_eq!((found.zones[third.get()].good, found.zones[third.get()].unread + found.zones[third.get()].absent), (0, chunks));
     assert_eq!((found.without_copy, found.zones[third.get()].listed), (chunks, None));
-    assert!(words(&found).iter().any(|words| words.contains("NO GOOD COPY")), "{:?}", words(&found));
+    assert!(messages(&found).iter().any(|message| message.contains("NO GOOD COPY")), "{:?}", messages(&found));
 }
 
 #[tokio::test(start_paused = true)]
 async fn copies_repaired_during_the_audit_count_as_replaced() {
-    let fixture = filled(4).await;
+    let fixture = Fixture::filled(4, 1_900).await;
     let [chunks, ..] = fixture.stored();
     let second = ZoneIndex::ALL[1];
     fixture.corrupt_copies(second);
@@ -104,7 +81,7 @@ async fn copies_repaired_during_the_audit_count_as_replaced() {
     audit.read_copies().await.unwrap();
     while repair.tick().await.unwrap() {}
     audit.list_zones().await.unwrap();
-    audit.recheck(|| sessions(&fixture)).await.unwrap();
+    audit.recheck(|| ready(Ok(fixture.catalog.sessions()))).await.unwrap();
     let found = audit.findings();
     assert!(found.is_whole(), "{found:?}");
     let zone = found.zones[second.get()];
@@ -113,7 +90,7 @@ async fn copies_repaired_during_the_audit_count_as_replaced() {
 
 #[tokio::test(start_paused = true)]
 async fn unreferenced_copies_are_reported_only_after_their_session_closes() {
-    let fixture = filled(3).await;
+    let fixture = Fixture::filled(3, 1_900).await;
     let [referenced, ..] = fixture.stored();
     // Leaves the copies of a write that is never committed.
     drop(fixture.store(99, 1_900).await.unwrap());
@@ -124,19 +101,19 @@ async fn unreferenced_copies_are_reported_only_after_their_session_closes() {
     assert!(found.is_whole() && found.wrong.is_empty(), "{found:?}");
     assert_eq!(found.zones.map(|zone| (zone.waiting, zone.left_over)), left.map(|left| (left, 0)));
 
-    let session = fixture.replicator.session().unwrap().id();
-    fixture.catalog.close_session(session).await.unwrap();
+    let session = fixture.session();
+    fixture.port.close_session(session).await.unwrap();
     let found = run(&fixture, &audit(&fixture, AuditConfig::default())).await;
     assert!(found.is_whole(), "orphans use space but lose no data");
     assert_eq!(found.zones.map(|zone| (zone.waiting, zone.left_over)), left.map(|left| (0, left)));
-    assert_eq!(found.wrong.len() as u64, left.iter().sum::<u64>(), "{:?}", words(&found));
-    assert!(words(&found).iter().all(|words| words.contains("nothing refers to it")));
+    assert_eq!(found.wrong.len() as u64, left.iter().sum::<u64>(), "{:?}", messages(&found));
+    assert!(messages(&found).iter().all(|message| message.contains("nothing refers to it")));
 }
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_changes_are_not_reported_as_problems() {
-    let fixture = filled(10).await;
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let fixture = Fixture::filled(10, 1_900).await;
+    fixture.become_sparse();
     let worker = CompactionWorker::new(Arc::clone(&fixture.replicator), CompactionConfig::default());
     // The rate is so low that all chunks are moved, and some objects are deleted, before most of a page is read.
     let audit = Arc::new(audit(&fixture, AuditConfig { bytes_per_second: 300, ..AuditConfig::default() }));
@@ -155,26 +132,26 @@ async fn concurrent_changes_are_not_reported_as_problems() {
     reading.await.unwrap().unwrap();
     audit.list_zones().await.unwrap();
     assert!(audit.has_anomalies(), "the first check found no anomaly: nothing was tested");
-    audit.recheck(|| sessions(&fixture)).await.unwrap();
+    audit.recheck(|| ready(Ok(fixture.catalog.sessions()))).await.unwrap();
     let found = audit.findings();
     assert!(found.is_whole() && found.wrong.is_empty(), "{found:?}");
     assert!(found.chunks >= 7, "{found:?}");
 
     // Recently moved copies await deletion. They are unreferenced, and their session may be closed.
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    fixture.become_sparse();
     settle(&worker).await;
     let audit = self::audit(&fixture, AuditConfig::default());
     audit.list_zones().await.unwrap();
     assert!(audit.has_anomalies());
     tokio::time::sleep(CompactionConfig::default().linger).await;
     settle(&worker).await;
-    audit.recheck(|| sessions(&fixture)).await.unwrap();
+    audit.recheck(|| ready(Ok(fixture.catalog.sessions()))).await.unwrap();
     assert_eq!(audit.findings().zones.map(|zone| zone.left_over + zone.waiting), [0; 3]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_zone_with_a_new_incarnation_is_under_replicated() {
-    let fixture = filled(2).await;
+    let fixture = Fixture::filled(2, 1_900).await;
     let third = ZoneIndex::ALL[2];
     let incarnation = fixture.zones[third.get()].lose_data();
     assert_eq!(fixture.zones[third.get()].incarnation(), Some(incarnation));

@@ -1,51 +1,37 @@
 //! Tests with a catalog that is rolled back under running workers (P5). State from before the rollback must never justify a
 //! delete.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_types::ZoneIndex;
 
+use super::compaction::settle;
 use super::drivers::Fixture;
-use super::gateway::configuration;
-use crate::catalog_port::BlobCatalog;
 use crate::jobs::collector::{Collector, CollectorConfig};
 use crate::jobs::compact::{CompactionConfig, CompactionWorker};
-use crate::writer_session::WriterSession;
 
 const OBJECTS: u64 = 12;
 
-/// Stores objects and closes their session. The rollback later removes them from the catalog.
-async fn stored(fixture: &Fixture) {
-    for object in 0..OBJECTS {
-        fixture.put(object, 1_900).await.unwrap();
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let closed = fixture.replicator.session().unwrap().id();
-    fixture.replicator.set_session(Some(WriterSession::new(fixture.catalog.open_session().await.unwrap())));
-    fixture.catalog.close_session(closed).await.unwrap();
-}
-
-fn forget_objects(fixture: &Fixture) {
-    let mut tables = fixture.catalog.0.tables.lock();
-    tables.blobs.clear();
-    tables.objects.clear();
-    tables.generation += 1;
-    tables.has_unreviewed_loss = true;
+fn lose_all_blobs(fixture: &Fixture) {
+    fixture.catalog.restore_blobs(BTreeMap::new());
+    fixture.catalog.next_generation();
+    fixture.catalog.set_unreviewed_loss(true);
 }
 
 async fn tick(fixture: &Fixture, collector: &Collector, seconds: u64) {
     for _ in 0..seconds {
         collector.tick().await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert!(fixture.catalog.heartbeat(fixture.replicator.session().unwrap().id()).await.unwrap());
+        assert!(fixture.port.heartbeat(fixture.session()).await.unwrap());
     }
 }
 
-/// A collector that has started to sweep the session of the stored objects.
+/// A collector that has started to sweep the closed session of the stored objects.
 async fn sweeping() -> (Fixture, Collector) {
-    let fixture = Fixture::new(configuration()).await;
-    stored(&fixture).await;
+    let fixture = Fixture::filled(OBJECTS, 1_900).await;
+    fixture.replace_session().await;
     let config = CollectorConfig { late_after: Duration::from_secs(10), page: 2, ..CollectorConfig::default() };
     let collector = Collector::new(Arc::clone(&fixture.replicator), config);
     while collector.progress().listed == 0 {
@@ -59,14 +45,14 @@ async fn sweeping() -> (Fixture, Collector) {
 #[tokio::test(start_paused = true)]
 async fn p5_a_running_sweep_deletes_nothing_after_a_rollback() {
     let (fixture, collector) = sweeping().await;
-    let whole = usize::try_from(OBJECTS).unwrap();
+    let all = usize::try_from(OBJECTS).unwrap();
     assert!(collector.progress().listed < 3 * OBJECTS, "the sweep is not over");
-    forget_objects(&fixture);
+    lose_all_blobs(&fixture);
     tick(&fixture, &collector, 60).await;
-    assert_eq!((fixture.stored(), collector.progress().deleted), ([whole; 3], 0), "the catalog is not reviewed yet");
-    fixture.catalog.0.tables.lock().has_unreviewed_loss = false;
+    assert_eq!((fixture.stored(), collector.progress().deleted), ([all; 3], 0), "the catalog is not reviewed yet");
+    fixture.catalog.set_unreviewed_loss(false);
     tick(&fixture, &collector, 9).await;
-    assert_eq!(fixture.stored(), [whole; 3], "an old view must not be used");
+    assert_eq!(fixture.stored(), [all; 3], "an old view must not be used");
     tick(&fixture, &collector, 60).await;
     assert_eq!(fixture.stored(), [0; 3], "after the review it is garbage");
 }
@@ -76,8 +62,8 @@ async fn p5_a_running_sweep_deletes_nothing_after_a_rollback() {
 #[tokio::test(start_paused = true)]
 async fn p5_a_sweep_of_an_earlier_generation_is_abandoned() {
     let (fixture, collector) = sweeping().await;
-    forget_objects(&fixture);
-    fixture.catalog.0.tables.lock().has_unreviewed_loss = false;
+    lose_all_blobs(&fixture);
+    fixture.catalog.set_unreviewed_loss(false);
     tick(&fixture, &collector, 9).await;
     assert_eq!(collector.progress().deleted, 0, "a view of an earlier generation must not be used");
     tick(&fixture, &collector, 60).await;
@@ -89,26 +75,17 @@ async fn p5_a_sweep_of_an_earlier_generation_is_abandoned() {
 #[tokio::test(start_paused = true)]
 async fn p5_an_old_copy_stays_after_a_rollback() {
     for is_noticed in [false, true] {
-        let fixture = Fixture::new(configuration()).await;
-        for object in 0..OBJECTS {
-            fixture.put(object, 1_900).await.unwrap();
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
-        let before = fixture.catalog.0.tables.lock().blobs.clone();
+        let fixture = Fixture::filled(OBJECTS, 1_900).await;
+        fixture.become_sparse();
+        let before = fixture.catalog.blobs();
         let worker = CompactionWorker::new(Arc::clone(&fixture.replicator), CompactionConfig::default());
-        for zone in ZoneIndex::ALL {
-            while worker.tick(zone).await.unwrap() {}
-        }
+        settle(&worker).await;
         assert_eq!((worker.progress().moved, worker.progress().deleted), (3 * OBJECTS, 0));
-        {
-            let mut tables = fixture.catalog.0.tables.lock();
-            if is_noticed {
-                // The records look unchanged, but the rollback may have undone some of the moves.
-                tables.generation += 1;
-            } else {
-                tables.blobs = before;
-            }
+        if is_noticed {
+            // The records look unchanged, but the rollback may have undone some of the moves.
+            fixture.catalog.next_generation();
+        } else {
+            fixture.catalog.restore_blobs(before);
         }
         tokio::time::sleep(Duration::from_secs(60)).await;
         // A tick deletes due copies before it moves anything.
@@ -117,7 +94,7 @@ async fn p5_an_old_copy_stays_after_a_rollback() {
         }
         assert_eq!(worker.progress().deleted, 0);
         for object in 0..OBJECTS {
-            let blobs = fixture.catalog.get(object).await.unwrap().unwrap();
+            let blobs = fixture.blobs(object).await;
             assert!(blobs.iter().all(|blob| blob.content.chunks.iter().all(|chunk| chunk.replicas.iter().all(Option::is_some))));
         }
     }

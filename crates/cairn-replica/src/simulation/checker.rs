@@ -2,22 +2,26 @@
 //! relies on no code under test.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use cairn_testkit::catalog_invariants::violations;
+use cairn_types::records::BlobRecord;
 use cairn_types::{BlobId, Locator, ZoneIndex};
 
-use super::catalog::{Row, SimCatalog, Tables};
+use super::catalog::SimCatalog;
 use super::zone::{SimZone, parse, volume_of};
+use crate::catalog_port::Blob;
 
 /// Whether an object must exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Expected {
     /// Its write was not acknowledged, so it may or may not exist.
-    Maybe,
+    Unacknowledged,
     /// Its write was acknowledged, so it must exist.
-    There,
+    Present,
     /// A delete was sent, so it may or may not exist.
-    Going,
+    Deleting,
 }
 
 /// The bytes of an object.
@@ -44,6 +48,11 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
+    /// The objects that must exist.
+    pub fn present(&self) -> Vec<u64> {
+        self.objects.iter().filter(|(_, (_, _, expected))| *expected == Expected::Present).map(|(id, _)| *id).collect()
+    }
+
     pub fn problem(&mut self, text: String) {
         if self.problems.len() < 5 {
             self.problems.push(text);
@@ -73,11 +82,11 @@ fn is_corrupt(zone: &SimZone, locator: &Locator) -> bool {
 fn is_lost_in_quarantine(zone: &SimZone, locator: &Locator) -> bool {
     let (_, serial) = parse(locator);
     let state = zone.state.lock();
-    state.forgotten.contains(&serial) && state.quarantined_volumes.contains(&volume_of(serial))
+    state.lost_copies.contains(&serial) && state.quarantined_volumes.contains(&volume_of(serial))
 }
 
 /// The lowest number of good copies of any of the blob's chunks, ignoring the zone `except`.
-fn least_copies(zones: &[SimZone; 3], row: &Row, except: Option<ZoneIndex>) -> usize {
+fn least_copies(zones: &[SimZone; 3], row: &BlobRecord, except: Option<ZoneIndex>) -> usize {
     row.content
         .chunks
         .iter()
@@ -96,28 +105,26 @@ fn least_copies(zones: &[SimZone; 3], row: &Row, except: Option<ZoneIndex>) -> u
 
 /// Whether a fault may destroy all copies in this zone. Cairn promises to survive the loss of only one zone at a time.
 pub(super) fn may_lose(zones: &[SimZone; 3], catalog: &SimCatalog, zone: ZoneIndex) -> bool {
-    let tables = catalog.0.tables.lock();
-    tables.blobs.values().all(|row| least_copies(zones, row, Some(zone)) >= 1)
+    catalog.blobs().values().all(|row| least_copies(zones, row, Some(zone)) >= 1)
 }
 
-/// Whether a fault may corrupt this blob's copy in this zone.
+/// Whether a fault may corrupt this blob's copy in this zone. The blob must be committed.
 pub(super) fn may_corrupt(zones: &[SimZone; 3], catalog: &SimCatalog, zone: ZoneIndex, blob: BlobId) -> bool {
-    let tables = catalog.0.tables.lock();
-    tables.blobs.get(&blob).is_none_or(|row| least_copies(zones, row, Some(zone)) >= 1)
+    catalog.blobs().get(&blob).is_some_and(|row| least_copies(zones, row, Some(zone)) >= 1)
 }
 
 /// Checks invariant 1 at commit time: each chunk has two copies, counting those that injected faults destroyed.
-pub(super) fn check_commit(zones: &[SimZone; 3], tables: &Tables, ledger: &mut Ledger, object: u64) {
-    for id in tables.objects.get(&object).into_iter().flatten() {
-        let Some(row) = tables.blobs.get(id) else { continue };
-        for chunk in &row.content.chunks {
-            let stands = ZoneIndex::ALL
+pub(super) fn check_commit(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &mut Ledger, blobs: &[Arc<Blob>]) {
+    let incarnations = catalog.zones().incarnations();
+    for blob in blobs {
+        for chunk in &blob.content.chunks {
+            let copies = ZoneIndex::ALL
                 .into_iter()
                 .filter(|zone| {
                     chunk.replicas[zone.get()].as_ref().is_some_and(|replica| {
-                        let zone_is_reborn = replica.incarnation.0 < zones[zone.get()].state.lock().incarnation;
+                        let has_lost_data = replica.incarnation.0 < zones[zone.get()].state.lock().incarnation;
                         // A zone that was just lost, before the catalog knows of it, is the one loss that is allowed.
-                        let unknown_loss = zone_is_reborn && tables.incarnations[zone.get()] == replica.incarnation;
+                        let unknown_loss = has_lost_data && incarnations[zone.get()] == replica.incarnation;
                         is_intact(&zones[zone.get()], &replica.locator)
                             || is_corrupt(&zones[zone.get()], &replica.locator)
                             || is_lost_in_quarantine(&zones[zone.get()], &replica.locator)
@@ -125,8 +132,8 @@ pub(super) fn check_commit(zones: &[SimZone; 3], tables: &Tables, ledger: &mut L
                     })
                 })
                 .count();
-            if stands < 2 {
-                ledger.problem(format!("object {object} was committed with a chunk of blob {id:?} in {stands} zones"));
+            if copies < 2 {
+                ledger.problem(format!("blob {:?} was committed with a chunk in {copies} zones", blob.id));
             }
         }
     }
@@ -134,13 +141,17 @@ pub(super) fn check_commit(zones: &[SimZone; 3], tables: &Tables, ledger: &mut L
 
 /// Checks invariants 4 and 5, which hold at all times.
 pub(super) fn check(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &mut Ledger) {
-    for id in catalog.unwritten_gaps() {
-        ledger.problem(format!("blob {id:?} lacks a copy and is not in the index"));
+    let (blobs, view) = (catalog.blobs(), catalog.zones());
+    for (id, row) in blobs.iter().filter(|(_, row)| row.pending_deletion.is_none()) {
+        let unindexed = row.content.missing(&view.incarnations()).difference(row.indexed_missing);
+        // A rebuild cursor covers the blobs that it has not passed yet.
+        if unindexed.iter().any(|zone| view.zones[zone.get()].rebuild.as_ref().is_none_or(|cursor| cursor.next > *id)) {
+            ledger.problem(format!("blob {id:?} lacks a copy and is not in the index"));
+        }
     }
-    let tables = catalog.0.tables.lock();
-    let referenced: BTreeSet<BlobId> = tables.objects.values().flatten().copied().collect();
+    let referenced: BTreeSet<BlobId> = catalog.objects().into_values().flatten().collect();
     for id in referenced {
-        let Some(row) = tables.blobs.get(&id) else {
+        let Some(row) = blobs.get(&id) else {
             ledger.problem(format!("blob {id:?} is referenced and has no record"));
             continue;
         };
@@ -164,9 +175,11 @@ pub(super) fn check(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &mut Led
 
 /// Checks the state after a quiet period: every chunk has three copies, and the zones hold nothing else.
 pub(super) fn check_quiet(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &mut Ledger) {
-    let tables = catalog.0.tables.lock();
+    for violation in violations(&*catalog.state.machine().snapshot().unwrap()) {
+        ledger.problem(violation);
+    }
     let mut referenced: [BTreeSet<u64>; 3] = Default::default();
-    for (id, row) in &tables.blobs {
+    for (id, row) in &catalog.blobs() {
         if row.pending_deletion.is_some() {
             ledger.problem(format!("blob {id:?} is still pending deletion"));
         }
@@ -189,9 +202,10 @@ pub(super) fn check_quiet(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &m
             ledger.problem(format!("zone {index} holds {garbage} unreferenced chunks"));
         }
     }
-    for (object, (_, _, expected)) in ledger.objects.clone() {
-        if expected == Expected::There && !tables.objects.contains_key(&object) {
-            ledger.problem(format!("object {object} was acknowledged and is not there"));
+    let objects = catalog.objects();
+    for object in ledger.present() {
+        if !objects.contains_key(&object) {
+            ledger.problem(format!("object {object} was acknowledged and is missing"));
         }
     }
 }

@@ -10,12 +10,13 @@ use cairn_types::ZoneIndex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::catalog::Lost;
 use super::checker::body;
 use super::drivers::Fixture;
 use super::gateway::configuration;
 use super::zone::Health;
-use crate::catalog_port::{Blob, BlobCatalog};
-use crate::data_path::read::{ReadError, ReadRequest};
+use crate::catalog_port::Blob;
+use crate::data_path::read::ReadError;
 use crate::jobs::compact::{CompactionConfig, CompactionWorker};
 use crate::jobs::deletion::{DeletionConfig, DeletionWorker};
 use crate::jobs::repair::{RepairConfig, RepairWorker};
@@ -26,7 +27,7 @@ fn worker(fixture: &Fixture, config: CompactionConfig) -> CompactionWorker {
 }
 
 /// Compacts each zone until no more work is ready.
-async fn settle(worker: &CompactionWorker) {
+pub(super) async fn settle(worker: &CompactionWorker) {
     for zone in ZoneIndex::ALL {
         while worker.tick(zone).await.unwrap() {}
     }
@@ -42,51 +43,35 @@ async fn run(worker: &CompactionWorker, seconds: u64) {
     futures::future::join(worker.run(stop), stopping).await;
 }
 
-/// Reads the data using these blob records, whose locators may be stale.
-async fn read(fixture: &Fixture, blobs: &[Arc<Blob>]) -> Vec<u8> {
-    let mut all = Vec::new();
-    for blob in blobs {
-        let range = 0..blob.content.length();
-        let request = ReadRequest { blob: Arc::clone(blob), range, began: Instant::now(), recheck: None };
-        let mut reader = fixture.replicator.read(request).unwrap();
-        while let Some(bytes) = reader.next().await {
-            all.extend_from_slice(&bytes.unwrap());
-        }
-    }
-    all
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_reader_with_an_old_record_succeeds_and_reports_no_corruption() {
-    let fixture = Fixture::new(configuration()).await;
-    fixture.put(1, 9_000).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let fixture = Fixture::with_object(9_000).await;
     let stored = fixture.stored();
-    let old = fixture.catalog.get(1).await.unwrap().unwrap();
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let old = fixture.blobs(1).await;
+    fixture.become_sparse();
     let worker = worker(&fixture, CompactionConfig::default());
     settle(&worker).await;
     let chunks: usize = stored.iter().sum();
     assert_eq!(worker.progress().moved, chunks as u64, "each chunk in each zone");
     assert_eq!(fixture.stored(), stored.map(|count| 2 * count), "old copies are there for a while");
-    let new = fixture.catalog.get(1).await.unwrap().unwrap();
+    let new = fixture.blobs(1).await;
     for (old, new) in old.iter().zip(&new) {
-        let places = |blob: &Blob| blob.content.chunks.iter().flat_map(|chunk| chunk.replicas.clone()).collect::<Vec<_>>();
-        assert!(places(old).iter().zip(places(new)).all(|(old, new)| old.is_some() && new.is_some() && *old != new));
+        let locators = |blob: &Blob| blob.content.chunks.iter().flat_map(|chunk| chunk.replicas.clone()).collect::<Vec<_>>();
+        assert!(locators(old).iter().zip(locators(new)).all(|(old, new)| old.is_some() && new.is_some() && *old != new));
     }
     settle(&worker).await;
     assert_eq!(worker.progress().moved, chunks as u64, "once");
-    assert_eq!(read(&fixture, &old).await, body(1, 9_000));
+    assert_eq!(fixture.read(&old).await.unwrap(), body(1, 9_000));
 
     tokio::time::sleep(CompactionConfig::default().linger).await;
     settle(&worker).await;
     assert_eq!((fixture.stored(), worker.progress().deleted), (stored, chunks as u64));
     let began = Instant::now();
-    assert_eq!(read(&fixture, &old).await, body(1, 9_000));
+    assert_eq!(fixture.read(&old).await.unwrap(), body(1, 9_000));
     // If the reader did not reload the blob record immediately, each read from a zone would add 100 ms of backoff.
     assert!(began.elapsed() < Duration::from_millis(600), "{:?} for an old record", began.elapsed());
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(fixture.replicator.counters().damage_found.load(Ordering::Relaxed), 0);
+    assert_eq!(fixture.corruption_found(), 0);
     assert_eq!(fixture.missing(), 0);
 }
 
@@ -104,7 +89,7 @@ async fn a_scrub_with_an_old_page_reports_no_corruption() {
         tokio::spawn(async move { while scrub.tick().await.unwrap() {} })
     };
     tokio::time::sleep(Duration::from_secs(1)).await;
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    fixture.become_sparse();
     let worker = worker(&fixture, CompactionConfig { linger: Duration::from_secs(1), ..CompactionConfig::default() });
     settle(&worker).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -113,7 +98,7 @@ async fn a_scrub_with_an_old_page_reports_no_corruption() {
     assert!(!scan.is_finished());
     scan.await.unwrap();
     assert_eq!(scrub.progress().copies_damaged, 0);
-    assert_eq!(fixture.replicator.counters().damage_found.load(Ordering::Relaxed), 0);
+    assert_eq!(fixture.corruption_found(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -126,7 +111,7 @@ async fn compaction_is_rate_limited_and_skips_garbage_and_offline_zones() {
     fixture.catalog.delete(0).await.unwrap();
     // These copies are orphans and must never be committed to the catalog.
     drop(fixture.store(99, 1_900).await.unwrap());
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    fixture.become_sparse();
     fixture.zones[2].set_health(Health::Offline);
     let began = Instant::now();
     let config = CompactionConfig { bytes_per_second: 10_000, moved_bytes_max: 2_000, ..CompactionConfig::default() };
@@ -139,7 +124,7 @@ async fn compaction_is_rate_limited_and_skips_garbage_and_offline_zones() {
         let serials = fixture.zones[zone.get()].state.lock().chunks.len();
         assert_eq!(serials, if zone.get() == 2 { 21 } else { 40 }, "{zone}");
     }
-    let referenced = fixture.catalog.blobs(None, 100).await.unwrap();
+    let referenced = fixture.port.blobs(None, 100).await.unwrap();
     assert!(!referenced.blobs.is_empty());
 }
 
@@ -156,7 +141,7 @@ async fn compaction_idles_while_there_is_nothing_to_move() {
     }
     fixture.zones[0].set_health(Health::Healthy);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    fixture.become_sparse();
     let operations = || [0, 1, 2].map(|zone| fixture.zones[zone].state.lock().operations);
     let before = operations();
     let worker = worker(&fixture, CompactionConfig { page: 2, ..CompactionConfig::default() });
@@ -172,42 +157,34 @@ async fn compaction_idles_while_there_is_nothing_to_move() {
 /// nor corruption.
 #[tokio::test(start_paused = true)]
 async fn a_long_read_is_retryable_while_the_catalog_is_unavailable() {
-    let fixture = Fixture::new(configuration()).await;
-    fixture.put(1, 9_000).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let old = fixture.catalog.get(1).await.unwrap().unwrap();
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let fixture = Fixture::with_object(9_000).await;
+    let old = fixture.blobs(1).await;
+    fixture.become_sparse();
     let worker = worker(&fixture, CompactionConfig::default());
     settle(&worker).await;
     tokio::time::sleep(CompactionConfig::default().linger).await;
     settle(&worker).await;
     assert!(worker.progress().deleted > 0 && worker.progress().waiting == 0, "{:?}", worker.progress());
-    *fixture.catalog.0.down.lock() = true;
-    let range = 0..old[0].content.length();
-    let request = ReadRequest { blob: Arc::clone(&old[0]), range, began: Instant::now(), recheck: None };
-    let got = fixture.replicator.read(request).unwrap().next().await;
+    fixture.catalog.conditions.lock().is_down = true;
+    let got = fixture.reader(&old[0], 0..old[0].content.length()).unwrap().next().await;
     assert_eq!(got, Some(Err(ReadError::Unavailable)), "the error must be retryable");
     tokio::time::sleep(Duration::from_secs(1)).await;
-    *fixture.catalog.0.down.lock() = false;
-    assert_eq!(read(&fixture, &old).await, body(1, 9_000));
-    assert_eq!(fixture.replicator.counters().damage_found.load(Ordering::Relaxed), 0);
+    fixture.catalog.conditions.lock().is_down = false;
+    assert_eq!(fixture.read(&old).await.unwrap(), body(1, 9_000));
+    assert_eq!(fixture.corruption_found(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_unreadable_record_blocks_only_its_own_chunks() {
-    let fixture = Fixture::new(configuration()).await;
-    for object in 0..100 {
-        fixture.put(object, 1_900).await.unwrap();
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let all = fixture.catalog.blobs(None, 5).await.unwrap();
-    *fixture.catalog.0.unreadable.lock() = Some(all.blobs[0].id);
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let fixture = Fixture::filled(100, 1_900).await;
+    let all = fixture.port.blobs(None, 5).await.unwrap();
+    fixture.catalog.conditions.lock().unreadable = Some(all.blobs[0].id);
+    fixture.become_sparse();
     let worker = worker(&fixture, CompactionConfig::default());
     run(&worker, 300).await;
     let progress = worker.progress();
     assert!(progress.moved == 297 && progress.failed > 0, "{progress:?}: one chunk in each zone cannot be moved");
-    *fixture.catalog.0.unreadable.lock() = None;
+    fixture.catalog.conditions.lock().unreadable = None;
     run(&worker, 60).await;
     assert_eq!(worker.progress().moved, 300);
 }
@@ -215,25 +192,21 @@ async fn an_unreadable_record_blocks_only_its_own_chunks() {
 /// Failing commits do not make new copies accumulate, and moves with an unknown outcome are retried.
 #[tokio::test(start_paused = true)]
 async fn copies_do_not_pile_up_while_moves_fail() {
-    let fixture = Fixture::new(configuration()).await;
-    for object in 0..200 {
-        fixture.put(object, 1_900).await.unwrap();
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    *fixture.catalog.0.moves_fail.lock() = true;
+    let fixture = Fixture::filled(200, 1_900).await;
+    fixture.become_sparse();
+    fixture.catalog.conditions.lock().moves_lose = Some(Lost::Request);
     let worker = worker(&fixture, CompactionConfig::default());
     run(&worker, 200).await;
     let stored = fixture.stored();
     assert!(stored.iter().all(|count| *count > 200 && *count <= 232), "{stored:?}: one commit's chunks in each zone");
-    *fixture.catalog.0.moves_fail.lock() = false;
+    fixture.catalog.conditions.lock().moves_lose = None;
     run(&worker, 200).await;
     let progress = worker.progress();
     assert_eq!((progress.moved, progress.deleted, progress.failed), (600, 600, 0));
     assert_eq!(fixture.stored(), [200; 3], "no unreferenced copy is left");
     // A commit that never gets a response does not block compaction forever.
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    *fixture.catalog.0.moves_fail.lock() = true;
+    fixture.become_sparse();
+    fixture.catalog.conditions.lock().moves_lose = Some(Lost::Request);
     run(&worker, 500).await;
     let stored = fixture.stored();
     assert!(stored.iter().all(|count| *count > 207 && *count <= 200 + 2 * 32), "{stored:?}");
@@ -243,14 +216,10 @@ async fn copies_do_not_pile_up_while_moves_fail() {
 #[tokio::test(start_paused = true)]
 async fn a_hung_zone_does_not_delay_the_others() {
     for health in [Health::Hung, Health::Offline] {
-        let fixture = Fixture::new(configuration()).await;
-        for object in 0..400 {
-            fixture.put(object, 1_900).await.unwrap();
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        let fixture = Fixture::filled(400, 1_900).await;
         let worker =
             worker(&fixture, CompactionConfig { waiting_max: 400, moves_per_second: 1_000, ..CompactionConfig::default() });
-        fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+        fixture.become_sparse();
         settle(&worker).await;
         assert_eq!((worker.progress().moved, worker.progress().waiting), (1_200, 1_200));
         fixture.zones[0].set_health(health);
@@ -269,11 +238,7 @@ async fn a_hung_zone_does_not_delay_the_others() {
 /// A full zone keeps rejecting client writes, and only compaction can free its space.
 #[tokio::test(start_paused = true)]
 async fn a_zone_that_is_full_is_compacted() {
-    let fixture = Fixture::new(configuration()).await;
-    for object in 0..20 {
-        fixture.put(object, 1_900).await.unwrap();
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let fixture = Fixture::filled(20, 1_900).await;
     fixture.zones[0].set_health(Health::Full);
     let worker = worker(&fixture, CompactionConfig::default());
     let (zone, mut next) = (ZoneIndex::ALL[0], 20);
@@ -290,25 +255,14 @@ async fn a_zone_that_is_full_is_compacted() {
     assert!(health.is_full && !health.writes_pass, "space reserved for compaction is not available to clients");
 }
 
-/// Corrupts the stored copies whose serial number (the simulated zone's write counter) matches.
-fn corrupt(fixture: &Fixture, zone: usize, is_meant: impl Fn(u64) -> bool) {
-    for (_, stored) in fixture.zones[zone].state.lock().chunks.iter_mut().filter(|(serial, _)| is_meant(**serial)) {
-        let mut bytes = stored.bytes.to_vec();
-        bytes[3] ^= 1;
-        stored.bytes = bytes.into();
-    }
-}
-
 /// A chunk that is corrupt in all zones is reported and checked once per copy, not in every scan.
 #[tokio::test(start_paused = true)]
 async fn a_chunk_that_is_corrupt_everywhere_is_reported_once() {
-    let fixture = Fixture::new(configuration()).await;
-    fixture.put(1, 1_900).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    for zone in 0..3 {
-        corrupt(&fixture, zone, |_| true);
+    let fixture = Fixture::with_object(1_900).await;
+    for zone in ZoneIndex::ALL {
+        fixture.corrupt_copies(zone);
     }
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    fixture.become_sparse();
     let worker = worker(&fixture, CompactionConfig::default());
     let repair = RepairWorker::new(Arc::clone(&fixture.replicator), RepairConfig::default());
     let (_go_on, stop) = watch::channel(false);
@@ -320,19 +274,16 @@ async fn a_chunk_that_is_corrupt_everywhere_is_reported_once() {
 /// The new copy is verified before the old one is deleted. If it is corrupt, the old copy stays until repair has replaced it.
 #[tokio::test(start_paused = true)]
 async fn an_old_copy_is_deleted_only_after_the_new_one_is_verified() {
-    let fixture = Fixture::new(configuration()).await;
-    fixture.put(1, 1_900).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let fixture = Fixture::with_object(1_900).await;
+    fixture.become_sparse();
     let worker = worker(&fixture, CompactionConfig::default());
     settle(&worker).await;
     assert_eq!(worker.progress().moved, 3);
     // Corrupt the new copy in zone 1.
-    let last = *fixture.zones[1].state.lock().chunks.last_key_value().unwrap().0;
-    corrupt(&fixture, 1, |serial| serial == last);
+    fixture.zones[1].state.lock().chunks.last_entry().unwrap().get_mut().flip_bit(3);
     run(&worker, 100).await;
     assert_eq!((fixture.stored(), worker.progress().deleted), ([1, 2, 1], 2));
-    assert_eq!(fixture.replicator.counters().damage_found.load(Ordering::Relaxed), 1);
+    assert_eq!(fixture.corruption_found(), 1);
     let repair = RepairWorker::new(Arc::clone(&fixture.replicator), RepairConfig::default());
     for _ in 0..3 {
         repair.tick().await.unwrap();
@@ -345,12 +296,8 @@ async fn an_old_copy_is_deleted_only_after_the_new_one_is_verified() {
 /// At a low rate limit, moving one page of chunks takes a long time. Shutdown does not wait for it.
 #[tokio::test(start_paused = true)]
 async fn it_stops_within_a_page() {
-    let fixture = Fixture::new(configuration()).await;
-    for object in 0..20 {
-        fixture.put(object, 1_900).await.unwrap();
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let fixture = Fixture::filled(20, 1_900).await;
+    fixture.become_sparse();
     let worker = worker(&fixture, CompactionConfig { bytes_per_second: 100, ..CompactionConfig::default() });
     let (stopper, stop) = watch::channel(false);
     let stopping = async {
@@ -369,10 +316,8 @@ async fn it_stops_within_a_page() {
 /// A reader with a stale blob record switches to the new locators after one failed read, even while another zone serves the data.
 #[tokio::test(start_paused = true)]
 async fn a_reader_misses_moved_chunks_only_once() {
-    let fixture = Fixture::new(configuration()).await;
-    fixture.put(1, 60_000).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let old = fixture.catalog.get(1).await.unwrap().unwrap();
+    let fixture = Fixture::with_object(60_000).await;
+    let old = fixture.blobs(1).await;
     // Only one zone is compacted, so the others can serve the read.
     fixture.zones[0].become_sparse();
     let worker = worker(&fixture, CompactionConfig::default());
@@ -382,24 +327,22 @@ async fn a_reader_misses_moved_chunks_only_once() {
     assert_eq!(worker.progress().moved, worker.progress().deleted);
     let operations = || fixture.zones.iter().map(|zone| zone.state.lock().operations).sum::<u64>();
     let before = operations();
-    assert_eq!(read(&fixture, &old).await, body(1, 60_000));
+    assert_eq!(fixture.read(&old).await.unwrap(), body(1, 60_000));
     let pieces = old.iter().map(|blob| blob.content.chunks.len() as u64).sum::<u64>();
     let reads = operations() - before;
     // Two reads per blob use a stale locator: the current read and the read-ahead.
-    let in_vain = 2 * old.len() as u64;
-    assert!(reads > pieces && reads <= pieces + in_vain, "{reads} reads for {pieces} chunks of {} blobs", old.len());
+    let stale = 2 * old.len() as u64;
+    assert!(reads > pieces && reads <= pieces + stale, "{reads} reads for {pieces} chunks of {} blobs", old.len());
 }
 
 /// A zone with an unreadable file cannot confirm that a copy is gone. Readers with stale blob records must not report
 /// corruption, and deletes must not be retried forever.
 #[tokio::test(start_paused = true)]
 async fn a_zone_with_an_unreadable_file_causes_no_false_reports() {
-    let fixture = Fixture::new(configuration()).await;
-    fixture.put(1, 9_000).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let fixture = Fixture::with_object(9_000).await;
     let stored = fixture.stored();
-    let old = fixture.catalog.get(1).await.unwrap().unwrap();
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let old = fixture.blobs(1).await;
+    fixture.become_sparse();
     let worker = worker(&fixture, CompactionConfig::default());
     settle(&worker).await;
     let moved = worker.progress().moved;
@@ -411,10 +354,10 @@ async fn a_zone_with_an_unreadable_file_causes_no_false_reports() {
         state.has_unreadable_file = true;
     }
     assert_eq!((fixture.stored(), worker.progress().waiting), (stored, moved));
-    assert_eq!(read(&fixture, &old).await, body(1, 9_000));
+    assert_eq!(fixture.read(&old).await.unwrap(), body(1, 9_000));
     run(&worker, 600).await;
     assert_eq!((worker.progress().waiting, worker.progress().deleted), (0, 0), "left to the sweep");
-    assert_eq!(fixture.replicator.counters().damage_found.load(Ordering::Relaxed), 0);
+    assert_eq!(fixture.corruption_found(), 0);
     assert_eq!((fixture.missing(), fixture.stored()), (0, stored));
 }
 
@@ -448,17 +391,13 @@ async fn the_deletion_job_stops_within_a_page() {
 /// A retry detects a move whose response was lost, so the old copy is not left to a sweep.
 #[tokio::test(start_paused = true)]
 async fn a_move_with_a_lost_response_is_retried() {
-    let fixture = Fixture::new(configuration()).await;
-    for object in 0..40 {
-        fixture.put(object, 1_900).await.unwrap();
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    *fixture.catalog.0.move_responses_lost.lock() = true;
+    let fixture = Fixture::filled(40, 1_900).await;
+    fixture.become_sparse();
+    fixture.catalog.conditions.lock().moves_lose = Some(Lost::Response);
     let worker = worker(&fixture, CompactionConfig::default());
     run(&worker, 60).await;
     assert!(worker.progress().moved == 0 && fixture.stored()[0] > 40, "{:?}", fixture.stored());
-    *fixture.catalog.0.move_responses_lost.lock() = false;
+    fixture.catalog.conditions.lock().moves_lose = None;
     run(&worker, 120).await;
     let progress = worker.progress();
     assert_eq!((progress.moved, progress.deleted, progress.failed, progress.refused), (120, 120, 0, 0));
@@ -468,19 +407,15 @@ async fn a_move_with_a_lost_response_is_retried() {
 /// The blob records for a page of chunks are read in one request. Chunks that cannot be moved also count against the rate limit.
 #[tokio::test(start_paused = true)]
 async fn records_are_read_by_page_and_rate_limited() {
-    let fixture = Fixture::new(configuration()).await;
-    for object in 0..70 {
-        fixture.put(object, 1_900).await.unwrap();
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let fixture = Fixture::filled(70, 1_900).await;
     for object in 0..70 {
         fixture.catalog.delete(object).await.unwrap();
     }
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    fixture.become_sparse();
     let worker = worker(&fixture, CompactionConfig { bytes_per_second: 10 * 4096, ..CompactionConfig::default() });
-    let (began, requests) = (Instant::now(), fixture.catalog.0.requests.load(Ordering::Relaxed));
+    let (began, requests) = (Instant::now(), fixture.catalog.requests.load(Ordering::Relaxed));
     settle(&worker).await;
-    let requests = fixture.catalog.0.requests.load(Ordering::Relaxed) - requests;
+    let requests = fixture.catalog.requests.load(Ordering::Relaxed) - requests;
     // Three zones with ten pages of seven chunks. Each page needs two requests: the incarnations and the blob records.
     assert_eq!(requests, 60);
     assert!(began.elapsed() >= Duration::from_secs(19), "{:?} for 210 chunks", began.elapsed());

@@ -1,5 +1,6 @@
 //! Tests of the individual drivers, and the fixture that they share.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -9,12 +10,13 @@ use cairn_types::{BlobId, ChunkId, SessionId, ZoneIndex};
 use cairn_zone::Zone;
 use tokio::time::Instant;
 
-use super::catalog::{Commit, SimCatalog};
+use super::catalog::{GRACE, PAGE, SimCatalog};
 use super::checker::body;
 use super::gateway::{configuration, zones_configuration};
+use super::link::Link;
 use super::zone::{Health, SimZone};
-use crate::catalog_port::{AddLocators, AddOutcome, BlobCatalog, ClearLocators, Replica, ZoneSet};
-use crate::data_path::read::{ReadError, ReadRequest};
+use crate::catalog_port::{AddLocators, AddOutcome, Blob, BlobCatalog, ClearLocators, Replica, ZoneSet};
+use crate::data_path::read::{BlobReader, ReadError, ReadRequest};
 use crate::data_path::write::{FinishedWrite, WriteError};
 use crate::jobs::collector::{Collector, CollectorConfig};
 use crate::jobs::deletion::{DeletionConfig, DeletionWorker};
@@ -22,31 +24,72 @@ use crate::jobs::repair::{RepairConfig, RepairWorker};
 use crate::jobs::scrub::{ScrubConfig, ScrubWorker};
 use crate::replicator::{DisabledRule, Replicator, ReplicatorConfig};
 use crate::writer_session::WriterSession;
-use crate::zones::Zones;
+use crate::zones::{Zones, ZonesConfig};
+
+pub(super) async fn read_to_end(mut reader: BlobReader) -> Result<Vec<u8>, ReadError> {
+    let mut all = Vec::new();
+    while let Some(bytes) = reader.next().await {
+        all.extend_from_slice(&bytes?);
+    }
+    Ok(all)
+}
 
 pub(super) struct Fixture {
     pub zones: [SimZone; 3],
-    pub catalog: SimCatalog,
+    pub catalog: Arc<SimCatalog>,
+    pub port: Arc<BlobCatalog>,
     pub replicator: Arc<Replicator>,
 }
 
 impl Fixture {
     pub async fn new(config: ReplicatorConfig) -> Self {
-        Self::with_zones([1, 2, 3].map(SimZone::new), config).await
+        Self::with_zones([1, 2, 3].map(SimZone::new), zones_configuration(), config).await
     }
 
-    pub async fn with_zones(zones: [SimZone; 3], config: ReplicatorConfig) -> Self {
-        let catalog = SimCatalog::new(5, None);
-        *catalog.0.faulty.lock() = false;
-        for zone in &zones {
-            zone.state.lock().faulty = false;
-        }
+    pub async fn with_zones(zones: [SimZone; 3], zones_config: ZonesConfig, config: ReplicatorConfig) -> Self {
+        let catalog = SimCatalog::new(5);
+        let port = catalog.connect(Link::default(), Link::default());
         let far = zones.clone().map(|zone| Arc::new(zone) as Arc<dyn Zone>);
-        let port: Arc<dyn BlobCatalog> = Arc::new(catalog.clone());
-        let replicator = Replicator::start(Zones::new(far, zones_configuration()), port, config);
-        let session = catalog.open_session().await.unwrap();
-        replicator.set_session(Some(WriterSession::new(session)));
-        Self { zones, catalog, replicator }
+        let replicator = Replicator::start(Zones::new(far, zones_config), Arc::clone(&port), config);
+        let fixture = Self { zones, catalog, port, replicator };
+        fixture.open_session(&fixture.replicator).await;
+        fixture
+    }
+
+    /// Stores objects `0..count` and waits for their stragglers.
+    pub async fn filled(count: u64, length: usize) -> Self {
+        Self::with_objects(0..count, length).await
+    }
+
+    /// The same for object 1 alone.
+    pub async fn with_object(length: usize) -> Self {
+        Self::with_objects(1..2, length).await
+    }
+
+    async fn with_objects(objects: Range<u64>, length: usize) -> Self {
+        let fixture = Self::new(configuration()).await;
+        for object in objects {
+            fixture.put(object, length).await.unwrap();
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        fixture
+    }
+
+    pub fn session(&self) -> SessionId {
+        self.replicator.session().unwrap().id()
+    }
+
+    /// Opens a new session for a gateway and leaves the previous one open, as in-flight writes would.
+    pub async fn open_session(&self, gateway: &Replicator) {
+        gateway.set_session(Some(WriterSession::new(self.port.open_session().await.unwrap())));
+    }
+
+    /// Closes the current session and opens another. Returns the closed one.
+    pub async fn replace_session(&self) -> SessionId {
+        let closed = self.session();
+        self.open_session(&self.replicator).await;
+        self.port.close_session(closed).await.unwrap();
+        closed
     }
 
     pub async fn store(&self, content: u64, length: usize) -> Result<FinishedWrite, WriteError> {
@@ -59,23 +102,38 @@ impl Fixture {
 
     pub async fn put(&self, object: u64, length: usize) -> Result<(), WriteError> {
         let finished = self.store(object, length).await?;
-        let contents = finished.contents().to_vec();
-        let commit = self.catalog.commit(finished.session(), object, contents, |_| {}).await;
-        assert_eq!(commit, Ok(Commit::Done));
+        self.catalog.commit(finished.session(), object, finished.contents(), |_| {}).await.unwrap();
         finished.committed();
         Ok(())
     }
 
-    async fn get(&self, object: u64) -> Result<Bytes, ReadError> {
+    pub async fn blobs(&self, object: u64) -> Vec<Arc<Blob>> {
+        self.catalog.get(object).await.unwrap().blobs
+    }
+
+    pub fn reader(&self, blob: &Arc<Blob>, range: Range<u64>) -> Result<BlobReader, ReadError> {
+        self.replicator.read(ReadRequest { blob: Arc::clone(blob), range, began: Instant::now(), recheck: None })
+    }
+
+    /// Reads the data using these blob records, whose locators may be stale.
+    pub async fn read(&self, blobs: &[Arc<Blob>]) -> Result<Bytes, ReadError> {
         let mut all = Vec::new();
-        for blob in self.catalog.get(object).await.unwrap().unwrap() {
-            let range = 0..blob.content.length();
-            let mut reader = self.replicator.read(ReadRequest { blob, range, began: Instant::now(), recheck: None }).unwrap();
-            while let Some(bytes) = reader.next().await {
-                all.extend_from_slice(&bytes?);
-            }
+        for blob in blobs {
+            all.append(&mut read_to_end(self.reader(blob, 0..blob.content.length())?).await?);
         }
         Ok(all.into())
+    }
+
+    async fn get(&self, object: u64) -> Result<Bytes, ReadError> {
+        self.read(&self.blobs(object).await).await
+    }
+
+    pub fn become_sparse(&self) {
+        self.zones.iter().for_each(SimZone::become_sparse);
+    }
+
+    pub fn corruption_found(&self) -> u64 {
+        self.replicator.counters().damage_found.load(Ordering::Relaxed)
     }
 
     pub fn stored(&self) -> [usize; 3] {
@@ -83,16 +141,11 @@ impl Fixture {
     }
 
     pub fn missing(&self) -> usize {
-        self.catalog.0.tables.lock().blobs.values().filter(|row| !row.indexed_missing.is_empty()).count()
+        self.catalog.blobs().values().filter(|row| !row.indexed_missing.is_empty()).count()
     }
 
     pub fn corrupt_copies(&self, zone: ZoneIndex) {
-        for stored in self.zones[zone.get()].state.lock().chunks.values_mut() {
-            let mut bytes = stored.bytes.to_vec();
-            bytes[3] ^= 4;
-            stored.bytes = bytes.into();
-            stored.corrupt = true;
-        }
+        self.zones[zone.get()].state.lock().chunks.values_mut().for_each(|stored| stored.flip_bit(3));
     }
 
     fn corrupt(&self) -> usize {
@@ -179,8 +232,8 @@ impl Drop for Counted {
 }
 
 fn counted(length: usize) -> Bytes {
-    let live = LIVE.fetch_add(length, Ordering::Relaxed) + length;
-    LIVE_MAX.fetch_max(live, Ordering::Relaxed);
+    let scrub_for = LIVE.fetch_add(length, Ordering::Relaxed) + length;
+    LIVE_MAX.fetch_max(scrub_for, Ordering::Relaxed);
     Bytes::from_owner(Counted(vec![7; length]))
 }
 
@@ -190,17 +243,10 @@ async fn bodies_stay_within_the_budget() {
     const PIECE: usize = 8 * 1024;
     let zones = [1, 2, 3].map(|seed| SimZone::new(seed).with_chunk_bytes_max(8 << 20));
     for (zone, health) in zones.iter().zip([Health::Slow, Health::Slow, Health::Hung]) {
-        zone.state.lock().faulty = false;
         zone.set_health(health);
     }
-    let catalog = SimCatalog::new(5, None);
-    *catalog.0.faulty.lock() = false;
-    let replicator = Replicator::start(
-        Zones::new(zones.map(|zone| Arc::new(zone) as Arc<dyn Zone>), crate::zones::ZonesConfig::default()),
-        Arc::new(catalog.clone()),
-        ReplicatorConfig { write_memory: 8 << 20, ..ReplicatorConfig::default() },
-    );
-    replicator.set_session(Some(WriterSession::new(catalog.open_session().await.unwrap())));
+    let config = ReplicatorConfig { write_memory: 8 << 20, ..ReplicatorConfig::default() };
+    let Fixture { replicator, .. } = Fixture::with_zones(zones, ZonesConfig::default(), config).await;
     let uploads: Vec<_> = (0..64)
         .map(|_| {
             let replicator = Arc::clone(&replicator);
@@ -328,22 +374,16 @@ async fn rejected_writes_are_deleted_and_unknown_outcomes_are_kept() {
 async fn long_bodies_become_several_blobs_and_ranges_read_back() {
     let fixture = Fixture::new(configuration()).await;
     fixture.put(1, 19_000).await.unwrap();
-    let blobs = fixture.catalog.get(1).await.unwrap().unwrap();
+    let blobs = fixture.blobs(1).await;
     assert!(blobs.len() > 1 && blobs.iter().all(|blob| blob.content.chunks.len() <= 4));
     assert_eq!(fixture.get(1).await.unwrap(), body(1, 19_000));
     let blob = Arc::clone(&blobs[0]);
     let length = blob.content.length();
     for (start, end) in [(0, 1), (1_990, 2_010), (length - 1, length), (17, length - 17), (5, 5)] {
-        let request = ReadRequest { blob: Arc::clone(&blob), range: start..end, began: Instant::now(), recheck: None };
-        let mut reader = fixture.replicator.read(request).unwrap();
-        let mut all = Vec::new();
-        while let Some(bytes) = reader.next().await {
-            all.extend_from_slice(&bytes.unwrap());
-        }
-        assert_eq!(all, body(1, 19_000)[start as usize..end as usize]);
+        let data = read_to_end(fixture.reader(&blob, start..end).unwrap()).await.unwrap();
+        assert_eq!(data, body(1, 19_000)[start as usize..end as usize]);
     }
-    let beyond = ReadRequest { blob, range: 0..length + 1, began: Instant::now(), recheck: None };
-    assert_eq!(fixture.replicator.read(beyond).err(), Some(ReadError::Range));
+    assert_eq!(fixture.reader(&blob, 0..length + 1).err(), Some(ReadError::Range));
 }
 
 #[tokio::test(start_paused = true)]
@@ -370,9 +410,7 @@ async fn a_slow_or_hung_zone_does_not_slow_reads() {
 
 #[tokio::test(start_paused = true)]
 async fn b1_corruption_never_reaches_a_client_and_is_repaired() {
-    let fixture = Fixture::new(configuration()).await;
-    fixture.put(1, 7_000).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let fixture = Fixture::with_object(7_000).await;
     fixture.corrupt_copies(ZoneIndex(0));
     assert!(fixture.corrupt() >= 4);
     assert_eq!(fixture.get(1).await.unwrap(), body(1, 7_000));
@@ -388,10 +426,8 @@ async fn b1_corruption_never_reaches_a_client_and_is_repaired() {
 
 #[tokio::test(start_paused = true)]
 async fn scrub_finds_unread_corruption_and_repair_keeps_a_lost_chunk() {
-    let fixture = Fixture::new(configuration()).await;
-    fixture.put(1, 7_000).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let referenced = fixture.catalog.get(1).await.unwrap();
+    let fixture = Fixture::with_object(7_000).await;
+    let referenced = fixture.blobs(1).await;
     for zone in ZoneIndex::ALL {
         fixture.corrupt_copies(zone);
     }
@@ -400,18 +436,17 @@ async fn scrub_finds_unread_corruption_and_repair_keeps_a_lost_chunk() {
     let damaged = scrub.progress().copies_damaged;
     assert!(damaged >= 12);
     while scrub.tick().await.unwrap() {}
-    let found = || fixture.replicator.counters().damage_found.load(Ordering::Relaxed);
-    assert_eq!(found(), damaged, "a copy is counted once, however often it is found");
+    assert_eq!(fixture.corruption_found(), damaged, "a copy is counted once, however often it is found");
     assert_eq!((scrub.progress().walks, scrub.progress().copies_good), (2, 0));
     let repair = RepairWorker::new(Arc::clone(&fixture.replicator), RepairConfig::default());
     assert_eq!(repair.progress().damage_waiting, damaged);
     for _ in 0..5 {
         repair.tick().await.unwrap();
     }
-    assert_eq!((repair.progress().damage_waiting, found()), (0, damaged));
+    assert_eq!((repair.progress().damage_waiting, fixture.corruption_found()), (0, damaged));
     assert_eq!(repair.progress().chunks_without_copy, damaged / 3, "each chunk once");
     assert_eq!(repair.progress().damage_cleared, 0, "no locator is cleared without another good copy");
-    assert_eq!(fixture.catalog.get(1).await.unwrap(), referenced);
+    assert_eq!(fixture.blobs(1).await, referenced);
     assert_eq!(fixture.get(1).await, Err(ReadError::Lost(0)));
     // One zone's copies turn out to be good. The others are repaired from it, and nothing is lost.
     fixture.corrupt_copies(ZoneIndex(2));
@@ -436,9 +471,7 @@ fn start_scrub(fixture: &Fixture) -> (Arc<ScrubWorker>, tokio::sync::watch::Send
 
 #[tokio::test(start_paused = true)]
 async fn scrub_waits_for_zones_that_are_being_opened() {
-    let fixture = Fixture::new(configuration()).await;
-    fixture.put(1, 7_000).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let fixture = Fixture::with_object(7_000).await;
     fixture.zones[1].set_health(Health::Offline);
     let (scrub, _stop) = start_scrub(&fixture);
     tokio::time::sleep(Duration::from_secs(50)).await;
@@ -451,44 +484,33 @@ async fn scrub_waits_for_zones_that_are_being_opened() {
 /// A scan takes ten minutes, each worker runs for four, and clients write faster than the scrub reads.
 #[tokio::test(start_paused = true)]
 async fn scrub_finishes_despite_restarts() {
-    let fixture = Fixture::new(configuration()).await;
-    for object in 0..30 {
-        fixture.put(object, 7_000).await.unwrap();
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let live = async |minutes: u64| {
+    let fixture = Fixture::filled(30, 7_000).await;
+    let scrub_for = async |minutes: u64| {
         let config = ScrubConfig { bytes_per_second: 1_050, ..ScrubConfig::default() };
         let scrub = ScrubWorker::new(Arc::clone(&fixture.replicator), config);
         let (_stop, stopped) = tokio::sync::watch::channel(false);
         let _ = tokio::time::timeout(Duration::from_secs(60 * minutes), scrub.run(stopped)).await;
         scrub.progress()
     };
-    let blobs = || fixture.catalog.0.tables.lock().blobs.len() as u64;
+    let blobs = || fixture.catalog.blobs().len() as u64;
     let at_first = blobs();
-    let mut incarnations = vec![live(4).await];
-    while incarnations.iter().all(|incarnation| incarnation.walks == 0) {
-        assert!(incarnations.len() < 5, "{incarnations:?}");
-        fixture.replicator.set_session(Some(WriterSession::new(fixture.catalog.open_session().await.unwrap())));
+    let mut runs = vec![scrub_for(4).await];
+    while runs.iter().all(|run| run.walks == 0) {
+        assert!(runs.len() < 5, "{runs:?}");
+        fixture.open_session(&fixture.replicator).await;
         for object in 0..20 {
-            fixture.put(100 * incarnations.len() as u64 + object, 7_000).await.unwrap();
+            fixture.put(100 * runs.len() as u64 + object, 7_000).await.unwrap();
         }
-        incarnations.push(live(4).await);
+        runs.push(scrub_for(4).await);
     }
-    let whole = live(60).await;
-    assert!(whole.walks == 1 && whole.blobs == blobs(), "the next scan covers everything: {whole:?}");
-    assert!(
-        incarnations.len() > 1 && incarnations.iter().map(|incarnation| incarnation.blobs).sum::<u64>() >= at_first,
-        "{incarnations:?}"
-    );
+    let next = scrub_for(60).await;
+    assert!(next.walks == 1 && next.blobs == blobs(), "the next scan covers everything: {next:?}");
+    assert!(runs.len() > 1 && runs.iter().map(|run| run.blobs).sum::<u64>() >= at_first, "{runs:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn skipped_copies_are_scrubbed_when_their_zone_returns() {
-    let fixture = Fixture::new(configuration()).await;
-    for object in 0..5 {
-        fixture.put(object, 7_000).await.unwrap();
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let fixture = Fixture::filled(5, 7_000).await;
     fixture.corrupt_copies(ZoneIndex::ALL[1]);
     let copies = fixture.stored()[1] as u64;
     fixture.zones[1].set_health(Health::Offline);
@@ -515,12 +537,12 @@ async fn skipped_copies_are_scrubbed_when_their_zone_returns() {
 async fn s4_an_old_read_rechecks_its_version_before_each_piece() {
     let fixture = Fixture::new(configuration()).await;
     fixture.put(1, 7_000).await.unwrap();
-    let blob = fixture.catalog.get(1).await.unwrap().unwrap().remove(0);
-    let asked = Arc::new(AtomicUsize::new(0));
+    let blob = fixture.blobs(1).await.remove(0);
+    let rechecks = Arc::new(AtomicUsize::new(0));
     let recheck: crate::data_path::read::Recheck = {
-        let asked = Arc::clone(&asked);
+        let rechecks = Arc::clone(&rechecks);
         Arc::new(move || {
-            let count = asked.fetch_add(1, Ordering::Relaxed);
+            let count = rechecks.fetch_add(1, Ordering::Relaxed);
             Box::pin(async move { Ok(count == 0) })
         })
     };
@@ -533,26 +555,24 @@ async fn s4_an_old_read_rechecks_its_version_before_each_piece() {
     assert!(reader.next().await.unwrap().is_ok());
     assert_eq!(reader.next().await, Some(Err(ReadError::Gone)));
     assert_eq!(reader.next().await, None);
-    assert_eq!(asked.load(Ordering::Relaxed), 2);
+    assert_eq!(rechecks.load(Ordering::Relaxed), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn b5_a_pending_deletion_waits_for_an_offline_zone() {
-    let fixture = Fixture::new(configuration()).await;
-    fixture.put(1, 3_000).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let fixture = Fixture::with_object(3_000).await;
     fixture.catalog.delete(1).await.unwrap();
     let worker = DeletionWorker::new(Arc::clone(&fixture.replicator), DeletionConfig::default());
     worker.tick().await.unwrap();
     assert_eq!(fixture.stored(), [2, 2, 2], "the grace is not over");
     fixture.zones[2].set_health(Health::Offline);
-    tokio::time::sleep(super::catalog::GRACE).await;
+    tokio::time::sleep(GRACE).await;
     for _ in 0..5 {
         worker.tick().await.unwrap();
     }
     assert_eq!(fixture.stored(), [0, 0, 2]);
     let remaining =
-        |fixture: &Fixture| fixture.catalog.0.tables.lock().blobs.values().next().map(|row| row.pending_deletion.unwrap().1);
+        |fixture: &Fixture| fixture.catalog.blobs().values().next().map(|row| row.pending_deletion.unwrap().remaining);
     assert_eq!(remaining(&fixture), Some(ZoneSet::EMPTY.with(ZoneIndex(2))));
     tokio::time::sleep(Duration::from_secs(30 * 24 * 3_600)).await;
     fixture.zones[2].set_health(Health::Healthy);
@@ -565,18 +585,12 @@ async fn b5_a_pending_deletion_waits_for_an_offline_zone() {
 #[tokio::test(start_paused = true)]
 async fn b5_deletes_are_batched_and_a_hung_zone_delays_no_other() {
     const OBJECTS: u64 = 300;
-    /// The page size of the simulated catalog.
-    const PAGE: u64 = 5;
-    let fixture = Fixture::new(configuration()).await;
-    for object in 0..OBJECTS {
-        fixture.put(object, 1_000).await.unwrap();
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let fixture = Fixture::filled(OBJECTS, 1_000).await;
     assert_eq!(fixture.stored(), [300; 3]);
     for object in 0..OBJECTS {
         fixture.catalog.delete(object).await.unwrap();
     }
-    tokio::time::sleep(super::catalog::GRACE).await;
+    tokio::time::sleep(GRACE).await;
     fixture.zones[1].set_health(Health::Hung);
     let worker = Arc::new(DeletionWorker::new(Arc::clone(&fixture.replicator), DeletionConfig::default()));
     let (stop, stopped) = tokio::sync::watch::channel(false);
@@ -586,7 +600,7 @@ async fn b5_deletes_are_batched_and_a_hung_zone_delays_no_other() {
     });
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(fixture.stored(), [0, 300, 0]);
-    assert_eq!([0, 2].map(|zone: usize| fixture.zones[zone].state.lock().deletes), [OBJECTS / PAGE; 2]);
+    assert_eq!([0, 2].map(|zone: usize| fixture.zones[zone].state.lock().deletes), [OBJECTS / u64::from(PAGE); 2]);
     fixture.zones[1].set_health(Health::Healthy);
     tokio::time::sleep(Duration::from_secs(120)).await;
     assert_eq!((fixture.stored(), worker.progress().confirmed), ([0; 3], [OBJECTS; 3]));
@@ -599,23 +613,13 @@ async fn collect(fixture: &Fixture, collector: &Collector, seconds: u64) {
     for _ in 0..seconds {
         while collector.tick().await.unwrap() {}
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert!(fixture.catalog.heartbeat(fixture.replicator.session().unwrap().id()).await.unwrap());
+        assert!(fixture.port.heartbeat(fixture.session()).await.unwrap());
     }
 }
 
 fn collector(fixture: &Fixture) -> Collector {
     let config = CollectorConfig { late_after: Duration::from_secs(10), ..CollectorConfig::default() };
     Collector::new(Arc::clone(&fixture.replicator), config)
-}
-
-impl Fixture {
-    /// Closes the current session and opens another.
-    async fn replace_session(&self) -> SessionId {
-        let closed = self.replicator.session().unwrap().id();
-        self.replicator.set_session(Some(WriterSession::new(self.catalog.open_session().await.unwrap())));
-        self.catalog.close_session(closed).await.unwrap();
-        closed
-    }
 }
 
 /// A session's sweep waits for the longest write deadline, so it finds a write that arrives after the session closed.
@@ -626,7 +630,7 @@ async fn s2_a_late_write_is_collected_and_committed_data_stays() {
     fixture.put(1, 3_000).await.unwrap();
     drop(fixture.store(2, 3_000).await.unwrap());
     fixture.zones[2].set_health(Health::Hung);
-    let (zone, session) = (fixture.zones[2].clone(), fixture.replicator.session().unwrap().id());
+    let (zone, session) = (fixture.zones[2].clone(), fixture.session());
     let id = ChunkId { blob: BlobId { session, counter: 99 }, ordinal: 0 };
     tokio::spawn(async move { zone.write(session, id, vec![body(3, 500)]).await });
     fixture.replace_session().await;
@@ -678,11 +682,11 @@ async fn b4_a_repaired_copy_is_collected_only_after_its_session_closes() {
     fixture.replace_session().await;
     collect(&fixture, &collector, 12).await;
     // Closing session 3 triggers a sweep that lists the copy of session 2.
-    let copier = fixture.replicator.session().unwrap().id();
-    let third = fixture.catalog.open_session().await.unwrap();
-    let id = fixture.catalog.get(1).await.unwrap().unwrap()[0].chunk_id(0);
+    let copier = fixture.session();
+    let third = fixture.port.open_session().await.unwrap();
+    let id = fixture.blobs(1).await[0].chunk_id(0);
     fixture.replicator.zones.write(ZoneIndex(1), copier, id, vec![body(1, 500)]).await.unwrap();
-    fixture.catalog.close_session(third).await.unwrap();
+    fixture.port.close_session(third).await.unwrap();
     collect(&fixture, &collector, 40).await;
     assert_eq!(collector.progress().sweeps, [2; 3]);
     assert_eq!(fixture.stored(), [1, 2, 1], "its session can still register it");
@@ -719,23 +723,23 @@ async fn copies_lost_to_a_sweep(disabled_rule: Option<DisabledRule>) -> usize {
         fixture.put(1, 1_000).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
         // The second zone lacks its copy, and a repair has just written one.
-        let blob = Arc::clone(&fixture.catalog.get(1).await.unwrap().unwrap()[0]);
+        let blob = Arc::clone(&fixture.blobs(1).await[0]);
         let damaged = blob.content.chunks[0].replicas[1].clone().unwrap();
         let clearance = ClearLocators { blob: blob.id, zone: ZoneIndex(1), places: vec![(0, damaged)] };
-        assert_eq!(fixture.catalog.clear_locators(vec![clearance]).await, Ok(vec![true]));
+        assert_eq!(fixture.port.clear_locators(vec![clearance]).await, Ok(vec![true]));
         fixture.zones[1].state.lock().chunks.clear();
-        let copier = fixture.catalog.open_session().await.unwrap();
+        let copier = fixture.port.open_session().await.unwrap();
         let placed = fixture.replicator.zones.write(ZoneIndex(1), copier, blob.chunk_id(0), vec![body(1, 500)]).await.unwrap();
         let replica = Replica { incarnation: placed.incarnation, locator: placed.locator };
-        let naming = async {
+        let registering = async {
             tokio::time::sleep(Duration::from_micros(250 * step)).await;
             let addition = AddLocators { blob: blob.id, zone: ZoneIndex(1), places: vec![(0, replica)] };
-            let added = fixture.catalog.add_locators(copier, vec![addition]).await;
-            fixture.catalog.close_session(copier).await.unwrap();
+            let added = fixture.port.add_locators(copier, vec![addition]).await;
+            fixture.port.close_session(copier).await.unwrap();
             assert_eq!(added, Ok(vec![AddOutcome::Added]));
         };
         let sweeping = async { while collector.tick().await.unwrap() {} };
-        futures::join!(naming, sweeping);
+        futures::join!(registering, sweeping);
         assert_eq!(collector.progress().whole_sweeps, [1; 3]);
         lost += usize::from(fixture.stored()[1] == 0);
     }

@@ -1,24 +1,19 @@
 //! A simulated gateway: everything that a process runs, behind a network link that can be paused.
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_types::{BlobId, ChunkId, Incarnation, Locator, SessionId, ZoneIndex};
+use cairn_catalog::embedded::log::rules::Rule;
+use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
 use cairn_zone::{Capabilities, Page, Placed, Usage, Zone, ZoneError};
 use futures::future::BoxFuture;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 use super::catalog::SimCatalog;
-use super::world::Setup;
+use super::link::Link;
 use super::zone::SimZone;
-use crate::catalog_port::{
-    AddLocators, AddOutcome, Blob, BlobCatalog, BlobPage, ClearLocators, DuePage, Incarnations, MoveLocator, PortResult, Replica,
-    ScrubBookmark, SessionView, ZoneSet,
-};
 use crate::data_path::placement::PlacementConfig;
 use crate::jobs::collector::{Collector, CollectorConfig};
 use crate::jobs::compact::{CompactionConfig, CompactionWorker};
@@ -27,39 +22,20 @@ use crate::jobs::quarantine::{QuarantineConfig, QuarantineWorker};
 use crate::jobs::repair::{RepairConfig, RepairWorker};
 use crate::jobs::scrub::{ScrubConfig, ScrubWorker};
 use crate::jobs::session::{SessionConfig, SessionSupervisor};
-use crate::replicator::{Replicator, ReplicatorConfig};
+use crate::replicator::{DisabledRule, Replicator, ReplicatorConfig};
 use crate::tasks::TaskGroup;
 use crate::zones::circuit_breaker::CircuitBreakerConfig;
 use crate::zones::{Zones, ZonesConfig};
 
-/// A network link that can be paused, so that nothing is sent or received. From outside, this is the same as a stopped process.
-#[derive(Clone, Default)]
-pub(super) struct Link(Arc<Ends>);
-
-#[derive(Default)]
-struct Ends {
-    paused: AtomicBool,
-    changed: Notify,
-}
-
-impl Link {
-    pub fn set_paused(&self, paused: bool) {
-        self.0.paused.store(paused, Ordering::Relaxed);
-        self.0.changed.notify_waiters();
-    }
-
-    pub async fn until_clear(&self) {
-        while self.0.paused.load(Ordering::Relaxed) {
-            self.0.changed.notified().await;
-        }
-    }
-
-    pub async fn through<T>(&self, work: impl Future<Output = T>) -> T {
-        self.until_clear().await;
-        let result = work.await;
-        self.until_clear().await;
-        result
-    }
+/// The options of a simulation run.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Setup {
+    pub disabled_rule: Option<DisabledRule>,
+    pub disabled_catalog_rule: Option<Rule>,
+    /// Disables B5 for copies by reference.
+    pub copies_are_unchecked: bool,
+    /// Also rolls volumes back and runs the quarantine worker. It is a separate option so that the other runs keep their seeds.
+    pub volumes_lose_data: bool,
 }
 
 struct FarZone(SimZone, Link);
@@ -95,83 +71,8 @@ impl Zone for FarZone {
     fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
         self.0.quarantined_volume_of(locator)
     }
-    fn release_quarantine(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
-        Box::pin(self.1.through(self.0.release_quarantine(place)))
-    }
-}
-
-/// The second link delays the registration of locators for all gateways together.
-struct FarCatalog(SimCatalog, Link, Link);
-
-impl BlobCatalog for FarCatalog {
-    fn incarnations(&self) -> BoxFuture<'_, PortResult<Incarnations>> {
-        Box::pin(self.1.through(self.0.incarnations()))
-    }
-    fn generation(&self) -> BoxFuture<'_, PortResult<u64>> {
-        Box::pin(self.1.through(self.0.generation()))
-    }
-    fn scrub_bookmark(&self) -> BoxFuture<'_, PortResult<Option<ScrubBookmark>>> {
-        Box::pin(self.1.through(self.0.scrub_bookmark()))
-    }
-
-    fn move_scrub_bookmark(&self, from: Option<ScrubBookmark>, to: Option<ScrubBookmark>) -> BoxFuture<'_, PortResult<bool>> {
-        Box::pin(self.1.through(self.0.move_scrub_bookmark(from, to)))
-    }
-
-    fn open_session(&self) -> BoxFuture<'_, PortResult<SessionId>> {
-        Box::pin(self.1.through(self.0.open_session()))
-    }
-    fn newest_session(&self) -> BoxFuture<'_, PortResult<SessionId>> {
-        Box::pin(self.1.through(self.0.newest_session()))
-    }
-
-    fn heartbeat(&self, session: SessionId) -> BoxFuture<'_, PortResult<bool>> {
-        Box::pin(self.1.through(self.0.heartbeat(session)))
-    }
-    fn close_session(&self, session: SessionId) -> BoxFuture<'_, PortResult<()>> {
-        Box::pin(self.1.through(self.0.close_session(session)))
-    }
-    fn close_dead_sessions(&self) -> BoxFuture<'_, PortResult<SessionView>> {
-        Box::pin(self.1.through(self.0.close_dead_sessions()))
-    }
-    fn blob(&self, id: BlobId) -> BoxFuture<'_, PortResult<Option<Arc<Blob>>>> {
-        Box::pin(self.1.through(self.0.blob(id)))
-    }
-    fn blobs_by_id(&self, ids: Vec<BlobId>) -> BoxFuture<'_, PortResult<Vec<Option<Arc<Blob>>>>> {
-        Box::pin(self.1.through(self.0.blobs_by_id(ids)))
-    }
-    fn blobs(&self, after: Option<BlobId>, count_max: usize) -> BoxFuture<'_, PortResult<BlobPage>> {
-        Box::pin(self.1.through(self.0.blobs(after, count_max)))
-    }
-    fn incomplete(&self, zones: ZoneSet, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<BlobPage>> {
-        Box::pin(self.1.through(self.0.incomplete(zones, from, count_max)))
-    }
-    fn add_locators(&self, session: SessionId, additions: Vec<AddLocators>) -> BoxFuture<'_, PortResult<Vec<AddOutcome>>> {
-        Box::pin(async move {
-            self.2.until_clear().await;
-            self.1.through(self.0.add_locators(session, additions)).await
-        })
-    }
-    fn clear_locators(&self, clearances: Vec<ClearLocators>) -> BoxFuture<'_, PortResult<Vec<bool>>> {
-        Box::pin(self.1.through(self.0.clear_locators(clearances)))
-    }
-    fn move_locators(&self, session: SessionId, moves: Vec<MoveLocator>) -> BoxFuture<'_, PortResult<Vec<bool>>> {
-        Box::pin(async move {
-            self.2.until_clear().await;
-            self.1.through(self.0.move_locators(session, moves)).await
-        })
-    }
-    fn named(&self, zone: ZoneIndex, places: Vec<(ChunkId, Replica)>) -> BoxFuture<'_, PortResult<Vec<bool>>> {
-        Box::pin(self.1.through(self.0.named(zone, places)))
-    }
-    fn deletions_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>> {
-        Box::pin(self.1.through(self.0.deletions_due(zone, from, count_max)))
-    }
-    fn confirm_deleted(&self, zone: ZoneIndex, blobs: Vec<BlobId>) -> BoxFuture<'_, PortResult<()>> {
-        Box::pin(self.1.through(self.0.confirm_deleted(zone, blobs)))
-    }
-    fn advance_rebuilds(&self, count_max: usize) -> BoxFuture<'_, PortResult<bool>> {
-        Box::pin(self.1.through(self.0.advance_rebuilds(count_max)))
+    fn release_quarantine(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+        Box::pin(self.1.through(self.0.release_quarantine(volume)))
     }
 }
 
@@ -205,11 +106,11 @@ pub(super) fn zones_configuration() -> ZonesConfig {
 }
 
 impl Gateway {
-    pub fn start(zones: &[SimZone; 3], catalog: &SimCatalog, commits: &Link, setup: &Setup) -> Self {
+    pub fn start(zones: &[SimZone; 3], catalog: &Arc<SimCatalog>, commits: &Link, setup: &Setup) -> Self {
         let link = Link::default();
         let far = zones.clone().map(|zone| Arc::new(FarZone(zone, link.clone())) as Arc<dyn Zone>);
         let zones = Zones::new(far, zones_configuration());
-        let catalog = Arc::new(FarCatalog(catalog.clone(), link.clone(), commits.clone()));
+        let catalog = catalog.connect(link.clone(), commits.clone());
         let replicator = Replicator::start(zones, catalog, ReplicatorConfig { chunk_cache_memory: 400_000, ..configuration() });
         *replicator.disabled_rule.lock() = setup.disabled_rule;
         let tasks = TaskGroup::new();

@@ -1,7 +1,6 @@
 //! Tests of how several gateways on one catalog divide the background jobs.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_types::{SessionId, ZoneIndex};
@@ -9,12 +8,10 @@ use cairn_zone::Zone;
 
 use super::drivers::Fixture;
 use super::gateway::{configuration, zones_configuration};
-use crate::catalog_port::BlobCatalog;
 use crate::jobs::collector::{Collector, CollectorConfig};
 use crate::jobs::compact::{CompactionConfig, CompactionWorker};
 use crate::jobs::leases::Work;
 use crate::replicator::{Replicator, ReplicatorConfig};
-use crate::writer_session::WriterSession;
 use crate::zones::Zones;
 
 /// Starts another gateway on the same catalog and zones, local to the zone `near`.
@@ -22,25 +19,17 @@ async fn another(fixture: &Fixture, near: ZoneIndex) -> Arc<Replicator> {
     let zones = fixture.zones.clone().map(|zone| Arc::new(zone) as Arc<dyn Zone>);
     let mut preference = ZoneIndex::ALL;
     preference.sort_unstable_by_key(|zone| *zone != near);
-    let port: Arc<dyn BlobCatalog> = Arc::new(fixture.catalog.clone());
     let config = ReplicatorConfig { preference, ..configuration() };
-    let replicator = Replicator::start(Zones::new(zones, zones_configuration()), port, config);
-    replace_session(fixture, &replicator).await;
+    let replicator = Replicator::start(Zones::new(zones, zones_configuration()), Arc::clone(&fixture.port), config);
+    fixture.open_session(&replicator).await;
     replicator
-}
-
-/// Opens a new session and leaves the previous one open, as in-flight writes would.
-async fn replace_session(fixture: &Fixture, replicator: &Replicator) -> SessionId {
-    let session = fixture.catalog.open_session().await.unwrap();
-    replicator.set_session(Some(WriterSession::new(session)));
-    session
 }
 
 /// Lets time pass while these sessions send heartbeats.
 async fn pass(fixture: &Fixture, seconds: u64, living: &[SessionId]) {
     for _ in 0..seconds {
         for session in living {
-            fixture.catalog.heartbeat(*session).await.unwrap();
+            fixture.port.heartbeat(*session).await.unwrap();
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
@@ -55,8 +44,8 @@ fn id(replicator: &Replicator) -> SessionId {
 async fn one_gateway_holds_a_lease_and_another_takes_over() {
     let fixture = Fixture::new(configuration()).await;
     assert!(fixture.replicator.does(Work::Collect).await.unwrap(), "a single gateway runs every job");
-    assert!(fixture.catalog.0.tables.lock().leases.is_empty(), "and needs no lease");
-    fixture.catalog.0.has_gateways.store(true, Ordering::Relaxed);
+    assert!(!fixture.catalog.has_leases(), "and needs no lease");
+    fixture.catalog.conditions.lock().is_shared = true;
     let other = another(&fixture, ZoneIndex::ALL[0]).await;
     let one = &fixture.replicator;
     for work in [Work::Collect, Work::Repair, Work::Scrub] {
@@ -67,7 +56,7 @@ async fn one_gateway_holds_a_lease_and_another_takes_over() {
         assert!(one.does(Work::Collect).await.unwrap() && !other.does(Work::Collect).await.unwrap());
     }
     let before = id(one);
-    replace_session(&fixture, one).await;
+    fixture.open_session(one).await;
     assert!(one.does(Work::Collect).await.unwrap(), "it goes on under its next session");
     pass(&fixture, 10, &[before, id(one), id(&other)]).await;
     assert!(one.does(Work::Collect).await.unwrap() && !other.does(Work::Collect).await.unwrap());
@@ -76,7 +65,7 @@ async fn one_gateway_holds_a_lease_and_another_takes_over() {
     assert!(other.does(Work::Collect).await.unwrap(), "no gateway collects garbage");
     // A holder that was only paused finds that it has lost the lease, also under a new session.
     assert!(!one.does(Work::Collect).await.unwrap());
-    replace_session(&fixture, one).await;
+    fixture.open_session(one).await;
     assert!(!one.does(Work::Collect).await.unwrap());
     // A gateway without a session runs no job.
     other.set_session(None);
@@ -88,7 +77,7 @@ async fn one_gateway_holds_a_lease_and_another_takes_over() {
 #[tokio::test(start_paused = true)]
 async fn a_zones_job_runs_on_a_local_gateway() {
     let fixture = Fixture::new(configuration()).await;
-    fixture.catalog.0.has_gateways.store(true, Ordering::Relaxed);
+    fixture.catalog.conditions.lock().is_shared = true;
     let (home, far) = (ZoneIndex::ALL[1], ZoneIndex::ALL[2]);
     let (near, other) = (another(&fixture, home).await, another(&fixture, far).await);
     let work = Work::PendingDeletion(home);
@@ -102,12 +91,10 @@ async fn a_zones_job_runs_on_a_local_gateway() {
     pass(&fixture, 60, &[id(&other)]).await;
     assert!(other.does(work).await.unwrap(), "no gateway runs the job");
     // A local gateway gets the lease back when the remote gateway rotates its session.
-    replace_session(&fixture, &near).await;
-    let before = id(&other);
-    replace_session(&fixture, &other).await;
+    fixture.open_session(&near).await;
+    fixture.open_session(&other).await;
     assert!(!other.does(work).await.unwrap());
     assert!(near.does(work).await.unwrap());
-    let _ = before;
 }
 
 /// The workers respect the leases: only one of two collectors and one of two compaction workers is active.
@@ -119,12 +106,10 @@ async fn a_gateway_without_the_lease_sends_no_zone_requests() {
         drop(fixture.store(100 + object, 1_900).await.unwrap());
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let closed = id(&fixture.replicator);
-    replace_session(&fixture, &fixture.replicator).await;
-    fixture.catalog.close_session(closed).await.unwrap();
-    fixture.catalog.0.has_gateways.store(true, Ordering::Relaxed);
+    fixture.replace_session().await;
+    fixture.catalog.conditions.lock().is_shared = true;
     let other = another(&fixture, ZoneIndex::ALL[0]).await;
-    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    fixture.become_sparse();
     let config = || CollectorConfig { late_after: Duration::from_secs(5), ..CollectorConfig::default() };
     let gateways = [&fixture.replicator, &other];
     let collectors = gateways.map(|gateway| Collector::new(Arc::clone(gateway), config()));

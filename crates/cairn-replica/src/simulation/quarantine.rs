@@ -8,17 +8,14 @@ use std::time::Duration;
 use cairn_types::{SessionId, ZoneIndex};
 use cairn_zone::Zone as _;
 
-use super::catalog::Commit;
 use super::checker::body;
 use super::drivers::Fixture;
-use super::gateway::configuration;
 use super::zone::{Health, parse, volume_of};
-use crate::catalog_port::{AddLocators, AddOutcome, BlobCatalog, ClearLocators, Replica};
+use crate::catalog_port::{AddLocators, AddOutcome, ClearLocators, Replica};
 use crate::jobs::quarantine::{QuarantineConfig, QuarantineProgress, QuarantineWorker};
 use crate::jobs::repair::{RepairConfig, RepairWorker};
 use crate::jobs::session::{SessionConfig, SessionSupervisor};
 use crate::replicator::DisabledRule;
-use crate::writer_session::WriterSession;
 
 /// The zone whose volumes lose data.
 const ZONE: ZoneIndex = ZoneIndex::ALL[1];
@@ -32,11 +29,7 @@ struct QuarantineFixture {
 
 impl QuarantineFixture {
     async fn new(objects: u64) -> Self {
-        let fixture = Fixture::new(configuration()).await;
-        for object in 0..objects {
-            fixture.put(object, 5_000).await.unwrap();
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        let fixture = Fixture::filled(objects, 5_000).await;
         let pauses = QuarantineConfig {
             pause_min: Duration::from_secs(5),
             read_timeout: Duration::from_secs(10),
@@ -48,15 +41,15 @@ impl QuarantineFixture {
     }
 
     fn open_sessions(&self) -> Vec<SessionId> {
-        self.fixture.catalog.0.tables.lock().open.keys().copied().collect()
+        self.fixture.catalog.sessions().open_ids().collect()
     }
 
     /// Opens a new session and closes all earlier ones.
     async fn replace_session(&self) {
-        let (catalog, closed) = (&self.fixture.catalog, self.open_sessions());
-        self.fixture.replicator.set_session(Some(WriterSession::new(catalog.open_session().await.unwrap())));
+        let closed = self.open_sessions();
+        self.fixture.open_session(&self.fixture.replicator).await;
         for session in closed {
-            catalog.close_session(session).await.unwrap();
+            self.fixture.port.close_session(session).await.unwrap();
         }
     }
 
@@ -67,26 +60,26 @@ impl QuarantineFixture {
             let _ = self.worker.tick(ZONE).await;
             let _ = self.repair.tick().await;
             assert_eq!(self.undetected_missing(), 0);
-            self.beat().await;
+            self.heartbeat().await;
         }
     }
 
-    async fn beat(&self) {
+    async fn heartbeat(&self) {
         for session in self.open_sessions() {
-            let _ = self.fixture.catalog.heartbeat(session).await;
+            let _ = self.fixture.port.heartbeat(session).await;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 
     /// The serial numbers of all referenced copies in the zone, with `None` for a chunk that has no copy there.
     fn referenced(&self) -> Vec<Option<u64>> {
-        let tables = self.fixture.catalog.0.tables.lock();
-        let chunks = tables.blobs.values().flat_map(|row| &row.content.chunks);
+        let blobs = self.fixture.catalog.blobs();
+        let chunks = blobs.values().flat_map(|row| &row.content.chunks);
         chunks.map(|chunk| chunk.replicas[ZONE.get()].as_ref().map(|replica| parse(&replica.locator).1)).collect()
     }
 
     /// The number of chunks without a stored and referenced copy in the zone.
-    fn lacking(&self) -> usize {
+    fn under_replicated(&self) -> usize {
         let referenced = self.referenced();
         let state = self.fixture.zones[ZONE.get()].state.lock();
         referenced.iter().filter(|serial| serial.is_none_or(|serial| !state.chunks.contains_key(&serial))).count()
@@ -114,14 +107,14 @@ impl QuarantineFixture {
 async fn lost_copies_are_repaired_and_the_volume_is_released() {
     let store = QuarantineFixture::new(40).await;
     let zone = &store.fixture.zones[ZONE.get()];
-    let in_place = |serial: &u64| volume_of(*serial) == 2;
+    let in_volume = |serial: &u64| volume_of(*serial) == 2;
     let lost = zone.roll_back(2, 40);
-    let kept: Vec<u64> = zone.state.lock().chunks.keys().copied().filter(in_place).collect();
+    let kept: Vec<u64> = zone.state.lock().chunks.keys().copied().filter(in_volume).collect();
     assert!(lost >= 10 && kept.len() >= 5, "{lost} are lost and {kept:?} are there");
-    assert_eq!(store.lacking(), lost);
+    assert_eq!(store.under_replicated(), lost);
 
     store.pass(60).await;
-    assert_eq!(store.lacking(), 0, "all copies are repaired even though older sessions are still open");
+    assert_eq!(store.under_replicated(), 0, "all copies are repaired even though older sessions are still open");
     let seen = store.progress();
     assert_eq!((seen.walks, seen.acquitted, seen.places, seen.copies_damaged), (1, 0, 1, lost as u64));
     store.replace_session().await;
@@ -132,7 +125,7 @@ async fn lost_copies_are_repaired_and_the_volume_is_released() {
     assert!(kept.iter().all(stays), "good copies were thrown away");
     let newest = zone.state.lock().chunks.keys().next_back().copied().unwrap();
     store.fixture.put(1_000, 9_000).await.unwrap();
-    assert!(zone.state.lock().chunks.range(newest + 1..).any(|(serial, _)| in_place(serial)), "the volume gets no writes");
+    assert!(zone.state.lock().chunks.range(newest + 1..).any(|(serial, _)| in_volume(serial)), "the volume gets no writes");
 }
 
 /// A lost copy is registered after the scan has passed: by a long upload, or by the repair of an old blob. Returns the number of
@@ -140,12 +133,11 @@ async fn lost_copies_are_repaired_and_the_volume_is_released() {
 async fn missing_after_late_registration(of_old_blob: bool, disabled_rule: Option<DisabledRule>) -> usize {
     let store = QuarantineFixture::new(12).await;
     *store.fixture.replicator.disabled_rule.lock() = disabled_rule;
-    let (catalog, zone) = (&store.fixture.catalog, &store.fixture.zones[ZONE.get()]);
+    let (catalog, zone) = (&store.fixture.port, &store.fixture.zones[ZONE.get()]);
     let finished = store.fixture.store(99, 900).await.unwrap();
-    let contents = finished.contents().to_vec();
-    let written = contents[0].1.chunks[0].replicas[ZONE.get()].clone().unwrap();
+    let written = finished.contents()[0].1.chunks[0].replicas[ZONE.get()].clone().unwrap();
     // A repair has written a copy of the first object's first chunk.
-    let old = Arc::clone(&catalog.get(0).await.unwrap().unwrap()[0]);
+    let old = Arc::clone(&store.fixture.blobs(0).await[0]);
     let copier = catalog.open_session().await.unwrap();
     let mut copy = None;
     if of_old_blob {
@@ -159,7 +151,7 @@ async fn missing_after_late_registration(of_old_blob: bool, disabled_rule: Optio
     assert!(zone.roll_back(volume_of(serial), serial) > 0);
     for _ in 0..30 {
         while store.worker.tick(ZONE).await.unwrap() {}
-        store.beat().await;
+        store.heartbeat().await;
     }
     assert!(store.progress().walks >= 1, "no scan has finished");
     if let Some(copy) = copy {
@@ -167,16 +159,16 @@ async fn missing_after_late_registration(of_old_blob: bool, disabled_rule: Optio
         assert_eq!(catalog.add_locators(copier, vec![addition]).await, Ok(vec![AddOutcome::Added]));
         finished.discard();
     } else {
-        assert_eq!(catalog.commit(finished.session(), 99, contents, |_| {}).await, Ok(Commit::Done));
+        store.fixture.catalog.commit(finished.session(), 99, finished.contents(), |_| {}).await.unwrap();
         finished.committed();
     }
     let gone = store.undetected_missing();
     if disabled_rule.is_none() {
-        assert_eq!((store.lacking(), store.progress().acquitted), (1, 0));
+        assert_eq!((store.under_replicated(), store.progress().acquitted), (1, 0));
         catalog.close_session(copier).await.unwrap();
         store.replace_session().await;
         store.pass(60).await;
-        assert_eq!((store.lacking(), store.progress().acquitted), (0, 1));
+        assert_eq!((store.under_replicated(), store.progress().acquitted), (0, 1));
     }
     gone
 }
@@ -208,7 +200,7 @@ async fn missing_after_offline_volume(disabled_rule: Option<DisabledRule>) -> us
     for _ in 0..120 {
         let _ = store.worker.tick(ZONE).await;
         let _ = store.repair.tick().await;
-        store.beat().await;
+        store.heartbeat().await;
     }
     let gone = store.undetected_missing();
     if disabled_rule.is_none() {
@@ -216,7 +208,7 @@ async fn missing_after_offline_volume(disabled_rule: Option<DisabledRule>) -> us
         assert!(store.progress().copies_unread > 0);
         zone.state.lock().offline_volumes.clear();
         store.pass(300).await;
-        assert_eq!((store.quarantined_volumes(), store.lacking()), (BTreeSet::new(), 0));
+        assert_eq!((store.quarantined_volumes(), store.under_replicated()), (BTreeSet::new(), 0));
     }
     gone
 }
@@ -243,18 +235,22 @@ async fn an_interrupted_scan_resumes() {
             }
             match health {
                 Some(health) => zone.set_health(health),
-                None => *store.fixture.catalog.0.down.lock() = true,
+                None => store.fixture.catalog.conditions.lock().is_down = true,
             }
             store.pass(20).await;
             assert_eq!(store.progress().acquitted, 0, "{health:?} at page {page}");
             zone.set_health(Health::Healthy);
-            *store.fixture.catalog.0.down.lock() = false;
+            store.fixture.catalog.conditions.lock().is_down = false;
             // The worker discards its state for a zone that was offline, and heartbeats have failed, so rotate the session again.
             store.replace_session().await;
             store.pass(5).await;
             store.replace_session().await;
             store.pass(200).await;
-            assert_eq!((store.quarantined_volumes(), store.lacking()), (BTreeSet::new(), 0), "{health:?} at page {page}");
+            assert_eq!(
+                (store.quarantined_volumes(), store.under_replicated()),
+                (BTreeSet::new(), 0),
+                "{health:?} at page {page}"
+            );
         }
     }
 }
@@ -262,17 +258,17 @@ async fn an_interrupted_scan_resumes() {
 #[tokio::test(start_paused = true)]
 async fn a_zone_without_quarantine_causes_no_requests() {
     let store = QuarantineFixture::new(3).await;
-    store.fixture.catalog.0.has_gateways.store(true, Ordering::Relaxed);
-    let asked = || {
+    store.fixture.catalog.conditions.lock().is_shared = true;
+    let requests = || {
         let operations: u64 = store.fixture.zones.iter().map(|zone| zone.state.lock().operations).sum();
-        (store.fixture.catalog.0.requests.load(Ordering::Relaxed), operations)
+        (store.fixture.catalog.requests.load(Ordering::Relaxed), operations)
     };
-    let before = asked();
+    let before = requests();
     for zone in ZoneIndex::ALL {
         assert!(!store.worker.tick(zone).await.unwrap());
     }
-    assert_eq!((asked(), store.progress()), (before, QuarantineProgress::default()));
-    assert!(store.fixture.catalog.0.tables.lock().leases.is_empty());
+    assert_eq!((requests(), store.progress()), (before, QuarantineProgress::default()));
+    assert!(!store.fixture.catalog.has_leases());
 }
 
 /// The release of a volume waits for sessions that are older than its quarantine, so the supervisor rotates them once.

@@ -8,26 +8,14 @@ use tokio::sync::watch;
 
 use super::catalog::GRACE;
 use super::drivers::Fixture;
-use super::gateway::configuration;
-use super::zone::SimZone;
 use crate::jobs::compact::{CompactionConfig, CompactionWorker};
 use crate::jobs::deletion::{DeletionConfig, DeletionProgress, DeletionWorker};
 
 const GIB: u64 = 1 << 30;
 
-/// Stores objects of one chunk each.
-async fn stored(objects: u64) -> Fixture {
-    let fixture = Fixture::new(configuration()).await;
-    for object in 0..objects {
-        fixture.put(object, 1_900).await.unwrap();
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    fixture
-}
-
-/// Stores and deletes objects, and waits until their grace period has just ended.
+/// Stores and deletes objects of one chunk each, and waits until their grace period has just ended.
 async fn due(objects: u64) -> Fixture {
-    let fixture = stored(objects).await;
+    let fixture = Fixture::filled(objects, 1_900).await;
     for object in 0..objects {
         fixture.catalog.delete(object).await.unwrap();
     }
@@ -46,7 +34,7 @@ async fn delete_for(fixture: &Fixture, deletes_per_second: u64, time: Duration) 
 
 /// Runs compaction for `time` and returns the number of moved chunks in each zone.
 async fn move_for(fixture: &Fixture, moves_per_second: u64, time: Duration) -> [usize; 3] {
-    fixture.zones.iter().for_each(SimZone::become_sparse);
+    fixture.become_sparse();
     let before = fixture.stored();
     // Keep the old copies, so that the stored count shows the number of moves.
     let config = CompactionConfig { moves_per_second, linger: 2 * time, ..CompactionConfig::default() };
@@ -95,9 +83,12 @@ async fn p5_a_page_of_an_earlier_generation_is_abandoned() {
     let fixture = due(5).await;
     let restoring = async {
         tokio::time::sleep(Duration::from_millis(1_500)).await;
-        let mut tables = fixture.catalog.0.tables.lock();
-        tables.blobs.values_mut().for_each(|row| row.pending_deletion = None);
-        tables.generation += 1;
+        let mut blobs = fixture.catalog.blobs();
+        for blob in blobs.values_mut() {
+            blob.pending_deletion = None;
+        }
+        fixture.catalog.restore_blobs(blobs);
+        fixture.catalog.next_generation();
     };
     futures::future::join(delete_for(&fixture, 1, Duration::from_mins(1)), restoring).await;
     assert_eq!(fixture.stored(), [3; 3], "two were deleted before the rollback");
@@ -105,7 +96,7 @@ async fn p5_a_page_of_an_earlier_generation_is_abandoned() {
 
 #[tokio::test(start_paused = true)]
 async fn moves_are_rate_limited_unless_space_is_short() {
-    let fixture = stored(60).await;
+    let fixture = Fixture::filled(60, 1_900).await;
     set_space(&fixture, [(0, Some(0)), (0, Some(GIB)), (0, Some(GIB))]);
     let [short, others @ ..] = move_for(&fixture, 2, Duration::from_secs(10)).await;
     assert!(short == 60 && others.iter().all(|moved| (20..=24).contains(moved)), "{short} and {others:?}");
@@ -113,7 +104,7 @@ async fn moves_are_rate_limited_unless_space_is_short() {
 
 #[tokio::test(start_paused = true)]
 async fn the_move_rate_rises_during_a_long_scan() {
-    let fixture = stored(700).await;
+    let fixture = Fixture::filled(700, 1_900).await;
     // Time before the scan does not raise the rate.
     tokio::time::sleep(Duration::from_mins(7)).await;
     let moved = move_for(&fixture, 1, Duration::from_mins(8)).await;

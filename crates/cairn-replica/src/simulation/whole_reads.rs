@@ -5,13 +5,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_types::ZoneIndex;
-use futures::TryStreamExt as _;
-use tokio::time::Instant;
 
 use super::checker::body;
-use super::drivers::Fixture;
+use super::drivers::{Fixture, read_to_end};
+use super::gateway::zones_configuration;
 use super::zone::{Health, SimZone};
-use crate::data_path::read::{BlobReader, ReadRequest};
+use crate::data_path::read::BlobReader;
 use crate::replicator::ReplicatorConfig;
 
 const CHUNK: usize = 512 << 10;
@@ -21,22 +20,20 @@ const ALL: Range<usize> = 0..3 * CHUNK;
 async fn stored(read_memory: usize, prefers_whole_reads: bool) -> Fixture {
     let zones = [1, 2, 3].map(|seed| SimZone::new(seed).with_chunk_bytes_max(CHUNK + 1_000));
     zones[1].state.lock().prefers_whole_reads = prefers_whole_reads;
-    let fixture = Fixture::with_zones(zones, ReplicatorConfig { read_memory, ..ReplicatorConfig::default() }).await;
+    let fixture =
+        Fixture::with_zones(zones, zones_configuration(), ReplicatorConfig { read_memory, ..ReplicatorConfig::default() }).await;
     fixture.put(1, ALL.end).await.unwrap();
     fixture
 }
 
 async fn reader(fixture: &Fixture, range: &Range<usize>) -> BlobReader {
-    let blob = fixture.catalog.get(1).await.unwrap().unwrap().remove(0);
-    let range = range.start as u64..range.end as u64;
-    fixture.replicator.read(ReadRequest { blob, range, began: Instant::now(), recheck: None }).unwrap()
+    fixture.reader(&fixture.blobs(1).await[0], range.start as u64..range.end as u64).unwrap()
 }
 
 /// Verifies a range, and returns the number of pieces that it was read in.
 async fn pieces(fixture: &Fixture, range: Range<usize>) -> u64 {
     let before = fixture.replicator.reads.load(Ordering::Relaxed);
-    let slices: Vec<_> = reader(fixture, &range).await.into_stream().try_collect().await.unwrap();
-    assert!(slices.concat() == body(1, ALL.end)[range]);
+    assert!(read_to_end(reader(fixture, &range).await).await.unwrap() == body(1, ALL.end)[range]);
     fixture.replicator.reads.load(Ordering::Relaxed) - before
 }
 

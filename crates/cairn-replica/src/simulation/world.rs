@@ -4,27 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_catalog::CatalogError;
 use cairn_types::{Incarnation, ZoneIndex};
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::Instant;
 
-use super::catalog::{Commit, Rule, SimCatalog};
+use super::catalog::SimCatalog;
 use super::checker::{self, Expected, Ledger, body};
-use super::gateway::{Gateway, Link};
+use super::gateway::{Gateway, Setup};
+use super::link::Link;
 use super::zone::{Health, SimZone, VOLUMES};
-use crate::catalog_port::BlobCatalog;
-use crate::data_path::read::{ReadError, ReadRequest};
-use crate::replicator::{DisabledRule, Replicator};
-
-#[derive(Debug, Clone, Default)]
-pub(super) struct Setup {
-    pub disabled_rule: Option<DisabledRule>,
-    pub disabled_catalog_rule: Option<Rule>,
-    /// Also rolls volumes back and runs the quarantine worker. It is a separate option so that the other runs keep their seeds.
-    pub volumes_lose_data: bool,
-}
+use crate::data_path::read::{ReadError, ReadRequest, Recheck};
+use crate::replicator::Replicator;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Outcome {
@@ -32,27 +25,27 @@ pub(super) struct Outcome {
     pub acknowledged: u64,
     pub read: u64,
     pub steps: u64,
-    pub folded: u64,
+    pub stragglers: u64,
     pub hedged: u64,
     pub corruption: u64,
-    pub emptied: u64,
-    pub forgotten: usize,
+    pub zones_lost: u64,
+    pub lost_copies: usize,
     pub crashes: u64,
 }
 
 pub(super) struct World {
     zones: [SimZone; 3],
-    catalog: SimCatalog,
+    catalog: Arc<SimCatalog>,
     ledger: Arc<Mutex<Ledger>>,
     random: ChaCha8Rng,
     gateways: Vec<Gateway>,
     setup: Setup,
     next_object: u64,
-    emptied: u64,
-    forgotten: usize,
+    zones_lost: u64,
+    lost_copies: usize,
     crashes: u64,
     steps: u64,
-    has_held: bool,
+    has_delayed_commits: bool,
     /// Delays the commits of all gateways.
     commits: Link,
 }
@@ -67,14 +60,14 @@ struct Client {
     replicator: Arc<Replicator>,
     link: Link,
     commits: Link,
-    catalog: SimCatalog,
+    catalog: Arc<SimCatalog>,
     ledger: Arc<Mutex<Ledger>>,
     zones: [SimZone; 3],
 }
 
 impl World {
     pub async fn run(seed: u64, setup: Setup) -> Outcome {
-        let catalog = SimCatalog::new(seed ^ 0xCA7A, setup.disabled_catalog_rule);
+        let catalog = SimCatalog::new(seed ^ 0xCA7A);
         let zones = [1, 2, 3].map(|zone| SimZone::new(seed.wrapping_mul(31).wrapping_add(zone)));
         let mut world = Self {
             zones,
@@ -84,13 +77,14 @@ impl World {
             gateways: Vec::new(),
             setup,
             next_object: 1,
-            emptied: 0,
-            forgotten: 0,
+            zones_lost: 0,
+            lost_copies: 0,
             crashes: 0,
             steps: 0,
-            has_held: false,
+            has_delayed_commits: false,
             commits: Link::default(),
         };
+        world.set_random_faults(true);
         for _ in 0..2 {
             world.start_gateway();
         }
@@ -109,6 +103,13 @@ impl World {
         world.outcome()
     }
 
+    fn set_random_faults(&self, enabled: bool) {
+        self.catalog.conditions.lock().is_lossy = enabled;
+        for zone in &self.zones {
+            zone.state.lock().faulty = enabled;
+        }
+    }
+
     fn start_gateway(&mut self) {
         self.gateways.push(Gateway::start(&self.zones, &self.catalog, &self.commits, &self.setup));
     }
@@ -123,11 +124,11 @@ impl World {
             acknowledged: ledger.acknowledged,
             read: ledger.read,
             steps: self.zones.iter().map(|zone| zone.state.lock().operations).sum(),
-            folded: count(|replicator| &replicator.counters().stragglers_folded),
+            stragglers: count(|replicator| &replicator.counters().stragglers_folded),
             hedged: count(|replicator| &replicator.counters().reads_hedged),
             corruption: count(|replicator| &replicator.counters().damage_found),
-            emptied: self.emptied,
-            forgotten: self.forgotten,
+            zones_lost: self.zones_lost,
+            lost_copies: self.lost_copies,
             crashes: self.crashes,
         };
         for gateway in &self.gateways {
@@ -153,10 +154,7 @@ impl World {
     /// Starts a random client request.
     fn act(&mut self) {
         let (client, gateway) = self.client();
-        let known: Vec<u64> = {
-            let ledger = self.ledger.lock();
-            ledger.objects.iter().filter(|(_, (_, _, expected))| *expected == Expected::There).map(|(id, _)| *id).collect()
-        };
+        let known = self.ledger.lock().present();
         let pick = |random: &mut ChaCha8Rng| known[random.random_range(0..known.len())];
         let timeout = self.random.random_bool(0.1).then(|| Duration::from_millis(self.random.random_range(1..60)));
         let tasks = &self.gateways[gateway].tasks;
@@ -166,7 +164,7 @@ impl World {
                 self.next_object += 1;
                 let length = self.random.random_range(1..14_000);
                 let pieces = self.random.random_range(1..5_000);
-                self.ledger.lock().objects.insert(object, (object, length, Expected::Maybe));
+                self.ledger.lock().objects.insert(object, (object, length, Expected::Unacknowledged));
                 tasks.spawn(async move {
                     let put = client.put(object, length, pieces);
                     match timeout {
@@ -184,12 +182,13 @@ impl World {
                 let (source, target) = (pick(&mut self.random), self.next_object);
                 self.next_object += 1;
                 let pause = Duration::from_millis(self.random.random_range(0..9_000));
-                tasks.spawn(async move { client.copy(source, target, pause).await });
+                let is_unchecked = self.setup.copies_are_unchecked;
+                tasks.spawn(async move { client.copy(source, target, pause, is_unchecked).await });
             }
             8 if known.len() > 6 => {
                 let object = pick(&mut self.random);
                 if let Some((_, _, expected)) = self.ledger.lock().objects.get_mut(&object) {
-                    *expected = Expected::Going;
+                    *expected = Expected::Deleting;
                 }
                 tasks.spawn(async move {
                     let _ = client.link.through(client.catalog.delete(object)).await;
@@ -202,7 +201,7 @@ impl World {
     /// Injects a random fault, or none.
     fn fault(&mut self) {
         let zone = ZoneIndex::ALL[self.random.random_range(0..3)];
-        let others_well = |world: &Self| {
+        let others_are_healthy = |world: &Self| {
             ZoneIndex::ALL
                 .into_iter()
                 .filter(|other| *other != zone)
@@ -210,14 +209,14 @@ impl World {
         };
         match self.random.random_range(0..270) {
             // Usually only one zone is unhealthy. Sometimes two are, which stops writes but must lose no data.
-            0..8 if others_well(self) || self.random.random_bool(0.05) => {
+            0..8 if others_are_healthy(self) || self.random.random_bool(0.05) => {
                 let health = [Health::Offline, Health::Hung, Health::Slow, Health::Full][self.random.random_range(0..4)];
                 self.zones[zone.get()].set_health(health);
             }
             8..26 => self.zones[zone.get()].set_health(Health::Healthy),
             26..30 if self.has_no_quarantine() && checker::may_lose(&self.zones, &self.catalog, zone) => {
                 let incarnation = self.zones[zone.get()].lose_data();
-                self.emptied += 1;
+                self.zones_lost += 1;
                 let catalog = self.catalog.clone();
                 let delay = Duration::from_millis(self.random.random_range(0..300));
                 tokio::spawn(async move {
@@ -244,8 +243,8 @@ impl World {
                 });
             }
             // Some runs delay all commits once, for up to several session lifetimes.
-            48..50 if !self.has_held && self.random.random_bool(0.25) => {
-                self.has_held = true;
+            48..50 if !self.has_delayed_commits && self.random.random_bool(0.25) => {
+                self.has_delayed_commits = true;
                 let commits = self.commits.clone();
                 let pause = Duration::from_millis(self.random.random_range(1_000..80_000));
                 tokio::spawn(async move {
@@ -269,13 +268,13 @@ impl World {
 
     /// Rolls one of a zone's volumes back, if Cairn promises to survive that.
     fn roll_back(&mut self, zone: ZoneIndex) {
-        let incarnations = self.catalog.0.tables.lock().incarnations;
+        let incarnations = self.catalog.zones().incarnations();
         let is_known = |(zone, known): (&SimZone, Incarnation)| zone.state.lock().incarnation == known.0;
         let incarnations_are_known = self.zones.iter().zip(incarnations).all(is_known);
         if incarnations_are_known && self.has_no_quarantine() && checker::may_lose(&self.zones, &self.catalog, zone) {
             let newest = self.zones[zone.get()].state.lock().chunks.keys().next_back().copied().unwrap_or(0);
             let before = newest.saturating_sub(self.random.random_range(0..200));
-            self.forgotten += self.zones[zone.get()].roll_back(self.random.random_range(0..VOLUMES), before);
+            self.lost_copies += self.zones[zone.get()].roll_back(self.random.random_range(0..VOLUMES), before);
         }
     }
 
@@ -287,29 +286,19 @@ impl World {
         }
         let serial = serials[self.random.random_range(0..serials.len())];
         let blob = self.zones[zone.get()].state.lock().chunks[&serial].id.blob;
-        if !self.catalog.0.tables.lock().blobs.contains_key(&blob)
-            || !checker::may_corrupt(&self.zones, &self.catalog, zone, blob)
-        {
+        if !checker::may_corrupt(&self.zones, &self.catalog, zone, blob) {
             return;
         }
-        let place = self.random.random_range(0..1_000);
-        let mut state = self.zones[zone.get()].state.lock();
-        if let Some(stored) = state.chunks.get_mut(&serial) {
-            let mut bytes = stored.bytes.to_vec();
-            let place = place % bytes.len();
-            bytes[place] ^= 0x10;
-            stored.bytes = bytes.into();
-            stored.corrupt = true;
-        }
+        let offset = self.random.random_range(0..1_000);
+        self.zones[zone.get()].state.lock().chunks.get_mut(&serial).unwrap().flip_bit(offset);
     }
 
     /// Stops faults and clients, waits for the background jobs, and checks the final state.
     async fn settle_and_check(&mut self) {
+        self.set_random_faults(false);
         for zone in &self.zones {
-            zone.state.lock().faulty = false;
             zone.set_health(Health::Healthy);
         }
-        *self.catalog.0.faulty.lock() = false;
         for gateway in &self.gateways {
             gateway.link.set_paused(false);
         }
@@ -323,31 +312,33 @@ impl World {
         }
         checker::check_quiet(&self.zones, &self.catalog, &mut self.ledger.lock());
         // Everything must be readable with any one zone offline.
-        let acknowledged: Vec<u64> = {
-            let ledger = self.ledger.lock();
-            ledger.objects.iter().filter(|(_, (_, _, expected))| *expected == Expected::There).map(|(id, _)| *id).collect()
-        };
-        for gone in ZoneIndex::ALL {
-            self.zones[gone.get()].set_health(Health::Offline);
+        let acknowledged = self.ledger.lock().present();
+        for offline in ZoneIndex::ALL {
+            self.zones[offline.get()].set_health(Health::Offline);
             let (client, _) = self.client();
             for object in &acknowledged {
                 if let Err(error) = client.read(*object, Duration::ZERO).await {
-                    self.ledger.lock().problem(format!("object {object} is not readable without zone {gone}: {error:?}"));
+                    self.ledger.lock().problem(format!("object {object} is not readable without zone {offline}: {error:?}"));
                 }
             }
-            self.zones[gone.get()].set_health(Health::Healthy);
+            self.zones[offline.get()].set_health(Health::Healthy);
         }
     }
 }
 
 #[derive(Debug)]
 enum Failed {
-    NotThere,
-    Catalog,
+    Catalog(CatalogError),
     Read(ReadError),
 }
 
 impl Client {
+    fn acknowledge(&self, object: u64, content: u64, length: usize) {
+        let mut ledger = self.ledger.lock();
+        ledger.acknowledged += 1;
+        ledger.objects.insert(object, (content, length, Expected::Present));
+    }
+
     async fn put(&self, object: u64, length: usize, pieces: usize) {
         let Ok(mut writer) = self.replicator.writer(Some(length as u64)) else {
             return;
@@ -360,23 +351,18 @@ impl Client {
             tokio::time::sleep(Duration::from_micros(500)).await;
         }
         let Ok(finished) = writer.finish().await else { return };
-        let check = |tables: &super::catalog::Tables| checker::check_commit(&self.zones, tables, &mut self.ledger.lock(), object);
-        let commit = self.catalog.commit(finished.session(), object, finished.contents().to_vec(), check);
+        let check = |blobs: &[_]| checker::check_commit(&self.zones, &self.catalog, &mut self.ledger.lock(), blobs);
+        let commit = self.catalog.commit(finished.session(), object, finished.contents(), check);
         self.commits.until_clear().await;
         match self.link.through(commit).await {
-            Ok(Commit::Done) => {
-                {
-                    let mut ledger = self.ledger.lock();
-                    ledger.acknowledged += 1;
-                    if let Some((_, _, expected)) = ledger.objects.get_mut(&object) {
-                        *expected = Expected::There;
-                    }
-                }
+            Ok(()) => {
+                self.acknowledge(object, object, length);
                 finished.committed();
             }
-            Ok(Commit::Refused) => finished.discard(),
+            Err(CatalogError::SessionClosed | CatalogError::QuorumLost(_)) => finished.discard(),
             // The outcome is unknown, so nothing that the commit may reference is deleted.
-            Err(_) => drop(finished),
+            Err(CatalogError::OutcomeUnknown(_)) => drop(finished),
+            Err(error) => self.ledger.lock().problem(format!("the commit of object {object} failed: {error}")),
         }
     }
 
@@ -385,8 +371,8 @@ impl Client {
         let expected = self.ledger.lock().objects.get(&object).map(|(_, _, expected)| *expected);
         match failed {
             // Zones or the catalog may be unavailable.
-            Some(Failed::Catalog | Failed::Read(ReadError::Unavailable)) | None => {}
-            Some(failed) if expected == Some(Expected::There) => {
+            Some(Failed::Catalog(CatalogError::OutcomeUnknown(_)) | Failed::Read(ReadError::Unavailable)) | None => {}
+            Some(failed) if expected == Some(Expected::Present) => {
                 self.ledger.lock().problem(format!("object {object} was acknowledged, and reading it gives {failed:?}"));
             }
             Some(_) => {}
@@ -395,17 +381,16 @@ impl Client {
 
     async fn read(&self, object: u64, pause: Duration) -> Result<(), Failed> {
         let began = Instant::now();
-        let blobs = self.link.through(self.catalog.get(object)).await.map_err(|_| Failed::Catalog)?;
-        let blobs = blobs.ok_or(Failed::NotThere)?;
+        let found = Arc::new(self.link.through(self.catalog.get(object)).await.map_err(Failed::Catalog)?);
         let (content, length) =
             self.ledger.lock().objects.get(&object).map_or((0, 0), |(content, length, _)| (*content, *length));
         let wanted = body(content, length);
         let mut offset = 0;
-        for blob in blobs {
-            let catalog = self.catalog.clone();
-            let recheck: crate::data_path::read::Recheck = Arc::new(move || {
-                let catalog = catalog.clone();
-                Box::pin(async move { catalog.exists(object).await })
+        for blob in found.blobs.clone() {
+            let (catalog, found) = (Arc::clone(&self.catalog), Arc::clone(&found));
+            let recheck: Recheck = Arc::new(move || {
+                let (catalog, found) = (Arc::clone(&catalog), Arc::clone(&found));
+                Box::pin(async move { Ok(catalog.exists(&found).await?) })
             });
             let range = 0..blob.content.length();
             let request = ReadRequest { blob, range, began, recheck: Some(recheck) };
@@ -427,8 +412,8 @@ impl Client {
         Ok(())
     }
 
-    async fn copy(&self, source: u64, target: u64, pause: Duration) {
-        let Ok(Some(blobs)) = self.link.through(self.catalog.get(source)).await else {
+    async fn copy(&self, source: u64, target: u64, pause: Duration, is_unchecked: bool) {
+        let Ok(found) = self.link.through(self.catalog.get(source)).await else {
             return;
         };
         let (content, length) = match self.ledger.lock().objects.get(&source) {
@@ -436,18 +421,15 @@ impl Client {
             None => return,
         };
         tokio::time::sleep(pause).await;
-        self.ledger.lock().objects.insert(target, (content, length, Expected::Maybe));
-        let ids = blobs.iter().map(|blob| blob.id).collect();
-        if self.link.through(self.catalog.copy(ids, target)).await == Ok(Commit::Done) {
-            let mut ledger = self.ledger.lock();
-            ledger.acknowledged += 1;
-            ledger.objects.insert(target, (content, length, Expected::There));
+        let Some(session) = self.replicator.session().map(|session| session.id()) else { return };
+        self.ledger.lock().objects.insert(target, (content, length, Expected::Unacknowledged));
+        let copied = if is_unchecked {
+            self.link.through(self.catalog.copy_unchecked(session, &found, target)).await
+        } else {
+            self.link.through(self.catalog.copy(session, &found, target)).await
+        };
+        if copied.is_ok() {
+            self.acknowledge(target, content, length);
         }
     }
-}
-
-/// Checks at compile time that [`BlobCatalog`] is object safe and that the simulated catalog implements it.
-#[allow(dead_code, reason = "checked by the compiler")]
-fn is_a_catalog(catalog: SimCatalog) -> Arc<dyn BlobCatalog> {
-    Arc::new(catalog)
 }

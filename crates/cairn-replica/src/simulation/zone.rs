@@ -35,21 +35,29 @@ pub(super) struct Stored {
     pub corrupt: bool,
 }
 
+impl Stored {
+    /// Corrupts the byte at this offset, modulo the length. A second call restores the byte.
+    pub fn flip_bit(&mut self, offset: usize) {
+        let mut bytes = self.bytes.to_vec();
+        bytes[offset % self.bytes.len()] ^= 0x10;
+        self.bytes = bytes.into();
+        self.corrupt = true;
+    }
+}
+
 pub(super) struct ZoneState {
     pub incarnation: u64,
     pub health: Health,
     /// Whether random faults are enabled.
     pub faulty: bool,
     pub chunks: BTreeMap<u64, Stored>,
-    /// The copies that must exist: acknowledged in this incarnation and not deleted on request.
-    pub promised: BTreeSet<u64>,
     next: u64,
     /// Chunks below this serial number are listed for compaction.
     sparse_below: u64,
     /// The quarantined volumes, which were rolled back.
     pub quarantined_volumes: BTreeSet<u32>,
     /// The acknowledged copies that they lost.
-    pub forgotten: BTreeSet<u64>,
+    pub lost_copies: BTreeSet<u64>,
     /// Volumes whose servers are offline while the zone is online.
     pub offline_volumes: BTreeSet<u32>,
     /// The zone has an unreadable file, so it cannot confirm that any copy is missing.
@@ -96,10 +104,10 @@ pub(super) fn volume_of(serial: u64) -> u32 {
 }
 
 fn has_unreadable_file() -> ZoneError {
-    ZoneError::Corrupt("it may be in what cannot be read".into())
+    ZoneError::Corrupt("the copy may be in an unreadable file".into())
 }
 
-pub(super) fn locator(incarnation: u64, serial: u64) -> Locator {
+fn locator(incarnation: u64, serial: u64) -> Locator {
     let mut bytes = BytesMut::new();
     bytes.put_u64(incarnation);
     bytes.put_u64(serial);
@@ -117,13 +125,12 @@ impl SimZone {
             state: Arc::new(Mutex::new(ZoneState {
                 incarnation: 1,
                 health: Health::Healthy,
-                faulty: true,
+                faulty: false,
                 chunks: BTreeMap::new(),
-                promised: BTreeSet::new(),
                 next: 1,
                 sparse_below: 0,
                 quarantined_volumes: BTreeSet::new(),
-                forgotten: BTreeSet::new(),
+                lost_copies: BTreeSet::new(),
                 offline_volumes: BTreeSet::new(),
                 has_unreadable_file: false,
                 random: ChaCha8Rng::seed_from_u64(seed),
@@ -151,22 +158,20 @@ impl SimZone {
         let mut state = self.state.lock();
         state.incarnation += 1;
         state.chunks.clear();
-        state.promised.clear();
         state.quarantined_volumes.clear();
         Incarnation(state.incarnation)
     }
 
     /// Rolls a volume back to before this serial number and quarantines it. Returns the number of lost copies.
-    pub fn roll_back(&self, place: u32, before: u64) -> usize {
+    pub fn roll_back(&self, volume: u32, before: u64) -> usize {
         let mut state = self.state.lock();
         let lost: Vec<u64> =
-            state.chunks.range(before..).map(|(serial, _)| *serial).filter(|it| volume_of(*it) == place).collect();
+            state.chunks.range(before..).map(|(serial, _)| *serial).filter(|it| volume_of(*it) == volume).collect();
         for serial in &lost {
             state.chunks.remove(serial);
-            state.promised.remove(serial);
         }
-        state.forgotten.extend(&lost);
-        state.quarantined_volumes.insert(place);
+        state.lost_copies.extend(&lost);
+        state.quarantined_volumes.insert(volume);
         lost.len()
     }
 
@@ -220,7 +225,7 @@ impl SimZone {
             let result = {
                 let mut state = zone.state.lock();
                 match (&fault, state.health) {
-                    (_, Health::Offline) => Err(ZoneError::Offline("away".into())),
+                    (_, Health::Offline) => Err(ZoneError::Offline("offline".into())),
                     (Fault::Error, _) => Err(ZoneError::Offline("an error".into())),
                     _ => work(&mut state),
                 }
@@ -268,7 +273,6 @@ impl Zone for SimZone {
                 }
                 let serial = state.serial().ok_or_else(|| ZoneError::Offline("all volumes are quarantined".into()))?;
                 state.chunks.insert(serial, Stored { session, id, bytes, corrupt: false });
-                state.promised.insert(serial);
                 Ok(Placed { locator: locator(state.incarnation, serial), incarnation: Incarnation(state.incarnation) })
             })
             .await
@@ -325,7 +329,6 @@ impl Zone for SimZone {
                             None if state.has_unreadable_file => Err(has_unreadable_file()),
                             _ => {
                                 state.chunks.remove(&serial);
-                                state.promised.remove(&serial);
                                 Ok(())
                             }
                         }
@@ -384,14 +387,14 @@ impl Zone for SimZone {
     fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
         let (incarnation, serial) = parse(locator);
         let state = self.state.lock();
-        let place =
-            Some(volume_of(serial)).filter(|place| incarnation == state.incarnation && state.quarantined_volumes.contains(place));
-        place.filter(|_| state.health != Health::Offline)
+        let volume = Some(volume_of(serial))
+            .filter(|volume| incarnation == state.incarnation && state.quarantined_volumes.contains(volume));
+        volume.filter(|_| state.health != Health::Offline)
     }
 
-    fn release_quarantine(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+    fn release_quarantine(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
         Box::pin(self.perform(move |state| {
-            if state.quarantined_volumes.remove(&place) { Ok(()) } else { Err(ZoneError::Refused("not quarantined".into())) }
+            if state.quarantined_volumes.remove(&volume) { Ok(()) } else { Err(ZoneError::Refused("not quarantined".into())) }
         }))
     }
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use cairn_catalog::UpdateAccessKey;
 use cairn_policy::{Policy, PolicyKind, Session};
+use cairn_replica::catalog_port::with_timeout;
 use cairn_types::codec::{Field, Problem};
 use cairn_types::records::Kind;
 use cairn_types::{Now, StoreFormat, WallTime};
@@ -24,7 +25,6 @@ use super::administration::Credentials;
 use crate::api::{
     AccessKey, CredentialService, NewSession, SecretAccessKey, StoreError, StoreResult, TemporaryCredentials, TokenRefusal,
 };
-use crate::catalog_adapter::with_timeout;
 use crate::store::Store;
 
 /// The start of every role's id. No key can sign with such an id, because `/` separates the parts of a credential.

@@ -10,6 +10,7 @@ use cairn_catalog::{
     ApplyLifecycle, Catalog, CatalogError, CatalogResult, LifecycleBucket, LifecycleBuckets, ListAfter, ScanLifecycle,
 };
 use cairn_replica::Replicator;
+use cairn_replica::catalog_port::with_timeout;
 use cairn_replica::jobs::leases::Work;
 use cairn_replica::jobs::rate_limit::RateLimiter;
 use cairn_types::lifecycle::Day;
@@ -20,7 +21,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::api::StoreResult;
-use crate::catalog_adapter::with_timeout;
 use crate::config::StoreConfig;
 use crate::store::Store;
 

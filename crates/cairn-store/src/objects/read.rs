@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_catalog::{FoundContent, FoundExtents, ManifestParts, ManifestPosition, SourceVersion};
-use cairn_replica::catalog_port::Blob;
+use cairn_replica::catalog_port::{Blob, with_timeout};
 use cairn_replica::read::Recheck;
 use cairn_replica::{BlobReader, ReadError, ReadRequest};
 use cairn_types::BlobId;
@@ -19,7 +19,6 @@ use futures::stream::{self, BoxStream, StreamExt};
 use tokio::time::Instant;
 
 use crate::api::{ObjectContent, ObjectReader, StoreError, StoreResult, range_error};
-use crate::catalog_adapter::{port_blob, port_error, with_timeout};
 use crate::core::{Core, RetryBudget};
 use crate::error::read_error;
 
@@ -97,12 +96,12 @@ fn recheck(core: &Arc<Core>, version: SourceVersion) -> Recheck {
     let (catalog, deadline) = (Arc::clone(&core.catalog), core.config.catalog_deadline);
     Arc::new(move || {
         let (catalog, version) = (Arc::clone(&catalog), version.clone());
-        Box::pin(async move { with_timeout(deadline, catalog.version_exists(version)).await.map_err(port_error) })
+        Box::pin(async move { Ok(with_timeout(deadline, catalog.version_exists(version)).await?) })
     })
 }
 
 fn port_blobs(blobs: Vec<(BlobId, BlobRecord)>) -> BTreeMap<BlobId, Arc<Blob>> {
-    blobs.into_iter().map(|(id, record)| (id, port_blob(id, record))).collect()
+    blobs.into_iter().map(|(id, record)| (id, Blob::new((id, record)))).collect()
 }
 
 /// A queued piece of the object.
@@ -192,7 +191,7 @@ impl Reading {
                 let query = self.core.catalog.blobs(vec![current.blob.id]);
                 if let Ok(found) = with_timeout(self.core.config.catalog_deadline, query).await {
                     let (id, record) = found.into_iter().next().flatten().ok_or(StoreError::NoSuchVersion)?;
-                    current.blob = port_blob(id, record);
+                    current.blob = Blob::new((id, record));
                 }
                 current.reader = self.reader(&current.blob, &current.range)?;
                 self.current = Some(current);

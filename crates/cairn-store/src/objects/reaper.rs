@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::{Catalog, CatalogResult, Reap};
+use cairn_replica::catalog_port::with_timeout;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::catalog_adapter::with_timeout;
 use crate::config::{ReaperConfig, StoreConfig};
 
 /// The reaper's counters.

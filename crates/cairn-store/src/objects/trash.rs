@@ -11,11 +11,11 @@ use cairn_catalog::{
     ListScope, ListUploads, ListVersions, VersionPosition, WriteCondition,
 };
 use cairn_replica::Replicator;
+use cairn_replica::catalog_port::with_timeout;
 use cairn_replica::jobs::leases::Work;
 use cairn_types::{BucketId, TenantId};
 use tokio::sync::watch;
 
-use crate::catalog_adapter::with_timeout;
 use crate::config::{StoreConfig, TrashConfig};
 
 /// The page size for buckets.

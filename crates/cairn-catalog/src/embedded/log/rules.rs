@@ -24,6 +24,12 @@ pub enum Rule {
     L9,
     /// A committed batch is never discarded in favour of another history.
     L12,
+    /// A blob's commit counts only the copies of current incarnations.
+    B3,
+    /// Locators are added and moved only under an open session.
+    B4,
+    /// A version is committed only under an open session.
+    S2,
     /// The commit that applies a lifecycle action decides again.
     E1,
     /// Appended batches are synced before they count.

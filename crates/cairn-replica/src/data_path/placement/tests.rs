@@ -130,10 +130,10 @@ fn exhaustive_over_responses_and_admissions() {
         let responded = [(); 3].map(|()| responses[digit(4)].clone());
         let order = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]][digit(6)];
         let (mut placement, mut step) = start(admitted);
-        let mut asked: Vec<ZoneIndex> = step.send.clone();
+        let mut in_flight: Vec<ZoneIndex> = step.send.clone();
         let mut placed_count = 0;
         for zone in order.map(|zone| ZoneIndex::ALL[zone]) {
-            if !asked.contains(&zone) {
+            if !in_flight.contains(&zone) {
                 continue;
             }
             placed_count += usize::from(matches!(responded[zone.get()], Response::Placed(_)));
@@ -145,7 +145,7 @@ fn exhaustive_over_responses_and_admissions() {
                 break;
             }
             assert!(step.wake_at.is_some_and(|wake| wake > at(1)));
-            asked.extend(step.send);
+            in_flight.extend(step.send);
         }
         cases += 1;
     }

@@ -15,7 +15,7 @@ const LIMITS: ScanLimits = ScanLimits {
 };
 
 fn view(open: &[u64], newest: u64) -> SessionView {
-    SessionView { open: open.iter().copied().map(SessionId).collect(), newest: SessionId(newest), generation: 1 }
+    SessionView { generation: 1, ..crate::simulation::session_view(open, newest) }
 }
 
 /// Updates the quarantined volumes and the sessions. Returns whether a scan is running.

@@ -192,5 +192,5 @@ impl Tracker {
 
 /// Whether this session and all earlier ones are closed.
 fn are_closed(view: &SessionView, newest: SessionId) -> bool {
-    view.newest >= newest && view.open.first().is_none_or(|oldest| *oldest > newest)
+    view.newest >= newest && view.open_ids().all(|session| session > newest)
 }
