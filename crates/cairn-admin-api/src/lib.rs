@@ -14,6 +14,7 @@ mod buckets;
 mod console;
 mod encryption;
 mod explain;
+mod jobs;
 mod keys;
 mod lifecycle;
 mod public_access;
@@ -35,6 +36,7 @@ pub use buckets::{
 pub use console::ConsoleLink;
 pub use encryption::{EncryptionStatus, KmsKey, MasterKey, MasterKeyState, NewKmsKey, SetEncryption};
 pub use explain::AccessExplanation;
+pub use jobs::{Job, JobChange, JobState};
 pub use keys::{KeyScope, NewRole, Role, role_arn};
 pub use lifecycle::{LifecycleCounts, LifecyclePass, LifecyclePreview, LifecycleStatus, PreviewLifecycle};
 pub use public_access::{

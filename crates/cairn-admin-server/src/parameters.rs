@@ -87,6 +87,14 @@ pub struct BucketConfigPath {
     pub kind: String,
 }
 
+/// Selects a background job.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct JobPath {
+    /// The job's name.
+    pub name: String,
+}
+
 /// Selects a custom domain.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

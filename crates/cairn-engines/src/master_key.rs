@@ -9,6 +9,7 @@ use cairn_catalog::embedded::log::replicated::{Replicated, ZoneLocation};
 use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::ZoneDirectory;
+use cairn_replica::runner::{Job, Registration, Round};
 use cairn_store::Store;
 use cairn_store::encryption::master_keys_in_use;
 use cairn_store::key_shares::{KeyShare, read_shares, recover, removable, remove_share, split, write_share};
@@ -18,7 +19,7 @@ use cairn_types::records::ZoneSet;
 use cairn_types::{ZoneIndex, ZoneName};
 
 use crate::ServeError;
-use crate::embedded::Engines;
+use crate::embedded::{Engines, blocking};
 
 /// How long startup waits for the zones' directories.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -31,7 +32,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Nothing is encrypted with a key before all three zones hold their share, just as nothing is acknowledged before all three
 /// zones are formed (L8, C4). If one zone had never had a share, losing another would lose the key. After a rotation,
 /// [`Store::select_master_key`] decides which key of the ring is current.
-pub async fn load_or_make(environment: &Environment, engines: &Engines) -> Result<KeyRing, ServeError> {
+pub async fn load_or_make(engines: &Engines) -> Result<KeyRing, ServeError> {
     let supervisor = Arc::clone(&engines.key_shares);
     let directories = supervisor.directories_when(2).await?;
     let found = supervisor.read(&directories).await?;
@@ -55,7 +56,7 @@ pub async fn load_or_make(environment: &Environment, engines: &Engines) -> Resul
         _ => (supervisor.generate(&supervisor.directories_when(ZONE_COUNT).await?).await?, Vec::new()),
     };
     *supervisor.keys.lock().await = [&current].into_iter().chain(&former).cloned().collect();
-    environment.executor.spawn_worker("key shares", Box::pin(supervisor.run()));
+    engines.jobs.start(Registration::new("key-shares", CHECK_INTERVAL, move |_| ShareCheck(supervisor.clone())).cancellable());
     Ok(KeyRing::with_former(current, former))
 }
 
@@ -106,6 +107,19 @@ pub struct ShareSupervisor {
     log: Arc<Replicated<CatalogMachine>>,
     /// Locked while share files change.
     keys: tokio::sync::Mutex<Vec<MasterKey>>,
+}
+
+/// The job that keeps the shares in place.
+struct ShareCheck(Arc<ShareSupervisor>);
+
+impl Job for ShareCheck {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let supervisor = Arc::clone(&self.0);
+            blocking(&self.0.environment, async move { supervisor.check().await.map_err(std::io::Error::other) }).await?;
+            Ok(false)
+        })
+    }
 }
 
 type Directories = [Option<Arc<ZoneDirectory>>; ZONE_COUNT];
@@ -220,19 +234,6 @@ impl ShareSupervisor {
             return Err(ServeError(message));
         }
         Ok(())
-    }
-
-    async fn run(self: Arc<Self>) {
-        loop {
-            if let Err(error) = self.check().await {
-                tracing::warn!(%error, "cannot renew the master key shares");
-            }
-            tokio::select! {
-                biased;
-                () = self.log.stopped() => return,
-                () = tokio::time::sleep(CHECK_INTERVAL) => {}
-            }
-        }
     }
 
     /// While all three zones are online: issues new shares of each key that lacks one, and otherwise deletes obsolete shares.

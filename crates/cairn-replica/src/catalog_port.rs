@@ -250,6 +250,11 @@ impl BlobCatalog {
         self.call(self.catalog.close_silent_sessions(CloseSilentSessions { silent_for: self.session_silence_max })).await
     }
 
+    /// Closes all sessions. Only the sole gateway of a catalog may do this.
+    pub async fn close_all_sessions(&self) -> PortResult<()> {
+        self.call(self.catalog.close_silent_sessions(CloseSilentSessions { silent_for: Duration::ZERO })).await.map(drop)
+    }
+
     /// Reads a blob, including one that is pending deletion.
     pub async fn blob(&self, id: BlobId) -> PortResult<Option<Arc<Blob>>> {
         Ok(self.blobs_by_id(vec![id]).await?.pop().flatten())

@@ -7,7 +7,7 @@ pub mod budget;
 pub(crate) mod chunk_cache;
 pub(crate) mod copy;
 pub mod placement;
-mod probe;
+pub mod probe;
 pub mod progress;
 pub mod read;
 pub mod read_plan;
@@ -17,8 +17,6 @@ pub(crate) mod whole_reads;
 pub mod write;
 
 use std::sync::Arc;
-
-use cairn_types::ZoneIndex;
 
 use crate::catalog_port::BlobCatalog;
 use crate::replicator::{Replicator, ReplicatorConfig};
@@ -30,10 +28,8 @@ impl Replicator {
     #[must_use]
     pub fn start(zones: Arc<Zones>, catalog: Arc<BlobCatalog>, config: ReplicatorConfig) -> Arc<Self> {
         let (replicator, queues) = Self::new(zones, catalog, config);
-        replicator.tasks.spawn(stragglers::register_stragglers(Arc::downgrade(&replicator), queues.stragglers_queue));
-        for (zone, queue) in ZoneIndex::ALL.into_iter().zip(queues.deletes) {
-            replicator.tasks.spawn(stragglers::delete_copies(Arc::downgrade(&replicator), zone, queue));
-        }
+        replicator.queues.start(stragglers::registration_job(&replicator, queues.stragglers_queue));
+        replicator.queues.start(stragglers::discard_job(&replicator, queues.deletes));
         replicator
     }
 }

@@ -1,4 +1,4 @@
-//! Background jobs. [`leases`] assigns each shared job to one gateway at a time.
+//! Background jobs. A module's `job` function returns its registration for the [`crate::runner`].
 //!
 //! | Purpose | Jobs |
 //! |---|---|
@@ -13,9 +13,7 @@ pub mod collector;
 pub mod compact;
 pub(crate) mod corruption_queue;
 pub mod deletion;
-pub mod leases;
 pub mod quarantine;
-pub mod rate_limit;
 pub mod repair;
 pub mod scrub;
 pub mod session;

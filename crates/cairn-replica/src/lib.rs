@@ -13,6 +13,7 @@
 //! |---|---|
 //! | [`data_path`] | The writes and reads that clients wait for. |
 //! | [`jobs`] | Background jobs: repair, scrub, audit, compaction, garbage collection and session renewal. |
+//! | [`runner`] | Runs the background jobs of this crate and of the crates above it. |
 //! | [`zones`] | All zone I/O, with deadlines, circuit breakers and latency statistics. |
 //! | [`replicator`] | The state that these modules share in one gateway. |
 //! | [`catalog_port`] | The only interface to the catalog. |
@@ -24,7 +25,9 @@
 pub mod catalog_port;
 pub mod data_path;
 pub mod jobs;
+pub mod rate_limit;
 pub mod replicator;
+pub mod runner;
 pub mod tasks;
 mod writer_session;
 pub mod zones;

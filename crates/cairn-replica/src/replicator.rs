@@ -17,7 +17,7 @@ use crate::data_path::progress::Straggler;
 use crate::data_path::read_plan::HedgeConfig;
 use crate::data_path::whole_reads::WholeReads;
 use crate::jobs::corruption_queue::{CorruptionQueue, CorruptionReport};
-use crate::jobs::leases::{JobLeases, Work};
+use crate::runner::{Context, Leaseholder, Runner};
 use crate::tasks::TaskGroup;
 use crate::writer_session::WriterSession;
 use crate::zones::Zones;
@@ -156,13 +156,14 @@ pub struct Replicator {
     pub(crate) reads: AtomicU64,
     pub(crate) tasks: TaskGroup,
     pub(crate) counters: Counters,
-    session: Mutex<Option<Arc<WriterSession>>>,
+    session: Arc<Mutex<Option<Arc<WriterSession>>>>,
     incarnations: Mutex<Incarnations>,
     hedge_credit: AtomicI64,
     stragglers_queue: mpsc::Sender<Straggler>,
     deletes: PerZone<mpsc::Sender<(Replica, ChunkId)>>,
     pub(crate) corruption: Mutex<CorruptionQueue>,
-    leases: JobLeases,
+    /// The jobs that drain the queues.
+    pub(crate) queues: Runner,
 }
 
 /// The receiving ends of a [`Replicator`]'s queues.
@@ -178,7 +179,7 @@ const HEDGE_COST: i64 = 100;
 const HEDGES_SAVED: i64 = 16;
 
 impl Replicator {
-    /// Creates the shared state. The caller starts the tasks that drain the queues.
+    /// Creates the shared state. The caller starts the jobs that drain the queues.
     pub(crate) fn new(zones: Arc<Zones>, catalog: Arc<BlobCatalog>, config: ReplicatorConfig) -> (Arc<Self>, Queues) {
         let (stragglers_queue, straggler_receiver) = mpsc::channel(config.queue_max.max(1));
         let corruption = Mutex::new(CorruptionQueue::new(config.queue_max));
@@ -198,29 +199,33 @@ impl Replicator {
             reads: AtomicU64::new(1),
             tasks: TaskGroup::new(),
             counters: Counters::default(),
-            session: Mutex::new(None),
+            session: Arc::default(),
             incarnations: Mutex::new([Incarnation(0); ZONE_COUNT]),
             hedge_credit: AtomicI64::new(HEDGE_COST * HEDGES_SAVED),
             stragglers_queue,
             deletes,
             corruption,
-            leases: JobLeases::default(),
+            queues: Runner::default(),
         });
         (replicator, Queues { stragglers_queue: straggler_receiver, deletes: delete_receivers })
     }
 
-    /// Whether this gateway should run the job now. Acquires or confirms the lease if necessary.
-    pub async fn does(&self, work: Work) -> PortResult<bool> {
-        if !self.catalog.is_shared() {
-            return Ok(true);
-        }
-        let session = self.session().filter(|session| session.is_open()).map(|session| session.id());
-        self.leases.check(&self.catalog, work, session, self.config.preference[0], self.zones.now()).await
+    /// This gateway as a holder of leases.
+    #[must_use]
+    pub fn leaseholder(&self) -> Leaseholder {
+        Leaseholder { catalog: Arc::clone(&self.catalog), session: Arc::clone(&self.session), zone: self.config.preference[0] }
     }
 
-    /// Releases the job's lease if this gateway holds it.
-    pub async fn declines(&self, work: Work) -> PortResult<()> {
-        self.leases.check(&self.catalog, work, None, self.config.preference[0], self.zones.now()).await.map(drop)
+    /// The jobs that drain the replicator's queues.
+    #[must_use]
+    pub fn queue_jobs(&self) -> Vec<Arc<Context>> {
+        self.queues.contexts()
+    }
+
+    /// The number of corruption reports that await the repair job.
+    #[must_use]
+    pub fn corruption_reports(&self) -> u64 {
+        self.corruption.lock().len() as u64
     }
 
     /// Whether a test has disabled this rule.
@@ -256,17 +261,16 @@ impl Replicator {
     /// Aborts all background tasks, as a crash would. In-flight writes become garbage.
     pub fn abort(&self) {
         self.tasks.abort();
+        self.queues.abort();
     }
 
     /// Waits up to `at_most` for in-flight writes and stragglers. Call it at shutdown, before the session is closed.
     pub async fn drain(&self, at_most: Duration) {
-        /// The permanent tasks: one registers stragglers, and one per zone deletes copies.
-        const RESIDENT: usize = 1 + ZONE_COUNT;
         let end = tokio::time::Instant::now() + at_most;
         while tokio::time::Instant::now() < end {
             let queued = self.stragglers_queue.max_capacity() - self.stragglers_queue.capacity()
                 + self.deletes.iter().map(|queue| queue.max_capacity() - queue.capacity()).sum::<usize>();
-            if queued == 0 && self.tasks.len() <= RESIDENT {
+            if queued == 0 && self.tasks.is_empty() {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -325,7 +329,7 @@ impl Replicator {
         }
     }
 
-    /// Reports a corrupt copy to the repair worker.
+    /// Reports a corrupt copy to the repair job.
     pub fn report_corruption(&self, report: CorruptionReport) {
         tracing::warn!(chunk = ?report.id, zone = %report.zone, locator = ?report.locator, "found a corrupt or missing copy; queued for repair");
         if self.corruption.lock().report(report) {

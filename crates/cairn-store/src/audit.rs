@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::core::Core;
+use crate::jobs::catch_panic;
 
 pub use cairn_replica::audit::{AuditConfig, Problem, ZoneFindings};
 
@@ -194,7 +195,7 @@ impl AuditRun {
 
     /// Runs all phases.
     pub(crate) async fn run(&self) {
-        let end = match self.run_phases().await {
+        let end = match catch_panic(self.run_phases()).await.flatten() {
             Ok(()) => AuditEnd::Done,
             Err(why) => AuditEnd::Failed(why),
         };

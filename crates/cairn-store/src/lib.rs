@@ -9,6 +9,7 @@
 //! - [`encryption`]: server-side encryption of objects, and the keys for it.
 //! - [`sharding`]: several catalog databases behind one [`api::ObjectStore`].
 //! - [`migration`]: copies a store to another deployment.
+//! - [`jobs`]: starts, lists and pauses the background jobs.
 //! - [`audit`]: checks everything that is stored.
 
 pub mod api;
@@ -18,6 +19,7 @@ mod core;
 pub mod encryption;
 mod error;
 mod identity;
+pub mod jobs;
 pub mod migration;
 mod objects;
 pub mod sharding;
@@ -26,6 +28,5 @@ mod upgrade;
 
 pub use config::StoreConfig;
 pub use identity::{administration, key_shares, secrets};
-pub use objects::lifecycle::{LifecycleActivity, LifecycleConfig, LifecycleStatus};
-pub use objects::reaper::ReaperProgress;
-pub use store::{ReplicaCounts, Store, StoreParts, StoreStatus};
+pub use objects::lifecycle::{LifecycleConfig, LifecycleStatus};
+pub use store::{Store, StoreParts, StoreStatus};

@@ -58,9 +58,9 @@ pub struct Reconciled {
     /// The number of names of deleted buckets that were freed.
     pub freed: u64,
     /// The number of buckets whose lost name was restored.
-    pub named: u64,
+    pub restored: u64,
     /// The number of buckets whose name could not be restored, because it is taken or their tenant or account is gone.
-    pub nameless: u64,
+    pub unrestorable: u64,
 }
 
 impl ShardedStore {
@@ -239,12 +239,12 @@ impl ShardedStore {
         let request =
             CreateBucket { tenant, name, owner, tags: Tags::default(), config: Vec::new(), object_ownership, lock: None };
         match first.create_part(&request, BucketPart::Name(id)).await {
-            Ok(_) => reconciled.named += 1,
+            Ok(_) => reconciled.restored += 1,
             Err(error @ (StoreError::Busy(_) | StoreError::Unavailable(_) | StoreError::OutcomeUnknown(_))) => return Err(error),
             Err(_) if has_name().await? => {}
             Err(error) => {
                 tracing::error!(name = %request.name, id = id.0, %error, "cannot restore a bucket's name");
-                reconciled.nameless += 1;
+                reconciled.unrestorable += 1;
             }
         }
         Ok(())

@@ -120,7 +120,7 @@ async fn put_objects(environment: &Environment, engines: &Engines, command: &Com
 /// Creates the bucket and its owner, the root account, as a gateway would.
 async fn bucket(environment: &Environment, engines: &Engines, command: &CommandLine) -> Result<BucketId, String> {
     let name = command.bucket.as_str();
-    let keys = cairn_engines::master_key::load_or_make(environment, engines).await.map_err(to_message)?;
+    let keys = cairn_engines::master_key::load_or_make(engines).await.map_err(to_message)?;
     let store = Store::start(StoreParts {
         catalog: engines.catalog.clone(),
         zones: engines.zones(),

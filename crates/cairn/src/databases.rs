@@ -1,18 +1,16 @@
 //! Runs one store per catalog database and routes requests between them (ADR 16). In embedded mode the single store is used
 //! directly.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_admin_server::{Backend, Database};
 use cairn_disk::Environment;
-use cairn_replica::jobs::leases::Work;
+use cairn_replica::runner::{Context, Job, Registration, Round};
 use cairn_store::api::ObjectStore;
 use cairn_store::secrets::KeyRing;
 use cairn_store::sharding::{Reconciled, Shard, ShardedStore};
 use cairn_store::{Store, StoreConfig, StoreParts};
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 use crate::foundation::Engines;
 
@@ -25,14 +23,11 @@ pub struct Databases {
     first: Arc<Store>,
     additional: Vec<Arc<Store>>,
     front: Arc<dyn ObjectStore>,
-    stop: watch::Sender<bool>,
-    reconciler: Option<JoinHandle<()>>,
 }
 
 impl Databases {
     /// Starts the stores of the additional databases. `config` is that of the first store.
     pub fn start(environment: &Environment, engines: &Engines, first: &Arc<Store>, keys: &KeyRing, config: &StoreConfig) -> Self {
-        let stop = watch::Sender::new(false);
         let additional: Vec<Arc<Store>> = (1..)
             .zip(engines.additional())
             .map(|(database, engines)| {
@@ -44,22 +39,26 @@ impl Databases {
                     config: StoreConfig { database, ..config.clone() },
                 };
                 let store = Store::start(parts);
-                engines.serve(store.clone());
+                engines.serve(&store);
                 store
             })
             .collect();
         // Clustered mode always uses the router, so that a gateway notices a database that other gateways added and it does not
         // know.
         if !engines.catalog().is_shared() {
-            return Self { first: first.clone(), additional, front: first.clone(), stop, reconciler: None };
+            return Self { first: first.clone(), additional, front: first.clone() };
         }
         let divisions = additional.iter().zip(engines.additional());
         let divisions = divisions.map(|(store, engines)| Shard { store: store.clone(), takes_buckets: engines.takes_buckets });
         let divided =
             ShardedStore::new(Shard { store: first.clone(), takes_buckets: engines.takes_buckets() }, divisions.collect());
-        let reconciler =
-            (!additional.is_empty()).then(|| tokio::spawn(reconcile_names(first.clone(), divided.clone(), stop.subscribe())));
-        Self { first: first.clone(), additional, front: divided, stop, reconciler }
+        if !additional.is_empty() {
+            // The router owns the first store, which owns the job.
+            let router = Arc::downgrade(&divided);
+            let create = move |context| NameReconciler { router: router.clone(), context, has_started: false };
+            first.jobs().start(Registration::new("bucket-names", RECONCILE_INTERVAL, create).lease("collect").cancellable());
+        }
+        Self { first: first.clone(), additional, front: divided }
     }
 
     /// The stores of the additional catalog databases.
@@ -92,41 +91,36 @@ impl Databases {
 
     /// Stops all stores. The first one stops last, because the others depend on it.
     pub async fn stop(self, at_most: Duration) {
-        self.stop.send_replace(true);
-        if let Some(reconciler) = self.reconciler {
-            let _ = reconciler.await;
-        }
         futures::future::join_all(self.additional.iter().map(|store| store.stop(at_most))).await;
         self.first.stop(at_most).await;
     }
 }
 
 /// Reconciles bucket names with the buckets in other databases. One gateway does this for all.
-async fn reconcile_names(first: Arc<Store>, divided: Arc<ShardedStore>, mut stop: watch::Receiver<bool>) {
-    // After a restore, recover lost names at once, before a client can take them.
-    let mut pause = if divided.may_have_lost_names().await { Duration::ZERO } else { RECONCILE_DELAY };
-    loop {
-        tokio::select! {
-            biased;
-            _ = stop.wait_for(|stop| *stop) => return,
-            () = tokio::time::sleep(pause) => {}
-        }
-        let is_urgent = pause.is_zero();
-        pause = RECONCILE_INTERVAL;
-        if !is_urgent && !first.does(Work::Collect).await {
-            continue;
-        }
-        let tidied = tokio::select! {
-            biased;
-            _ = stop.wait_for(|stop| *stop) => return,
-            tidied = divided.reconcile() => tidied,
-        };
-        match tidied {
-            Ok(Reconciled { freed: 0, named: 0, nameless: 0 }) => {}
-            Ok(Reconciled { freed, named, nameless }) => {
-                tracing::warn!(freed, named, nameless, "reconciled bucket names across the catalog databases");
+struct NameReconciler {
+    router: Weak<ShardedStore>,
+    context: Arc<Context>,
+    has_started: bool,
+}
+
+impl Job for NameReconciler {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let Some(router) = self.router.upgrade() else { return Ok(false) };
+            // After a restore, recover lost names at once, before a client can take them.
+            let is_urgent = !self.has_started && router.may_have_lost_names().await;
+            if !self.has_started && !is_urgent {
+                tokio::time::sleep(RECONCILE_DELAY).await;
             }
-            Err(error) => tracing::warn!(%error, "cannot reconcile bucket names across the catalog databases"),
-        }
+            if is_urgent || self.context.has_lease().await? {
+                let Reconciled { freed, restored, unrestorable } = router.reconcile().await?;
+                if freed + restored + unrestorable > 0 {
+                    let message = "reconciled bucket names across the catalog databases";
+                    tracing::warn!(freed, named = restored, nameless = unrestorable, "{message}");
+                }
+            }
+            self.has_started = true;
+            Ok(false)
+        })
     }
 }

@@ -121,9 +121,9 @@ impl Engines {
     }
 
     /// The master key that encrypts secrets (K1).
-    pub async fn keys(&self, environment: &Environment) -> Result<KeyRing, ServeError> {
+    pub async fn keys(&self) -> Result<KeyRing, ServeError> {
         match self {
-            Self::Directories(engines) => master_key::load_or_make(environment, engines).await,
+            Self::Directories(engines) => master_key::load_or_make(engines).await,
             Self::Clusters(_, keys) => Ok(keys.clone()),
         }
     }
@@ -146,8 +146,9 @@ impl Engines {
 
     /// Reports that the store is open.
     pub fn serve(&self, store: &Arc<Store>) {
-        if let Self::Clusters(engines, _) = self {
-            engines.serve(store.clone());
+        match self {
+            Self::Directories(engines) => engines.serve(store),
+            Self::Clusters(engines, _) => engines.serve(store),
         }
     }
 

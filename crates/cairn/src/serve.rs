@@ -97,7 +97,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let may_serve = check_migration_state(&*engines.catalog(), options.serve_migrated).await;
     let opening = async {
         may_serve?;
-        let keys = engines.keys(&environment).await?;
+        let keys = engines.keys().await?;
         let config = store_config(&engines, preference, &options);
         let (store, root) =
             open_store(&environment, &engines, &data.path, root, (&keys, &config), options.encrypt_new_store).await?;
@@ -115,8 +115,8 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         }
     };
     let default_object_ownership = options.default_object_ownership.into();
-    admin.opened(Database { endpoints, default_object_ownership, ..databases.open(&environment, &engines) });
     engines.serve(&store);
+    admin.opened(Database { endpoints, default_object_ownership, ..databases.open(&environment, &engines) });
     let counted_buckets_max = options.monitoring.metrics_buckets;
     let mut limits = Limits { object_bytes_max: options.max_object_size, counted_buckets_max, ..options.limits.limits() };
     limits.connections_max = open_files::allowed_connections(open_files_max, limits.connections_max);

@@ -9,6 +9,7 @@ pub mod console;
 pub mod domain;
 pub mod encryption;
 pub mod explain;
+pub mod job;
 pub mod key;
 pub mod lifecycle;
 pub mod migrate;

@@ -142,10 +142,12 @@ impl Migration {
     }
 
     async fn run(self: Arc<Self>, from: Arc<Store>, name: String, destination: Box<dyn Destination>) {
-        let (state, problem) = match self.move_into(from, &name, destination).await {
+        let (state, problem) = match cairn_store::jobs::catch_panic(self.move_into(from, &name, destination)).await.flatten() {
             Ok(state) => (state, None),
             Err(error) => (MigrationState::Failed, Some(error)),
         };
+        // After a panic, the destination is still open.
+        self.running.lock().take();
         match &problem {
             Some(error) => tracing::error!(error, "migration failed"),
             None if state == MigrationState::Done => tracing::info!("migration finished"),

@@ -8,6 +8,7 @@ pub mod directory;
 pub mod domains;
 pub mod encryption;
 pub mod explain;
+pub mod jobs;
 pub mod keys;
 pub mod lifecycle;
 pub mod migration;

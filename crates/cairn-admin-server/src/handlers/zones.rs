@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_catalog::ListIncomplete;
-use cairn_store::StoreStatus;
+use cairn_store::Store;
+use cairn_store::jobs::repair;
 use cairn_types::ZoneIndex;
 use cairn_types::records::ZoneSet;
 use cairn_zone::Zone as _;
@@ -122,7 +124,7 @@ async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> ap
         let lacks_data = |backlog: Backlog| backlog.scanning.contains(index) || (is_smaller && backlog.refilling.contains(index));
         zone.rebuild = (open.below.is_online(index) && backlog.is_some_and(lacks_data)).then(api::Rebuild::default);
     }
-    let repair = repair(&status, backlog);
+    let repair = repair(&open.store, backlog);
     let reason = reason.or_else(|| space::shortage(admin, open, full));
     let store = open.below.store().to_string();
     api::StoreStatus { store, ready: reason.is_none(), reason, notices: Vec::new(), zones, repair, catalog_time_lag_seconds }
@@ -180,19 +182,19 @@ async fn backlog(open: &Database) -> Option<Backlog> {
     tokio::time::timeout(CATALOG_TIMEOUT, query).await.ok().flatten()
 }
 
-fn repair(status: &StoreStatus, backlog: Option<Backlog>) -> api::Repair {
-    let progress = &status.repair;
+fn repair(store: &Store, backlog: Option<Backlog>) -> api::Repair {
+    let counts = store.jobs().counts();
     api::Repair {
         known: backlog.is_some(),
         rebuilding: backlog.is_some_and(|backlog| !backlog.scanning.is_empty()),
         incomplete_blobs: backlog.map_or(0, |backlog| backlog.incomplete_blobs),
-        copies_made: progress.copies_made,
-        copied_bytes: progress.bytes_copied,
-        copies_failed: progress.copies_failed,
-        chunks_without_copy: progress.chunks_without_copy,
-        damage_waiting: progress.damage_waiting,
-        damage_found: status.counts.damage_found,
-        damage_cleared: progress.damage_cleared,
+        copies_made: counts[repair::COPIES_REPAIRED],
+        copied_bytes: counts[repair::BYTES_REPAIRED],
+        copies_failed: counts[repair::REPAIRS_FAILED],
+        chunks_without_copy: counts[repair::CHUNKS_WITHOUT_COPY],
+        damage_waiting: store.status().corruption_reports,
+        damage_found: store.counters().damage_found.load(Ordering::Relaxed),
+        damage_cleared: counts[repair::CORRUPT_COPIES_CLEARED],
     }
 }
 

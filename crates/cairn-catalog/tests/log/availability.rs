@@ -12,10 +12,10 @@ use crate::faults::{
 };
 use crate::machine::{Append, Bodies, Body, Lists, read};
 use crate::world::{Process, World, ZONES, append, path, settings};
+use cairn_catalog::embedded::keyvalue::KeyValueEngine;
 use cairn_catalog::embedded::keyvalue::model::ModelEngine;
-use cairn_catalog::embedded::keyvalue::{KeyValue, KeyValueEngine};
 use cairn_catalog::embedded::log::replicated::Settings;
-use cairn_catalog::embedded::log::sequencer::{Machine, Unavailable};
+use cairn_catalog::embedded::log::sequencer::Unavailable;
 use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
 use cairn_catalog::prelude::*;

@@ -199,7 +199,7 @@ fn directories_of_older_releases_need_a_choice_only_if_the_copy_has_writes() {
         restore(&world, &copy, &[0, 1]);
         forget_origins(&world).await;
         let original = world.disk.backup(&path(2));
-        let process = start_voting(&mut world).await;
+        let _process = start_voting(&mut world).await;
         assert!(is_kept(&world, 2, &original).await);
     });
 }
@@ -262,7 +262,7 @@ fn an_original_zone_with_a_corrupt_log_is_kept_beside_a_backup() {
             let mut names = world.disk.files(&path(2)).into_iter().map(|(name, _)| name);
             world.disk.flip_bit(&names.find(|name| name.extension().is_some_and(|extension| extension == "log")).unwrap(), 0);
             let original = world.disk.backup(&path(2));
-            let process = start_voting(&mut world).await;
+            let _process = start_voting(&mut world).await;
             assert!(is_kept(&world, 2, &original).await);
         });
     }

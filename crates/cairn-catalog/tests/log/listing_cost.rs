@@ -18,7 +18,7 @@ use cairn_catalog::{
     CatalogResult, DeleteTarget, DeleteVersions, GetVersion, Limits, ListEntry, ListObjects, ListPosition, ListScope,
     ListUploads, ListVersions, ListedObject, NewContent, ObjectPage, PutVersion, VersionPage, VersionPosition, WriteCondition,
 };
-use cairn_testkit::catalog_conformance::{Subject, World, attributes, key};
+use cairn_testkit::catalog_conformance::{World, attributes, key};
 use cairn_types::codec::Record;
 use cairn_types::records::{MarkerRecord, VersionRecord, VersionRow, Versioning};
 use cairn_types::{BucketId, CatalogTime, Now, ObjectKey, SessionId, VersionId, WallTime};

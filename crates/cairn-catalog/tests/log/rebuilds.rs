@@ -105,7 +105,7 @@ fn a_lost_zone_is_copied_from_two_that_are_corrupt_in_different_rows() {
 #[test]
 fn reads_leave_a_source_that_a_copy_could_not_read() {
     simulate(async {
-        let (world, store, zone_faults) = zones_with_faults(10, SequencerSettings::default()).await;
+        let (_world, store, zone_faults) = zones_with_faults(10, SequencerSettings::default()).await;
         let source = zone_read_from(&store);
         zone_faults[source].corrupt_keys.lock().push(2);
         store.retire(ZoneIndex::ALL[(source + 1) % 3], Incarnation(1)).await.unwrap();

@@ -13,7 +13,7 @@ use crate::faults::{
 use crate::machine::{Append, Bodies, Body, Lists};
 use crate::world::{ALL, Process, World, append, path, settings};
 use bytes::Bytes;
-use cairn_catalog::embedded::keyvalue::{KeyValueEngine, Position};
+use cairn_catalog::embedded::keyvalue::Position;
 use cairn_catalog::embedded::log::batch::{Batch, Marks};
 use cairn_catalog::embedded::log::replicated::{Settings, StartError};
 use cairn_catalog::embedded::log::supervisor::ZonePhase;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::model::Model;
-use cairn_catalog::embedded::keyvalue::{Position, KeyValue};
+use cairn_catalog::embedded::keyvalue::{KeyValue, Position};
 use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresMachine, PostgresSettings, migrate};
 use cairn_catalog::prelude::*;
 use cairn_catalog::{

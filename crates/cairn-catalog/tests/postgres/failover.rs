@@ -9,7 +9,7 @@ use cairn_catalog::postgres::{
     ConnectionString, PostgresCatalog, PostgresSettings, Primary, Replication, ServerInstance, Witness,
 };
 use cairn_catalog::prelude::*;
-use cairn_catalog::{CatalogError, CreateTenant, ListPendingDeletion, WriteCondition};
+use cairn_catalog::{CatalogError, CloseSilentSessions, CreateTenant, ListPendingDeletion, WriteCondition};
 use cairn_types::records::{Versioning, ZoneSet};
 use cairn_types::{BucketId, SessionId};
 use futures::future::{BoxFuture, join_all};

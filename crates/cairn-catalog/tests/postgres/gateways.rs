@@ -3,13 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::postgres::{PostgresSettings, migrate};
+use cairn_catalog::postgres::{ConnectionString, PostgresSettings, TlsSettings, migrate};
 use cairn_catalog::prelude::*;
-use cairn_catalog::{CatalogError, DeleteTarget, DeleteVersions, GetVersion, WriteCondition, Written};
+use cairn_catalog::{CatalogError, DeleteTarget, DeleteVersions, GetVersion, ListObjects, ListScope, WriteCondition, Written};
 use cairn_testkit::catalog_conformance::key;
 use cairn_types::records::Versioning;
 use futures::future::join_all;
 
+use crate::common::{
+    assert_consistent, assert_unavailable, at, current, gateway, names, open_session, prepare, put, target, until, until_true,
+};
 use crate::proxy::{Cut, Proxy};
 use crate::server::{Server, server};
 

@@ -3,10 +3,23 @@
 //! The test examines the plans of the statements that the backend really sends, including those inside functions, as
 //! `auto_explain` logs them. The planner is free to choose: the backend's `enable_seqscan=off` is overridden.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresSettings};
 use cairn_catalog::prelude::*;
-use cairn_testkit::catalog_conformance::attributes;
+use cairn_catalog::{
+    AccessKeyName, CloseSilentSessions, ConfirmDeletions, CopyVersion, DeleteVersion, DeleteVersions, ListAccessKeys, ListBlobs,
+    ListBuckets, ListIncomplete, ListObjects, ListPendingDeletion, ListPosition, ListScope, ListUploads, ListVersions, Reap,
+    SourceVersion, TakeLease, WriteCondition,
+};
+use cairn_testkit::catalog_conformance::{attributes, key};
+use cairn_types::records::{Versioning, ZoneSet};
+use cairn_types::{AccountId, BlobId, BucketId, SessionId, TenantId};
 
 use crate::common::{create_bucket, current, gateway, prepare, put, put_blob, target};
+use crate::server::Server;
 
 /// The tables that grow with the data or the number of users. The others have only a few rows.
 const LARGE: [&str; 13] = [

@@ -1,6 +1,15 @@
 //! The schema's guarantees, rejected statements, abandoned requests, and catalogs that have lost commits.
 
+use std::time::Duration;
+
+use cairn_catalog::postgres::{ConnectionString, Generations, PostgresSettings, migrate};
 use cairn_catalog::prelude::*;
+use cairn_catalog::{
+    CatalogError, ChunkLocation, CloseSilentSessions, ListObjects, ListScope, MoveLocatorsBatch, Reap, WriteCondition,
+};
+use cairn_testkit::catalog_conformance::replica;
+use cairn_types::records::Versioning;
+use cairn_types::{BlobId, ChunkId, ZoneIndex};
 
 use crate::common::{assert_consistent, assert_unavailable, current, gateway, names, open_session, prepare, put, until};
 use crate::server::server;

@@ -1,6 +1,6 @@
 //! A gateway in a separate process that is paused mid-work with SIGSTOP and later resumed.
 
-use std::io::{BufReader, Lines};
+use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 

@@ -22,12 +22,13 @@ use cairn_catalog::postgres::{PostgresCatalog, PostgresMachine, migrate};
 use cairn_catalog::prelude::*;
 use cairn_catalog::{CatalogError, RetireIncarnation, ZoneView};
 use cairn_disk::Environment;
+use cairn_replica::runner::{Job, Registration, Round, Runner};
 use cairn_store::Store;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
 use cairn_zone::{Zone, seaweedfs};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use self::settings::{ClusteredSettings, ClusteredZone, Database};
 use self::supervisor::ClusterSupervisor;
@@ -56,10 +57,7 @@ pub struct Engines {
     pub primary_wait: Duration,
     /// For the first database: the engines of the additional ones, in the order of their numbers.
     pub additional: Vec<Self>,
-    /// Set once the store is open. From then on one gateway renews the seals for all.
-    serving: watch::Sender<Option<Arc<Store>>>,
-    stop: watch::Sender<bool>,
-    supervisors: Vec<JoinHandle<()>>,
+    jobs: Runner,
 }
 
 impl Engines {
@@ -141,49 +139,33 @@ impl Engines {
             None => [Incarnation(1); ZONE_COUNT],
         };
         let view = initial_incarnations(&*catalog, minimum).await?;
-        let (incarnations, following) = watch_incarnations(catalog.clone(), &view);
-        let stop = watch::Sender::new(false);
-        let serving = watch::Sender::new(None);
+        let (jobs, incarnations) = (Runner::default(), watch::Sender::new(incarnations_of(&view)));
+        let poll = IncarnationPoll { catalog: catalog.clone(), incarnations: incarnations.clone() };
+        jobs.start(Registration::new("incarnations", INCARNATION_POLL_INTERVAL, move |_| poll.clone()).cancellable());
         let slots = ZoneIndex::ALL.map(|_| Arc::new(ZoneSlot::new("seaweedfs", chunks.chunk_bytes_max)));
         let states = ZoneIndex::ALL.map(|_| Arc::new(ClusterState::new(settings.is_backup_test)));
-        let mut supervisors: Vec<_> = ZoneIndex::ALL
-            .into_iter()
-            .zip(zones)
-            .map(|(zone, settings)| {
-                let supervisor = ClusterSupervisor {
-                    environment: environment.clone(),
-                    store,
-                    zone,
-                    name: settings.name.clone(),
-                    cluster: settings.cluster.clone(),
-                    chunks: chunks.clone(),
-                    probe_interval: *probe_interval,
-                    catalog: catalog.clone(),
-                    slot: slots[zone.get()].clone(),
-                    state: states[zone.get()].clone(),
-                    others: ZoneIndex::ALL
-                        .iter()
-                        .filter(|other| **other != zone)
-                        .map(|other| states[other.get()].clone())
-                        .collect(),
-                    serving: serving.subscribe(),
-                };
-                tokio::spawn(supervisor.run(incarnations.clone(), stop.subscribe()))
-            })
-            .collect();
-        supervisors.push(following);
-        Ok(Self {
-            catalog,
-            store,
-            slots,
-            states,
-            takes_buckets,
-            primary_wait,
-            additional: Vec::new(),
-            serving,
-            stop,
-            supervisors,
-        })
+        let supervisor = {
+            let (environment, catalog, slots, states) = (environment.clone(), catalog.clone(), slots.clone(), states.clone());
+            let (clusters, chunks, probe_interval) =
+                (zones.each_ref().map(|zone| zone.cluster.clone()), chunks.clone(), *probe_interval);
+            move |context, zone: ZoneIndex| ClusterSupervisor {
+                environment: environment.clone(),
+                store,
+                zone,
+                name: names[zone.get()].clone(),
+                cluster: clusters[zone.get()].clone(),
+                chunks: chunks.clone(),
+                probe_interval,
+                catalog: catalog.clone(),
+                slot: slots[zone.get()].clone(),
+                state: states[zone.get()].clone(),
+                others: ZoneIndex::ALL.iter().filter(|other| **other != zone).map(|other| states[other.get()].clone()).collect(),
+                incarnations: incarnations.subscribe(),
+                context,
+            }
+        };
+        jobs.start(Registration::per_zone("seals", supervisor::RETRY_DELAY, supervisor).lease("seal").cancellable());
+        Ok(Self { catalog, store, slots, states, takes_buckets, primary_wait, additional: Vec::new(), jobs })
     }
 
     /// The zones, as the replication layer takes them.
@@ -192,22 +174,14 @@ impl Engines {
     }
 
     /// Reports that the store is open, so that gateways can elect the one that renews the seals.
-    pub fn serve(&self, store: Arc<Store>) {
-        self.serving.send_replace(Some(store));
+    pub fn serve(&self, store: &Store) {
+        store.jobs().attach(&self.jobs);
     }
 
     /// Releases the clusters. This writes nothing.
-    pub async fn close(mut self) {
-        let mut all = std::mem::take(&mut self.additional);
-        all.push(self);
-        for engines in &all {
-            engines.serving.send_replace(None);
-            engines.stop.send_replace(true);
-        }
-        for mut supervisor in all.into_iter().flat_map(|engines| engines.supervisors) {
-            if tokio::time::timeout(Duration::from_secs(2), &mut supervisor).await.is_err() {
-                supervisor.abort();
-            }
+    pub async fn close(self) {
+        for engines in self.additional.iter().chain([&self]) {
+            engines.jobs.stop(Instant::now() + Duration::from_secs(2)).await;
         }
     }
 }
@@ -291,16 +265,18 @@ fn incarnations_of(view: &ZoneView) -> Incarnations {
 }
 
 /// Polls for new incarnations, whichever gateway started them.
-fn watch_incarnations(catalog: Arc<PostgresCatalog>, view: &ZoneView) -> (watch::Receiver<Incarnations>, JoinHandle<()>) {
-    let (incarnations, followed) = watch::channel(incarnations_of(view));
-    let following = tokio::spawn(async move {
-        while !incarnations.is_closed() {
-            tokio::time::sleep(INCARNATION_POLL_INTERVAL).await;
-            if let Ok(view) = catalog.zones().await {
-                let now = incarnations_of(&view);
-                incarnations.send_if_modified(|before| std::mem::replace(before, now) != now);
-            }
-        }
-    });
-    (followed, following)
+#[derive(Clone)]
+struct IncarnationPoll {
+    catalog: Arc<PostgresCatalog>,
+    incarnations: watch::Sender<Incarnations>,
+}
+
+impl Job for IncarnationPoll {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let now = incarnations_of(&self.catalog.zones().await?);
+            self.incarnations.send_if_modified(|before| std::mem::replace(before, now) != now);
+            Ok(false)
+        })
+    }
 }

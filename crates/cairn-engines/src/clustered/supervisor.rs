@@ -9,11 +9,11 @@ use cairn_catalog::CatalogResult;
 use cairn_catalog::postgres::PostgresCatalog;
 use cairn_catalog::prelude::*;
 use cairn_disk::Environment;
-use cairn_replica::jobs::leases::Work;
-use cairn_store::Store;
+use cairn_replica::runner::{Context, Job, JobError, Round};
 use cairn_types::{Incarnation, StoreId, ZoneIndex, ZoneName};
 use cairn_zone::ZoneError;
 use cairn_zone::seaweedfs::{Access, Cluster, Opening, ProbeResult, SeaweedZone, Settings};
+use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -25,7 +25,7 @@ use super::takeover::Takeover;
 use crate::embedded::ZoneSlot;
 
 /// The delay before a failed open is retried.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The most volumes that a notice lists by number.
 const VOLUMES_LISTED_MAX: usize = 10;
 /// Why a cluster is read-only (P8).
@@ -201,46 +201,46 @@ pub struct ClusterSupervisor {
     pub state: Arc<ClusterState>,
     /// The states of the other two zones.
     pub others: Vec<Arc<ClusterState>>,
-    pub serving: watch::Receiver<Option<Arc<Store>>>,
+    pub incarnations: watch::Receiver<Incarnations>,
+    pub context: Arc<Context>,
+}
+
+impl Job for ClusterSupervisor {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(self.supervise())
+    }
+
+    fn stop(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async { self.slot.clear("the gateway is stopping".to_owned()) })
+    }
 }
 
 impl ClusterSupervisor {
-    /// Runs until `stop` is true.
-    pub async fn run(self, incarnations: watch::Receiver<Incarnations>, mut stop: watch::Receiver<bool>) {
+    /// Keeps the cluster open for as long as the zone's current incarnation lasts.
+    async fn supervise(&self) -> Result<bool, JobError> {
+        self.close("its supervisor is restarting");
+        let mut incarnations = self.incarnations.clone();
+        let incarnation = incarnations.borrow_and_update()[self.zone.get()];
+        let (zone, memory) = self.open(incarnation).await.inspect_err(|error| {
+            self.state.record_probe(&self.name, Err(error.clone()));
+            self.slot.clear(error.to_string());
+        })?;
+        self.start_observing(&zone);
         tokio::select! {
-            biased;
-            _ = stop.wait_for(|stop| *stop) => {}
-            () = self.supervise(incarnations) => {}
-        }
-        self.slot.clear("the gateway is stopping".to_owned());
-    }
-
-    async fn supervise(&self, mut incarnations: watch::Receiver<Incarnations>) {
-        loop {
-            let incarnation = incarnations.borrow_and_update()[self.zone.get()];
-            match self.open(incarnation).await {
-                Ok((zone, memory)) => {
-                    self.start_observing(&zone);
-                    tokio::select! {
-                        () = self.probe_forever(&zone, &memory) => {}
-                        changed = incarnations.wait_for(|incarnations| incarnations[self.zone.get()] != incarnation) => {
-                            if changed.is_err() {
-                                return;
-                            }
-                            tracing::info!(zone = %self.name, "the zone has a new incarnation");
-                        }
-                    }
-                    zone.close();
-                    self.state.0.write().zone = None;
-                    self.slot.clear("a new incarnation is starting".to_owned());
-                }
-                Err(error) => {
-                    self.state.record_probe(&self.name, Err(error.clone()));
-                    self.slot.clear(error.to_string());
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
+            () = self.probe_forever(&zone, &memory) => {}
+            Ok(_) = incarnations.wait_for(|incarnations| incarnations[self.zone.get()] != incarnation) => {
+                tracing::info!(zone = %self.name, "the zone has a new incarnation");
             }
         }
+        self.close("a new incarnation is starting");
+        Ok(true)
+    }
+
+    /// Stops all writes to the open cluster, if there is one. A panic leaves it open.
+    fn close(&self, reason: &str) {
+        let Some(zone) = self.state.0.write().zone.take() else { return };
+        zone.close();
+        self.slot.clear(reason.to_owned());
     }
 
     async fn open(&self, incarnation: Incarnation) -> Result<(SeaweedZone, Arc<ClusterRecord>), ZoneError> {
@@ -275,6 +275,7 @@ impl ClusterSupervisor {
     async fn probe_forever(&self, zone: &SeaweedZone, memory: &ClusterRecord) {
         let mut has_renewed = false;
         loop {
+            self.context.record_progress();
             let takeover = self.state.0.read().takeover;
             if let Some(takeover) = takeover {
                 self.take_over(zone, takeover).await;
@@ -362,11 +363,11 @@ impl ClusterSupervisor {
     /// Whether this gateway renews the zone's seals for all gateways. It is harmless if none or two do so for a while.
     /// A gateway that cannot renew them leaves the lease to another.
     async fn renews_seals(&self, can_renew: bool) -> bool {
-        let Some(store) = self.serving.borrow().clone() else { return false };
         if !can_renew {
-            store.declines(Work::Seal(self.zone)).await;
+            // If the catalog is unavailable, the next probe releases the lease.
+            let _ = self.context.release_lease().await;
         }
-        can_renew && store.does(Work::Seal(self.zone)).await
+        can_renew && self.context.has_lease().await.unwrap_or(false)
     }
 }
 

@@ -15,6 +15,8 @@ use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions}
 use cairn_catalog::embedded::log::replicated::{self, Replicated, StartError, ZoneLocation};
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
 use cairn_disk::Environment;
+use cairn_replica::runner::{Registration, Runner};
+use cairn_store::Store;
 use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::ZoneSet;
@@ -82,21 +84,20 @@ pub struct Engines {
     pub key_shares: Arc<ShareSupervisor>,
     /// The zones whose lack of space makes the catalog reject everything but deletions. Empty while it accepts writes.
     pub full_zones: watch::Receiver<ZoneSet>,
-    stop: watch::Sender<bool>,
-    supervisors: Vec<tokio::task::JoinHandle<()>>,
+    pub(crate) jobs: Runner,
 }
 
 impl Engines {
     /// Opens the store in these directories, or creates it if all of them are empty.
     pub async fn open(
         environment: &Environment,
-        places: &[ZoneLocation; ZONE_COUNT],
+        locations: &[ZoneLocation; ZONE_COUNT],
         settings: EngineSettings,
     ) -> Result<Self, StartError> {
         let EngineSettings { key_value, log, limits, wait_max, reads, segments, supervision, free_bytes_min } = settings;
         let machine = CatalogMachine::new(limits.clone());
         // The future is large. Unboxed, every future that opens a store would contain it.
-        let log = Box::pin(Replicated::open(environment.clone(), places.clone(), log, key_value, machine)).await;
+        let log = Box::pin(Replicated::open(environment.clone(), locations.clone(), log, key_value, machine)).await;
         let log = Arc::new(log?);
         let machine = LogMachine::new(log.clone(), limits, wait_max, reads, environment.executor.clone()).await;
         let catalog = match machine {
@@ -107,50 +108,53 @@ impl Engines {
             }
         };
         let slots = ZoneIndex::ALL.map(|_| Arc::new(ZoneSlot::new("embedded", segments.chunk_bytes_max)));
-        let stop = watch::Sender::new(false);
-        let (full_sender, full_zones) = watch::channel(ZoneSet::EMPTY);
-        let watching = space::watch(
-            environment.clone(),
-            places.clone(),
-            log.zones().clone(),
+        let (jobs, full_zones) = (Runner::default(), watch::Sender::new(ZoneSet::EMPTY));
+        let check = space::SpaceCheck {
+            environment: environment.clone(),
+            locations: locations.clone(),
+            zones: log.zones().clone(),
             free_bytes_min,
-            catalog.has_free_space().clone(),
-            full_sender,
-            stop.subscribe(),
-        );
-        let watching = tokio::spawn(watching);
+            accepts_writes: catalog.has_free_space().clone(),
+            full_zones: full_zones.clone(),
+        };
+        jobs.start(Registration::new("free-space", space::CHECK_INTERVAL, move |_| check.clone()).cancellable());
         let catalog = Arc::new(LogCatalog::new(catalog));
-        let mut supervisors: Vec<_> = ZoneIndex::ALL
-            .map(|zone| {
-                let supervisor = supervisor::Supervisor {
-                    environment: environment.clone(),
-                    zone,
-                    name: places[zone.get()].name.clone(),
-                    log: log.clone(),
-                    slot: slots[zone.get()].clone(),
-                    segments: segments.clone(),
-                    supervision,
-                };
-                tokio::spawn(supervisor.run(stop.subscribe()))
-            })
-            .into();
-        supervisors.push(watching);
-        let key_shares = ShareSupervisor::new(environment.clone(), log.clone());
-        supervisors.extend(ZoneIndex::ALL.map(|zone| {
-            let retired = retired::RetiredContents {
+        let retired = ZoneIndex::ALL.map(|zone| retired::RetiredContents {
+            environment: environment.clone(),
+            zone,
+            name: locations[zone.get()].name.clone(),
+            path: locations[zone.get()].path.clone(),
+            store: log.store(),
+            status: log.zones()[zone.get()].clone(),
+            slot: slots[zone.get()].clone(),
+            catalog: catalog.clone(),
+            free_bytes_min: segments.keep_free_bytes.saturating_add(segments.segment_bytes),
+        });
+        let supervisor = {
+            let (environment, locations, log, slots) = (environment.clone(), locations.clone(), log.clone(), slots.clone());
+            let open = ZoneIndex::ALL.map(|_| Arc::default());
+            move |context, zone: ZoneIndex| supervisor::Supervisor {
                 environment: environment.clone(),
                 zone,
-                name: places[zone.get()].name.clone(),
-                path: places[zone.get()].path.clone(),
-                store: log.store(),
-                status: log.zones()[zone.get()].clone(),
+                name: locations[zone.get()].name.clone(),
+                log: log.clone(),
                 slot: slots[zone.get()].clone(),
-                catalog: catalog.clone(),
-                free_bytes_min: segments.keep_free_bytes.saturating_add(segments.segment_bytes),
-            };
-            tokio::spawn(retired.run(stop.subscribe()))
-        }));
-        Ok(Self { log, catalog, slots, key_shares, full_zones, stop, supervisors })
+                segments: segments.clone(),
+                supervision,
+                chunks: Arc::clone(&open[zone.get()]),
+                context,
+            }
+        };
+        jobs.start(Registration::per_zone("chunk-store", supervision.retry_after, supervisor));
+        let retired = move |_, zone: ZoneIndex| retired[zone.get()].clone();
+        jobs.start(Registration::per_zone("retired-contents", retired::CHECK_INTERVAL, retired).cancellable());
+        let key_shares = ShareSupervisor::new(environment.clone(), log.clone());
+        Ok(Self { log, catalog, slots, key_shares, full_zones: full_zones.subscribe(), jobs })
+    }
+
+    /// Adds the engines' jobs to the store's list. Call it after [`crate::master_key::load_or_make`].
+    pub fn serve(&self, store: &Store) {
+        store.jobs().attach(&self.jobs);
     }
 
     /// The zones, as the replication layer takes them.
@@ -160,16 +164,13 @@ impl Engines {
 
     /// Closes the segments, then the log.
     pub async fn close(self) {
-        self.stop.send_replace(true);
-        for supervisor in self.supervisors {
-            let _ = tokio::time::timeout(Duration::from_secs(15), supervisor).await;
-        }
+        self.jobs.stop(tokio::time::Instant::now() + Duration::from_secs(30)).await;
         self.log.stop().await;
     }
 }
 
 /// Runs disk I/O on a blocking thread, so that a hung disk stalls only that thread.
-async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     environment: &Environment,
     work: impl Future<Output = io::Result<T>> + Send + 'static,
 ) -> io::Result<T> {
@@ -177,5 +178,5 @@ async fn blocking<T: Send + 'static>(
     environment.executor.spawn_blocking(Box::pin(async move {
         let _ = sender.send(work.await);
     }));
-    receiver.await.unwrap_or_else(|_| Err(io::Error::other("the runtime is shutting down")))
+    receiver.await.unwrap_or_else(|_| Err(io::Error::other("the disk operation panicked, or the runtime is shutting down")))
 }

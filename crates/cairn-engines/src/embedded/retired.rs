@@ -19,6 +19,7 @@ use cairn_catalog::embedded::machine::LogCatalog;
 use cairn_catalog::prelude::*;
 use cairn_disk::zone_directory::{self, Inspection};
 use cairn_disk::{Disk, Environment};
+use cairn_replica::runner::{Job, Round};
 use cairn_types::records::ZoneSet;
 use cairn_types::{StoreId, ZoneIndex, ZoneName};
 use cairn_zone::Zone;
@@ -28,11 +29,12 @@ use super::blocking;
 use super::slot::ZoneSlot;
 
 /// How often the retired contents are checked.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The page size for listing the blobs that lack this zone.
 const PAGE: u32 = 16;
 
 /// Deletes one zone's retired contents when they are no longer needed.
+#[derive(Clone)]
 pub(super) struct RetiredContents {
     pub environment: Environment,
     pub zone: ZoneIndex,
@@ -65,24 +67,19 @@ fn decide(is_replicated: bool, free_bytes: u64, free_bytes_min: u64) -> Removal 
     }
 }
 
-impl RetiredContents {
-    /// Runs until `stop` is true.
-    pub(super) async fn run(self, mut stop: watch::Receiver<bool>) {
-        loop {
-            let check = async {
-                if let Err(error) = self.check().await {
-                    tracing::debug!(zone = %self.name, %error, "cannot check the zone's retired contents");
-                }
-                tokio::time::sleep(CHECK_INTERVAL).await;
-            };
-            tokio::select! {
-                biased;
-                _ = stop.wait_for(|stop| *stop) => return,
-                () = check => {}
+impl Job for RetiredContents {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            match self.check().await {
+                // An offline zone may have no directory, and is reported elsewhere.
+                Err(error) if self.status.borrow().directory.is_some() => Err(error.into()),
+                _ => Ok(false),
             }
-        }
+        })
     }
+}
 
+impl RetiredContents {
     async fn check(&self) -> io::Result<()> {
         // A directory that was refused must not be modified (L9).
         if matches!(self.status.borrow().phase, ZonePhase::Refused(_)) {

@@ -11,6 +11,7 @@ pub use cairn_catalog::embedded::keyvalue::lsm_tree::DELETION_RESERVE_BYTES;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_catalog::embedded::log::supervisor::{ZonePhase, ZoneStatus};
 use cairn_disk::Environment;
+use cairn_replica::runner::{Job, Round};
 use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::ZoneSet;
@@ -19,7 +20,7 @@ use tokio::sync::watch;
 use super::blocking;
 
 /// How often free space is checked.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether writes are allowed, given the free bytes of each voting zone. If any zone is short of space, two must have enough.
 /// Other code reports a missing quorum.
@@ -28,33 +29,40 @@ fn has_free_space(free_bytes: &[u64], free_bytes_min: u64) -> bool {
     short == 0 || free_bytes.len() - short >= 2
 }
 
-/// Keeps `accepts_writes` and `full_zones` up to date until `stop` is true.
-pub async fn watch(
-    environment: Environment,
-    places: [ZoneLocation; ZONE_COUNT],
-    zones: [watch::Receiver<ZoneStatus>; ZONE_COUNT],
-    free_bytes_min: u64,
-    accepts_writes: Arc<AtomicBool>,
-    full_zones: watch::Sender<ZoneSet>,
-    mut stop: watch::Receiver<bool>,
-) {
-    loop {
-        let mut free_bytes = Vec::with_capacity(ZONE_COUNT);
-        let mut short = Vec::new();
-        for (index, (place, zone)) in ZoneIndex::ALL.into_iter().zip(places.iter().zip(&zones)) {
+/// The job that keeps `accepts_writes` and `full_zones` up to date.
+#[derive(Clone)]
+pub(super) struct SpaceCheck {
+    pub environment: Environment,
+    pub locations: [ZoneLocation; ZONE_COUNT],
+    pub zones: [watch::Receiver<ZoneStatus>; ZONE_COUNT],
+    pub free_bytes_min: u64,
+    pub accepts_writes: Arc<AtomicBool>,
+    pub full_zones: watch::Sender<ZoneSet>,
+}
+
+impl Job for SpaceCheck {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            self.check().await;
+            Ok(false)
+        })
+    }
+}
+
+impl SpaceCheck {
+    async fn check(&self) {
+        let Self { environment, locations, zones, accepts_writes, full_zones, .. } = self;
+        let (free_bytes_min, mut free_bytes, mut short) = (self.free_bytes_min, Vec::with_capacity(ZONE_COUNT), Vec::new());
+        for (index, (location, zone)) in ZoneIndex::ALL.into_iter().zip(locations.iter().zip(zones)) {
             if zone.borrow().phase != ZonePhase::Voting {
                 continue;
             }
-            let (disk, path) = (environment.disk.clone(), place.path.clone());
-            tokio::select! {
-                _ = stop.wait_for(|stop| *stop) => return,
-                free = blocking(&environment, async move { disk.free_bytes(&path).await }) => {
-                    if free.as_ref().is_ok_and(|free| *free < free_bytes_min) {
-                        short.push(index);
-                    }
-                    free_bytes.extend(free);
-                }
+            let (disk, path) = (environment.disk.clone(), location.path.clone());
+            let free = blocking(environment, async move { disk.free_bytes(&path).await }).await;
+            if free.as_ref().is_ok_and(|free| *free < free_bytes_min) {
+                short.push(index);
             }
+            free_bytes.extend(free);
         }
         let has = has_free_space(&free_bytes, free_bytes_min);
         full_zones.send_replace(if has { ZoneSet::EMPTY } else { short.into_iter().collect() });
@@ -67,10 +75,6 @@ pub async fn watch(
             }
             (false, true) => tracing::info!("the zones' disks have free space again: writes are accepted"),
             _ => {}
-        }
-        tokio::select! {
-            _ = stop.wait_for(|stop| *stop) => return,
-            () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
     }
 }

@@ -7,9 +7,12 @@ use cairn_catalog::embedded::log::supervisor::ZoneStatus;
 use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::ZoneDirectory;
+use cairn_replica::runner::{Context, Job, JobError, Round};
 use cairn_types::{Incarnation, ZoneIndex, ZoneName};
 use cairn_zone::Zone;
 use cairn_zone::embedded::{EmbeddedZone, Opened, Opening, Settings};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::Supervision;
@@ -24,42 +27,47 @@ pub struct Supervisor {
     pub slot: Arc<ZoneSlot>,
     pub segments: Settings,
     pub supervision: Supervision,
+    /// The open chunk store. It outlives a panic, because it must be closed before its files are opened again.
+    pub chunks: Arc<Mutex<Option<Arc<EmbeddedZone>>>>,
+    pub context: Arc<Context>,
+}
+
+impl Job for Supervisor {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(self.supervise())
+    }
+
+    fn wait_for_work(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            let mut status = self.log.zones()[self.zone.get()].clone();
+            if status.wait_for(|status| status.directory.is_some()).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        })
+    }
 }
 
 impl Supervisor {
-    /// Runs until `stop` is true.
-    pub async fn run(self, mut stop: watch::Receiver<bool>) {
+    /// Keeps the chunk store open for as long as the zone is online.
+    async fn supervise(&self) -> Result<bool, JobError> {
+        self.close("its supervisor is restarting").await;
         let mut status = self.log.zones()[self.zone.get()].clone();
-        loop {
-            let directory = tokio::select! {
-                biased;
-                _ = stop.wait_for(|stop| *stop) => return,
-                directory = present(&mut status) => match directory {
-                    Some(directory) => directory,
-                    None => return,
-                },
-            };
-            let incarnation = directory.identity().incarnation;
-            match self.open(directory.clone(), incarnation).await {
-                Ok(chunks) => {
-                    tracing::info!(zone = %self.name, %incarnation, "opened the zone's chunk store");
-                    let chunks = Arc::new(chunks);
-                    self.slot.fill(chunks.clone());
-                    let reason = self.watch(&chunks, &directory, incarnation, &mut status, &mut stop).await;
-                    self.slot.clear(reason);
-                    chunks.close().await;
-                }
-                Err(reason) => {
-                    tracing::warn!(zone = %self.name, %reason, "cannot open the zone's chunk store");
-                    self.slot.clear(reason);
-                    tokio::select! {
-                        biased;
-                        _ = stop.wait_for(|stop| *stop) => return,
-                        () = tokio::time::sleep(self.supervision.retry_after) => {}
-                    }
-                }
-            }
-        }
+        let Some(directory) = status.borrow_and_update().directory.clone() else { return Ok(false) };
+        let incarnation = directory.identity().incarnation;
+        let opened = self.open(directory.clone(), incarnation).await.inspect_err(|reason| self.slot.clear(reason.clone()));
+        let chunks = Arc::new(opened.map_err(|reason| format!("cannot open the chunk store of zone {}: {reason}", self.name))?);
+        tracing::info!(zone = %self.name, %incarnation, "opened the zone's chunk store");
+        *self.chunks.lock() = Some(chunks.clone());
+        self.slot.fill(chunks.clone());
+        let reason = self.context.unless_stopped(self.watch(&chunks, &directory, incarnation, &mut status)).await;
+        self.close(reason.unwrap_or("the gateway is stopping")).await;
+        Ok(true)
+    }
+
+    async fn close(&self, reason: &str) {
+        let Some(chunks) = self.chunks.lock().take() else { return };
+        self.slot.clear(reason.to_owned());
+        chunks.close().await;
     }
 
     async fn open(&self, directory: Arc<ZoneDirectory>, incarnation: Incarnation) -> Result<EmbeddedZone, String> {
@@ -74,9 +82,9 @@ impl Supervisor {
             settings: self.segments.clone(),
         };
         match EmbeddedZone::open(opening).await.map_err(|error| error.to_string())? {
-            Opened::Ready { zone, damage } => {
-                for damage in damage {
-                    tracing::warn!(zone = %self.name, segment = damage.segment, offset = damage.offset, what = damage.what,
+            Opened::Ready { zone, corruption } => {
+                for found in corruption {
+                    tracing::warn!(zone = %self.name, segment = found.segment, offset = found.offset, what = found.what,
                                                 "a segment is corrupt; its chunks will be repaired from the other zones");
                 }
                 Ok(zone)
@@ -99,31 +107,26 @@ impl Supervisor {
         directory: &Arc<ZoneDirectory>,
         incarnation: Incarnation,
         status: &mut watch::Receiver<ZoneStatus>,
-        stop: &mut watch::Receiver<bool>,
-    ) -> String {
+    ) -> &'static str {
         let mut position = chunks.watch_position();
         loop {
+            self.context.record_progress();
             self.log.set_segment_position(self.zone, incarnation, *position.borrow_and_update());
             tokio::select! {
                 biased;
-                _ = stop.wait_for(|stop| *stop) => return "the gateway is stopping".to_owned(),
                 changed = status.changed() => {
                     let same = status.borrow().directory.as_ref().is_some_and(|now| Arc::ptr_eq(now, directory));
                     if changed.is_err() || !same {
-                        return "the zone is offline".to_owned();
+                        return "the zone is offline";
                     }
                 }
                 _ = position.changed() => {}
                 () = tokio::time::sleep(self.supervision.check_interval) => {
                     if chunks.incarnation().is_none() {
-                        return "I/O on its segment files failed".to_owned();
+                        return "I/O on its segment files failed";
                     }
                 }
             }
         }
     }
-}
-
-async fn present(status: &mut watch::Receiver<ZoneStatus>) -> Option<Arc<ZoneDirectory>> {
-    status.wait_for(|status| status.directory.is_some()).await.ok().and_then(|status| status.directory.clone())
 }

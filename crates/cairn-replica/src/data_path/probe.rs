@@ -4,14 +4,37 @@
 //! requests and no write would ever arrive. The gateway therefore writes a probe chunk and deletes it again. The probe is a few
 //! bytes, or as large as the write that the zone had no space for. After a crash it is ordinary garbage of its session (S2).
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use bytes::Bytes;
 use cairn_types::{ChunkId, ZoneIndex};
 
 use crate::replicator::Replicator;
+use crate::runner::{Job, Registration, Round};
 use crate::zones::circuit_breaker::Admission;
 
 /// The minimum size of a probe. It is not a valid frame and is never read.
 const PROBE_BYTES_MIN: usize = 32;
+/// How often a zone's circuit breaker is checked.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The job that probes the zones.
+pub fn job(replicator: &Arc<Replicator>) -> Registration {
+    let replicator = Arc::clone(replicator);
+    Registration::per_zone("write-probe", INTERVAL, move |_, zone| Probe(Arc::clone(&replicator), zone)).cancellable()
+}
+
+struct Probe(Arc<Replicator>, ZoneIndex);
+
+impl Job for Probe {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            self.0.probe(self.1).await;
+            Ok(false)
+        })
+    }
+}
 
 impl Replicator {
     /// Writes a probe to the zone if its circuit breaker has tripped and a probe is due.

@@ -3,33 +3,77 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use cairn_types::{BlobId, ChunkId, Locator, SessionId, ZoneIndex};
-use tokio::sync::mpsc;
+use futures::future::BoxFuture;
+use tokio::sync::{Mutex, mpsc};
 
 use crate::catalog_port::{AddLocators, AddOutcome, Replica};
 use crate::data_path::progress::Straggler;
 use crate::replicator::{Counters, Replicator};
+use crate::runner::{Job, Registration, Round};
 use crate::writer_session::WriterSession;
 
 /// The maximum number of stragglers per commit.
 const STRAGGLERS_MAX: usize = 256;
 /// The maximum number of copies per delete.
 const DELETES_MAX: usize = 128;
+/// The delay between rounds while a queue is empty. A new entry ends it.
+const IDLE_INTERVAL: Duration = Duration::from_secs(3_600);
 
-/// Registers stragglers until the replicator is dropped.
-pub(crate) async fn register_stragglers(replicator: Weak<Replicator>, mut queue: mpsc::Receiver<Straggler>) {
-    let mut batch = Vec::new();
-    while queue.recv_many(&mut batch, STRAGGLERS_MAX).await > 0 {
-        let Some(replicator) = replicator.upgrade() else { return };
-        if batch.len() < STRAGGLERS_MAX {
-            tokio::time::sleep(replicator.config.straggler_batch_delay).await;
-            while batch.len() < STRAGGLERS_MAX {
-                let Ok(more) = queue.try_recv() else { break };
-                batch.push(more);
+/// The receiving end of a queue, which outlives a panic of its job.
+type Queue<T> = Arc<Mutex<mpsc::Receiver<T>>>;
+
+/// The job that registers stragglers.
+pub(crate) fn registration_job(replicator: &Arc<Replicator>, queue: mpsc::Receiver<Straggler>) -> Registration {
+    let (replicator, queue) = (Arc::downgrade(replicator), Queue::new(queue.into()));
+    let create = move |_| Register { replicator: replicator.clone(), queue: queue.clone(), batch: Vec::new() };
+    Registration::new("late-copies", IDLE_INTERVAL, create).cancellable()
+}
+
+/// The job that deletes unreferenced copies, with one queue for each zone. Failed deletes are left to the garbage collector.
+pub(crate) fn discard_job(replicator: &Arc<Replicator>, queues: Vec<mpsc::Receiver<(Replica, ChunkId)>>) -> Registration {
+    let replicator = Arc::downgrade(replicator);
+    let queues: Vec<Queue<_>> = queues.into_iter().map(|queue| Queue::new(queue.into())).collect();
+    let create = move |_, zone: ZoneIndex| Discard {
+        replicator: replicator.clone(),
+        zone,
+        queue: queues[zone.get()].clone(),
+        batch: Vec::new(),
+    };
+    Registration::per_zone("discard", IDLE_INTERVAL, create).cancellable()
+}
+
+/// Waits for the first entries of a batch. The queue closes only with the replicator, which also stops the job.
+async fn receive<T>(queue: &Queue<T>, batch: &mut Vec<T>, count_max: usize) {
+    if queue.lock().await.recv_many(batch, count_max).await == 0 {
+        std::future::pending::<()>().await;
+    }
+}
+
+struct Register {
+    replicator: Weak<Replicator>,
+    queue: Queue<Straggler>,
+    batch: Vec<Straggler>,
+}
+
+impl Job for Register {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let Some(replicator) = self.replicator.upgrade().filter(|_| !self.batch.is_empty()) else { return Ok(false) };
+            if self.batch.len() < STRAGGLERS_MAX {
+                tokio::time::sleep(replicator.config.straggler_batch_delay).await;
+                let (mut queue, room) = (self.queue.lock().await, STRAGGLERS_MAX - self.batch.len());
+                self.batch.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
             }
-        }
-        register_batch(&replicator, std::mem::take(&mut batch)).await;
+            register_batch(&replicator, std::mem::take(&mut self.batch)).await;
+            Ok(false)
+        })
+    }
+
+    fn wait_for_work(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(receive(&self.queue, &mut self.batch, STRAGGLERS_MAX))
     }
 }
 
@@ -88,22 +132,32 @@ fn settle(replicator: &Arc<Replicator>, additions: Vec<AddLocators>, outcomes: V
     }
 }
 
-/// Deletes copies in one zone until the replicator is dropped. Failed deletes are left to the garbage collector.
-pub(crate) async fn delete_copies(replicator: Weak<Replicator>, zone: ZoneIndex, mut queue: mpsc::Receiver<(Replica, ChunkId)>) {
-    let mut batch = Vec::new();
-    while queue.recv_many(&mut batch, DELETES_MAX).await > 0 {
-        let Some(replicator) = replicator.upgrade() else { return };
-        // Copies of an earlier incarnation were lost with it, and their locators may now refer to new copies of the same chunks.
-        let incarnation = replicator.zones.incarnation(zone);
-        let present: Vec<(Locator, ChunkId)> = std::mem::take(&mut batch)
-            .into_iter()
-            .filter(|(replica, _)| Some(replica.incarnation) == incarnation)
-            .map(|(replica, id)| (replica.locator, id))
-            .collect();
-        if !present.is_empty() {
-            let responses = replicator.zones.delete(zone, &present).await;
-            let deleted = responses.iter().filter(|response| response.is_ok()).count();
-            Counters::add(&replicator.counters.copies_discarded, deleted);
-        }
+struct Discard {
+    replicator: Weak<Replicator>,
+    zone: ZoneIndex,
+    queue: Queue<(Replica, ChunkId)>,
+    batch: Vec<(Replica, ChunkId)>,
+}
+
+impl Job for Discard {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let Some(replicator) = self.replicator.upgrade() else { return Ok(false) };
+            // Copies of an earlier incarnation were lost with it, and their locators may now refer to new copies of the same
+            // chunks.
+            let incarnation = replicator.zones.incarnation(self.zone);
+            let present = self.batch.drain(..).filter(|(replica, _)| Some(replica.incarnation) == incarnation);
+            let present: Vec<(Locator, ChunkId)> = present.map(|(replica, id)| (replica.locator, id)).collect();
+            if !present.is_empty() {
+                let responses = replicator.zones.delete(self.zone, &present).await;
+                let deleted = responses.iter().filter(|response| response.is_ok()).count();
+                Counters::add(&replicator.counters.copies_discarded, deleted);
+            }
+            Ok(false)
+        })
+    }
+
+    fn wait_for_work(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(receive(&self.queue, &mut self.batch, DELETES_MAX))
     }
 }

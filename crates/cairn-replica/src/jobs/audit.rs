@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use crate::catalog_port::{Blob, PerZone, PortResult, Replica, SessionView};
 use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
-use crate::jobs::rate_limit::RateLimiter;
+use crate::rate_limit::RateLimiter;
 use crate::replicator::Replicator;
 
 /// Limits and timing of an audit.

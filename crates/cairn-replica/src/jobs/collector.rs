@@ -19,17 +19,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ChunkId, Incarnation, Locator, ZoneIndex};
 use cairn_zone::{Found, ZoneError};
-use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use crate::catalog_port::{PerZone, PortResult, Replica};
-use crate::jobs::leases::Work;
 use crate::jobs::sweep_plan::{Scope, SweepHistory, ViewHistory};
 use crate::replicator::{DisabledRule, Replicator};
-use crate::tasks::{Pauses, run_rounds};
+use crate::runner::{Context, Counter, Job, Registration, Round};
 
 /// Limits and timing of the garbage collector.
 #[derive(Debug, Clone)]
@@ -60,22 +56,18 @@ impl Default for CollectorConfig {
     }
 }
 
-/// The garbage collector's counters since startup.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct CollectorProgress {
-    /// Finished sweeps of each zone.
-    pub sweeps: [u64; ZONE_COUNT],
-    /// The full sweeps among them.
-    pub whole_sweeps: [u64; ZONE_COUNT],
-    /// Copies that were listed.
-    pub listed: u64,
-    /// Copies that were looked up in the catalog.
-    pub asked: u64,
-    /// Orphans that were deleted.
-    pub deleted: u64,
-    /// Failed deletes, which are retried.
-    pub failed: u64,
-}
+/// Finished sweeps of each zone.
+pub const SWEEPS: PerZone<Counter> = [Counter("sweeps_0"), Counter("sweeps_1"), Counter("sweeps_2")];
+/// The full sweeps among them.
+pub const FULL_SWEEPS: PerZone<Counter> = [Counter("full_sweeps_0"), Counter("full_sweeps_1"), Counter("full_sweeps_2")];
+/// Copies that were listed.
+pub const COPIES_LISTED: Counter = Counter("copies_listed");
+/// Copies that were looked up in the catalog.
+pub const COPIES_LOOKED_UP: Counter = Counter("copies_looked_up");
+/// Orphans that were deleted.
+pub const ORPHANS_DELETED: Counter = Counter("orphans_deleted");
+/// Failed deletes, which are retried.
+pub const ORPHAN_DELETES_FAILED: Counter = Counter("orphan_deletes_failed");
 
 /// A running sweep of one zone.
 struct Sweep {
@@ -97,20 +89,28 @@ struct ZoneState {
     sweep: Option<Sweep>,
 }
 
-#[derive(Default)]
-struct State {
+/// The job that deletes orphaned copies. Several gateways can safely collect at the same time.
+pub fn job(replicator: &Arc<Replicator>, config: CollectorConfig) -> Registration {
+    let (replicator, page_pause) = (Arc::clone(replicator), config.page_pause);
+    let registration = Registration::new("orphans", config.session_check_interval, move |context| Collector {
+        context,
+        replicator: Arc::clone(&replicator),
+        config: config.clone(),
+        views: ViewHistory::default(),
+        generation: 0,
+        zones: PerZone::default(),
+    });
+    registration.lease("collect").busy_delay(page_pause).progress(ORPHANS_DELETED).pausable()
+}
+
+struct Collector {
+    context: Arc<Context>,
+    replicator: Arc<Replicator>,
+    config: CollectorConfig,
     views: ViewHistory,
     /// The catalog generation of these views.
     generation: u64,
     zones: PerZone<ZoneState>,
-}
-
-/// Deletes orphaned copies.
-pub struct Collector {
-    replicator: Arc<Replicator>,
-    config: CollectorConfig,
-    state: tokio::sync::Mutex<State>,
-    progress: Mutex<CollectorProgress>,
 }
 
 /// The outcome of sweeping one page.
@@ -132,63 +132,50 @@ enum PageGarbage {
     OfAnotherGeneration,
 }
 
-impl Collector {
-    /// Creates a collector. Several gateways can safely collect at the same time.
-    #[must_use]
-    pub fn new(replicator: Arc<Replicator>, config: CollectorConfig) -> Self {
-        Self { replicator, config, state: tokio::sync::Mutex::default(), progress: Mutex::new(CollectorProgress::default()) }
-    }
-
-    /// The current counters.
-    #[must_use]
-    pub fn progress(&self) -> CollectorProgress {
-        *self.progress.lock()
-    }
-
-    /// Runs until shutdown.
-    pub async fn run(&self, shutdown: watch::Receiver<bool>) {
-        let pauses = Pauses { busy: self.config.page_pause, idle: self.config.session_check_interval };
-        run_rounds(shutdown, pauses, "garbage collection is paused until the catalog is available", || self.tick()).await;
-    }
-
+impl Job for Collector {
     /// Sweeps one page of each zone that has a running sweep. If there is none, it checks the sessions first. An offline zone is
-    /// skipped until the next session check. Returns whether more work is ready.
-    pub async fn tick(&self) -> PortResult<bool> {
-        let mut state = self.state.lock().await;
-        // A gateway that gets the lease later can use its own views, because sessions stay closed within a generation.
-        if !self.replicator.does(Work::Collect).await? {
-            return Ok(false);
-        }
-        let State { views, generation, zones } = &mut *state;
-        let is_going_on = |zone: &ZoneState| zone.sweep.as_ref().is_some_and(|sweep| !sweep.paused);
-        if !zones.iter().any(is_going_on) {
-            self.check_sessions(views, generation, zones).await?;
-        }
-        for (zone, ZoneState { swept, sweep: in_flight }) in ZoneIndex::ALL.into_iter().zip(zones.iter_mut()) {
-            let Some(sweep) = in_flight.as_mut().filter(|sweep| !sweep.paused) else { continue };
-            match self.page(zone, sweep).await? {
-                PageOutcome::More => {}
-                PageOutcome::Later => sweep.paused = true,
-                PageOutcome::Abandoned => *in_flight = None,
-                PageOutcome::Last => {
-                    if !sweep.failed {
-                        swept.finished(&sweep.scope);
-                    }
-                    self.count_sweep(zone, &sweep.scope);
-                    *in_flight = None;
+    /// skipped until the next session check.
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            // A gateway that gets the lease later can use its own views, because sessions stay closed within a generation.
+            if !self.context.has_lease().await? {
+                return Ok(false);
+            }
+            let is_sweeping = |zone: &ZoneState| zone.sweep.as_ref().is_some_and(|sweep| !sweep.paused);
+            if !self.zones.iter().any(is_sweeping) {
+                self.check_sessions().await?;
+            }
+            for zone in ZoneIndex::ALL {
+                self.continue_sweep(zone).await?;
+            }
+            Ok(self.zones.iter().any(is_sweeping))
+        })
+    }
+}
+
+impl Collector {
+    async fn continue_sweep(&mut self, zone: ZoneIndex) -> PortResult<()> {
+        let Some(mut sweep) = self.zones[zone.get()].sweep.take_if(|sweep| !sweep.paused) else { return Ok(()) };
+        let outcome = self.page(zone, &mut sweep).await;
+        let state = &mut self.zones[zone.get()];
+        match outcome {
+            Ok(PageOutcome::More) | Err(_) => state.sweep = Some(sweep),
+            Ok(PageOutcome::Later) => state.sweep = Some(Sweep { paused: true, ..sweep }),
+            Ok(PageOutcome::Abandoned) => {}
+            Ok(PageOutcome::Last) => {
+                if !sweep.failed {
+                    state.swept.finished(&sweep.scope);
                 }
+                self.context.advance(SWEEPS[zone.get()], 1);
+                self.context.add(FULL_SWEEPS[zone.get()], sweep.scope.is_whole().into());
             }
         }
-        Ok(zones.iter().any(is_going_on))
+        outcome.map(drop)
     }
 
     /// Closes dead sessions before any listing (S2), and starts the sweeps that are due.
-    async fn check_sessions(
-        &self,
-        views: &mut ViewHistory,
-        generation: &mut u64,
-        zones: &mut PerZone<ZoneState>,
-    ) -> PortResult<()> {
+    async fn check_sessions(&mut self) -> PortResult<()> {
+        let Self { views, generation, zones, .. } = self;
         let view = self.replicator.catalog.close_dead_sessions().await?;
         if view.generation != *generation {
             // The views and the sweep history belong to the previous generation.
@@ -218,16 +205,6 @@ impl Collector {
         Ok(())
     }
 
-    fn count_sweep(&self, zone: ZoneIndex, scope: &Scope) {
-        let mut progress = self.progress.lock();
-        let CollectorProgress { sweeps, whole_sweeps, .. } = &mut *progress;
-        for (counts, counted) in [(sweeps, true), (whole_sweeps, scope.is_whole())] {
-            if let Some(count) = counts.get_mut(zone.get()).filter(|_| counted) {
-                *count += 1;
-            }
-        }
-    }
-
     async fn page(&self, zone: ZoneIndex, sweep: &mut Sweep) -> PortResult<PageOutcome> {
         let zones = &self.replicator.zones;
         let Some(incarnation) = zones.incarnation(zone) else {
@@ -249,7 +226,7 @@ impl Collector {
                 });
             }
         };
-        self.progress.lock().listed += page.found.len() as u64;
+        self.context.add(COPIES_LISTED, page.found.len() as u64);
         match self.delete_garbage(sweep, zone, incarnation, page.found).await? {
             PageGarbage::AllGone => {}
             PageGarbage::SomeStay => sweep.failed = true,
@@ -278,7 +255,7 @@ impl Collector {
         // All these sessions were closed before this query, so a copy that is unreferenced now stays unreferenced.
         let places = candidates.iter().map(|found| (found.id, Replica { incarnation, locator: found.locator.clone() })).collect();
         let mut named = self.replicator.catalog.named(zone, places).await?.into_iter();
-        self.progress.lock().asked += candidates.len() as u64;
+        self.context.add(COPIES_LOOKED_UP, candidates.len() as u64);
         candidates.retain(|_| !named.next().unwrap_or(true) || self.replicator.disables(DisabledRule::ReferenceCheck));
         if self.replicator.disables(DisabledRule::ClosingFirst) {
             let view = self.replicator.catalog.close_dead_sessions().await?;
@@ -311,16 +288,15 @@ impl Collector {
         let targets: Vec<(Locator, ChunkId)> = garbage.into_iter().map(|found| (found.locator, found.id)).collect();
         let responses = self.replicator.zones.delete(zone, &targets).await;
         let mut all = true;
-        let mut progress = self.progress.lock();
         for ((locator, id), response) in targets.iter().zip(responses) {
             match response {
                 Ok(()) => {
                     tracing::debug!(chunk = ?id, %zone, ?locator, "deleted an orphaned copy");
-                    progress.deleted += 1;
+                    self.context.advance(ORPHANS_DELETED, 1);
                 }
                 Err(error) => {
                     tracing::debug!(chunk = ?id, %zone, ?locator, %error, "cannot delete an orphaned copy");
-                    progress.failed += 1;
+                    self.context.add(ORPHAN_DELETES_FAILED, 1);
                     all = false;
                 }
             }

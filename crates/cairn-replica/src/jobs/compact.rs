@@ -24,17 +24,13 @@ use bytes::Bytes;
 use cairn_types::frame::ChunkShape;
 use cairn_types::{BlobId, ChunkId, Incarnation, Locator, SessionId, ZoneIndex};
 use cairn_zone::{Found, ZoneError};
-use futures::future::join_all;
-use parking_lot::Mutex;
-use tokio::sync::watch;
 
-use crate::catalog_port::{Blob, MoveLocator, PerZone, PortError, PortResult, Replica};
+use crate::catalog_port::{Blob, MoveLocator, PortError, PortResult, Replica};
 use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
-use crate::jobs::leases::Work;
-use crate::jobs::rate_limit::{RateLimiter, RisingRateLimiter};
+use crate::rate_limit::RisingRateLimiter;
 use crate::replicator::{DisabledRule, Replicator};
-use crate::tasks::{Pauses, Stop, run_rounds};
+use crate::runner::{Context, Counter, Job, Registration, Round};
 use crate::writer_session::WriterSession;
 use crate::zones::circuit_breaker::Admission;
 
@@ -75,22 +71,18 @@ impl Default for CompactionConfig {
     }
 }
 
-/// Compaction counters since startup.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct CompactionProgress {
-    /// Chunks that were moved.
-    pub moved: u64,
-    /// Their stored bytes.
-    pub bytes_moved: u64,
-    /// New copies that were discarded because the record had changed.
-    pub refused: u64,
-    /// Failed moves, which are retried.
-    pub failed: u64,
-    /// Old copies that await deletion.
-    pub waiting: u64,
-    /// Old copies that were deleted.
-    pub deleted: u64,
-}
+/// Chunks that were moved.
+pub const CHUNKS_MOVED: Counter = Counter("chunks_moved");
+/// Their stored bytes.
+pub const BYTES_MOVED: Counter = Counter("bytes_moved");
+/// New copies that were discarded because the record had changed.
+pub const MOVES_REFUSED: Counter = Counter("moves_refused");
+/// Failed moves, which are retried.
+pub const MOVES_FAILED: Counter = Counter("moves_failed");
+/// Old copies that await deletion.
+pub const OLD_COPIES_WAITING: Counter = Counter("old_copies_waiting");
+/// Old copies that were deleted.
+pub const OLD_COPIES_DELETED: Counter = Counter("old_copies_deleted");
 
 /// A replaced copy that awaits deletion.
 struct OldCopy {
@@ -111,8 +103,12 @@ struct Moved {
     shape: ChunkShape,
 }
 
-/// The state of one zone's compaction.
-struct State {
+/// One zone's compaction.
+struct Compaction {
+    context: Arc<Context>,
+    replicator: Arc<Replicator>,
+    config: CompactionConfig,
+    zone: ZoneIndex,
     /// The cursor of the scan, or `None` at its start.
     from: Option<Bytes>,
     /// When the scan began.
@@ -146,91 +142,52 @@ const REFUSED_MAX: u32 = 8;
 /// The cost of skipping a listed chunk, in bytes of the rate limit.
 const SCAN_COST_BYTES: u64 = 4096;
 
-/// The compaction job.
-pub struct CompactionWorker {
-    replicator: Arc<Replicator>,
-    config: CompactionConfig,
-    states: PerZone<tokio::sync::Mutex<State>>,
-    limiter: Mutex<RateLimiter>,
-    progress: Mutex<CompactionProgress>,
-    /// The number of old copies that await deletion in each zone.
-    waiting: Mutex<PerZone<u64>>,
-    stop: Stop,
+/// The compaction job. Several gateways can safely compact at the same time: if two move a chunk, only one commit succeeds.
+pub fn job(replicator: &Arc<Replicator>, config: CompactionConfig) -> Registration {
+    let replicator = Arc::clone(replicator);
+    let (rate, burst) = (config.bytes_per_second, config.moved_bytes_max.min(config.bytes_per_second));
+    let registration = Registration::per_zone("compaction", config.idle_pause, move |context, zone| Compaction {
+        context,
+        replicator: Arc::clone(&replicator),
+        config: config.clone(),
+        zone,
+        from: None,
+        began: Duration::ZERO,
+        limiter: RisingRateLimiter::new(config.moves_per_second),
+        waiting: VecDeque::new(),
+        unknown: None,
+    });
+    registration.local_lease("compact").rate_limit(rate, burst).progress(CHUNKS_MOVED).pausable()
 }
 
-impl CompactionWorker {
-    /// Creates a worker. Several gateways can safely compact at the same time: if two move a chunk, only one commit succeeds.
-    #[must_use]
-    pub fn new(replicator: Arc<Replicator>, config: CompactionConfig) -> Self {
-        let limiter = RateLimiter::new(config.bytes_per_second, config.moved_bytes_max.min(config.bytes_per_second));
-        let states = ZoneIndex::ALL.map(|_| {
-            let limiter = RisingRateLimiter::new(config.moves_per_second);
-            State { from: None, began: Duration::ZERO, limiter, waiting: VecDeque::new(), unknown: None }.into()
-        });
-        Self {
-            replicator,
-            config,
-            states,
-            limiter: Mutex::new(limiter),
-            progress: Mutex::default(),
-            waiting: Mutex::default(),
-            stop: Stop::default(),
-        }
+impl Job for Compaction {
+    /// Deletes some of the zone's old copies that are due, and moves one page of chunks.
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let more = self.delete_due().await;
+            // Resolve an unknown outcome even if the lease has moved to another gateway.
+            let may_move = self.unknown.is_some() || self.context.has_lease().await?;
+            let moved = if may_move { self.move_page().await } else { Ok(false) };
+            self.context.set(OLD_COPIES_WAITING, self.waiting.len() as u64);
+            Ok(moved? || more)
+        })
     }
+}
 
-    /// The current counters.
-    #[must_use]
-    pub fn progress(&self) -> CompactionProgress {
-        CompactionProgress { waiting: self.waiting.lock().iter().sum(), ..*self.progress.lock() }
-    }
-
-    /// Runs until shutdown, independently for each zone.
-    pub async fn run(&self, shutdown: watch::Receiver<bool>) {
-        self.stop.watch(shutdown.clone());
-        let pauses = Pauses { busy: Duration::ZERO, idle: self.config.idle_pause };
-        let rounds = ZoneIndex::ALL.map(|zone| {
-            run_rounds(shutdown.clone(), pauses, "compaction is paused until the catalog is available", move || self.tick(zone))
-        });
-        join_all(rounds).await;
-    }
-
-    /// Waits until the rate limit allows these bytes, or until shutdown.
-    async fn throttle(&self, bytes: u64) {
-        let pause = self.limiter.lock().take(self.replicator.zones.now(), bytes);
-        self.stop.sleep(pause).await;
-    }
-
-    /// Deletes some of the zone's old copies that are due, and moves one page of chunks. Returns whether more work is ready.
-    pub async fn tick(&self, zone: ZoneIndex) -> PortResult<bool> {
-        let Some(state) = self.states.get(zone.get()) else { return Ok(false) };
-        let mut state = state.lock().await;
-        let more = self.delete_due(&mut state, zone).await;
-        // Resolve an unknown outcome even if the lease has moved to another gateway.
-        let is_ours = state.unknown.is_some() || self.replicator.does(Work::Compact(zone)).await?;
-        let moved = if is_ours { self.move_page(&mut state, zone).await } else { Ok(false) };
-        self.count_waiting(&state, zone);
-        Ok(moved? || more)
-    }
-
-    fn count_waiting(&self, state: &State, zone: ZoneIndex) {
-        if let Some(count) = self.waiting.lock().get_mut(zone.get()) {
-            *count = state.waiting.len() as u64;
-        }
-    }
-
-    async fn move_page(&self, state: &mut State, zone: ZoneIndex) -> PortResult<bool> {
-        let zones = &self.replicator.zones;
+impl Compaction {
+    async fn move_page(&mut self) -> PortResult<bool> {
+        let (zones, zone) = (Arc::clone(&self.replicator.zones), self.zone);
         let incarnations = self.replicator.refresh_incarnations().await?;
         let Some(session) = self.replicator.session().filter(|session| session.is_open()) else {
             return Ok(false);
         };
-        self.retry_unknown_commit(state, &session).await?;
-        if state.waiting.len() >= self.config.waiting_max {
+        self.retry_unknown_commit(&session).await?;
+        if self.waiting.len() >= self.config.waiting_max {
             return Ok(false);
         }
-        let from = state.from.take();
+        let from = self.from.take();
         if from.is_none() {
-            state.began = zones.now();
+            self.began = zones.now();
         }
         // A copy in an incarnation that the catalog does not know could not be registered. An unhealthy zone needs no extra load.
         let Some(incarnation) = zones.incarnation(zone).filter(|incarnation| incarnations.get(zone.get()) == Some(incarnation))
@@ -248,14 +205,14 @@ impl CompactionWorker {
                 return Ok(false);
             }
         };
-        match self.move_all(state, &session, zone, incarnation, page.found).await {
+        match self.move_all(&session, incarnation, page.found).await {
             Ok(unreadable) => {
-                state.from = page.next;
-                unreadable.map_or(Ok(state.from.is_some()), Err)
+                self.from = page.next;
+                unreadable.map_or(Ok(self.from.is_some()), Err)
             }
             Err(error) => {
                 // Restart the unfinished page.
-                state.from = from;
+                self.from = from;
                 Err(error)
             }
         }
@@ -263,19 +220,17 @@ impl CompactionWorker {
 
     /// Moves the listed chunks. Returns the error of an unreadable record in `Ok`. `Err` means that the catalog is unavailable.
     async fn move_all(
-        &self,
-        state: &mut State,
+        &mut self,
         session: &Arc<WriterSession>,
-        zone: ZoneIndex,
         incarnation: Incarnation,
         listed: Vec<Found>,
     ) -> PortResult<Option<PortError>> {
         let (records, unreadable) = self.records(listed.iter().map(|found| found.id.blob).collect()).await?;
-        let zones = &self.replicator.zones;
+        let (zones, zone) = (Arc::clone(&self.replicator.zones), self.zone);
         let mut moves = Vec::new();
         let mut bytes = 0;
         for found in listed {
-            if self.stop.is_set() {
+            if self.context.should_stop() {
                 break;
             }
             let from = Replica { incarnation, locator: found.locator };
@@ -290,17 +245,17 @@ impl CompactionWorker {
                     moves.push(moved);
                     if zones.has_space_to_spare(zone).await {
                         let now = zones.now();
-                        self.stop.sleep(state.limiter.take(now, now.saturating_sub(state.began), 1)).await;
+                        self.context.sleep(self.limiter.take(now, now.saturating_sub(self.began), 1)).await;
                     }
                 }
-                None => self.throttle(SCAN_COST_BYTES).await,
+                None => self.context.throttle(SCAN_COST_BYTES).await,
             }
             if moves.len() >= self.config.moves_max || bytes >= self.config.moved_bytes_max {
-                self.commit_moves(state, session, std::mem::take(&mut moves)).await?;
+                self.commit_moves(session, std::mem::take(&mut moves)).await?;
                 bytes = 0;
             }
         }
-        self.commit_moves(state, session, moves).await?;
+        self.commit_moves(session, moves).await?;
         Ok(unreadable)
     }
 
@@ -319,7 +274,7 @@ impl CompactionWorker {
                 Ok(found) => records.extend(found.map(|blob| (id, blob))),
                 Err(error) => {
                     tracing::debug!(%error, blob = ?id, "cannot read a blob record for compaction");
-                    self.progress.lock().failed += 1;
+                    self.context.add(MOVES_FAILED, 1);
                     unreadable = Some(error);
                 }
             }
@@ -332,7 +287,7 @@ impl CompactionWorker {
         let chunk = blob.chunk(id.ordinal).filter(|_| !blob.pending_deletion)?;
         let referenced = chunk.replicas.get(zone.get()).and_then(Option::as_ref);
         let shape = blob.shape(chunk).ok().filter(|_| referenced == Some(&from))?;
-        self.throttle(shape.stored_length()).await;
+        self.context.throttle(shape.stored_length()).await;
         let zones = &self.replicator.zones;
         let pieces = match copy::read_shaped(zones, zone, &from, id, shape).await {
             Ok(pieces) => pieces,
@@ -346,7 +301,7 @@ impl CompactionWorker {
             }
             Err(error) => {
                 tracing::debug!(%zone, %error, "cannot read a chunk for compaction");
-                self.progress.lock().failed += 1;
+                self.context.add(MOVES_FAILED, 1);
                 return None;
             }
         };
@@ -357,34 +312,34 @@ impl CompactionWorker {
             }
             Err(error) => {
                 tracing::debug!(%zone, %error, "cannot write a chunk for compaction");
-                self.progress.lock().failed += 1;
+                self.context.add(MOVES_FAILED, 1);
                 None
             }
         }
     }
 
     /// Retries a commit with an unknown outcome. This is safe because moves are idempotent.
-    async fn retry_unknown_commit(&self, state: &mut State, session: &WriterSession) -> PortResult<()> {
-        let Some(mut unknown) = state.unknown.take() else { return Ok(()) };
+    async fn retry_unknown_commit(&mut self, session: &WriterSession) -> PortResult<()> {
+        let Some(mut unknown) = self.unknown.take() else { return Ok(()) };
         if unknown.session != session.id() {
             // The garbage collector may be deleting the old session's unreferenced copies, so they must not be registered now.
-            self.progress.lock().failed += unknown.moves.len() as u64;
+            self.context.add(MOVES_FAILED, unknown.moves.len() as u64);
             return Ok(());
         }
         match self.try_commit(unknown.session, &unknown.moves).await {
             Ok((generation, responses)) => {
                 // A rejected move may still have been applied by an earlier attempt. Delete neither copy. A sweep finds the
                 // orphan.
-                self.apply_results(state, unknown.moves, generation, responses, |_| {});
+                self.apply_results(unknown.moves, generation, responses);
                 Ok(())
             }
             Err(error) => {
                 unknown.attempts += 1;
                 if unknown.attempts < COMMIT_ATTEMPTS_MAX {
-                    state.unknown = Some(unknown);
+                    self.unknown = Some(unknown);
                 } else {
                     tracing::warn!(%error, "abandoned a compaction commit with an unknown outcome; garbage collection will remove the unused copies");
-                    self.progress.lock().failed += unknown.moves.len() as u64;
+                    self.context.add(MOVES_FAILED, unknown.moves.len() as u64);
                 }
                 Err(error)
             }
@@ -401,7 +356,7 @@ impl CompactionWorker {
     /// Replaces the old locators with the new ones and deletes rejected copies. After an unknown outcome it deletes nothing, and
     /// the commit is retried before any other move. Otherwise unreferenced copies would accumulate as fast as they can be
     /// written.
-    async fn commit_moves(&self, state: &mut State, session: &WriterSession, moves: Vec<Moved>) -> PortResult<()> {
+    async fn commit_moves(&mut self, session: &WriterSession, moves: Vec<Moved>) -> PortResult<()> {
         if moves.is_empty() {
             return Ok(());
         }
@@ -412,58 +367,53 @@ impl CompactionWorker {
         }
         match self.try_commit(session.id(), &moves).await {
             Ok((generation, responses)) => {
-                let lost = |MoveLocator { zone, to, chunk, .. }| self.replicator.queue_delete(zone, to, chunk);
-                self.apply_results(state, moves, generation, responses, lost);
+                for MoveLocator { zone, to, chunk, .. } in self.apply_results(moves, generation, responses) {
+                    self.replicator.queue_delete(zone, to, chunk);
+                }
                 Ok(())
             }
             Err(error) => {
                 tracing::debug!(%error, count = moves.len(), "the outcome of a compaction commit is unknown");
-                state.unknown = Some(UnknownCommit { session: session.id(), moves, attempts: 1 });
+                self.unknown = Some(UnknownCommit { session: session.id(), moves, attempts: 1 });
                 Err(error)
             }
         }
     }
 
-    /// Applies the results of a commit. Calls `lost` for each rejected move.
-    fn apply_results(
-        &self,
-        state: &mut State,
-        moves: Vec<Moved>,
-        generation: u64,
-        responses: Vec<bool>,
-        lost: impl Fn(MoveLocator),
-    ) {
+    /// Applies the results of a commit, and returns the rejected moves.
+    fn apply_results(&mut self, moves: Vec<Moved>, generation: u64, responses: Vec<bool>) -> Vec<MoveLocator> {
+        let mut rejected = Vec::new();
         let due = self.replicator.zones.now() + self.config.linger;
-        let mut progress = self.progress.lock();
         for (Moved { move_, shape }, is_referenced) in moves.into_iter().zip(responses) {
             if is_referenced {
-                progress.moved += 1;
-                progress.bytes_moved += shape.stored_length();
+                self.context.advance(CHUNKS_MOVED, 1);
+                self.context.add(BYTES_MOVED, shape.stored_length());
                 let MoveLocator { chunk: id, from, to, .. } = move_;
-                state.waiting.push_back(OldCopy { due, id, from, to: Some((to, shape)), generation, refused: 0 });
+                self.waiting.push_back(OldCopy { due, id, from, to: Some((to, shape)), generation, refused: 0 });
             } else {
-                progress.refused += 1;
-                lost(move_);
+                self.context.add(MOVES_REFUSED, 1);
+                rejected.push(move_);
             }
         }
+        rejected
     }
 
     /// Deletes some old copies that are due, and returns whether more are due. No copy is registered twice, so an old copy stays
     /// unreferenced unless the catalog has lost the move (P5). The catalog is queried to rule that out.
-    async fn delete_due(&self, state: &mut State, zone: ZoneIndex) -> bool {
-        let zones = &self.replicator.zones;
+    async fn delete_due(&mut self) -> bool {
+        let (zones, zone) = (&self.replicator.zones, self.zone);
         let Some(incarnation) = zones.incarnation(zone) else { return false };
         let now = zones.now();
-        let count = state.waiting.iter().take(DELETES_MAX).take_while(|old| old.due <= now).count();
+        let count = self.waiting.iter().take(DELETES_MAX).take_while(|old| old.due <= now).count();
         // Copies of an earlier incarnation were lost with it.
-        let some: Vec<OldCopy> = state.waiting.drain(..count).filter(|old| old.from.incarnation == incarnation).collect();
+        let some: Vec<OldCopy> = self.waiting.drain(..count).filter(|old| old.from.incarnation == incarnation).collect();
         let (mut ready, mut later) = (Vec::new(), Vec::new());
         let released = match self.released(zone, &some).await {
             Ok(released) => released,
             Err(error) => {
                 tracing::debug!(%error, %zone, "cannot check whether moved chunks are still referenced");
                 let due = zones.now() + self.config.linger;
-                state.waiting.extend(some.into_iter().map(|old| OldCopy { due, ..old }));
+                self.waiting.extend(some.into_iter().map(|old| OldCopy { due, ..old }));
                 return false;
             }
         };
@@ -486,10 +436,10 @@ impl CompactionWorker {
                 later.push(old);
             }
         }
-        self.progress.lock().deleted += deleted;
+        self.context.advance(OLD_COPIES_DELETED, deleted);
         let due = zones.now() + self.config.linger;
         let more = later.is_empty() && count == DELETES_MAX;
-        state.waiting.extend(later.into_iter().map(|old| OldCopy { due, ..old }));
+        self.waiting.extend(later.into_iter().map(|old| OldCopy { due, ..old }));
         more
     }
 
@@ -515,9 +465,9 @@ impl CompactionWorker {
     /// is kept.
     async fn is_replaced(&self, zone: ZoneIndex, old: &mut OldCopy) -> bool {
         let Some((to, shape)) = &old.to else { return true };
-        self.throttle(shape.stored_length()).await;
-        // At shutdown, leave the copy to the garbage collector. In a hung zone, each read would take a full deadline.
-        if self.stop.is_set() || self.replicator.zones.admit_read(zone) == Admission::Skip {
+        self.context.throttle(shape.stored_length()).await;
+        // If the job should stop, keep the copy. In a hung zone, each read would take a full deadline.
+        if self.context.should_stop() || self.replicator.zones.admit_read(zone) == Admission::Skip {
             return false;
         }
         match copy::read_shaped(&self.replicator.zones, zone, to, old.id, *shape).await {

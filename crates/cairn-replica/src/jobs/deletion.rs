@@ -9,18 +9,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BlobId, ChunkId, Incarnation, Locator, ZoneIndex};
 use cairn_zone::ZoneError;
-use futures::future::join_all;
-use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use crate::catalog_port::{Blob, DuePage, PendingDeletionPosition, PortResult};
-use crate::jobs::leases::Work;
-use crate::jobs::rate_limit::RisingRateLimiter;
+use crate::rate_limit::RisingRateLimiter;
 use crate::replicator::Replicator;
-use crate::tasks::{Pauses, Stop, run_rounds};
+use crate::runner::{Context, Counter, Job, Registration, Round};
 
 /// Limits and timing of the deletion job.
 #[derive(Debug, Clone)]
@@ -41,28 +36,15 @@ impl Default for DeletionConfig {
     }
 }
 
-/// The deletion job's counters, for each zone.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct DeletionProgress {
-    /// Blobs whose deletion was confirmed.
-    pub confirmed: [u64; ZONE_COUNT],
-    /// Chunks that were deleted.
-    pub chunks_deleted: [u64; ZONE_COUNT],
-    /// Due blobs of the last page whose deletion could not be confirmed, or `None` if the zone was offline.
-    pub unconfirmed: [Option<u64>; ZONE_COUNT],
-    /// How long the oldest blob of the last page was overdue. Zero if the zone is offline or another gateway holds the lease.
-    pub overdue: [Duration; ZONE_COUNT],
-}
+/// Blobs whose deletion was confirmed.
+pub const BLOBS_DELETED: Counter = Counter("blobs_deleted");
+/// Chunks that were deleted.
+pub const CHUNKS_DELETED: Counter = Counter("chunks_deleted");
+/// How long the oldest blob of the last page was overdue. Zero if the zone is offline or another gateway holds the lease.
+pub const DELETION_OVERDUE_SECONDS: Counter = Counter("deletion_overdue_seconds");
 
 /// Each second's allowance is split into this many deletes, because a client's read may have to wait for a whole delete.
 const BATCHES_PER_SECOND: u64 = 8;
-
-/// The position in one zone's part of the queue.
-struct Scan {
-    /// The cursor of the next page.
-    from: Option<PendingDeletionPosition>,
-    limiter: RisingRateLimiter,
-}
 
 /// The state at the time when a page was listed.
 #[derive(Clone, Copy)]
@@ -74,13 +56,28 @@ struct Listed {
     overdue: Duration,
 }
 
-/// The job that deletes the chunks of blobs pending deletion.
-pub struct DeletionWorker {
+/// The job that deletes the chunks of blobs pending deletion. Several gateways can safely delete at the same time.
+pub fn job(replicator: &Arc<Replicator>, config: DeletionConfig) -> Registration {
+    let replicator = Arc::clone(replicator);
+    let registration = Registration::per_zone("deletion", config.idle_pause, move |context, zone| Deletion {
+        context,
+        replicator: Arc::clone(&replicator),
+        config: config.clone(),
+        zone,
+        from: None,
+        limiter: RisingRateLimiter::new(config.deletes_per_second),
+    });
+    registration.local_lease("condemned").progress(CHUNKS_DELETED).pausable()
+}
+
+struct Deletion {
+    context: Arc<Context>,
     replicator: Arc<Replicator>,
     config: DeletionConfig,
-    walks: [tokio::sync::Mutex<Scan>; ZONE_COUNT],
-    progress: Mutex<DeletionProgress>,
-    stop: Stop,
+    zone: ZoneIndex,
+    /// The cursor of the next page in the zone's part of the queue.
+    from: Option<PendingDeletionPosition>,
+    limiter: RisingRateLimiter,
 }
 
 /// The copies that a zone of this incarnation must delete before it confirms the blob's deletion.
@@ -101,104 +98,51 @@ pub fn is_gone(response: &Result<(), ZoneError>) -> bool {
     matches!(response, Ok(()) | Err(ZoneError::NotFound | ZoneError::Mismatch(_)))
 }
 
-impl DeletionWorker {
-    /// Creates a worker. Several gateways can safely delete at the same time.
-    #[must_use]
-    pub fn new(replicator: Arc<Replicator>, config: DeletionConfig) -> Self {
-        let walks =
-            ZoneIndex::ALL.map(|_| Scan { from: None, limiter: RisingRateLimiter::new(config.deletes_per_second) }.into());
-        Self { replicator, config, walks, progress: Mutex::new(DeletionProgress::default()), stop: Stop::default() }
+impl Job for Deletion {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            if self.context.has_lease().await? {
+                // A zone can confirm deletions only in the incarnation that the catalog knows.
+                let current = self.replicator.refresh_incarnations().await?[self.zone.get()];
+                if self.replicator.zones.incarnation(self.zone) == Some(current) {
+                    return Ok(self.page(current).await?);
+                }
+            }
+            self.context.set(DELETION_OVERDUE_SECONDS, 0);
+            Ok(false)
+        })
     }
+}
 
-    /// The current counters.
-    #[must_use]
-    pub fn progress(&self) -> DeletionProgress {
-        *self.progress.lock()
-    }
-
-    /// Runs until shutdown, independently for each zone.
-    pub async fn run(&self, shutdown: watch::Receiver<bool>) {
-        self.stop.watch(shutdown.clone());
-        let pauses = Pauses { busy: Duration::ZERO, idle: self.config.idle_pause };
-        let waits = "deletion of unreferenced blobs is paused until the catalog is available";
-        join_all(ZoneIndex::ALL.map(|zone| run_rounds(shutdown.clone(), pauses, waits, move || self.tick_zone(zone)))).await;
-    }
-
-    /// Processes one page for each zone, concurrently. Returns whether more work is ready.
-    pub async fn tick(&self) -> PortResult<bool> {
-        let ticks = join_all(ZoneIndex::ALL.map(|zone| self.tick_zone(zone))).await;
-        ticks.into_iter().try_fold(false, |more, tick| Ok(more | tick?))
-    }
-
-    /// Processes one page for a zone. Returns whether more work is ready.
-    async fn tick_zone(&self, zone: ZoneIndex) -> PortResult<bool> {
-        let Some(scan) = self.walks.get(zone.get()) else { return Ok(false) };
-        let mut scan = scan.lock().await;
-        if !self.replicator.does(Work::PendingDeletion(zone)).await? {
-            self.note_overdue(zone, Duration::ZERO);
-            return Ok(false);
-        }
-        let incarnations = self.replicator.refresh_incarnations().await?;
-        // A zone can confirm deletions only in the incarnation that the catalog knows.
-        let current = incarnations.get(zone.get()).copied();
-        let present = self.replicator.zones.incarnation(zone).filter(|own| Some(*own) == current);
-        let has_resumed = scan.from.is_some();
-        let (confirmed, unconfirmed) = if let Some(incarnation) = present {
-            self.page(zone, incarnation, &mut scan).await?
-        } else {
-            self.note_overdue(zone, Duration::ZERO);
-            (0, None)
-        };
-        let mut progress = self.progress.lock();
-        if let Some(slot) = progress.unconfirmed.get_mut(zone.get()) {
-            *slot = unconfirmed;
-        }
-        if let Some(slot) = progress.confirmed.get_mut(zone.get()) {
-            *slot += confirmed;
-        }
-        // Other zones' confirmations move blobs behind the cursor, so an empty later page does not mean that the queue is empty.
-        Ok(scan.from.is_some() || confirmed > 0 || (has_resumed && unconfirmed == Some(0)))
-    }
-
-    fn note_overdue(&self, zone: ZoneIndex, overdue: Duration) {
-        if let Some(slot) = self.progress.lock().overdue.get_mut(zone.get()) {
-            *slot = overdue;
-        }
-    }
-
-    async fn page(&self, zone: ZoneIndex, incarnation: Incarnation, scan: &mut Scan) -> PortResult<(u64, Option<u64>)> {
-        let catalog = &self.replicator.catalog;
-        let generation = catalog.generation().await?;
-        let DuePage { page, overdue } = catalog.deletions_due(zone, scan.from.take(), self.config.page).await?;
-        scan.from = page.next;
-        self.note_overdue(zone, overdue);
+impl Deletion {
+    /// Processes one page. Returns whether more work is ready.
+    async fn page(&mut self, incarnation: Incarnation) -> PortResult<bool> {
+        let catalog = Arc::clone(&self.replicator.catalog);
+        let (generation, has_resumed) = (catalog.generation().await?, self.from.is_some());
+        let DuePage { page, overdue } = catalog.deletions_due(self.zone, self.from.take(), self.config.page).await?;
+        self.from = page.next;
+        self.context.set(DELETION_OVERDUE_SECONDS, overdue.as_secs());
         let blobs: Vec<&Blob> = page.blobs.iter().filter(|blob| blob.pending_deletion).map(Arc::as_ref).collect();
         let listed = Listed { generation, at: self.replicator.zones.now(), overdue };
-        let gone = self.delete(zone, incarnation, &blobs, &mut scan.limiter, listed).await;
+        let gone = self.delete(incarnation, &blobs, listed).await;
         let confirmed: Vec<BlobId> = blobs.iter().zip(gone).filter_map(|(blob, gone)| gone.then_some(blob.id)).collect();
         let count = confirmed.len() as u64;
-        let unconfirmed = blobs.len() as u64 - count;
         if count > 0 {
-            catalog.confirm_deleted(zone, confirmed).await?;
+            catalog.confirm_deleted(self.zone, confirmed).await?;
         }
-        Ok((count, Some(unconfirmed)))
+        self.context.advance(BLOBS_DELETED, count);
+        // Other zones' confirmations move blobs behind the cursor, so an empty later page does not mean that the queue is empty.
+        Ok(self.from.is_some() || count > 0 || (has_resumed && blobs.is_empty()))
     }
 
     /// Deletes a zone's copies of these blobs. Each delete costs a sync, so batches span blobs and are as large as the rate limit
     /// allows. Returns, for each blob, whether all its copies are gone.
-    async fn delete(
-        &self,
-        zone: ZoneIndex,
-        incarnation: Incarnation,
-        blobs: &[&Blob],
-        limiter: &mut RisingRateLimiter,
-        listed: Listed,
-    ) -> Vec<bool> {
+    async fn delete(&mut self, incarnation: Incarnation, blobs: &[&Blob], listed: Listed) -> Vec<bool> {
         let mut gone = vec![true; blobs.len()];
         let mut places = Vec::new();
         let mut owners = Vec::new();
         for (owner, blob) in blobs.iter().enumerate() {
-            for place in places_in(blob, zone, incarnation) {
+            for place in places_in(blob, self.zone, incarnation) {
                 places.push(place);
                 owners.push(owner);
             }
@@ -206,12 +150,10 @@ impl DeletionWorker {
         let mut responses = Vec::with_capacity(places.len());
         let mut rest = places.as_slice();
         // A page can take minutes. If it is abandoned, the blobs deleted so far are still confirmed.
-        while let Some(count) = self.next_batch(zone, limiter, listed, rest.len()).await {
+        while let Some(count) = self.next_batch(listed, rest.len()).await {
             let (batch, later) = rest.split_at(count);
-            let results = self.replicator.zones.delete(zone, batch).await;
-            if let Some(count) = self.progress.lock().chunks_deleted.get_mut(zone.get()) {
-                *count += results.iter().filter(|response| response.is_ok()).count() as u64;
-            }
+            let results = self.replicator.zones.delete(self.zone, batch).await;
+            self.context.advance(CHUNKS_DELETED, results.iter().filter(|response| response.is_ok()).count() as u64);
             responses.extend(results.iter().map(is_gone));
             rest = later;
         }
@@ -223,22 +165,22 @@ impl DeletionWorker {
         gone
     }
 
-    /// Waits for the rate limit and returns the size of the next batch. Returns `None` if no chunks are left, at shutdown, or if
-    /// the catalog may have lost the commits that marked them for deletion (P5).
-    async fn next_batch(&self, zone: ZoneIndex, limiter: &mut RisingRateLimiter, listed: Listed, left: usize) -> Option<usize> {
+    /// Waits for the rate limit and returns the size of the next batch. Returns `None` if no chunks are left, if the job should
+    /// stop, or if the catalog may have lost the commits that marked them for deletion (P5).
+    async fn next_batch(&mut self, listed: Listed, left: usize) -> Option<usize> {
         if left == 0 {
             return None;
         }
         let zones = &self.replicator.zones;
         let mut count = left.min(self.config.deletes_max.max(1));
-        if zones.has_space_to_spare(zone).await {
+        if zones.has_space_to_spare(self.zone).await {
             let now = zones.now();
             let waited = listed.overdue + now.saturating_sub(listed.at);
-            count = usize::try_from(limiter.per_second(waited) / BATCHES_PER_SECOND).unwrap_or(count).clamp(1, count);
-            self.stop.sleep(limiter.take(now, waited, count as u64)).await;
+            count = usize::try_from(self.limiter.per_second(waited) / BATCHES_PER_SECOND).unwrap_or(count).clamp(1, count);
+            self.context.sleep(self.limiter.take(now, waited, count as u64)).await;
         }
         let may_go_on =
-            !self.stop.is_set() && self.replicator.catalog.generation().await.is_ok_and(|now| now == listed.generation);
+            !self.context.should_stop() && self.replicator.catalog.generation().await.is_ok_and(|now| now == listed.generation);
         may_go_on.then_some(count)
     }
 }

@@ -15,10 +15,10 @@
 //!    because a straggler, a repair or a move is pending. Repairs and moves affect blobs of any age.
 //! 4. Session 7 registers the copy. The volume is released, and the record references a missing copy.
 //!
-//! A copy is always registered under the session that wrote it (S1, B4), and a closed session registers nothing (S2). The worker
+//! A copy is always registered under the session that wrote it (S1, B4), and a closed session registers nothing (S2). The job
 //! therefore records the newest session when it first sees the quarantine. Every lost copy was written under that session or an
 //! earlier one. **Only a scan that began after all these sessions were closed releases the volume.** A first scan still runs
-//! immediately, so that repair can start. The worker then waits for the sessions to close. Each gateway rotates its session soon
+//! immediately, so that repair can start. The job then waits for the sessions to close. Each gateway rotates its session soon
 //! after it sees a quarantine ([`super::session`]), so this takes minutes unless an upload runs for hours.
 //!
 //! # Events during a scan
@@ -31,9 +31,10 @@
 //! | The catalog is rolled back (P5). | It may reference released copies again, so all state is discarded and the scan restarts. |
 //! | The catalog may have lost commits and is unreviewed (P5). | It reports no newest session. Volumes are scanned but not released. |
 //! | The lease moves to another gateway. | The scan restarts, because the volume may have been released and quarantined again. |
+//! | The job is paused. | The same. |
 //! | A chunk has no good copy in any zone. | The volume stays referenced and quarantined until an administrator intervenes. |
 //!
-//! While no volume is quarantined, the worker sends no requests, not even for a lease.
+//! While no volume is quarantined, the job sends no requests, not even for a lease.
 
 #[cfg(test)]
 mod tests;
@@ -44,17 +45,13 @@ use std::time::Duration;
 
 use cairn_types::frame::ChunkShape;
 use cairn_types::{Incarnation, ZoneIndex};
-use futures::future::join_all;
-use parking_lot::Mutex;
-use tokio::sync::watch;
+use futures::future::BoxFuture;
 
-use crate::catalog_port::{Blob, PerZone, PortResult};
+use crate::catalog_port::{Blob, PortResult};
 use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
-use crate::jobs::leases::Work;
-use crate::jobs::rate_limit::RateLimiter;
 use crate::replicator::{DisabledRule, Replicator};
-use crate::tasks::{Pauses, Stop, run_rounds};
+use crate::runner::{Context, Counter, Job, Registration, Round};
 use tracker::{ScanLimits, ScanResult, Tracker};
 
 /// Limits and timing of the scans of quarantined volumes.
@@ -93,89 +90,70 @@ impl Default for QuarantineConfig {
     }
 }
 
-/// Counters of the quarantine scans since startup.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct QuarantineProgress {
-    /// Volumes that are quarantined now, in all zones.
-    pub places: u64,
-    /// Finished scans.
-    pub walks: u64,
-    /// Blobs that were checked.
-    pub blobs: u64,
-    /// Copies that passed verification.
-    pub copies_good: u64,
-    /// Copies that were reported as corrupt or missing.
-    pub copies_damaged: u64,
-    /// Copies that could not be read and are left to another scan.
-    pub copies_unread: u64,
-    /// Stored bytes that were read.
-    pub bytes: u64,
-    /// Volumes that were released.
-    pub acquitted: u64,
-}
+/// Finished scans.
+pub const QUARANTINE_SCANS: Counter = Counter("quarantine_scans");
+/// Blobs that were checked.
+pub const QUARANTINE_BLOBS_CHECKED: Counter = Counter("quarantine_blobs_checked");
+/// Copies that passed verification.
+pub const QUARANTINED_COPIES_GOOD: Counter = Counter("quarantined_copies_good");
+/// Copies that were reported as corrupt or missing.
+pub const QUARANTINED_COPIES_CORRUPT: Counter = Counter("quarantined_copies_corrupt");
+/// Copies that could not be read and are left to another scan.
+pub const QUARANTINED_COPIES_UNREAD: Counter = Counter("quarantined_copies_unread");
+/// Volumes that were released.
+pub const VOLUMES_RELEASED: Counter = Counter("volumes_released");
 
 /// The cost of scanning a blob record, in bytes of the rate limit.
 const SCAN_COST_BYTES: u64 = 1024;
 
-/// The job that verifies and releases quarantined volumes.
-pub struct QuarantineWorker {
-    replicator: Arc<Replicator>,
-    config: QuarantineConfig,
-    tracker: PerZone<tokio::sync::Mutex<Tracker>>,
-    limiter: Mutex<RateLimiter>,
-    progress: Mutex<QuarantineProgress>,
-    stop: Stop,
+/// The job that verifies and releases quarantined volumes. It reports corrupt copies to the repair job of the same gateway.
+pub fn job(replicator: &Arc<Replicator>, config: QuarantineConfig) -> Registration {
+    let (replicator, rate) = (Arc::clone(replicator), config.bytes_per_second);
+    let registration = Registration::per_zone("quarantine", config.idle_pause, move |context, zone| Quarantine {
+        context,
+        replicator: Arc::clone(&replicator),
+        config: config.clone(),
+        zone,
+        tracker: Tracker::default(),
+    });
+    registration.local_lease("suspects").rate_limit(rate, rate).progress(VOLUMES_RELEASED).pausable()
 }
 
-impl QuarantineWorker {
-    /// Creates a worker. It reports corrupt copies to the repair worker of the same gateway.
-    #[must_use]
-    pub fn new(replicator: Arc<Replicator>, config: QuarantineConfig) -> Self {
-        let limiter = RateLimiter::new(config.bytes_per_second, config.bytes_per_second);
-        Self {
-            replicator,
-            config,
-            tracker: PerZone::default(),
-            limiter: Mutex::new(limiter),
-            progress: Mutex::default(),
-            stop: Stop::default(),
-        }
+struct Quarantine {
+    context: Arc<Context>,
+    replicator: Arc<Replicator>,
+    config: QuarantineConfig,
+    zone: ZoneIndex,
+    tracker: Tracker,
+}
+
+impl Job for Quarantine {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let mut tracker = std::mem::take(&mut self.tracker);
+            let result = self.continue_scan(&mut tracker, self.zone).await;
+            self.tracker = tracker;
+            Ok(result?)
+        })
     }
 
-    /// The current counters.
-    #[must_use]
-    pub fn progress(&self) -> QuarantineProgress {
-        let zones = &self.replicator.zones;
-        let places = ZoneIndex::ALL.into_iter().map(|zone| zones.quarantined_volumes(zone).len() as u64).sum();
-        QuarantineProgress { places, ..*self.progress.lock() }
+    fn stop(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async { self.tracker = Tracker::default() })
     }
+}
 
-    /// Runs until shutdown, independently for each zone.
-    pub async fn run(&self, shutdown: watch::Receiver<bool>) {
-        self.stop.watch(shutdown.clone());
-        let pauses = Pauses { busy: Duration::ZERO, idle: self.config.idle_pause };
-        let waits = "the check of quarantined volumes is paused until the catalog is available";
-        join_all(ZoneIndex::ALL.map(|zone| run_rounds(shutdown.clone(), pauses, waits, move || self.tick(zone)))).await;
-    }
-
+impl Quarantine {
     fn limits(&self) -> ScanLimits {
         let QuarantineConfig { volumes_max, read_timeout, pause_min, pause_max, .. } = self.config;
         ScanLimits { volumes_max, read_timeout, pause_min, pause_max }
     }
 
-    async fn throttle(&self, bytes: u64) {
-        let pause = self.limiter.lock().take(self.replicator.zones.now(), bytes);
-        self.stop.sleep(pause).await;
-    }
-
     /// Scans one page of blobs for the zone's quarantined volumes, and releases those that a full scan has cleared. Returns
     /// whether the scan continues.
-    pub async fn tick(&self, zone: ZoneIndex) -> PortResult<bool> {
-        let Some(tracker) = self.tracker.get(zone.get()) else { return Ok(false) };
-        let mut tracker = tracker.lock().await;
+    async fn continue_scan(&self, tracker: &mut Tracker, zone: ZoneIndex) -> PortResult<bool> {
         let zones = &self.replicator.zones;
         let quarantined_volumes = zones.quarantined_volumes(zone);
-        if quarantined_volumes.is_empty() || !self.replicator.does(Work::Quarantine(zone)).await? {
+        if quarantined_volumes.is_empty() || !self.context.has_lease().await? {
             *tracker = Tracker::default();
             return Ok(false);
         }
@@ -193,7 +171,7 @@ impl QuarantineWorker {
             }
             tracker.begin(&quarantined_volumes, &view, zones.now(), &self.limits());
         }
-        Ok(tracker.is_scanning() && self.scan(&mut tracker, zone, incarnation).await?)
+        Ok(tracker.is_scanning() && self.scan(tracker, zone, incarnation).await?)
     }
 
     /// Scans one page. Returns whether more pages remain.
@@ -202,7 +180,7 @@ impl QuarantineWorker {
             return Ok(false);
         }
         let page = self.replicator.catalog.blobs(tracker.after(), self.config.page).await?;
-        self.throttle(SCAN_COST_BYTES * page.blobs.len() as u64).await;
+        self.context.throttle(SCAN_COST_BYTES * page.blobs.len() as u64).await;
         let Some(referenced) = self.copies_in_volumes(tracker, zone, incarnation, &page.blobs) else { return Ok(false) };
         for (blob, referenced) in page.blobs.iter().zip(referenced) {
             for (ordinal, volume) in referenced {
@@ -211,7 +189,7 @@ impl QuarantineWorker {
                 }
             }
             tracker.passed(blob.id);
-            self.progress.lock().blobs += 1;
+            self.context.advance(QUARANTINE_BLOBS_CHECKED, 1);
         }
         let is_last = page.next.is_none() || page.blobs.is_empty();
         if !is_last && tracker.reads_any() {
@@ -219,7 +197,7 @@ impl QuarantineWorker {
         }
         // Generations only increase. If this one matches after the last page, it matched for all pages.
         let generation = self.replicator.catalog.generation().await?;
-        self.progress.lock().walks += u64::from(is_last);
+        self.context.add(QUARANTINE_SCANS, is_last.into());
         for volume in tracker.end(generation, self.replicator.zones.now(), &self.limits()) {
             self.release_quarantine(tracker, zone, volume).await;
         }
@@ -264,24 +242,19 @@ impl QuarantineWorker {
         if self.replicator.disables(DisabledRule::QuarantineScan) {
             return Ok(true);
         }
-        let bytes = blob.shape(chunk).map_or(0, ChunkShape::stored_length);
-        self.throttle(bytes).await;
-        if self.stop.is_set() {
+        self.context.throttle(blob.shape(chunk).map_or(0, ChunkShape::stored_length)).await;
+        if self.context.should_stop() {
             return Ok(false);
         }
         match copy::read_stored(zones, zone, replica, blob, ordinal, chunk).await {
-            Ok(_) => {
-                let mut progress = self.progress.lock();
-                progress.copies_good += 1;
-                progress.bytes += bytes;
-            }
+            Ok(_) => self.context.advance(QUARANTINED_COPIES_GOOD, 1),
             Err(CopyError::Corrupt(_)) => {
                 let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
                 let report = CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
                 // The page may be minutes old. If the catalog is unavailable, the copy counts as unchecked.
                 let fresh = self.replicator.catalog.blob(blob.id).await?;
                 if self.replicator.report_if_referenced(fresh.as_deref(), vec![report]) {
-                    self.progress.lock().copies_damaged += 1;
+                    self.context.advance(QUARANTINED_COPIES_CORRUPT, 1);
                     tracker.found(volume, ScanResult::Corrupt);
                 }
             }
@@ -291,7 +264,7 @@ impl QuarantineWorker {
             }
             Err(error) => {
                 tracing::debug!(%zone, volume, %error, "cannot read a copy in a quarantined volume");
-                self.progress.lock().copies_unread += 1;
+                self.context.add(QUARANTINED_COPIES_UNREAD, 1);
                 tracker.found(volume, ScanResult::Unread);
             }
         }
@@ -302,8 +275,8 @@ impl QuarantineWorker {
         match self.replicator.zones.release_quarantine(zone, volume).await {
             Ok(()) => {
                 tracing::info!(%zone, volume, "verified a quarantined volume; it accepts writes again");
-                self.progress.lock().acquitted += 1;
-                tracker.acquitted(volume);
+                self.context.advance(VOLUMES_RELEASED, 1);
+                tracker.released(volume);
             }
             Err(error) => {
                 // The release may have succeeded, and the volume may lose data again before a retry. Only a new scan is safe.

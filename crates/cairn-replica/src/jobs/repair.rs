@@ -14,18 +14,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_types::{BlobId, ChunkId, ZoneIndex};
 use futures::stream::{self, StreamExt};
-use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use crate::catalog_port::{
     AddLocators, AddOutcome, Blob, ChunkRecord, ClearLocators, Incarnations, IncompletePosition, PortResult, Replica, ZoneSet,
 };
 use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
-use crate::jobs::leases::Work;
-use crate::jobs::rate_limit::RateLimiter;
 use crate::replicator::Replicator;
-use crate::tasks::{Pauses, run_rounds};
+use crate::runner::{Context, Counter, Job, Registration, Round};
 use crate::writer_session::WriterSession;
 
 /// Limits and timing of repair.
@@ -37,8 +33,8 @@ pub struct RepairConfig {
     pub blobs_at_once: usize,
     /// Blobs per page.
     pub page: usize,
-    /// The number of corruption reports that one tick handles.
-    pub reports_per_tick: usize,
+    /// The number of corruption reports that one round handles.
+    pub reports_per_round: usize,
     /// The interval between rechecks of chunks without a good copy. A zone that was offline may have one.
     pub lost_pause: Duration,
     /// How long a blob may be incomplete before it is repaired, so that repair does not race with stragglers.
@@ -55,7 +51,7 @@ impl Default for RepairConfig {
             bytes_per_second: 64 * 1024 * 1024,
             blobs_at_once: 2,
             page: 256,
-            reports_per_tick: 64,
+            reports_per_round: 64,
             lost_pause: Duration::from_secs(60),
             settle: Duration::from_secs(5),
             idle_pause: Duration::from_secs(2),
@@ -64,39 +60,20 @@ impl Default for RepairConfig {
     }
 }
 
-/// Repair counters since startup.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RepairProgress {
-    /// Incomplete blobs in the last scan of the index.
-    pub incomplete_seen: u64,
-    /// Copies that were written and registered.
-    pub copies_made: u64,
-    /// Their stored bytes.
-    pub bytes_copied: u64,
-    /// Copies that were deleted again because another gateway was faster or the blob was gone.
-    pub copies_refused: u64,
-    /// Failed copies, which are retried.
-    pub copies_failed: u64,
-    /// Corruption reports that have not been handled yet.
-    pub damage_waiting: u64,
-    /// Corrupt copies that were removed from their records.
-    pub damage_cleared: u64,
-    /// Corruption reports that a second read did not confirm.
-    pub damage_unconfirmed: u64,
-    /// Distinct chunks that had no good copy at the last check. Any value above 0 needs an administrator.
-    pub chunks_without_copy: u64,
-    /// Whether a zone that lost its data is being rebuilt (B2).
-    pub rebuilding: bool,
-}
-
-struct State {
-    from: Option<IncompletePosition>,
-    /// When each recent incomplete blob was first seen.
-    first_seen: BTreeMap<BlobId, Duration>,
-    seen_in_scan: u64,
-    /// The time of the last recheck of chunks without a good copy, and its cursor.
-    lost_seen: (Duration, Option<CorruptionReport>),
-}
+/// Copies that were written and registered.
+pub const COPIES_REPAIRED: Counter = Counter("copies_repaired");
+/// Their stored bytes.
+pub const BYTES_REPAIRED: Counter = Counter("bytes_repaired");
+/// Copies that were deleted again because another gateway was faster or the blob was gone.
+pub const REPAIRS_REFUSED: Counter = Counter("repairs_refused");
+/// Failed copies, which are retried.
+pub const REPAIRS_FAILED: Counter = Counter("repairs_failed");
+/// Corrupt copies that were removed from their records.
+pub const CORRUPT_COPIES_CLEARED: Counter = Counter("corrupt_copies_cleared");
+/// Corruption reports that a second read did not confirm.
+pub const REPORTS_UNCONFIRMED: Counter = Counter("reports_unconfirmed");
+/// Distinct chunks that had no good copy at the last check. Any value above 0 needs an administrator.
+pub const CHUNKS_WITHOUT_COPY: Counter = Counter("chunks_without_copy");
 
 /// The result of checking a copy that was reported as corrupt.
 enum CheckResult {
@@ -114,15 +91,33 @@ const LOST_MAX: usize = 16_384;
 /// The maximum number of blobs whose first sighting is remembered. Further blobs are repaired without delay.
 const FIRST_SEEN_MAX: usize = 16_384;
 
-/// The repair job.
-pub struct RepairWorker {
+/// The repair job. Each gateway handles its own corruption reports, and the holder of the lease repairs incomplete blobs.
+pub fn job(replicator: &Arc<Replicator>, config: RepairConfig) -> Registration {
+    let (replicator, rate) = (Arc::clone(replicator), config.bytes_per_second);
+    let registration = Registration::new("repair", config.idle_pause, move |context| Repair {
+        context,
+        replicator: Arc::clone(&replicator),
+        config: config.clone(),
+        from: None,
+        first_seen: BTreeMap::new(),
+        lost: BTreeSet::new(),
+        lost_checked: (Duration::ZERO, None),
+    });
+    registration.lease("repair").rate_limit(rate, rate).progress(COPIES_REPAIRED).pausable()
+}
+
+struct Repair {
+    context: Arc<Context>,
     replicator: Arc<Replicator>,
     config: RepairConfig,
-    state: tokio::sync::Mutex<State>,
-    limiter: Mutex<RateLimiter>,
-    progress: Mutex<RepairProgress>,
+    /// The cursor in the index of incomplete blobs.
+    from: Option<IncompletePosition>,
+    /// When each recent incomplete blob was first seen.
+    first_seen: BTreeMap<BlobId, Duration>,
     /// Corrupt copies of chunks that have no other readable copy.
-    lost: Mutex<BTreeSet<CorruptionReport>>,
+    lost: BTreeSet<CorruptionReport>,
+    /// The time of the last recheck of those copies, and its cursor.
+    lost_checked: (Duration, Option<CorruptionReport>),
 }
 
 /// The available zones that lack a copy of the chunk.
@@ -131,79 +126,48 @@ pub fn zones_to_fill(chunk: &ChunkRecord, incarnations: &Incarnations, available
     chunk.missing(incarnations).iter().filter(|zone| available.contains(*zone)).collect()
 }
 
-impl RepairWorker {
-    /// Creates a worker. Each gateway needs one, because it handles that gateway's corruption reports.
-    #[must_use]
-    pub fn new(replicator: Arc<Replicator>, config: RepairConfig) -> Self {
-        let limiter = RateLimiter::new(config.bytes_per_second, config.bytes_per_second);
-        Self {
-            replicator,
-            config,
-            state: tokio::sync::Mutex::new(State {
-                from: None,
-                first_seen: BTreeMap::new(),
-                seen_in_scan: 0,
-                lost_seen: (Duration::ZERO, None),
-            }),
-            limiter: Mutex::new(limiter),
-            progress: Mutex::new(RepairProgress::default()),
-            lost: Mutex::default(),
-        }
+impl Job for Repair {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async { Ok(self.repair_page().await?) })
     }
+}
 
-    /// The current counters.
-    #[must_use]
-    pub fn progress(&self) -> RepairProgress {
-        let lost: BTreeSet<ChunkId> = self.lost.lock().iter().map(|report| report.id).collect();
-        let damage_waiting = self.replicator.corruption.lock().len() as u64;
-        RepairProgress { damage_waiting, chunks_without_copy: lost.len() as u64, ..*self.progress.lock() }
-    }
-
-    /// Runs until shutdown.
-    pub async fn run(&self, shutdown: watch::Receiver<bool>) {
-        let pauses = Pauses { busy: Duration::ZERO, idle: self.config.idle_pause };
-        run_rounds(shutdown, pauses, "repair is paused until the catalog is available", || self.tick()).await;
-    }
-
+impl Repair {
     /// Handles some corruption reports, advances rebuilds by one step, and repairs one page of incomplete blobs. Returns whether
     /// more work is ready.
-    pub async fn tick(&self) -> PortResult<bool> {
-        let mut state = self.state.lock().await;
+    async fn repair_page(&mut self) -> PortResult<bool> {
         let incarnations = self.replicator.refresh_incarnations().await?;
         let Some(session) = self.replicator.session().filter(|session| session.is_open()) else {
             return Ok(false);
         };
         let more_reports = self.handle_reports(&session).await?;
-        self.recheck_lost(&mut state, &session).await?;
-        if !self.replicator.does(Work::Repair).await? {
+        self.recheck_lost(&session).await?;
+        if !self.context.has_lease().await? {
             return Ok(more_reports);
         }
         let rebuilding = self.replicator.catalog.advance_rebuilds(self.config.page).await?;
-        self.progress.lock().rebuilding = rebuilding;
         let available = self.available(&incarnations);
         if available.is_empty() {
             return Ok(more_reports || rebuilding);
         }
-        let page = self.replicator.catalog.incomplete(available, state.from.take(), self.config.page).await?;
-        state.seen_in_scan += page.blobs.len() as u64;
+        let page = self.replicator.catalog.incomplete(available, self.from.take(), self.config.page).await?;
         let now = self.replicator.zones.now();
-        let ready: Vec<Arc<Blob>> = page.blobs.into_iter().filter(|blob| self.is_settled(&mut state, blob.id, now)).collect();
+        let ready: Vec<Arc<Blob>> = page.blobs.into_iter().filter(|blob| self.is_settled(blob.id, now)).collect();
         let made: u64 = stream::iter(ready)
             .map(|blob| {
-                let session = &session;
-                async move { self.repair_blob(&blob, session, &incarnations, available).await }
+                let (job, session) = (&*self, &session);
+                async move { job.repair_blob(&blob, session, &incarnations, available).await }
             })
             .buffer_unordered(self.config.blobs_at_once.max(1))
             .fold(0, |sum, made| async move { sum + made })
             .await;
         let more_pages = page.next.is_some();
         if !more_pages {
-            self.progress.lock().incomplete_seen = std::mem::take(&mut state.seen_in_scan);
             // Forget old sightings. Those blobs have usually been repaired, and any others wait once more.
             let forget_before = now.saturating_sub(self.config.settle * 16);
-            state.first_seen.retain(|_, seen| *seen >= forget_before);
+            self.first_seen.retain(|_, seen| *seen >= forget_before);
         }
-        state.from = page.next;
+        self.from = page.next;
         Ok(more_reports || rebuilding || more_pages || made > 0)
     }
 
@@ -217,14 +181,14 @@ impl RepairWorker {
             .collect()
     }
 
-    fn is_settled(&self, state: &mut State, blob: BlobId, now: Duration) -> bool {
-        if let Some(seen) = state.first_seen.get(&blob) {
+    fn is_settled(&mut self, blob: BlobId, now: Duration) -> bool {
+        if let Some(seen) = self.first_seen.get(&blob) {
             return now.saturating_sub(*seen) >= self.config.settle;
         }
-        if state.first_seen.len() >= FIRST_SEEN_MAX {
+        if self.first_seen.len() >= FIRST_SEEN_MAX {
             return true;
         }
-        state.first_seen.insert(blob, now);
+        self.first_seen.insert(blob, now);
         self.config.settle.is_zero()
     }
 
@@ -239,12 +203,15 @@ impl RepairWorker {
         let mut made: BTreeMap<ZoneIndex, Vec<(u32, Replica, u64)>> = BTreeMap::new();
         let mut referenced = 0;
         for (ordinal, chunk) in blob.numbered_chunks() {
+            if self.context.should_stop() {
+                break;
+            }
             let targets = zones_to_fill(chunk, incarnations, available);
             if targets.is_empty() {
                 continue;
             }
             let Some((_, pieces)) = self.good_copy(blob, ordinal, chunk, incarnations, ZoneSet::EMPTY).await else {
-                self.progress.lock().copies_failed += targets.len() as u64;
+                self.context.add(REPAIRS_FAILED, targets.len() as u64);
                 continue;
             };
             for zone in targets {
@@ -273,9 +240,7 @@ impl RepairWorker {
         incarnations: &Incarnations,
         except: ZoneSet,
     ) -> Option<(ZoneIndex, Vec<Bytes>)> {
-        let bytes = blob.shape(chunk).ok()?.stored_length();
-        let pause = self.limiter.lock().take(self.replicator.zones.now(), bytes);
-        tokio::time::sleep(pause).await;
+        self.context.throttle(blob.shape(chunk).ok()?.stored_length()).await;
         let mut sources: Vec<ZoneIndex> = chunk.present(incarnations).difference(except).iter().collect();
         sources.sort_by_key(|zone| !self.replicator.zones.serves_reads(*zone));
         for zone in sources {
@@ -311,7 +276,7 @@ impl RepairWorker {
             Ok(placed) => Some((Replica { incarnation: placed.incarnation, locator: placed.locator }, bytes)),
             Err(error) => {
                 tracing::debug!(%zone, %error, "cannot write a repaired copy");
-                self.progress.lock().copies_failed += 1;
+                self.context.add(REPAIRS_FAILED, 1);
                 None
             }
         }
@@ -337,7 +302,7 @@ impl RepairWorker {
             Err(error) => {
                 // The copies may be referenced, so they must not be deleted.
                 tracing::debug!(%error, "the outcome of registering repaired copies is unknown");
-                self.progress.lock().copies_failed += count;
+                self.context.add(REPAIRS_FAILED, count);
                 return 0;
             }
         };
@@ -352,52 +317,50 @@ impl RepairWorker {
                 }
             }
         }
-        let mut progress = self.progress.lock();
-        progress.copies_made += added;
-        progress.copies_refused += count - added;
-        progress.bytes_copied += bytes * added / count.max(1);
+        self.context.advance(COPIES_REPAIRED, added);
+        self.context.add(REPAIRS_REFUSED, count - added);
+        self.context.add(BYTES_REPAIRED, bytes * added / count.max(1));
         added
     }
 
     /// Handles some corruption reports. Returns whether more are queued.
-    async fn handle_reports(&self, session: &Arc<WriterSession>) -> PortResult<bool> {
-        let queue = &self.replicator.corruption;
-        let reports = queue.lock().first(self.config.reports_per_tick);
+    async fn handle_reports(&mut self, session: &Arc<WriterSession>) -> PortResult<bool> {
+        let reports = self.replicator.corruption.lock().first(self.config.reports_per_round);
         for report in reports {
-            let seen = self.check_reported_copy(&report, session).await;
+            let result = self.check_reported_copy(&report, session).await;
             // Dequeue it even after an error, so that an unreadable row blocks nothing. The scrub or a read finds the copy again.
-            queue.lock().done(&report);
-            self.note(report, &seen?);
+            self.replicator.corruption.lock().done(&report);
+            self.record(report, &result?);
+            if self.context.should_stop() {
+                break;
+            }
         }
-        Ok(queue.lock().len() > 0)
+        Ok(self.replicator.corruption.lock().len() > 0)
     }
 
     /// Periodically rechecks chunks that had no good copy. The blob may have been deleted, or another zone may be back.
-    async fn recheck_lost(&self, state: &mut State, session: &Arc<WriterSession>) -> PortResult<()> {
+    async fn recheck_lost(&mut self, session: &Arc<WriterSession>) -> PortResult<()> {
         let now = self.replicator.zones.now();
-        let (seen_at, from) = &state.lost_seen;
+        let (seen_at, from) = &self.lost_checked;
         if now.saturating_sub(*seen_at) < self.config.lost_pause && from.is_none() {
             return Ok(());
         }
-        let reports: Vec<CorruptionReport> = {
-            let lost = self.lost.lock();
-            let rest = lost.iter().filter(|report| from.as_ref().is_none_or(|from| *report > from));
-            rest.take(self.config.reports_per_tick).cloned().collect()
-        };
-        let has_more = reports.len() == self.config.reports_per_tick;
-        state.lost_seen = (now, reports.last().filter(|_| has_more).cloned());
+        let rest = self.lost.iter().filter(|report| from.as_ref().is_none_or(|from| *report > from));
+        let reports: Vec<CorruptionReport> = rest.take(self.config.reports_per_round).cloned().collect();
+        let has_more = reports.len() == self.config.reports_per_round;
+        self.lost_checked = (now, reports.last().filter(|_| has_more).cloned());
         for report in reports {
             // An unreadable row must not block the others.
             if let Ok(seen) = self.check_reported_copy(&report, session).await {
-                self.note(report, &seen);
+                self.record(report, &seen);
             }
         }
         Ok(())
     }
 
-    fn note(&self, report: CorruptionReport, seen: &CheckResult) {
-        let mut lost = self.lost.lock();
-        match seen {
+    fn record(&mut self, report: CorruptionReport, result: &CheckResult) {
+        let (count_before, lost) = (self.lost.len(), &mut self.lost);
+        match result {
             CheckResult::Settled => drop(lost.remove(&report)),
             CheckResult::Unknown => {}
             CheckResult::Lost if lost.contains(&report) || lost.len() >= LOST_MAX => {}
@@ -405,6 +368,10 @@ impl RepairWorker {
                 tracing::error!(chunk = ?report.id, zone = %report.zone, "a chunk is corrupt and no zone has a readable good copy");
                 lost.insert(report);
             }
+        }
+        if lost.len() != count_before {
+            let chunks: BTreeSet<ChunkId> = lost.iter().map(|report| report.id).collect();
+            self.context.set(CHUNKS_WITHOUT_COPY, chunks.len() as u64);
         }
     }
 
@@ -423,7 +390,7 @@ impl RepairWorker {
         if chunk.replica(report.zone, &incarnations) != Some(&replica) {
             // The copy is no longer referenced, perhaps because its disk was replaced. If it was the last one, the chunk is still
             // lost.
-            let was_lost = self.lost.lock().contains(report);
+            let was_lost = self.lost.contains(report);
             let is_lost =
                 was_lost && self.good_copy(&blob, report.id.ordinal, chunk, &incarnations, ZoneSet::EMPTY).await.is_none();
             return Ok(if is_lost { CheckResult::Lost } else { CheckResult::Settled });
@@ -432,7 +399,7 @@ impl RepairWorker {
         let zones = &self.replicator.zones;
         match copy::read_stored(zones, report.zone, &replica, &blob, report.id.ordinal, chunk).await {
             Ok(_) => {
-                self.progress.lock().damage_unconfirmed += 1;
+                self.context.advance(REPORTS_UNCONFIRMED, 1);
                 return Ok(CheckResult::Settled);
             }
             Err(CopyError::Corrupt(_)) => {}
@@ -449,7 +416,7 @@ impl RepairWorker {
         if cleared != [true] {
             return Ok(CheckResult::Settled);
         }
-        self.progress.lock().damage_cleared += 1;
+        self.context.advance(CORRUPT_COPIES_CLEARED, 1);
         self.replicator.queue_delete(report.zone, replica, report.id);
         if let Some((replica, bytes)) = self.write_copy(session, report.id, report.zone, &pieces).await {
             self.register_copies(session, blob.id, report.zone, vec![(report.id.ordinal, replica, bytes)]).await;

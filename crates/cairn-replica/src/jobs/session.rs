@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_types::{SessionId, ZoneIndex};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::catalog_port::{BlobCatalog, PortError, PortResult};
 use crate::replicator::Replicator;
+use crate::runner::{Job, Registration, Round};
 use crate::writer_session::WriterSession;
 
 /// Timing of heartbeats and session rotation.
@@ -53,6 +54,7 @@ struct HeldSession {
 
 #[derive(Default)]
 struct State {
+    must_close_earlier_sessions: bool,
     current: Option<HeldSession>,
     replaced: Vec<HeldSession>,
     /// The quarantined volumes, and when each was first seen.
@@ -67,12 +69,27 @@ pub struct SessionSupervisor {
     state: Mutex<State>,
 }
 
+impl Job for Arc<SessionSupervisor> {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async { Ok(self.tick().await.map(|()| false)?) })
+    }
+
+    fn stop(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(self.close_all())
+    }
+}
+
 impl SessionSupervisor {
     /// Creates a supervisor without a session.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: SessionConfig) -> Self {
         let catalog = Arc::clone(&replicator.catalog);
         Self { replicator, catalog, config, state: Mutex::new(State::default()) }
+    }
+
+    /// Closes the sessions of the store's earlier processes (L10) before the first session is opened. No other gateway may exist.
+    pub fn close_earlier_sessions_first(&self) {
+        self.state.lock().must_close_earlier_sessions = true;
     }
 
     /// The sessions that this gateway keeps open: the current one, and replaced ones that are still in use.
@@ -82,23 +99,18 @@ impl SessionSupervisor {
         state.current.iter().chain(&state.replaced).map(|kept| kept.session.id()).collect()
     }
 
-    /// Runs until shutdown, then closes its sessions.
-    pub async fn run(&self, mut shutdown: watch::Receiver<bool>) {
-        while !*shutdown.borrow() {
-            if let Err(error) = self.tick().await {
-                tracing::warn!(%error, "cannot renew the writer session");
-            }
-            tokio::select! {
-                biased;
-                _ = shutdown.wait_for(|stop| *stop) => break,
-                () = tokio::time::sleep(self.config.heartbeat_interval) => {}
-            }
-        }
-        self.close_all().await;
+    /// The heartbeat job, which closes its sessions at shutdown. The sessions outlive a panic, so running writes can commit.
+    pub fn job(self: &Arc<Self>) -> Registration {
+        let supervisor = Arc::clone(self);
+        Registration::new("heartbeat", self.config.heartbeat_interval, move |_| Arc::clone(&supervisor))
     }
 
     /// Sends one round of heartbeats, and opens or rotates the session if that is due.
     pub async fn tick(&self) -> PortResult<()> {
+        if self.state.lock().must_close_earlier_sessions {
+            self.catalog.close_all_sessions().await?;
+            self.state.lock().must_close_earlier_sessions = false;
+        }
         let _ = self.replicator.refresh_incarnations().await;
         let kept: Vec<Arc<WriterSession>> = {
             let state = self.state.lock();
@@ -123,7 +135,7 @@ impl SessionSupervisor {
     }
 
     /// Closes all sessions at shutdown, so that the garbage collector does not have to wait for them to expire.
-    pub async fn close_all(&self) {
+    async fn close_all(&self) {
         self.replicator.set_session(None);
         let state = std::mem::take(&mut *self.state.lock());
         for kept in state.current.iter().chain(&state.replaced) {

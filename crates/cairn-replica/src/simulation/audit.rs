@@ -11,8 +11,8 @@ use super::compaction::settle;
 use super::drivers::Fixture;
 use super::zone::Health;
 use crate::jobs::audit::{Audit, AuditConfig, AuditFindings};
-use crate::jobs::compact::{CompactionConfig, CompactionWorker};
-use crate::jobs::repair::{RepairConfig, RepairWorker};
+use crate::jobs::compact::{self, CompactionConfig, OLD_COPIES_DELETED};
+use crate::jobs::repair::{self, RepairConfig};
 
 fn audit(fixture: &Fixture, config: AuditConfig) -> Audit {
     Audit::new(Arc::clone(&fixture.replicator), config)
@@ -76,7 +76,7 @@ async fn copies_repaired_during_the_audit_count_as_replaced() {
     let [chunks, ..] = fixture.stored();
     let second = ZoneIndex::ALL[1];
     fixture.corrupt_copies(second);
-    let repair = RepairWorker::new(Arc::clone(&fixture.replicator), RepairConfig::default());
+    let repair = fixture.job(repair::job, RepairConfig::default());
     let audit = audit(&fixture, AuditConfig::default());
     audit.read_copies().await.unwrap();
     while repair.tick().await.unwrap() {}
@@ -114,7 +114,7 @@ async fn unreferenced_copies_are_reported_only_after_their_session_closes() {
 async fn concurrent_changes_are_not_reported_as_problems() {
     let fixture = Fixture::filled(10, 1_900).await;
     fixture.become_sparse();
-    let worker = CompactionWorker::new(Arc::clone(&fixture.replicator), CompactionConfig::default());
+    let worker = fixture.job(compact::job, CompactionConfig::default());
     // The rate is so low that all chunks are moved, and some objects are deleted, before most of a page is read.
     let audit = Arc::new(audit(&fixture, AuditConfig { bytes_per_second: 300, ..AuditConfig::default() }));
     let reading = {
@@ -128,7 +128,7 @@ async fn concurrent_changes_are_not_reported_as_problems() {
     }
     tokio::time::sleep(CompactionConfig::default().linger).await;
     settle(&worker).await;
-    assert!(worker.progress().deleted > 0 && !reading.is_finished());
+    assert!(worker.counts()[OLD_COPIES_DELETED] > 0 && !reading.is_finished());
     reading.await.unwrap().unwrap();
     audit.list_zones().await.unwrap();
     assert!(audit.has_anomalies(), "the first check found no anomaly: nothing was tested");

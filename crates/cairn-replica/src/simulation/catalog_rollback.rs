@@ -2,15 +2,15 @@
 //! delete.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_types::ZoneIndex;
 
 use super::compaction::settle;
 use super::drivers::Fixture;
-use crate::jobs::collector::{Collector, CollectorConfig};
-use crate::jobs::compact::{CompactionConfig, CompactionWorker};
+use crate::jobs::collector::{self, COPIES_LISTED, CollectorConfig, ORPHANS_DELETED};
+use crate::jobs::compact::{self, CHUNKS_MOVED, CompactionConfig, OLD_COPIES_DELETED};
+use crate::runner::Manual;
 
 const OBJECTS: u64 = 12;
 
@@ -20,7 +20,7 @@ fn lose_all_blobs(fixture: &Fixture) {
     fixture.catalog.set_unreviewed_loss(true);
 }
 
-async fn tick(fixture: &Fixture, collector: &Collector, seconds: u64) {
+async fn tick(fixture: &Fixture, collector: &Manual, seconds: u64) {
     for _ in 0..seconds {
         collector.tick().await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -29,12 +29,12 @@ async fn tick(fixture: &Fixture, collector: &Collector, seconds: u64) {
 }
 
 /// A collector that has started to sweep the closed session of the stored objects.
-async fn sweeping() -> (Fixture, Collector) {
+async fn sweeping() -> (Fixture, Manual) {
     let fixture = Fixture::filled(OBJECTS, 1_900).await;
     fixture.replace_session().await;
     let config = CollectorConfig { late_after: Duration::from_secs(10), page: 2, ..CollectorConfig::default() };
-    let collector = Collector::new(Arc::clone(&fixture.replicator), config);
-    while collector.progress().listed == 0 {
+    let collector = fixture.job(collector::job, config);
+    while collector.counts()[COPIES_LISTED] == 0 {
         tick(&fixture, &collector, 1).await;
     }
     (fixture, collector)
@@ -46,10 +46,10 @@ async fn sweeping() -> (Fixture, Collector) {
 async fn p5_a_running_sweep_deletes_nothing_after_a_rollback() {
     let (fixture, collector) = sweeping().await;
     let all = usize::try_from(OBJECTS).unwrap();
-    assert!(collector.progress().listed < 3 * OBJECTS, "the sweep is not over");
+    assert!(collector.counts()[COPIES_LISTED] < 3 * OBJECTS, "the sweep is not over");
     lose_all_blobs(&fixture);
     tick(&fixture, &collector, 60).await;
-    assert_eq!((fixture.stored(), collector.progress().deleted), ([all; 3], 0), "the catalog is not reviewed yet");
+    assert_eq!((fixture.stored(), collector.counts()[ORPHANS_DELETED]), ([all; 3], 0), "the catalog is not reviewed yet");
     fixture.catalog.set_unreviewed_loss(false);
     tick(&fixture, &collector, 9).await;
     assert_eq!(fixture.stored(), [all; 3], "an old view must not be used");
@@ -65,7 +65,7 @@ async fn p5_a_sweep_of_an_earlier_generation_is_abandoned() {
     lose_all_blobs(&fixture);
     fixture.catalog.set_unreviewed_loss(false);
     tick(&fixture, &collector, 9).await;
-    assert_eq!(collector.progress().deleted, 0, "a view of an earlier generation must not be used");
+    assert_eq!(collector.counts()[ORPHANS_DELETED], 0, "a view of an earlier generation must not be used");
     tick(&fixture, &collector, 60).await;
     assert_eq!(fixture.stored(), [0; 3]);
 }
@@ -78,9 +78,9 @@ async fn p5_an_old_copy_stays_after_a_rollback() {
         let fixture = Fixture::filled(OBJECTS, 1_900).await;
         fixture.become_sparse();
         let before = fixture.catalog.blobs();
-        let worker = CompactionWorker::new(Arc::clone(&fixture.replicator), CompactionConfig::default());
+        let worker = fixture.job(compact::job, CompactionConfig::default());
         settle(&worker).await;
-        assert_eq!((worker.progress().moved, worker.progress().deleted), (3 * OBJECTS, 0));
+        assert_eq!((worker.counts()[CHUNKS_MOVED], worker.counts()[OLD_COPIES_DELETED]), (3 * OBJECTS, 0));
         if is_noticed {
             // The records look unchanged, but the rollback may have undone some of the moves.
             fixture.catalog.next_generation();
@@ -90,9 +90,9 @@ async fn p5_an_old_copy_stays_after_a_rollback() {
         tokio::time::sleep(Duration::from_secs(60)).await;
         // A tick deletes due copies before it moves anything.
         for zone in ZoneIndex::ALL {
-            worker.tick(zone).await.unwrap();
+            worker.tick_zone(zone).await.unwrap();
         }
-        assert_eq!(worker.progress().deleted, 0);
+        assert_eq!(worker.counts()[OLD_COPIES_DELETED], 0);
         for object in 0..OBJECTS {
             let blobs = fixture.blobs(object).await;
             assert!(blobs.iter().all(|blob| blob.content.chunks.iter().all(|chunk| chunk.replicas.iter().all(Option::is_some))));

@@ -17,24 +17,27 @@ use super::gateway::configuration;
 use super::zone::Health;
 use crate::catalog_port::Blob;
 use crate::data_path::read::ReadError;
-use crate::jobs::compact::{CompactionConfig, CompactionWorker};
-use crate::jobs::deletion::{DeletionConfig, DeletionWorker};
-use crate::jobs::repair::{RepairConfig, RepairWorker};
-use crate::jobs::scrub::{ScrubConfig, ScrubWorker};
+use crate::jobs::compact::{
+    self, BYTES_MOVED, CHUNKS_MOVED, CompactionConfig, MOVES_FAILED, MOVES_REFUSED, OLD_COPIES_DELETED, OLD_COPIES_WAITING,
+};
+use crate::jobs::deletion::{self, BLOBS_DELETED, CHUNKS_DELETED, DeletionConfig};
+use crate::jobs::repair::{self, CHUNKS_WITHOUT_COPY, CORRUPT_COPIES_CLEARED, RepairConfig};
+use crate::jobs::scrub::{self, COPIES_CORRUPT, ScrubConfig};
+use crate::runner::Manual;
 
-fn worker(fixture: &Fixture, config: CompactionConfig) -> CompactionWorker {
-    CompactionWorker::new(Arc::clone(&fixture.replicator), config)
+fn worker(fixture: &Fixture, config: CompactionConfig) -> Manual {
+    fixture.job(compact::job, config)
 }
 
 /// Compacts each zone until no more work is ready.
-pub(super) async fn settle(worker: &CompactionWorker) {
+pub(super) async fn settle(worker: &Manual) {
     for zone in ZoneIndex::ALL {
-        while worker.tick(zone).await.unwrap() {}
+        while worker.tick_zone(zone).await.unwrap() {}
     }
 }
 
 /// Runs the worker for this many seconds.
-async fn run(worker: &CompactionWorker, seconds: u64) {
+async fn run(worker: &Manual, seconds: u64) {
     let (stopper, stop) = watch::channel(false);
     let stopping = async {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
@@ -52,7 +55,7 @@ async fn a_reader_with_an_old_record_succeeds_and_reports_no_corruption() {
     let worker = worker(&fixture, CompactionConfig::default());
     settle(&worker).await;
     let chunks: usize = stored.iter().sum();
-    assert_eq!(worker.progress().moved, chunks as u64, "each chunk in each zone");
+    assert_eq!(worker.counts()[CHUNKS_MOVED], chunks as u64, "each chunk in each zone");
     assert_eq!(fixture.stored(), stored.map(|count| 2 * count), "old copies are there for a while");
     let new = fixture.blobs(1).await;
     for (old, new) in old.iter().zip(&new) {
@@ -60,12 +63,12 @@ async fn a_reader_with_an_old_record_succeeds_and_reports_no_corruption() {
         assert!(locators(old).iter().zip(locators(new)).all(|(old, new)| old.is_some() && new.is_some() && *old != new));
     }
     settle(&worker).await;
-    assert_eq!(worker.progress().moved, chunks as u64, "once");
+    assert_eq!(worker.counts()[CHUNKS_MOVED], chunks as u64, "once");
     assert_eq!(fixture.read(&old).await.unwrap(), body(1, 9_000));
 
     tokio::time::sleep(CompactionConfig::default().linger).await;
     settle(&worker).await;
-    assert_eq!((fixture.stored(), worker.progress().deleted), (stored, chunks as u64));
+    assert_eq!((fixture.stored(), worker.counts()[OLD_COPIES_DELETED]), (stored, chunks as u64));
     let began = Instant::now();
     assert_eq!(fixture.read(&old).await.unwrap(), body(1, 9_000));
     // If the reader did not reload the blob record immediately, each read from a zone would add 100 ms of backoff.
@@ -83,7 +86,7 @@ async fn a_scrub_with_an_old_page_reports_no_corruption() {
     }
     // At this rate, all four blobs of the page are moved and their old copies deleted before the scrub reaches the second.
     let config = ScrubConfig { bytes_per_second: 100, page: 8, pause: Duration::from_secs(3) };
-    let scrub = Arc::new(ScrubWorker::new(Arc::clone(&fixture.replicator), config));
+    let scrub = Arc::new(fixture.job(scrub::job, config));
     let scan = {
         let scrub = Arc::clone(&scrub);
         tokio::spawn(async move { while scrub.tick().await.unwrap() {} })
@@ -94,10 +97,10 @@ async fn a_scrub_with_an_old_page_reports_no_corruption() {
     settle(&worker).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     settle(&worker).await;
-    assert_eq!((worker.progress().moved, worker.progress().deleted), (12, 12));
+    assert_eq!((worker.counts()[CHUNKS_MOVED], worker.counts()[OLD_COPIES_DELETED]), (12, 12));
     assert!(!scan.is_finished());
     scan.await.unwrap();
-    assert_eq!(scrub.progress().copies_damaged, 0);
+    assert_eq!(scrub.counts()[COPIES_CORRUPT], 0);
     assert_eq!(fixture.corruption_found(), 0);
 }
 
@@ -117,8 +120,8 @@ async fn compaction_is_rate_limited_and_skips_garbage_and_offline_zones() {
     let config = CompactionConfig { bytes_per_second: 10_000, moved_bytes_max: 2_000, ..CompactionConfig::default() };
     let worker = worker(&fixture, config);
     settle(&worker).await;
-    assert_eq!((worker.progress().moved, worker.progress().failed), (38, 0), "19 objects in two zones");
-    let (bytes, seconds) = (worker.progress().bytes_moved, began.elapsed().as_secs());
+    assert_eq!((worker.counts()[CHUNKS_MOVED], worker.counts()[MOVES_FAILED]), (38, 0), "19 objects in two zones");
+    let (bytes, seconds) = (worker.counts()[BYTES_MOVED], began.elapsed().as_secs());
     assert!(bytes > 70_000 && seconds + 1 >= bytes / 10_000, "{bytes} bytes in {seconds} s");
     for zone in ZoneIndex::ALL {
         let serials = fixture.zones[zone.get()].state.lock().chunks.len();
@@ -150,7 +153,7 @@ async fn compaction_idles_while_there_is_nothing_to_move() {
         let (pages, scan) = (after - before, if zone == 0 { 10 } else { 15 });
         assert!(pages >= 9 * scan && pages <= 11 * scan, "{pages} pages in zone {zone}");
     }
-    assert_eq!(worker.progress().moved, 0);
+    assert_eq!(worker.counts()[CHUNKS_MOVED], 0);
 }
 
 /// A blob record whose copies are all missing may just be stale. While the catalog is unavailable, the read reports neither loss
@@ -164,7 +167,7 @@ async fn a_long_read_is_retryable_while_the_catalog_is_unavailable() {
     settle(&worker).await;
     tokio::time::sleep(CompactionConfig::default().linger).await;
     settle(&worker).await;
-    assert!(worker.progress().deleted > 0 && worker.progress().waiting == 0, "{:?}", worker.progress());
+    assert!(worker.counts()[OLD_COPIES_DELETED] > 0 && worker.counts()[OLD_COPIES_WAITING] == 0, "{:?}", worker.counts());
     fixture.catalog.conditions.lock().is_down = true;
     let got = fixture.reader(&old[0], 0..old[0].content.length()).unwrap().next().await;
     assert_eq!(got, Some(Err(ReadError::Unavailable)), "the error must be retryable");
@@ -182,11 +185,11 @@ async fn an_unreadable_record_blocks_only_its_own_chunks() {
     fixture.become_sparse();
     let worker = worker(&fixture, CompactionConfig::default());
     run(&worker, 300).await;
-    let progress = worker.progress();
-    assert!(progress.moved == 297 && progress.failed > 0, "{progress:?}: one chunk in each zone cannot be moved");
+    let progress = worker.counts();
+    assert!(progress[CHUNKS_MOVED] == 297 && progress[MOVES_FAILED] > 0, "{progress:?}: one chunk in each zone cannot be moved");
     fixture.catalog.conditions.lock().unreadable = None;
     run(&worker, 60).await;
-    assert_eq!(worker.progress().moved, 300);
+    assert_eq!(worker.counts()[CHUNKS_MOVED], 300);
 }
 
 /// Failing commits do not make new copies accumulate, and moves with an unknown outcome are retried.
@@ -201,8 +204,8 @@ async fn copies_do_not_pile_up_while_moves_fail() {
     assert!(stored.iter().all(|count| *count > 200 && *count <= 232), "{stored:?}: one commit's chunks in each zone");
     fixture.catalog.conditions.lock().moves_lose = None;
     run(&worker, 200).await;
-    let progress = worker.progress();
-    assert_eq!((progress.moved, progress.deleted, progress.failed), (600, 600, 0));
+    let progress = worker.counts();
+    assert_eq!((progress[CHUNKS_MOVED], progress[OLD_COPIES_DELETED], progress[MOVES_FAILED]), (600, 600, 0));
     assert_eq!(fixture.stored(), [200; 3], "no unreferenced copy is left");
     // A commit that never gets a response does not block compaction forever.
     fixture.become_sparse();
@@ -221,17 +224,17 @@ async fn a_hung_zone_does_not_delay_the_others() {
             worker(&fixture, CompactionConfig { waiting_max: 400, moves_per_second: 1_000, ..CompactionConfig::default() });
         fixture.become_sparse();
         settle(&worker).await;
-        assert_eq!((worker.progress().moved, worker.progress().waiting), (1_200, 1_200));
+        assert_eq!((worker.counts()[CHUNKS_MOVED], worker.counts()[OLD_COPIES_WAITING]), (1_200, 1_200));
         fixture.zones[0].set_health(health);
         tokio::time::sleep(CompactionConfig::default().linger).await;
         fixture.zones[1].become_sparse();
         fixture.zones[2].become_sparse();
         run(&worker, 60).await;
-        let progress = worker.progress();
-        assert_eq!((progress.moved, progress.deleted), (2_000, 1_600), "{health:?}: {progress:?}");
+        let progress = worker.counts();
+        assert_eq!((progress[CHUNKS_MOVED], progress[OLD_COPIES_DELETED]), (2_000, 1_600), "{health:?}: {progress:?}");
         fixture.zones[0].set_health(Health::Healthy);
         run(&worker, 300).await;
-        assert_eq!((fixture.stored(), worker.progress().waiting), ([400; 3], 0), "{health:?}");
+        assert_eq!((fixture.stored(), worker.counts()[OLD_COPIES_WAITING]), ([400; 3], 0), "{health:?}");
     }
 }
 
@@ -249,8 +252,8 @@ async fn a_zone_that_is_full_is_compacted() {
     }
     fixture.zones[0].become_sparse();
     fixture.zones[0].set_health(Health::Healthy);
-    worker.tick(zone).await.unwrap();
-    assert!(worker.progress().moved > 0, "{:?}", worker.progress());
+    worker.tick_zone(zone).await.unwrap();
+    assert!(worker.counts()[CHUNKS_MOVED] > 0, "{:?}", worker.counts());
     let health = fixture.replicator.zones().health(zone);
     assert!(health.is_full && !health.writes_pass, "space reserved for compaction is not available to clients");
 }
@@ -264,11 +267,11 @@ async fn a_chunk_that_is_corrupt_everywhere_is_reported_once() {
     }
     fixture.become_sparse();
     let worker = worker(&fixture, CompactionConfig::default());
-    let repair = RepairWorker::new(Arc::clone(&fixture.replicator), RepairConfig::default());
+    let repair = fixture.job(repair::job, RepairConfig::default());
     let (_go_on, stop) = watch::channel(false);
     let _ =
         tokio::time::timeout(Duration::from_secs(3_600), futures::future::join(worker.run(stop.clone()), repair.run(stop))).await;
-    assert_eq!((repair.progress().chunks_without_copy, worker.progress().moved), (1, 0));
+    assert_eq!((repair.counts()[CHUNKS_WITHOUT_COPY], worker.counts()[CHUNKS_MOVED]), (1, 0));
 }
 
 /// The new copy is verified before the old one is deleted. If it is corrupt, the old copy stays until repair has replaced it.
@@ -278,19 +281,19 @@ async fn an_old_copy_is_deleted_only_after_the_new_one_is_verified() {
     fixture.become_sparse();
     let worker = worker(&fixture, CompactionConfig::default());
     settle(&worker).await;
-    assert_eq!(worker.progress().moved, 3);
+    assert_eq!(worker.counts()[CHUNKS_MOVED], 3);
     // Corrupt the new copy in zone 1.
     fixture.zones[1].state.lock().chunks.last_entry().unwrap().get_mut().flip_bit(3);
     run(&worker, 100).await;
-    assert_eq!((fixture.stored(), worker.progress().deleted), ([1, 2, 1], 2));
+    assert_eq!((fixture.stored(), worker.counts()[OLD_COPIES_DELETED]), ([1, 2, 1], 2));
     assert_eq!(fixture.corruption_found(), 1);
-    let repair = RepairWorker::new(Arc::clone(&fixture.replicator), RepairConfig::default());
+    let repair = fixture.job(repair::job, RepairConfig::default());
     for _ in 0..3 {
         repair.tick().await.unwrap();
     }
     run(&worker, 100).await;
-    assert_eq!((fixture.stored(), worker.progress().deleted), ([1; 3], 3));
-    assert_eq!((repair.progress().damage_cleared, fixture.missing()), (1, 0));
+    assert_eq!((fixture.stored(), worker.counts()[OLD_COPIES_DELETED]), ([1; 3], 3));
+    assert_eq!((repair.counts()[CORRUPT_COPIES_CLEARED], fixture.missing()), (1, 0));
 }
 
 /// At a low rate limit, moving one page of chunks takes a long time. Shutdown does not wait for it.
@@ -308,8 +311,8 @@ async fn it_stops_within_a_page() {
     let ((), stopped) = futures::future::join(worker.run(stop), stopping).await;
     assert!(stopped.elapsed() < Duration::from_secs(1), "{:?}", stopped.elapsed());
     let stored: usize = fixture.stored().iter().sum();
-    assert_eq!(stored as u64, 60 + worker.progress().moved, "every new copy is registered");
-    let moved = worker.progress().moved;
+    assert_eq!(stored as u64, 60 + worker.counts()[CHUNKS_MOVED], "every new copy is registered");
+    let moved = worker.counts()[CHUNKS_MOVED];
     assert!(moved > 0 && moved <= 9, "{moved} were moved: expected at most two per zone and the one in flight");
 }
 
@@ -324,7 +327,7 @@ async fn a_reader_misses_moved_chunks_only_once() {
     settle(&worker).await;
     tokio::time::sleep(CompactionConfig::default().linger).await;
     settle(&worker).await;
-    assert_eq!(worker.progress().moved, worker.progress().deleted);
+    assert_eq!(worker.counts()[CHUNKS_MOVED], worker.counts()[OLD_COPIES_DELETED]);
     let operations = || fixture.zones.iter().map(|zone| zone.state.lock().operations).sum::<u64>();
     let before = operations();
     assert_eq!(fixture.read(&old).await.unwrap(), body(1, 60_000));
@@ -345,7 +348,7 @@ async fn a_zone_with_an_unreadable_file_causes_no_false_reports() {
     fixture.become_sparse();
     let worker = worker(&fixture, CompactionConfig::default());
     settle(&worker).await;
-    let moved = worker.progress().moved;
+    let moved = worker.counts()[CHUNKS_MOVED];
     // The old copies were in the unreadable file.
     for zone in &fixture.zones {
         let mut state = zone.state.lock();
@@ -353,10 +356,10 @@ async fn a_zone_with_an_unreadable_file_causes_no_false_reports() {
         state.chunks = state.chunks.split_off(&(half as u64 + 1));
         state.has_unreadable_file = true;
     }
-    assert_eq!((fixture.stored(), worker.progress().waiting), (stored, moved));
+    assert_eq!((fixture.stored(), worker.counts()[OLD_COPIES_WAITING]), (stored, moved));
     assert_eq!(fixture.read(&old).await.unwrap(), body(1, 9_000));
     run(&worker, 600).await;
-    assert_eq!((worker.progress().waiting, worker.progress().deleted), (0, 0), "left to the sweep");
+    assert_eq!((worker.counts()[OLD_COPIES_WAITING], worker.counts()[OLD_COPIES_DELETED]), (0, 0), "left to the sweep");
     assert_eq!(fixture.corruption_found(), 0);
     assert_eq!((fixture.missing(), fixture.stored()), (0, stored));
 }
@@ -373,7 +376,7 @@ async fn the_deletion_job_stops_within_a_page() {
     tokio::time::sleep(Duration::from_secs(20)).await;
     fixture.zones.iter().for_each(|zone| zone.set_health(Health::Slow));
     let config = DeletionConfig { deletes_max: 2, ..DeletionConfig::default() };
-    let worker = DeletionWorker::new(Arc::clone(&fixture.replicator), config);
+    let worker = fixture.job(deletion::job, config);
     let (stopper, stop) = watch::channel(false);
     let stopping = async {
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -382,10 +385,10 @@ async fn the_deletion_job_stops_within_a_page() {
     };
     let ((), stopped) = futures::future::join(worker.run(stop), stopping).await;
     assert!(stopped.elapsed() < Duration::from_millis(400), "{:?}", stopped.elapsed());
-    let progress = worker.progress();
-    let confirmed: u64 = progress.confirmed.iter().sum();
+    let progress = worker.counts();
+    let confirmed = progress[BLOBS_DELETED];
     assert!(confirmed > 0 && confirmed < 30, "{progress:?}");
-    assert_eq!(confirmed, progress.chunks_deleted.iter().sum::<u64>());
+    assert_eq!(confirmed, progress[CHUNKS_DELETED]);
 }
 
 /// A retry detects a move whose response was lost, so the old copy is not left to a sweep.
@@ -396,11 +399,14 @@ async fn a_move_with_a_lost_response_is_retried() {
     fixture.catalog.conditions.lock().moves_lose = Some(Lost::Response);
     let worker = worker(&fixture, CompactionConfig::default());
     run(&worker, 60).await;
-    assert!(worker.progress().moved == 0 && fixture.stored()[0] > 40, "{:?}", fixture.stored());
+    assert!(worker.counts()[CHUNKS_MOVED] == 0 && fixture.stored()[0] > 40, "{:?}", fixture.stored());
     fixture.catalog.conditions.lock().moves_lose = None;
     run(&worker, 120).await;
-    let progress = worker.progress();
-    assert_eq!((progress.moved, progress.deleted, progress.failed, progress.refused), (120, 120, 0, 0));
+    let progress = worker.counts();
+    assert_eq!(
+        (progress[CHUNKS_MOVED], progress[OLD_COPIES_DELETED], progress[MOVES_FAILED], progress[MOVES_REFUSED]),
+        (120, 120, 0, 0)
+    );
     assert_eq!((fixture.stored(), fixture.missing()), ([40; 3], 0));
 }
 

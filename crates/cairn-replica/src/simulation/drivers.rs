@@ -18,11 +18,12 @@ use super::zone::{Health, SimZone};
 use crate::catalog_port::{AddLocators, AddOutcome, Blob, BlobCatalog, ClearLocators, Replica, ZoneSet};
 use crate::data_path::read::{BlobReader, ReadError, ReadRequest};
 use crate::data_path::write::{FinishedWrite, WriteError};
-use crate::jobs::collector::{Collector, CollectorConfig};
-use crate::jobs::deletion::{DeletionConfig, DeletionWorker};
-use crate::jobs::repair::{RepairConfig, RepairWorker};
-use crate::jobs::scrub::{ScrubConfig, ScrubWorker};
+use crate::jobs::collector::{self, COPIES_LISTED, COPIES_LOOKED_UP, CollectorConfig, FULL_SWEEPS, ORPHANS_DELETED, SWEEPS};
+use crate::jobs::deletion::{self, BLOBS_DELETED, DeletionConfig};
+use crate::jobs::repair::{self, CHUNKS_WITHOUT_COPY, CORRUPT_COPIES_CLEARED, RepairConfig};
+use crate::jobs::scrub::{self, BLOBS_CHECKED, COPIES_CORRUPT, COPIES_GOOD, COPIES_SKIPPED, SCRUB_SCANS, ScrubConfig};
 use crate::replicator::{DisabledRule, Replicator, ReplicatorConfig};
+use crate::runner::{Counter, Manual, Registration};
 use crate::writer_session::WriterSession;
 use crate::zones::{Zones, ZonesConfig};
 
@@ -90,6 +91,11 @@ impl Fixture {
         self.open_session(&self.replicator).await;
         self.port.close_session(closed).await.unwrap();
         closed
+    }
+
+    /// Creates a job whose rounds the test runs.
+    pub fn job<Config>(&self, job: fn(&Arc<Replicator>, Config) -> Registration, config: Config) -> Manual {
+        Manual::new(self.replicator.leaseholder(), job(&self.replicator, config))
     }
 
     pub async fn store(&self, content: u64, length: usize) -> Result<FinishedWrite, WriteError> {
@@ -414,14 +420,13 @@ async fn b1_corruption_never_reaches_a_client_and_is_repaired() {
     fixture.corrupt_copies(ZoneIndex(0));
     assert!(fixture.corrupt() >= 4);
     assert_eq!(fixture.get(1).await.unwrap(), body(1, 7_000));
-    let repair =
-        RepairWorker::new(Arc::clone(&fixture.replicator), RepairConfig { settle: Duration::ZERO, ..RepairConfig::default() });
+    let repair = fixture.job(repair::job, RepairConfig { settle: Duration::ZERO, ..RepairConfig::default() });
     for _ in 0..10 {
         repair.tick().await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     assert_eq!((fixture.corrupt(), fixture.missing()), (0, 0));
-    assert!(repair.progress().damage_cleared >= 4);
+    assert!(repair.counts()[CORRUPT_COPIES_CLEARED] >= 4);
 }
 
 #[tokio::test(start_paused = true)]
@@ -431,21 +436,21 @@ async fn scrub_finds_unread_corruption_and_repair_keeps_a_lost_chunk() {
     for zone in ZoneIndex::ALL {
         fixture.corrupt_copies(zone);
     }
-    let scrub = ScrubWorker::new(Arc::clone(&fixture.replicator), ScrubConfig::default());
+    let scrub = fixture.job(scrub::job, ScrubConfig { pause: Duration::ZERO, ..ScrubConfig::default() });
     while scrub.tick().await.unwrap() {}
-    let damaged = scrub.progress().copies_damaged;
+    let damaged = scrub.counts()[COPIES_CORRUPT];
     assert!(damaged >= 12);
     while scrub.tick().await.unwrap() {}
     assert_eq!(fixture.corruption_found(), damaged, "a copy is counted once, however often it is found");
-    assert_eq!((scrub.progress().walks, scrub.progress().copies_good), (2, 0));
-    let repair = RepairWorker::new(Arc::clone(&fixture.replicator), RepairConfig::default());
-    assert_eq!(repair.progress().damage_waiting, damaged);
+    assert_eq!((scrub.counts()[SCRUB_SCANS], scrub.counts()[COPIES_GOOD]), (2, 0));
+    let repair = fixture.job(repair::job, RepairConfig::default());
+    assert_eq!(fixture.replicator.corruption_reports(), damaged);
     for _ in 0..5 {
         repair.tick().await.unwrap();
     }
-    assert_eq!((repair.progress().damage_waiting, fixture.corruption_found()), (0, damaged));
-    assert_eq!(repair.progress().chunks_without_copy, damaged / 3, "each chunk once");
-    assert_eq!(repair.progress().damage_cleared, 0, "no locator is cleared without another good copy");
+    assert_eq!((fixture.replicator.corruption_reports(), fixture.corruption_found()), (0, damaged));
+    assert_eq!(repair.counts()[CHUNKS_WITHOUT_COPY], damaged / 3, "each chunk once");
+    assert_eq!(repair.counts()[CORRUPT_COPIES_CLEARED], 0, "no locator is cleared without another good copy");
     assert_eq!(fixture.blobs(1).await, referenced);
     assert_eq!(fixture.get(1).await, Err(ReadError::Lost(0)));
     // One zone's copies turn out to be good. The others are repaired from it, and nothing is lost.
@@ -455,15 +460,15 @@ async fn scrub_finds_unread_corruption_and_repair_keeps_a_lost_chunk() {
         tokio::time::sleep(RepairConfig::default().lost_pause).await;
         repair.tick().await.unwrap();
     }
-    assert_eq!((repair.progress().chunks_without_copy, fixture.corrupt(), fixture.missing()), (0, 0, 0));
+    assert_eq!((repair.counts()[CHUNKS_WITHOUT_COPY], fixture.corrupt(), fixture.missing()), (0, 0, 0));
     assert_eq!(fixture.get(1).await.unwrap(), body(1, 7_000));
 }
 
 /// Starts a scrub and returns it with its shutdown channel.
-fn start_scrub(fixture: &Fixture) -> (Arc<ScrubWorker>, tokio::sync::watch::Sender<bool>) {
+fn start_scrub(fixture: &Fixture) -> (Arc<Manual>, tokio::sync::watch::Sender<bool>) {
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let config = ScrubConfig { page: 2, ..ScrubConfig::default() };
-    let scrub = Arc::new(ScrubWorker::new(Arc::clone(&fixture.replicator), config));
+    let scrub = Arc::new(fixture.job(scrub::job, config));
     let running = Arc::clone(&scrub);
     tokio::spawn(async move { running.run(stopped).await });
     (scrub, stop)
@@ -475,10 +480,10 @@ async fn scrub_waits_for_zones_that_are_being_opened() {
     fixture.zones[1].set_health(Health::Offline);
     let (scrub, _stop) = start_scrub(&fixture);
     tokio::time::sleep(Duration::from_secs(50)).await;
-    assert_eq!((scrub.progress().walks, scrub.progress().blobs), (0, 0), "a zone is still being opened");
+    assert_eq!((scrub.counts()[SCRUB_SCANS], scrub.counts()[BLOBS_CHECKED]), (0, 0), "a zone is still being opened");
     fixture.zones[1].set_health(Health::Healthy);
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!((scrub.progress().walks, scrub.progress().copies_skipped), (1, 0));
+    assert_eq!((scrub.counts()[SCRUB_SCANS], scrub.counts()[COPIES_SKIPPED]), (1, 0));
 }
 
 /// A scan takes ten minutes, each worker runs for four, and clients write faster than the scrub reads.
@@ -487,15 +492,15 @@ async fn scrub_finishes_despite_restarts() {
     let fixture = Fixture::filled(30, 7_000).await;
     let scrub_for = async |minutes: u64| {
         let config = ScrubConfig { bytes_per_second: 1_050, ..ScrubConfig::default() };
-        let scrub = ScrubWorker::new(Arc::clone(&fixture.replicator), config);
+        let scrub = fixture.job(scrub::job, config);
         let (_stop, stopped) = tokio::sync::watch::channel(false);
         let _ = tokio::time::timeout(Duration::from_secs(60 * minutes), scrub.run(stopped)).await;
-        scrub.progress()
+        scrub.counts()
     };
     let blobs = || fixture.catalog.blobs().len() as u64;
     let at_first = blobs();
     let mut runs = vec![scrub_for(4).await];
-    while runs.iter().all(|run| run.walks == 0) {
+    while runs.iter().all(|run| run[SCRUB_SCANS] == 0) {
         assert!(runs.len() < 5, "{runs:?}");
         fixture.open_session(&fixture.replicator).await;
         for object in 0..20 {
@@ -504,8 +509,8 @@ async fn scrub_finishes_despite_restarts() {
         runs.push(scrub_for(4).await);
     }
     let next = scrub_for(60).await;
-    assert!(next.walks == 1 && next.blobs == blobs(), "the next scan covers everything: {next:?}");
-    assert!(runs.len() > 1 && runs.iter().map(|run| run.blobs).sum::<u64>() >= at_first, "{runs:?}");
+    assert!(next[SCRUB_SCANS] == 1 && next[BLOBS_CHECKED] == blobs(), "the next scan covers everything: {next:?}");
+    assert!(runs.len() > 1 && runs.iter().map(|run| run[BLOBS_CHECKED]).sum::<u64>() >= at_first, "{runs:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -516,21 +521,25 @@ async fn skipped_copies_are_scrubbed_when_their_zone_returns() {
     fixture.zones[1].set_health(Health::Offline);
     let (scrub, _stop) = start_scrub(&fixture);
     tokio::time::sleep(Duration::from_secs(3_600)).await;
-    let without = scrub.progress();
-    assert_eq!((without.walks, without.copies_damaged, without.copies_skipped), (1, 0, copies), "it is not waited for longer");
+    let without = scrub.counts();
+    assert_eq!(
+        (without[SCRUB_SCANS], without[COPIES_CORRUPT], without[COPIES_SKIPPED]),
+        (1, 0, copies),
+        "it is not waited for longer"
+    );
     fixture.zones[1].set_health(Health::Healthy);
     tokio::time::sleep(Duration::from_secs(120)).await;
-    let with = scrub.progress();
-    assert_eq!((with.walks, with.copies_damaged), (1, copies));
+    let with = scrub.counts();
+    assert_eq!((with[SCRUB_SCANS], with[COPIES_CORRUPT]), (1, copies));
     assert_eq!(
-        (with.copies_good, with.copies_skipped),
-        (without.copies_good, without.copies_skipped),
+        (with[COPIES_GOOD], with[COPIES_SKIPPED]),
+        (without[COPIES_GOOD], without[COPIES_SKIPPED]),
         "nothing else is read again"
     );
     tokio::time::sleep(Duration::from_secs(3_600)).await;
-    assert_eq!(scrub.progress(), with, "and once only");
+    assert_eq!(scrub.counts(), with, "and once only");
     tokio::time::sleep(Duration::from_secs(24 * 3_600)).await;
-    assert_eq!(scrub.progress().walks, 2);
+    assert_eq!(scrub.counts()[SCRUB_SCANS], 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -562,7 +571,7 @@ async fn s4_an_old_read_rechecks_its_version_before_each_piece() {
 async fn b5_a_pending_deletion_waits_for_an_offline_zone() {
     let fixture = Fixture::with_object(3_000).await;
     fixture.catalog.delete(1).await.unwrap();
-    let worker = DeletionWorker::new(Arc::clone(&fixture.replicator), DeletionConfig::default());
+    let worker = fixture.job(deletion::job, DeletionConfig::default());
     worker.tick().await.unwrap();
     assert_eq!(fixture.stored(), [2, 2, 2], "the grace is not over");
     fixture.zones[2].set_health(Health::Offline);
@@ -578,7 +587,7 @@ async fn b5_a_pending_deletion_waits_for_an_offline_zone() {
     fixture.zones[2].set_health(Health::Healthy);
     worker.tick().await.unwrap();
     assert_eq!((fixture.stored(), remaining(&fixture)), ([0, 0, 0], None));
-    assert_eq!(worker.progress().confirmed, [1, 1, 1]);
+    assert_eq!(worker.by_zone(BLOBS_DELETED), [1, 1, 1]);
 }
 
 /// Deletes of separate blobs are batched. Each delete is a sync, and a million syncs would take hours.
@@ -592,7 +601,7 @@ async fn b5_deletes_are_batched_and_a_hung_zone_delays_no_other() {
     }
     tokio::time::sleep(GRACE).await;
     fixture.zones[1].set_health(Health::Hung);
-    let worker = Arc::new(DeletionWorker::new(Arc::clone(&fixture.replicator), DeletionConfig::default()));
+    let worker = Arc::new(fixture.job(deletion::job, DeletionConfig::default()));
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let running = tokio::spawn({
         let worker = Arc::clone(&worker);
@@ -603,13 +612,13 @@ async fn b5_deletes_are_batched_and_a_hung_zone_delays_no_other() {
     assert_eq!([0, 2].map(|zone: usize| fixture.zones[zone].state.lock().deletes), [OBJECTS / u64::from(PAGE); 2]);
     fixture.zones[1].set_health(Health::Healthy);
     tokio::time::sleep(Duration::from_secs(120)).await;
-    assert_eq!((fixture.stored(), worker.progress().confirmed), ([0; 3], [OBJECTS; 3]));
+    assert_eq!((fixture.stored(), worker.by_zone(BLOBS_DELETED)), ([0; 3], [OBJECTS; 3]));
     stop.send_replace(true);
     running.await.unwrap();
 }
 
 /// Runs the collector for this many seconds, with one session check per second.
-async fn collect(fixture: &Fixture, collector: &Collector, seconds: u64) {
+async fn collect(fixture: &Fixture, collector: &Manual, seconds: u64) {
     for _ in 0..seconds {
         while collector.tick().await.unwrap() {}
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -617,9 +626,13 @@ async fn collect(fixture: &Fixture, collector: &Collector, seconds: u64) {
     }
 }
 
-fn collector(fixture: &Fixture) -> Collector {
+fn sweeps(collector: &Manual, counters: [Counter; 3]) -> [u64; 3] {
+    counters.map(|counter| collector.counts()[counter])
+}
+
+fn collector(fixture: &Fixture) -> Manual {
     let config = CollectorConfig { late_after: Duration::from_secs(10), ..CollectorConfig::default() };
-    Collector::new(Arc::clone(&fixture.replicator), config)
+    fixture.job(collector::job, config)
 }
 
 /// A session's sweep waits for the longest write deadline, so it finds a write that arrives after the session closed.
@@ -635,14 +648,14 @@ async fn s2_a_late_write_is_collected_and_committed_data_stays() {
     tokio::spawn(async move { zone.write(session, id, vec![body(3, 500)]).await });
     fixture.replace_session().await;
     collect(&fixture, &collector, 3).await;
-    assert_eq!((fixture.stored(), collector.progress().listed), ([4, 4, 4], 0), "nothing is listed yet");
+    assert_eq!((fixture.stored(), collector.counts()[COPIES_LISTED]), ([4, 4, 4], 0), "nothing is listed yet");
     fixture.zones[2].set_health(Health::Healthy);
     collect(&fixture, &collector, 5).await;
     assert_eq!(fixture.stored(), [4, 4, 5], "the write arrived after its session closed");
     collect(&fixture, &collector, 10).await;
     assert_eq!(fixture.stored(), [2, 2, 2]);
     assert_eq!(fixture.get(1).await.unwrap(), body(1, 3_000));
-    assert_eq!((collector.progress().deleted, collector.progress().whole_sweeps), (7, [1, 1, 1]));
+    assert_eq!((collector.counts()[ORPHANS_DELETED], sweeps(&collector, FULL_SWEEPS)), (7, [1, 1, 1]));
 }
 
 /// The cost of a sweep depends on what its sessions wrote, not on the size of the store.
@@ -655,22 +668,26 @@ async fn a_sweep_lists_what_recent_sessions_wrote() {
     }
     fixture.replace_session().await;
     collect(&fixture, &collector, 12).await;
-    let first = collector.progress();
-    assert!(first.listed >= 600 && first.asked >= 600, "{first:?}: all of it once");
+    let first = collector.counts();
+    assert!(first[COPIES_LISTED] >= 600 && first[COPIES_LOOKED_UP] >= 600, "{first:?}: all of it once");
     collect(&fixture, &collector, 30).await;
-    assert_eq!(collector.progress(), first, "no session was closed: nothing is due");
+    assert_eq!(collector.counts(), first, "no session was closed: nothing is due");
     drop(fixture.store(50, 1_000).await.unwrap());
     let closed = fixture.replace_session().await;
     fixture.put(51, 1_000).await.unwrap();
     collect(&fixture, &collector, 12).await;
-    let second = collector.progress();
-    assert_eq!((second.deleted, second.sweeps, second.whole_sweeps), (3, [2; 3], [1; 3]), "{closed:?}");
-    assert!(second.listed - first.listed <= 6, "{second:?}: what two sessions wrote");
-    assert_eq!(second.asked - first.asked, 3);
+    let second = collector.counts();
+    assert_eq!(
+        (second[ORPHANS_DELETED], sweeps(&collector, SWEEPS), sweeps(&collector, FULL_SWEEPS)),
+        (3, [2; 3], [1; 3]),
+        "{closed:?}"
+    );
+    assert!(second[COPIES_LISTED] - first[COPIES_LISTED] <= 6, "{second:?}: what two sessions wrote");
+    assert_eq!(second[COPIES_LOOKED_UP] - first[COPIES_LOOKED_UP], 3);
     // A full sweep becomes due.
     tokio::time::sleep(CollectorConfig::default().whole_after).await;
     while collector.tick().await.unwrap() {}
-    assert_eq!(collector.progress().whole_sweeps, [2; 3]);
+    assert_eq!(sweeps(&collector, FULL_SWEEPS), [2; 3]);
 }
 
 /// A repaired copy belongs to the repairing session (B4). The blob's own session was closed and swept long before.
@@ -688,7 +705,7 @@ async fn b4_a_repaired_copy_is_collected_only_after_its_session_closes() {
     fixture.replicator.zones.write(ZoneIndex(1), copier, id, vec![body(1, 500)]).await.unwrap();
     fixture.port.close_session(third).await.unwrap();
     collect(&fixture, &collector, 40).await;
-    assert_eq!(collector.progress().sweeps, [2; 3]);
+    assert_eq!(sweeps(&collector, SWEEPS), [2; 3]);
     assert_eq!(fixture.stored(), [1, 2, 1], "its session can still register it");
     fixture.replace_session().await;
     collect(&fixture, &collector, 12).await;
@@ -705,10 +722,10 @@ async fn s2_an_unfinished_sweep_is_repeated() {
     fixture.replace_session().await;
     fixture.zones[0].set_health(Health::Offline);
     collect(&fixture, &collector, 20).await;
-    assert_eq!((fixture.stored(), collector.progress().sweeps), ([2, 0, 0], [0, 1, 1]));
+    assert_eq!((fixture.stored(), sweeps(&collector, SWEEPS)), ([2, 0, 0], [0, 1, 1]));
     fixture.zones[0].set_health(Health::Healthy);
     collect(&fixture, &collector, 2).await;
-    assert_eq!((fixture.stored(), collector.progress().sweeps), ([0; 3], [1; 3]));
+    assert_eq!((fixture.stored(), sweeps(&collector, SWEEPS)), ([0; 3], [1; 3]));
 }
 
 /// A repair registers its copy and closes its session during a sweep, once at each point in time. Returns how often the
@@ -719,7 +736,7 @@ async fn copies_lost_to_a_sweep(disabled_rule: Option<DisabledRule>) -> usize {
         let fixture = Fixture::new(configuration()).await;
         *fixture.replicator.disabled_rule.lock() = disabled_rule;
         let config = CollectorConfig { late_after: Duration::ZERO, ..CollectorConfig::default() };
-        let collector = Collector::new(Arc::clone(&fixture.replicator), config);
+        let collector = fixture.job(collector::job, config);
         fixture.put(1, 1_000).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
         // The second zone lacks its copy, and a repair has just written one.
@@ -740,7 +757,7 @@ async fn copies_lost_to_a_sweep(disabled_rule: Option<DisabledRule>) -> usize {
         };
         let sweeping = async { while collector.tick().await.unwrap() {} };
         futures::join!(registering, sweeping);
-        assert_eq!(collector.progress().whole_sweeps, [1; 3]);
+        assert_eq!(sweeps(&collector, FULL_SWEEPS), [1; 3]);
         lost += usize::from(fixture.stored()[1] == 0);
     }
     lost

@@ -9,20 +9,20 @@ use cairn_catalog::embedded::log::rules::Rule;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
 use cairn_zone::{Capabilities, Page, Placed, Usage, Zone, ZoneError};
 use futures::future::BoxFuture;
-use tokio::sync::watch;
 
 use super::catalog::SimCatalog;
 use super::link::Link;
 use super::zone::SimZone;
 use crate::data_path::placement::PlacementConfig;
-use crate::jobs::collector::{Collector, CollectorConfig};
-use crate::jobs::compact::{CompactionConfig, CompactionWorker};
-use crate::jobs::deletion::{DeletionConfig, DeletionWorker};
-use crate::jobs::quarantine::{QuarantineConfig, QuarantineWorker};
-use crate::jobs::repair::{RepairConfig, RepairWorker};
-use crate::jobs::scrub::{ScrubConfig, ScrubWorker};
+use crate::jobs::collector::{self, CollectorConfig};
+use crate::jobs::compact::{self, CompactionConfig};
+use crate::jobs::deletion::{self, DeletionConfig};
+use crate::jobs::quarantine::{self, QuarantineConfig};
+use crate::jobs::repair::{self, RepairConfig};
+use crate::jobs::scrub::{self, ScrubConfig};
 use crate::jobs::session::{SessionConfig, SessionSupervisor};
 use crate::replicator::{DisabledRule, Replicator, ReplicatorConfig};
+use crate::runner::Runner;
 use crate::tasks::TaskGroup;
 use crate::zones::circuit_breaker::CircuitBreakerConfig;
 use crate::zones::{Zones, ZonesConfig};
@@ -79,8 +79,9 @@ impl Zone for FarZone {
 pub(super) struct Gateway {
     pub replicator: Arc<Replicator>,
     pub link: Link,
-    /// Its client requests and background jobs.
+    /// Its client requests.
     pub tasks: TaskGroup,
+    jobs: Runner,
 }
 
 pub(super) fn configuration() -> ReplicatorConfig {
@@ -113,81 +114,46 @@ impl Gateway {
         let catalog = catalog.connect(link.clone(), commits.clone());
         let replicator = Replicator::start(zones, catalog, ReplicatorConfig { chunk_cache_memory: 400_000, ..configuration() });
         *replicator.disabled_rule.lock() = setup.disabled_rule;
-        let tasks = TaskGroup::new();
-        let (shutdown, stop) = watch::channel(false);
-        // The gateway never shuts down cleanly. It crashes, or the simulation ends.
-        std::mem::forget(shutdown);
-        let supervisor = SessionSupervisor::new(
-            Arc::clone(&replicator),
-            SessionConfig {
-                heartbeat_interval: Duration::from_millis(500),
-                silence_max: Duration::from_secs(3),
-                replace_after: Duration::from_secs(12),
-                replace_after_quarantine: Duration::from_secs(4),
-                linger_max: Duration::from_secs(20),
-            },
-        );
-        let repair = RepairWorker::new(
-            Arc::clone(&replicator),
-            RepairConfig {
-                settle: Duration::from_millis(300),
-                idle_pause: Duration::from_millis(400),
-                ..RepairConfig::default()
-            },
-        );
-        let scrub = ScrubWorker::new(
-            Arc::clone(&replicator),
-            ScrubConfig { bytes_per_second: 400_000, page: 8, pause: Duration::from_secs(3) },
-        );
-        let collector = Collector::new(
-            Arc::clone(&replicator),
-            CollectorConfig {
-                // Shorter than the write deadline. That may delay collection but must not lose data.
-                session_check_interval: Duration::from_millis(700),
-                late_after: Duration::from_secs(2),
-                whole_after: Duration::from_secs(15),
-                ..CollectorConfig::default()
-            },
-        );
-        let pending_deletion = DeletionWorker::new(
-            Arc::clone(&replicator),
-            DeletionConfig { idle_pause: Duration::from_millis(700), ..DeletionConfig::default() },
-        );
-        let compaction = CompactionWorker::new(
-            Arc::clone(&replicator),
-            CompactionConfig {
-                page: 5,
-                moves_max: 3,
-                linger: Duration::from_millis(800),
-                idle_pause: Duration::from_millis(600),
-                ..CompactionConfig::default()
-            },
-        );
-        let stops = [stop.clone(), stop.clone(), stop.clone(), stop.clone(), stop.clone(), stop.clone(), stop];
-        let [first, second, third, fourth, fifth, sixth, seventh] = stops;
-        tasks.spawn(async move { supervisor.run(first).await });
-        tasks.spawn(async move { repair.run(second).await });
-        tasks.spawn(async move { scrub.run(third).await });
-        tasks.spawn(async move { collector.run(fourth).await });
-        tasks.spawn(async move { pending_deletion.run(fifth).await });
-        tasks.spawn(async move { compaction.run(sixth).await });
+        let jobs = Runner::default();
+        jobs.use_leases(replicator.leaseholder());
+        jobs.set_paused(BTreeSet::new());
+        let (seconds, millis) = (Duration::from_secs, Duration::from_millis);
+        let session = SessionConfig {
+            heartbeat_interval: millis(500),
+            silence_max: seconds(3),
+            replace_after: seconds(12),
+            replace_after_quarantine: seconds(4),
+            linger_max: seconds(20),
+        };
+        jobs.start(Arc::new(SessionSupervisor::new(Arc::clone(&replicator), session)).job());
+        jobs.start(repair::job(&replicator, RepairConfig { settle: millis(300), idle_pause: millis(400), ..Default::default() }));
+        jobs.start(scrub::job(&replicator, ScrubConfig { bytes_per_second: 400_000, page: 8, pause: seconds(3) }));
+        let collector = CollectorConfig {
+            // Shorter than the write deadline. That may delay collection but must not lose data.
+            session_check_interval: millis(700),
+            late_after: seconds(2),
+            whole_after: seconds(15),
+            ..Default::default()
+        };
+        jobs.start(collector::job(&replicator, collector));
+        jobs.start(deletion::job(&replicator, DeletionConfig { idle_pause: millis(700), ..Default::default() }));
+        let compaction =
+            CompactionConfig { page: 5, moves_max: 3, linger: millis(800), idle_pause: millis(600), ..Default::default() };
+        jobs.start(compact::job(&replicator, compaction));
         if setup.volumes_lose_data {
-            let quarantined_volumes = QuarantineWorker::new(
-                Arc::clone(&replicator),
-                QuarantineConfig {
-                    bytes_per_second: 400_000,
-                    page: 8,
-                    volumes_max: 2,
-                    read_timeout: Duration::from_secs(2),
-                    pause_min: Duration::from_millis(500),
-                    pause_max: Duration::from_secs(4),
-                    idle_pause: Duration::from_millis(300),
-                    ..QuarantineConfig::default()
-                },
-            );
-            tasks.spawn(async move { quarantined_volumes.run(seventh).await });
+            let quarantine = QuarantineConfig {
+                bytes_per_second: 400_000,
+                page: 8,
+                volumes_max: 2,
+                read_timeout: seconds(2),
+                pause_min: millis(500),
+                pause_max: seconds(4),
+                idle_pause: millis(300),
+                ..Default::default()
+            };
+            jobs.start(quarantine::job(&replicator, quarantine));
         }
-        Self { replicator, link, tasks }
+        Self { replicator, link, tasks: TaskGroup::new(), jobs }
     }
 
     /// Stops the gateway like `kill -9`.
@@ -195,5 +161,9 @@ impl Gateway {
         // Abort the replicator first, so that dropped writers cannot start cleanup tasks.
         self.replicator.abort();
         self.tasks.abort();
+        self.jobs.abort();
+        for job in self.jobs.contexts().iter().chain(&self.replicator.queue_jobs()) {
+            assert_eq!(job.status().panics, 0, "{:?}", job.status());
+        }
     }
 }

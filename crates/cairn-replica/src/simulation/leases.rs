@@ -8,10 +8,13 @@ use cairn_zone::Zone;
 
 use super::drivers::Fixture;
 use super::gateway::{configuration, zones_configuration};
-use crate::jobs::collector::{Collector, CollectorConfig};
-use crate::jobs::compact::{CompactionConfig, CompactionWorker};
-use crate::jobs::leases::Work;
+use crate::jobs::collector::{self, COPIES_LISTED, CollectorConfig};
+use crate::jobs::compact::{self, CHUNKS_MOVED, CompactionConfig};
+use crate::jobs::deletion::{self, DeletionConfig};
+use crate::jobs::repair::{self, RepairConfig};
+use crate::jobs::scrub::{self, ScrubConfig};
 use crate::replicator::{Replicator, ReplicatorConfig};
+use crate::runner::{Context, Manual};
 use crate::zones::Zones;
 
 /// Starts another gateway on the same catalog and zones, local to the zone `near`.
@@ -35,6 +38,29 @@ async fn pass(fixture: &Fixture, seconds: u64, living: &[SessionId]) {
     }
 }
 
+/// The leases of a gateway's jobs.
+struct Leases {
+    orphans: Arc<Context>,
+    repair: Arc<Context>,
+    scrub: Arc<Context>,
+    /// The lease for zone 1.
+    deletion: Arc<Context>,
+}
+
+fn leases(gateway: &Arc<Replicator>) -> Leases {
+    let context = |job, index| Manual::new(gateway.leaseholder(), job).contexts.remove(index);
+    Leases {
+        orphans: context(collector::job(gateway, CollectorConfig::default()), 0),
+        repair: context(repair::job(gateway, RepairConfig::default()), 0),
+        scrub: context(scrub::job(gateway, ScrubConfig::default()), 0),
+        deletion: context(deletion::job(gateway, DeletionConfig::default()), 1),
+    }
+}
+
+async fn holds(job: &Context) -> bool {
+    job.has_lease().await.unwrap()
+}
+
 fn id(replicator: &Replicator) -> SessionId {
     replicator.session().unwrap().id()
 }
@@ -43,34 +69,36 @@ fn id(replicator: &Replicator) -> SessionId {
 #[tokio::test(start_paused = true)]
 async fn one_gateway_holds_a_lease_and_another_takes_over() {
     let fixture = Fixture::new(configuration()).await;
-    assert!(fixture.replicator.does(Work::Collect).await.unwrap(), "a single gateway runs every job");
+    let first = leases(&fixture.replicator);
+    assert!(holds(&first.orphans).await, "a single gateway runs every job");
     assert!(!fixture.catalog.has_leases(), "and needs no lease");
     fixture.catalog.conditions.lock().is_shared = true;
     let other = another(&fixture, ZoneIndex::ALL[0]).await;
     let one = &fixture.replicator;
-    for work in [Work::Collect, Work::Repair, Work::Scrub] {
-        assert!(one.does(work).await.unwrap() && !other.does(work).await.unwrap(), "{work:?}");
+    let second = leases(&other);
+    for (ours, theirs) in [(&first.orphans, &second.orphans), (&first.repair, &second.repair), (&first.scrub, &second.scrub)] {
+        assert!(holds(ours).await && !holds(theirs).await, "{}", ours.status().name);
     }
     for _ in 0..6 {
         pass(&fixture, 3, &[id(one), id(&other)]).await;
-        assert!(one.does(Work::Collect).await.unwrap() && !other.does(Work::Collect).await.unwrap());
+        assert!(holds(&first.orphans).await && !holds(&second.orphans).await);
     }
     let before = id(one);
     fixture.open_session(one).await;
-    assert!(one.does(Work::Collect).await.unwrap(), "it goes on under its next session");
+    assert!(holds(&first.orphans).await, "it goes on under its next session");
     pass(&fixture, 10, &[before, id(one), id(&other)]).await;
-    assert!(one.does(Work::Collect).await.unwrap() && !other.does(Work::Collect).await.unwrap());
+    assert!(holds(&first.orphans).await && !holds(&second.orphans).await);
     // The holder is dead, but its session is still open, because only the garbage collector closes sessions.
     pass(&fixture, 11, &[id(&other)]).await;
-    assert!(other.does(Work::Collect).await.unwrap(), "no gateway collects garbage");
+    assert!(holds(&second.orphans).await, "no gateway collects garbage");
     // A holder that was only paused finds that it has lost the lease, also under a new session.
-    assert!(!one.does(Work::Collect).await.unwrap());
+    assert!(!holds(&first.orphans).await);
     fixture.open_session(one).await;
-    assert!(!one.does(Work::Collect).await.unwrap());
+    assert!(!holds(&first.orphans).await);
     // A gateway without a session runs no job.
     other.set_session(None);
-    assert!(!other.does(Work::Collect).await.unwrap());
-    assert!(one.does(Work::Repair).await.is_ok());
+    assert!(!holds(&second.orphans).await);
+    assert!(first.repair.has_lease().await.is_ok());
 }
 
 /// A zone's jobs run on a local gateway if there is one.
@@ -80,21 +108,21 @@ async fn a_zones_job_runs_on_a_local_gateway() {
     fixture.catalog.conditions.lock().is_shared = true;
     let (home, far) = (ZoneIndex::ALL[1], ZoneIndex::ALL[2]);
     let (near, other) = (another(&fixture, home).await, another(&fixture, far).await);
-    let work = Work::PendingDeletion(home);
-    assert!(!other.does(work).await.unwrap(), "a remote gateway waits for a local one");
+    let (local, remote) = (leases(&near).deletion, leases(&other).deletion);
+    assert!(!holds(&remote).await, "a remote gateway waits for a local one");
     pass(&fixture, 20, &[id(&near), id(&other)]).await;
-    assert!(!other.does(work).await.unwrap());
-    assert!(near.does(work).await.unwrap());
+    assert!(!holds(&remote).await);
+    assert!(holds(&local).await);
     pass(&fixture, 60, &[id(&near), id(&other)]).await;
-    assert!(near.does(work).await.unwrap() && !other.does(work).await.unwrap());
+    assert!(holds(&local).await && !holds(&remote).await);
     // The local gateway fails.
     pass(&fixture, 60, &[id(&other)]).await;
-    assert!(other.does(work).await.unwrap(), "no gateway runs the job");
+    assert!(holds(&remote).await, "no gateway runs the job");
     // A local gateway gets the lease back when the remote gateway rotates its session.
     fixture.open_session(&near).await;
     fixture.open_session(&other).await;
-    assert!(!other.does(work).await.unwrap());
-    assert!(near.does(work).await.unwrap());
+    assert!(!holds(&remote).await);
+    assert!(holds(&local).await);
 }
 
 /// The workers respect the leases: only one of two collectors and one of two compaction workers is active.
@@ -112,18 +140,20 @@ async fn a_gateway_without_the_lease_sends_no_zone_requests() {
     fixture.become_sparse();
     let config = || CollectorConfig { late_after: Duration::from_secs(5), ..CollectorConfig::default() };
     let gateways = [&fixture.replicator, &other];
-    let collectors = gateways.map(|gateway| Collector::new(Arc::clone(gateway), config()));
-    let compactors = gateways.map(|gateway| CompactionWorker::new(Arc::clone(gateway), CompactionConfig::default()));
+    let collectors = gateways.map(|gateway| Manual::new(gateway.leaseholder(), collector::job(gateway, config())));
+    let compactors =
+        gateways.map(|gateway| Manual::new(gateway.leaseholder(), compact::job(gateway, CompactionConfig::default())));
     for _ in 0..60 {
         for (collector, compactor) in collectors.iter().zip(&compactors) {
             collector.tick().await.unwrap();
             for zone in ZoneIndex::ALL {
-                compactor.tick(zone).await.unwrap();
+                compactor.tick_zone(zone).await.unwrap();
             }
         }
         pass(&fixture, 1, &[id(&fixture.replicator), id(&other)]).await;
     }
-    let (collected, moved) = (collectors.map(|collector| collector.progress().listed), compactors.map(|it| it.progress().moved));
+    let (collected, moved) =
+        (collectors.map(|collector| collector.counts()[COPIES_LISTED]), compactors.map(|it| it.counts()[CHUNKS_MOVED]));
     assert!(collected[0] >= 36 && collected[1] == 0, "{collected:?} were listed");
     assert_eq!(moved, [18, 0]);
     assert!(fixture.stored().into_iter().all(|stored| stored <= 12), "{:?}", fixture.stored());

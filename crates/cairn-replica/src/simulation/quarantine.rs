@@ -12,10 +12,14 @@ use super::checker::body;
 use super::drivers::Fixture;
 use super::zone::{Health, parse, volume_of};
 use crate::catalog_port::{AddLocators, AddOutcome, ClearLocators, Replica};
-use crate::jobs::quarantine::{QuarantineConfig, QuarantineProgress, QuarantineWorker};
-use crate::jobs::repair::{RepairConfig, RepairWorker};
+use crate::jobs::quarantine::{
+    self, QUARANTINE_SCANS, QUARANTINED_COPIES_CORRUPT, QUARANTINED_COPIES_GOOD, QUARANTINED_COPIES_UNREAD, QuarantineConfig,
+    VOLUMES_RELEASED,
+};
+use crate::jobs::repair::{self, RepairConfig};
 use crate::jobs::session::{SessionConfig, SessionSupervisor};
 use crate::replicator::DisabledRule;
+use crate::runner::{Counts, Manual};
 
 /// The zone whose volumes lose data.
 const ZONE: ZoneIndex = ZoneIndex::ALL[1];
@@ -23,8 +27,8 @@ const ZONE: ZoneIndex = ZoneIndex::ALL[1];
 /// A store with a quarantine worker and a repair worker.
 struct QuarantineFixture {
     fixture: Fixture,
-    worker: QuarantineWorker,
-    repair: RepairWorker,
+    worker: Manual,
+    repair: Manual,
 }
 
 impl QuarantineFixture {
@@ -35,8 +39,8 @@ impl QuarantineFixture {
             read_timeout: Duration::from_secs(10),
             ..QuarantineConfig::default()
         };
-        let worker = QuarantineWorker::new(Arc::clone(&fixture.replicator), QuarantineConfig { page: 5, ..pauses });
-        let repair = RepairWorker::new(Arc::clone(&fixture.replicator), RepairConfig::default());
+        let worker = fixture.job(quarantine::job, QuarantineConfig { page: 5, ..pauses });
+        let repair = fixture.job(repair::job, RepairConfig::default());
         Self { fixture, worker, repair }
     }
 
@@ -57,7 +61,7 @@ impl QuarantineFixture {
     /// quarantined volumes.
     async fn pass(&self, seconds: u64) {
         for _ in 0..seconds {
-            let _ = self.worker.tick(ZONE).await;
+            let _ = self.worker.tick_zone(ZONE).await;
             let _ = self.repair.tick().await;
             assert_eq!(self.undetected_missing(), 0);
             self.heartbeat().await;
@@ -98,8 +102,8 @@ impl QuarantineFixture {
         self.fixture.zones[ZONE.get()].quarantined_volumes()
     }
 
-    fn progress(&self) -> QuarantineProgress {
-        self.worker.progress()
+    fn progress(&self) -> Counts {
+        self.worker.counts()
     }
 }
 
@@ -116,11 +120,17 @@ async fn lost_copies_are_repaired_and_the_volume_is_released() {
     store.pass(60).await;
     assert_eq!(store.under_replicated(), 0, "all copies are repaired even though older sessions are still open");
     let seen = store.progress();
-    assert_eq!((seen.walks, seen.acquitted, seen.places, seen.copies_damaged), (1, 0, 1, lost as u64));
+    assert_eq!(
+        (seen[QUARANTINE_SCANS], seen[VOLUMES_RELEASED], store.quarantined_volumes().len(), seen[QUARANTINED_COPIES_CORRUPT]),
+        (1, 0, 1, lost as u64)
+    );
     store.replace_session().await;
     store.pass(60).await;
     let seen = store.progress();
-    assert_eq!((seen.walks, seen.acquitted, seen.places, seen.copies_good), (2, 1, 0, 2 * kept.len() as u64));
+    assert_eq!(
+        (seen[QUARANTINE_SCANS], seen[VOLUMES_RELEASED], store.quarantined_volumes().len(), seen[QUARANTINED_COPIES_GOOD]),
+        (2, 1, 0, 2 * kept.len() as u64)
+    );
     let stays = |serial: &u64| zone.state.lock().chunks.contains_key(serial);
     assert!(kept.iter().all(stays), "good copies were thrown away");
     let newest = zone.state.lock().chunks.keys().next_back().copied().unwrap();
@@ -150,10 +160,10 @@ async fn missing_after_late_registration(of_old_blob: bool, disabled_rule: Optio
     let serial = parse(&copy.as_ref().unwrap_or(&written).locator).1;
     assert!(zone.roll_back(volume_of(serial), serial) > 0);
     for _ in 0..30 {
-        while store.worker.tick(ZONE).await.unwrap() {}
+        while store.worker.tick_zone(ZONE).await.unwrap() {}
         store.heartbeat().await;
     }
-    assert!(store.progress().walks >= 1, "no scan has finished");
+    assert!(store.progress()[QUARANTINE_SCANS] >= 1, "no scan has finished");
     if let Some(copy) = copy {
         let addition = AddLocators { blob: old.id, zone: ZONE, places: vec![(0, copy)] };
         assert_eq!(catalog.add_locators(copier, vec![addition]).await, Ok(vec![AddOutcome::Added]));
@@ -164,11 +174,11 @@ async fn missing_after_late_registration(of_old_blob: bool, disabled_rule: Optio
     }
     let gone = store.undetected_missing();
     if disabled_rule.is_none() {
-        assert_eq!((store.under_replicated(), store.progress().acquitted), (1, 0));
+        assert_eq!((store.under_replicated(), store.progress()[VOLUMES_RELEASED]), (1, 0));
         catalog.close_session(copier).await.unwrap();
         store.replace_session().await;
         store.pass(60).await;
-        assert_eq!((store.under_replicated(), store.progress().acquitted), (0, 1));
+        assert_eq!((store.under_replicated(), store.progress()[VOLUMES_RELEASED]), (0, 1));
     }
     gone
 }
@@ -194,18 +204,18 @@ async fn missing_after_offline_volume(disabled_rule: Option<DisabledRule>) -> us
     // The newest session is recorded and closed before anything is readable.
     zone.state.lock().offline_volumes.extend([1, 3]);
     assert!(zone.roll_back(1, 30) > 0 && zone.roll_back(3, 30) > 0);
-    let _ = store.worker.tick(ZONE).await;
+    let _ = store.worker.tick_zone(ZONE).await;
     store.replace_session().await;
     zone.state.lock().offline_volumes.remove(&3);
     for _ in 0..120 {
-        let _ = store.worker.tick(ZONE).await;
+        let _ = store.worker.tick_zone(ZONE).await;
         let _ = store.repair.tick().await;
         store.heartbeat().await;
     }
     let gone = store.undetected_missing();
     if disabled_rule.is_none() {
         assert_eq!(store.quarantined_volumes(), BTreeSet::from([1]), "the other one does not wait for it");
-        assert!(store.progress().copies_unread > 0);
+        assert!(store.progress()[QUARANTINED_COPIES_UNREAD] > 0);
         zone.state.lock().offline_volumes.clear();
         store.pass(300).await;
         assert_eq!((store.quarantined_volumes(), store.under_replicated()), (BTreeSet::new(), 0));
@@ -228,17 +238,17 @@ async fn an_interrupted_scan_resumes() {
             let store = QuarantineFixture::new(30).await;
             let zone = &store.fixture.zones[ZONE.get()];
             assert!(zone.roll_back(0, 30) > 0);
-            let _ = store.worker.tick(ZONE).await;
+            let _ = store.worker.tick_zone(ZONE).await;
             store.replace_session().await;
             for _ in 0..page {
-                let _ = store.worker.tick(ZONE).await;
+                let _ = store.worker.tick_zone(ZONE).await;
             }
             match health {
                 Some(health) => zone.set_health(health),
                 None => store.fixture.catalog.conditions.lock().is_down = true,
             }
             store.pass(20).await;
-            assert_eq!(store.progress().acquitted, 0, "{health:?} at page {page}");
+            assert_eq!(store.progress()[VOLUMES_RELEASED], 0, "{health:?} at page {page}");
             zone.set_health(Health::Healthy);
             store.fixture.catalog.conditions.lock().is_down = false;
             // The worker discards its state for a zone that was offline, and heartbeats have failed, so rotate the session again.
@@ -265,9 +275,9 @@ async fn a_zone_without_quarantine_causes_no_requests() {
     };
     let before = requests();
     for zone in ZoneIndex::ALL {
-        assert!(!store.worker.tick(zone).await.unwrap());
+        assert!(!store.worker.tick_zone(zone).await.unwrap());
     }
-    assert_eq!((requests(), store.progress()), (before, QuarantineProgress::default()));
+    assert_eq!((requests(), store.progress()), (before, Counts::default()));
     assert!(!store.fixture.catalog.has_leases());
 }
 

@@ -1,6 +1,5 @@
 //! Tests of the rate limits of deletion and compaction (ADR 22).
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_zone::Usage;
@@ -8,8 +7,9 @@ use tokio::sync::watch;
 
 use super::catalog::GRACE;
 use super::drivers::Fixture;
-use crate::jobs::compact::{CompactionConfig, CompactionWorker};
-use crate::jobs::deletion::{DeletionConfig, DeletionProgress, DeletionWorker};
+use crate::jobs::compact::{self, CompactionConfig};
+use crate::jobs::deletion::{self, CHUNKS_DELETED, DELETION_OVERDUE_SECONDS, DeletionConfig};
+use crate::runner::Manual;
 
 const GIB: u64 = 1 << 30;
 
@@ -23,13 +23,13 @@ async fn due(objects: u64) -> Fixture {
     fixture
 }
 
-/// Runs a new deletion worker with this initial rate, kills it after `time`, and returns its counters.
-async fn delete_for(fixture: &Fixture, deletes_per_second: u64, time: Duration) -> DeletionProgress {
+/// Runs a new deletion worker with this initial rate, kills it after `time`, and returns it.
+async fn delete_for(fixture: &Fixture, deletes_per_second: u64, time: Duration) -> Manual {
     let config = DeletionConfig { deletes_per_second, ..DeletionConfig::default() };
-    let worker = DeletionWorker::new(Arc::clone(&fixture.replicator), config);
+    let worker = fixture.job(deletion::job, config);
     let (_stopper, stop) = watch::channel(false);
     tokio::time::timeout(time, worker.run(stop)).await.unwrap_err();
-    worker.progress()
+    worker
 }
 
 /// Runs compaction for `time` and returns the number of moved chunks in each zone.
@@ -38,7 +38,7 @@ async fn move_for(fixture: &Fixture, moves_per_second: u64, time: Duration) -> [
     let before = fixture.stored();
     // Keep the old copies, so that the stored count shows the number of moves.
     let config = CompactionConfig { moves_per_second, linger: 2 * time, ..CompactionConfig::default() };
-    let worker = CompactionWorker::new(Arc::clone(&fixture.replicator), config);
+    let worker = fixture.job(compact::job, config);
     let (_stopper, stop) = watch::channel(false);
     tokio::time::timeout(time, worker.run(stop)).await.unwrap_err();
     [0, 1, 2].map(|zone| fixture.stored()[zone] - before[zone])
@@ -55,7 +55,7 @@ async fn deletion_is_rate_limited_unless_space_is_short() {
     let fixture = due(60).await;
     set_space(&fixture, [(0, Some(GIB - 1)), (80 * GIB, Some(10 * GIB - 1)), (80 * GIB, Some(10 * GIB))]);
     // Ten seconds at the rate limit, plus a burst of one second.
-    assert_eq!(delete_for(&fixture, 2, Duration::from_millis(10_250)).await.chunks_deleted, [60, 60, 22]);
+    assert_eq!(delete_for(&fixture, 2, Duration::from_millis(10_250)).await.by_zone(CHUNKS_DELETED), [60, 60, 22]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -65,17 +65,17 @@ async fn space_that_becomes_short_is_noticed_within_seconds() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         set_space(&fixture, [(0, Some(0)), (0, None), (0, Some(GIB))]);
     };
-    let (progress, ()) = futures::future::join(delete_for(&fixture, 1, Duration::from_millis(15_500)), filling).await;
-    assert_eq!(progress.chunks_deleted, [60, 60, 16]);
+    let (worker, ()) = futures::future::join(delete_for(&fixture, 1, Duration::from_millis(15_500)), filling).await;
+    assert_eq!(worker.by_zone(CHUNKS_DELETED), [60, 60, 16]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn overdue_garbage_is_deleted_faster_even_after_a_restart() {
     let fixture = due(120).await;
     tokio::time::sleep(Duration::from_mins(14)).await;
-    let progress = delete_for(&fixture, 2, Duration::from_millis(10_100)).await;
-    assert_eq!(progress.chunks_deleted, [88; 3], "four times as fast");
-    assert!(progress.overdue.iter().all(|overdue| overdue.as_secs() / 60 == 14), "{progress:?}");
+    let worker = delete_for(&fixture, 2, Duration::from_millis(10_100)).await;
+    assert_eq!(worker.by_zone(CHUNKS_DELETED), [88; 3], "four times as fast");
+    assert_eq!(worker.by_zone(DELETION_OVERDUE_SECONDS).map(|seconds| seconds / 60), [14; 3]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
-//! The worker that applies lifecycle rules, and the status and preview for administrators (ADR 28).
+//! The job that applies lifecycle rules, and the status and preview for administrators (ADR 28).
 //!
-//! The worker holds no state that matters: the catalog stores each bucket's cursor, and the commit decides every action (E1).
+//! The job holds no state that matters: the catalog stores each bucket's cursor, and the commit decides every action (E1).
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -9,19 +9,15 @@ use std::time::Duration;
 use cairn_catalog::{
     ApplyLifecycle, Catalog, CatalogError, CatalogResult, LifecycleBucket, LifecycleBuckets, ListAfter, ScanLifecycle,
 };
-use cairn_replica::Replicator;
 use cairn_replica::catalog_port::with_timeout;
-use cairn_replica::jobs::leases::Work;
-use cairn_replica::jobs::rate_limit::RateLimiter;
+use cairn_replica::runner::{Context, Job, JobError, Registration, Round};
 use cairn_types::lifecycle::Day;
 use cairn_types::records::{LifecycleCounts, LifecycleCursor, LifecycleProgress, LifecycleRecord};
 use cairn_types::{BucketId, CatalogTime, WallTime};
-use parking_lot::Mutex;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::api::StoreResult;
-use crate::config::StoreConfig;
+use crate::core::Core;
 use crate::store::Store;
 
 /// The page size for buckets.
@@ -31,14 +27,14 @@ const ROWS_PER_ACTION: u64 = 20;
 /// The most commits for one bucket before the next bucket gets its turn.
 const BATCHES_PER_TURN: usize = 16;
 
-/// The schedule and the limits of the lifecycle worker.
+/// The schedule and the limits of the lifecycle job.
 #[derive(Debug, Clone)]
 pub struct LifecycleConfig {
     /// The length of a day in the rules.
     pub day: Day,
-    /// How often the worker checks for buckets whose pass is due.
+    /// How often the job checks for buckets whose pass is due.
     pub check_interval: Duration,
-    /// How long after start-up the worker leaves alone the rules that were stored earlier (E4). A restored catalog may have lost
+    /// How long after start-up the job leaves alone the rules that were stored earlier (E4). A restored catalog may have lost
     /// their removal, and the administrator can record the restore only through a running gateway.
     pub start_delay: Duration,
     /// The rate limit.
@@ -70,69 +66,78 @@ impl Default for LifecycleConfig {
     }
 }
 
-/// The state of one gateway's lifecycle worker.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct LifecycleActivity {
-    /// What this gateway has done since start-up.
-    pub counts: LifecycleCounts,
-    /// The number of turns that ended with an error.
-    pub failures: u64,
-    /// The number of buckets with an enabled rule, at the last check.
-    pub buckets: u64,
+/// The counters of the lifecycle job.
+pub mod counters {
+    use cairn_replica::runner::Counter;
+
+    /// Versions, delete markers and uploads that were evaluated.
+    pub const EXAMINED: Counter = Counter("entries_examined");
+    /// Versions that were deleted permanently.
+    pub const DELETED: Counter = Counter("versions_expired");
+    /// Their size.
+    pub const DELETED_BYTES: Counter = Counter("bytes_expired");
+    /// Current versions that got a delete marker.
+    pub const HIDDEN: Counter = Counter("versions_hidden");
+    /// Expired delete markers that were removed.
+    pub const MARKERS_REMOVED: Counter = Counter("markers_removed");
+    /// Multipart uploads that were aborted.
+    pub const UPLOADS_ABORTED: Counter = Counter("uploads_aborted");
+    /// Versions whose storage class changed.
+    pub const TRANSITIONED: Counter = Counter("versions_transitioned");
+    /// Due actions that Object Lock prevented.
+    pub const LOCKED: Counter = Counter("actions_locked");
+    /// Due actions that no longer applied at the commit.
+    pub const SKIPPED: Counter = Counter("actions_skipped");
+    /// Turns that ended with an error.
+    pub const FAILURES: Counter = Counter("turns_failed");
+    /// The buckets with an enabled rule, at the last check.
+    pub const BUCKETS: Counter = Counter("buckets_with_rules");
     /// How long the most overdue pass had been due at the last check, whichever gateway runs it.
-    pub lag: Duration,
+    pub const LAG_SECONDS: Counter = Counter("lag_seconds");
 }
 
-pub(crate) struct Lifecycle {
+/// The job is cancellable, because an abandoned commit happens completely or not at all, together with its cursor.
+pub(crate) fn job(core: &Arc<Core>) -> Registration {
+    let (catalog, config, deadline) = (Arc::clone(&core.catalog), core.config.lifecycle.clone(), core.config.catalog_deadline);
+    let LifecycleConfig { check_interval, actions_per_second, actions_max, .. } = config;
+    let create = move |context| Lifecycle {
+        catalog: Arc::clone(&catalog),
+        context,
+        config: config.clone(),
+        deadline,
+        first_check: OnceLock::new(),
+    };
+    let job = Registration::new("lifecycle", check_interval, create).lease("lifecycle").progress(counters::EXAMINED);
+    job.rate_limit(actions_per_second, actions_max.into()).pausable().cancellable()
+}
+
+struct Lifecycle {
     catalog: Arc<dyn Catalog>,
-    replicator: Arc<Replicator>,
+    context: Arc<Context>,
     config: LifecycleConfig,
     deadline: Duration,
-    started: Instant,
     /// When the catalog first responded, in monotonic and in catalog time.
     first_check: OnceLock<(Instant, CatalogTime)>,
-    limiter: Mutex<RateLimiter>,
-    activity: Mutex<LifecycleActivity>,
+}
+
+impl Job for Lifecycle {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(self.take_turns())
+    }
 }
 
 impl Lifecycle {
-    pub(crate) fn new(catalog: Arc<dyn Catalog>, replicator: Arc<Replicator>, config: &StoreConfig) -> Self {
-        let (deadline, config) = (config.catalog_deadline, config.lifecycle.clone());
-        let limiter = Mutex::new(RateLimiter::new(config.actions_per_second, config.actions_max.into()));
-        let (started, first_check) = (Instant::now(), OnceLock::new());
-        Self { catalog, replicator, config, deadline, started, first_check, limiter, activity: Mutex::default() }
-    }
-
-    pub(crate) fn activity(&self) -> LifecycleActivity {
-        *self.activity.lock()
-    }
-
-    pub(crate) async fn run(&self, mut shutdown: watch::Receiver<bool>) {
-        let work = async {
-            loop {
-                let next_check = Instant::now() + self.config.check_interval;
-                if let Err(error) = self.round(next_check).await {
-                    tracing::warn!(%error, "cannot list the buckets with lifecycle rules; retrying");
-                }
-                tokio::time::sleep_until(next_check).await;
-            }
-        };
-        // A commit that is abandoned here happens completely or not at all, together with its cursor.
-        tokio::select! {
-            biased;
-            _ = shutdown.wait_for(|stop| *stop) => {}
-            () = work => {}
-        }
-    }
-
-    /// Gives every bucket whose pass is due one turn, and further turns until `next_check`.
-    async fn round(&self, next_check: Instant) -> CatalogResult<()> {
+    /// Gives every bucket whose pass is due one turn, and further turns until the next check. Returns whether passes remain.
+    async fn take_turns(&self) -> Result<bool, JobError> {
+        let next_check = Instant::now() + self.config.check_interval;
         let mut queue = self.due_buckets().await?;
         let mut first_turns = queue.len();
         while let Some((bucket, progress)) = queue.pop_front() {
-            if (first_turns == 0 && Instant::now() >= next_check) || !self.replicator.does(Work::Lifecycle).await.unwrap_or(false)
-            {
+            if !self.context.has_lease().await? {
                 break;
+            }
+            if first_turns == 0 && Instant::now() >= next_check {
+                return Ok(true);
             }
             first_turns = first_turns.saturating_sub(1);
             match self.turn(bucket, progress).await {
@@ -140,12 +145,29 @@ impl Lifecycle {
                 // After a change of the rules or by another gateway, the next round reads the new progress.
                 Ok(_) | Err(CatalogError::PreconditionFailed | CatalogError::NoSuchBucket) => {}
                 Err(error) => {
-                    self.activity.lock().failures += 1;
-                    tracing::warn!(bucket = bucket.0, %error, "cannot apply a bucket's lifecycle rules; retrying");
+                    self.context.add(counters::FAILURES, 1);
+                    self.context.record_error(format!("cannot apply the lifecycle rules of bucket {}: {error}", bucket.0));
                 }
             }
         }
-        Ok(())
+        Ok(false)
+    }
+
+    fn count(&self, counts: LifecycleCounts) {
+        self.context.record_progress();
+        for (counter, amount) in [
+            (counters::EXAMINED, counts.examined),
+            (counters::DELETED, counts.deleted),
+            (counters::DELETED_BYTES, counts.deleted_bytes),
+            (counters::HIDDEN, counts.hidden),
+            (counters::MARKERS_REMOVED, counts.markers_removed),
+            (counters::UPLOADS_ABORTED, counts.uploads_aborted),
+            (counters::TRANSITIONED, counts.transitioned),
+            (counters::LOCKED, counts.locked),
+            (counters::SKIPPED, counts.skipped),
+        ] {
+            self.context.add(counter, amount);
+        }
     }
 
     /// Every gateway runs this, so that the lag is reported even if no gateway holds the lease.
@@ -166,8 +188,8 @@ impl Lifecycle {
                 }
             }
             if !page.is_truncated {
-                let mut activity = self.activity.lock();
-                (activity.buckets, activity.lag) = (buckets, lag);
+                self.context.set(counters::BUCKETS, buckets);
+                self.context.set(counters::LAG_SECONDS, lag.as_secs());
                 return Ok(due);
             }
         }
@@ -183,11 +205,10 @@ impl Lifecycle {
             let request = ScanLifecycle { bucket, rules: Arc::clone(&rules), day, wall: None, from, rows_max, targets_max };
             let scan = with_timeout(self.deadline, self.catalog.scan_lifecycle(request)).await?;
             let cost = 1 + scan.targets.len() as u64 + scan.counts.examined / ROWS_PER_ACTION;
-            let wait = self.limiter.lock().take(self.started.elapsed(), cost);
-            tokio::time::sleep(wait).await;
+            self.context.throttle(cost).await;
             let request = ApplyLifecycle { bucket, day, expected: progress, scan };
             let applied = with_timeout(self.deadline, self.catalog.apply_lifecycle(request)).await?;
-            self.activity.lock().counts += applied.counts;
+            self.count(applied.counts);
             progress = applied.progress;
             if let (None, Some(pass)) = (&progress.running, &progress.finished) {
                 let LifecycleCounts { deleted, deleted_bytes, hidden, uploads_aborted, .. } = pass.counts;

@@ -2,68 +2,34 @@
 //! stays referenced and is not collected (S3).
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use cairn_catalog::{Catalog, CatalogResult, Reap};
+use cairn_catalog::Reap;
 use cairn_replica::catalog_port::with_timeout;
-use parking_lot::Mutex;
-use tokio::sync::watch;
+use cairn_replica::runner::{Context, Counter, Job, Registration, Round};
 
-use crate::config::{ReaperConfig, StoreConfig};
+use crate::core::Core;
 
-/// The reaper's counters.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ReaperProgress {
-    /// The number of released parts.
-    pub parts: u64,
-    /// The number of expired completion records that were removed.
-    pub completions: u64,
+/// Released parts.
+const PARTS_RELEASED: Counter = Counter("parts_released");
+/// Expired completion records that were removed.
+const COMPLETIONS_EXPIRED: Counter = Counter("completions_expired");
+
+pub(crate) fn job(core: &Arc<Core>) -> Registration {
+    let (core, interval) = (Arc::clone(core), core.config.reaper.idle_pause);
+    Registration::new("parts", interval, move |context| Reaper(Arc::clone(&core), context)).progress(PARTS_RELEASED).pausable()
 }
 
-pub(crate) struct Reaper {
-    catalog: Arc<dyn Catalog>,
-    config: ReaperConfig,
-    deadline: Duration,
-    progress: Mutex<ReaperProgress>,
-}
+struct Reaper(Arc<Core>, Arc<Context>);
 
-impl Reaper {
-    pub(crate) fn new(catalog: Arc<dyn Catalog>, config: &StoreConfig) -> Self {
-        Self { catalog, config: config.reaper.clone(), deadline: config.catalog_deadline, progress: Mutex::default() }
-    }
-
-    pub(crate) fn progress(&self) -> ReaperProgress {
-        *self.progress.lock()
-    }
-
-    /// Runs one commit and returns whether more work is due.
-    pub(crate) async fn tick(&self) -> CatalogResult<bool> {
-        let request = Reap { limit: self.config.parts_max.max(1) };
-        let reaped = with_timeout(self.deadline, self.catalog.reap(request)).await?;
-        let mut progress = self.progress.lock();
-        progress.parts += reaped.parts;
-        progress.completions += reaped.completions;
-        Ok(reaped.more)
-    }
-
-    pub(crate) async fn run(&self, mut shutdown: watch::Receiver<bool>) {
-        loop {
-            let more = match self.tick().await {
-                Ok(more) => more,
-                Err(error) => {
-                    tracing::warn!(%error, "cannot release abandoned parts; retrying");
-                    false
-                }
-            };
-            if more && !*shutdown.borrow() {
-                tokio::task::yield_now().await;
-                continue;
-            }
-            tokio::select! {
-                biased;
-                _ = shutdown.wait_for(|stop| *stop) => return,
-                () = tokio::time::sleep(self.config.idle_pause) => {}
-            }
-        }
+impl Job for Reaper {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let Self(core, context) = self;
+            let request = Reap { limit: core.config.reaper.parts_max.max(1) };
+            let reaped = with_timeout(core.config.catalog_deadline, core.catalog.reap(request)).await?;
+            context.advance(PARTS_RELEASED, reaped.parts);
+            context.advance(COMPLETIONS_EXPIRED, reaped.completions);
+            Ok(reaped.more)
+        })
     }
 }

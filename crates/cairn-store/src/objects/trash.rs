@@ -10,33 +10,47 @@ use cairn_catalog::{
     Catalog, CatalogError, CatalogResult, DeleteBucket, DeleteTarget, DeleteVersions, FoundBucket, ListBuckets, ListEntry,
     ListScope, ListUploads, ListVersions, VersionPosition, WriteCondition,
 };
-use cairn_replica::Replicator;
 use cairn_replica::catalog_port::with_timeout;
-use cairn_replica::jobs::leases::Work;
+use cairn_replica::runner::{Context, Counter, Job, Registration, Round};
 use cairn_types::{BucketId, TenantId};
-use tokio::sync::watch;
 
-use crate::config::{StoreConfig, TrashConfig};
+use crate::core::Core;
 
 /// The page size for buckets.
 const BUCKETS_AT_ONCE: u32 = 100;
 /// The page size for uploads.
 const UPLOADS_AT_ONCE: u32 = 100;
 
-pub(crate) struct Trash {
+/// Versions and delete markers that were deleted.
+const VERSIONS_PURGED: Counter = Counter("versions_purged");
+
+pub(crate) fn job(core: &Arc<Core>) -> Registration {
+    let (catalog, config, deadline) = (Arc::clone(&core.catalog), core.config.trash.clone(), core.config.catalog_deadline);
+    let create = move |context| Trash { catalog: Arc::clone(&catalog), context, keep_for: config.keep_for, deadline };
+    Registration::new("trash", config.check_interval, create).lease("trash").progress(VERSIONS_PURGED).pausable()
+}
+
+struct Trash {
     catalog: Arc<dyn Catalog>,
-    replicator: Arc<Replicator>,
-    config: TrashConfig,
+    context: Arc<Context>,
+    keep_for: Duration,
     deadline: Duration,
 }
 
-impl Trash {
-    pub(crate) fn new(catalog: Arc<dyn Catalog>, replicator: Arc<Replicator>, config: &StoreConfig) -> Self {
-        Self { catalog, replicator, config: config.trash.clone(), deadline: config.catalog_deadline }
+impl Job for Trash {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            if self.context.has_lease().await? {
+                self.purge_expired().await?;
+            }
+            Ok(false)
+        })
     }
+}
 
+impl Trash {
     /// Purges all expired buckets. A failure does not block the other buckets, and the first error is returned.
-    async fn round(&self, shutdown: &watch::Receiver<bool>) -> CatalogResult<()> {
+    async fn purge_expired(&self) -> CatalogResult<()> {
         // After a rollback, the trash may hold buckets that had been restored (P5).
         if with_timeout(self.deadline, self.catalog.generations()).await?.has_unreviewed_loss() {
             return Ok(());
@@ -47,33 +61,33 @@ impl Trash {
             let request = ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit: BUCKETS_AT_ONCE };
             let page = with_timeout(self.deadline, self.catalog.list_buckets(request)).await?;
             for bucket in &page.entries {
-                if *shutdown.borrow() {
+                if self.context.should_stop() {
                     return outcome;
                 }
                 let trashed = bucket.record.trashed.as_ref();
-                let is_due = trashed.is_some_and(|trashed| now >= trashed.since.deadline(self.config.keep_for).catalog);
-                if is_due && let Err(error) = self.remove(bucket, shutdown).await {
+                let is_due = trashed.is_some_and(|trashed| now >= trashed.since.deadline(self.keep_for).catalog);
+                if is_due && let Err(error) = self.remove(bucket).await {
                     tracing::warn!(bucket = bucket.id.0, %error, "cannot purge a bucket from the trash");
                     outcome = outcome.and(Err(error));
                 }
             }
             after = page.entries.last().map(|last| last.record.name.to_string());
-            if !page.is_truncated || *shutdown.borrow() {
+            if !page.is_truncated || self.context.should_stop() {
                 return outcome;
             }
         }
     }
 
-    async fn remove(&self, bucket: &FoundBucket, shutdown: &watch::Receiver<bool>) -> CatalogResult<()> {
+    async fn remove(&self, bucket: &FoundBucket) -> CatalogResult<()> {
         // This comes first, so that a partly deleted bucket cannot be restored.
         match with_timeout(self.deadline, self.catalog.mark_bucket_for_purge(bucket.id)).await {
             Ok(()) => {}
             Err(CatalogError::NotFound(_) | CatalogError::NoSuchBucket) => return Ok(()),
             Err(error) => return Err(error),
         }
-        self.abort_uploads(bucket.id, shutdown).await?;
-        let retained = self.empty(bucket.id, shutdown).await?;
-        if retained > 0 || *shutdown.borrow() {
+        self.abort_uploads(bucket.id).await?;
+        let retained = self.empty(bucket.id).await?;
+        if retained > 0 || self.context.should_stop() {
             tracing::debug!(bucket = bucket.id.0, retained, "a bucket stays in the trash because of locked versions");
             return Ok(());
         }
@@ -93,14 +107,14 @@ impl Trash {
         }
     }
 
-    async fn abort_uploads(&self, bucket: BucketId, shutdown: &watch::Receiver<bool>) -> CatalogResult<()> {
-        while !*shutdown.borrow() {
+    async fn abort_uploads(&self, bucket: BucketId) -> CatalogResult<()> {
+        while !self.context.should_stop() {
             let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit: UPLOADS_AT_ONCE };
             let page = with_timeout(self.deadline, self.catalog.list_uploads(ListUploads { scope, after: None })).await?;
             for entry in page.entries {
                 if let ListEntry::Item(upload) = entry {
                     match with_timeout(self.deadline, self.catalog.abort_upload(upload.name)).await {
-                        Ok(()) | Err(CatalogError::NoSuchUpload) => {}
+                        Ok(()) | Err(CatalogError::NoSuchUpload) => self.context.record_progress(),
                         Err(error) => return Err(error),
                     }
                 }
@@ -113,7 +127,7 @@ impl Trash {
     }
 
     /// Deletes all versions that are not locked, and returns the number of the others.
-    async fn empty(&self, bucket: BucketId, shutdown: &watch::Receiver<bool>) -> CatalogResult<u64> {
+    async fn empty(&self, bucket: BucketId) -> CatalogResult<u64> {
         let limit = u32::try_from(self.catalog.limits().delete_count_max).unwrap_or(u32::MAX).max(1);
         let (mut after, mut retained) = (None, 0);
         loop {
@@ -136,25 +150,13 @@ impl Trash {
             if !targets.is_empty() {
                 let deleted =
                     with_timeout(self.deadline, self.catalog.delete_versions(DeleteVersions { bucket, targets })).await?;
-                retained += deleted.iter().filter(|outcome| outcome.is_err()).count() as u64;
+                let locked = deleted.iter().filter(|outcome| outcome.is_err()).count();
+                retained += locked as u64;
+                self.context.add(VERSIONS_PURGED, (deleted.len() - locked) as u64);
+                self.context.record_progress();
             }
-            if !page.is_truncated || *shutdown.borrow() {
+            if !page.is_truncated || self.context.should_stop() {
                 return Ok(retained);
-            }
-        }
-    }
-
-    pub(crate) async fn run(&self, mut shutdown: watch::Receiver<bool>) {
-        loop {
-            if self.replicator.does(Work::Trash).await.unwrap_or(false)
-                && let Err(error) = self.round(&shutdown).await
-            {
-                tracing::warn!(%error, "cannot empty the trash; retrying");
-            }
-            tokio::select! {
-                biased;
-                _ = shutdown.wait_for(|stop| *stop) => return,
-                () = tokio::time::sleep(self.config.check_interval) => {}
             }
         }
     }

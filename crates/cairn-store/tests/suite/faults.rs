@@ -1,9 +1,11 @@
 //! Zones that go offline, hang, corrupt data and return; clients that disconnect; processes that crash.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::common::{Body, End, KIB, MIB, World, new_bucket, quick, read, sample};
 use cairn_store::api::{ObjectStore, StoreError, WriteCondition};
+use cairn_store::jobs::repair::COPIES_REPAIRED;
 use cairn_testkit::faulty_zone::{Fault, Operation, Rule};
 use cairn_types::TenantId;
 use cairn_zone::ZoneError;
@@ -29,7 +31,7 @@ async fn with_one_zone_offline_requests_succeed_and_the_zone_catches_up() {
         world.zones[zone].go_online();
     }
     world.settled(Duration::from_secs(3_600)).await;
-    assert!(world.store.status().repair.copies_made >= 6);
+    assert!(world.store.jobs().counts()[COPIES_REPAIRED] >= 6);
 }
 
 #[tokio::test(start_paused = true)]
@@ -61,7 +63,7 @@ async fn flipped_bits_never_reach_a_client() {
     for _ in 0..5 {
         assert!(world.get("key").await.unwrap() == bytes);
     }
-    assert!(world.store.status().counts.damage_found > 0);
+    assert!(world.store.counters().damage_found.load(Ordering::Relaxed) > 0);
     for zone in &world.zones {
         zone.inject(Rule::on(Operation::Read, Fault::FlipBit));
     }
@@ -274,8 +276,8 @@ async fn a_straggler_is_folded_in() {
     assert!(world.referenced().await.iter().any(|(_, zones)| *zones == 2));
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert!(world.referenced().await.iter().all(|(_, zones)| *zones == 3));
-    assert_eq!(world.store.status().counts.stragglers_folded, 1);
-    assert_eq!(world.store.status().repair.copies_made, 0);
+    assert_eq!(world.store.counters().stragglers_folded.load(Ordering::Relaxed), 1);
+    assert_eq!(world.store.jobs().counts()[COPIES_REPAIRED], 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -312,7 +314,7 @@ async fn slow_zones_do_not_make_a_clustered_gateway_unready() {
         assert!(world.put("slow", &sample(MIB, round)).await.is_err());
     }
     assert!(!world.store.is_ready(), "in embedded mode, slow zones affect readiness");
-    world.faults.is_shared.store(true, std::sync::atomic::Ordering::Relaxed);
+    world.faults.is_shared.store(true, Ordering::Relaxed);
     assert!(world.store.is_ready());
 }
 
@@ -344,7 +346,7 @@ async fn a_store_is_ready_again_by_itself_once_its_zones_have_space() {
 #[tokio::test(start_paused = true)]
 async fn every_gateway_sees_a_recreated_bucket_as_the_new_one() {
     let world = World::new().await;
-    world.faults.is_shared.store(true, std::sync::atomic::Ordering::Relaxed);
+    world.faults.is_shared.store(true, Ordering::Relaxed);
     let other = world.another_gateway();
     for is_trashed in [false, true] {
         let old = other.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap().id;

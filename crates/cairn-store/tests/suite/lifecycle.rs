@@ -6,6 +6,7 @@ use std::time::Duration;
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_store::api::{BucketConfigChange, ObjectStore};
+use cairn_store::jobs::lifecycle::{BUCKETS, DELETED, EXAMINED, FAILURES, LAG_SECONDS};
 use cairn_store::{LifecycleConfig, StoreConfig};
 use cairn_types::records::{LifecycleCursor, LifecycleRecord, LifecycleRule, Schedule};
 use cairn_types::{StoreFormat, WallTime};
@@ -48,9 +49,9 @@ async fn objects_expire_after_midnight_with_one_pass_a_day() {
     set_rules(&world, &expire_after(2)).await;
     for (day, left) in [(0, 3), (1, 3), (2, 3), (3, 0)] {
         sleep(Duration::from_mins(1)).await;
-        let activity = world.store.status().lifecycle;
-        assert_eq!((objects(&world).await, activity.counts.examined), (left, 3 * (day + 1)), "on day {day}");
-        assert_eq!((activity.buckets, activity.lag), (1, Duration::ZERO));
+        let activity = world.store.jobs().counts();
+        assert_eq!((objects(&world).await, activity[EXAMINED]), (left, 3 * (day + 1)), "on day {day}");
+        assert_eq!((activity[BUCKETS], activity[LAG_SECONDS]), (1, 0));
         world.clock.jump_wall(DAY_SECONDS);
     }
 }
@@ -82,14 +83,14 @@ async fn pass_is_rate_limited_and_resumes_after_a_restart_and_its_delay() {
     world.faults.on_commands(Fault::UnknownDone, 1, |command| matches!(command, Command::ApplyLifecycle(_)));
     set_rules(&world, &expire_after(1)).await;
     sleep(Duration::from_secs(40)).await;
-    assert_eq!(world.store.status().lifecycle.failures, 1);
+    assert_eq!(world.store.jobs().counts()[FAILURES], 1);
     world.restart();
     let left = objects(&world).await;
     assert!((20..96).contains(&left), "{left}");
 
     sleep(start_delay.saturating_sub(Duration::from_secs(20))).await;
     assert_eq!(objects(&world).await, left);
-    assert!(world.store.status().lifecycle.lag > start_delay / 2);
+    assert!(world.store.jobs().counts()[LAG_SECONDS] > start_delay.as_secs() / 2);
     sleep(Duration::from_mins(2)).await;
     assert_eq!(objects(&world).await, 0);
     let status = world.store.lifecycle_status(None, 10).await.unwrap();
@@ -107,7 +108,7 @@ async fn one_gateway_does_the_work() {
     sleep(Duration::from_mins(1)).await;
     set_rules(&world, &expire_after(1)).await;
     sleep(Duration::from_mins(3)).await;
-    let mut deleted = [&world.store, &other].map(|store| store.status().lifecycle.counts.deleted);
+    let mut deleted = [&world.store, &other].map(|store| store.jobs().counts()[DELETED]);
     deleted.sort_unstable();
     assert_eq!(deleted, [0, 50]);
 }
@@ -120,8 +121,8 @@ async fn bucket_in_the_trash_keeps_its_objects_and_causes_no_lag() {
     world.store.trash_bucket(world.bucket.id).await.unwrap();
     world.clock.jump_wall(3 * DAY_SECONDS);
     sleep(Duration::from_mins(1)).await;
-    let activity = world.store.status().lifecycle;
-    assert_eq!((objects(&world).await, activity.lag, activity.failures), (2, Duration::ZERO, 0));
+    let activity = world.store.jobs().counts();
+    assert_eq!((objects(&world).await, activity[LAG_SECONDS], activity[FAILURES]), (2, 0, 0));
     world.store.restore_bucket(world.bucket.id, None).await.unwrap();
     sleep(Duration::from_mins(1)).await;
     assert_eq!(objects(&world).await, 0);

@@ -4,6 +4,7 @@ mod catalog_faults;
 mod common;
 mod encryption;
 mod faults;
+mod jobs;
 mod lifecycle;
 mod migration;
 mod multipart;

@@ -99,7 +99,11 @@ async fn a_body_that_fails_changes_nothing_and_leaves_nothing() {
     }
     assert_eq!(world.get("key").await.unwrap(), sample(10, 1));
     world.settled(Duration::from_secs(5)).await;
-    assert_eq!(world.store.status().collector.deleted, 0, "a failed body is deleted at once, not by the collector");
+    assert_eq!(
+        world.store.jobs().counts()[cairn_store::jobs::collector::ORPHANS_DELETED],
+        0,
+        "a failed body is deleted at once, not by the collector"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -217,11 +217,11 @@ async fn names_that_the_first_database_has_lost_are_restored() {
         two.first.store.delete_bucket(bucket.id).await.unwrap();
     }
     let other = two.create("taken").await.unwrap();
-    assert_eq!(two.front.reconcile().await.unwrap(), Reconciled { freed: 0, named: 1, nameless: 1 });
+    assert_eq!(two.front.reconcile().await.unwrap(), Reconciled { freed: 0, restored: 1, unrestorable: 1 });
     assert_eq!(two.listed().await, ["bucket", "full", "taken"]);
     // An empty bucket may never have had a name, unless the first database is known to have lost commits.
     two.first.faults.has_unreviewed_loss.store(true, Ordering::SeqCst);
-    assert_eq!(two.front.reconcile().await.unwrap(), Reconciled { freed: 0, named: 1, nameless: 1 });
+    assert_eq!(two.front.reconcile().await.unwrap(), Reconciled { freed: 0, restored: 1, unrestorable: 1 });
     assert_eq!(two.listed().await, ["bucket", "empty", "full", "taken"]);
     let found = two.find("full").await.unwrap();
     assert_eq!(two.get(&found, "a").await.unwrap(), bytes);

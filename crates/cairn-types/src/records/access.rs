@@ -1,7 +1,7 @@
 //! Records that control access to a bucket or an object version. `cairn-policy` evaluates them.
 
 use super::{ObjectOwnership, PublicAccessBlock};
-use crate::codec::{Field, fields, numbered, record};
+use crate::codec::{fields, numbered, record};
 use crate::object::AccountId;
 
 /// A bucket policy.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::{Field, fields, numbered, record};
+use crate::codec::{fields, numbered, record};
 use crate::frame::FRAME_DATA_LENGTH;
 use crate::object::TenantId;
 

@@ -10,11 +10,11 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
-use super::LifecycleRecord;
 use super::access::{AclRecord, OwnershipRecord, PolicyRecord, PublicPrefixesRecord};
 use super::{BucketTagsRecord, CorsRecord, UploadHeadersRecord};
 use super::{DomainRecord, PublicBlockRecord, WebsiteRecord};
 use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord, StoreEncryptionRecord};
+use super::{LifecycleRecord, PausedJobRecord};
 use crate::StoreFormat;
 use crate::codec::{DecodeError, Field, Problem, Record};
 
@@ -56,6 +56,7 @@ register! { OfVersion;
 register! { OfStore;
     1 => PublicBlockRecord, "blocking public access for a tenant or the service", V2;
     2 => DomainRecord, "a custom domain", V2;
+    3 => PausedJobRecord, "pausing a job", V3;
     20 => KeyRecord, "server-side encryption", V2;
     21 => StoreEncryptionRecord, "server-side encryption", V2;
     22 => MasterKeyRecord, "managing the master key", V2;

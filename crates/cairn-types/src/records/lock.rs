@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::bucket_settings::Tags;
-use crate::codec::{Field, fields, numbered};
+use crate::codec::{fields, numbered};
 use crate::time::{CatalogTime, Now, WallTime};
 
 const DAY: Duration = Duration::from_hours(24);

@@ -6,6 +6,7 @@ mod blob;
 mod bucket_settings;
 mod directory;
 mod encryption;
+mod jobs;
 mod kinds;
 mod lifecycle;
 mod lock;
@@ -31,6 +32,7 @@ pub use encryption::{
     DefaultEncryption, ENCRYPTED_FRAME_DATA_LENGTH, ENCRYPTED_FRAME_TAG_LENGTH, EncryptionMode, EncryptionRecord, KeyRecord,
     KeyVersion, MasterKeyRecord, ObjectEncryptionRecord, Salt, StoreEncryptionRecord, encrypted_frame_count, encrypted_length,
 };
+pub use jobs::PausedJobRecord;
 pub use kinds::{
     AttributeChange, BucketConfig, BucketConfigChange, ExtendedAttributes, Kind, KindChange, KindMap, OfBucket, OfStore,
     OfVersion, Registered,

@@ -1,6 +1,6 @@
 //! A bucket's website configuration (AWS, `WebsiteConfiguration`).
 
-use crate::codec::{Field, fields, numbered, record};
+use crate::codec::{fields, numbered, record};
 
 /// What a bucket's website endpoint does.
 #[derive(Clone, Debug, PartialEq, Eq)]

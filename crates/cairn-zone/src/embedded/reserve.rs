@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_disk::File;
 
 use super::format::{BLOCK_BYTES, SegmentHeader, SegmentState};
 use super::shared::Shared;

@@ -61,7 +61,7 @@ impl DestinationEngines for OpenDestination {
     fn start_store(&self) -> BoxFuture<'_, Result<Arc<Store>, String>> {
         Box::pin(async move {
             let Self { environment, engines, .. } = self;
-            let keys = engines.keys(environment).await.map_err(|error| error.0)?;
+            let keys = engines.keys().await.map_err(|error| error.0)?;
             let mut config = engines.store_config();
             config.runs_jobs = false;
             // Copies are verified against what is stored, not against a cache.

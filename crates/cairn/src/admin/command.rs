@@ -9,7 +9,7 @@ use cairn_admin_api::{Failure, FailureCode};
 use cairn_admin_client::commands::{
     account, audit, bucket, catalog, encryption, explain, key, lifecycle, migrate, role, tenant, upgrade, usage, zone,
 };
-use cairn_admin_client::commands::{console, domain, public_access};
+use cairn_admin_client::commands::{console, domain, job, public_access};
 use cairn_admin_client::endpoint::{Endpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult};
@@ -89,6 +89,9 @@ pub enum AdminCommand {
     /// List, publish, configure, delete and restore buckets (create buckets through S3)
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
+    /// List, pause and resume background jobs
+    #[command(subcommand)]
+    Job(job::JobCommand),
     /// Preview lifecycle rules and show their progress (set rules through S3)
     #[command(subcommand)]
     Lifecycle(lifecycle::LifecycleCommand),
@@ -243,6 +246,7 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
         AdminCommand::PublicAccess(command) => public_access::run(&client, output, command).await,
         AdminCommand::Key(command) => key::run(&client, output, command).await,
         AdminCommand::Role(command) => role::run(&client, output, command).await,
+        AdminCommand::Job(command) => job::run(&client, output, command).await,
         AdminCommand::Lifecycle(command) => lifecycle::run(&client, output, command).await,
         AdminCommand::Access(command) => explain::run(&client, output, command).await,
         AdminCommand::Encryption(command) => encryption::run(&client, output, command).await,

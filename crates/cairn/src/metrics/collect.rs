@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_admin_api::{self as api, ZonePhase};
 use cairn_admin_server::{Admin, Database, TenantNames, zone_status};
 use cairn_metrics::Exposition;
+use cairn_replica::replicator::Counters;
 use cairn_s3::S3Service;
 use cairn_s3::observe::BucketCounts;
 use cairn_store::StoreStatus;
+use cairn_store::jobs::{Counter, Counts, JobState, JobStatus, collector, compact, deletion, lifecycle, scrub};
 use cairn_types::records::UsageRecord;
 use cairn_types::{BucketName, TenantId, ZoneIndex};
 use futures::StreamExt as _;
@@ -61,7 +64,9 @@ pub async fn collect(
             if let Some(lag) = status.catalog_time_lag_seconds {
                 text.single(&CATALOG_TIME_LAG, lag);
             }
-            store(&mut text, &stores, &status.repair);
+            repair(&mut text, &status.repair);
+            jobs(&mut text, open);
+            data_path(&mut text, open, &stores);
         }
     }
     if let Some(process) = Process::read() {
@@ -308,7 +313,7 @@ fn total<Number: std::iter::Sum>(stores: &[StoreStatus], of: impl Fn(&StoreStatu
     stores.iter().map(of).sum()
 }
 
-fn store(text: &mut Exposition, stores: &[StoreStatus], repair: &api::Repair) {
+fn repair(text: &mut Exposition, repair: &api::Repair) {
     text.single(&REPAIR_KNOWN, u8::from(repair.known));
     if repair.known {
         text.single(&REPAIR_REBUILDING, u8::from(repair.rebuilding));
@@ -320,37 +325,63 @@ fn store(text: &mut Exposition, stores: &[StoreStatus], repair: &api::Repair) {
     text.single(&DAMAGE_FOUND, repair.damage_found);
     text.single(&DAMAGE_WAITING, repair.damage_waiting);
     text.single(&DAMAGE_CLEARED, repair.damage_cleared);
-    text.single(&GARBAGE_DELETED, stores.iter().flat_map(|status| status.deletion.chunks_deleted).sum::<u64>());
-    text.single(&GARBAGE_OVERDUE, stores.iter().flat_map(|status| status.deletion.overdue).max().unwrap_or_default().as_secs());
+}
+
+fn jobs(text: &mut Exposition, open: &Database) {
+    let mut jobs: Vec<JobStatus> = open.databases().flat_map(|database| database.store.jobs().statuses()).collect();
+    jobs.sort_by(|first, second| first.name.cmp(&second.name));
+    // A job has an instance for each catalog database, and may have one for each zone.
+    let mut each = |family, value: fn(&[JobStatus]) -> u64| {
+        let mut samples = text.family(family);
+        for instances in jobs.chunk_by(|first, second| first.name == second.name) {
+            samples.sample(&[&instances[0].name], value(instances));
+        }
+    };
+    each(&JOB_PAUSED, |all| all.iter().any(|job| job.state == JobState::Paused).into());
+    each(&JOB_STALLED, |all| all.iter().map(|job| job.stalled_for.as_secs()).max().unwrap_or(0));
+    each(&JOB_ERRORS, |all| all.iter().map(|job| job.errors).sum());
+    each(&JOB_PANICS, |all| all.iter().map(|job| job.panics).sum());
+
+    let counts = Counts::total(&jobs);
+    let highest = |counter: Counter| jobs.iter().map(|job| job.counts[counter]).max().unwrap_or(0);
+    text.single(&GARBAGE_DELETED, counts[deletion::CHUNKS_DELETED]);
+    text.single(&GARBAGE_OVERDUE, highest(deletion::DELETION_OVERDUE_SECONDS));
     text.family(&COMPACTION_CHUNKS)
-        .sample(&["moved"], total(stores, |status| status.compaction.moved))
-        .sample(&["refused"], total(stores, |status| status.compaction.refused))
-        .sample(&["failed"], total(stores, |status| status.compaction.failed));
-    text.single(&COMPACTION_BYTES, total(stores, |status| status.compaction.bytes_moved));
-    text.single(&COMPACTION_WAITING, total(stores, |status| status.compaction.waiting));
-    text.single(&LIFECYCLE_BUCKETS, total(stores, |status| status.lifecycle.buckets));
-    text.single(&LIFECYCLE_LAG, stores.iter().map(|status| status.lifecycle.lag).max().unwrap_or_default().as_secs());
-    text.single(&LIFECYCLE_EXAMINED, total(stores, |status| status.lifecycle.counts.examined));
+        .sample(&["moved"], counts[compact::CHUNKS_MOVED])
+        .sample(&["refused"], counts[compact::MOVES_REFUSED])
+        .sample(&["failed"], counts[compact::MOVES_FAILED]);
+    text.single(&COMPACTION_BYTES, counts[compact::BYTES_MOVED]);
+    text.single(&COMPACTION_WAITING, counts[compact::OLD_COPIES_WAITING]);
+    text.single(&LIFECYCLE_BUCKETS, counts[lifecycle::BUCKETS]);
+    text.single(&LIFECYCLE_LAG, highest(lifecycle::LAG_SECONDS));
+    text.single(&LIFECYCLE_EXAMINED, counts[lifecycle::EXAMINED]);
     text.family(&LIFECYCLE_ACTIONS)
-        .sample(&["deleted"], total(stores, |status| status.lifecycle.counts.deleted))
-        .sample(&["hidden"], total(stores, |status| status.lifecycle.counts.hidden))
-        .sample(&["marker_removed"], total(stores, |status| status.lifecycle.counts.markers_removed))
-        .sample(&["upload_aborted"], total(stores, |status| status.lifecycle.counts.uploads_aborted))
-        .sample(&["transitioned"], total(stores, |status| status.lifecycle.counts.transitioned))
-        .sample(&["locked"], total(stores, |status| status.lifecycle.counts.locked))
-        .sample(&["skipped"], total(stores, |status| status.lifecycle.counts.skipped));
-    text.single(&LIFECYCLE_BYTES, total(stores, |status| status.lifecycle.counts.deleted_bytes));
-    text.single(&LIFECYCLE_FAILURES, total(stores, |status| status.lifecycle.failures));
-    text.single(&SCRUB_BYTES, total(stores, |status| status.scrub.bytes));
-    text.single(&SCRUB_WALKS, stores.iter().map(|status| status.scrub.walks).min().unwrap_or(0));
-    text.single(&ORPHANS_DELETED, total(stores, |status| status.collector.deleted));
+        .sample(&["deleted"], counts[lifecycle::DELETED])
+        .sample(&["hidden"], counts[lifecycle::HIDDEN])
+        .sample(&["marker_removed"], counts[lifecycle::MARKERS_REMOVED])
+        .sample(&["upload_aborted"], counts[lifecycle::UPLOADS_ABORTED])
+        .sample(&["transitioned"], counts[lifecycle::TRANSITIONED])
+        .sample(&["locked"], counts[lifecycle::LOCKED])
+        .sample(&["skipped"], counts[lifecycle::SKIPPED]);
+    text.single(&LIFECYCLE_BYTES, counts[lifecycle::DELETED_BYTES]);
+    text.single(&LIFECYCLE_FAILURES, counts[lifecycle::FAILURES]);
+    text.single(&SCRUB_BYTES, counts[scrub::BYTES_SCRUBBED]);
+    let scans = open.databases().map(|database| database.store.jobs().counts()[scrub::SCRUB_SCANS]);
+    text.single(&SCRUB_WALKS, scans.min().unwrap_or(0));
+    text.single(&ORPHANS_DELETED, counts[collector::ORPHANS_DELETED]);
+}
+
+fn data_path(text: &mut Exposition, open: &Database, stores: &[StoreStatus]) {
+    let sum = |counter: fn(&Counters) -> &AtomicU64| -> u64 {
+        open.databases().map(|database| counter(database.store.counters()).load(Ordering::Relaxed)).sum()
+    };
     text.family(&CHUNKS_WRITTEN)
-        .sample(&["safe"], total(stores, |status| status.counts.chunks_written))
-        .sample(&["failed"], total(stores, |status| status.counts.chunks_failed));
-    text.single(&READS_HEDGED, total(stores, |status| status.counts.reads_hedged));
+        .sample(&["safe"], sum(|all| &all.chunks_written))
+        .sample(&["failed"], sum(|all| &all.chunks_failed));
+    text.single(&READS_HEDGED, sum(|all| &all.reads_hedged));
     text.family(&CHUNK_READS)
-        .sample(&["cache"], total(stores, |status| status.counts.bytes_from_cache))
-        .sample(&["zones"], total(stores, |status| status.counts.bytes_from_zones));
+        .sample(&["cache"], sum(|all| &all.bytes_from_cache))
+        .sample(&["zones"], sum(|all| &all.bytes_from_zones));
     let (size, free) = (total(stores, |status| status.write_memory.0), total(stores, |status| status.write_memory.1));
     text.family(&WRITE_MEMORY).sample(&["used"], size.saturating_sub(free)).sample(&["free"], free);
     text.single(&UPLOADS_RUNNING, total(stores, |status| status.uploads));

@@ -115,6 +115,14 @@ families! {
         "Chunk moves by compaction, by result: moved, refused (the chunk's record had changed) or failed (retried later).";
     COMPACTION_BYTES = "cairn_compaction_moved_bytes_total" Counter [] "Stored bytes moved by compaction.";
     COMPACTION_WAITING = "cairn_compaction_waiting" Gauge [] "Copies replaced by compaction and pending deletion.";
+    JOB_PAUSED = "cairn_job_paused" Gauge ["name"]
+        "1 while an administrator has paused the background job.";
+    JOB_STALLED = "cairn_job_stalled_seconds" Gauge ["name"]
+        "How long the job has had work and made no progress on this gateway.";
+    JOB_ERRORS = "cairn_job_errors_total" Counter ["name"]
+        "Errors of the job, including panics.";
+    JOB_PANICS = "cairn_job_panics_total" Counter ["name"]
+        "Panics of the job. Each one restarts it.";
     LIFECYCLE_BUCKETS = "cairn_lifecycle_buckets" Gauge []
         "Buckets that have an enabled lifecycle rule.";
     LIFECYCLE_LAG = "cairn_lifecycle_lag_seconds" Gauge []

@@ -292,7 +292,7 @@ async fn run_process(
     };
     let environment = environment(disk, clock.clone(), seed);
     let engines = Arc::new(Engines::open(&environment, &settings::places(), settings::engines(engine.boot(disk))).await.unwrap());
-    let keys = cairn_engines::master_key::load_or_make(&environment, &engines).await.unwrap();
+    let keys = cairn_engines::master_key::load_or_make(&engines).await.unwrap();
     let observed = Observed { engines: engines.clone(), disk: disk.clone(), clock: clock.clone(), observer: observer.clone() };
     let mut config = settings::store();
     // Small pages end within keys, and a crash then leaves a cursor there.

@@ -277,7 +277,7 @@ impl World {
                 return Ok(());
             }
         }
-        self.history.lock().count_more("moved", process.store.status().compaction.moved);
+        self.history.lock().count_more("moved", process.store.jobs().counts()[cairn_store::jobs::compact::CHUNKS_MOVED]);
         if self.random.random_bool(0.2) && self.disk.is_alive() {
             // A graceful shutdown. Without a quorum it is slow, but it must still finish.
             self.history.lock().trace("stopped");
@@ -309,7 +309,7 @@ impl World {
         }
         let mut history = self.history.lock();
         history.count("healed");
-        history.count_more("moved", process.store.status().compaction.moved);
+        history.count_more("moved", process.store.jobs().counts()[cairn_store::jobs::compact::CHUNKS_MOVED]);
         Ok(())
     }
 
@@ -318,7 +318,7 @@ impl World {
         let environment = environment_with(&self.disk, clock.clone(), self.seed ^ (self.process << 32), executor);
         let settings = settings::engines(self.engine.boot(&self.disk));
         let engines = Engines::open(&environment, &places(), settings).await.map_err(|error| error.to_string())?;
-        let keys = cairn_engines::master_key::load_or_make(&environment, &engines).await.map_err(|error| error.to_string())?;
+        let keys = cairn_engines::master_key::load_or_make(&engines).await.map_err(|error| error.to_string())?;
         let store = Store::start(StoreParts {
             catalog: engines.catalog.clone(),
             zones: engines.zones(),

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_disk::{Clock, Environment, Executor};
+use cairn_disk::{Clock, Environment};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
 use tokio::sync::{mpsc, oneshot};

@@ -75,7 +75,7 @@ fn an_unreadable_volume_times_out_and_blocks_no_other() {
     assert!(!tracker.timed_out_should_retry(7, at(80), &LIMITS));
     assert!(!tracker.reads(7) && tracker.reads(8) && tracker.reads_any());
     assert_eq!(tracker.end(1, at(81), &LIMITS), [8]);
-    tracker.acquitted(8);
+    tracker.released(8);
     assert!(update(&mut tracker, &[7, 9], &view(&[], 5), 82));
     assert!(tracker.reads(9) && !tracker.reads(7));
 }

@@ -185,7 +185,7 @@ impl Tracker {
     }
 
     /// Forgets a released volume. A later quarantine starts with new state.
-    pub(super) fn acquitted(&mut self, volume: u32) {
+    pub(super) fn released(&mut self, volume: u32) {
         self.known.remove(&volume);
     }
 }

@@ -70,7 +70,7 @@ async fn a_concurrent_seal_does_not_hide_data_loss() {
 /// A volume is rolled back during a probe, between the check of the old seal and the write of the new one.
 #[tokio::test]
 async fn the_old_seal_is_checked_after_writing_the_new_one() {
-    let (fake, record, zone) = start(short_timeouts()).await;
+    let (fake, _, zone) = start(short_timeouts()).await;
     let earlier = fake.snapshot();
     write(&zone, 1).await.expect("writing");
     probe(&zone).await;

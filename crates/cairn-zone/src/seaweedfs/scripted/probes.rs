@@ -34,7 +34,7 @@ async fn an_assigned_volume_stays_verified_between_probes_until_it_loses_its_sea
 
 #[tokio::test]
 async fn a_late_verification_does_not_reopen_a_volume_that_was_declared_lost() {
-    let (fake, _, zone) = start(short_timeouts()).await;
+    let (_fake, _, zone) = start(short_timeouts()).await;
     let assigned = zone.core.assignments.take(1).await.expect("a volume");
     let failures = zone.core.may_write(&assigned).await.expect("it is verified");
     zone.decommission(assigned.volume).await.expect("decommissioning");
@@ -128,7 +128,7 @@ async fn loss_of_writes_since_the_seal_is_detected() {
 /// A server that fails between a write and its sync may restart without the chunk and then complete the sync.
 #[tokio::test]
 async fn a_chunk_is_rechecked_if_its_server_failed_during_the_write() {
-    let (fake, record, zone) = start(Settings::default()).await;
+    let (fake, _, zone) = start(Settings::default()).await;
     let earlier = fake.snapshot();
     let _ = fake.hold_syncs();
     let placed = {
@@ -146,7 +146,7 @@ async fn a_chunk_is_rechecked_if_its_server_failed_during_the_write() {
 /// A volume with an unchanged length but without its latest seal has also lost data.
 #[tokio::test]
 async fn the_seal_of_an_unchanged_volume_is_checked() {
-    let (fake, record, zone) = start(short_timeouts()).await;
+    let (fake, _, zone) = start(short_timeouts()).await;
     write(&zone, 1).await.expect("writing");
     probe(&zone).await;
     fake.change(FakeVolume::lose_last);
@@ -200,7 +200,7 @@ async fn data_loss_quarantines_the_volume_and_not_the_zone() {
 /// A volume that was rolled back and then vacuumed has a higher revision, but still lacks its seal.
 #[tokio::test]
 async fn a_vacuum_does_not_hide_data_loss() {
-    let (fake, record, zone) = start(short_timeouts()).await;
+    let (fake, _, zone) = start(short_timeouts()).await;
     write(&zone, 1).await.expect("writing");
     let mut earlier = fake.snapshot();
     write(&zone, 2).await.expect("writing");
@@ -215,7 +215,7 @@ async fn a_vacuum_does_not_hide_data_loss() {
 /// Vacuums that lose nothing cause no quarantine, even when the revision wraps after 65,535.
 #[tokio::test]
 async fn vacuums_cause_no_quarantine() {
-    let (fake, record, zone) = start(short_timeouts()).await;
+    let (fake, _, zone) = start(short_timeouts()).await;
     let placed = write(&zone, 1).await.expect("writing");
     for revision in [1, 65_535, 0] {
         probe(&zone).await;
@@ -286,7 +286,7 @@ async fn another_cluster_at_the_same_address_takes_nothing() {
 /// rolled back, and the new volume is not trusted.
 #[tokio::test]
 async fn a_reused_number_is_another_volume() {
-    let (fake, record, zone) = start(short_timeouts()).await;
+    let (fake, _, zone) = start(short_timeouts()).await;
     let placed = write(&zone, 1).await.expect("writing");
     assign(&fake, &[&zone], 8);
     write(&zone, 2).await.expect("writing");
@@ -313,7 +313,7 @@ async fn a_reused_number_is_another_volume() {
 /// After a vacuum fails in its last step, SeaweedFS closes the volume's files and reports it as empty without an error.
 #[tokio::test]
 async fn an_unloaded_volume_is_not_data_loss() {
-    let (fake, record, zone) = start(short_timeouts()).await;
+    let (fake, _, zone) = start(short_timeouts()).await;
     let placed = write(&zone, 1).await.expect("writing");
     probe(&zone).await;
     fake.change(|volume| volume.closed = true);
@@ -389,7 +389,7 @@ async fn any_volume_number_can_be_declared_lost() {
 /// A new leader knows no server yet. That is neither another cluster nor data loss.
 #[tokio::test]
 async fn a_master_without_servers_is_not_data_loss() {
-    let (fake, record, zone) = start(short_timeouts()).await;
+    let (fake, _, zone) = start(short_timeouts()).await;
     write(&zone, 1).await.expect("writing");
     fake.hide_servers(true);
     let probed = probe(&zone).await;
@@ -447,7 +447,7 @@ async fn writes_stop_while_probes_fail() {
 /// A record that is older than the cluster came from a restored catalog (P5). The volumes have lost nothing, but take no writes.
 #[tokio::test]
 async fn a_restored_record_is_not_a_rolled_back_volume() {
-    let (fake, record, zone) = start(short_timeouts()).await;
+    let (_fake, record, zone) = start(short_timeouts()).await;
     write(&zone, 8).await.expect("writing");
     probe(&zone).await;
     let earlier = record.0.record.lock().clone();
@@ -468,16 +468,16 @@ async fn a_restored_record_is_not_a_rolled_back_volume() {
 async fn an_unreadable_record_is_refused_with_a_reason() {
     let (fake, record) = (Fake::start().await, SharedRecord::default());
     drop(open_with(&fake, short_timeouts(), &record).await);
-    let (revision, record) = record.0.record.lock().clone().expect("a record");
-    let memory = ClusterRecord { format: 2, ..record.memory() }.encode().expect("a record");
-    let mut flipped = record.to_vec();
+    let (revision, stored) = record.0.record.lock().clone().expect("a record");
+    let newer = ClusterRecord { format: 2, ..record.memory() }.encode().expect("a record");
+    let mut flipped = stored.to_vec();
     flipped[20] ^= 1;
-    for (bad, message) in [(memory, "another version of Cairn"), (flipped.into(), "corrupt")] {
+    for (bad, message) in [(newer, "another version of Cairn"), (flipped.into(), "corrupt")] {
         *record.0.record.lock() = Some((revision, bad));
         let response = opened(&fake, short_timeouts(), &record).await.map(drop);
         assert!(matches!(&response, Err(ZoneError::Refused(why)) if why.contains(message)), "{response:?}");
     }
-    *record.0.record.lock() = Some((revision, record));
+    *record.0.record.lock() = Some((revision, stored));
     open_with(&fake, short_timeouts(), &record).await;
 }
 

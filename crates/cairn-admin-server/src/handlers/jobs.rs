@@ -1,0 +1,86 @@
+//! Lists, pauses and resumes background jobs.
+
+use std::collections::BTreeSet;
+
+use cairn_admin_api::FailureCode::NotFound;
+use cairn_admin_api::{Job, JobChange, JobState, List};
+use cairn_store::jobs::{self, ListedJob};
+
+use crate::call::Call;
+use crate::error::{ApiError, ApiResult};
+use crate::parameters::JobPath;
+use crate::router::{Routes, operation};
+use crate::{Admin, Database};
+
+/// Adds the routes.
+pub fn routes(routes: Routes) -> Routes {
+    routes
+        .get("/v1/jobs", operation("listJobs", "List the background jobs. The list has one page."), async |call: Call| {
+            list(&call.admin).await
+        })
+        .post(
+            "/v1/jobs/{name}/pause",
+            operation("pauseJob", "Pause a background job on all gateways until it is resumed.").fails(&[NotFound]),
+            "pause a job",
+            async |call: Call<JobPath>| set_paused(call.admin.open()?, &call.path.name, true).await,
+        )
+        .post(
+            "/v1/jobs/{name}/resume",
+            operation("resumeJob", "Resume a background job.").fails(&[NotFound]),
+            "resume a job",
+            async |call: Call<JobPath>| set_paused(call.admin.open()?, &call.path.name, false).await,
+        )
+}
+
+async fn list(admin: &Admin) -> ApiResult<List<Job>> {
+    let listings: Vec<_> = admin.open()?.databases().map(|database| database.store.jobs().list()).collect();
+    let mut items = Vec::new();
+    for (database, listed) in futures::future::join_all(listings).await.into_iter().enumerate() {
+        items.extend(listed.into_iter().map(|job| view(admin, database, job)));
+    }
+    Ok(List { items, next: None })
+}
+
+fn view(admin: &Admin, database: usize, ListedJob { status, holder, is_standby }: ListedJob) -> Job {
+    let (last_error, age) = status.last_error.unzip();
+    Job {
+        name: status.name,
+        database,
+        zone: status.zone.and_then(|zone| admin.places.get(zone)).map(|(name, _)| name.to_string()),
+        state: match status.state {
+            _ if is_standby => JobState::Standby,
+            jobs::JobState::Idle => JobState::Idle,
+            jobs::JobState::Running => JobState::Running,
+            jobs::JobState::Failing => JobState::Failing,
+            jobs::JobState::Paused => JobState::Paused,
+        },
+        pausable: status.is_pausable,
+        holder,
+        progress: status.progress,
+        counts: status.counts.0,
+        stalled_seconds: status.stalled_for.as_secs(),
+        errors: status.errors,
+        panics: status.panics,
+        last_error,
+        last_error_age_seconds: age.map(|age| age.as_secs()),
+    }
+}
+
+/// Each catalog database has its own setting. After an error, repeating the request changes the remaining ones.
+async fn set_paused(open: &Database, name: &str, paused: bool) -> ApiResult<JobChange> {
+    let (name, statuses) = (name.trim().to_ascii_lowercase().replace('_', "-"), open.store.jobs().statuses());
+    let pausable: BTreeSet<&str> = statuses.iter().filter(|job| job.is_pausable).map(|job| job.name.as_str()).collect();
+    if !pausable.contains(name.as_str()) {
+        let choices = format!("these jobs can be paused: {}", Vec::from_iter(pausable).join(", "));
+        return Err(if statuses.iter().any(|job| job.name == name) {
+            ApiError::invalid(format!("the job {name} always runs, because the service depends on it; {choices}"))
+        } else {
+            ApiError::not_found(format!("there is no job {name:?}; {choices}"))
+        });
+    }
+    let mut changed = false;
+    for store in open.databases().map(|database| database.store.clone()).collect::<Vec<_>>() {
+        changed |= store.jobs().set_paused(&name, paused).await?;
+    }
+    Ok(JobChange { name, paused, changed })
+}

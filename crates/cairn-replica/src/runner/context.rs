@@ -1,0 +1,243 @@
+//! The state that a job shares with its runner. It outlives a panic of the job.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use cairn_types::ZoneIndex;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::lease::{Lease, LeaseName, Leaseholder};
+use super::status::{Counter, Counts, JobState, JobStatus};
+use crate::catalog_port::PortResult;
+use crate::rate_limit::RateLimiter;
+
+/// An error that repeats is logged once in this interval.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// The last error is cut to this many characters.
+const ERROR_LENGTH_MAX: usize = 500;
+
+/// See the methods of [`super::Registration`].
+#[derive(Clone, Default)]
+pub(super) struct Settings {
+    pub name: &'static str,
+    pub interval: Duration,
+    pub busy_delay: Duration,
+    pub lease: Option<LeaseName>,
+    /// The limiter, and the origin of its clock.
+    pub rate_limit: Option<(Instant, Arc<Mutex<RateLimiter>>)>,
+    pub progress: Option<Counter>,
+    pub is_pausable: bool,
+    pub is_cancellable: bool,
+}
+
+/// A job's lease, rate limit, counters and stop signal.
+pub struct Context {
+    pub(super) settings: Settings,
+    pub(super) zone: Option<ZoneIndex>,
+    lease: Option<Lease>,
+    leaseholder: Arc<OnceLock<Leaseholder>>,
+    pub(super) control: Mutex<Control>,
+    control_changed: Notify,
+    activity: Mutex<Activity>,
+}
+
+#[derive(Default)]
+pub(super) struct Control {
+    is_shut_down: bool,
+    /// `None` until it is known.
+    is_paused: Option<bool>,
+    /// Stays set until the round has ended, even if the job is resumed earlier. A job can therefore check it twice.
+    should_stop: bool,
+}
+
+#[derive(Default)]
+struct Activity {
+    state: JobState,
+    counters: BTreeMap<&'static str, u64>,
+    /// The last progress of a job that has work.
+    stalled_since: Option<Instant>,
+    errors: u64,
+    panics: u64,
+    last_error: Option<(String, Instant)>,
+    last_logged: Option<Instant>,
+}
+
+impl Context {
+    pub(super) fn new(settings: Settings, zone: Option<ZoneIndex>, leaseholder: Arc<OnceLock<Leaseholder>>) -> Self {
+        let lease = settings.lease.map(|name| Lease::new(name, zone));
+        let (control, activity) = (Mutex::default(), Mutex::default());
+        Self { settings, zone, lease, leaseholder, control, control_changed: Notify::new(), activity }
+    }
+
+    /// Whether this gateway runs the job for all gateways. Acquires or confirms the lease if necessary.
+    pub async fn has_lease(&self) -> PortResult<bool> {
+        let (Some(lease), Some(holder)) = (&self.lease, self.leaseholder.get()) else { return Ok(false) };
+        lease.hold(holder).await
+    }
+
+    /// Leaves the job to the other gateways.
+    pub async fn release_lease(&self) -> PortResult<()> {
+        let (Some(lease), Some(holder)) = (&self.lease, self.leaseholder.get()) else { return Ok(()) };
+        lease.release(holder).await
+    }
+
+    /// Whether the job is paused or the gateway is shutting down. The job then finishes its operation and starts no other.
+    pub fn should_stop(&self) -> bool {
+        self.control.lock().should_stop
+    }
+
+    /// Sleeps for this duration, or until the job should stop.
+    pub async fn sleep(&self, duration: Duration) {
+        self.unless_stopped(tokio::time::sleep(duration)).await;
+    }
+
+    /// Waits until the job's rate limit allows this cost, or until the job should stop.
+    pub async fn throttle(&self, cost: u64) {
+        let Some((origin, limiter)) = &self.settings.rate_limit else { return };
+        let delay = limiter.lock().take(origin.elapsed(), cost);
+        self.sleep(delay).await;
+    }
+
+    /// Runs `work`, but cancels it and returns `None` when the job should stop.
+    pub async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.wait_for(|control| control.should_stop.then_some(())) => None,
+            result = work => Some(result),
+        }
+    }
+
+    /// Counts finished work. Unless the amount is zero, this shows that the job is not stalled.
+    pub fn advance(&self, counter: Counter, amount: u64) {
+        self.add(counter, amount);
+        if amount > 0 {
+            self.record_progress();
+        }
+    }
+
+    /// Shows that a long round is not stalled.
+    pub fn record_progress(&self) {
+        let mut activity = self.activity.lock();
+        (activity.state, activity.stalled_since) = (JobState::Running, Some(Instant::now()));
+    }
+
+    /// Counts something that is not progress, such as a failure.
+    pub fn add(&self, counter: Counter, amount: u64) {
+        *self.activity.lock().counters.entry(counter.0).or_default() += amount;
+    }
+
+    /// Sets a counter that can also fall.
+    pub fn set(&self, counter: Counter, value: u64) {
+        self.activity.lock().counters.insert(counter.0, value);
+    }
+
+    /// Logs an error and shows it to administrators. A job calls this for an error that does not end its round.
+    pub fn record_error(&self, error: impl Display) {
+        let (error, now): (String, _) = (error.to_string().chars().take(ERROR_LENGTH_MAX).collect(), Instant::now());
+        let mut activity = self.activity.lock();
+        activity.errors += 1;
+        let is_repeated = activity.last_error.replace((error.clone(), now)).is_some_and(|(last, _)| last == error);
+        if is_repeated && activity.last_logged.is_some_and(|at| at.elapsed() < LOG_INTERVAL) {
+            return;
+        }
+        activity.last_logged = Some(now);
+        drop(activity);
+        let zone = self.zone.map(ZoneIndex::get);
+        tracing::warn!(job = self.settings.name, zone, error, "a background job failed; retrying");
+    }
+
+    /// The job's status.
+    pub fn status(&self) -> JobStatus {
+        let Settings { name, progress, is_pausable, .. } = self.settings;
+        let activity = self.activity.lock();
+        JobStatus {
+            name: name.to_owned(),
+            zone: self.zone.map(ZoneIndex::get),
+            state: activity.state,
+            is_pausable,
+            lease: self.lease.as_ref().map(|lease| lease.name.clone()),
+            has_lease: self.lease.as_ref().is_some_and(Lease::is_held),
+            progress: progress.map(|counter| counter.0.to_owned()),
+            counts: Counts(activity.counters.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect()),
+            stalled_for: activity.stalled_since.map(|since| since.elapsed()).unwrap_or_default(),
+            errors: activity.errors,
+            panics: activity.panics,
+            last_error: activity.last_error.as_ref().map(|(error, at)| (error.clone(), at.elapsed())),
+        }
+    }
+
+    pub(super) fn begin_round(&self) {
+        let mut activity = self.activity.lock();
+        activity.stalled_since.get_or_insert_with(Instant::now);
+        if activity.state != JobState::Failing {
+            activity.state = JobState::Running;
+        }
+    }
+
+    pub(super) fn end_round(&self, result: &Result<bool, impl Display>) {
+        match result {
+            Ok(has_more) => self.set_state(if *has_more { JobState::Running } else { JobState::Idle }),
+            Err(error) => {
+                self.record_error(error);
+                self.activity.lock().state = JobState::Failing;
+            }
+        }
+    }
+
+    pub(super) fn record_panic(&self, message: &str) {
+        self.activity.lock().panics += 1;
+        self.end_round(&Err(message));
+    }
+
+    fn set_state(&self, state: JobState) {
+        let mut activity = self.activity.lock();
+        (activity.state, activity.stalled_since) = (state, None);
+    }
+
+    pub(super) fn set_paused(&self, names: &BTreeSet<String>) {
+        let is_paused = self.settings.is_pausable && names.contains(self.settings.name);
+        let mut control = self.control.lock();
+        control.should_stop |= is_paused;
+        if control.is_paused.replace(is_paused) != Some(is_paused) {
+            self.control_changed.notify_waiters();
+        }
+    }
+
+    pub(super) fn shut_down(&self) {
+        let mut control = self.control.lock();
+        (control.is_shut_down, control.should_stop) = (true, true);
+        self.control_changed.notify_waiters();
+    }
+
+    /// Waits while the job is paused or may be paused. Returns `false` at shutdown.
+    pub(super) async fn wait_until_active(&self) -> bool {
+        self.wait_for(|control| match control.is_paused {
+            _ if control.is_shut_down => Some(false),
+            None if self.settings.is_pausable => None,
+            Some(true) => {
+                self.set_state(JobState::Paused);
+                None
+            }
+            None | Some(false) => {
+                control.should_stop = false;
+                Some(true)
+            }
+        })
+        .await
+    }
+
+    async fn wait_for<T>(&self, check: impl Fn(&mut Control) -> Option<T>) -> T {
+        loop {
+            // Created before the check, so that no change is missed.
+            let changed = self.control_changed.notified();
+            if let Some(result) = check(&mut self.control.lock()) {
+                return result;
+            }
+            changed.await;
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Leases that assign each background job to one gateway at a time.
+//!
+//! A lease only avoids duplicate work. Each commit enforces the safety rules itself (B4, B5, S2), so a paused gateway that
+//! resumes beside its successor does no harm. A lease is therefore checked periodically and not before every step, and confirming
+//! a held lease writes nothing.
+//!
+//! A lease belongs to the gateway's session and expires with it. When the session is rotated, the lease moves to the new session,
+//! so the gateway continues its scan.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_types::{SessionId, ZoneIndex};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::catalog_port::{BlobCatalog, PortResult};
+use crate::writer_session::WriterSession;
+
+/// The interval between lease checks, whether or not the lease is held.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a remote gateway leaves a zone's job to local gateways.
+const LOCAL_PRIORITY: Duration = Duration::from_secs(30);
+
+/// The gateway that takes leases.
+#[derive(Clone)]
+pub struct Leaseholder {
+    pub(crate) catalog: Arc<BlobCatalog>,
+    /// The session for new writes.
+    pub(crate) session: Arc<Mutex<Option<Arc<WriterSession>>>>,
+    pub(crate) zone: ZoneIndex,
+}
+
+/// The lease of a job, before the zone is added to its name.
+#[derive(Clone, Copy)]
+pub(super) struct LeaseName {
+    pub name: &'static str,
+    pub prefers_local: bool,
+}
+
+/// The result of the last check of a lease.
+#[derive(Clone, Copy)]
+struct Check {
+    at: Instant,
+    /// When a remote gateway started to wait for the lease.
+    since: Instant,
+    session: Option<SessionId>,
+    is_held: bool,
+}
+
+/// The lease of one instance of a job.
+pub(super) struct Lease {
+    pub name: String,
+    preferred_zone: Option<ZoneIndex>,
+    last: Mutex<Option<Check>>,
+}
+
+impl Lease {
+    pub fn new(LeaseName { name, prefers_local }: LeaseName, zone: Option<ZoneIndex>) -> Self {
+        let name = zone.map_or_else(|| name.to_owned(), |zone| format!("{name} {zone}"));
+        Self { name, preferred_zone: zone.filter(|_| prefers_local), last: Mutex::default() }
+    }
+
+    pub fn is_held(&self) -> bool {
+        self.last.lock().is_some_and(|last| last.is_held)
+    }
+
+    /// Whether the gateway holds the lease. The only gateway of a catalog needs none.
+    pub async fn hold(&self, holder: &Leaseholder) -> PortResult<bool> {
+        if !holder.catalog.is_shared() {
+            return Ok(true);
+        }
+        let session = holder.session.lock().as_ref().filter(|session| session.is_open()).map(|session| session.id());
+        self.check(holder, session).await
+    }
+
+    pub async fn release(&self, holder: &Leaseholder) -> PortResult<()> {
+        self.check(holder, None).await.map(drop)
+    }
+
+    /// Whether `session` holds the lease. Acquires or confirms it if the last check is too old.
+    async fn check(&self, holder: &Leaseholder, session: Option<SessionId>) -> PortResult<bool> {
+        let (before, now) = (*self.last.lock(), Instant::now());
+        if let Some(last) = before.filter(|last| last.session == session && now - last.at < CHECK_INTERVAL) {
+            return Ok(last.is_held);
+        }
+        let since = before.map_or(now, |last| last.since);
+        // Release the previous session's lease. If that session has expired, another gateway may get the lease first.
+        let replaced = before.filter(|last| last.is_held && last.session != session);
+        if let Some(Check { session: Some(old), .. }) = replaced {
+            holder.catalog.leave_work(self.name.clone(), old).await?;
+        }
+        let is_local = self.preferred_zone.is_none_or(|zone| zone == holder.zone);
+        // Local gateways get priority at startup and whenever a remote gateway has released the lease.
+        let since = if replaced.is_some() && !is_local { now } else { since };
+        let is_held = match session {
+            Some(session) if is_local || now - since >= LOCAL_PRIORITY => {
+                holder.catalog.take_work(self.name.clone(), session).await?
+            }
+            _ => false,
+        };
+        if before.is_some_and(|last| last.is_held) != is_held {
+            tracing::info!(lease = self.name, is_ours = is_held, "the lease of a background job changed owner");
+        }
+        *self.last.lock() = Some(Check { at: now, since, session, is_held });
+        Ok(is_held)
+    }
+}

@@ -1,0 +1,246 @@
+//! The store's background jobs, and their control by administrators (ADR 38).
+//!
+//! A pause is a store setting, which each gateway polls. A gateway that holds a job's lease reports the job's status in a catalog
+//! note, so that any gateway can list it. Nothing but that list depends on the note.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use cairn_catalog::{CatalogResult, ChangeStoreSetting, ListStoreSettings, SaveNote, SettingCondition};
+use cairn_replica::SessionSupervisor;
+use cairn_replica::catalog_port::with_timeout;
+use cairn_replica::data_path::probe;
+use cairn_replica::jobs::quarantine;
+pub use cairn_replica::jobs::{collector, compact, deletion, repair, scrub};
+use cairn_replica::runner::{Context, Runner};
+pub use cairn_replica::runner::{Counter, Counts, Job, JobState, JobStatus, Registration, Round, catch_panic};
+use cairn_types::records::{KindChange, OfStore, PausedJobRecord, Registered};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::api::StoreResult;
+use crate::core::Core;
+pub use crate::objects::lifecycle::counters as lifecycle;
+use crate::objects::{reaper, trash};
+
+/// How often a gateway reads which jobs are paused.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a gateway reports the jobs whose leases it holds.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// The note with the reports, format 1: a JSON array of [`Report`]. Any other text counts as no reports.
+const REPORTS_NOTE: &str = "jobs-1";
+/// How long a listing waits for the catalog. Jobs fail mostly while it is unavailable, so the list must work without it.
+const LIST_TIMEOUT: Duration = Duration::from_secs(3);
+/// More than there are jobs.
+const PAUSED_MAX: u32 = 1000;
+
+/// The status of a job on the gateway that held its lease.
+#[derive(Serialize, Deserialize)]
+struct Report {
+    gateway: String,
+    status: JobStatus,
+}
+
+impl Report {
+    fn is_about(&self, job: &JobStatus) -> bool {
+        (&self.status.name, self.status.zone) == (&job.name, job.zone)
+    }
+}
+
+/// A job as administrators see it.
+#[derive(Debug, Clone)]
+pub struct ListedJob {
+    /// The holder's status if it has reported one, and otherwise this gateway's.
+    pub status: JobStatus,
+    /// The gateway that runs the job. That is this one for a job without a lease, and `None` if no holder is known.
+    pub holder: Option<String>,
+    /// Whether `status` is that of a gateway that only waits for the lease.
+    pub is_standby: bool,
+}
+
+/// The background jobs of one store.
+pub struct Jobs {
+    core: Arc<Core>,
+    runner: Runner,
+    /// The heartbeat stops last, because running writes need their session.
+    heartbeat: Runner,
+    /// The jobs of other runners.
+    attached: Mutex<Vec<Arc<Context>>>,
+    /// Orders the readers of the paused jobs, so that an older response cannot replace a newer one.
+    refreshing: tokio::sync::Mutex<()>,
+}
+
+impl Jobs {
+    pub(crate) fn new(core: &Arc<Core>, sessions: &Arc<SessionSupervisor>) -> Arc<Self> {
+        let (replicator, config) = (&core.replicator, &core.config);
+        let jobs = Arc::new(Self {
+            core: Arc::clone(core),
+            runner: Runner::default(),
+            heartbeat: Runner::default(),
+            attached: Mutex::new(replicator.queue_jobs()),
+            refreshing: tokio::sync::Mutex::default(),
+        });
+        jobs.runner.use_leases(replicator.leaseholder());
+        jobs.heartbeat.start(sessions.job());
+        jobs.start(probe::job(replicator));
+        if config.runs_jobs {
+            let weak = Arc::downgrade(&jobs);
+            let control = move |_| Control { jobs: weak.clone(), next_report: Instant::now() };
+            jobs.start(Registration::new("job-control", POLL_INTERVAL, control).cancellable());
+            jobs.start(repair::job(replicator, config.repair.clone()));
+            jobs.start(deletion::job(replicator, config.deletion.clone()));
+            jobs.start(collector::job(replicator, config.collector.clone()));
+            jobs.start(compact::job(replicator, config.compaction.clone()));
+            jobs.start(scrub::job(replicator, config.scrub.clone()));
+            jobs.start(quarantine::job(replicator, config.quarantine.clone()));
+            jobs.start(reaper::job(core));
+            jobs.start(trash::job(core));
+            jobs.start(crate::objects::lifecycle::job(core));
+        }
+        jobs
+    }
+
+    /// Starts a job, which stops with the store.
+    pub fn start(&self, job: Registration) {
+        self.runner.start(job);
+    }
+
+    /// Lists the jobs of a runner that outlives the store, and lets them take leases. They cannot be paused.
+    pub fn attach(&self, runner: &Runner) {
+        runner.use_leases(self.core.replicator.leaseholder());
+        self.attached.lock().extend(runner.contexts());
+    }
+
+    /// The status of each job on this gateway, ordered by name and zone.
+    pub fn statuses(&self) -> Vec<JobStatus> {
+        let contexts = [self.runner.contexts(), self.heartbeat.contexts(), self.attached.lock().clone()].concat();
+        let mut statuses: Vec<JobStatus> = contexts.iter().map(|context| context.status()).collect();
+        statuses.sort_by(|first, second| (&first.name, first.zone).cmp(&(&second.name, second.zone)));
+        statuses
+    }
+
+    /// The counters of all jobs on this gateway since start-up.
+    pub fn counts(&self) -> Counts {
+        Counts::total(&self.statuses())
+    }
+
+    /// Lists each job with its holder. Without the catalog, it has only what this gateway knows.
+    pub async fn list(&self) -> Vec<ListedJob> {
+        let (is_shared, gateway) = (self.core.catalog.is_shared(), &self.core.config.gateway);
+        let found = if is_shared { tokio::time::timeout(LIST_TIMEOUT, self.holders_and_reports()).await.ok() } else { None };
+        let (holders, reports) = found.and_then(Result::ok).unwrap_or_default();
+        let listed = |own: JobStatus| {
+            let Some(lease) = own.lease.as_ref().filter(|_| is_shared) else {
+                return ListedJob { status: own, holder: Some(gateway.clone()), is_standby: false };
+            };
+            let holder = holders.iter().find(|(name, _)| name == lease).map(|(_, holder)| holder.clone());
+            // A failure here matters too, because this gateway may have to take over.
+            if (own.has_lease && holder.as_ref().is_none_or(|holder| holder == gateway)) || own.state == JobState::Failing {
+                return ListedJob { status: own, holder, is_standby: false };
+            }
+            match reports.iter().find(|report| report.is_about(&own) && Some(&report.gateway) == holder.as_ref()) {
+                Some(Report { status, .. }) => {
+                    // This gateway knows of a pause or its end before the holder's next report.
+                    let state = if [own.state, status.state].contains(&JobState::Paused) { own.state } else { status.state };
+                    ListedJob { status: JobStatus { state, ..status.clone() }, holder, is_standby: false }
+                }
+                None => ListedJob { is_standby: own.state != JobState::Paused, status: own, holder },
+            }
+        };
+        self.statuses().into_iter().map(listed).collect()
+    }
+
+    /// The name of each lease with the gateway that holds it, and the reports.
+    async fn holders_and_reports(&self) -> CatalogResult<(Vec<(String, String)>, Vec<Report>)> {
+        let catalog = &self.core.catalog;
+        let (leases, sessions, (_, reports)) = futures::try_join!(catalog.leases(), catalog.sessions(), self.reports())?;
+        let gateway_of = |session| sessions.open.iter().find(|(id, _)| *id == session).map(|(_, record)| record.gateway.clone());
+        Ok((leases.into_iter().filter_map(|(name, lease)| Some((name, gateway_of(lease.session)?))).collect(), reports))
+    }
+
+    /// The revision of the note, and its reports.
+    async fn reports(&self) -> CatalogResult<(u64, Vec<Report>)> {
+        let note = with_timeout(self.core.config.catalog_deadline, self.core.catalog.note(REPORTS_NOTE.to_owned())).await?;
+        Ok(note.map(|note| (note.revision, serde_json::from_slice(&note.text).unwrap_or_default())).unwrap_or_default())
+    }
+
+    /// Reports the jobs whose leases this gateway holds. Returns `false` if another gateway changed the note first.
+    async fn report(&self) -> CatalogResult<bool> {
+        let held: Vec<JobStatus> = self.statuses().into_iter().filter(|status| status.has_lease).collect();
+        if held.is_empty() {
+            return Ok(true);
+        }
+        let (revision, mut reports) = self.reports().await?;
+        reports.retain(|report| !held.iter().any(|status| report.is_about(status)));
+        reports.extend(held.into_iter().map(|status| Report { gateway: self.core.config.gateway.clone(), status }));
+        let text = serde_json::to_vec(&reports).unwrap_or_default().into();
+        let request = SaveNote { name: REPORTS_NOTE.to_owned(), revision, text };
+        with_timeout(self.core.config.catalog_deadline, self.core.catalog.save_note(request)).await
+    }
+
+    /// Pauses or resumes a job on all gateways, and returns whether that changed anything. The caller checks that the job exists
+    /// and can be paused.
+    pub async fn set_paused(&self, name: &str, is_paused: bool) -> StoreResult<bool> {
+        if self.refresh().await.map_err(crate::error::store_error)?.contains(name) == is_paused {
+            return Ok(false);
+        }
+        let change = if is_paused {
+            KindChange::put(&PausedJobRecord { since: self.core.query(|catalog| catalog.time()).await? })
+        } else {
+            KindChange::delete::<PausedJobRecord>()
+        };
+        let request = ChangeStoreSetting { name: name.to_owned(), change, condition: SettingCondition::None };
+        self.core.change(|catalog| catalog.change_store_setting(request.clone())).await?;
+        // If this fails, the next poll applies the change.
+        let _ = self.refresh().await;
+        Ok(true)
+    }
+
+    /// Reads the names of the paused jobs and applies them.
+    async fn refresh(&self) -> CatalogResult<BTreeSet<String>> {
+        let _refreshing = self.refreshing.lock().await;
+        let kind = <PausedJobRecord as Registered<OfStore>>::KIND.number;
+        let request = ListStoreSettings { kind, prefix: String::new(), after: None, limit: PAUSED_MAX };
+        let page = with_timeout(self.core.config.catalog_deadline, self.core.catalog.list_store_settings(request)).await?;
+        let names: BTreeSet<String> = page.entries.into_iter().map(|(name, _)| name).collect();
+        self.runner.set_paused(names.clone());
+        Ok(names)
+    }
+
+    /// Stops the jobs, waits for running writes, and then closes the sessions.
+    pub(crate) async fn stop(&self, deadline: Instant) {
+        self.runner.stop(deadline).await;
+        self.core.replicator.drain(deadline.saturating_duration_since(Instant::now())).await;
+        // Closing is one commit, which gets some time even if draining used all of it. Otherwise the session expires.
+        self.heartbeat.stop(deadline.max(Instant::now() + Duration::from_secs(1))).await;
+        self.core.replicator.abort();
+    }
+
+    /// Behaves like a crash.
+    pub(crate) fn abort(&self) {
+        self.runner.abort();
+        self.heartbeat.abort();
+        self.core.replicator.abort();
+    }
+}
+
+/// The job that applies pauses and reports to the other gateways.
+struct Control {
+    jobs: Weak<Jobs>,
+    next_report: Instant,
+}
+
+impl Job for Control {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let Some(jobs) = self.jobs.upgrade() else { return Ok(false) };
+            jobs.refresh().await?;
+            if Instant::now() >= self.next_report && jobs.report().await? {
+                self.next_report = Instant::now() + REPORT_INTERVAL;
+            }
+            Ok(false)
+        })
+    }
+}
