@@ -101,7 +101,7 @@ pub trait LinkIssuer: Send + Sync {
 /// The gateway's state, as the admin server sees it.
 pub struct Admin {
     /// Each zone's name and location, in index order.
-    places: Vec<(ZoneName, String)>,
+    zone_locations: Vec<(ZoneName, String)>,
     open: OnceLock<Database>,
     /// The region of the S3 service, which policies can check.
     region: OnceLock<String>,
@@ -119,9 +119,9 @@ pub struct Admin {
 
 impl Admin {
     /// Creates the state of a gateway that is starting.
-    pub fn new(places: impl IntoIterator<Item = (ZoneName, String)>, load_destination: LoadDestination) -> Arc<Self> {
+    pub fn new(zone_locations: impl IntoIterator<Item = (ZoneName, String)>, load_destination: LoadDestination) -> Arc<Self> {
         Arc::new(Self {
-            places: places.into_iter().collect(),
+            zone_locations: zone_locations.into_iter().collect(),
             open: OnceLock::new(),
             region: OnceLock::new(),
             stopping: AtomicBool::new(false),

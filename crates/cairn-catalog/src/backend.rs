@@ -22,7 +22,7 @@ pub trait Backend: Send + Sync + 'static {
     fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome>;
 
     /// Evaluates a query on a state that includes every acknowledged command (R1).
-    fn ask(&self, query: Query) -> CatalogFuture<'_, QueryResult>;
+    fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult>;
 
     /// See [`Catalog::outage_cause`].
     fn outage_cause(&self) -> Option<&'static str> {
@@ -100,9 +100,9 @@ macro_rules! queries {
     ($($method:ident = $variant:ident ( $($name:ident : $input:ty),* ) -> $output:ty;)*) => {
         $(fn $method(&self, $($name: $input),*) -> CatalogFuture<'_, $output> {
             #[allow(unused_parens, clippy::double_parens, reason = "the arguments form a tuple of any length")]
-            let answer = self.machine.ask(Query::$variant(($($name),*)));
+            let response = self.machine.query(Query::$variant(($($name),*)));
             Box::pin(async move {
-                match answer.await? {
+                match response.await? {
                     QueryResult::$variant(output) => Ok(output),
                     _ => Err(wrong_variant(stringify!($method))),
                 }
@@ -224,7 +224,7 @@ impl<Machine: Backend> ChunkCatalog for BackendCatalog<Machine> {
         blobs = Blobs(ids: Vec<BlobId>) -> Vec<Option<FoundBlob>>;
         blob_page = BlobPage(request: ListBlobs) -> BlobPage<BlobId>;
         incomplete_blobs = IncompleteBlobs(request: ListIncomplete) -> BlobPage<IncompletePosition>;
-        are_referenced = AreReferenced(places: Vec<ChunkLocation>) -> Vec<bool>;
+        are_referenced = AreReferenced(copies: Vec<ChunkLocation>) -> Vec<bool>;
         blobs_pending_deletion = BlobsPendingDeletion(request: ListPendingDeletion) -> BlobPage<PendingDeletionPosition>;
         zones = Zones() -> ZoneView;
     }

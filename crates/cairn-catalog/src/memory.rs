@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::embedded::keyvalue::model::Model;
 use crate::embedded::keyvalue::{KeyValue, Position, Snapshot};
-use crate::state::{Command, Outcome, Overlay, Query, QueryResult, StateReader, Transaction, Write, answer, sequence};
+use crate::state::{Command, Outcome, Overlay, Query, QueryResult, StateReader, Transaction, Write, response, sequence};
 use crate::{Backend, BackendCatalog, CatalogFuture, CatalogResult, Fence, Limits};
 
 /// A catalog in memory, without a log, for tests. Nothing survives the process.
@@ -113,7 +113,7 @@ impl Backend for MemoryMachine {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    fn ask(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
+    fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
         Box::pin(async move {
             let state = self.state.lock();
             let snapshot = state.store.snapshot();
@@ -121,7 +121,7 @@ impl Backend for MemoryMachine {
             // A read-only transaction also sees the writes in the overlay.
             let view = Transaction::new(&snapshot, &state.overlay, &self.limits, now)?;
             let reader: &dyn StateReader = &view;
-            answer(reader, &self.limits, now.catalog, query)
+            response(reader, &self.limits, now.catalog, query)
         })
     }
 }

@@ -141,7 +141,7 @@ pub fn boolean(text: &str) -> Result<bool, InvalidValue> {
 /// Other host names are rejected: a name can resolve to several addresses, and a listener binds only one.
 pub fn listen_address(text: &str) -> Result<SocketAddr, InvalidValue> {
     let text = text.trim();
-    let named = || {
+    let resolved = || {
         let (host, port) = text.split_once(':')?;
         let ip = match host.to_ascii_lowercase().as_str() {
             "" | "*" => Ipv4Addr::UNSPECIFIED,
@@ -150,7 +150,7 @@ pub fn listen_address(text: &str) -> Result<SocketAddr, InvalidValue> {
         };
         Some(SocketAddr::from((ip, port.parse().ok()?)))
     };
-    let address = text.parse().ok().or_else(named);
+    let address = text.parse().ok().or_else(resolved);
     address.ok_or_else(|| expected("IP:PORT, such as 127.0.0.1:9000 or [::1]:9000, localhost:PORT, or :PORT for all addresses"))
 }
 

@@ -78,8 +78,8 @@ impl ReadBuffers {
     fn take(&self, length: usize) -> Vec<u8> {
         let needed = length.next_multiple_of(STEP);
         let mut pool = self.pool.lock();
-        if let Some(place) = pool.buffers.iter().rposition(|buffer| (needed..=needed + STEP).contains(&buffer.len())) {
-            let buffer = pool.buffers.swap_remove(place);
+        if let Some(offset) = pool.buffers.iter().rposition(|buffer| (needed..=needed + STEP).contains(&buffer.len())) {
+            let buffer = pool.buffers.swap_remove(offset);
             pool.bytes -= buffer.len();
             return buffer;
         }

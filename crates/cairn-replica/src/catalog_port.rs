@@ -195,13 +195,13 @@ impl BlobCatalog {
 
     /// Acquires or confirms a job's lease for a session. Returns `false` if another live session holds it, or if this session is
     /// closed.
-    pub async fn take_work(&self, lease: String, session: SessionId) -> PortResult<bool> {
+    pub async fn take_lease(&self, lease: String, session: SessionId) -> PortResult<bool> {
         let request = TakeLease { name: lease, session, silent_for: self.lease_silence_max };
         Ok(self.call_in_session(self.catalog.take_lease(request)).await?.is_some_and(|holder| holder.session == session))
     }
 
     /// Releases a lease. Does nothing if this session does not hold it.
-    pub async fn leave_work(&self, lease: String, session: SessionId) -> PortResult<()> {
+    pub async fn release_lease(&self, lease: String, session: SessionId) -> PortResult<()> {
         self.call(self.catalog.release_lease(ReleaseLease { name: lease, session })).await
     }
 
@@ -298,10 +298,10 @@ impl BlobCatalog {
         // S2: the session can add nothing more, but an earlier attempt whose response was lost may have succeeded. `Refused`
         // makes the caller delete its copies, so the current records decide.
         let mut outcomes = Vec::with_capacity(additions.len());
-        for AddLocators { blob, zone, places } in additions {
-            let copies = places.into_iter().map(|(ordinal, replica)| (ChunkId { blob, ordinal }, replica)).collect();
+        for AddLocators { blob, zone, replicas } in additions {
+            let copies = replicas.into_iter().map(|(ordinal, replica)| (ChunkId { blob, ordinal }, replica)).collect();
             // Additions are atomic, but some locators may have been cleared since. The caller must not delete the remaining ones.
-            let is_referenced = self.named(zone, copies).await?.contains(&true);
+            let is_referenced = self.are_referenced(zone, copies).await?.contains(&true);
             outcomes.push(if is_referenced { AddOutcome::Added } else { AddOutcome::Refused });
         }
         Ok(outcomes)
@@ -330,7 +330,7 @@ impl BlobCatalog {
 
     /// Returns, for each copy in `zone`, whether a blob references it by this exact locator and incarnation. Blobs that are
     /// pending deletion count. A catalog that may have lost commits returns `true` for all copies until it is reviewed (P5).
-    pub async fn named(&self, zone: ZoneIndex, copies: Vec<(ChunkId, Replica)>) -> PortResult<Vec<bool>> {
+    pub async fn are_referenced(&self, zone: ZoneIndex, copies: Vec<(ChunkId, Replica)>) -> PortResult<Vec<bool>> {
         let copies = copies.into_iter().map(|(chunk, replica)| ChunkLocation { chunk, zone, replica }).collect();
         self.call(self.catalog.are_referenced(copies)).await
     }

@@ -92,7 +92,7 @@ pub struct Counters {
     /// Chunks that did not reach a quorum.
     pub chunks_failed: AtomicU64,
     /// Stragglers that were registered.
-    pub stragglers_folded: AtomicU64,
+    pub stragglers_registered: AtomicU64,
     /// Stragglers that were rejected and deleted.
     pub stragglers_refused: AtomicU64,
     /// Writes that were abandoned because their zone was too slow.

@@ -359,7 +359,7 @@ impl Zones {
     pub(crate) async fn has_space_to_spare(&self, zone: ZoneIndex) -> bool {
         let member = self.member(zone);
         let known = *member.space.lock();
-        if let Some((_, has_space)) = known.filter(|(asked, _)| self.now() < *asked + SPACE_KNOWN_FOR) {
+        if let Some((_, has_space)) = known.filter(|(sent, _)| self.now() < *sent + SPACE_KNOWN_FOR) {
             return has_space;
         }
         let usage = deadline(self.config.batch_deadline, member.zone.usage()).await;
@@ -529,8 +529,8 @@ impl Zones {
     }
 
     /// Releases a volume from quarantine after all its copies were verified.
-    pub async fn release_quarantine(&self, zone: ZoneIndex, place: u32) -> Result<(), ZoneError> {
-        deadline(self.config.batch_deadline, self.member(zone).zone.release_quarantine(place)).await
+    pub async fn release_quarantine(&self, zone: ZoneIndex, volume: u32) -> Result<(), ZoneError> {
+        deadline(self.config.batch_deadline, self.member(zone).zone.release_quarantine(volume)).await
     }
 
     /// Lists a page of the chunks that compaction should move in one zone.

@@ -161,8 +161,8 @@ async fn survives_a_restart_in_an_additional_database() {
             let shard = shard.start(StoreConfig { database: 1, ..StoreConfig::default() }).await;
             first.store.finalize_if_new().await.unwrap();
             first.store.propagate_format(std::slice::from_ref(&shard.store)).await.unwrap();
-            let division = |running: &Running, takes_buckets| Shard { store: running.store.clone(), takes_buckets };
-            let front = ShardedStore::new(division(&first, false), vec![division(&shard, true)]);
+            let shard_of = |running: &Running, takes_buckets| Shard { store: running.store.clone(), takes_buckets };
+            let front = ShardedStore::new(shard_of(&first, false), vec![shard_of(&shard, true)]);
             if is_new {
                 let bucket = create_bucket(&first.store, &*front).await;
                 assert_eq!((bucket.id.database(), motto(&*front).await), (1, None));

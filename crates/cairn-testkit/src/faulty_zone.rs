@@ -41,12 +41,12 @@ pub enum Operation {
     /// [`Zone::usage`].
     Usage,
     /// [`Zone::release_quarantine`].
-    Acquit,
+    ReleaseQuarantine,
 }
 
 impl Operation {
     /// Every operation.
-    pub const ALL: [Self; 6] = [Self::Write, Self::Read, Self::Delete, Self::Enumerate, Self::Usage, Self::Acquit];
+    pub const ALL: [Self; 6] = [Self::Write, Self::Read, Self::Delete, Self::Enumerate, Self::Usage, Self::ReleaseQuarantine];
 }
 
 /// A fault.
@@ -65,7 +65,7 @@ pub enum Fault {
     /// Silently flips one bit of a read. Other operations are unaffected.
     FlipBit,
     /// Acknowledges a write and loses its chunk, which no zone may do. Only for tests that must fail.
-    LoseAfterAnswer,
+    LoseAfterResponse,
 }
 
 /// Which calls a [`Fault`] hits.
@@ -322,9 +322,9 @@ impl Zone for FaultyZone {
 
     fn write(&self, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> BoxFuture<'_, Result<Placed, ZoneError>> {
         async move {
-            let fault = self.choose(Operation::Write, |named| named == id);
+            let fault = self.choose(Operation::Write, |target| target == id);
             let placed = self.with_faults(fault.as_ref(), self.inner.write(session, id, pieces)).await?;
-            if matches!(fault, Some(Fault::LoseAfterAnswer)) {
+            if matches!(fault, Some(Fault::LoseAfterResponse)) {
                 for result in self.inner.delete(&[(placed.locator.clone(), id)]).await {
                     result?;
                 }
@@ -342,7 +342,7 @@ impl Zone for FaultyZone {
         length: usize,
     ) -> BoxFuture<'a, Result<Bytes, ZoneError>> {
         async move {
-            let fault = self.choose(Operation::Read, |named| named == id);
+            let fault = self.choose(Operation::Read, |target| target == id);
             let bytes = self.with_faults(fault.as_ref(), self.inner.read(locator, id, offset, length)).await?;
             Ok(if matches!(fault, Some(Fault::FlipBit)) { self.flip_bit(&bytes) } else { bytes })
         }
@@ -351,7 +351,7 @@ impl Zone for FaultyZone {
 
     fn delete<'a>(&'a self, chunks: &'a [(Locator, ChunkId)]) -> BoxFuture<'a, Vec<Result<(), ZoneError>>> {
         async move {
-            let fault = self.choose(Operation::Delete, |named| chunks.iter().any(|(_, id)| *id == named));
+            let fault = self.choose(Operation::Delete, |target| chunks.iter().any(|(_, id)| *id == target));
             let work = async { Ok(self.inner.delete(chunks).await) };
             match self.with_faults(fault.as_ref(), work).await {
                 Ok(results) => results,
@@ -393,10 +393,10 @@ impl Zone for FaultyZone {
         self.inner.quarantined_volume_of(locator)
     }
 
-    fn release_quarantine(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+    fn release_quarantine(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
         async move {
-            let fault = self.choose(Operation::Acquit, |_| false);
-            self.with_faults(fault.as_ref(), self.inner.release_quarantine(place)).await
+            let fault = self.choose(Operation::ReleaseQuarantine, |_| false);
+            self.with_faults(fault.as_ref(), self.inner.release_quarantine(volume)).await
         }
         .boxed()
     }

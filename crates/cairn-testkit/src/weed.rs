@@ -269,8 +269,8 @@ impl Weed {
     /// Converts a volume server's HTTP address to the form that `weed shell` expects.
     #[must_use]
     pub fn for_shell(&self, server: &str) -> String {
-        let named = self.volume_servers.iter().find(|node| server == format!("127.0.0.1:{}", node.port));
-        named.map_or_else(|| server.to_owned(), |node| format!("{server}.{}", node.grpc))
+        let matching = self.volume_servers.iter().find(|node| server == format!("127.0.0.1:{}", node.port));
+        matching.map_or_else(|| server.to_owned(), |node| format!("{server}.{}", node.grpc))
     }
 
     /// Runs commands in `weed shell` under the cluster lock and returns the output.

@@ -48,17 +48,16 @@ impl Databases {
         if !engines.catalog().is_shared() {
             return Self { first: first.clone(), additional, front: first.clone() };
         }
-        let divisions = additional.iter().zip(engines.additional());
-        let divisions = divisions.map(|(store, engines)| Shard { store: store.clone(), takes_buckets: engines.takes_buckets });
-        let divided =
-            ShardedStore::new(Shard { store: first.clone(), takes_buckets: engines.takes_buckets() }, divisions.collect());
+        let shards = additional.iter().zip(engines.additional());
+        let shards = shards.map(|(store, engines)| Shard { store: store.clone(), takes_buckets: engines.takes_buckets });
+        let sharded = ShardedStore::new(Shard { store: first.clone(), takes_buckets: engines.takes_buckets() }, shards.collect());
         if !additional.is_empty() {
             // The router owns the first store, which owns the job.
-            let router = Arc::downgrade(&divided);
+            let router = Arc::downgrade(&sharded);
             let create = move |context| NameReconciler { router: router.clone(), context, has_started: false };
             first.jobs().start(Registration::new("bucket-names", RECONCILE_INTERVAL, create).lease("collect").cancellable());
         }
-        Self { first: first.clone(), additional, front: divided }
+        Self { first: first.clone(), additional, front: sharded }
     }
 
     /// The stores of the additional catalog databases.

@@ -43,7 +43,7 @@ pub async fn start(admin: &Admin, open: &Database, request: &NewAudit) -> ApiRes
 /// `GET /v1/audit`.
 pub async fn get(admin: &Admin, open: &Database) -> ApiResult<api::Audit> {
     let none = || ApiError::new(FailureCode::NotFound, "no audit has run since the gateway started");
-    let names: Vec<String> = admin.places.iter().map(|(name, _)| name.to_string()).collect();
+    let names: Vec<String> = admin.zone_locations.iter().map(|(name, _)| name.to_string()).collect();
     let reports: Vec<_> = open.databases().filter_map(|database| database.store.audit()).collect();
     let mut summaries = reports.iter().map(|report| shown(report, &names));
     let mut all = summaries.next().ok_or_else(none)?;

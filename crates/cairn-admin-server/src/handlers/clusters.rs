@@ -104,7 +104,8 @@ const OUTAGE_MIN: Duration = Duration::from_secs(60);
 
 /// Finds a zone and its cluster by name.
 fn find<'a>(admin: &Admin, open: &'a Database, name: &str) -> ApiResult<(ZoneIndex, &'a ClusterState)> {
-    let zone = ZoneIndex::ALL.into_iter().zip(&admin.places).find_map(|(zone, (own, _))| (own.as_str() == name).then_some(zone));
+    let zone =
+        ZoneIndex::ALL.into_iter().zip(&admin.zone_locations).find_map(|(zone, (own, _))| (own.as_str() == name).then_some(zone));
     let zone = zone.ok_or_else(|| ApiError::not_found(format!("there is no zone {name:?}")))?;
     match &open.below.form {
         Mode::Clusters { states, .. } => Ok((zone, &*states[zone.get()])),
@@ -179,7 +180,7 @@ async fn replace_in(admin: &Admin, open: &Database, name: &str, request: Replace
     }
     for other in ZoneIndex::ALL.into_iter().filter(|other| *other != zone) {
         if open.below.phase(other) != ZonePhase::Serving || !open.below.notices(other).is_empty() {
-            let (other, _) = &admin.places[other.get()];
+            let (other, _) = &admin.zone_locations[other.get()];
             return refused(&format!(
                 "zone {other} is not healthy and would hold the only copies; see `cairn admin zone status`"
             ));

@@ -46,7 +46,7 @@ fn view(admin: &Admin, database: usize, ListedJob { status, holder, is_standby }
     Job {
         name: status.name,
         database,
-        zone: status.zone.and_then(|zone| admin.places.get(zone)).map(|(name, _)| name.to_string()),
+        zone: status.zone.and_then(|zone| admin.zone_locations.get(zone)).map(|(name, _)| name.to_string()),
         state: match status.state {
             _ if is_standby => JobState::Standby,
             jobs::JobState::Idle => JobState::Idle,

@@ -27,7 +27,8 @@ pub fn shortage(admin: &Admin, open: &Database, full: ZoneSet) -> Option<String>
     if full.is_empty() || (!is_reserved && others.count() >= 2) {
         return None;
     }
-    let names: Vec<_> = full.iter().filter_map(|zone| admin.places.get(zone.get())).map(|(name, _)| name.as_str()).collect();
+    let names: Vec<_> =
+        full.iter().filter_map(|zone| admin.zone_locations.get(zone.get())).map(|(name, _)| name.as_str()).collect();
     let cause = if is_reserved {
         format!("the last {} MiB of each disk are reserved for deletions", cairn_engines::embedded::DELETION_RESERVE_BYTES >> 20)
     } else {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_catalog::ListIncomplete;
@@ -87,7 +86,7 @@ fn merge(all: &mut api::StoreStatus, number: usize, additional: api::StoreStatus
 async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> api::StoreStatus {
     let status = open.store.status();
     let (mut zones, mut full) = (Vec::new(), space::full_zones(open));
-    for (index, (name, path)) in ZoneIndex::ALL.into_iter().zip(&admin.places) {
+    for (index, (name, path)) in ZoneIndex::ALL.into_iter().zip(&admin.zone_locations) {
         let (chunks, chunks_reason) = match chunks(open, index).await {
             Ok(chunks) => (Some(chunks), None),
             Err(reason) => (None, Some(reason)),
@@ -210,7 +209,7 @@ pub fn why_not_ready(admin: &Admin, open: &Database) -> String {
         return open.catalog.outage_cause().unwrap_or("the store has no writer session yet").to_owned();
     }
     let mut reasons = Vec::new();
-    for (index, (name, _)) in ZoneIndex::ALL.into_iter().zip(&admin.places) {
+    for (index, (name, _)) in ZoneIndex::ALL.into_iter().zip(&admin.zone_locations) {
         let health = &status.zones[index.get()];
         let reason = match open.below.phase(index) {
             ZonePhase::Opening => "opening",

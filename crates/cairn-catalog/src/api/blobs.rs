@@ -33,7 +33,7 @@ pub trait ChunkCatalog {
     fn move_locators(&self, request: MoveLocatorsBatch) -> CatalogFuture<'_, Vec<bool>>;
 
     /// For each copy, whether a blob references it by exactly this locator and incarnation. Blobs pending deletion count (S2).
-    fn are_referenced(&self, places: Vec<ChunkLocation>) -> CatalogFuture<'_, Vec<bool>>;
+    fn are_referenced(&self, copies: Vec<ChunkLocation>) -> CatalogFuture<'_, Vec<bool>>;
 
     /// Lists blobs whose grace period has ended in catalog time (T1) and whose deletion one of the given zones has not confirmed
     /// (B5).
@@ -70,7 +70,7 @@ pub struct AddLocators {
     /// The zone.
     pub zone: ZoneIndex,
     /// The ordinal and location of each chunk.
-    pub places: Vec<(u32, Replica)>,
+    pub replicas: Vec<(u32, Replica)>,
 }
 
 /// See [`crate::ChunkCatalog::add_locators`].
@@ -99,7 +99,7 @@ pub struct ClearLocators {
     /// The zone.
     pub zone: ZoneIndex,
     /// The ordinal and location of each corrupt copy.
-    pub places: Vec<(u32, Replica)>,
+    pub replicas: Vec<(u32, Replica)>,
 }
 
 /// See [`crate::ChunkCatalog::clear_locators`].

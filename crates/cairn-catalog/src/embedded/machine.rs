@@ -25,7 +25,7 @@ use super::log::outline::Change;
 use super::log::replicated::Replicated;
 use super::log::sequencer::{Context, Machine, Unavailable};
 use super::log::writes::encoded_length;
-use crate::state::{Command, Outcome, Overlay, Query, QueryResult, answer, sequence};
+use crate::state::{Command, Outcome, Overlay, Query, QueryResult, response, sequence};
 use crate::{Backend, BackendCatalog, CatalogError, CatalogFuture, CatalogResult, Fence, Limits, RetireIncarnation};
 
 /// How often a hung read checks whether reads have failed over to another zone.
@@ -199,8 +199,8 @@ impl LogMachine {
         let (read, steps) = (state.clone(), progress.clone());
         let scan = move || {
             let view = MonitoredSnapshot::new(read.snapshot(), steps);
-            let answer = answer(&view, &limits, now, query);
-            (answer, view.failure().map(|detail| (read, detail)))
+            let response = response(&view, &limits, now, query);
+            (response, view.failure().map(|detail| (read, detail)))
         };
         match permit {
             None => self.wait_for(&state, self.points.start(&state, progress, scan), deadline, false).await,
@@ -255,8 +255,8 @@ impl LogMachine {
     ) -> CatalogResult<Option<T>> {
         let mut limit = self.reads.check_interval();
         loop {
-            if let Ok(answered) = reading.wait(limit).await {
-                return answered.map(Some);
+            if let Ok(responded) = reading.wait(limit).await {
+                return responded.map(Some);
             }
             let hangs = reading.hangs();
             if is_scan && !hangs {
@@ -315,17 +315,17 @@ impl Backend for LogMachine {
         Box::pin(async move { self.send(Command::HeartbeatSession(SessionId(0))).await.map(drop) })
     }
 
-    fn ask(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
+    fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
         Box::pin(async move {
             for _ in 0..ZONE_COUNT {
-                let Some((answer, failover)) = self.query_once(query.clone()).await? else { continue };
-                let Some((state, unreadable)) = failover else { return answer };
+                let Some((response, failover)) = self.query_once(query.clone()).await? else { continue };
+                let Some((state, unreadable)) = failover else { return response };
                 // A read is complete or an error (R2). Another zone has the same rows and may be intact.
                 tracing::error!(detail = unreadable.detail, "cannot read a zone's copy of the catalog");
                 let _ = tokio::time::timeout(self.wait_max, self.log.submit(LogRequest::Failover(state, unreadable))).await;
             }
             match self.query_once(query).await? {
-                Some((answer, _)) => answer,
+                Some((response, _)) => response,
                 None => Err(CatalogError::Unavailable("no zone's key-value store responds".to_owned())),
             }
         })

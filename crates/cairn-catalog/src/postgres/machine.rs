@@ -26,7 +26,7 @@ use super::settings::{PostgresSettings, Replication};
 use super::writes::{commit, statements};
 use crate::state::quota::growing_bucket;
 use crate::state::reader::{Overlay, Table, Write};
-use crate::state::{Command, Outcome, Query, QueryResult, StateReader, answer, sequence, tables};
+use crate::state::{Command, Outcome, Query, QueryResult, StateReader, response, sequence, tables};
 use crate::{
     Backend, CatalogError, CatalogFuture, CatalogResult, CloseSilentSessions, ConfirmedSettings, Fence, Generations, Limits,
     SessionView,
@@ -210,7 +210,7 @@ impl Backend for PostgresMachine {
         })
     }
 
-    fn ask(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
+    fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
         let task = tokio::spawn(self.inner.clone().run_query(query));
         Box::pin(async move { task.await.unwrap_or_else(|_| Err(CatalogError::Unavailable("the query was aborted".to_owned()))) })
     }
@@ -460,7 +460,7 @@ impl Inner {
             send(connection, BEGIN_SNAPSHOT, None, fetches, end, &mut cache).await?;
             for _ in 0..EVALUATIONS_MAX {
                 let reader: &dyn StateReader = &cache;
-                let result = answer(reader, &self.limits, earliest, query.clone());
+                let result = response(reader, &self.limits, earliest, query.clone());
                 if cache.is_missing() {
                     if is_prefetch_only {
                         break;

@@ -375,19 +375,19 @@ pub(super) fn add_locators(transaction: &mut Transaction<'_>, batch: AddLocators
 fn with_locators(before: &BlobRecord, addition: AddLocators, incarnations: &[Incarnation; ZONE_COUNT]) -> Option<BlobRecord> {
     let current = incarnations.get(addition.zone.get()).filter(|incarnation| incarnation.0 != 0)?;
     let mut after = before.clone();
-    for (ordinal, place) in addition.places {
+    for (ordinal, copy) in addition.replicas {
         let slot = after.content.chunks.get_mut(usize::try_from(ordinal).ok()?)?.replicas.get_mut(addition.zone.get())?;
-        if place.incarnation != *current {
+        if copy.incarnation != *current {
             return None;
         }
         match slot {
             // The chunk already has a copy in this incarnation. Unless it is the same copy, another repair won the race.
             Some(existing) if existing.incarnation == *current => {
-                if *existing != place {
+                if *existing != copy {
                     return None;
                 }
             }
-            _ => *slot = Some(place),
+            _ => *slot = Some(copy),
         }
     }
     Some(after)
@@ -422,10 +422,10 @@ fn without_locators(
     incarnations: &[Incarnation; ZONE_COUNT],
 ) -> Option<BlobRecord> {
     let mut after = before.clone();
-    for (ordinal, place) in &clearance.places {
+    for (ordinal, copy) in &clearance.replicas {
         let chunk = after.content.chunks.get_mut(usize::try_from(*ordinal).ok()?)?;
         let slot = chunk.replicas.get_mut(clearance.zone.get())?;
-        if slot.as_ref() == Some(place) {
+        if slot.as_ref() == Some(copy) {
             *slot = None;
             if chunk.present(incarnations).is_empty() {
                 return None;
@@ -501,9 +501,9 @@ pub(super) fn confirm_deletions(transaction: &mut Transaction<'_>, request: Conf
 }
 
 /// Whether the chunk's blob references exactly this locator (S2).
-pub(super) fn references(reader: &(impl StateReader + ?Sized), place: &crate::ChunkLocation) -> CatalogResult<bool> {
-    let stored: Option<Replica> = blob(reader, place.chunk.blob)?
-        .and_then(|blob| blob.content.chunks.into_iter().nth(place.chunk.ordinal as usize))
-        .and_then(|chunk| chunk.replicas.into_iter().nth(place.zone.get()).flatten());
-    Ok(stored.as_ref() == Some(&place.replica))
+pub(super) fn references(reader: &(impl StateReader + ?Sized), copy: &crate::ChunkLocation) -> CatalogResult<bool> {
+    let stored: Option<Replica> = blob(reader, copy.chunk.blob)?
+        .and_then(|blob| blob.content.chunks.into_iter().nth(copy.chunk.ordinal as usize))
+        .and_then(|chunk| chunk.replicas.into_iter().nth(copy.zone.get()).flatten());
+    Ok(stored.as_ref() == Some(&copy.replica))
 }

@@ -250,7 +250,7 @@ fn change(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome
 }
 
 /// Evaluates a query. Due times are compared with `now`, or with the time of the last commit if that is later.
-pub fn answer(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, query: Query) -> Result<QueryResult, CatalogError> {
+pub fn response(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, query: Query) -> Result<QueryResult, CatalogError> {
     let page = limits.page_length_max;
     let time = || Ok::<_, CatalogError>(now.max(CatalogTime(meta(reader, META_TIME)?)));
     Ok(match query {
@@ -268,11 +268,11 @@ pub fn answer(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, query
         Query::Blobs(ids) => QueryResult::Blobs(queries::blobs(reader, &ids)?),
         Query::BlobPage(request) => QueryResult::BlobPage(queries::blob_page(reader, page, &request)?),
         Query::IncompleteBlobs(request) => QueryResult::IncompleteBlobs(queries::incomplete(reader, page, &request)?),
-        Query::AreReferenced(places) => {
+        Query::AreReferenced(copies) => {
             // A lost commit may have referenced any chunk (P5).
             let has_unreviewed_loss = sessions::has_unreviewed_loss(reader)?;
-            let is_referenced = |place| if has_unreviewed_loss { Ok(true) } else { blobs::references(reader, place) };
-            QueryResult::AreReferenced(places.iter().map(is_referenced).collect::<CatalogResult<_>>()?)
+            let is_referenced = |copy| if has_unreviewed_loss { Ok(true) } else { blobs::references(reader, copy) };
+            QueryResult::AreReferenced(copies.iter().map(is_referenced).collect::<CatalogResult<_>>()?)
         }
         Query::BlobsPendingDeletion(request) => {
             QueryResult::BlobsPendingDeletion(queries::pending_deletion(reader, page, time()?, &request)?)

@@ -42,11 +42,11 @@ pub(crate) fn text(bytes: &[u8]) -> CatalogResult<String> {
 fn folder<'k>(scope: &ListScope, key: &'k [u8]) -> Option<&'k [u8]> {
     let delimiter = scope.delimiter.as_deref().filter(|delimiter| !delimiter.is_empty())?.as_bytes();
     let rest = key.strip_prefix(scope.prefix.as_bytes())?;
-    let place = match delimiter {
+    let position = match delimiter {
         [single] => rest.iter().position(|byte| byte == single)?,
         several => rest.windows(several.len()).position(|window| window == several)?,
     };
-    key.get(..scope.prefix.len() + place + delimiter.len())
+    key.get(..scope.prefix.len() + position + delimiter.len())
 }
 
 /// The lower bound of the keys to list; `None` if no key can follow.

@@ -32,7 +32,7 @@ pub(crate) mod uploads;
 mod versions;
 mod zones;
 
-pub use command::{Command, Outcome, Query, QueryResult, answer, evaluate};
+pub use command::{Command, Outcome, Query, QueryResult, evaluate, response};
 pub use reader::{Overlay, StateReader};
 pub use row::{Table, Write};
 pub use transaction::Transaction;

@@ -195,9 +195,9 @@ pub(super) fn blob_page(
     let limit = request.limit.clamp(1, limit_max) as usize;
     let mut page = BlobPage { blobs: Vec::new(), next: None };
     let mut last = None;
-    for (place, row) in reader.range(BLOBS, from, Bound::Unbounded).enumerate() {
+    for (position, row) in reader.range(BLOBS, from, Bound::Unbounded).enumerate() {
         let (key, value) = row?;
-        if place == limit {
+        if position == limit {
             page.next = last;
             break;
         }

@@ -486,12 +486,12 @@ fn release_part(
 /// Removes expired completion records.
 fn expire_completions(transaction: &mut Transaction<'_>, limit: u32, reaped: &mut Reaped) -> CatalogResult<()> {
     let now = transaction.now().catalog;
-    for (place, (key, _)) in due_rows(transaction, COMPLETED_DUE, limit)?.into_iter().enumerate() {
+    for (position, (key, _)) in due_rows(transaction, COMPLETED_DUE, limit)?.into_iter().enumerate() {
         let (due, owner) = read_due_key(&key)?;
         if due > now {
             break;
         }
-        if place == limit as usize {
+        if position == limit as usize {
             reaped.more = true;
             break;
         }

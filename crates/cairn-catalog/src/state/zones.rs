@@ -15,8 +15,8 @@ use crate::{AdvanceRebuild, CatalogError, CatalogResult, ListIncomplete, Rebuild
 
 pub(super) fn view(reader: &(impl StateReader + ?Sized)) -> CatalogResult<ZoneView> {
     let mut view = ZoneView { generation: meta(reader, META_GENERATION)?, ..ZoneView::default() };
-    for (zone, place) in ZoneIndex::ALL.into_iter().zip(&mut view.zones) {
-        *place = zone_record(reader, zone)?;
+    for (zone, slot) in ZoneIndex::ALL.into_iter().zip(&mut view.zones) {
+        *slot = zone_record(reader, zone)?;
     }
     Ok(view)
 }
@@ -55,8 +55,8 @@ fn check_last_copies(transaction: &Transaction<'_>, zone: ZoneIndex) -> CatalogR
             )));
         }
     }
-    let lacking = ListIncomplete { zones: others, from: None, limit: 1 };
-    if !incomplete(transaction, 1, &lacking)?.blobs.is_empty() {
+    let under_replicated = ListIncomplete { zones: others, from: None, limit: 1 };
+    if !incomplete(transaction, 1, &under_replicated)?.blobs.is_empty() {
         return Err(CatalogError::Refused(format!("other zones are missing copies that zone {zone} may hold")));
     }
     Ok(())
@@ -80,10 +80,10 @@ pub(super) fn advance(transaction: &mut Transaction<'_>, request: AdvanceRebuild
     let incarnations = incarnations(transaction)?;
     let mut progress = RebuildProgress::default();
     let mut next = None;
-    for (place, (key, value)) in rows.into_iter().enumerate() {
+    for (slot, (key, value)) in rows.into_iter().enumerate() {
         let id = read_blob_key(&key)?;
         // Blob records are large, so the commit's size is limited too.
-        if place == limit || transaction.own_bytes() > super::WRITES_SOFT_MAX {
+        if slot == limit || transaction.own_bytes() > super::WRITES_SOFT_MAX {
             next = Some(id);
             break;
         }

@@ -101,7 +101,7 @@ async fn reads_leave_a_zone_that_hangs_while_nothing_is_written() {
     let reads: Vec<_> = (0..200)
         .map(|_| {
             let catalog = catalog.clone();
-            tokio::spawn(async move { catalog.ask(Query::Zones(())).await.map(drop) })
+            tokio::spawn(async move { catalog.query(Query::Zones(())).await.map(drop) })
         })
         .collect();
     for read in reads {
@@ -140,7 +140,7 @@ async fn a_busy_store_is_not_treated_as_hung() {
             if is_command {
                 catalog.submit(Command::Reap(Reap { limit: 1 })).await.map(drop)
             } else {
-                catalog.ask(Query::Sessions(())).await.map(drop)
+                catalog.query(Query::Sessions(())).await.map(drop)
             }
         });
         let early = tokio::time::timeout(Duration::from_millis(2_500), &mut requests).await;

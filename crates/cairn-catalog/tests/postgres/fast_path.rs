@@ -248,7 +248,7 @@ async fn agrees_with_the_state_machine() {
                 }
                 (Outcome::CreateUpload(upload_id), _) => uploads.push((UploadName { bucket, key, upload_id }, Vec::new())),
                 (Outcome::PutPart(part), Some((_, parts))) => {
-                    *parts = vec![ListedPart { part_number: part.part_number, sequence: part.sequence }]
+                    *parts = vec![ListedPart { part_number: part.part_number, sequence: part.sequence }];
                 }
                 _ => {}
             }

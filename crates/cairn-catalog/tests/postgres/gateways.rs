@@ -11,7 +11,7 @@ use cairn_types::records::Versioning;
 use futures::future::join_all;
 
 use crate::common::{
-    assert_consistent, assert_unavailable, at, current, gateway, names, open_session, prepare, put, target, until, until_true,
+    assert_consistent, assert_unavailable, current, gateway, names, open_session, prepare, put, target, until, until_true,
 };
 use crate::proxy::{Cut, Proxy};
 use crate::server::{Server, server};

@@ -18,10 +18,10 @@ fn a_buffer_is_reused_after_its_last_slice_and_hides_old_data() {
     drop(first);
     let second = read(&buffers, LENGTH_MIN + 1, LENGTH_MIN + 1, 2);
     assert_eq!(&piece[..], &[1; 4], "a piece keeps its buffer");
-    let place = second.as_ptr();
+    let offset = second.as_ptr();
     drop(second);
     let third = read(&buffers, LENGTH_MIN + 2, 3, 3);
-    assert_eq!(third.as_ptr(), place, "the buffer is used again");
+    assert_eq!(third.as_ptr(), offset, "the buffer is used again");
     assert_eq!(&third[..], &[3; 3], "what an earlier read left is not seen");
 }
 

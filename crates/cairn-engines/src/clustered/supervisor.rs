@@ -161,11 +161,11 @@ fn notices(probe: &ProbeResult) -> Vec<String> {
         if volumes.is_empty() {
             return;
         }
-        let named: Vec<String> = volumes.iter().take(VOLUMES_LISTED_MAX).map(ToString::to_string).collect();
-        let more = volumes.len().saturating_sub(named.len());
+        let listed: Vec<String> = volumes.iter().take(VOLUMES_LISTED_MAX).map(ToString::to_string).collect();
+        let more = volumes.len().saturating_sub(listed.len());
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
         let (noun, verb) = if volumes.len() == 1 { ("volume", "is") } else { ("volumes", "are") };
-        all.push(format!("{noun} {}{more} {verb} {message}", named.join(", ")));
+        all.push(format!("{noun} {}{more} {verb} {message}", listed.join(", ")));
     };
     add_notice(missing.iter().copied().collect(), "on no reachable server: reads use the other zones in the meantime");
     add_notice(

@@ -128,7 +128,7 @@ impl Zone for ZoneSlot {
         self.get().ok()?.quarantined_volume_of(locator)
     }
 
-    fn release_quarantine(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
-        Box::pin(async move { self.get()?.release_quarantine(place).await })
+    fn release_quarantine(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+        Box::pin(async move { self.get()?.release_quarantine(volume).await })
     }
 }

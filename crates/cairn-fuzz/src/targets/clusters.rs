@@ -43,7 +43,7 @@ fn needles(input: &[u8]) {
     checked(
         input,
         |bytes| NeedleAddress::decode(&Locator::new(bytes.to_vec().into())?),
-        |place| place.encode().as_bytes().to_vec(),
+        |address| address.encode().as_bytes().to_vec(),
     );
 }
 

@@ -35,7 +35,7 @@ fn round_trip(input: &[u8]) {
     let mut reader = Reader::new(input);
     let length = reader.u32() as usize % (2 * FRAME_DATA_LENGTH + 100) + 1;
     let piece = usize::from(reader.u16()) + 1;
-    let (start, end, place) = (u64::from(reader.u32()), u64::from(reader.u32()), reader.u32());
+    let (start, end, position) = (u64::from(reader.u32()), u64::from(reader.u32()), reader.u32());
     let id = ChunkId::decode(&reader.array());
     let pattern = reader.rest();
     let data: Vec<u8> =
@@ -61,16 +61,16 @@ fn round_trip(input: &[u8]) {
     let read = |stored: &Bytes| shape.verify(id, &span, &stored.slice(of_span.clone())).map(|slices| slices.concat());
     let wanted = &data[start as usize..end as usize];
     assert_eq!(read(&stored).as_deref(), Ok(wanted));
-    let cut = place as usize % (stored.len() + 1);
+    let cut = position as usize % (stored.len() + 1);
     let pieces = [stored.slice(..cut), stored.slice(cut..)];
     assert_eq!(shape.verify_pieces(id, &shape.whole(), &pieces).map(|slices| slices.concat()).as_ref(), Ok(&data));
 
-    let flipped = Bytes::from(with_bit_flipped(&stored, place));
-    let flipped_byte = u64::from(place) % (8 * stored.len() as u64) / 8;
+    let flipped = Bytes::from(with_bit_flipped(&stored, position));
+    let flipped_byte = u64::from(position) % (8 * stored.len() as u64) / 8;
     assert!(shape.verify(id, &shape.whole(), &flipped).is_err(), "a flipped bit was not detected");
     assert_eq!(read(&flipped).is_err(), span.stored.contains(&flipped_byte));
     let mut other = id.encode();
-    other[place as usize % other.len()] ^= 1;
+    other[position as usize % other.len()] ^= 1;
     assert!(shape.verify(ChunkId::decode(&other), &shape.whole(), &stored).is_err(), "another chunk's ID was accepted");
 }
 

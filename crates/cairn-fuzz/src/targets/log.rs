@@ -43,13 +43,13 @@ fn batch(input: &[u8]) {
         }
     }
     let mut reader = Reader::new(input);
-    let place = reader.u32();
+    let position = reader.u32();
     let batch = made(&mut reader, input);
     assert_eq!(batch.payload(), input);
     assert_eq!(Batch::decode(batch.encoded()).as_ref(), Ok(&batch));
-    let flipped = with_bit_flipped(batch.encoded(), place);
+    let flipped = with_bit_flipped(batch.encoded(), position);
     assert!(Batch::decode(&Bytes::from(flipped)).is_err(), "a flipped bit was not detected");
-    let cut = batch.encoded().slice(..place as usize % batch.encoded().len());
+    let cut = batch.encoded().slice(..position as usize % batch.encoded().len());
     assert!(Batch::decode(&cut).is_err(), "a truncated batch was accepted");
 }
 
@@ -66,7 +66,7 @@ fn batch_seeds() -> Vec<Vec<u8>> {
 /// Reads a nonce. Uses the rest as a frame header, as one with a valid checksum, and as the fields of a frame with a flipped bit.
 fn frame(input: &[u8]) {
     let mut reader = Reader::new(input);
-    let (nonce, place) = (reader.u64(), reader.u32());
+    let (nonce, position) = (reader.u64(), reader.u32());
     let mut bytes: [u8; FRAME_HEADER_LENGTH] = reader.array();
     let _ = FrameHeader::decode(&bytes, nonce);
     let (fields, checksum) = bytes.split_at_mut(FRAME_HEADER_LENGTH - 4);
@@ -83,7 +83,7 @@ fn frame(input: &[u8]) {
     assert_eq!(frame.len() as u64, batch.frame_length());
     let header = FrameHeader { generation: file.generation, synced_index, batch_length: batch.encoded().len() as u32 };
     assert_eq!(FrameHeader::decode(&frame, nonce), Some(header));
-    let flipped = with_bit_flipped(&frame[..FRAME_HEADER_LENGTH], place);
+    let flipped = with_bit_flipped(&frame[..FRAME_HEADER_LENGTH], position);
     assert_eq!(FrameHeader::decode(&flipped, nonce), None, "a flipped bit was not detected");
 }
 
@@ -119,7 +119,7 @@ fn file_header(input: &[u8]) {
         }
     }
     let mut reader = Reader::new(input);
-    let place = reader.u32();
+    let position = reader.u32();
     let header = FileHeader {
         store: StoreId(reader.u128()),
         incarnation: reader.u64(),
@@ -132,7 +132,7 @@ fn file_header(input: &[u8]) {
     };
     let encoded = header.encode();
     assert_eq!((FileHeader::decode(&encoded), encoded.len() as u64), (Some(header), FILE_HEADER_LENGTH));
-    let flipped = with_bit_flipped(&encoded[..FILE_HEADER_USED + 4], place);
+    let flipped = with_bit_flipped(&encoded[..FILE_HEADER_USED + 4], position);
     assert_eq!(FileHeader::decode(&flipped), None, "a flipped bit was not detected");
 }
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 use cairn_catalog::embedded::log::batch::{Batch, FILE_HEADER_LENGTH, FRAME_ALIGNMENT, FRAME_HEADER_LENGTH, Marks, Position};
 use cairn_catalog::embedded::log::zone_log::{Base, LogSettings, OpenError, ZoneLog};
 use cairn_disk::Disk;
-use cairn_disk::zone_directory::{IDENTITY_FORMAT, Identity, Inspection, ZoneDirectory, ZoneState, inspect};
+use cairn_disk::zone_directory::{Inspection, ZoneDirectory, inspect};
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::simulate;
 use cairn_testkit::zone_identity::identity;
-use cairn_types::{Incarnation, StoreId, ZoneName, crc};
+use cairn_types::{StoreId, crc};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::edits::{Edited, Files, Source, edit};

@@ -31,16 +31,16 @@ fn document(identity: &Identity) -> Vec<u8> {
 /// The input is a bit index followed by the file, which is also tried with a valid checksum.
 fn identity(input: &[u8]) {
     let mut reader = Reader::new(input);
-    let place = reader.u32();
+    let position = reader.u32();
     let bytes = reader.rest();
     let _ = Identity::decode(bytes);
     let Ok(identity) = Identity::decode(&identity_file(bytes)) else { return };
     let file = identity_file(&document(&identity));
     assert_eq!(Identity::decode(&file).as_ref(), Ok(&identity), "an identity changed in a round trip");
     // A flipped bit may capitalize a hex digit of the checksum, which keeps its value.
-    let flipped = Identity::decode(&with_bit_flipped(&file, place));
+    let flipped = Identity::decode(&with_bit_flipped(&file, position));
     assert!(flipped.is_err() || flipped.as_ref() == Ok(&identity), "a flipped bit changed the identity");
-    for length in [place as usize % file.len(), file.len() / 2] {
+    for length in [position as usize % file.len(), file.len() / 2] {
         let cut = Identity::decode(&file[..length]);
         assert!(cut.is_err() || cut.as_ref() == Ok(&identity), "truncation changed the identity");
     }
@@ -73,13 +73,13 @@ fn key_share(input: &[u8]) {
         assert!(recover(std::slice::from_ref(&share)).is_err(), "one share recovered the key");
     }
     let mut reader = Reader::new(input);
-    let place = reader.u32();
+    let position = reader.u32();
     let key = MasterKey::new(Zeroizing::new(reader.array::<MASTER_KEY_LENGTH>()));
     let shares = split(&key, StoreId(reader.u128()), reader.u64(), &Bits(reader.array()));
     for (index, share) in shares.iter().enumerate() {
         let file = share.encode();
         assert!(KeyShare::decode(&file).as_ref() == Ok(share), "a share changed in a round trip");
-        assert!(KeyShare::decode(&with_bit_flipped(&file, place)).is_err(), "a flipped bit was not detected");
+        assert!(KeyShare::decode(&with_bit_flipped(&file, position)).is_err(), "a flipped bit was not detected");
         let two = [share.clone(), shares[(index + 1) % shares.len()].clone()];
         let made = recover(&two).map(|recovered| *recovered.key.expose());
         assert_eq!(made.as_ref(), Ok(key.expose()), "two shares recovered a different key");
@@ -96,15 +96,15 @@ fn key_share_seeds() -> Vec<Vec<u8>> {
 fn sealed_secret(input: &[u8]) {
     let ring = KeyRing::new(MasterKey::new(Zeroizing::new([7; MASTER_KEY_LENGTH])));
     let mut reader = Reader::new(input);
-    let (place, random) = (reader.u32(), Bits(reader.array()));
+    let (position, random) = (reader.u32(), Bits(reader.array()));
     let bytes = reader.rest();
     assert!(ring.open(bytes, "AKIA").is_err(), "a forged envelope was accepted");
     let _ = ring.is_outdated(bytes);
     let sealed = ring.seal(bytes, "AKIA", &random).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(ring.open(&sealed, "AKIA").as_deref().map(Vec::as_slice), Ok(bytes));
-    assert!(ring.open(&with_bit_flipped(&sealed, place), "AKIA").is_err(), "a flipped bit was not detected");
+    assert!(ring.open(&with_bit_flipped(&sealed, position), "AKIA").is_err(), "a flipped bit was not detected");
     assert!(ring.open(&sealed, "AKIB").is_err(), "the envelope opened for another access key");
-    assert!(ring.open(&sealed[..place as usize % sealed.len()], "AKIA").is_err());
+    assert!(ring.open(&sealed[..position as usize % sealed.len()], "AKIA").is_err());
 }
 
 fn sealed_secret_seeds() -> Vec<Vec<u8>> {
@@ -122,6 +122,6 @@ impl Random for Bits {
     }
 
     fn fill(&self, bytes: &mut [u8]) {
-        bytes.iter_mut().zip(self.0.iter().cycle()).for_each(|(place, byte)| *place = *byte);
+        bytes.iter_mut().zip(self.0.iter().cycle()).for_each(|(position, byte)| *position = *byte);
     }
 }

@@ -118,7 +118,7 @@ async fn make() -> Pristine {
         let (id, bytes) = (id(number), content(number, length));
         let placed = zone.write(SessionId(9), id, vec![bytes.clone()]).await;
         let locator = placed.unwrap_or_else(|error| panic!("{error}")).locator;
-        let offset = RecordAddress::decode(&locator).map_or(0, |place| place.offset as usize);
+        let offset = RecordAddress::decode(&locator).map_or(0, |address| address.offset as usize);
         chunks.push(Chunk { id, locator, bytes, is_deleted: false, file: PathBuf::new(), offset });
         if number == 8 {
             earlier = disk.backup(Path::new(DIRECTORY));
@@ -214,8 +214,8 @@ async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
 /// Returns `None` if opening fails with a reason.
 async fn open(disk: &SimDisk, recorded: u64, seed: u64) -> Option<EmbeddedZone> {
     match with_timeout(EmbeddedZone::open(opening(disk, recorded, seed))).await {
-        Ok(Opened::Ready { zone, damage }) => {
-            assert!(damage.iter().all(|damage| !damage.what.is_empty()));
+        Ok(Opened::Ready { zone, corruption }) => {
+            assert!(corruption.iter().all(|found| !found.what.is_empty()));
             assert!(zone.position() >= recorded, "the zone opened behind its recorded position");
             Some(zone)
         }

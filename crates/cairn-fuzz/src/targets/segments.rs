@@ -40,7 +40,7 @@ fn header(input: &[u8]) {
         assert_eq!(SegmentHeader::parse(&header.encode_block()), Ok(header));
     }
     let mut reader = Reader::new(input);
-    let place = reader.u32();
+    let position = reader.u32();
     let mut made = || SegmentHeader {
         store: StoreId(reader.u128()),
         zone: ZoneIndex(reader.u8()),
@@ -53,9 +53,9 @@ fn header(input: &[u8]) {
     let (one, other) = (made(), made());
     let block = one.encode_block();
     assert_eq!((SegmentHeader::parse_block(&block), block.len() as u64), (Ok(one), BLOCK_BYTES));
-    assert!(SegmentHeader::parse(&with_bit_flipped(&block[..COPY_BYTES], place)).is_err(), "a flipped bit was not detected");
+    assert!(SegmentHeader::parse(&with_bit_flipped(&block[..COPY_BYTES], position)).is_err(), "a flipped bit was not detected");
     // A single flipped bit always leaves one copy intact.
-    assert_eq!(SegmentHeader::parse_block(&with_bit_flipped(&block, place)), Ok(one));
+    assert_eq!(SegmentHeader::parse_block(&with_bit_flipped(&block, position)), Ok(one));
     // After a torn update, the newer copy wins in either position.
     let other = SegmentHeader { generation: one.generation.saturating_add(1), ..other };
     if one.generation < u64::MAX {
@@ -110,7 +110,7 @@ fn record(input: &[u8]) {
         assert!(looks_like_record_of(&bytes, header.generation, header.nonce));
     }
     let mut reader = Reader::new(input);
-    let place = reader.u32();
+    let position = reader.u32();
     let header = RecordHeader {
         generation: reader.u64(),
         nonce: reader.u64(),
@@ -124,8 +124,8 @@ fn record(input: &[u8]) {
     };
     let encoded = header.encode();
     assert_eq!(RecordHeader::parse(&encoded), Ok((header, RecordState::Live)));
-    let flipped = with_bit_flipped(&encoded, place);
-    let in_state = (STATE_OFFSET..STATE_OFFSET + 8).contains(&(u64::from(place) % (8 * RECORD_HEADER_BYTES as u64) / 8));
+    let flipped = with_bit_flipped(&encoded, position);
+    let in_state = (STATE_OFFSET..STATE_OFFSET + 8).contains(&(u64::from(position) % (8 * RECORD_HEADER_BYTES as u64) / 8));
     match RecordHeader::parse(&flipped) {
         // The state is outside the checksum and tolerates a few flipped bits.
         Ok(found) => assert!(in_state && found == (header, RecordState::Live), "a flipped bit was not detected"),
@@ -155,7 +155,7 @@ fn index(input: &[u8]) {
         assert!(places.is_sorted());
     }
     let mut reader = Reader::new(input);
-    let place = reader.u32();
+    let position = reader.u32();
     let header = IndexHeader {
         count: reader.u32(),
         generation: reader.u64(),
@@ -169,7 +169,7 @@ fn index(input: &[u8]) {
     };
     let encoded = header.encode();
     assert_eq!(IndexHeader::parse(&encoded), Ok(header));
-    assert!(IndexHeader::parse(&with_bit_flipped(&encoded, place)).is_err(), "a flipped bit was not detected");
+    assert!(IndexHeader::parse(&with_bit_flipped(&encoded, position)).is_err(), "a flipped bit was not detected");
 
     let (entries, states) = input.split_at(input.len() / (ENTRY_BYTES + 1) * ENTRY_BYTES);
     let decoded = Entry::decode_all(entries, states);
@@ -211,25 +211,27 @@ fn index_seeds() -> Vec<Vec<u8>> {
 
 fn locator(input: &[u8]) {
     if let Some(locator) = Locator::new(Bytes::copy_from_slice(input))
-        && let Some(place) = RecordAddress::decode(&locator)
+        && let Some(position) = RecordAddress::decode(&locator)
     {
-        assert_eq!(place.encode(), locator, "a locator has two encodings");
+        assert_eq!(position.encode(), locator, "a locator has two encodings");
     }
     let mut reader = Reader::new(input);
-    let place = RecordAddress {
+    let position = RecordAddress {
         incarnation: Incarnation(reader.u64()),
         tag: reader.u32(),
         generation: reader.u64(),
         offset: u64::from(reader.u32()) * BLOCK_BYTES,
         sequence: reader.u64(),
     };
-    assert_eq!(RecordAddress::decode(&place.encode()), Some(place));
+    assert_eq!(RecordAddress::decode(&position.encode()), Some(position));
 }
 
 fn locator_seeds() -> Vec<Vec<u8>> {
-    let place = |generation, sequence| {
+    let position = |generation, sequence| {
         let incarnation = Incarnation(generation);
         RecordAddress { incarnation, tag: 0x0102_0304, generation, offset: 5 * BLOCK_BYTES, sequence }
     };
-    [place(1, 2), place(300, 1 << 40), place(u64::MAX, u64::MAX)].map(|place| place.encode().as_bytes().to_vec()).to_vec()
+    [position(1, 2), position(300, 1 << 40), position(u64::MAX, u64::MAX)]
+        .map(|position| position.encode().as_bytes().to_vec())
+        .to_vec()
 }

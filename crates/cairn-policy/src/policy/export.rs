@@ -8,7 +8,7 @@ use super::json::Json;
 
 /// Where the AWS CLI (`get-bucket-policy`, and `get-policy-version` and `get-user-policy` of IAM) and mc (`admin policy info`,
 /// `anonymous get-json`) put a policy, as JSON pointers.
-const PLACES: [&str; 5] = ["/Policy", "/PolicyVersion/Document", "/PolicyDocument", "/policyInfo/Policy", "/anonymous"];
+const POINTERS: [&str; 5] = ["/Policy", "/PolicyVersion/Document", "/PolicyDocument", "/policyInfo/Policy", "/anonymous"];
 
 /// Parses JSON, and rejects an object that has the same key twice.
 pub fn parse_json(text: &str) -> serde_json::Result<Value> {
@@ -21,7 +21,7 @@ pub fn exported_policy(text: &str) -> Cow<'_, str> {
     let Ok(export) = parse_json(text.trim_start_matches('\u{feff}')) else { return text.into() };
     // A statement beside the policy must not be dropped, and one of two policies must not be chosen.
     let has_statement = export.as_object().is_some_and(|members| members.keys().any(|key| key.eq_ignore_ascii_case("Statement")));
-    match PLACES.iter().filter_map(|place| export.pointer(place)).collect::<Vec<_>>().as_slice() {
+    match POINTERS.iter().filter_map(|path| export.pointer(path)).collect::<Vec<_>>().as_slice() {
         _ if has_statement => text.into(),
         [Value::String(policy)] => policy.clone().into(),
         [policy @ Value::Object(_)] => policy.to_string().into(),

@@ -144,7 +144,7 @@ impl MemoryBudget {
     }
 
     /// Completes when an upload is waiting for memory.
-    pub async fn pressed(&self) {
+    pub async fn wait_for_pressure(&self) {
         let mut waiting = self.waiting.subscribe();
         if waiting.wait_for(|waiting| *waiting > 0).await.is_err() {
             std::future::pending::<()>().await;
@@ -174,11 +174,11 @@ mod tests {
             let budget = Arc::clone(&budget);
             tokio::spawn(async move { budget.acquire(50).await.bytes() })
         };
-        budget.pressed().await;
+        budget.wait_for_pressure().await;
         assert!(budget.try_acquire(1).is_none(), "a waiter must not be overtaken");
         held.shrink_to(50);
         assert_eq!(waiter.await.unwrap(), 50);
-        assert!(tokio::time::timeout(Duration::from_secs(1), budget.pressed()).await.is_err());
+        assert!(tokio::time::timeout(Duration::from_secs(1), budget.wait_for_pressure()).await.is_err());
         held.merge(budget.try_acquire(50).unwrap());
         assert_eq!((held.bytes(), budget.free()), (100, 0));
         drop(held);

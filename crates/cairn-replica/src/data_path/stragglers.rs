@@ -85,8 +85,8 @@ async fn register_batch(replicator: &Arc<Replicator>, batch: Vec<Straggler>) {
     for Straggler { session, blob, copy } in batch {
         let additions = grouped.entry(session.id()).or_default();
         let addition =
-            additions.entry((blob, copy.zone)).or_insert_with(|| AddLocators { blob, zone: copy.zone, places: Vec::new() });
-        addition.places.push((copy.ordinal, copy.replica));
+            additions.entry((blob, copy.zone)).or_insert_with(|| AddLocators { blob, zone: copy.zone, replicas: Vec::new() });
+        addition.replicas.push((copy.ordinal, copy.replica));
     }
     for (session, additions) in grouped {
         // A request is all or nothing, so it must not mix copies of different incarnations.
@@ -97,12 +97,12 @@ async fn register_batch(replicator: &Arc<Replicator>, batch: Vec<Straggler>) {
 }
 
 fn by_incarnation(addition: AddLocators) -> impl Iterator<Item = AddLocators> {
-    let AddLocators { blob, zone, places } = addition;
+    let AddLocators { blob, zone, replicas } = addition;
     let mut incarnations: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (ordinal, replica) in places {
+    for (ordinal, replica) in replicas {
         incarnations.entry(replica.incarnation).or_default().push((ordinal, replica));
     }
-    incarnations.into_values().map(move |places| AddLocators { blob, zone, places })
+    incarnations.into_values().map(move |replicas| AddLocators { blob, zone, replicas })
 }
 
 /// Makes one attempt. A request of unknown outcome is neither retried nor undone. The copy may have been registered and then
@@ -121,10 +121,10 @@ async fn add(replicator: &Arc<Replicator>, session: SessionId, additions: Vec<Ad
 fn settle(replicator: &Arc<Replicator>, additions: Vec<AddLocators>, outcomes: Vec<AddOutcome>) {
     for (addition, outcome) in additions.into_iter().zip(outcomes) {
         match outcome {
-            AddOutcome::Added => Counters::add(&replicator.counters.stragglers_folded, addition.places.len()),
+            AddOutcome::Added => Counters::add(&replicator.counters.stragglers_registered, addition.replicas.len()),
             AddOutcome::Refused => {
-                Counters::add(&replicator.counters.stragglers_refused, addition.places.len());
-                for (ordinal, replica) in addition.places {
+                Counters::add(&replicator.counters.stragglers_refused, addition.replicas.len());
+                for (ordinal, replica) in addition.replicas {
                     replicator.queue_delete(addition.zone, replica, ChunkId { blob: addition.blob, ordinal });
                 }
             }

@@ -178,11 +178,11 @@ impl BlobWriter {
     /// Completes when other uploads wait for memory and this writer holds a partial chunk that it may send. A caller that waits
     /// for the client should also wait for this, and then call [`BlobWriter::flush`]. Never completes while the chunk is below
     /// its minimum size or there is none.
-    pub async fn pressed(&self) {
+    pub async fn wait_for_pressure(&self) {
         if self.chunk.as_ref().is_none_or(|filling| filling.encoder.data_length() < filling.least) {
             std::future::pending::<()>().await;
         }
-        self.replicator.budget.pressed().await;
+        self.replicator.budget.wait_for_pressure().await;
     }
 
     /// Sends the partial chunk to release its memory. Call it only at the end of the body or after [`BlobWriter::pressed`].

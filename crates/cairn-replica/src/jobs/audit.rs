@@ -386,10 +386,10 @@ impl Audit {
         if copies.is_empty() {
             return Ok(copies);
         }
-        let places = || copies.iter().map(|copy| (copy.found.id, copy.replica.clone())).collect();
-        let named = self.with_retries(|| self.replicator.catalog.named(zone, places())).await?;
-        let mut named = named.into_iter();
-        Ok(copies.into_iter().filter(|_| named.next() == Some(false)).collect())
+        let replicas = || copies.iter().map(|copy| (copy.found.id, copy.replica.clone())).collect();
+        let are_referenced = self.with_retries(|| self.replicator.catalog.are_referenced(zone, replicas())).await?;
+        let mut are_referenced = are_referenced.into_iter();
+        Ok(copies.into_iter().filter(|_| are_referenced.next() == Some(false)).collect())
     }
 
     // -- the recheck

@@ -253,10 +253,11 @@ impl Collector {
             return Ok(PageGarbage::SomeStay);
         }
         // All these sessions were closed before this query, so a copy that is unreferenced now stays unreferenced.
-        let places = candidates.iter().map(|found| (found.id, Replica { incarnation, locator: found.locator.clone() })).collect();
-        let mut named = self.replicator.catalog.named(zone, places).await?.into_iter();
+        let replicas =
+            candidates.iter().map(|found| (found.id, Replica { incarnation, locator: found.locator.clone() })).collect();
+        let mut are_referenced = self.replicator.catalog.are_referenced(zone, replicas).await?.into_iter();
         self.context.add(COPIES_LOOKED_UP, candidates.len() as u64);
-        candidates.retain(|_| !named.next().unwrap_or(true) || self.replicator.disables(DisabledRule::ReferenceCheck));
+        candidates.retain(|_| !are_referenced.next().unwrap_or(true) || self.replicator.disables(DisabledRule::ReferenceCheck));
         if self.replicator.disables(DisabledRule::ClosingFirst) {
             let view = self.replicator.catalog.close_dead_sessions().await?;
             candidates.retain(|found| view.is_closed(found.session));

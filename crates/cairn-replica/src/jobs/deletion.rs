@@ -82,7 +82,7 @@ struct Deletion {
 
 /// The copies that a zone of this incarnation must delete before it confirms the blob's deletion.
 #[must_use]
-pub fn places_in(blob: &Blob, zone: ZoneIndex, incarnation: Incarnation) -> Vec<(Locator, ChunkId)> {
+pub fn copies_in(blob: &Blob, zone: ZoneIndex, incarnation: Incarnation) -> Vec<(Locator, ChunkId)> {
     blob.numbered_chunks()
         .filter_map(|(ordinal, chunk)| {
             let replica = chunk.replicas.get(zone.get())?.as_ref()?;
@@ -139,16 +139,16 @@ impl Deletion {
     /// allows. Returns, for each blob, whether all its copies are gone.
     async fn delete(&mut self, incarnation: Incarnation, blobs: &[&Blob], listed: Listed) -> Vec<bool> {
         let mut gone = vec![true; blobs.len()];
-        let mut places = Vec::new();
+        let mut replicas = Vec::new();
         let mut owners = Vec::new();
         for (owner, blob) in blobs.iter().enumerate() {
-            for place in places_in(blob, self.zone, incarnation) {
-                places.push(place);
+            for copy in copies_in(blob, self.zone, incarnation) {
+                replicas.push(copy);
                 owners.push(owner);
             }
         }
-        let mut responses = Vec::with_capacity(places.len());
-        let mut rest = places.as_slice();
+        let mut responses = Vec::with_capacity(replicas.len());
+        let mut rest = replicas.as_slice();
         // A page can take minutes. If it is abandoned, the blobs deleted so far are still confirmed.
         while let Some(count) = self.next_batch(listed, rest.len()).await {
             let (batch, later) = rest.split_at(count);

@@ -219,14 +219,14 @@ impl Repair {
                     made.entry(zone).or_default().push((ordinal, replica, bytes));
                 }
             }
-            for (zone, places) in &mut made {
-                if places.len() >= self.config.additions_max {
-                    referenced += self.register_copies(session, blob.id, *zone, std::mem::take(places)).await;
+            for (zone, replicas) in &mut made {
+                if replicas.len() >= self.config.additions_max {
+                    referenced += self.register_copies(session, blob.id, *zone, std::mem::take(replicas)).await;
                 }
             }
         }
-        for (zone, places) in made {
-            referenced += self.register_copies(session, blob.id, zone, places).await;
+        for (zone, replicas) in made {
+            referenced += self.register_copies(session, blob.id, zone, replicas).await;
         }
         referenced
     }
@@ -295,7 +295,7 @@ impl Repair {
         // Use one request per copy, so that a copy that another gateway has already made does not block the rest.
         let additions: Vec<AddLocators> = copies
             .into_iter()
-            .map(|(ordinal, replica, _)| AddLocators { blob, zone, places: vec![(ordinal, replica)] })
+            .map(|(ordinal, replica, _)| AddLocators { blob, zone, replicas: vec![(ordinal, replica)] })
             .collect();
         let outcomes = match self.replicator.catalog.add_locators(session.id(), additions.clone()).await {
             Ok(outcomes) => outcomes,
@@ -311,7 +311,7 @@ impl Repair {
             match outcome {
                 AddOutcome::Added => added += 1,
                 AddOutcome::Refused => {
-                    for (ordinal, replica) in addition.places {
+                    for (ordinal, replica) in addition.replicas {
                         self.replicator.queue_delete(zone, replica, ChunkId { blob, ordinal });
                     }
                 }
@@ -410,7 +410,7 @@ impl Repair {
         let Some((_, pieces)) = self.good_copy(&blob, report.id.ordinal, chunk, &incarnations, itself).await else {
             return Ok(CheckResult::Lost);
         };
-        let clearance = ClearLocators { blob: blob.id, zone: report.zone, places: vec![(report.id.ordinal, replica.clone())] };
+        let clearance = ClearLocators { blob: blob.id, zone: report.zone, replicas: vec![(report.id.ordinal, replica.clone())] };
         // After this commit the missing copy is recorded (invariant 5), even if this gateway crashes.
         let cleared = self.replicator.catalog.clear_locators(vec![clearance]).await?;
         if cleared != [true] {

@@ -119,11 +119,11 @@ impl SessionSupervisor {
         let mut failed = Ok(());
         for session in kept {
             // The response proves only that the session was open when the request was sent.
-            let asked = Instant::now();
+            let sent = Instant::now();
             // Without a timeout, a hung catalog would leave a session in use that it may have closed.
             let response = tokio::time::timeout(self.config.silence_max / 2, self.catalog.heartbeat(session.id()));
             match response.await.unwrap_or_else(|_| Err(PortError("the heartbeat timed out".into()))) {
-                Ok(true) => self.last_heartbeat(&session, asked),
+                Ok(true) => self.last_heartbeat(&session, sent),
                 Ok(false) => self.lost(&session),
                 Err(error) => failed = Err(error),
             }
@@ -175,11 +175,11 @@ impl SessionSupervisor {
         let mut state = self.state.lock();
         let State { current, quarantined_volumes, .. } = &mut *state;
         let zones = &self.replicator.zones;
-        let now_suspect = ZoneIndex::ALL
+        let quarantined = ZoneIndex::ALL
             .into_iter()
-            .flat_map(|zone| zones.quarantined_volumes(zone).into_iter().map(move |place| (zone, place)));
+            .flat_map(|zone| zones.quarantined_volumes(zone).into_iter().map(move |volume| (zone, volume)));
         *quarantined_volumes =
-            now_suspect.map(|place| (place, quarantined_volumes.get(&place).copied().unwrap_or_else(Instant::now))).collect();
+            quarantined.map(|volume| (volume, quarantined_volumes.get(&volume).copied().unwrap_or_else(Instant::now))).collect();
         let Some(kept) = current else { return true };
         let after = self.config.replace_after_quarantine;
         let may_have_written = quarantined_volumes.values().any(|met| met.elapsed() >= after && kept.opened < *met + after);
@@ -190,12 +190,12 @@ impl SessionSupervisor {
         if !self.is_due() {
             return Ok(());
         }
-        let asked = Instant::now();
+        let sent = Instant::now();
         // If the response is lost, the new session expires.
         let session = WriterSession::new(self.catalog.open_session().await?);
         {
             let mut state = self.state.lock();
-            let replaced = state.current.replace(HeldSession { session, opened: asked, last_heartbeat: asked });
+            let replaced = state.current.replace(HeldSession { session, opened: sent, last_heartbeat: sent });
             state.replaced.extend(replaced);
         }
         self.offer();

@@ -35,12 +35,12 @@ pub async fn transfer(
     session: &WriterSession,
     blob: &Blob,
 ) -> Result<Vec<PerZone<Option<Replica>>>, TransferError> {
-    let mut places = Vec::with_capacity(blob.content.chunks.len());
+    let mut replicas = Vec::with_capacity(blob.content.chunks.len());
     for (ordinal, chunk) in blob.numbered_chunks() {
         let pieces = good_copy(from, blob, ordinal, chunk).await?;
-        places.push(write(to, session, blob, ordinal, pieces).await?);
+        replicas.push(write(to, session, blob, ordinal, pieces).await?);
     }
-    Ok(places)
+    Ok(replicas)
 }
 
 async fn good_copy(from: &Replicator, blob: &Blob, ordinal: u32, chunk: &ChunkRecord) -> Result<Vec<Bytes>, TransferError> {
@@ -73,17 +73,17 @@ async fn write(
             Ok(Replica { incarnation: placed.incarnation, locator: placed.locator })
         }
     });
-    let mut places = [const { None }; cairn_types::ids::ZONE_COUNT];
+    let mut replicas = [const { None }; cairn_types::ids::ZONE_COUNT];
     let mut why = String::new();
-    for (place, written) in places.iter_mut().zip(join_all(writes).await) {
+    for (position, written) in replicas.iter_mut().zip(join_all(writes).await) {
         match written {
-            Ok(replica) => *place = Some(replica),
+            Ok(replica) => *position = Some(replica),
             Err(words) => why = words,
         }
     }
-    let taken = places.iter().flatten().count();
+    let taken = replicas.iter().flatten().count();
     if taken < blob.content.layout.write_quorum() {
         return Err(TransferError::TooFewZones { taken, why });
     }
-    Ok(places)
+    Ok(replicas)
 }

@@ -89,14 +89,14 @@ impl Lease {
         // Release the previous session's lease. If that session has expired, another gateway may get the lease first.
         let replaced = before.filter(|last| last.is_held && last.session != session);
         if let Some(Check { session: Some(old), .. }) = replaced {
-            holder.catalog.leave_work(self.name.clone(), old).await?;
+            holder.catalog.release_lease(self.name.clone(), old).await?;
         }
         let is_local = self.preferred_zone.is_none_or(|zone| zone == holder.zone);
         // Local gateways get priority at startup and whenever a remote gateway has released the lease.
         let since = if replaced.is_some() && !is_local { now } else { since };
         let is_held = match session {
             Some(session) if is_local || now - since >= LOCAL_PRIORITY => {
-                holder.catalog.take_work(self.name.clone(), session).await?
+                holder.catalog.take_lease(self.name.clone(), session).await?
             }
             _ => false,
         };

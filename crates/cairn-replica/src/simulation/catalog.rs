@@ -315,12 +315,12 @@ impl Backend for Connection {
         })
     }
 
-    fn ask(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
+    fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
         let unreadable = self.catalog.conditions.lock().unreadable;
         if matches!((&query, unreadable), (Query::Blobs(ids), Some(id)) if ids.contains(&id)) {
             return Box::pin(std::future::ready(Err(CatalogError::Corrupt("a record cannot be read".into()))));
         }
-        Box::pin(self.link.through(self.catalog.round_trip(self.catalog.state.machine().ask(query))))
+        Box::pin(self.link.through(self.catalog.round_trip(self.catalog.state.machine().query(query))))
     }
 
     fn fence(&self) -> CatalogFuture<'_, Fence> {

@@ -52,16 +52,16 @@ async fn a_lease_is_held_until_it_expires_or_is_released() {
     let (_, port) = open();
     let (one, other) = (port.open_session().await.unwrap(), port.open_session().await.unwrap());
     let lease = || "repair".to_owned();
-    assert!(port.take_work(lease(), one).await.unwrap() && !port.take_work(lease(), other).await.unwrap());
-    port.leave_work(lease(), other).await.unwrap();
-    assert!(!port.take_work(lease(), other).await.unwrap(), "only the holder can release a lease");
-    port.leave_work(lease(), one).await.unwrap();
-    assert!(port.take_work(lease(), other).await.unwrap() && !port.take_work(lease(), one).await.unwrap());
+    assert!(port.take_lease(lease(), one).await.unwrap() && !port.take_lease(lease(), other).await.unwrap());
+    port.release_lease(lease(), other).await.unwrap();
+    assert!(!port.take_lease(lease(), other).await.unwrap(), "only the holder can release a lease");
+    port.release_lease(lease(), one).await.unwrap();
+    assert!(port.take_lease(lease(), other).await.unwrap() && !port.take_lease(lease(), one).await.unwrap());
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert!(port.heartbeat(one).await.unwrap());
-    assert!(port.take_work(lease(), one).await.unwrap(), "the other session has timed out");
+    assert!(port.take_lease(lease(), one).await.unwrap(), "the other session has timed out");
     port.close_session(one).await.unwrap();
-    assert!(!port.take_work(lease(), one).await.unwrap(), "a closed session holds no lease");
+    assert!(!port.take_lease(lease(), one).await.unwrap(), "a closed session holds no lease");
 }
 
 #[tokio::test(start_paused = true)]
@@ -127,14 +127,14 @@ async fn a_closed_session_adds_nothing_and_loses_nothing() {
     let (catalog, port) = open();
     let session = port.open_session().await.unwrap();
     let blob = put(&catalog, session, 1, &[0, 1]).await;
-    let add = |locator: &str| vec![AddLocators { blob, zone: ZoneIndex(2), places: vec![(0, replica(1, locator))] }];
+    let add = |locator: &str| vec![AddLocators { blob, zone: ZoneIndex(2), replicas: vec![(0, replica(1, locator))] }];
     assert_eq!(port.add_locators(session, add("7")).await.unwrap(), [AddOutcome::Added]);
     port.close_session(session).await.unwrap();
     // The response to the first attempt was lost. After `Refused`, the caller would delete a referenced copy (B4).
     assert_eq!(port.add_locators(session, add("7")).await.unwrap(), [AddOutcome::Added]);
     assert_eq!(port.add_locators(session, add("8")).await.unwrap(), [AddOutcome::Refused]);
     let copies = vec![(ChunkId { blob, ordinal: 0 }, replica(1, "7")), (ChunkId { blob, ordinal: 0 }, replica(1, "8"))];
-    assert_eq!(port.named(ZoneIndex(2), copies).await.unwrap(), [true, false]);
+    assert_eq!(port.are_referenced(ZoneIndex(2), copies).await.unwrap(), [true, false]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -165,7 +165,7 @@ async fn commits_carry_a_full_mask_when_all_zones_are_healthy() {
     for object in 0..100 {
         fixture.put(object, 5_000).await.unwrap();
     }
-    let commits_without = fixture.replicator.counters().stragglers_folded.load(Ordering::Relaxed);
+    let commits_without = fixture.replicator.counters().stragglers_registered.load(Ordering::Relaxed);
     assert!(commits_without <= 20, "{commits_without} chunks of 300 came too late for their commit");
 }
 
@@ -179,7 +179,7 @@ async fn b4_a_straggler_is_registered_without_repair() {
     assert!(fixture.missing() > 0, "a slow zone was waited for");
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(fixture.missing(), 0);
-    assert!(fixture.replicator.counters().stragglers_folded.load(Ordering::Relaxed) > 0);
+    assert!(fixture.replicator.counters().stragglers_registered.load(Ordering::Relaxed) > 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -288,7 +288,7 @@ async fn a_waiting_client_gives_its_memory_to_others() {
         let fixture = Arc::clone(&fixture);
         tokio::spawn(async move { fixture.put(2, 5_000).await })
     };
-    tokio::time::timeout(Duration::from_secs(1), slow.pressed()).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(1), slow.wait_for_pressure()).await.unwrap();
     assert!(!other.is_finished());
     slow.flush().unwrap();
     tokio::time::timeout(Duration::from_secs(5), other).await.unwrap().unwrap().unwrap();
@@ -316,7 +316,7 @@ async fn short_memory_does_not_make_more_chunks_than_a_commit_takes() {
                         tokio::select! {
                             biased;
                             () = tokio::time::sleep(Duration::from_millis(number % 7)) => {}
-                            () = writer.pressed() => writer.flush().unwrap(),
+                            () = writer.wait_for_pressure() => writer.flush().unwrap(),
                         }
                         writer.push(Bytes::copy_from_slice(piece)).await.unwrap();
                     }
@@ -742,7 +742,7 @@ async fn copies_lost_to_a_sweep(disabled_rule: Option<DisabledRule>) -> usize {
         // The second zone lacks its copy, and a repair has just written one.
         let blob = Arc::clone(&fixture.blobs(1).await[0]);
         let damaged = blob.content.chunks[0].replicas[1].clone().unwrap();
-        let clearance = ClearLocators { blob: blob.id, zone: ZoneIndex(1), places: vec![(0, damaged)] };
+        let clearance = ClearLocators { blob: blob.id, zone: ZoneIndex(1), replicas: vec![(0, damaged)] };
         assert_eq!(fixture.port.clear_locators(vec![clearance]).await, Ok(vec![true]));
         fixture.zones[1].state.lock().chunks.clear();
         let copier = fixture.port.open_session().await.unwrap();
@@ -750,7 +750,7 @@ async fn copies_lost_to_a_sweep(disabled_rule: Option<DisabledRule>) -> usize {
         let replica = Replica { incarnation: placed.incarnation, locator: placed.locator };
         let registering = async {
             tokio::time::sleep(Duration::from_micros(250 * step)).await;
-            let addition = AddLocators { blob: blob.id, zone: ZoneIndex(1), places: vec![(0, replica)] };
+            let addition = AddLocators { blob: blob.id, zone: ZoneIndex(1), replicas: vec![(0, replica)] };
             let added = fixture.port.add_locators(copier, vec![addition]).await;
             fixture.port.close_session(copier).await.unwrap();
             assert_eq!(added, Ok(vec![AddOutcome::Added]));

@@ -151,8 +151,8 @@ async fn missing_after_late_registration(of_old_blob: bool, disabled_rule: Optio
     let copier = catalog.open_session().await.unwrap();
     let mut copy = None;
     if of_old_blob {
-        let places = vec![(0, old.content.chunks[0].replicas[ZONE.get()].clone().unwrap())];
-        let cleared = catalog.clear_locators(vec![ClearLocators { blob: old.id, zone: ZONE, places }]).await;
+        let replicas = vec![(0, old.content.chunks[0].replicas[ZONE.get()].clone().unwrap())];
+        let cleared = catalog.clear_locators(vec![ClearLocators { blob: old.id, zone: ZONE, replicas }]).await;
         assert_eq!(cleared, Ok(vec![true]));
         let placed = store.fixture.replicator.zones.write(ZONE, copier, old.chunk_id(0), vec![body(1, 500)]).await.unwrap();
         copy = Some(Replica { incarnation: placed.incarnation, locator: placed.locator });
@@ -165,7 +165,7 @@ async fn missing_after_late_registration(of_old_blob: bool, disabled_rule: Optio
     }
     assert!(store.progress()[QUARANTINE_SCANS] >= 1, "no scan has finished");
     if let Some(copy) = copy {
-        let addition = AddLocators { blob: old.id, zone: ZONE, places: vec![(0, copy)] };
+        let addition = AddLocators { blob: old.id, zone: ZONE, replicas: vec![(0, copy)] };
         assert_eq!(catalog.add_locators(copier, vec![addition]).await, Ok(vec![AddOutcome::Added]));
         finished.discard();
     } else {

@@ -124,7 +124,7 @@ impl World {
             acknowledged: ledger.acknowledged,
             read: ledger.read,
             steps: self.zones.iter().map(|zone| zone.state.lock().operations).sum(),
-            stragglers: count(|replicator| &replicator.counters().stragglers_folded),
+            stragglers: count(|replicator| &replicator.counters().stragglers_registered),
             hedged: count(|replicator| &replicator.counters().reads_hedged),
             corruption: count(|replicator| &replicator.counters().damage_found),
             zones_lost: self.zones_lost,

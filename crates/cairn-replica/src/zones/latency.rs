@@ -35,9 +35,9 @@ impl Latency {
             None => latency.min(Duration::from_secs(60)),
         });
         let microseconds = latency.as_secs_f64() * 1e6;
-        let place = (microseconds.max(LOWEST_MICROSECONDS) / LOWEST_MICROSECONDS).log2() * BUCKETS_PER_DOUBLING;
+        let position = (microseconds.max(LOWEST_MICROSECONDS) / LOWEST_MICROSECONDS).log2() * BUCKETS_PER_DOUBLING;
         #[allow(clippy::cast_sign_loss, reason = "the logarithm of at least 1 is not negative")]
-        let bucket = (place.ceil() as usize).min(BUCKET_COUNT - 1);
+        let bucket = (position.ceil() as usize).min(BUCKET_COUNT - 1);
         if let Some(count) = self.counts.get_mut(bucket) {
             *count += 1;
             self.total += 1;

@@ -140,7 +140,7 @@ impl Core {
                 biased;
                 next = source.next() => next,
                 // Other uploads wait for memory while this one waits for its client, so it flushes its buffer.
-                () = writer.pressed() => {
+                () = writer.wait_for_pressure() => {
                     writer.flush().map_err(write_error)?;
                     continue;
                 }

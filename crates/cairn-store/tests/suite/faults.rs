@@ -276,7 +276,7 @@ async fn a_straggler_is_folded_in() {
     assert!(world.referenced().await.iter().any(|(_, zones)| *zones == 2));
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert!(world.referenced().await.iter().all(|(_, zones)| *zones == 3));
-    assert_eq!(world.store.counters().stragglers_folded.load(Ordering::Relaxed), 1);
+    assert_eq!(world.store.counters().stragglers_registered.load(Ordering::Relaxed), 1);
     assert_eq!(world.store.jobs().counts()[COPIES_REPAIRED], 0);
 }
 

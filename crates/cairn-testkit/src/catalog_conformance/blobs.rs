@@ -51,8 +51,8 @@ async fn pending_deletion(world: &World<'_>, zones: ZoneSet) -> Vec<BlobId> {
     }
 }
 
-fn addition(blob: BlobId, zone: ZoneIndex, places: &[(u32, Replica)]) -> AddLocators {
-    AddLocators { blob, zone, places: places.to_vec() }
+fn addition(blob: BlobId, zone: ZoneIndex, replicas: &[(u32, Replica)]) -> AddLocators {
+    AddLocators { blob, zone, replicas: replicas.to_vec() }
 }
 
 async fn add(world: &World<'_>, session: SessionId, addition: AddLocators) -> Result<AddOutcome, CatalogError> {
@@ -80,8 +80,8 @@ pub async fn refuses_closed_sessions(world: &World<'_>) {
     expect_error(commit(world, "c", world.blob(&[1], &[0, 1, 2])).await, &closed);
     let content = NewContent::Blobs(vec![world.blob(&[1], &[0, 1, 2])]);
     expect_error(super::uploads::put_part(world, &upload, 1, content).await, &closed);
-    let place = replica(1, "late");
-    expect_error(add(world, world.session, addition(blob, ZONE_C, &[(0, place)])).await, &closed);
+    let position = replica(1, "late");
+    expect_error(add(world, world.session, addition(blob, ZONE_C, &[(0, position)])).await, &closed);
     let copy = cairn_catalog::CopyVersion {
         session: world.session,
         source: world.source("a", &written),
@@ -244,25 +244,25 @@ pub async fn adds_locators_once(world: &World<'_>) {
 /// A corrupt copy's locator is removed if it is still the recorded one, unless it is the chunk's last.
 pub async fn clears_corrupt_locators_but_never_the_last(world: &World<'_>) {
     let blob = world.blob(&[1, 1], &[0, 1, 2]);
-    let place = |ordinal: usize, zone: usize| blob.content.chunks[ordinal].replicas[zone].clone().unwrap();
+    let position = |ordinal: usize, zone: usize| blob.content.chunks[ordinal].replicas[zone].clone().unwrap();
     let id = commit(world, "a", blob.clone()).await.unwrap();
-    let clear = async |zone: ZoneIndex, places: &[(u32, Replica)]| {
-        let clearances = vec![ClearLocators { blob: id, zone, places: places.to_vec() }];
+    let clear = async |zone: ZoneIndex, replicas: &[(u32, Replica)]| {
+        let clearances = vec![ClearLocators { blob: id, zone, replicas: replicas.to_vec() }];
         world.catalog.clear_locators(ClearLocatorsBatch { clearances }).await.unwrap()[0]
     };
     assert!(!clear(ZONE_A, &[(0, replica(1, "other"))]).await);
-    assert!(!clear(ZONE_A, &[(0, place(0, 1))]).await);
+    assert!(!clear(ZONE_A, &[(0, position(0, 1))]).await);
     assert_eq!(incomplete(world, ZoneSet::ALL).await, []);
-    assert!(clear(ZONE_A, &[(0, place(0, 0))]).await);
+    assert!(clear(ZONE_A, &[(0, position(0, 0))]).await);
     assert_eq!(incomplete(world, zones(&[ZONE_A])).await, [id]);
-    assert!(!clear(ZONE_A, &[(0, place(0, 0))]).await);
-    assert!(clear(ZONE_B, &[(0, place(0, 1)), (1, place(1, 1))]).await);
+    assert!(!clear(ZONE_A, &[(0, position(0, 0))]).await);
+    assert!(clear(ZONE_B, &[(0, position(0, 1)), (1, position(1, 1))]).await);
     assert_eq!(incomplete(world, zones(&[ZONE_B])).await, [id]);
     // Chunk 0 is only in zone 2, so the whole request is ignored.
-    assert!(!clear(ZONE_C, &[(1, place(1, 2)), (0, place(0, 2))]).await);
+    assert!(!clear(ZONE_C, &[(1, position(1, 2)), (0, position(0, 2))]).await);
     let found = world.catalog.blobs(vec![id]).await.unwrap().remove(0).unwrap().1;
-    assert_eq!(found.content.chunks[0].replicas[2], Some(place(0, 2)));
-    assert_eq!(found.content.chunks[1].replicas[2], Some(place(1, 2)));
+    assert_eq!(found.content.chunks[0].replicas[2], Some(position(0, 2)));
+    assert_eq!(found.content.chunks[1].replicas[2], Some(position(1, 2)));
     // A repair restores the copy.
     let again = addition(id, ZONE_A, &[(0, replica(1, "repaired"))]);
     assert_eq!(add(world, world.session, again).await, Ok(AddOutcome::Added));
@@ -352,20 +352,20 @@ pub async fn deletes_unreferenced_blobs_after_the_grace_period(world: &World<'_>
 pub async fn references_chunks_by_their_exact_locators(world: &World<'_>) {
     let blob = world.blob(&[1, 1], &[0, 1]);
     let id = commit(world, "a", blob.clone()).await.unwrap();
-    let named = async |blob: BlobId, ordinal: u32, zone: ZoneIndex, replica: Replica| {
-        let place = ChunkLocation { chunk: ChunkId { blob, ordinal }, zone, replica };
-        world.catalog.are_referenced(vec![place]).await.unwrap()[0]
+    let is_referenced = async |blob: BlobId, ordinal: u32, zone: ZoneIndex, replica: Replica| {
+        let position = ChunkLocation { chunk: ChunkId { blob, ordinal }, zone, replica };
+        world.catalog.are_referenced(vec![position]).await.unwrap()[0]
     };
-    let place = blob.content.chunks[1].replicas[0].clone().unwrap();
-    assert!(named(id, 1, ZONE_A, place.clone()).await);
-    assert!(!named(id, 0, ZONE_A, place.clone()).await);
-    assert!(!named(id, 1, ZONE_B, place.clone()).await);
-    assert!(!named(id, 9, ZONE_A, place.clone()).await);
-    assert!(!named(BlobId { counter: 99, ..id }, 1, ZONE_A, place.clone()).await);
-    assert!(!named(id, 1, ZONE_A, Replica { incarnation: Incarnation(2), ..place.clone() }).await);
+    let position = blob.content.chunks[1].replicas[0].clone().unwrap();
+    assert!(is_referenced(id, 1, ZONE_A, position.clone()).await);
+    assert!(!is_referenced(id, 0, ZONE_A, position.clone()).await);
+    assert!(!is_referenced(id, 1, ZONE_B, position.clone()).await);
+    assert!(!is_referenced(id, 9, ZONE_A, position.clone()).await);
+    assert!(!is_referenced(BlobId { counter: 99, ..id }, 1, ZONE_A, position.clone()).await);
+    assert!(!is_referenced(id, 1, ZONE_A, Replica { incarnation: Incarnation(2), ..position.clone() }).await);
     // A blob pending deletion still references its chunks, which the deletion job removes.
     world.delete("a", None).await.unwrap();
-    assert!(named(id, 1, ZONE_A, place).await);
+    assert!(is_referenced(id, 1, ZONE_A, position).await);
 }
 
 /// After a zone has lost its data, a scan of all blobs records what it is missing, in steps of any size (B2).

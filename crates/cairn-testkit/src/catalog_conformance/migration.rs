@@ -84,9 +84,9 @@ pub async fn rows_are_imported_unchanged(world: &World<'_>) {
 
     // An under-replicated blob is indexed.
     let record = BlobRecord::decode(&rows(world, tables::BLOBS, 10).await[0].1).unwrap();
-    let mut lacking = record.clone();
-    lacking.content.chunks[0].replicas[2] = None;
-    import(world, vec![ImportedRow::Blob { id: blob, record: Some(lacking) }]).await.unwrap();
+    let mut under_replicated = record.clone();
+    under_replicated.content.chunks[0].replicas[2] = None;
+    import(world, vec![ImportedRow::Blob { id: blob, record: Some(under_replicated) }]).await.unwrap();
     assert_eq!(rows(world, tables::INCOMPLETE, 10).await.len(), 1);
     import(world, vec![ImportedRow::Blob { id: blob, record: Some(record) }]).await.unwrap();
     assert_eq!(rows(world, tables::INCOMPLETE, 10).await.len(), 0);
@@ -108,13 +108,13 @@ pub async fn rows_are_imported_unchanged(world: &World<'_>) {
 pub async fn nothing_changes_during_a_write_freeze(world: &World<'_>) {
     let catalog = &world.catalog;
     world.put("before", 1, "text").await;
-    let standstill = catalog.freeze_writes().await.unwrap();
+    let freeze = catalog.freeze_writes().await.unwrap();
     let request = || world.put_request("meanwhile", 2, NewContent::Inline(Bytes::from_static(b"x")));
     let refused = catalog.put_version(request()).await;
     assert!(matches!(refused, Err(CatalogError::Unavailable(_))), "{refused:?}");
     assert!(catalog.heartbeat_session(world.session).await.unwrap());
     assert!(world.get("before", None).await.is_ok() && world.get("meanwhile", None).await.is_err());
-    drop(standstill);
+    drop(freeze);
     catalog.put_version(request()).await.unwrap();
 
     // Commits in progress finish before the freeze starts.
@@ -125,7 +125,7 @@ pub async fn nothing_changes_during_a_write_freeze(world: &World<'_>) {
     });
     let writes: Vec<_> = writes.collect();
     tokio::task::yield_now().await;
-    let _standstill = catalog.freeze_writes().await.unwrap();
+    let _freeze = catalog.freeze_writes().await.unwrap();
     let there = |number| async move { world.get(&format!("racing {number}"), None).await.is_ok() };
     let mut at_first = Vec::new();
     for number in 0..20 {

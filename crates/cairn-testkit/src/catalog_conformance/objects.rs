@@ -374,7 +374,7 @@ pub async fn pages_through_versions_while_they_are_deleted(world: &World<'_>) {
         loop {
             let request = ListVersions { scope: world.scope("", None, limit), after: after.clone() };
             let page = world.catalog.list_versions(request).await.unwrap();
-            for (place, entry) in page.entries.iter().enumerate() {
+            for (position, entry) in page.entries.iter().enumerate() {
                 let ListEntry::Item(version) = entry else { panic!("no folders here") };
                 seen += 1;
                 let id = version.row.version_id();
@@ -383,7 +383,7 @@ pub async fn pages_through_versions_while_they_are_deleted(world: &World<'_>) {
                 if limit == 3 {
                     assert!(world.delete(version.key.as_str(), Some(id)).await.unwrap().changed);
                     // Everything newer than the page's first entry has been deleted.
-                    assert!(version.is_latest || place > 0, "{version:?}");
+                    assert!(version.is_latest || position > 0, "{version:?}");
                 } else {
                     assert!(matches!(version.row, ListedRow::Version(_) | ListedRow::Marker(_)));
                 }

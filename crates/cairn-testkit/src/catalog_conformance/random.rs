@@ -415,16 +415,16 @@ impl Run<'_> {
     async fn complete(&mut self, upload: u8, parts: u8, condition: u8) {
         let Some(upload) = choose(&self.model.uploads, upload).cloned() else { return };
         let chosen: Vec<_> = upload.parts.iter().filter(|(number, _)| parts & (1 << (**number % 8)) != 0).collect();
-        let named: Vec<ListedPart> = chosen
+        let listed_parts: Vec<ListedPart> = chosen
             .iter()
             .map(|(number, _)| ListedPart { part_number: **number, sequence: self.parts[&(upload.id.0, **number)] })
             .collect();
-        let mut request = completion(&self.upload_name(&upload), &named, self.number);
+        let mut request = completion(&self.upload_name(&upload), &listed_parts, self.number);
         request.etag = etag(self.number);
         request.condition = self.condition(&upload.key, condition);
         let check = self.model.check(&upload.key, &request.condition);
         let result = self.world.catalog.complete_upload(request.clone()).await;
-        if named.is_empty() {
+        if listed_parts.is_empty() {
             assert!(matches!(result, Err(CatalogError::Refused(_))), "{result:?}");
             return;
         }

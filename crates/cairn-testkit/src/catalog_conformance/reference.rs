@@ -243,8 +243,8 @@ impl ReferenceBucket {
     /// Records a permanent deletion, and returns the version if it existed.
     pub fn delete_version(&mut self, key: &str, id: VersionId) -> Option<Version> {
         let versions = self.keys.get_mut(key)?;
-        let place = versions.iter().position(|version| version.id == id)?;
-        let version = versions.remove(place);
+        let position = versions.iter().position(|version| version.id == id)?;
+        let version = versions.remove(position);
         if versions.is_empty() {
             self.keys.remove(key);
         }
@@ -256,10 +256,10 @@ impl ReferenceBucket {
     pub fn usage(&self) -> UsageRecord {
         let mut usage = UsageRecord::default();
         for versions in self.keys.values() {
-            for (place, version) in versions.iter().enumerate() {
+            for (position, version) in versions.iter().enumerate() {
                 match &version.object {
                     None => usage.delete_markers += 1,
-                    Some(object) if place + 1 == versions.len() => {
+                    Some(object) if position + 1 == versions.len() => {
                         usage.objects += 1;
                         usage.object_bytes += object.content.length();
                     }
@@ -293,7 +293,7 @@ impl ReferenceBucket {
         for (name, rows) in names {
             let Some(rest) = name.strip_prefix(scope.prefix.as_str()) else { continue };
             let delimiter = scope.delimiter.as_deref().filter(|delimiter| !delimiter.is_empty());
-            match delimiter.and_then(|delimiter| rest.find(delimiter).map(|place| place + delimiter.len())) {
+            match delimiter.and_then(|delimiter| rest.find(delimiter).map(|position| position + delimiter.len())) {
                 Some(end) => {
                     let folder = Line::Prefix(name[..scope.prefix.len() + end].to_owned());
                     if !lines.contains(&folder) {
@@ -363,8 +363,8 @@ impl ReferenceBucket {
             Some(UploadPosition::Name(name)) => Self::is_behind(line, name),
             Some(UploadPosition::Upload(key, id)) => match line {
                 Line::Item(name, row) if name == key.as_str() => {
-                    let place = self.uploads_of(name).position(|upload| upload.id == *id);
-                    place.is_some_and(|place| *row > place)
+                    let position = self.uploads_of(name).position(|upload| upload.id == *id);
+                    position.is_some_and(|position| *row > position)
                 }
                 line => Self::is_behind(line, &ListPosition::Key(key.as_str().to_owned())),
             },

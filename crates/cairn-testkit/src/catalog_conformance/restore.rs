@@ -23,8 +23,8 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     catalog.close_session(world.session).await.unwrap();
     assert!(catalog.sessions().await.unwrap().is_closed(world.session));
     let chunk = ChunkId { blob: BlobId { session: world.session, counter: u64::MAX }, ordinal: 0 };
-    let place = ChunkLocation { chunk, zone: ZoneIndex(0), replica: replica(1, "somewhere") };
-    assert_eq!(catalog.are_referenced(vec![place.clone()]).await, Ok(vec![false]));
+    let copy = ChunkLocation { chunk, zone: ZoneIndex(0), replica: replica(1, "somewhere") };
+    assert_eq!(catalog.are_referenced(vec![copy.clone()]).await, Ok(vec![false]));
     match catalog.note_restored().await {
         Err(CatalogError::Refused(_)) => {
             assert!(matches!(catalog.note_reviewed(new).await, Err(CatalogError::Refused(_))));
@@ -39,7 +39,7 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     assert_eq!(catalog.zones().await.unwrap().generation, catalog.sessions().await.unwrap().generation);
     for _ in 0..2 {
         assert!(!catalog.sessions().await.unwrap().is_closed(world.session));
-        assert_eq!(catalog.are_referenced(vec![place.clone()]).await, Ok(vec![true]), "every chunk must count as referenced");
+        assert_eq!(catalog.are_referenced(vec![copy.clone()]).await, Ok(vec![true]), "every chunk must count as referenced");
         assert_eq!(due().await, 0, "the original may still reference the deleted object");
         // A review of the earlier generation has no effect.
         catalog.note_reviewed(new).await.unwrap();
@@ -53,7 +53,7 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     catalog.note_reviewed(restored).await.unwrap();
     assert!(!catalog.generations().await.unwrap().has_unreviewed_loss());
     assert!(catalog.sessions().await.unwrap().is_closed(world.session));
-    assert_eq!(catalog.are_referenced(vec![place]).await, Ok(vec![false]));
+    assert_eq!(catalog.are_referenced(vec![copy]).await, Ok(vec![false]));
     assert_eq!(due().await, 1);
     catalog.move_locators(nothing).await.unwrap();
 }

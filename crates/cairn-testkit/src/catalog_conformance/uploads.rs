@@ -260,7 +260,7 @@ pub async fn copies_parts(world: &World<'_>) {
         };
         world.catalog.copy_part(request).await.map(|part| ListedPart { part_number, sequence: part.sequence })
     };
-    let named = [
+    let listed_parts = [
         copy(1, world.source("simple", &simple), 90..110).await.unwrap(),
         copy(2, world.source("inline", &inline), 3..6).await.unwrap(),
         copy(3, world.source("parts", &whole), 3..47).await.unwrap(),
@@ -272,7 +272,7 @@ pub async fn copies_parts(world: &World<'_>) {
     for name in ["simple", "inline", "parts"] {
         world.delete(name, None).await.unwrap();
     }
-    complete(world, &target, &named, 4).await.unwrap();
+    complete(world, &target, &listed_parts, 4).await.unwrap();
     let mut expected = Content::default();
     expected.push(Piece::Blob { id: blob, offset: 90, length: 20 });
     expected.push(Piece::Bytes(b"345de".to_vec()));
@@ -393,15 +393,15 @@ pub async fn lists_uploads_and_parts(world: &World<'_>) {
     let list = async |prefix: &str, delimiter, after, limit| {
         let request = ListUploads { scope: world.scope(prefix, delimiter, limit), after };
         let page = world.catalog.list_uploads(request).await.unwrap();
-        let place = |upload: &cairn_catalog::FoundUpload| {
-            uploads.iter().position(|name| *name == upload.name).map(|place| place.to_string()).unwrap_or_default()
+        let position = |upload: &cairn_catalog::FoundUpload| {
+            uploads.iter().position(|name| *name == upload.name).map(|position| position.to_string()).unwrap_or_default()
         };
-        (super::names(&page.entries, place).join(" "), page.is_truncated)
+        (super::names(&page.entries, position).join(" "), page.is_truncated)
     };
     assert_eq!(list("", None, None, 10).await, ("1 0 3 4 2 5".to_owned(), false));
     assert_eq!(list("", Some("/"), None, 10).await, ("1 0 3 4 dir/...".to_owned(), false));
     assert_eq!(list("", Some("/"), None, 4).await, ("1 0 3 4".to_owned(), true));
-    let behind = |place: usize| Some(UploadPosition::Upload(uploads[place].key.clone(), uploads[place].upload_id));
+    let behind = |position: usize| Some(UploadPosition::Upload(uploads[position].key.clone(), uploads[position].upload_id));
     assert_eq!(list("", None, behind(0), 1).await, ("3".to_owned(), true));
     assert_eq!(list("", Some("/"), behind(4), 9).await, ("dir/...".to_owned(), false));
     assert_eq!(list("", Some("/"), behind(2), 9).await, (String::new(), false));

@@ -7,7 +7,7 @@ use cairn_zone::{Zone, ZoneError};
 use futures::FutureExt;
 
 use super::{Fault, FaultyZone, Operation, Rule};
-use crate::zone_conformance::{Subject, Volatile, WRITER, chunk_id, delete, expect, payload, put, run_all, walk};
+use crate::zone_conformance::{Subject, Volatile, WRITER, chunk_id, delete, expect, payload, put, run_all, scan};
 
 fn fresh(seed: u64) -> FaultyZone {
     FaultyZone::new(Arc::new(MemoryZone::new(Incarnation(1))), seed)
@@ -31,7 +31,7 @@ async fn delegates_when_there_are_no_faults() {
 #[tokio::test(start_paused = true)]
 async fn conformance_detects_loss_bit_flips_and_lost_responses() {
     let faults = [
-        Rule::on(Operation::Write, Fault::LoseAfterAnswer).after(40).times(1),
+        Rule::on(Operation::Write, Fault::LoseAfterResponse).after(40).times(1),
         Rule::on(Operation::Read, Fault::FlipBit).after(9).times(1),
         Rule::on(Operation::Delete, Fault::ErrorAfter(ZoneError::Offline("lost".into()))).after(3),
     ];
@@ -60,12 +60,12 @@ async fn hung_calls_resume_when_released() {
         .collect();
     tokio::time::sleep(Duration::from_secs(3600)).await;
     assert_eq!(zone.hanging(), 2);
-    assert_eq!(walk(&*zone.inner(), 10).await.len(), 1, "one hangs before its work, one after it");
+    assert_eq!(scan(&*zone.inner(), 10).await.len(), 1, "one hangs before its work, one after it");
     zone.release();
     for task in tasks {
         task.await.expect("released");
     }
-    assert_eq!((zone.hanging(), walk(&zone, 10).await.len()), (0, 2));
+    assert_eq!((zone.hanging(), scan(&zone, 10).await.len()), (0, 2));
 
     zone.inject(Rule::on(Operation::Read, Fault::Hang));
     let locator = put(&zone, chunk_id(5), &payload(5, 10)).await;
@@ -95,7 +95,7 @@ async fn offline_zone_has_no_incarnation_and_fails_calls() {
     assert!(matches!(delete(&zone, &locator, chunk_id(1)).await, Err(ZoneError::Offline(_))));
     zone.go_online();
     expect(&zone, &locator, chunk_id(1), &bytes).await;
-    assert_eq!(walk(&zone, 10).await.len(), 1);
+    assert_eq!(scan(&zone, 10).await.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -66,9 +66,9 @@ fn base64(bytes: &[u8]) -> String {
     let mut out = String::new();
     for group in bytes.chunks(3) {
         let word = u32::from_be_bytes([0, group[0], group.get(1).copied().unwrap_or(0), group.get(2).copied().unwrap_or(0)]);
-        for place in 0..4 {
-            let symbol = ALPHABET[(word >> (18 - 6 * place)) as usize & 63];
-            out.push(if place <= group.len() { char::from(symbol) } else { '=' });
+        for position in 0..4 {
+            let symbol = ALPHABET[(word >> (18 - 6 * position)) as usize & 63];
+            out.push(if position <= group.len() { char::from(symbol) } else { '=' });
         }
     }
     out

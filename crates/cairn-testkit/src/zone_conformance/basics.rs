@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cairn_types::{Locator, SessionId};
 use cairn_zone::ZoneError;
 
-use super::{Subject, WRITER, chunk_id, delete, expect, payload, put, walk};
+use super::{Subject, WRITER, chunk_id, delete, expect, payload, put, scan};
 
 /// Chunks of many sizes read back as written.
 pub async fn writes_and_reads_whole_chunks(subject: &dyn Subject) {
@@ -39,7 +39,7 @@ pub async fn takes_empty_chunks_and_odd_pieces(subject: &dyn Subject) {
     pieces.push(Bytes::new());
     let locator = zone.write(WRITER, chunk_id(1), pieces).await.expect("many pieces").locator;
     expect(&*zone, &locator, chunk_id(1), &whole).await;
-    assert_eq!(walk(&*zone, 10).await.len(), 2, "an empty chunk is listed too");
+    assert_eq!(scan(&*zone, 10).await.len(), 2, "an empty chunk is listed too");
 }
 
 /// A chunk over the limit is refused and leaves nothing.
@@ -49,7 +49,7 @@ pub async fn refuses_an_oversized_chunk(subject: &dyn Subject) {
     let bytes = payload(0, longest);
     let result = zone.write(WRITER, chunk_id(0), vec![bytes, Bytes::from_static(b"x")]).await;
     assert!(matches!(result, Err(ZoneError::Refused(_))), "one byte over the limit: {result:?}");
-    assert!(walk(&*zone, 10).await.is_empty(), "nothing is kept of a refused write");
+    assert!(scan(&*zone, 10).await.is_empty(), "nothing is kept of a refused write");
 }
 
 /// Reads any range within a chunk and refuses ranges past its end.
@@ -126,7 +126,7 @@ pub async fn deletes_idempotently(subject: &dyn Subject) {
     for number in [1, 3, 4, 5] {
         expect(&*zone, &locators[number], chunk_id(number as u64), &bytes).await;
     }
-    let ids: BTreeSet<_> = walk(&*zone, 100).await.into_iter().map(|found| found.id).collect();
+    let ids: BTreeSet<_> = scan(&*zone, 100).await.into_iter().map(|found| found.id).collect();
     assert_eq!(ids, [1, 3, 4, 5].map(chunk_id).into(), "the deleted are not listed");
 }
 
@@ -137,7 +137,7 @@ pub async fn keeps_each_write_of_one_id(subject: &dyn Subject) {
     let first = put(&*zone, chunk_id(1), &one).await;
     let second = put(&*zone, chunk_id(1), &two).await;
     assert_ne!(first, second);
-    assert_eq!(walk(&*zone, 100).await.len(), 2, "once per locator");
+    assert_eq!(scan(&*zone, 100).await.len(), 2, "once per locator");
     expect(&*zone, &first, chunk_id(1), &one).await;
     delete(&*zone, &first, chunk_id(1)).await.expect("deleting the first");
     expect(&*zone, &second, chunk_id(1), &two).await;
@@ -150,7 +150,7 @@ pub async fn keeps_each_write_of_one_id(subject: &dyn Subject) {
 /// A full scan lists each live chunk once, with its locator and length, for any page size.
 pub async fn lists_each_chunk_once_in_pages_of_any_size(subject: &dyn Subject) {
     let zone = subject.zone();
-    assert!(walk(&*zone, 10).await.is_empty(), "an empty zone lists nothing");
+    assert!(scan(&*zone, 10).await.is_empty(), "an empty zone lists nothing");
     let mut live = Vec::new();
     for number in 0..60 {
         let bytes = payload(number, 100 + usize::try_from(number).expect("small") * 37);
@@ -164,14 +164,14 @@ pub async fn lists_each_chunk_once_in_pages_of_any_size(subject: &dyn Subject) {
     live.sort();
     for count_max in [1, 2, 7, 44, 45, 46, 1000] {
         let mut listed: Vec<_> =
-            walk(&*zone, count_max).await.into_iter().map(|found| (found.id, found.locator, found.length)).collect();
+            scan(&*zone, count_max).await.into_iter().map(|found| (found.id, found.locator, found.length)).collect();
         listed.sort();
         assert_eq!(listed, live, "in pages of {count_max}");
     }
     for (id, locator, length) in live {
         delete(&*zone, &locator, id).await.unwrap_or_else(|error| panic!("deleting {id:?} of {length} bytes: {error}"));
     }
-    assert!(walk(&*zone, 10).await.is_empty());
+    assert!(scan(&*zone, 10).await.is_empty());
 }
 
 /// Usage counts live chunks and their bytes.

@@ -8,7 +8,7 @@ use cairn_zone::ZoneError;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::{Subject, chunk_id, delete, expect, payload, put, walk};
+use super::{Subject, chunk_id, delete, expect, payload, put, scan};
 
 /// Random operations behave like a map from locator to chunk and bytes. Durable engines are also reopened at random.
 pub async fn agrees_with_a_model(subject: &mut dyn Subject, seed: u64) {
@@ -69,7 +69,7 @@ pub async fn agrees_with_a_model(subject: &mut dyn Subject, seed: u64) {
                 }
             }
             92..97 => {
-                let listed = walk(&*zone, random.random_range(1..20)).await;
+                let listed = scan(&*zone, random.random_range(1..20)).await;
                 let mut listed: Vec<_> = listed.into_iter().map(|found| (found.locator, found.id, found.length)).collect();
                 listed.sort();
                 let expected: Vec<_> =
@@ -125,7 +125,7 @@ pub async fn keeps_everything_over_a_restart(subject: &mut dyn Subject) {
             assert!(matches!(zone.read(locator, *id, 0, 1).await, Err(ZoneError::NotFound)), "{id:?} came back");
             delete(&*zone, locator, *id).await.expect("deleting again after a restart");
         }
-        assert_eq!(walk(&*zone, 11).await.len(), kept.len());
+        assert_eq!(scan(&*zone, 11).await.len(), kept.len());
         let usage = zone.usage().await.expect("usage");
         let bytes: u64 = kept.iter().map(|(_, _, bytes)| bytes.len() as u64).sum();
         assert_eq!((usage.chunks, usage.bytes), (kept.len() as u64, bytes));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use cairn_types::{ChunkId, Locator, SessionId};
 use cairn_zone::{Zone, ZoneError};
 
-use super::{Subject, chunk_id, delete, expect, payload, walk_since};
+use super::{Subject, chunk_id, delete, expect, payload, scan_since};
 
 /// Each copy keeps its writer's session, which may differ from the one in the chunk's ID (S1, B4), and a scan can start at a
 /// session. Both survive a restart.
@@ -27,8 +27,8 @@ pub async fn keeps_the_session_of_each_writer(subject: &mut dyn Subject) {
         for since in [0, 1, 2, 3, 4, 6, 9, 10, u64::MAX].map(SessionId) {
             let expected: Vec<_> = written.iter().filter(|(session, ..)| *session >= since).cloned().collect();
             for count_max in [1, 7, 1000] {
-                let walked = walk_since(&*zone, since, count_max).await;
-                let mut listed: Vec<_> = walked.into_iter().map(|found| (found.session, found.id, found.locator)).collect();
+                let scanned = scan_since(&*zone, since, count_max).await;
+                let mut listed: Vec<_> = scanned.into_iter().map(|found| (found.session, found.id, found.locator)).collect();
                 listed.sort();
                 assert_eq!(listed, expected, "since {since:?} in pages of {count_max}, round {round}");
             }
@@ -83,7 +83,7 @@ pub async fn ignores_locators_of_earlier_incarnations(subject: &mut dyn Subject)
         let zone = subject.zone();
         assert!(zone.incarnation() > incarnation, "incarnations rise");
         incarnation = zone.incarnation();
-        assert_eq!(walk_since(&*zone, SessionId(0), 10).await, Vec::new(), "a new incarnation starts empty");
+        assert_eq!(scan_since(&*zone, SessionId(0), 10).await, Vec::new(), "a new incarnation starts empty");
         refuse_all(&*zone, &earlier).await;
     }
 }

@@ -9,7 +9,7 @@ use cairn_types::SessionId;
 use cairn_zone::ZoneError;
 use futures::future::join_all;
 
-use super::{Subject, WRITER, chunk_id, delete, expect, payload, put, walk};
+use super::{Subject, WRITER, chunk_id, delete, expect, payload, put, scan};
 
 /// Chunks that exist for a whole scan are listed exactly once, while others are written and deleted between its pages
 /// (rule S3 in `docs/protocol.md`).
@@ -66,7 +66,7 @@ pub async fn takes_many_writers_at_once(subject: &dyn Subject) {
     }))
     .await;
     join_all(written.iter().map(|(id, locator, bytes)| expect(&*zone, locator, *id, bytes))).await;
-    assert_eq!(walk(&*zone, 10).await.len(), written.len());
+    assert_eq!(scan(&*zone, 10).await.len(), written.len());
 }
 
 /// A cancelled write leaves a complete chunk or none, and the zone keeps working.
@@ -86,7 +86,7 @@ pub async fn survives_cancelled_writes(subject: &dyn Subject) {
     let bytes = payload(500, 30_000);
     let locator = put(&*zone, chunk_id(500), &bytes).await;
     expect(&*zone, &locator, chunk_id(500), &bytes).await;
-    let listed = walk(&*zone, 100).await;
+    let listed = scan(&*zone, 100).await;
     assert!(listed.iter().any(|found| found.id == chunk_id(500)));
     for found in listed.iter().filter(|found| found.id != chunk_id(500)) {
         let number = (0..40).find(|number| chunk_id(*number) == found.id).expect("one of those that were begun");
@@ -119,7 +119,7 @@ pub async fn never_returns_a_partly_deleted_chunk(subject: &dyn Subject) {
         deleted.expect("deleting");
         assert!(matches!(zone.read(&locator, id, 0, 10).await, Err(ZoneError::NotFound)));
     }
-    assert!(walk(&*zone, 10).await.is_empty());
+    assert!(scan(&*zone, 10).await.is_empty());
 }
 
 /// Two callers delete the same chunks while their IDs are written again. The old copies are gone and the new ones stay.

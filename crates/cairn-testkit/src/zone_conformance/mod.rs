@@ -137,12 +137,12 @@ pub async fn delete(zone: &dyn Zone, locator: &Locator, id: ChunkId) -> Result<(
 }
 
 /// Lists the whole zone in pages of this size.
-pub async fn walk(zone: &dyn Zone, count_max: usize) -> Vec<Found> {
-    walk_since(zone, SessionId(0), count_max).await
+pub async fn scan(zone: &dyn Zone, count_max: usize) -> Vec<Found> {
+    scan_since(zone, SessionId(0), count_max).await
 }
 
 /// Lists the chunks written under session `since` or later.
-pub async fn walk_since(zone: &dyn Zone, since: SessionId, count_max: usize) -> Vec<Found> {
+pub async fn scan_since(zone: &dyn Zone, since: SessionId, count_max: usize) -> Vec<Found> {
     let mut all = Vec::new();
     let mut from = None;
     loop {
@@ -180,7 +180,7 @@ pub async fn full_then_resumes_throttled(zone: &dyn Zone, chunk_bytes: usize, co
     for (id, locator, bytes) in &kept {
         expect(zone, locator, *id, bytes).await;
     }
-    let listed = walk(zone, 100).await;
+    let listed = scan(zone, 100).await;
     assert_eq!(listed.len(), kept.len(), "exactly the acknowledged chunks are listed");
     assert!(listed.iter().all(|found| found.id != refused), "nothing is kept of a refused write");
     for (id, locator, _) in kept.drain(..=kept.len() / 2) {

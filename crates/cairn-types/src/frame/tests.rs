@@ -9,7 +9,7 @@ fn chunk_id(counter: u64, ordinal: u32) -> ChunkId {
 }
 
 fn pattern(length: usize) -> Bytes {
-    (0..length).map(|place| (place * 31 + place / 251) as u8).collect::<Vec<_>>().into()
+    (0..length).map(|position| (position * 31 + position / 251) as u8).collect::<Vec<_>>().into()
 }
 
 fn encode(id: ChunkId, data: &Bytes, piece_length: usize) -> EncodedChunk {
@@ -154,12 +154,12 @@ proptest! {
     }
 
     #[test]
-    fn any_flipped_bit_is_found(length in 1_usize..140_000, place: usize, bit in 0_u8..8) {
+    fn any_flipped_bit_is_found(length in 1_usize..140_000, position: usize, bit in 0_u8..8) {
         let chunk = encode(chunk_id(4, 2), &pattern(length), usize::MAX);
         let mut stored = joined(&chunk.pieces).to_vec();
-        let place = place % stored.len();
-        stored[place] ^= 1 << bit;
-        let index = (place / (FRAME_DATA_LENGTH + 4)) as u32;
+        let position = position % stored.len();
+        stored[position] ^= 1 << bit;
+        let index = (position / (FRAME_DATA_LENGTH + 4)) as u32;
         let cut = stored.len() / 3;
         let pieces = [Bytes::copy_from_slice(&stored[..cut]), Bytes::copy_from_slice(&stored[cut..])];
         prop_assert_eq!(chunk.shape.verify_pieces(chunk.id, &chunk.shape.whole(), &pieces), Err(FrameError::Corrupt { index }));

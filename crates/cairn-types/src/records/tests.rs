@@ -332,7 +332,7 @@ fn hexadecimal(bytes: &[u8]) -> String {
 }
 
 fn from_hexadecimal(text: &str) -> Bytes {
-    (0..text.len() / 2).map(|place| u8::from_str_radix(&text[place * 2..place * 2 + 2], 16).unwrap()).collect()
+    (0..text.len() / 2).map(|position| u8::from_str_radix(&text[position * 2..position * 2 + 2], 16).unwrap()).collect()
 }
 
 /// Prints the fixture lines as this version writes them, for adding a record.

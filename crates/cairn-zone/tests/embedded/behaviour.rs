@@ -10,7 +10,7 @@ use crate::common::{DIRECTORY, Machine, PresenceFlag, ready, small};
 use cairn_disk::Disk;
 use cairn_testkit::sim_disk::{Operation, SimDisk};
 use cairn_testkit::sim_environment::simulate;
-use cairn_testkit::zone_conformance::{WRITER, chunk_id, delete, expect, payload, put, walk};
+use cairn_testkit::zone_conformance::{WRITER, chunk_id, delete, expect, payload, put, scan};
 use cairn_zone::embedded::format::RecordAddress;
 use cairn_zone::embedded::{EmbeddedZone, OpenError, Opening, Presence, Settings};
 use cairn_zone::{Zone, ZoneError};
@@ -104,11 +104,11 @@ fn pages_left_by_a_failed_sync_are_rewritten() {
             machine.disk = machine.disk.kill();
 
             let zone = machine.open(no_reserve()).await;
-            let listed = walk(&zone, 10).await;
+            let listed = scan(&zone, 10).await;
             let position = zone.position();
             machine.disk = machine.disk.crash();
             let zone = machine.open(no_reserve()).await;
-            assert_eq!(walk(&zone, 10).await, listed, "recovered records survive power loss");
+            assert_eq!(scan(&zone, 10).await, listed, "recovered records survive power loss");
             assert_eq!(zone.position(), position);
             for found in listed {
                 let number = (0..100).find(|number| chunk_id(*number) == found.id).expect("one of ours");
@@ -179,9 +179,9 @@ fn a_moved_directory_is_neither_behind_nor_recreated() {
 }
 
 /// Reports the zone as present and moves a directory at that moment.
-struct MovedWhenAsked(SimDisk, &'static Path, &'static Path);
+struct MovedWhenChecked(SimDisk, &'static Path, &'static Path);
 
-impl Presence for MovedWhenAsked {
+impl Presence for MovedWhenChecked {
     fn check(&self) -> BoxFuture<'_, io::Result<()>> {
         self.0.rename(self.1, self.2)
     }
@@ -194,7 +194,7 @@ fn a_directory_that_comes_or_goes_while_it_is_opened_is_refused() {
         let (address, aside) = (Path::new("/data/gland"), Path::new("/data/aside"));
         for recorded_position in [1, 0] {
             for (from, to) in [(address, aside), (aside, address)] {
-                let presence = Arc::new(MovedWhenAsked(machine.disk.boot(), from, to));
+                let presence = Arc::new(MovedWhenChecked(machine.disk.boot(), from, to));
                 let opened = EmbeddedZone::open(Opening { presence, recorded_position, ..machine.opening(no_reserve()) }).await;
                 assert!(matches!(opened, Err(OpenError::Refused(_))), "moved to {to:?}, with {recorded_position} recorded");
             }
@@ -308,10 +308,10 @@ fn empty_segments_are_reused_and_spares_come_first() {
             assert!(matches!(zone.read(locator, *id, 0, 10).await, Err(ZoneError::NotFound)), "an old locator, a new generation");
             delete(&zone, locator, *id).await.expect("gone already");
         }
-        assert_eq!(walk(&zone, 100).await.len(), again.len() + 1);
+        assert_eq!(scan(&zone, 100).await.len(), again.len() + 1);
         zone.close().await;
         let zone = machine.open(settings).await;
-        assert_eq!(walk(&zone, 100).await.len(), again.len() + 1);
+        assert_eq!(scan(&zone, 100).await.len(), again.len() + 1);
         zone.close().await;
     });
 }
@@ -423,7 +423,7 @@ fn closing_completes_all_queued_requests() {
         }
         assert!(confirmed > 0);
         let zone = machine.open(small()).await;
-        assert!(walk(&zone, 100).await.len() >= confirmed);
+        assert!(scan(&zone, 100).await.len() >= confirmed);
         zone.close().await;
     });
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::common::{DIRECTORY, Machine, small};
 use bytes::Bytes;
 use cairn_testkit::sim_environment::simulate;
-use cairn_testkit::zone_conformance::{chunk_id, delete, expect, payload, put, walk};
+use cairn_testkit::zone_conformance::{chunk_id, delete, expect, payload, put, scan};
 use cairn_types::{Incarnation, Locator, SessionId, StoreId, ZoneIndex};
 use cairn_zone::embedded::format::record::RECORD_HEADER_BYTES;
 use cairn_zone::embedded::format::{BLOCK_BYTES, RecordAddress};
@@ -152,7 +152,7 @@ fn records_above_a_later_generations_base_are_ignored() {
         machine.disk.restore(Path::new("/data/gland"), &files);
 
         let zone = machine.open(no_reserve()).await;
-        assert_eq!((zone.position(), walk(&zone, 10).await.len()), (4, 4));
+        assert_eq!((zone.position(), scan(&zone, 10).await.len()), (4, 4));
         for (number, (locator, bytes)) in &chunks {
             expect(&zone, locator, chunk_id(*number), bytes).await;
         }
@@ -171,14 +171,14 @@ fn a_corrupt_index_is_rebuilt_online() {
         assert!(machine.disk.flip_bit(&only_file(&machine), entry * 8));
         // All records are live, so opening does not read the entries.
         let zone = machine.open(no_reserve()).await;
-        assert_eq!(walk(&zone, 7).await.len(), 20);
+        assert_eq!(scan(&zone, 7).await.len(), 20);
         for number in 0..19 {
             delete(&zone, &chunks[&number].0, chunk_id(number)).await.expect("deleting");
         }
         assert_eq!(zone.usage().await.expect("usage").chunks, 1);
         zone.close().await;
         let zone = machine.open(no_reserve()).await;
-        assert_eq!((walk(&zone, 7).await.len(), zone.usage().await.expect("usage").chunks), (1, 1));
+        assert_eq!((scan(&zone, 7).await.len(), zone.usage().await.expect("usage").chunks), (1, 1));
         expect(&zone, &chunks[&19].0, chunk_id(19), &chunks[&19].1).await;
         zone.close().await;
     });
@@ -228,7 +228,7 @@ fn the_recorded_position_distinguishes_corruption_from_a_torn_tail() {
             machine.disk.restore(Path::new("/data/gland"), &damaged);
             let (zone, corruption) = open_corrupt(&mut machine, position - 1).await;
             assert_eq!((corruption, zone.position()), (Vec::new(), position - 1), "not recorded, so it may be torn, and is cut");
-            assert_eq!(walk(&zone, 100).await.len(), 9);
+            assert_eq!(scan(&zone, 100).await.len(), 9);
             zone.close().await;
 
             machine.disk.restore(Path::new("/data/gland"), &backup);
@@ -249,12 +249,12 @@ fn a_torn_payload_in_the_last_batch_is_durably_truncated() {
         let last = address(&chunks[&5].0);
         assert!(machine.disk.flip_bit(&only_file(&machine), (last.offset + 5000) * 8));
         let zone = machine.open(no_reserve()).await;
-        assert_eq!((zone.position(), walk(&zone, 100).await.len()), (5, 5));
+        assert_eq!((zone.position(), scan(&zone, 100).await.len()), (5, 5));
         // Restoring the bit does not bring the chunk back, because the tail was durably truncated.
         machine.disk = machine.disk.crash();
         let _ = machine.disk.flip_bit(&machine.files()[0].0, (last.offset + 5000) * 8);
         let zone = machine.open(no_reserve()).await;
-        assert_eq!((zone.position(), walk(&zone, 100).await.len()), (5, 5));
+        assert_eq!((zone.position(), scan(&zone, 100).await.len()), (5, 5));
         let again = put(&zone, chunk_id(5), &chunks[&5].1).await;
         assert_eq!(address(&again).sequence, 6);
         assert!(address(&again).generation > last.generation);
@@ -302,12 +302,12 @@ fn sealed_segments_survive_corrupt_headers_and_indexes() {
                         expect(&zone, locator, chunk_id(*number), bytes).await;
                     }
                 }
-                assert_eq!(walk(&zone, 7).await.len(), 18, "{what}");
+                assert_eq!(scan(&zone, 7).await.len(), 18, "{what}");
                 delete(&zone, &chunks[&7].0, chunk_id(7)).await.expect("a chunk next to corruption can be deleted");
-                assert_eq!(walk(&zone, 7).await.len(), 17, "{what}");
+                assert_eq!(scan(&zone, 7).await.len(), 17, "{what}");
                 zone.close().await;
                 let (zone, _) = open_corrupt(&mut machine, position).await;
-                assert_eq!(walk(&zone, 7).await.len(), 17, "{what}: after a restart");
+                assert_eq!(scan(&zone, 7).await.len(), 17, "{what}: after a restart");
                 assert_eq!(zone.usage().await.expect("usage").chunks, 17, "{what}: after a restart");
                 zone.close().await;
             }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::common::{Machine, small};
 use cairn_testkit::sim_environment::simulate;
-use cairn_testkit::zone_conformance::{WRITER, chunk_id, delete, expect, payload, put, walk};
+use cairn_testkit::zone_conformance::{WRITER, chunk_id, delete, expect, payload, put, scan};
 use cairn_types::Locator;
 use cairn_zone::embedded::Settings;
 use cairn_zone::{Zone, ZoneError};
@@ -73,7 +73,7 @@ fn the_fixture_opens() {
                 expect(&zone, locator, id, &payload(number as u64, length)).await;
             }
         }
-        let listed = walk(&zone, 10).await;
+        let listed = scan(&zone, 10).await;
         assert_eq!(listed.len(), 3);
         assert!(listed.iter().all(|found| found.session == WRITER));
         zone.close().await;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use cairn_disk::Disk;
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::simulate;
-use cairn_testkit::zone_conformance::{WRITER, chunk_id, delete, expect, payload, put, walk};
+use cairn_testkit::zone_conformance::{WRITER, chunk_id, delete, expect, payload, put, scan};
 use cairn_types::{ChunkId, Locator, SessionId, StoreId, ZoneIndex};
 use cairn_zone::embedded::{EmbeddedZone, Opening, Settings};
 use cairn_zone::{Zone, ZoneError};
@@ -87,7 +87,7 @@ async fn is_whole(zone: &EmbeddedZone, chunks: &[Chunk]) {
     for chunk in &chunks[20..] {
         expect(zone, &chunk.locator, chunk.id, &chunk.bytes).await;
     }
-    let listed = walk(zone, 50).await;
+    let listed = scan(zone, 50).await;
     for chunk in &chunks[20..] {
         assert!(listed.iter().any(|found| found.locator == chunk.locator), "{:?} is not listed", chunk.id);
     }

@@ -367,7 +367,7 @@ fn jobs(text: &mut Exposition, open: &Database) {
     text.single(&LIFECYCLE_FAILURES, counts[lifecycle::FAILURES]);
     text.single(&SCRUB_BYTES, counts[scrub::BYTES_SCRUBBED]);
     let scans = open.databases().map(|database| database.store.jobs().counts()[scrub::SCRUB_SCANS]);
-    text.single(&SCRUB_WALKS, scans.min().unwrap_or(0));
+    text.single(&SCRUB_SCANS, scans.min().unwrap_or(0));
     text.single(&ORPHANS_DELETED, counts[collector::ORPHANS_DELETED]);
 }
 

@@ -136,7 +136,7 @@ families! {
     LIFECYCLE_FAILURES = "cairn_lifecycle_failures_total" Counter []
         "Lifecycle scans and commits that failed. They are retried.";
     SCRUB_BYTES = "cairn_scrub_read_bytes_total" Counter [] "Stored bytes read by the scrub.";
-    SCRUB_WALKS = "cairn_scrub_walks_total" Counter [] "Completed scrub passes.";
+    SCRUB_SCANS = "cairn_scrub_walks_total" Counter [] "Completed scrub passes.";
     ORPHANS_DELETED = "cairn_orphans_deleted_total" Counter [] "Orphaned copies, which no object references, that were deleted.";
 
     CHUNKS_WRITTEN = "cairn_chunks_written_total" Counter ["result"]

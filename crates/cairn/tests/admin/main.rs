@@ -10,6 +10,7 @@ mod doctor;
 mod documents;
 mod encryption;
 mod explain;
+mod jobs;
 mod metrics;
 mod minio;
 mod network;

@@ -16,7 +16,7 @@ use tokio_rustls::client::TlsStream;
 use crate::certificates::{Ca, Files, Kind, connect, self_signed_client};
 use crate::common::{Outcome, assert_contains, create_bucket};
 use crate::schema;
-use crate::service::{Service, cairn, eventually, status};
+use crate::service::{Service, cairn, eventually};
 
 const TOKEN: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
 const OTHER_TOKEN: &str = "1f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";

@@ -64,9 +64,8 @@ async fn a_domain_follows_one_bucket_and_a_restored_bucket_is_private() {
     std::fs::write(&file, document).unwrap();
     service.assert_fails(
         &format!("bucket config set assets cors {} --tenant acme", file.display()),
-        "must be CORSConfiguration",
         1,
-        &[],
+        &["must be CORSConfiguration"],
     );
     service.text(&format!("bucket config set assets website {} --tenant acme", file.display()));
     service.text("bucket publish assets --tenant acme --all");

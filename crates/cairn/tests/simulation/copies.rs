@@ -10,7 +10,7 @@ use cairn_engines::embedded::Engines;
 use cairn_testkit::sim_environment::simulate;
 use rand::Rng;
 
-use crate::settings::{self, path, places};
+use crate::settings::{self, locations, path};
 use crate::world::World;
 
 fn run(seed: u64) -> Result<(), String> {
@@ -69,13 +69,13 @@ fn refuse_and_choose(world: &mut World, zone: usize) -> Result<(), String> {
     simulate(async {
         let (environment, settings) = (world.environment(), settings::engines(world.engine.boot(&world.disk)));
         let log = settings.log.log;
-        match Engines::open(&environment, &places(), settings).await {
+        match Engines::open(&environment, &locations(), settings).await {
             Err(StartError::Refused(refusal)) if refusal.histories.len() == 2 && contents(world) == before => {}
             Err(error) => return Err(format!("the refusal changed something, or does not show two histories: {error}")),
             Ok(_) => return Err("two zones of a copy were served".to_owned()),
         }
-        let candidates = examine::<CatalogMachine>(&environment, &places(), log).await.map_err(|error| error.to_string())?;
-        let history = candidates.history_of(&places()[zone].name).map_err(|error| error.to_string())?.clone();
+        let candidates = examine::<CatalogMachine>(&environment, &locations(), log).await.map_err(|error| error.to_string())?;
+        let history = candidates.history_of(&locations()[zone].name).map_err(|error| error.to_string())?.clone();
         candidates.choose(&history).await.map_err(|error| error.to_string())
     })?;
     world.disk = world.disk.crash();

@@ -107,19 +107,19 @@ async fn same_chunks(zone: &dyn Zone, referenced: &mut BTreeMap<(ChunkId, Locato
     loop {
         let page = zone.enumerate(SessionId(0), from, 100).await.map_err(|error| not_yet(error.to_string()))?;
         for chunk in page.found {
-            let place = (chunk.id, chunk.locator);
-            match referenced.get_mut(&place) {
+            let location = (chunk.id, chunk.locator);
+            match referenced.get_mut(&location) {
                 Some(length) => *length = chunk.length,
-                None => return Err(not_yet(format!("a zone holds the orphan {:?}", place.0))),
+                None => return Err(not_yet(format!("a zone holds the orphan {:?}", location.0))),
             }
-            found.insert(place);
+            found.insert(location);
         }
         from = page.next;
         if from.is_none() {
             break;
         }
     }
-    match referenced.keys().find(|place| !found.contains(place)) {
+    match referenced.keys().find(|location| !found.contains(location)) {
         Some(lost) => Err(not_yet(format!("a zone lacks the referenced chunk {:?}", lost.0))),
         None => Ok(()),
     }

@@ -136,7 +136,7 @@ struct Operation {
 /// What the clients know about a multipart upload.
 #[derive(Debug, Clone)]
 pub struct UploadNote {
-    pub place: ObjectName,
+    pub object_name: ObjectName,
     pub name: cairn_store::api::UploadName,
     /// The write number of the completed object.
     pub number: Number,
@@ -220,13 +220,13 @@ impl History {
     }
 
     /// Whether the checker can take another operation on this key in this run.
-    pub fn has_capacity(&self, place: &ObjectName) -> bool {
-        self.operations.get(place).is_none_or(|operations| operations.len() < OPERATIONS_MAX)
+    pub fn has_capacity(&self, object_name: &ObjectName) -> bool {
+        self.operations.get(object_name).is_none_or(|operations| operations.len() < OPERATIONS_MAX)
     }
 
-    fn push(&mut self, place: &ObjectName, operation: Operation) {
-        self.trace(&format!("{place:?} {operation:?}"));
-        let operations = self.operations.entry(place.clone()).or_default();
+    fn push(&mut self, object_name: &ObjectName, operation: Operation) {
+        self.trace(&format!("{object_name:?} {operation:?}"));
+        let operations = self.operations.entry(object_name.clone()).or_default();
         if operations.len() < 128 {
             operations.push(operation);
         } else {
@@ -235,16 +235,16 @@ impl History {
     }
 
     /// Records the call of a mutation. Its outcome is unknown until [`History::end`].
-    pub fn begin(&mut self, place: &ObjectName, number: Number, event: Event) {
+    pub fn begin(&mut self, object_name: &ObjectName, number: Number, event: Event) {
         let begin = self.tick();
-        self.push(place, Operation { number, begin, end: None, event });
+        self.push(object_name, Operation { number, begin, end: None, event });
     }
 
     /// Records the response with its actual effect or observation; `None` if it had neither.
-    pub fn end(&mut self, place: &ObjectName, number: Number, event: Option<Event>) {
+    pub fn end(&mut self, object_name: &ObjectName, number: Number, event: Option<Event>) {
         let end = self.tick();
-        self.trace(&format!("{place:?} {number} {end} {event:?}"));
-        let operations = self.operations.entry(place.clone()).or_default();
+        self.trace(&format!("{object_name:?} {number} {end} {event:?}"));
+        let operations = self.operations.entry(object_name.clone()).or_default();
         let Some(index) = operations.iter().position(|operation| operation.number == number && operation.end.is_none()) else {
             return;
         };
@@ -260,17 +260,17 @@ impl History {
     }
 
     /// Records an observation.
-    pub fn saw(&mut self, place: &ObjectName, begin: u64, event: Event) {
+    pub fn saw(&mut self, object_name: &ObjectName, begin: u64, event: Event) {
         let (number, end) = (self.number(), Some(self.tick()));
-        self.push(place, Operation { number, begin, end, event });
+        self.push(object_name, Operation { number, begin, end, event });
     }
 
     /// The acknowledged versions and delete markers of a key, with their ids.
-    pub fn versions_of(&self, place: &ObjectName) -> Vec<(Number, VersionId)> {
-        let operations = self.operations.get(place).into_iter().flatten().filter(|operation| operation.end.is_some());
+    pub fn versions_of(&self, object_name: &ObjectName) -> Vec<(Number, VersionId)> {
+        let operations = self.operations.get(object_name).into_iter().flatten().filter(|operation| operation.end.is_some());
         let made = operations.filter(|operation| matches!(operation.event, Event::Put(_) | Event::Delete));
         let mut numbers: BTreeSet<Number> = made.map(|operation| operation.number).collect();
-        for state in self.states.get(place).into_iter().flatten() {
+        for state in self.states.get(object_name).into_iter().flatten() {
             numbers.extend(state);
         }
         numbers.into_iter().filter_map(|number| Some((number, self.made.get(&number)?.version_id?))).collect()
@@ -278,20 +278,20 @@ impl History {
 
     /// Ends the process run, after which none of its operations can take effect, and checks its history.
     pub fn end_run(&mut self) {
-        for (place, operations) in std::mem::take(&mut self.operations) {
-            let before = self.states.remove(&place).unwrap_or_else(|| BTreeSet::from([Vec::new()]));
-            let checker = Checker { made: &self.made, is_versioned: place.is_versioned, operations: &operations };
+        for (object_name, operations) in std::mem::take(&mut self.operations) {
+            let before = self.states.remove(&object_name).unwrap_or_else(|| BTreeSet::from([Vec::new()]));
+            let checker = Checker { made: &self.made, is_versioned: object_name.is_versioned, operations: &operations };
             let after = checker.ends(&before);
             if after.is_empty() {
                 let mut message =
-                    format!("no order of these operations explains what was seen of {place:?}, which began as {before:?}:");
+                    format!("no order of these operations explains what was seen of {object_name:?}, which began as {before:?}:");
                 for operation in &operations {
                     let Operation { number, begin, end, event } = operation;
                     let _ = write!(message, "\n  {number}: {event:?} {begin}..{end:?} made {:?}", self.made.get(number));
                 }
                 self.violation(message);
             }
-            self.states.insert(place, after);
+            self.states.insert(object_name, after);
         }
         for upload in &mut self.uploads {
             upload.is_taken = false;
@@ -375,7 +375,7 @@ impl Checker<'_> {
 mod tests {
     use super::*;
 
-    const PLACE: ObjectName = ObjectName { is_versioned: false, key: "a" };
+    const OBJECT: ObjectName = ObjectName { is_versioned: false, key: "a" };
 
     fn history(events: &[(Number, u64, Option<u64>, Event)]) -> History {
         let mut history = History::default();
@@ -384,7 +384,7 @@ mod tests {
             let object = Some((Content::new(*number, 1), etag));
             history.made.insert(*number, WrittenVersion { object, version_id: None });
             let operation = Operation { number: *number, begin: *begin, end: *end, event: event.clone() };
-            history.operations.entry(PLACE).or_default().push(operation);
+            history.operations.entry(OBJECT).or_default().push(operation);
         }
         history.end_run();
         history
@@ -411,7 +411,7 @@ mod tests {
         let mut history = history(&[(1, 1, None, Event::Put(Condition::None))]);
         let saw = |number, begin, event| Operation { number, begin, end: Some(begin + 1), event };
         let operations = vec![saw(2, 5, Event::SawCurrent(None)), saw(3, 7, Event::SawCurrent(Some(1)))];
-        history.operations.insert(PLACE, operations);
+        history.operations.insert(OBJECT, operations);
         history.end_run();
         assert!(!history.violations.is_empty(), "a write took effect in a later run");
     }

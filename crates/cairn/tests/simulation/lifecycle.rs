@@ -98,8 +98,8 @@ impl Backend for Observed {
         self.engines.catalog.machine().raise_fence(format)
     }
 
-    fn ask(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
-        self.engines.catalog.machine().ask(query)
+    fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
+        self.engines.catalog.machine().query(query)
     }
 
     fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
@@ -291,7 +291,8 @@ async fn run_process(
         (random.random(), random.random_range(1..3000))
     };
     let environment = environment(disk, clock.clone(), seed);
-    let engines = Arc::new(Engines::open(&environment, &settings::places(), settings::engines(engine.boot(disk))).await.unwrap());
+    let engines =
+        Arc::new(Engines::open(&environment, &settings::locations(), settings::engines(engine.boot(disk))).await.unwrap());
     let keys = cairn_engines::master_key::load_or_make(&engines).await.unwrap();
     let observed = Observed { engines: engines.clone(), disk: disk.clone(), clock: clock.clone(), observer: observer.clone() };
     let mut config = settings::store();

@@ -24,7 +24,7 @@ pub fn path(zone: usize) -> PathBuf {
     PathBuf::from("/data").join(ZONES[zone])
 }
 
-pub fn places() -> [ZoneLocation; 3] {
+pub fn locations() -> [ZoneLocation; 3] {
     [0, 1, 2].map(|zone| ZoneLocation { name: ZONES[zone].parse().unwrap(), path: path(zone) })
 }
 

@@ -50,8 +50,8 @@ enum Reply<T> {
 }
 
 impl StoreHandle {
-    fn bucket(&self, place: &ObjectName) -> BucketId {
-        if place.is_versioned { self.versioned } else { self.plain }
+    fn bucket(&self, object_name: &ObjectName) -> BucketId {
+        if object_name.is_versioned { self.versioned } else { self.plain }
     }
 
     fn classify<T>(&self, response: StoreResult<T>) -> Reply<T> {
@@ -96,24 +96,28 @@ impl StoreHandle {
     /// Reads an object or a version, whole or a range. Returns whether the store responded.
     pub async fn get(
         &self,
-        place: &ObjectName,
+        object_name: &ObjectName,
         version: Option<(Number, VersionId)>,
         random: &mut ChaCha8Rng,
         whole: bool,
     ) -> bool {
         let begin = self.history.lock().tick();
-        let request =
-            GetObject { bucket: self.bucket(place), key: key(place), version_id: version.map(|(_, id)| id), part_number: None };
+        let request = GetObject {
+            bucket: self.bucket(object_name),
+            key: key(object_name),
+            version_id: version.map(|(_, id)| id),
+            part_number: None,
+        };
         let absent = version.map_or(Event::SawCurrent(None), |(number, _)| Event::SawVersion(number, false));
         let opened = match self.classify(self.store.get_object(request).await) {
             Reply::TestResponse(opened) => opened,
             Reply::Refused(StoreError::NoSuchKey | StoreError::NoSuchVersion) => {
-                self.history.lock().saw(place, begin, absent);
+                self.history.lock().saw(object_name, begin, absent);
                 return true;
             }
             Reply::Refused(StoreError::IsDeleteMarker { .. }) => {
                 let event = version.map_or(absent, |(number, _)| Event::SawVersion(number, true));
-                self.history.lock().saw(place, begin, event);
+                self.history.lock().saw(object_name, begin, event);
                 return true;
             }
             Reply::Refused(_) | Reply::NoResponse => return false,
@@ -129,7 +133,7 @@ impl StoreHandle {
         };
         {
             let mut history = self.history.lock();
-            history.saw(place, begin, event);
+            history.saw(object_name, begin, event);
             history.count("get");
         }
         let length = content.length();
@@ -161,7 +165,7 @@ impl StoreHandle {
                     seen += bytes.len();
                 }
                 Reply::Refused(StoreError::NoSuchVersion) => {
-                    self.history.lock().saw(place, began, Event::SawVersion(number, false));
+                    self.history.lock().saw(object_name, began, Event::SawVersion(number, false));
                     return true;
                 }
                 Reply::Refused(_) | Reply::NoResponse => return false,
@@ -174,19 +178,19 @@ impl StoreHandle {
         true
     }
 
-    async fn head(&self, place: &ObjectName) -> Option<(ObjectHead, Number, Content)> {
+    async fn head(&self, object_name: &ObjectName) -> Option<(ObjectHead, Number, Content)> {
         let begin = self.history.lock().tick();
-        let request = GetObject { bucket: self.bucket(place), key: key(place), version_id: None, part_number: None };
+        let request = GetObject { bucket: self.bucket(object_name), key: key(object_name), version_id: None, part_number: None };
         let head = match self.classify(self.store.head_object(request).await) {
             Reply::TestResponse(head) => head,
             Reply::Refused(StoreError::NoSuchKey | StoreError::IsDeleteMarker { .. }) => {
-                self.history.lock().saw(place, begin, Event::SawCurrent(None));
+                self.history.lock().saw(object_name, begin, Event::SawCurrent(None));
                 return None;
             }
             Reply::Refused(_) | Reply::NoResponse => return None,
         };
         let (number, content) = self.identify(&head)?;
-        self.history.lock().saw(place, begin, Event::SawCurrent(Some(number)));
+        self.history.lock().saw(object_name, begin, Event::SawCurrent(Some(number)));
         Some((head, number, content))
     }
 
@@ -221,10 +225,10 @@ impl StoreHandle {
             for key in KEYS {
                 let is_covered =
                     after.as_deref().is_none_or(|after| key > after) && last.as_deref().is_none_or(|last| key <= last);
-                let place = ObjectName { is_versioned, key };
-                if is_covered && history.has_capacity(&place) {
+                let object_name = ObjectName { is_versioned, key };
+                if is_covered && history.has_capacity(&object_name) {
                     let found = shown.iter().find(|(shown, _)| shown == key).map(|(_, object)| *object);
-                    history.saw(&place, begin, Event::SawShown(found));
+                    history.saw(&object_name, begin, Event::SawShown(found));
                 }
             }
             if !page.is_truncated {
@@ -260,9 +264,9 @@ impl StoreHandle {
             versions.push(if let ListedRow::Version(row) = &version.row { Some((row.etag, row.length)) } else { None });
         }
         for (key, versions) in all {
-            let place = ObjectName { is_versioned, key };
-            if history.has_capacity(&place) {
-                history.saw(&place, begin, Event::SawAll(versions));
+            let object_name = ObjectName { is_versioned, key };
+            if history.has_capacity(&object_name) {
+                history.saw(&object_name, begin, Event::SawAll(versions));
             }
         }
         true
@@ -328,12 +332,12 @@ impl StoreHandle {
             unanswered += u64::from(!self.list(is_versioned, 1000).await);
             unanswered += u64::from(!self.list_versions(is_versioned).await);
             for key in KEYS {
-                let place = ObjectName { is_versioned, key };
-                unanswered += u64::from(!self.get(&place, None, random, true).await);
+                let object_name = ObjectName { is_versioned, key };
+                unanswered += u64::from(!self.get(&object_name, None, random, true).await);
                 if is_versioned {
-                    let versions = self.history.lock().versions_of(&place);
+                    let versions = self.history.lock().versions_of(&object_name);
                     for version in versions.into_iter().rev().take(12) {
-                        unanswered += u64::from(!self.get(&place, Some(version), random, true).await);
+                        unanswered += u64::from(!self.get(&object_name, Some(version), random, true).await);
                     }
                 }
             }
@@ -362,9 +366,9 @@ impl Client {
                 return;
             }
             let (is_versioned, key) = (self.random.random_bool(0.4), KEYS[self.random.random_range(0..KEYS.len())]);
-            let place = ObjectName { is_versioned, key };
-            if self.front.history.lock().has_capacity(&place) {
-                self.one(&place).await;
+            let object_name = ObjectName { is_versioned, key };
+            if self.front.history.lock().has_capacity(&object_name) {
+                self.one(&object_name).await;
             }
             if self.random.random_bool(0.4) {
                 tokio::time::sleep(Duration::from_millis(self.random.random_range(0..60))).await;
@@ -372,31 +376,31 @@ impl Client {
         }
     }
 
-    async fn one(&mut self, place: &ObjectName) {
+    async fn one(&mut self, object_name: &ObjectName) {
         match self.random.random_range(0..24) {
-            0..7 => self.put(place).await,
+            0..7 => self.put(object_name).await,
             7..11 => {
-                self.front.get(place, None, &mut self.random, false).await;
+                self.front.get(object_name, None, &mut self.random, false).await;
             }
-            11 | 12 if place.is_versioned => {
-                if let Some(version) = self.version(place) {
-                    self.front.get(place, Some(version), &mut self.random, false).await;
+            11 | 12 if object_name.is_versioned => {
+                if let Some(version) = self.version(object_name) {
+                    self.front.get(object_name, Some(version), &mut self.random, false).await;
                 }
             }
             11..13 => {
-                self.front.head(place).await;
+                self.front.head(object_name).await;
             }
-            13 | 14 => self.delete(place).await,
-            15 if place.is_versioned => self.remove(place).await,
-            15 | 16 => self.copy(place).await,
+            13 | 14 => self.delete(object_name).await,
+            15 if object_name.is_versioned => self.remove(object_name).await,
+            15 | 16 => self.copy(object_name).await,
             17 | 18 => {
                 let limit = self.random.random_range(1..8);
-                self.front.list(place.is_versioned, limit).await;
+                self.front.list(object_name.is_versioned, limit).await;
             }
             19 => {
-                self.front.list_versions(place.is_versioned).await;
+                self.front.list_versions(object_name.is_versioned).await;
             }
-            _ => self.upload(place).await,
+            _ => self.upload(object_name).await,
         }
     }
 
@@ -433,15 +437,15 @@ impl Client {
         }
     }
 
-    fn version(&mut self, place: &ObjectName) -> Option<(Number, VersionId)> {
-        let versions = self.front.history.lock().versions_of(place);
+    fn version(&mut self, object_name: &ObjectName) -> Option<(Number, VersionId)> {
+        let versions = self.front.history.lock().versions_of(object_name);
         (!versions.is_empty()).then(|| versions[self.random.random_range(0..versions.len())])
     }
 
-    async fn condition(&mut self, place: &ObjectName) -> (Condition, WriteCondition) {
+    async fn condition(&mut self, object_name: &ObjectName) -> (Condition, WriteCondition) {
         match self.random.random_range(0..10) {
             0..2 => (Condition::Absent, WriteCondition::Absent),
-            2 => match self.front.head(place).await {
+            2 => match self.front.head(object_name).await {
                 Some((head, ..)) => (Condition::Matches(head.etag), WriteCondition::Matches(vec![head.etag])),
                 None => (Condition::None, WriteCondition::None),
             },
@@ -450,14 +454,14 @@ impl Client {
     }
 
     /// Records the call of a write.
-    fn begin(&self, place: &ObjectName, number: Number, content: Content, etag: ETag, condition: Condition) {
+    fn begin(&self, object_name: &ObjectName, number: Number, content: Content, etag: ETag, condition: Condition) {
         let mut history = self.front.history.lock();
         history.made.insert(number, WrittenVersion { object: Some((content, etag)), version_id: None });
-        history.begin(place, number, Event::Put(condition));
+        history.begin(object_name, number, Event::Put(condition));
     }
 
     /// Records the outcome of a write.
-    fn end(&self, place: &ObjectName, number: Number, condition: Condition, reply: Reply<cairn_store::api::Written>) {
+    fn end(&self, object_name: &ObjectName, number: Number, condition: Condition, reply: Reply<cairn_store::api::Written>) {
         let mut history = self.front.history.lock();
         match reply {
             Reply::TestResponse(written) => {
@@ -465,82 +469,82 @@ impl Client {
                     made.version_id = Some(written.version_id);
                 }
                 history.count("write");
-                history.end(place, number, Some(Event::Put(condition)));
+                history.end(object_name, number, Some(Event::Put(condition)));
             }
             Reply::Refused(StoreError::PreconditionFailed) => {
                 let event = match condition {
                     Condition::Matches(etag) => Event::SawOther(etag),
                     Condition::Absent | Condition::None => Event::SawSome,
                 };
-                history.end(place, number, Some(event));
+                history.end(object_name, number, Some(event));
             }
-            Reply::Refused(StoreError::NoSuchKey) => history.end(place, number, Some(Event::SawCurrent(None))),
-            Reply::Refused(_) => history.end(place, number, None),
+            Reply::Refused(StoreError::NoSuchKey) => history.end(object_name, number, Some(Event::SawCurrent(None))),
+            Reply::Refused(_) => history.end(object_name, number, None),
             Reply::NoResponse => {}
         }
     }
 
-    async fn put(&mut self, place: &ObjectName) {
-        let (condition, asked) = self.condition(place).await;
+    async fn put(&mut self, object_name: &ObjectName) {
+        let (condition, requested) = self.condition(object_name).await;
         let number = self.front.history.lock().number();
         let content = Content::new(number, self.length());
         let mut body = self.body(&content);
-        let bucket = self.front.bucket(place);
+        let bucket = self.front.bucket(object_name);
         let request = PutObject {
             bucket,
-            key: key(place),
+            key: key(object_name),
             metadata: metadata(number),
             tags: Vec::new(),
-            condition: asked,
+            condition: requested,
             lock: None,
             storage_class: StorageClass::Standard,
         };
-        self.begin(place, number, content, body.etag, condition);
+        self.begin(object_name, number, content, body.etag, condition);
         let store = self.front.store.clone();
         let reply = self.change(store.put_object(request, &mut body)).await;
-        self.end(place, number, condition, reply);
+        self.end(object_name, number, condition, reply);
     }
 
-    async fn copy(&mut self, place: &ObjectName) {
+    async fn copy(&mut self, object_name: &ObjectName) {
         let from = ObjectName { is_versioned: self.random.random_bool(0.4), key: KEYS[self.random.random_range(0..KEYS.len())] };
         if !self.front.history.lock().has_capacity(&from) {
             return;
         }
         let Some((head, _, content)) = self.front.head(&from).await else { return };
-        let (condition, asked) = self.condition(place).await;
+        let (condition, requested) = self.condition(object_name).await;
         let number = self.front.history.lock().number();
         let request = CopyObject {
             source: self.source(&from, &head),
-            bucket: self.front.bucket(place),
-            key: key(place),
+            bucket: self.front.bucket(object_name),
+            key: key(object_name),
             metadata: metadata(number),
             tags: Vec::new(),
             checksum: None,
-            condition: asked,
+            condition: requested,
             lock: None,
             storage_class: StorageClass::Standard,
         };
-        self.begin(place, number, content, head.etag, condition);
+        self.begin(object_name, number, content, head.etag, condition);
         let store = self.front.store.clone();
         let reply = self.change(store.copy_object(request)).await;
-        self.end(place, number, condition, reply);
+        self.end(object_name, number, condition, reply);
     }
 
     fn source(&self, from: &ObjectName, head: &ObjectHead) -> SourceVersion {
         SourceVersion { bucket: self.front.bucket(from), key: key(from), version_id: head.version_id, sequence: head.sequence }
     }
 
-    async fn delete(&mut self, place: &ObjectName) {
+    async fn delete(&mut self, object_name: &ObjectName) {
         let number = {
             let mut history = self.front.history.lock();
             let number = history.number();
             history.made.insert(number, WrittenVersion { object: None, version_id: None });
-            history.begin(place, number, Event::Delete);
+            history.begin(object_name, number, Event::Delete);
             number
         };
         let target =
-            DeleteTarget { key: key(place), version_id: None, condition: WriteCondition::None, bypasses_governance: false };
-        let request = DeleteVersion { bucket: self.front.bucket(place), target };
+            DeleteTarget { key: key(object_name), version_id: None, condition: WriteCondition::None, bypasses_governance: false };
+        let request = DeleteVersion { bucket: self.front.bucket(object_name), target };
         let store = self.front.store.clone();
         let reply = self.change(store.delete_object(request)).await;
         let mut history = self.front.history.lock();
@@ -550,38 +554,42 @@ impl Client {
                     made.version_id = deleted.version_id;
                 }
                 history.count("delete");
-                history.end(place, number, Some(Event::Delete));
+                history.end(object_name, number, Some(Event::Delete));
             }
-            Reply::Refused(_) => history.end(place, number, None),
+            Reply::Refused(_) => history.end(object_name, number, None),
             Reply::NoResponse => {}
         }
     }
 
-    async fn remove(&mut self, place: &ObjectName) {
-        let Some((gone, id)) = self.version(place) else { return };
+    async fn remove(&mut self, object_name: &ObjectName) {
+        let Some((gone, id)) = self.version(object_name) else { return };
         let number = {
             let mut history = self.front.history.lock();
             let number = history.number();
-            history.begin(place, number, Event::Remove(gone));
+            history.begin(object_name, number, Event::Remove(gone));
             number
         };
-        let target =
-            DeleteTarget { key: key(place), version_id: Some(id), condition: WriteCondition::None, bypasses_governance: false };
+        let target = DeleteTarget {
+            key: key(object_name),
+            version_id: Some(id),
+            condition: WriteCondition::None,
+            bypasses_governance: false,
+        };
         let store = self.front.store.clone();
-        let reply = self.change(store.delete_object(DeleteVersion { bucket: self.front.bucket(place), target })).await;
+        let reply = self.change(store.delete_object(DeleteVersion { bucket: self.front.bucket(object_name), target })).await;
         let mut history = self.front.history.lock();
         match reply {
             Reply::TestResponse(_) => {
                 history.count("remove");
-                history.end(place, number, Some(Event::Remove(gone)));
+                history.end(object_name, number, Some(Event::Remove(gone)));
             }
-            Reply::Refused(_) => history.end(place, number, None),
+            Reply::Refused(_) => history.end(object_name, number, None),
             Reply::NoResponse => {}
         }
     }
 
     /// Resumes an open upload or starts one, and runs a few operations on it.
-    async fn upload(&mut self, place: &ObjectName) {
+    async fn upload(&mut self, object_name: &ObjectName) {
         let left = {
             let mut history = self.front.history.lock();
             let open: Vec<usize> = (0..history.uploads.len())
@@ -598,7 +606,7 @@ impl Client {
         };
         let index = match left {
             Some(index) => index,
-            None => match self.begin_upload(place).await {
+            None => match self.begin_upload(object_name).await {
                 Some(index) => index,
                 None => return,
             },
@@ -621,13 +629,13 @@ impl Client {
         self.front.history.lock().uploads[index].is_taken = false;
     }
 
-    async fn begin_upload(&mut self, place: &ObjectName) -> Option<usize> {
+    async fn begin_upload(&mut self, object_name: &ObjectName) -> Option<usize> {
         let number = self.front.history.lock().number();
-        let bucket = self.front.bucket(place);
+        let bucket = self.front.bucket(object_name);
         let (metadata, initiator) = (metadata(number), self.front.account);
         let request = CreateUpload {
             bucket,
-            key: key(place),
+            key: key(object_name),
             initiator,
             attributes: UploadAttributes {
                 metadata,
@@ -639,10 +647,17 @@ impl Client {
         };
         let store = self.front.store.clone();
         let Reply::TestResponse(upload_id) = self.change(store.create_upload(request)).await else { return None };
-        let name = UploadName { bucket, key: key(place), upload_id };
+        let name = UploadName { bucket, key: key(object_name), upload_id };
         let mut history = self.front.history.lock();
         let state = UploadState::Open;
-        history.uploads.push(UploadNote { place: place.clone(), name, number, parts: BTreeMap::new(), state, is_taken: true });
+        history.uploads.push(UploadNote {
+            object_name: object_name.clone(),
+            name,
+            number,
+            parts: BTreeMap::new(),
+            state,
+            is_taken: true,
+        });
         Some(history.uploads.len() - 1)
     }
 
@@ -727,10 +742,10 @@ impl Client {
             return true;
         }
         let note = self.front.history.lock().uploads[index].clone();
-        if !self.front.history.lock().has_capacity(&note.place) {
+        if !self.front.history.lock().has_capacity(&note.object_name) {
             return true;
         }
-        let (condition, asked) = self.condition(&note.place).await;
+        let (condition, requested) = self.condition(&note.object_name).await;
         let mut etag = tag(note.number);
         etag.part_count = u32::try_from(parts.len()).unwrap_or(1);
         let content = Content(parts.iter().flat_map(|(_, content)| content.0.clone()).collect());
@@ -738,9 +753,9 @@ impl Client {
             upload: note.name.clone(),
             parts: parts.iter().map(|(part, _)| (part.part_number, part.sequence)).collect(),
             digests: Digests { etag, checksum: None },
-            condition: asked,
+            condition: requested,
         };
-        self.begin(&note.place, note.number, content, etag, condition);
+        self.begin(&note.object_name, note.number, content, etag, condition);
         // The state stays unknown if the process dies before it responds.
         self.front.history.lock().uploads[index].state = UploadState::Unknown;
         let store = self.front.store.clone();
@@ -748,7 +763,7 @@ impl Client {
         if matches!(reply, Reply::Refused(_)) {
             self.front.history.lock().uploads[index].state = UploadState::Open;
         }
-        self.end(&note.place, note.number, condition, reply);
+        self.end(&note.object_name, note.number, condition, reply);
         self.front.history.lock().uploads[index].state == UploadState::Open
     }
 
@@ -769,8 +784,8 @@ impl Client {
     }
 }
 
-fn key(place: &ObjectName) -> ObjectKey {
-    place.key.parse().unwrap()
+fn key(object_name: &ObjectName) -> ObjectKey {
+    object_name.key.parse().unwrap()
 }
 
 /// The ETag of a write.

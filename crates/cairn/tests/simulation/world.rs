@@ -22,7 +22,7 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::healing;
 use crate::history::History;
-use crate::settings::{self, path, places};
+use crate::settings::{self, locations, path};
 use crate::workload::{Client, StoreHandle};
 
 pub const ALL: [Operation; 5] = [Operation::Lookup, Operation::Name, Operation::Read, Operation::Write, Operation::Sync];
@@ -317,7 +317,7 @@ impl World {
         let executor = SimExecutor::default();
         let environment = environment_with(&self.disk, clock.clone(), self.seed ^ (self.process << 32), executor);
         let settings = settings::engines(self.engine.boot(&self.disk));
-        let engines = Engines::open(&environment, &places(), settings).await.map_err(|error| error.to_string())?;
+        let engines = Engines::open(&environment, &locations(), settings).await.map_err(|error| error.to_string())?;
         let keys = cairn_engines::master_key::load_or_make(&engines).await.map_err(|error| error.to_string())?;
         let store = Store::start(StoreParts {
             catalog: engines.catalog.clone(),
@@ -361,22 +361,22 @@ impl World {
             return;
         }
         let zone = self.random.random_range(0..3);
-        let place = path(zone);
+        let location = path(zone);
         let millis = self.random.random_range(50..6_000);
         let some = [Operation::Write, Operation::Sync];
         let fault = match self.random.random_range(0..40) {
-            0 => self.disk.hang(&place, &[Operation::Sync]),
-            1 => self.disk.hang(&place, &ALL),
-            2 => self.disk.hang(&place, &[Operation::Read]),
-            3 => self.disk.slow(&place, &ALL, Duration::from_millis(self.random.random_range(1..200))),
-            4 => self.disk.fail(&place, &some, ErrorKind::Other, self.random.random_range(1..10)),
-            5 => self.disk.fail(&place, &[Operation::Read], ErrorKind::Other, self.random.random_range(1..6)),
-            6 | 7 => self.disk.fail_sync_and_forget(&place, self.random.random_range(1..6)),
-            8 => self.disk.fail(&place, &ALL, ErrorKind::TimedOut, 1),
+            0 => self.disk.hang(&location, &[Operation::Sync]),
+            1 => self.disk.hang(&location, &ALL),
+            2 => self.disk.hang(&location, &[Operation::Read]),
+            3 => self.disk.slow(&location, &ALL, Duration::from_millis(self.random.random_range(1..200))),
+            4 => self.disk.fail(&location, &some, ErrorKind::Other, self.random.random_range(1..10)),
+            5 => self.disk.fail(&location, &[Operation::Read], ErrorKind::Other, self.random.random_range(1..6)),
+            6 | 7 => self.disk.fail_sync_and_forget(&location, self.random.random_range(1..6)),
+            8 => self.disk.fail(&location, &ALL, ErrorKind::TimedOut, 1),
             9 | 10 if self.is_mounted => {
-                let used: u64 = self.disk.files(&place).iter().map(|(_, length)| length).sum();
+                let used: u64 = self.disk.files(&location).iter().map(|(_, length)| length).sum();
                 let more = self.random.random_range(0..200_000);
-                self.disk.set_capacity(&place, Some(used + more));
+                self.disk.set_capacity(&location, Some(used + more));
                 self.trace(&format!("{zone} has room for {more} bytes"));
                 return self.remember(Fault::Full(zone), millis * 3);
             }
@@ -398,20 +398,20 @@ impl World {
 
     /// Erases the victim's directory from outside, or flips a bit in one of its files.
     fn erase_or_corrupt_victim(&mut self) {
-        let place = path(self.victim);
+        let location = path(self.victim);
         if self.random.random_bool(0.4) {
             self.trace(&format!("{} is emptied", self.victim));
             if self.is_mounted {
                 // A mount point cannot be removed.
-                for name in self.names(&place) {
+                for name in self.names(&location) {
                     self.disk.remove_tree(&name);
                 }
             } else {
-                self.disk.remove_tree(&place);
+                self.disk.remove_tree(&location);
             }
             return;
         }
-        let files = self.disk.files(&place);
+        let files = self.disk.files(&location);
         if files.is_empty() {
             return;
         }
@@ -424,10 +424,10 @@ impl World {
         }
     }
 
-    fn names(&self, place: &std::path::Path) -> Vec<PathBuf> {
-        let files = self.disk.files(place).into_iter();
+    fn names(&self, location: &std::path::Path) -> Vec<PathBuf> {
+        let files = self.disk.files(location).into_iter();
         let mut names: Vec<PathBuf> =
-            files.filter_map(|(file, _)| Some(place.join(file.strip_prefix(place).ok()?.components().next()?))).collect();
+            files.filter_map(|(file, _)| Some(location.join(file.strip_prefix(location).ok()?.components().next()?))).collect();
         names.dedup();
         names
     }

@@ -377,18 +377,18 @@ impl Decided {
             *role = Role::Out("it could not join with the newest log".to_owned());
         }
         let mut logs = probed.each_mut().map(|probed| probed.log.take());
-        let mut making = Vec::new();
+        let mut pending_starts = Vec::new();
         for location in locations {
             let index = location.zone.get();
             let log = logs[index].take();
             if roles[index] == Role::Voter {
                 let Probed { found, lock, .. } = &probed[index];
-                making.push(async move { (index, make_ready(location, found, lock.clone(), log, epoch, limit).await) });
+                pending_starts.push(async move { (index, make_ready(location, found, lock.clone(), log, epoch, limit).await) });
             }
         }
         let mut ready = [const { None }; ZONE_COUNT];
         let mut reasons = Vec::new();
-        for (index, made) in futures::future::join_all(making).await {
+        for (index, made) in futures::future::join_all(pending_starts).await {
             match made {
                 Ok(made) => ready[index] = Some(made),
                 Err(reason) => {

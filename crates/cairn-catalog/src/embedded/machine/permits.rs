@@ -112,7 +112,7 @@ impl Progress {
 
 /// A read that is running or waiting for a permit.
 pub(super) struct PendingRead<T> {
-    answer: oneshot::Receiver<T>,
+    response: oneshot::Receiver<T>,
     detector: HangDetector,
 }
 
@@ -163,16 +163,16 @@ impl HangDetector {
 
 impl<T> PendingRead<T> {
     pub(super) fn new(progress: Arc<Progress>, permits: Arc<StorePermits>, hangs_after: Duration) -> (Self, ReadTask<T>) {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let task = ReadTask { reply, progress: progress.clone(), permits: permits.clone() };
-        (Self { answer, detector: HangDetector::new(Some(progress), permits, hangs_after) }, task)
+        (Self { response, detector: HangDetector::new(Some(progress), permits, hangs_after) }, task)
     }
 
     /// Waits for the result. The outer error is a timeout.
     pub(super) async fn wait(&mut self, limit: Duration) -> Result<CatalogResult<T>, Elapsed> {
-        let answer = tokio::time::timeout(limit, &mut self.answer).await?;
+        let response = tokio::time::timeout(limit, &mut self.response).await?;
         // The sender is dropped if the read panicked or the process is exiting.
-        Ok(answer.map_err(|_| CatalogError::Unavailable("a catalog read was aborted".to_owned())))
+        Ok(response.map_err(|_| CatalogError::Unavailable("a catalog read was aborted".to_owned())))
     }
 
     /// See [`HangDetector::hangs`].
@@ -198,10 +198,10 @@ impl<T> ReadTask<T> {
     pub(super) fn run(self, read: impl FnOnce() -> T, permit: OwnedSemaphorePermit) {
         if !self.reply.is_closed() {
             self.progress.started.get_or_init(|| (Instant::now(), CpuMonitor::of_this_thread()));
-            let answer = read();
+            let response = read();
             self.permits.activity.fetch_add(1, Ordering::Relaxed);
             drop(permit);
-            let _ = self.reply.send(answer);
+            let _ = self.reply.send(response);
         }
     }
 }

@@ -135,7 +135,7 @@ impl Running {
     async fn start() -> Self {
         let disk = SimDisk::new(3);
         let environment = environment(&disk, Arc::new(SimClock::new()), 3);
-        let places = [0, 1, 2].map(|zone| ZoneLocation { name: NAMES[zone].parse().unwrap(), path: path(zone) });
+        let locations = [0, 1, 2].map(|zone| ZoneLocation { name: NAMES[zone].parse().unwrap(), path: path(zone) });
         let settings = EngineSettings {
             key_value: Arc::new(SimEngine::new(&disk)),
             segments: cairn_zone::embedded::Settings {
@@ -146,7 +146,7 @@ impl Running {
             },
             ..EngineSettings::default()
         };
-        let engines = Engines::open(&environment, &places, settings).await.expect("opening");
+        let engines = Engines::open(&environment, &locations, settings).await.expect("opening");
         let mut config = StoreConfig::default();
         config.repair.bytes_per_second = 10_000;
         let store = Store::start(StoreParts {

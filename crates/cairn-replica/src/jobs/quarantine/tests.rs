@@ -19,10 +19,10 @@ fn view(open: &[u64], newest: u64) -> SessionView {
 }
 
 /// Updates the quarantined volumes and the sessions. Returns whether a scan is running.
-fn update(tracker: &mut Tracker, places: &[u32], view: &SessionView, seconds: u64) -> bool {
-    let places = places.iter().copied().collect();
-    tracker.keep(Incarnation(1), &places);
-    tracker.begin(&places, view, at(seconds), &LIMITS);
+fn update(tracker: &mut Tracker, volumes: &[u32], view: &SessionView, seconds: u64) -> bool {
+    let volumes = volumes.iter().copied().collect();
+    tracker.keep(Incarnation(1), &volumes);
+    tracker.begin(&volumes, view, at(seconds), &LIMITS);
     tracker.is_scanning()
 }
 

@@ -48,7 +48,7 @@ struct Scan {
     /// When the current blob first failed to be read.
     failing_since: Option<Duration>,
     /// For each volume: whether all its writers' sessions were closed when the scan began, and the result so far.
-    places: BTreeMap<u32, (bool, ScanResult)>,
+    volumes: BTreeMap<u32, (bool, ScanResult)>,
 }
 
 /// The quarantine state of one zone.
@@ -69,9 +69,9 @@ impl Tracker {
         }
         self.known.retain(|volume, _| quarantined_volumes.contains(volume));
         if let Some(scan) = &mut self.scan {
-            scan.places.retain(|volume, _| quarantined_volumes.contains(volume));
+            scan.volumes.retain(|volume, _| quarantined_volumes.contains(volume));
         }
-        self.scan.take_if(|scan| scan.places.is_empty());
+        self.scan.take_if(|scan| scan.volumes.is_empty());
     }
 
     /// Whether a view of the sessions is needed, for a newly quarantined volume or to start a scan.
@@ -99,9 +99,9 @@ impl Tracker {
             // After a complete read, another one is useless until all sessions that could register a lost copy are closed.
             (writers_closed || !state.is_read).then_some((*volume, (writers_closed, ScanResult::Good)))
         });
-        let places: BTreeMap<u32, (bool, ScanResult)> = due.take(limits.volumes_max.max(1)).collect();
-        if !places.is_empty() {
-            self.scan = Some(Scan { after: None, failing_since: None, places });
+        let volumes: BTreeMap<u32, (bool, ScanResult)> = due.take(limits.volumes_max.max(1)).collect();
+        if !volumes.is_empty() {
+            self.scan = Some(Scan { after: None, failing_since: None, volumes });
         }
     }
 
@@ -116,23 +116,23 @@ impl Tracker {
 
     /// Whether the scan reads this volume. After a failed read it stops, because the volume needs another scan anyway.
     pub(super) fn reads(&self, volume: u32) -> bool {
-        let found = self.scan.as_ref().and_then(|scan| scan.places.get(&volume));
+        let found = self.scan.as_ref().and_then(|scan| scan.volumes.get(&volume));
         found.is_some_and(|(_, seen)| *seen != ScanResult::Unread)
     }
 
     /// Whether the scan still reads any volume.
     pub(super) fn reads_any(&self) -> bool {
-        self.scan.as_ref().is_some_and(|scan| scan.places.values().any(|(_, seen)| *seen != ScanResult::Unread))
+        self.scan.as_ref().is_some_and(|scan| scan.volumes.values().any(|(_, seen)| *seen != ScanResult::Unread))
     }
 
     /// Whether all scanned volumes are in this set.
     pub(super) fn are_among(&self, quarantined_volumes: &BTreeSet<u32>) -> bool {
-        self.scan.as_ref().is_some_and(|scan| scan.places.keys().all(|volume| quarantined_volumes.contains(volume)))
+        self.scan.as_ref().is_some_and(|scan| scan.volumes.keys().all(|volume| quarantined_volumes.contains(volume)))
     }
 
     /// Records a result for a volume. The worst result is kept.
     pub(super) fn found(&mut self, volume: u32, what: ScanResult) {
-        if let Some((_, seen)) = self.scan.as_mut().and_then(|scan| scan.places.get_mut(&volume)) {
+        if let Some((_, seen)) = self.scan.as_mut().and_then(|scan| scan.volumes.get_mut(&volume)) {
             *seen = what.max(*seen);
         }
     }
@@ -162,7 +162,7 @@ impl Tracker {
             *self = Self::default();
         }
         let mut cleared = Vec::new();
-        for (volume, (writers_closed, seen)) in self.scan.take().map(|scan| scan.places).unwrap_or_default() {
+        for (volume, (writers_closed, seen)) in self.scan.take().map(|scan| scan.volumes).unwrap_or_default() {
             if let Some(state) = self.known.get_mut(&volume) {
                 state.is_read = seen != ScanResult::Unread;
             }

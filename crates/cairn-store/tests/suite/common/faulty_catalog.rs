@@ -128,13 +128,13 @@ impl Backend for FaultyMachine {
         })
     }
 
-    fn ask(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
+    fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
         Box::pin(async move {
             let fault = *self.faults.queries.lock();
             match fault {
-                None => self.inner.machine().ask(query).await,
+                None => self.inner.machine().query(query).await,
                 Some(Fault::Late) => {
-                    let response = self.inner.machine().ask(query).await;
+                    let response = self.inner.machine().query(query).await;
                     tokio::time::sleep(LATE).await;
                     response
                 }

@@ -1,7 +1,7 @@
 //! K3: which changes a lock allows, and when it ends under each combination of the two clocks.
 
 use super::*;
-use crate::records::{Body, VersionDetails, VersionSummary};
+use crate::records::{Body, VersionDetails, VersionRecord, VersionSummary};
 use crate::{ETag, ObjectMetadata, VersionId};
 
 const HOUR: i64 = 3_600_000;

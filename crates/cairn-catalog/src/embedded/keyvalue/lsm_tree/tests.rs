@@ -140,9 +140,9 @@ fn corruption_errors_name_the_file() {
     for victim in &victims {
         let content = std::fs::read(victim).unwrap();
         let mut broken = Vec::new();
-        for place in [0, content.len() / 4, content.len() / 2, content.len() - 1] {
+        for offset in [0, content.len() / 4, content.len() / 2, content.len() - 1] {
             let mut flipped = content.clone();
-            flipped[place] ^= 0x40;
+            flipped[offset] ^= 0x40;
             broken.push(Some(flipped));
         }
         broken.push(Some(content[..content.len() / 2].to_vec()));

@@ -12,8 +12,8 @@ fn scrubbing() -> LsmTreeEngine {
 fn flip(file: &Path) {
     use std::os::unix::fs::FileExt as _;
     let content = std::fs::read(file).unwrap();
-    let place = content.len() / 4;
-    File::options().write(true).open(file).unwrap().write_all_at(&[content[place] ^ 0x40], place as u64).unwrap();
+    let offset = content.len() / 4;
+    File::options().write(true).open(file).unwrap().write_all_at(&[content[offset] ^ 0x40], offset as u64).unwrap();
 }
 
 fn corrupt_file(store: &dyn KeyValue) -> PathBuf {

@@ -1,0 +1,40 @@
+//! `cairn admin job`.
+
+use crate::service::Service;
+
+/// The state of each instance of a job.
+fn states(service: &Service, name: &str) -> Vec<String> {
+    let list = service.json("job list");
+    let instances = list["items"].as_array().unwrap().iter().filter(|job| job["name"] == name);
+    instances.map(|job| job["state"].as_str().unwrap().to_owned()).collect()
+}
+
+fn wait_until_paused(service: &Service, name: &str) {
+    for _ in 0..600 {
+        if states(service, name) == ["paused"; 3] {
+            return;
+        }
+        std::thread::sleep(std::time::Duration::from_millis(50));
+    }
+    panic!("{}", service.text("job list"));
+}
+
+#[test]
+fn a_pause_survives_a_crash_and_mistakes_change_nothing() {
+    let service = Service::start();
+    for (name, instances) in [("heartbeat", 1), ("repair", 1), ("lifecycle", 1), ("key-shares", 1), ("chunk-store", 3)] {
+        assert_eq!(states(&service, name).len(), instances, "{name}");
+    }
+    service.assert_fails("job pause scrubb", 1, &["there is no job \"scrubb\"", "scrub, trash"]);
+    service.assert_fails("job pause heartbeat", 1, &["always runs"]);
+    assert!(service.text("job resume compaction").contains("was not paused"));
+    assert!(service.text("job pause Compaction").contains("Paused the job compaction"));
+    assert!(service.text("job pause compaction").contains("already paused"));
+    wait_until_paused(&service, "compaction");
+
+    let service = service.kill_and_restart();
+    wait_until_paused(&service, "compaction");
+    assert_eq!(service.json("job resume compaction")["changed"], true);
+    assert_eq!(service.json("job resume compaction")["changed"], false);
+    service.stop();
+}
