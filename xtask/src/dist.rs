@@ -1,4 +1,5 @@
-//! `cargo xtask dist`: builds the tarball, the Debian package, the container image and the chart archive, with their checksums.
+//! `cargo xtask dist`: builds the tarball, the Debian package, the container image, the debug symbols and the chart archive,
+//! with their checksums.
 
 mod archives;
 mod licences;
@@ -23,7 +24,13 @@ pub const MINUTES_MAX: u64 = 120;
 #[derive(Args)]
 pub struct Arguments {
     /// Build only these packages.
-    #[arg(long, value_name = "PACKAGE", value_delimiter = ',', ignore_case = true, default_value = "tarball,deb,image,chart")]
+    #[arg(
+        long,
+        value_name = "PACKAGE",
+        value_delimiter = ',',
+        ignore_case = true,
+        default_value = "tarball,deb,image,symbols,chart"
+    )]
     only: Vec<Package>,
     /// Package this static binary instead of building one. It must run on this machine.
     #[arg(long, value_name = "PATH")]
@@ -35,6 +42,7 @@ pub enum Package {
     Tarball,
     Deb,
     Image,
+    Symbols,
     Chart,
 }
 
@@ -77,6 +85,7 @@ pub fn build(context: &mut Context<'_>, packages: &[Package], binary: Option<&Pa
                 let archive = output.join(format!("cairn-{VERSION}-image-{}.oci.tar", std::env::consts::ARCH));
                 image::build(context, &prefix, &archive)?;
             }
+            Package::Symbols => context.run(Command::new("cp").arg(symbols_beside(&prefix)).arg(output))?,
             Package::Chart => {
                 let mut helm = Command::new(HELM.program(&context.workspace.tools()));
                 context.run(
@@ -89,7 +98,8 @@ pub fn build(context: &mut Context<'_>, packages: &[Package], binary: Option<&Pa
     write(&output.join("SHA256SUMS"), sums)
 }
 
-/// Fills `prefix` like `/usr/local`: the stripped static binary, man pages, completions and licences.
+/// Fills `prefix` like `/usr/local`: the stripped static binary, man pages, completions and licences. The binary's symbols go
+/// beside it.
 pub fn install(context: &mut Context<'_>, binary: Option<&Path>, prefix: &Path) -> anyhow::Result<()> {
     let binary = match binary {
         Some(binary) => binary.to_owned(),
@@ -101,7 +111,11 @@ pub fn install(context: &mut Context<'_>, binary: Option<&Path>, prefix: &Path) 
     let (cairn, share) = (prefix.join("bin/cairn"), prefix.join("share"));
     fresh_directory(prefix)?;
     std::fs::create_dir(prefix.join("bin"))?;
-    context.run(Command::new("strip").args(["--remove-section=.comment", "-o"]).args([&cairn, &binary]))?;
+    let symbols = symbols_beside(prefix);
+    context.run(Command::new("objcopy").args(["--only-keep-debug", "--compress-debug-sections"]).args([&binary, &symbols]))?;
+    let mut strip = Command::new("objcopy");
+    strip.args(["--strip-all", "--remove-section=.comment", "--remove-section=.gnu_debuglink", "--add-gnu-debuglink"]);
+    context.run(strip.args([&symbols, &binary, &cairn]))?;
     context.run(Command::new(&cairn).arg("man").arg(share.join("man/man1")))?;
     context.run(Command::new("gzip").args(["--best", "--no-name", "--recursive"]).arg(share.join("man")))?;
     for (shell, path) in [
@@ -127,11 +141,18 @@ pub fn install(context: &mut Context<'_>, binary: Option<&Path>, prefix: &Path) 
     normalize_modes(context, prefix)
 }
 
-/// Builds the static binary. Only the last step differs from a release build, so both share all compiled libraries.
+/// The file with the binary's symbols. The binary records its name, so that debuggers and backtraces find it.
+fn symbols_beside(prefix: &Path) -> PathBuf {
+    prefix.with_file_name(format!("cairn-{VERSION}-linux-{}.debug", std::env::consts::ARCH))
+}
+
+/// Builds the static binary. It has its own target directory, because `target/dist` holds the packages.
 fn compile(context: &mut Context<'_>) -> anyhow::Result<PathBuf> {
-    let mut command = context.workspace.cargo(&["rustc", "--locked", "--release", "--package", "cairn", "--bin", "cairn"]);
+    let mut command = context.workspace.cargo(&["rustc", "--locked", "--profile=dist", "--package", "cairn", "--bin", "cairn"]);
+    let target = context.workspace.target().join("xtask").join("static");
+    command.arg("--target-dir").arg(&target);
     context.run(command.args(["--", "-C", "target-feature=+crt-static"]))?;
-    Ok(context.workspace.target().join("release").join("cairn"))
+    Ok(target.join("dist").join("cairn"))
 }
 
 /// The static binary that the test suites package instead of building one.
