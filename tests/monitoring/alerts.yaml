@@ -37,6 +37,12 @@ tests:
         values: 0+0x59 1+0x9 0+0x49 1+0x120
       - series: 'cairn_lifecycle_lag_seconds{job="cairn"}'
         values: 600+0x119 90000+0x120
+      - series: 'cairn_job_paused{job="cairn", name="scrub"}'
+        values: 0+0x29 1+0x29 0+0x59 1+0x120
+      - series: 'cairn_job_stalled_seconds{job="cairn", name="repair"}'
+        values: 20+0x119 0+60x120
+      - series: 'cairn_job_panics_total{job="cairn", name="repair"}'
+        values: 0+0x119 1+0x120
       - series: 'cairn_tls_not_after_seconds{job="cairn", listener="s3"}'
         values: 612000+0x240
       - series: 'cairn_s3_requests_slowed_down_total{job="cairn"}'
@@ -76,6 +82,9 @@ tests:
           - {labels: '{alertname="CairnCatalogNeedsReview"}', value: 1}
           - {labels: '{alertname="CairnStandbyReadsDisabled"}', value: 1}
           - {labels: '{alertname="CairnLifecycleLag"}', value: 1}
+          - {labels: '{alertname="CairnJobPaused"}', value: 1}
+          - {labels: '{alertname="CairnJobStalled"}', value: 1}
+          - {labels: '{alertname="CairnJobPanicked"}', value: 1}
           - {labels: '{alertname="CairnCatalogTimeLag"}', value: 1}
           - {labels: '{alertname="CairnCertificate"}', value: 1}
           - {labels: '{alertname="CairnSlowsDown"}', value: 1}

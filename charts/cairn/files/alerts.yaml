@@ -65,6 +65,22 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations: {summary: "A bucket's lifecycle rules have not been fully applied for a day."}
+      - alert: CairnJobPaused
+        expr: max by (namespace, job, name) (cairn_job_paused{job="cairn"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations: {summary: "A background job has been paused for an hour."}
+      - alert: CairnJobStalled
+        expr: max by (namespace, job, name) (cairn_job_stalled_seconds{job="cairn"}) > 1800
+        labels: {severity: warning}
+        annotations: {summary: "A background job has work and has made no progress for 30 minutes."}
+      - alert: CairnJobPanicked
+        # The second clause finds a panic before the first scrape.
+        expr: >-
+          increase(cairn_job_panics_total{job="cairn"}[6h]) > 0
+          or cairn_job_panics_total{job="cairn"} > 0 unless cairn_job_panics_total{job="cairn"} offset 6h
+        labels: {severity: warning}
+        annotations: {summary: "A background job panicked and was restarted."}
       - alert: CairnCatalogTimeLag
         expr: max by (namespace, job) (abs(cairn_catalog_time_lag_seconds{job="cairn"})) > 3600
         for: 15m
