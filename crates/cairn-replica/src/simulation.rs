@@ -1,8 +1,9 @@
 //! Runs the replica layer under injected faults, in simulated time and from a seed.
 //!
-//! Three zones ([`zone`]) hang, fail, lose responses, apply writes late, lose their data and corrupt copies. The [`catalog`] is the real
-//! state machine, behind a network that loses messages. Gateways ([`gateway`]) crash and pause at any step. Clients ([`world`])
-//! put, get, copy, delete and disconnect. The [`checker`] knows what was acknowledged, inspects the zones directly, and verifies:
+//! Three zones ([`zone`]) hang, fail, lose responses, apply writes late, lose their data and corrupt copies. The [`catalog`] is
+//! the real state machine, behind a network that loses messages. Gateways ([`gateway`]) crash and pause at any step. Clients
+//! ([`world`]) put, get, copy, delete and disconnect. The [`checker`] knows what was acknowledged, inspects the zones directly,
+//! and verifies:
 //!
 //! - Invariant 1: an acknowledged write is in two zones at that moment, and reads back unchanged.
 //! - Invariant 4: no referenced copy is missing or corrupt, except through an injected fault. After a quiet period, the zones

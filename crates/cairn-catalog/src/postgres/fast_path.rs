@@ -242,7 +242,8 @@ impl FastPath<'_> {
         parameters![session_key(session).to_vec(), self.sessions.lock().lane(session)]
     }
 
-    /// Validates new data. Blobs are validated against the cached incarnations, which the statement compares with the stored ones.
+    /// Validates new data. Blobs are validated against the cached incarnations, which the statement compares with the stored
+    /// ones.
     fn content(&self, session: SessionId, content: &NewContent) -> Option<Content> {
         match content {
             NewContent::Encrypted { stored, length, salt: _ } if stored.encryption().is_none() => {

@@ -439,7 +439,8 @@ impl Inner {
         connection: &PooledConnection,
         query: &Query,
     ) -> Result<CatalogResult<QueryResult>, Failure> {
-        // `answer` reads the time of the last heartbeat itself. On a standby that time does not advance, but keys must expire (T1).
+        // `answer` reads the time of the last heartbeat itself. On a standby that time does not advance, but keys must expire
+        // (T1).
         let earliest =
             if connection.server.instance.is_primary() { CatalogTime(0) } else { self.pool.monitor().extrapolated_time() };
         // First tries a one-round-trip snapshot of the prefetched rows. If the query needs more, it runs again in an open

@@ -207,11 +207,11 @@ async fn scans_leave_zones_that_hang_and_block_few_threads() {
     };
     all_hang(true);
     for _ in 0..3 {
-        let request = list_tenants(40);
+        let requests = list_tenants(40);
         tokio::time::sleep(Duration::from_millis(500)).await;
         // Some callers cancel their requests.
-        request.iter().step_by(2).for_each(tokio::task::JoinHandle::abort);
-        for request in request.into_iter().skip(1).step_by(2) {
+        requests.iter().step_by(2).for_each(tokio::task::JoinHandle::abort);
+        for request in requests.into_iter().skip(1).step_by(2) {
             let failed = request.await.unwrap();
             assert!(matches!(failed, Err(CatalogError::Unavailable(_) | CatalogError::Busy(_))), "{failed:?}");
         }

@@ -80,7 +80,7 @@ async fn the_largest_body_fits_in_one_commit() {
         let mut blobs: Vec<NewBlob> =
             lengths.iter().chain([&rest]).filter(|some| !some.is_empty()).map(|some| world.blob(some, &[0, 1, 2])).collect();
         for replica in blobs.iter_mut().flat_map(|blob| &mut blob.content.chunks).flat_map(|chunk| &mut chunk.replicas) {
-            *replica = Some(catalog_conformance::replica(1, "a locator of 45 bytes, which is the maximum."));
+            *replica = Some(catalog_conformance::replica(1, "a locator whose length is that of a real one"));
         }
         NewContent::Blobs(blobs)
     };

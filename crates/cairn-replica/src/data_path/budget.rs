@@ -2,7 +2,7 @@
 //!
 //! An upload acquires bytes before it buffers them, and releases them when every zone has responded or was abandoned. An upload
 //! sends its partial chunk if it cannot acquire more, or if it is waiting for its client while others wait for memory
-//! ([`MemoryBudget::pressed`]).
+//! ([`MemoryBudget::wait_for_pressure`]).
 //!
 //! # Why there is no deadlock
 //!

@@ -185,7 +185,8 @@ impl BlobWriter {
         self.replicator.budget.wait_for_pressure().await;
     }
 
-    /// Sends the partial chunk to release its memory. Call it only at the end of the body or after [`BlobWriter::pressed`].
+    /// Sends the partial chunk to release its memory. Call it only at the end of the body or after
+    /// [`BlobWriter::wait_for_pressure`].
     pub fn flush(&mut self) -> Result<(), WriteError> {
         self.check()?;
         if self.chunk.is_some() { self.send() } else { Ok(()) }

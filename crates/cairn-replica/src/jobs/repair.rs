@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_types::{BlobId, ChunkId, ZoneIndex};
 use futures::stream::{self, StreamExt};
+use parking_lot::Mutex;
 
 use crate::catalog_port::{
     AddLocators, AddOutcome, Blob, ChunkRecord, ClearLocators, Incarnations, IncompletePosition, PortResult, Replica, ZoneSet,
@@ -94,13 +95,14 @@ const FIRST_SEEN_MAX: usize = 16_384;
 /// The repair job. Each gateway handles its own corruption reports, and the holder of the lease repairs incomplete blobs.
 pub fn job(replicator: &Arc<Replicator>, config: RepairConfig) -> Registration {
     let (replicator, rate) = (Arc::clone(replicator), config.bytes_per_second);
+    let lost = Arc::default();
     let registration = Registration::new("repair", config.idle_pause, move |context| Repair {
         context,
         replicator: Arc::clone(&replicator),
         config: config.clone(),
         from: None,
         first_seen: BTreeMap::new(),
-        lost: BTreeSet::new(),
+        lost: Arc::clone(&lost),
         lost_checked: (Duration::ZERO, None),
     });
     registration.lease("repair").rate_limit(rate, rate).progress(COPIES_REPAIRED).pausable()
@@ -114,8 +116,8 @@ struct Repair {
     from: Option<IncompletePosition>,
     /// When each recent incomplete blob was first seen.
     first_seen: BTreeMap<BlobId, Duration>,
-    /// Corrupt copies of chunks that have no other readable copy.
-    lost: BTreeSet<CorruptionReport>,
+    /// Corrupt copies of chunks that have no other readable copy. They outlive a panic, as their counter does.
+    lost: Arc<Mutex<BTreeSet<CorruptionReport>>>,
     /// The time of the last recheck of those copies, and its cursor.
     lost_checked: (Duration, Option<CorruptionReport>),
 }
@@ -345,8 +347,9 @@ impl Repair {
         if now.saturating_sub(*seen_at) < self.config.lost_pause && from.is_none() {
             return Ok(());
         }
-        let rest = self.lost.iter().filter(|report| from.as_ref().is_none_or(|from| *report > from));
-        let reports: Vec<CorruptionReport> = rest.take(self.config.reports_per_round).cloned().collect();
+        let is_next = |report: &&CorruptionReport| from.as_ref().is_none_or(|from| *report > from);
+        let reports: Vec<CorruptionReport> =
+            self.lost.lock().iter().filter(is_next).take(self.config.reports_per_round).cloned().collect();
         let has_more = reports.len() == self.config.reports_per_round;
         self.lost_checked = (now, reports.last().filter(|_| has_more).cloned());
         for report in reports {
@@ -359,7 +362,8 @@ impl Repair {
     }
 
     fn record(&mut self, report: CorruptionReport, result: &CheckResult) {
-        let (count_before, lost) = (self.lost.len(), &mut self.lost);
+        let mut lost = self.lost.lock();
+        let count_before = lost.len();
         match result {
             CheckResult::Settled => drop(lost.remove(&report)),
             CheckResult::Unknown => {}
@@ -390,7 +394,7 @@ impl Repair {
         if chunk.replica(report.zone, &incarnations) != Some(&replica) {
             // The copy is no longer referenced, perhaps because its disk was replaced. If it was the last one, the chunk is still
             // lost.
-            let was_lost = self.lost.contains(report);
+            let was_lost = self.lost.lock().contains(report);
             let is_lost =
                 was_lost && self.good_copy(&blob, report.id.ordinal, chunk, &incarnations, ZoneSet::EMPTY).await.is_none();
             return Ok(if is_lost { CheckResult::Lost } else { CheckResult::Settled });

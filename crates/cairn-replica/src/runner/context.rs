@@ -160,7 +160,7 @@ impl Context {
             state: activity.state,
             is_pausable,
             lease: self.lease.as_ref().map(|lease| lease.name.clone()),
-            has_lease: self.lease.as_ref().is_some_and(Lease::is_held),
+            has_lease: self.lease.as_ref().zip(self.leaseholder.get()).is_some_and(|(lease, holder)| lease.is_held(holder)),
             progress: progress.map(|counter| counter.0.to_owned()),
             counts: Counts(activity.counters.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect()),
             stalled_for: activity.stalled_since.map(|since| since.elapsed()).unwrap_or_default(),

@@ -62,8 +62,10 @@ impl Lease {
         Self { name, preferred_zone: zone.filter(|_| prefers_local), last: Mutex::default() }
     }
 
-    pub fn is_held(&self) -> bool {
-        self.last.lock().is_some_and(|last| last.is_held)
+    /// Whether the gateway's current session held the lease at the last check. An idle job may not check for days.
+    pub fn is_held(&self, holder: &Leaseholder) -> bool {
+        let session = holder.session.lock().as_ref().map(|session| session.id());
+        self.last.lock().is_some_and(|last| last.is_held && last.session == session)
     }
 
     /// Whether the gateway holds the lease. The only gateway of a catalog needs none.

@@ -19,7 +19,7 @@ use cairn_catalog::{
 use cairn_testkit::catalog_conformance::attributes;
 use cairn_testkit::sim_environment::SimClock;
 use cairn_types::codec::Record;
-use cairn_types::records::{BlobRecord, Body, Extent, ObjectOwnership, VersionRecord, VersionRow, Versioning};
+use cairn_types::records::{BlobRecord, Body, Extent, ObjectOwnership, UsageRecord, VersionRecord, VersionRow, Versioning};
 use cairn_types::{AccountId, BlobId, BucketId, Incarnation, ObjectKey, SessionId, StoreFormat, ZoneIndex};
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -202,7 +202,10 @@ impl SimCatalog {
         self.round_trip(async {
             let value = Some(VersionRow::Version(source.version.clone()).encode());
             let key = tables::current_key(self.bucket, key(target).as_bytes());
-            let mut rows = vec![ImportedRow::Plain { table: CURRENT, key, value }];
+            // Without the usage, the checker would report every such copy, also that of a live source.
+            let wanted = Some(UsageRecord { objects: 1, object_bytes: source.version.summary.length, ..UsageRecord::default() });
+            let usage = ImportedRow::Usage { bucket: self.bucket, found: None, wanted };
+            let mut rows = vec![ImportedRow::Plain { table: CURRENT, key, value }, usage];
             for found in self.state.blobs(source.blobs.iter().map(|blob| blob.id).collect()).await? {
                 let (id, record) = found.ok_or(CatalogError::SourceChanged)?;
                 rows.push(ImportedRow::Blob { id, record: Some(BlobRecord { references: record.references + 1, ..record }) });

@@ -238,8 +238,8 @@ impl Drop for Counted {
 }
 
 fn counted(length: usize) -> Bytes {
-    let scrub_for = LIVE.fetch_add(length, Ordering::Relaxed) + length;
-    LIVE_MAX.fetch_max(scrub_for, Ordering::Relaxed);
+    let live = LIVE.fetch_add(length, Ordering::Relaxed) + length;
+    LIVE_MAX.fetch_max(live, Ordering::Relaxed);
     Bytes::from_owner(Counted(vec![7; length]))
 }
 

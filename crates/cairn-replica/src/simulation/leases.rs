@@ -84,7 +84,9 @@ async fn one_gateway_holds_a_lease_and_another_takes_over() {
         assert!(holds(&first.orphans).await && !holds(&second.orphans).await);
     }
     let before = id(one);
+    assert!(first.scrub.status().has_lease);
     fixture.open_session(one).await;
+    assert!(!first.scrub.status().has_lease, "an idle job does not report the lease of an earlier session");
     assert!(holds(&first.orphans).await, "it goes on under its next session");
     pass(&fixture, 10, &[before, id(one), id(&other)]).await;
     assert!(holds(&first.orphans).await && !holds(&second.orphans).await);

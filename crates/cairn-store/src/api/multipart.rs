@@ -50,7 +50,8 @@ pub struct CopyPart {
 pub struct CompleteUpload {
     /// The upload.
     pub upload: UploadName,
-    /// The number and [`super::FoundUploadPart::sequence`] of each part of the object, in ascending order. There must be at least one.
+    /// The number and [`super::FoundUploadPart::sequence`] of each part of the object, in ascending order. There must be at least
+    /// one.
     pub parts: Vec<(u32, u64)>,
     /// The object's ETag and checksum, which the caller computed from those of the parts.
     pub digests: Digests,

@@ -2,11 +2,11 @@
 //!
 //! - A *needle* is SeaweedFS's unit of storage: a 64-bit key, a 32-bit cookie and data. The engine generates the key and the
 //!   cookie.
-//! - The data is a 64-byte header ([`ChunkHeader`]) followed by the chunk. The header holds the store, zone, incarnation, session and
-//!   chunk ID (S1), so every needle identifies its owner. It also keeps needles from being empty, which SeaweedFS treats as
+//! - The data is a 64-byte header ([`ChunkHeader`]) followed by the chunk. The header holds the store, zone, incarnation, session
+//!   and chunk ID (S1), so every needle identifies its owner. It also keeps needles from being empty, which SeaweedFS treats as
 //!   deleted.
-//! - A locator ([`NeedleAddress`]) holds the volume, key and cookie, and also the chunk's ID, length and incarnation. A range past the
-//!   end, a locator of another chunk or one of another incarnation is therefore refused without a request (B2, B7).
+//! - A locator ([`NeedleAddress`]) holds the volume, key and cookie, and also the chunk's ID, length and incarnation. A range
+//!   past the end, a locator of another chunk or one of another incarnation is therefore refused without a request (B2, B7).
 //! - The top [`HINT_BITS`] of a *key* are the writer's session. A volume's index holds only keys, offsets and sizes, so
 //!   [`crate::Zone::enumerate`] can skip earlier sessions without reading their needles (S2, S3).
 

@@ -329,8 +329,8 @@ impl Core {
         Ok(Ok(listing))
     }
 
-    /// Probes one volume. `unresponsive` lists the servers that have already failed in this probe. They are skipped, so that the probe
-    /// ends before the verification of the other servers expires.
+    /// Probes one volume. `unresponsive` lists the servers that have already failed in this probe. They are skipped, so that the
+    /// probe ends before the verification of the other servers expires.
     async fn probe_volume(
         &self,
         volume: u32,

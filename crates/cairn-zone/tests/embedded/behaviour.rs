@@ -165,15 +165,15 @@ async fn closed_with_one_chunk() -> (Machine, cairn_types::Locator) {
 fn a_moved_directory_is_neither_behind_nor_recreated() {
     simulate(async {
         let (mut machine, locator) = closed_with_one_chunk().await;
-        let (address, aside) = (Path::new("/data/gland"), Path::new("/data/aside"));
-        machine.disk.boot().rename(address, aside).await.expect("moving it away");
+        let (path, aside) = (Path::new("/data/gland"), Path::new("/data/aside"));
+        machine.disk.boot().rename(path, aside).await.expect("moving it away");
         // The recorded position lags, and a new zone has none.
         for recorded_position in [1, 0] {
             let opened = machine.try_open(no_reserve(), recorded_position).await;
             assert!(matches!(opened, Err(OpenError::Io(_))), "an absent zone was evaluated, with {recorded_position} recorded");
-            assert!(machine.disk.boot().metadata(address).await.is_err(), "a directory was made in its place");
+            assert!(machine.disk.boot().metadata(path).await.is_err(), "a directory was made in its place");
         }
-        machine.disk.boot().rename(aside, address).await.expect("putting it back");
+        machine.disk.boot().rename(aside, path).await.expect("putting it back");
         expect(&machine.open(no_reserve()).await, &locator, chunk_id(1), &payload(1, 10)).await;
     });
 }
@@ -191,9 +191,9 @@ impl Presence for MovedWhenChecked {
 fn a_directory_that_comes_or_goes_while_it_is_opened_is_refused() {
     simulate(async {
         let (mut machine, locator) = closed_with_one_chunk().await;
-        let (address, aside) = (Path::new("/data/gland"), Path::new("/data/aside"));
+        let (path, aside) = (Path::new("/data/gland"), Path::new("/data/aside"));
         for recorded_position in [1, 0] {
-            for (from, to) in [(address, aside), (aside, address)] {
+            for (from, to) in [(path, aside), (aside, path)] {
                 let presence = Arc::new(MovedWhenChecked(machine.disk.boot(), from, to));
                 let opened = EmbeddedZone::open(Opening { presence, recorded_position, ..machine.opening(no_reserve()) }).await;
                 assert!(matches!(opened, Err(OpenError::Refused(_))), "moved to {to:?}, with {recorded_position} recorded");

@@ -199,12 +199,12 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
     let zone = subject.zone();
     let kept = Written::write(&*zone, 0, 20).await;
     subject.engine().probe(true).await.expect("a probe");
-    let addresses = [weed.master_directory(0), weed.volume_directory(0)];
+    let paths = [weed.master_directory(0), weed.volume_directory(0)];
     let aside = |number: usize| directory.path().join(format!("aside-{number}"));
     weed.kill_all();
-    for (number, address) in addresses.iter().enumerate() {
-        std::fs::rename(address, aside(number)).expect("moving aside");
-        std::fs::create_dir_all(address).expect("a directory");
+    for (number, path) in paths.iter().enumerate() {
+        std::fs::rename(path, aside(number)).expect("moving aside");
+        std::fs::create_dir_all(path).expect("a directory");
     }
     weed.start_all();
     // It creates volumes with our collection name and the same numbers as soon as it is asked for one.
@@ -219,9 +219,9 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
         assert!(probed.unverified.is_some() && probed.quarantined_volumes.is_empty(), "{probed:?}");
     }
     weed.kill_all();
-    for (number, address) in addresses.iter().enumerate() {
-        std::fs::remove_dir_all(address).expect("removing");
-        std::fs::rename(aside(number), address).expect("moving back");
+    for (number, path) in paths.iter().enumerate() {
+        std::fs::remove_dir_all(path).expect("removing");
+        std::fs::rename(aside(number), path).expect("moving back");
     }
     weed.start_all();
     probe_until(&subject, "its own is back", is_healthy).await;
@@ -285,9 +285,9 @@ async fn a_reused_number_is_another_volume() {
     weed.kill_all();
     let aside = directory.path().join("aside");
     std::fs::rename(weed.volume_directory(0), &aside).expect("moving aside");
-    for address in [weed.volume_directory(0), weed.master_directory(0)] {
-        let _ = std::fs::remove_dir_all(&address);
-        std::fs::create_dir_all(&address).expect("a directory");
+    for path in [weed.volume_directory(0), weed.master_directory(0)] {
+        let _ = std::fs::remove_dir_all(&path);
+        std::fs::create_dir_all(&path).expect("a directory");
     }
     weed.start_all();
     for turn in 0..10 {

@@ -85,19 +85,19 @@ async fn an_offline_volume_server_loses_nothing() {
     let mut kept = Written::write(&*zone, 20, 9_000).await;
     let (gone, locator, _) = kept.0.remove(4);
     delete(&*zone, &locator, gone).await.expect("deleting");
-    let (id, address, bytes) = kept.0.remove(0);
+    let (id, first_locator, bytes) = kept.0.remove(0);
     // The outcome of deleting this chunk during the outage is unknown.
     let (tried_with, elsewhere, _) = kept.0.remove(0);
 
     weed.hang_volume_server(0);
-    assert!(expect_unavailable(zone.read(&address, id, 0, 10).await));
+    assert!(expect_unavailable(zone.read(&first_locator, id, 0, 10).await));
     assert!(expect_unavailable(zone.write(zone_conformance::WRITER, id, vec![bytes.clone()]).await));
     assert!(expect_unavailable(delete(&*zone, &elsewhere, tried_with).await));
     weed.wake_volume_server(0);
-    retry_until_ok(|| zone.read(&address, id, 0, 10)).await;
+    retry_until_ok(|| zone.read(&first_locator, id, 0, 10)).await;
 
     weed.kill_volume_server(0);
-    assert!(expect_unavailable(zone.read(&address, id, 0, 10).await));
+    assert!(expect_unavailable(zone.read(&first_locator, id, 0, 10).await));
     assert!(expect_unavailable(zone.write(zone_conformance::WRITER, id, vec![bytes.clone()]).await));
     assert!(expect_unavailable(delete(&*zone, &elsewhere, tried_with).await));
     // Once the master notices, the server's volumes drop out of its list.
@@ -105,7 +105,7 @@ async fn an_offline_volume_server_loses_nothing() {
     assert!(expect_unavailable(zone.usage().await));
 
     weed.start_volume_server(0);
-    retry_until_ok(|| zone.read(&address, id, 0, 10)).await;
+    retry_until_ok(|| zone.read(&first_locator, id, 0, 10)).await;
     retry_until_ok(|| zone.enumerate(cairn_types::SessionId(0), None, 100)).await;
     kept.assert_readable(&*zone).await;
     assert!(matches!(zone.read(&locator, gone, 0, 1).await, Err(ZoneError::NotFound)), "a deletion outlives a kill");
@@ -444,8 +444,8 @@ async fn replicas_inside_the_zone_are_written_read_and_deleted() {
             zone.read(&locator, gone, 0, 1).await,
             Err(ZoneError::NotFound | ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_))
         ));
-        let (id, address, _) = &kept.0[0];
-        assert!(delete(&*zone, address, *id).await.is_err(), "not while a copy is away: it would come back with it");
+        let (id, first_locator, _) = &kept.0[0];
+        assert!(delete(&*zone, first_locator, *id).await.is_err(), "not while a copy is away: it would come back with it");
         let (id, _, bytes) = kept.0.remove(0);
         assert!(expect_unavailable(zone.write(zone_conformance::WRITER, id, vec![bytes]).await));
         weed.start_volume_server(number);
