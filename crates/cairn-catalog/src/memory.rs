@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::embedded::keyvalue::model::Model;
 use crate::embedded::keyvalue::{KeyValue, Position, Snapshot};
-use crate::state::{Command, Outcome, Overlay, Query, QueryResult, StateReader, Transaction, Write, response, sequence};
+use crate::state::{Command, Outcome, Overlay, Query, QueryResult, StateReader, Transaction, Write, run_query, sequence};
 use crate::{Backend, BackendCatalog, CatalogFuture, CatalogResult, Fence, Limits};
 
 /// A catalog in memory, without a log, for tests. Nothing survives the process.
@@ -121,7 +121,7 @@ impl Backend for MemoryMachine {
             // A read-only transaction also sees the writes in the overlay.
             let view = Transaction::new(&snapshot, &state.overlay, &self.limits, now)?;
             let reader: &dyn StateReader = &view;
-            response(reader, &self.limits, now.catalog, query)
+            run_query(reader, &self.limits, now.catalog, query)
         })
     }
 }

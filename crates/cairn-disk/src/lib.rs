@@ -42,8 +42,6 @@ pub struct Metadata {
     pub inode: u64,
     /// The number of hard links. 0 means that the open file was deleted.
     pub links: u64,
-    /// Whether the name is a directory.
-    pub is_directory: bool,
 }
 
 /// How [`Disk::open`] opens a file.

@@ -42,13 +42,7 @@ struct RealLock {
 impl LockGuard for RealLock {}
 
 fn convert(metadata: &fs::Metadata) -> Metadata {
-    Metadata {
-        length: metadata.len(),
-        device: metadata.dev(),
-        inode: metadata.ino(),
-        links: metadata.nlink(),
-        is_directory: metadata.is_dir(),
-    }
+    Metadata { length: metadata.len(), device: metadata.dev(), inode: metadata.ino(), links: metadata.nlink() }
 }
 
 impl Disk for RealDisk {

@@ -52,12 +52,6 @@ impl Edited {
         let overlaps = |modified: &Range<usize>| modified.start < range.end && range.start < modified.end;
         self.removed.contains(file) || self.modified.get(file).is_some_and(|ranges| ranges.iter().any(overlaps))
     }
-
-    /// Whether this file was removed, replaced or renamed.
-    #[must_use]
-    pub fn is_removed(&self, file: &Path) -> bool {
-        self.removed.contains(file)
-    }
 }
 
 /// Applies the edits that the input describes.

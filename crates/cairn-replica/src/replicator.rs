@@ -95,10 +95,6 @@ pub struct Counters {
     pub stragglers_registered: AtomicU64,
     /// Stragglers that were rejected and deleted.
     pub stragglers_refused: AtomicU64,
-    /// Writes that were abandoned because their zone was too slow.
-    pub writes_abandoned: AtomicU64,
-    /// Unreferenced copies that their writer deleted.
-    pub copies_discarded: AtomicU64,
     /// Hedged reads.
     pub reads_hedged: AtomicU64,
     /// Data bytes that were read from the chunk cache.

@@ -156,10 +156,6 @@ pub struct ZoneHealth {
     pub reads_pass: bool,
     /// Whether a write failed for lack of space and no write of that size has succeeded since.
     pub is_full: bool,
-    /// The 95th percentile of recent small writes.
-    pub write_latency: Option<Duration>,
-    /// The 95th percentile of recent small reads.
-    pub read_latency: Option<Duration>,
     /// The bytes of pending writes.
     pub write_bytes: usize,
 }
@@ -297,12 +293,6 @@ impl Zones {
         self.started + at
     }
 
-    /// The deadlines and limits.
-    #[must_use]
-    pub fn config(&self) -> &ZonesConfig {
-        &self.config
-    }
-
     /// The largest chunk size that suits all zones, in stored bytes.
     #[must_use]
     pub fn chunk_bytes_wanted(&self) -> usize {
@@ -418,8 +408,6 @@ impl Zones {
             writes_pass: stats.write.breaker.is_closed(),
             reads_pass: stats.read.breaker.is_closed(),
             is_full: stats.write.refused_bytes.is_some(),
-            write_latency: stats.write.latency(0).percentile(95),
-            read_latency: stats.read.latency(0).percentile(95),
             write_bytes: stats.write.bytes,
         }
     }

@@ -72,7 +72,6 @@ pub enum Fault {
 #[derive(Debug, Clone)]
 pub struct Rule {
     operations: Vec<Operation>,
-    chunk: Option<ChunkId>,
     fault: Fault,
     chance: f64,
     skip: u64,
@@ -83,20 +82,13 @@ impl Rule {
     /// Hits every call of this operation.
     #[must_use]
     pub fn on(operation: Operation, fault: Fault) -> Self {
-        Self { operations: vec![operation], chunk: None, fault, chance: 1.0, skip: 0, times: u64::MAX }
+        Self { operations: vec![operation], fault, chance: 1.0, skip: 0, times: u64::MAX }
     }
 
     /// Hits every call.
     #[must_use]
     pub fn on_all(fault: Fault) -> Self {
         Self { operations: Operation::ALL.to_vec(), ..Self::on(Operation::Write, fault) }
-    }
-
-    /// Hits only calls for this chunk.
-    #[must_use]
-    pub fn of_chunk(mut self, id: ChunkId) -> Self {
-        self.chunk = Some(id);
-        self
     }
 
     /// Hits each call with this probability, 0 to 1.
@@ -121,10 +113,6 @@ impl Rule {
     }
 }
 
-/// Identifies a rule for [`FaultyZone::remove`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RuleId(u64);
-
 /// A zone with faults. Clones share rules and state.
 #[derive(Clone)]
 pub struct FaultyZone {
@@ -136,8 +124,7 @@ pub struct FaultyZone {
 
 struct State {
     random: ChaCha8Rng,
-    rules: Vec<(RuleId, Rule)>,
-    rule_next: u64,
+    rules: Vec<Rule>,
     away: Option<String>,
     calls: [u64; Operation::ALL.len()],
     hits: u64,
@@ -167,7 +154,6 @@ impl FaultyZone {
         let state = State {
             random: ChaCha8Rng::seed_from_u64(seed),
             rules: Vec::new(),
-            rule_next: 0,
             away: None,
             calls: [0; Operation::ALL.len()],
             hits: 0,
@@ -183,17 +169,8 @@ impl FaultyZone {
     }
 
     /// Appends a rule.
-    pub fn inject(&self, rule: Rule) -> RuleId {
-        let mut state = self.state.lock();
-        let id = RuleId(state.rule_next);
-        state.rule_next += 1;
-        state.rules.push((id, rule));
-        id
-    }
-
-    /// Removes a rule. Calls that it blocked stay blocked until [`FaultyZone::release`].
-    pub fn remove(&self, id: RuleId) {
-        self.state.lock().rules.retain(|(own, _)| *own != id);
+    pub fn inject(&self, rule: Rule) {
+        self.state.lock().rules.push(rule);
     }
 
     /// Removes all rules, brings the zone back online and releases hung calls.
@@ -247,12 +224,12 @@ impl FaultyZone {
         }
     }
 
-    fn choose(&self, operation: Operation, names: impl Fn(ChunkId) -> bool) -> Option<Fault> {
+    fn choose(&self, operation: Operation) -> Option<Fault> {
         let mut guard = self.state.lock();
         let state = &mut *guard;
         state.calls[operation as usize] += 1;
-        for (_, rule) in &mut state.rules {
-            if !rule.operations.contains(&operation) || rule.chunk.is_some_and(|id| !names(id)) || rule.times == 0 {
+        for rule in &mut state.rules {
+            if !rule.operations.contains(&operation) || rule.times == 0 {
                 continue;
             }
             if rule.skip > 0 {
@@ -322,7 +299,7 @@ impl Zone for FaultyZone {
 
     fn write(&self, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> BoxFuture<'_, Result<Placed, ZoneError>> {
         async move {
-            let fault = self.choose(Operation::Write, |target| target == id);
+            let fault = self.choose(Operation::Write);
             let placed = self.with_faults(fault.as_ref(), self.inner.write(session, id, pieces)).await?;
             if matches!(fault, Some(Fault::LoseAfterResponse)) {
                 for result in self.inner.delete(&[(placed.locator.clone(), id)]).await {
@@ -342,7 +319,7 @@ impl Zone for FaultyZone {
         length: usize,
     ) -> BoxFuture<'a, Result<Bytes, ZoneError>> {
         async move {
-            let fault = self.choose(Operation::Read, |target| target == id);
+            let fault = self.choose(Operation::Read);
             let bytes = self.with_faults(fault.as_ref(), self.inner.read(locator, id, offset, length)).await?;
             Ok(if matches!(fault, Some(Fault::FlipBit)) { self.flip_bit(&bytes) } else { bytes })
         }
@@ -351,7 +328,7 @@ impl Zone for FaultyZone {
 
     fn delete<'a>(&'a self, chunks: &'a [(Locator, ChunkId)]) -> BoxFuture<'a, Vec<Result<(), ZoneError>>> {
         async move {
-            let fault = self.choose(Operation::Delete, |target| chunks.iter().any(|(_, id)| *id == target));
+            let fault = self.choose(Operation::Delete);
             let work = async { Ok(self.inner.delete(chunks).await) };
             match self.with_faults(fault.as_ref(), work).await {
                 Ok(results) => results,
@@ -362,27 +339,17 @@ impl Zone for FaultyZone {
     }
 
     fn enumerate(&self, since: SessionId, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, Result<Page, ZoneError>> {
-        async move {
-            let fault = self.choose(Operation::Enumerate, |_| false);
-            self.with_faults(fault.as_ref(), self.inner.enumerate(since, from, count_max)).await
-        }
+        async move { self.with_faults(self.choose(Operation::Enumerate).as_ref(), self.inner.enumerate(since, from, count_max)).await }
         .boxed()
     }
 
     fn sparse(&self, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, Result<Page, ZoneError>> {
-        async move {
-            let fault = self.choose(Operation::Enumerate, |_| false);
-            self.with_faults(fault.as_ref(), self.inner.sparse(from, count_max)).await
-        }
-        .boxed()
+        async move { self.with_faults(self.choose(Operation::Enumerate).as_ref(), self.inner.sparse(from, count_max)).await }
+            .boxed()
     }
 
     fn usage(&self) -> BoxFuture<'_, Result<Usage, ZoneError>> {
-        async move {
-            let fault = self.choose(Operation::Usage, |_| false);
-            self.with_faults(fault.as_ref(), self.inner.usage()).await
-        }
-        .boxed()
+        async move { self.with_faults(self.choose(Operation::Usage).as_ref(), self.inner.usage()).await }.boxed()
     }
 
     fn quarantined_volumes(&self) -> BTreeSet<u32> {
@@ -395,8 +362,7 @@ impl Zone for FaultyZone {
 
     fn release_quarantine(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
         async move {
-            let fault = self.choose(Operation::ReleaseQuarantine, |_| false);
-            self.with_faults(fault.as_ref(), self.inner.release_quarantine(volume)).await
+            self.with_faults(self.choose(Operation::ReleaseQuarantine).as_ref(), self.inner.release_quarantine(volume)).await
         }
         .boxed()
     }

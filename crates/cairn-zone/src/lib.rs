@@ -17,15 +17,11 @@ use futures::future::BoxFuture;
 /// What an engine supports. Callers and tests check this instead of silently skipping features.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Capabilities {
-    /// The engine's name in logs and status, for example `embedded`.
-    pub engine: &'static str,
     /// Maximum chunk size, in stored bytes.
     pub chunk_bytes_max: usize,
     /// Preferred maximum size of new chunks, in stored bytes. Repair and migration may still write larger chunks from other
     /// zones.
     pub chunk_bytes_wanted: usize,
-    /// Whether [`Zone::read`] of a range reads only that range from disk.
-    pub ranged_read: bool,
     /// Whether an acknowledged write survives power loss of the whole zone.
     pub durable: bool,
 }

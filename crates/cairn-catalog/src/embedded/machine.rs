@@ -25,7 +25,7 @@ use super::log::outline::Change;
 use super::log::replicated::Replicated;
 use super::log::sequencer::{Context, Machine, Unavailable};
 use super::log::writes::encoded_length;
-use crate::state::{Command, Outcome, Overlay, Query, QueryResult, response, sequence};
+use crate::state::{Command, Outcome, Overlay, Query, QueryResult, run_query, sequence};
 use crate::{Backend, BackendCatalog, CatalogError, CatalogFuture, CatalogResult, Fence, Limits, RetireIncarnation};
 
 /// How often a hung read checks whether reads have failed over to another zone.
@@ -199,7 +199,7 @@ impl LogMachine {
         let (read, steps) = (state.clone(), progress.clone());
         let scan = move || {
             let view = MonitoredSnapshot::new(read.snapshot(), steps);
-            let response = response(&view, &limits, now, query);
+            let response = run_query(&view, &limits, now, query);
             (response, view.failure().map(|detail| (read, detail)))
         };
         match permit {

@@ -26,7 +26,7 @@ use super::settings::{PostgresSettings, Replication};
 use super::writes::{commit, statements};
 use crate::state::quota::growing_bucket;
 use crate::state::reader::{Overlay, Table, Write};
-use crate::state::{Command, Outcome, Query, QueryResult, StateReader, response, sequence, tables};
+use crate::state::{Command, Outcome, Query, QueryResult, StateReader, run_query, sequence, tables};
 use crate::{
     Backend, CatalogError, CatalogFuture, CatalogResult, CloseSilentSessions, ConfirmedSettings, Fence, Generations, Limits,
     SessionView,
@@ -439,7 +439,7 @@ impl Inner {
         connection: &PooledConnection,
         query: &Query,
     ) -> Result<CatalogResult<QueryResult>, Failure> {
-        // `answer` reads the time of the last heartbeat itself. On a standby that time does not advance, but keys must expire
+        // `run_query` reads the time of the last heartbeat itself. On a standby that time does not advance, but keys must expire
         // (T1).
         let earliest =
             if connection.server.instance.is_primary() { CatalogTime(0) } else { self.pool.monitor().extrapolated_time() };
@@ -461,7 +461,7 @@ impl Inner {
             send(connection, BEGIN_SNAPSHOT, None, fetches, end, &mut cache).await?;
             for _ in 0..EVALUATIONS_MAX {
                 let reader: &dyn StateReader = &cache;
-                let result = response(reader, &self.limits, earliest, query.clone());
+                let result = run_query(reader, &self.limits, earliest, query.clone());
                 if cache.is_missing() {
                     if is_prefetch_only {
                         break;

@@ -250,7 +250,7 @@ fn change(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome
 }
 
 /// Evaluates a query. Due times are compared with `now`, or with the time of the last commit if that is later.
-pub fn response(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, query: Query) -> Result<QueryResult, CatalogError> {
+pub fn run_query(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, query: Query) -> Result<QueryResult, CatalogError> {
     let page = limits.page_length_max;
     let time = || Ok::<_, CatalogError>(now.max(CatalogTime(meta(reader, META_TIME)?)));
     Ok(match query {

@@ -6,7 +6,7 @@
 //!
 //! - [`tables`]: the tables and their keys.
 //! - [`Command`], [`Outcome`], [`evaluate`]: one command on one transaction.
-//! - [`Query`], [`QueryResult`], [`answer`]: one query on a reader.
+//! - [`Query`], [`QueryResult`], [`run_query`]: one query on a reader.
 //! - [`sequence`]: turns a command into its writes, for the backends.
 
 pub(crate) mod blobs;
@@ -32,7 +32,8 @@ pub(crate) mod uploads;
 mod versions;
 mod zones;
 
-pub use command::{Command, Outcome, Query, QueryResult, evaluate, response};
+pub use command::{Command, Outcome, Query, QueryResult, evaluate, run_query};
+pub(crate) use reader::is_empty_range;
 pub use reader::{Overlay, StateReader};
 pub use row::{Table, Write};
 pub use transaction::Transaction;

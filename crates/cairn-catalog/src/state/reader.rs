@@ -106,7 +106,7 @@ impl Overlay {
 
     pub(super) fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> OverlayIterator<'_> {
         match self.tables.get(&table) {
-            Some(rows) if !crosses(from, to) => {
+            Some(rows) if !is_empty_range(from, to) => {
                 Box::new(rows.range::<[u8], _>((from, to)).map(|(key, row)| (key.clone(), row.value.clone())))
             }
             _ => Box::new(std::iter::empty()),
@@ -131,7 +131,7 @@ impl Overlay {
 pub(super) type OverlayIterator<'a> = Box<dyn Iterator<Item = (Bytes, Option<Bytes>)> + 'a>;
 
 /// Whether the bounds are inverted or empty. `BTreeMap::range` panics on some such bounds.
-fn crosses(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
+pub(crate) fn is_empty_range(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
     match (from, to) {
         (Bound::Included(from), Bound::Included(to)) => from > to,
         (Bound::Included(from) | Bound::Excluded(from), Bound::Included(to) | Bound::Excluded(to)) => from >= to,

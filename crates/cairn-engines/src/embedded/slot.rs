@@ -12,15 +12,14 @@ use parking_lot::RwLock;
 /// A [`Zone`] that forwards to whichever incarnation is open.
 pub struct ZoneSlot {
     state: RwLock<Result<Arc<dyn Zone>, String>>,
-    engine: &'static str,
     chunk_bytes_max: usize,
     kept_aside: RwLock<Vec<String>>,
 }
 
 impl ZoneSlot {
-    /// An empty slot. `engine` and `chunk_bytes_max` are the capabilities that it reports while it is empty.
-    pub(crate) fn new(engine: &'static str, chunk_bytes_max: usize) -> Self {
-        Self { state: RwLock::new(Err("it is being opened".to_owned())), engine, chunk_bytes_max, kept_aside: RwLock::default() }
+    /// An empty slot. It reports `chunk_bytes_max` while it is empty.
+    pub(crate) fn new(chunk_bytes_max: usize) -> Self {
+        Self { state: RwLock::new(Err("it is being opened".to_owned())), chunk_bytes_max, kept_aside: RwLock::default() }
     }
 
     /// Brings the zone online.
@@ -54,13 +53,7 @@ impl Zone for ZoneSlot {
             return zone.capabilities();
         }
         let longest = self.chunk_bytes_max;
-        Capabilities {
-            engine: self.engine,
-            chunk_bytes_max: longest,
-            chunk_bytes_wanted: longest,
-            ranged_read: true,
-            durable: true,
-        }
+        Capabilities { chunk_bytes_max: longest, chunk_bytes_wanted: longest, durable: true }
     }
 
     fn incarnation(&self) -> Option<Incarnation> {

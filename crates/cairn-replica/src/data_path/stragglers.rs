@@ -149,9 +149,7 @@ impl Job for Discard {
             let present = self.batch.drain(..).filter(|(replica, _)| Some(replica.incarnation) == incarnation);
             let present: Vec<(Locator, ChunkId)> = present.map(|(replica, id)| (replica.locator, id)).collect();
             if !present.is_empty() {
-                let responses = replicator.zones.delete(self.zone, &present).await;
-                let deleted = responses.iter().filter(|response| response.is_ok()).count();
-                Counters::add(&replicator.counters.copies_discarded, deleted);
+                replicator.zones.delete(self.zone, &present).await;
             }
             Ok(false)
         })

@@ -446,7 +446,6 @@ async fn await_stragglers(
     }
     if !over_limit.is_empty() {
         // The pending futures cannot be dropped individually. With three copies, at most one is pending anyway.
-        Counters::add(&replicator.counters.writes_abandoned, over_limit.len());
         for zone in placement.pending() {
             blob.change(|progress| progress.end_write(ordinal, zone));
         }

@@ -249,13 +249,7 @@ impl SimZone {
 impl Zone for SimZone {
     fn capabilities(&self) -> Capabilities {
         let longest = self.chunk_bytes_max;
-        Capabilities {
-            engine: "simulation",
-            chunk_bytes_max: longest,
-            chunk_bytes_wanted: longest,
-            ranged_read: true,
-            durable: true,
-        }
+        Capabilities { chunk_bytes_max: longest, chunk_bytes_wanted: longest, durable: true }
     }
 
     fn incarnation(&self) -> Option<Incarnation> {

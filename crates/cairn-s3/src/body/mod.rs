@@ -313,11 +313,6 @@ impl<'a> VerifiedBody<'a> {
         }
     }
 
-    /// Takes the error, if the body has failed.
-    pub fn take_failure(&mut self) -> Option<S3Error> {
-        self.failure.take()
-    }
-
     /// Reads and verifies the whole body, for parsing.
     pub async fn read_all(&mut self, bytes_max: usize) -> Result<Bytes, S3Error> {
         if self.length > bytes_max as u64 {

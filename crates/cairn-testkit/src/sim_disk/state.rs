@@ -233,12 +233,12 @@ impl State {
     }
 
     pub(super) fn metadata_of(&self, inode: Inode) -> io::Result<cairn_disk::Metadata> {
-        let (length, links, is_directory) = match (self.files.get(&inode), self.directories.get(&inode)) {
-            (Some(file), _) => (file.current.len() as u64, file.links, false),
-            (None, Some(directory)) => (0, directory.links, true),
+        let (length, links) = match (self.files.get(&inode), self.directories.get(&inode)) {
+            (Some(file), _) => (file.current.len() as u64, file.links),
+            (None, Some(directory)) => (0, directory.links),
             (None, None) => return Err(not_found()),
         };
-        Ok(cairn_disk::Metadata { length, device: 0, inode, links, is_directory })
+        Ok(cairn_disk::Metadata { length, device: 0, inode, links })
     }
 
     pub(super) fn open(&mut self, path: &Path, create: bool) -> io::Result<Inode> {

@@ -261,13 +261,7 @@ fn foreign() -> ZoneError {
 impl Zone for EmbeddedZone {
     fn capabilities(&self) -> Capabilities {
         let chunk_bytes_max = self.shared.settings.chunk_bytes_max;
-        Capabilities {
-            engine: "embedded",
-            chunk_bytes_max,
-            chunk_bytes_wanted: chunk_bytes_max,
-            ranged_read: true,
-            durable: true,
-        }
+        Capabilities { chunk_bytes_max, chunk_bytes_wanted: chunk_bytes_max, durable: true }
     }
 
     fn incarnation(&self) -> Option<Incarnation> {

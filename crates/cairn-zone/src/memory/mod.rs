@@ -14,14 +14,13 @@ use parking_lot::Mutex;
 
 use crate::{Capabilities, Found, Page, Placed, Usage, Zone, ZoneError};
 
-/// Default maximum chunk size, bytes.
-pub const CHUNK_BYTES_MAX_DEFAULT: usize = 8 * 1024 * 1024;
+/// The maximum chunk size.
+const CHUNK_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// A zone in memory. Clones share their content.
 #[derive(Clone)]
 pub struct MemoryZone {
     shared: Arc<Mutex<State>>,
-    chunk_bytes_max: usize,
 }
 
 struct State {
@@ -50,19 +49,7 @@ impl MemoryZone {
     #[must_use]
     pub fn with_capacity(incarnation: Incarnation, capacity_bytes: u64) -> Self {
         let state = State { incarnation, capacity_bytes, next: 1, chunks: BTreeMap::new(), bytes: 0 };
-        Self { shared: Arc::new(Mutex::new(state)), chunk_bytes_max: CHUNK_BYTES_MAX_DEFAULT }
-    }
-
-    /// Sets the maximum chunk size, bytes.
-    #[must_use]
-    pub fn with_chunk_bytes_max(mut self, chunk_bytes_max: usize) -> Self {
-        self.chunk_bytes_max = chunk_bytes_max;
-        self
-    }
-
-    /// Sets the capacity in stored bytes.
-    pub fn set_capacity(&self, capacity_bytes: u64) {
-        self.shared.lock().capacity_bytes = capacity_bytes;
+        Self { shared: Arc::new(Mutex::new(state)) }
     }
 
     /// Drops all chunks and starts a new incarnation, like a zone whose disk was replaced (L7).
@@ -93,10 +80,10 @@ fn decode(locator: &Locator) -> Result<(Incarnation, u64), ZoneError> {
 }
 
 impl State {
-    fn write(&mut self, session: SessionId, id: ChunkId, pieces: &[Bytes], chunk_bytes_max: usize) -> Result<Placed, ZoneError> {
+    fn write(&mut self, session: SessionId, id: ChunkId, pieces: &[Bytes]) -> Result<Placed, ZoneError> {
         let length: usize = pieces.iter().map(Bytes::len).sum();
-        if length > chunk_bytes_max {
-            return Err(ZoneError::Refused(format!("a chunk of {length} bytes exceeds the limit of {chunk_bytes_max}")));
+        if length > CHUNK_BYTES_MAX {
+            return Err(ZoneError::Refused(format!("a chunk of {length} bytes exceeds the limit of {CHUNK_BYTES_MAX}")));
         }
         if self.bytes.saturating_add(length as u64) > self.capacity_bytes {
             return Err(ZoneError::Full(format!("{} of {} bytes are in use", self.bytes, self.capacity_bytes)));
@@ -176,14 +163,7 @@ impl State {
 
 impl Zone for MemoryZone {
     fn capabilities(&self) -> Capabilities {
-        let longest = self.chunk_bytes_max;
-        Capabilities {
-            engine: "memory",
-            chunk_bytes_max: longest,
-            chunk_bytes_wanted: longest,
-            ranged_read: true,
-            durable: false,
-        }
+        Capabilities { chunk_bytes_max: CHUNK_BYTES_MAX, chunk_bytes_wanted: CHUNK_BYTES_MAX, durable: false }
     }
 
     fn incarnation(&self) -> Option<Incarnation> {
@@ -191,7 +171,7 @@ impl Zone for MemoryZone {
     }
 
     fn write(&self, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> BoxFuture<'_, Result<Placed, ZoneError>> {
-        async move { self.shared.lock().write(session, id, &pieces, self.chunk_bytes_max) }.boxed()
+        async move { self.shared.lock().write(session, id, &pieces) }.boxed()
     }
 
     fn read<'a>(

@@ -161,10 +161,8 @@ impl Zone for SeaweedZone {
     fn capabilities(&self) -> Capabilities {
         // SeaweedFS reads a needle of up to 1 MiB whole to verify its checksum. Only for larger ones does it read just the range.
         Capabilities {
-            engine: "seaweedfs",
             chunk_bytes_max: self.core.settings.chunk_bytes_max,
             chunk_bytes_wanted: self.core.settings.chunk_bytes_wanted,
-            ranged_read: false,
             durable: true,
         }
     }

@@ -508,20 +508,14 @@ impl KeyValue for LsmTreeStore {
 
     fn statistics(&self) -> Statistics {
         let inner = &self.inner;
-        let snapshots = inner.views.lock().open.values().sum::<usize>() as u64;
         let row_counts = inner.row_counts().unwrap_or_default();
         guarded(&inner.directory, || {
             let tree = &inner.tree;
             Ok(Statistics {
                 disk_bytes: tree.disk_space(),
-                memory_bytes: tree.version_memtable_size_sum(),
                 table_files: tree.table_count() as u64,
-                blob_files: tree.blob_file_count() as u64,
-                overlapping_runs: tree.l0_run_count() as u64,
                 rows: row_counts.rows,
-                tombstones: row_counts.tombstones,
                 seeks: inner.seeks.load(Ordering::Relaxed),
-                snapshots,
             })
         })
         .unwrap_or_default()

@@ -31,6 +31,8 @@ use std::{
 use bytes::Bytes;
 use thiserror::Error;
 
+use crate::state::is_empty_range;
+
 /// The longest key of a table, in bytes.
 pub const MAXIMUM_KEY_LENGTH: usize = 16 * 1024;
 
@@ -73,27 +75,17 @@ impl Position {
     }
 }
 
-/// A store's resource usage, for metrics. Values may be slightly stale.
+/// A store's resource usage, for tests and diagnosis. Values may be slightly stale.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {
     /// Bytes of all live files.
     pub disk_bytes: u64,
-    /// Bytes of applied rows that are only in memory.
-    pub memory_bytes: u64,
     /// Number of sorted table files.
     pub table_files: u64,
-    /// Number of blob files, which hold large values.
-    pub blob_files: u64,
-    /// Sorted runs in level 0. The number is high when compaction is behind.
-    pub overlapping_runs: u64,
     /// Rows in files, including superseded rows and tombstones. No read visits more rows on disk.
     pub rows: u64,
-    /// Tombstones in files.
-    pub tombstones: u64,
     /// Range seeks since the store was opened. Each one visits every sorted run.
     pub seeks: u64,
-    /// Snapshots open now.
-    pub snapshots: u64,
 }
 
 /// An error of a store.
@@ -252,13 +244,4 @@ fn check_batch(writes: &[Write], before: Option<Position>, applied: Position) ->
         }
     }
     Ok(())
-}
-
-/// Whether no key can be between these bounds.
-fn is_empty_range(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
-    match (from, to) {
-        (Bound::Included(from), Bound::Included(to)) => from > to,
-        (Bound::Included(from) | Bound::Excluded(from), Bound::Included(to) | Bound::Excluded(to)) => from >= to,
-        (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
-    }
 }

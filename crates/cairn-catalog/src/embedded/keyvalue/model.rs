@@ -95,11 +95,6 @@ impl ModelEngine {
         let Some(state) = directories.get(from).map(|model| model.contents.read().current.clone()) else { return };
         directories.insert(to.to_owned(), Model::persisted(state));
     }
-
-    /// Removes the store of a directory.
-    pub fn remove(&self, directory: &Path) {
-        self.directories.lock().remove(directory);
-    }
 }
 
 impl KeyValueEngine for ModelEngine {
@@ -152,9 +147,7 @@ impl KeyValue for Model {
     }
 
     fn statistics(&self) -> Statistics {
-        let contents = self.contents.read();
-        let bytes = contents.current.rows.iter().map(|((_, key), value)| (1 + key.len() + value.len()) as u64).sum();
-        Statistics { memory_bytes: bytes, ..Statistics::default() }
+        Statistics::default()
     }
 }
 
