@@ -5,6 +5,7 @@ mod condition;
 mod export;
 mod json;
 mod key;
+mod message;
 mod parse;
 mod pattern;
 mod principal;

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use super::parse::{quote, unknown};
+use super::message::{quote, unknown};
 use super::pattern::Pattern;
 use super::{Effect, PolicyKind};
 use crate::Action;

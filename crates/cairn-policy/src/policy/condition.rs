@@ -7,7 +7,7 @@ use ipnet::IpNet;
 
 use super::json::Json;
 use super::key::{COPY_SOURCE, Key, Value, ValueType, parse_time};
-use super::parse::{quote, unknown};
+use super::message::{quote, unknown};
 use super::pattern::{Pattern, PatternParser};
 use super::text::{Budget, Text};
 use super::truth::{Truth, Uncomputable};

@@ -105,7 +105,7 @@ impl<'de> Visitor<'de> for JsonVisitor {
         let mut members = Members::new();
         while let Some(name) = map.next_key::<String>()? {
             if members.contains_key(&name) {
-                return Err(A::Error::custom(format!("the key {} appears twice in one object", super::parse::quote(&name))));
+                return Err(A::Error::custom(format!("the key {} appears twice in one object", super::message::quote(&name))));
             }
             members.insert(name, map.next_value()?);
         }

@@ -8,7 +8,7 @@ use jiff::civil::{DateTime, Time};
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
 
-use super::parse::unknown;
+use super::message::unknown;
 use super::text::Budget;
 use super::truth::Uncomputable;
 use super::{Input, spelling};

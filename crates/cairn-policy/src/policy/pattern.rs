@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use super::key::Key;
-use super::parse::quote;
+use super::message::quote;
 use super::text::{Budget, Text};
 use super::truth::Uncomputable;
 use super::{Input, spelling};

@@ -3,7 +3,7 @@
 use cairn_types::{AccountId, AccountNumber};
 
 use super::json::Json;
-use super::parse::{quote, unknown};
+use super::message::{quote, unknown};
 use crate::KeyFacts;
 
 const KINDS: [&str; 4] = ["AWS", "CanonicalUser", "Service", "Federated"];

@@ -1,6 +1,6 @@
 //! The `Resource` element.
 
-use super::parse::quote;
+use super::message::quote;
 use super::pattern::{Pattern, PatternParser};
 use super::text::Text;
 use super::truth::Truth;
