@@ -18,8 +18,8 @@ pub fn format(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     Ok(Counts::ONE_PASSED)
 }
 
-/// Every target of every crate. `trials` must be named, because it is not a default test target.
-const EVERYTHING: &[&str] = &["--lib", "--bins", "--examples", "--tests", "--test", "trials"];
+/// Every target of every crate. `trials` is not a default test target, and cargo ignores `--test` beside `--tests`.
+const EVERYTHING: &[&str] = &["--lib", "--bins", "--examples", "--test", "*"];
 
 /// Builds everything that the suites run, and fails on any warning. clippy-driver compiles the workspace's crates, so one build
 /// also lints them. A separate clippy run would have to compile all dependencies again.

@@ -10,7 +10,7 @@ use rand::Rng;
 use super::model::{Action, Condition, Moment, Operation, ValueId};
 use super::values::{NAME, Values};
 use super::world::{KEYS, Target, Upload, UploadState, World, key};
-use crate::common::{get, part_list};
+use crate::common::part_list;
 use crate::connection::Connection;
 use crate::s3::{BUCKETS, PART_BYTES_MIN, Piece, parse_objects, random_mode, request_on, unquote};
 use crate::seed::{self, Random};

@@ -23,6 +23,7 @@ use tokio::task::JoinSet;
 use verify::Verifier;
 use world::World;
 
+use crate::common::ZONES;
 use crate::common::remove;
 use crate::connection::Connection;
 use crate::s3::create_buckets;

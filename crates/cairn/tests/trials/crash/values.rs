@@ -8,7 +8,6 @@ use cairn_testkit::s3_client::TestResponse;
 use parking_lot::Mutex;
 
 use super::model::{ValueId, class};
-use crate::common::get;
 use crate::s3::{Object, Piece, md5_of};
 use crate::seed;
 

@@ -11,6 +11,7 @@ use super::client::check_parts;
 use super::model::{Action, Content, State, Version, explain};
 use super::world::{KEYS, Part, Target, UploadState, World, key};
 use crate::connection::Connection;
+use crate::s3::BUCKETS;
 use crate::s3::{Listed, parse_objects, parse_versions, request_on};
 use crate::seed::Random;
 

@@ -10,7 +10,7 @@ use rand::Rng;
 
 use super::model::{INLINE_BYTES_MAX, Keys, Version, current, pieces, stored_bytes};
 use super::world::{RequestKind, World};
-use crate::common::{expect, get, part_list};
+use crate::common::part_list;
 use crate::connection::Connection;
 use crate::s3::{
     BUCKETS, Object, PART_BYTES_MIN, Piece, md5_of, parse_objects, parse_versions, random_mode, request_on, unquote,
