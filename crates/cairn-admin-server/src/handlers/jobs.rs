@@ -15,7 +15,7 @@ use crate::{Admin, Database};
 /// Adds the routes.
 pub fn routes(routes: Routes) -> Routes {
     routes
-        .get("/v1/jobs", operation("listJobs", "List the background jobs. The list has one page."), async |call: Call| {
+        .get("/v1/jobs", operation("getJobs", "List the background jobs. The list has one page."), async |call: Call| {
             list(&call.admin).await
         })
         .post(

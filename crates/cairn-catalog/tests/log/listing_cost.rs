@@ -13,7 +13,7 @@ use cairn_catalog::embedded::log::writes::encoded_length;
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::reader::RowIterator;
 use cairn_catalog::state::tables::{CURRENT, NONCURRENT, current_key, noncurrent_key};
-use cairn_catalog::state::{Command, Outcome, Overlay, Query, QueryResult, StateReader, response, sequence};
+use cairn_catalog::state::{Command, Outcome, Overlay, Query, QueryResult, StateReader, run_query, sequence};
 use cairn_catalog::{
     CatalogResult, DeleteTarget, DeleteVersions, GetVersion, Limits, ListEntry, ListObjects, ListPosition, ListScope,
     ListUploads, ListVersions, ListedObject, NewContent, ObjectPage, PutVersion, VersionPage, VersionPosition, WriteCondition,
@@ -134,7 +134,7 @@ impl Filled {
 
     fn query(&self, query: Query) -> (QueryResult, usize, usize) {
         let counted = Counted::new(self.store.snapshot());
-        let response = response(&counted, &Limits::default(), CatalogTime(1), query).expect("a response");
+        let response = run_query(&counted, &Limits::default(), CatalogTime(1), query).expect("a response");
         (response, counted.rows.get(), counted.seeks.get())
     }
 
@@ -409,7 +409,7 @@ async fn a_key_costs_the_same_however_many_versions_it_has() {
             let bucket = filled.bucket;
             let get = GetVersion { bucket, key: key(name), version_id: None, part_number: None, with_content: false };
             let counted = Counted::new(filled.store.snapshot());
-            let _ = response(&counted, &Limits::default(), CatalogTime(1), Query::GetVersion(get));
+            let _ = run_query(&counted, &Limits::default(), CatalogTime(1), Query::GetVersion(get));
             done.push([counted.rows.get(), counted.seeks.get(), 0, 0]);
             done.push(filled.sequence(filled.put_command(key(name))).1);
             let targets = vec![target(name, None)];
@@ -499,7 +499,7 @@ async fn a_repeated_listing_needs_no_seeks() {
     let list = |filled: &Filled| {
         let before = filled.store.statistics().seeks;
         let request = ListObjects { scope: filled.scope("", Some("/"), 1000), after: None };
-        let response = response(&filled.store.snapshot(), &Limits::default(), CatalogTime(1), Query::ListObjects(request));
+        let response = run_query(&filled.store.snapshot(), &Limits::default(), CatalogTime(1), Query::ListObjects(request));
         let Ok(QueryResult::ListObjects(page)) = response else { panic!("unexpected response") };
         let names = page.entries.iter().map(name).collect::<Vec<_>>();
         (names, filled.store.statistics().seeks - before)

@@ -152,4 +152,3 @@ fn check_elements(members: &Members, known: &[&str]) -> Result<(), String> {
         None => Ok(()),
     }
 }
-

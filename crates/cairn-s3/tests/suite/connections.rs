@@ -400,11 +400,14 @@ async fn slow_reader_receives_the_whole_response() {
     };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
     // The kernel's buffer size is unknown, so try several sizes. For one of them, the last write blocks.
-    let readers = (2..24).map(|half| {
+    let objects = (2..24).map(|half| (format!("k{half}"), half * (MEBIBYTE as usize / 2)));
+    // The uploads come first. They keep the only thread busy for longer than the idle timeout.
+    for (name, length) in objects.clone() {
+        fixture.put(&name, vec![7; length]).await;
+    }
+    let readers = objects.map(|(name, length)| {
         let fixture = &fixture;
         async move {
-            let (name, length) = (format!("k{half}"), half * (MEBIBYTE as usize / 2));
-            fixture.put(&name, vec![7; length]).await;
             let socket = TcpSocket::new_v4().unwrap();
             socket.set_recv_buffer_size(4096).unwrap();
             let mut raw = Raw(BufReader::new(socket.connect(fixture.client.address).await.unwrap()));

@@ -37,6 +37,10 @@ impl Fixture {
     async fn tenants_bucket(&self) -> (S3Client, Arc<Bucket>) {
         let (tenant, account) = self.add_tenant().await;
         self.add_key_of(account, "TENANT", vec![FULL_ACCESS]).await;
+        self.fill_tenants_bucket(tenant).await
+    }
+
+    async fn fill_tenants_bucket(&self, tenant: TenantId) -> (S3Client, Arc<Bucket>) {
         let client = self.client_of("TENANT");
         for request in [bucket("PUT"), object("PUT", "img/a").body("theirs"), object("PUT", "secret")] {
             assert_eq!(client.send(&request).await.unwrap().status, 200);
@@ -84,7 +88,7 @@ async fn an_alias_reaches_one_bucket_of_any_tenant() {
     for request in ["img/a", "secret", "copy"].map(|key| object("DELETE", key)).into_iter().chain([bucket("DELETE")]) {
         assert_eq!(owner.send(&request).await.unwrap().status, 204);
     }
-    let (_, successor) = fixture.tenants_bucket().await;
+    let (_, successor) = fixture.fill_tenants_bucket(theirs.tenant).await;
     assert_eq!(fixture.visit("s3.test", &get(path(&alias, "img/a"))).await.status, 403);
     assert_eq!(fixture.visit("s3.test", &get(path(&successor.alias(), "img/a"))).await.status, 200);
 }

@@ -90,6 +90,8 @@ async fn only_default_configurations_may_be_set() {
     };
     let own_id = fixture.bucket("bucket").await.owner.to_string();
     let grant = |id: &str, permission: &str| of(bucket("PUT"), "acl").body(policy(id, permission));
+    let own = fixture.bucket("bucket").await.id;
+    fixture.add_key("WRITER", vec![Grant { scope: GrantScope::Bucket(own), access: Access::Write }]).await;
     for request in [
         acl("private"),
         acl("bucket-owner-full-control"),
@@ -101,8 +103,6 @@ async fn only_default_configurations_may_be_set() {
     ] {
         assert_eq!(fixture.send(&request).await.status, 200, "{:?}", request.query);
         // Setting the default still requires permission to configure the bucket.
-        let own = fixture.bucket("bucket").await.id;
-        fixture.add_key("WRITER", vec![Grant { scope: GrantScope::Bucket(own), access: Access::Write }]).await;
         let response = fixture.client_of("WRITER").send(&request).await.unwrap();
         assert_eq!((response.status, response.code()), refused(403, "AccessDenied"), "{:?}", request.query);
     }
