@@ -82,6 +82,9 @@ impl Phases {
     /// Wakes the connection's task after congestion. hyper would not poll a request again that waits in [`Running::turn`].
     fn flushed(&self, context: &Context<'_>) {
         if self.is_congested.swap(false, Ordering::AcqRel) {
+            if let (Phase::Idle(deadline), _) = &mut *self.now.lock() {
+                *deadline = Instant::now() + self.idle_timeout;
+            }
             context.waker().wake_by_ref();
         }
     }
@@ -168,7 +171,11 @@ impl<Stream: AsyncRead + Unpin> AsyncRead for TimedStream<Stream> {
             }
             return outcome;
         }
-        let phase = phases.now.lock().0;
+        let phase = match phases.now.lock().0 {
+            // hyper still holds the end of the response, and would discard it at the end of file.
+            Phase::Idle(_) if phases.is_congested.load(Ordering::Acquire) => Phase::Busy,
+            phase => phase,
+        };
         let deadline = match (phase, &me.timer) {
             (Phase::Idle(deadline) | Phase::Head(deadline), _) => deadline,
             // After a response, hyper does not read again until it is woken, so a timer must always be running.

@@ -401,7 +401,7 @@ async fn slow_reader_receives_the_whole_response() {
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
     // The kernel's buffer size is unknown, so try several sizes. For one of them, the last write blocks.
     let objects = (2..24).map(|half| (format!("k{half}"), half * (MEBIBYTE as usize / 2)));
-    // The uploads come first. They keep the only thread busy for longer than the idle timeout.
+    // The uploads come first, because they keep the only thread busy.
     for (name, length) in objects.clone() {
         fixture.put(&name, vec![7; length]).await;
     }
