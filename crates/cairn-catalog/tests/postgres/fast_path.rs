@@ -14,8 +14,8 @@ use cairn_testkit::catalog_conformance::upgrade::{Motto, put_motto};
 use cairn_testkit::catalog_conformance::uploads::completion;
 use cairn_testkit::catalog_conformance::{World, etag};
 use cairn_types::records::{
-    DefaultRetention, EncryptionMode, KindChange, LegalHold, LockConfiguration, ObjectEncryptionRecord, ObjectLock, Quota,
-    RetentionMode, RetentionPeriod, StorageClass, Versioning, encrypted_length,
+    DefaultRetention, EncryptionMode, KindChange, LegalHold, LifecycleRecord, LockConfiguration, ObjectEncryptionRecord,
+    ObjectLock, Quota, RetentionMode, RetentionPeriod, StorageClass, Versioning, encrypted_length,
 };
 use cairn_types::{BucketId, SessionId, StoreFormat};
 use rand::seq::IndexedRandom;
@@ -277,9 +277,9 @@ async fn declines_exactly_what_it_does_not_know() {
         request
     };
 
-    // Every released kind, with an empty list as its record, and then an unknown one.
+    // Every released kind, and then an unknown one. The catalog decodes only lifecycle rules.
     for number in (1..=9).chain([255]) {
-        let mut change = put_motto("");
+        let mut change = if number == 8 { KindChange::put(&LifecycleRecord::default()) } else { put_motto("") };
         change.kind.number = number;
         twins.is_accepted(configure(bucket, BucketSetting::Config(change))).await;
         assert_eq!([put("a").await, delete("a").await], [number != 255; 2], "kind {number}");
