@@ -60,6 +60,7 @@ macro_rules! logged_inputs {
 
 logged_inputs! {
     zone = "/zone",
+    job = "/job",
     tenant = "/tenant",
     account = "/account",
     bucket = "/bucket",
@@ -122,6 +123,7 @@ impl Entry {
             // `name` and `id` mean something else in each collection.
             let name = match (collection, name.as_str()) {
                 ("zones", "name") => "zone",
+                ("jobs", "name") => "job",
                 ("tenants", "name") => "tenant",
                 ("kms-keys", "name") => "kmsKey",
                 ("roles", "name") => "role",
