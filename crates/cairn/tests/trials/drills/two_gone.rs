@@ -202,7 +202,10 @@ async fn two_zones_go_while_it_serves_and_come_back() {
     let status = fixture.home.admin("zone status");
     assert!(status.contains("geneva   offline") && status.contains("gland    offline"), "{status}");
     assert!(!status.contains("nothing to repair.") && !status.contains("rebuil"), "{status}");
-    assert!(gone.iter().all(|(directory, _)| !directory.exists()), "a zone was made anew although only one was left");
+    assert!(
+        gone.iter().all(|(directory, _)| !directory.exists()),
+        "a zone directory was recreated although only one zone remained"
+    );
     let back = Instant::now();
     put_back(&gone);
     load.until_acknowledged(back, 20).await;
