@@ -11,6 +11,8 @@
 //!   ninths of the rest, and so on. A handful together can take everything (Choudhury and Hahne, "Dynamic queue length thresholds
 //!   for shared-memory packet switches", 1998).
 //! - Requests without a body overtake those that wait only for memory.
+//! - Writes hold at most three quarters of the permits, and each source's writes have a queue of their own. Writes that wait for
+//!   a catalog failover therefore do not keep reads out.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,6 +25,24 @@ use super::sources::Source;
 
 /// A source gets more capacity only while it holds less than this multiple of the free capacity.
 const SHARE_OF_FREE: u64 = 8;
+
+/// One in this many permits is reserved for reads.
+const READ_RESERVE: usize = 4;
+
+/// Who requests a permit, and for what. Each has its own queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Requester {
+    /// The client's address.
+    pub source: Source,
+    /// Whether the request may have to wait for the catalog's primary.
+    pub is_write: bool,
+}
+
+impl From<Source> for Requester {
+    fn from(source: Source) -> Self {
+        Self { source, is_write: false }
+    }
+}
 
 /// The limits of admission control.
 #[derive(Debug, Clone, Copy)]
@@ -48,7 +68,7 @@ pub struct Admission {
 #[derive(Debug)]
 pub struct RequestPermit {
     admission: Arc<Admission>,
-    source: Source,
+    requester: Requester,
     /// The reserved memory. `None` while the permit is released to queue for more memory.
     bytes: Mutex<Option<u64>>,
 }
@@ -75,14 +95,16 @@ struct Held {
 #[derive(Debug, Default)]
 struct State {
     running: usize,
+    /// The running requests that are writes.
+    writing: usize,
     bytes: u64,
     /// The capacity held by each source that has running requests.
     held: BTreeMap<Source, Held>,
     waiting: usize,
-    /// The FIFO queue of each source. Empty queues are removed.
-    queues: BTreeMap<Source, VecDeque<Waiter>>,
-    /// The sources with queued requests, in round-robin order.
-    round_robin: VecDeque<Source>,
+    /// The FIFO queue of each requester. Empty queues are removed.
+    queues: BTreeMap<Requester, VecDeque<Waiter>>,
+    /// The requesters with queued requests, in round-robin order.
+    round_robin: VecDeque<Requester>,
     last_number: u64,
 }
 
@@ -95,9 +117,12 @@ impl State {
         self.running < limits.running_max && self.has_memory(limits, bytes)
     }
 
-    /// Whether a source is below its share of the permits, and of the memory if it needs any.
-    fn is_below_share(&self, limits: &AdmissionLimits, source: Source, bytes: u64) -> bool {
-        let Some(held) = self.held.get(&source) else { return true };
+    /// Whether a source is below its share of the permits, and of the memory if it needs any. All writes have one more share.
+    fn is_below_share(&self, limits: &AdmissionLimits, requester: Requester, bytes: u64) -> bool {
+        if requester.is_write && self.writing >= limits.running_max - limits.running_max / READ_RESERVE {
+            return false;
+        }
+        let Some(held) = self.held.get(&requester.source) else { return true };
         let free = limits.running_max - self.running;
         (held.running as u64) < SHARE_OF_FREE * free as u64 && (bytes == 0 || self.is_below_memory_share(limits, *held))
     }
@@ -106,33 +131,35 @@ impl State {
         held.bytes == 0 || held.bytes < SHARE_OF_FREE.saturating_mul(limits.bytes_max - self.bytes)
     }
 
-    fn acquire(&mut self, source: Source, bytes: u64) {
+    fn acquire(&mut self, requester: Requester, bytes: u64) {
         self.running += 1;
+        self.writing += usize::from(requester.is_write);
         self.bytes += bytes;
-        let held = self.held.entry(source).or_default();
+        let held = self.held.entry(requester.source).or_default();
         held.running += 1;
         held.bytes += bytes;
     }
 
-    fn release(&mut self, source: Source, bytes: u64) {
+    fn release(&mut self, requester: Requester, bytes: u64) {
         self.running -= 1;
+        self.writing -= usize::from(requester.is_write);
         self.bytes -= bytes;
-        if let Some(held) = self.held.get_mut(&source) {
+        if let Some(held) = self.held.get_mut(&requester.source) {
             held.running -= 1;
             held.bytes -= bytes;
             if held.running == 0 {
-                self.held.remove(&source);
+                self.held.remove(&requester.source);
             }
         }
     }
 
-    fn enqueue(&mut self, source: Source, bytes: u64) -> (u64, oneshot::Receiver<bool>) {
+    fn enqueue(&mut self, requester: Requester, bytes: u64) -> (u64, oneshot::Receiver<bool>) {
         let (decision, receiver) = oneshot::channel();
         self.last_number += 1;
         let number = self.last_number;
-        let queue = self.queues.entry(source).or_default();
+        let queue = self.queues.entry(requester).or_default();
         if queue.is_empty() {
-            self.round_robin.push_back(source);
+            self.round_robin.push_back(requester);
         }
         queue.push_back(Waiter { number, bytes, decision });
         self.waiting += 1;
@@ -140,22 +167,22 @@ impl State {
     }
 
     /// Removes a waiter. Returns `None` if it has already been admitted or evicted.
-    fn remove(&mut self, source: Source, number: u64) -> Option<Waiter> {
-        let queue = self.queues.get_mut(&source)?;
+    fn remove(&mut self, requester: Requester, number: u64) -> Option<Waiter> {
+        let queue = self.queues.get_mut(&requester)?;
         let index = queue.iter().position(|waiter| waiter.number == number)?;
         let waiter = queue.remove(index)?;
         self.waiting -= 1;
         if queue.is_empty() {
-            self.queues.remove(&source);
-            self.round_robin.retain(|other| *other != source);
+            self.queues.remove(&requester);
+            self.round_robin.retain(|other| *other != requester);
         }
         Some(waiter)
     }
 
-    /// Evicts the newest waiter of the source with the longest queue. In a tie, `last` loses.
-    fn evict_one(&mut self, last: Source) {
-        let of = |source: &Source, queue: &VecDeque<Waiter>| (queue.len(), *source == last);
-        let Some((longest, queue)) = self.queues.iter().max_by_key(|(source, queue)| of(source, queue)) else { return };
+    /// Evicts the newest waiter of the longest queue. In a tie, `last` loses.
+    fn evict_one(&mut self, last: Requester) {
+        let of = |requester: &Requester, queue: &VecDeque<Waiter>| (queue.len(), *requester == last);
+        let Some((longest, queue)) = self.queues.iter().max_by_key(|(requester, queue)| of(requester, queue)) else { return };
         let (longest, number) = (*longest, queue.back().map_or(0, |waiter| waiter.number));
         if let Some(waiter) = self.remove(longest, number) {
             let _ = waiter.decision.send(false);
@@ -167,17 +194,17 @@ impl State {
         let mut is_memory_awaited = false;
         let mut index = 0;
         while self.running < limits.running_max {
-            let Some(source) = self.round_robin.get(index).copied() else { return };
-            if !self.is_below_share(limits, source, 0) {
+            let Some(requester) = self.round_robin.get(index).copied() else { return };
+            if !self.is_below_share(limits, requester, 0) {
                 index += 1;
                 continue;
             }
-            let first = self.queues.get(&source).and_then(VecDeque::front).map_or(0, |waiter| waiter.bytes);
+            let first = self.queues.get(&requester).and_then(VecDeque::front).map_or(0, |waiter| waiter.bytes);
             // A request with a body must not take memory that an earlier one is waiting for. A source that is over its share does
             // not block others this way.
-            let is_greedy = !self.is_below_share(limits, source, first);
+            let is_greedy = !self.is_below_share(limits, requester, first);
             is_memory_awaited |= !is_greedy && !self.has_memory(limits, first);
-            let Some(queue) = self.queues.get_mut(&source) else { return };
+            let Some(queue) = self.queues.get_mut(&requester) else { return };
             let needs_none = is_greedy || is_memory_awaited;
             let position = if needs_none { queue.iter().position(|waiter| waiter.bytes == 0) } else { Some(0) };
             let Some(waiter) = position.and_then(|position| queue.remove(position)) else {
@@ -187,14 +214,14 @@ impl State {
             let is_last = queue.is_empty();
             self.round_robin.remove(index);
             if is_last {
-                self.queues.remove(&source);
+                self.queues.remove(&requester);
             } else {
-                self.round_robin.push_back(source);
+                self.round_robin.push_back(requester);
             }
             self.waiting -= 1;
-            self.acquire(source, waiter.bytes);
+            self.acquire(requester, waiter.bytes);
             if waiter.decision.send(true).is_err() {
-                self.release(source, waiter.bytes);
+                self.release(requester, waiter.bytes);
             }
         }
     }
@@ -203,7 +230,7 @@ impl State {
 /// A queued request. Dropping it leaves the queue.
 struct Waiting<'a> {
     admission: &'a Arc<Admission>,
-    source: Source,
+    requester: Requester,
     number: u64,
     bytes: u64,
     decision: oneshot::Receiver<bool>,
@@ -213,14 +240,14 @@ struct Waiting<'a> {
 impl Waiting<'_> {
     fn admitted(&mut self) -> RequestPermit {
         self.is_done = true;
-        RequestPermit::new(self.admission, self.source, self.bytes)
+        RequestPermit::new(self.admission, self.requester, self.bytes)
     }
 
     /// Leaves the queue. Returns the permit if the request was admitted in the meantime.
     fn end(&mut self) -> Option<RequestPermit> {
         self.is_done = true;
         let mut state = self.admission.state.lock();
-        if state.remove(self.source, self.number).is_some() {
+        if state.remove(self.requester, self.number).is_some() {
             // Later requests may need less memory than this one was waiting for.
             state.admit_waiters(&self.admission.limits);
         }
@@ -246,24 +273,24 @@ impl Admission {
     }
 
     /// Admits a request whose body needs `bytes` of memory, queueing it if necessary.
-    pub async fn admit(self: &Arc<Self>, source: Source, bytes: u64) -> Result<RequestPermit, Refused> {
+    pub async fn admit(self: &Arc<Self>, requester: Requester, bytes: u64) -> Result<RequestPermit, Refused> {
         let bytes = bytes.min(self.limits.bytes_max);
         let mut waiting = {
             let mut state = self.state.lock();
             // If a permit is free, every queued request waits for memory or is over its share, so a request without a body may
             // overtake.
             let is_next = (state.waiting == 0 || bytes == 0) && state.has_capacity(&self.limits, bytes);
-            if is_next && state.is_below_share(&self.limits, source, bytes) {
-                state.acquire(source, bytes);
-                return Ok(RequestPermit::new(self, source, bytes));
+            if is_next && state.is_below_share(&self.limits, requester, bytes) {
+                state.acquire(requester, bytes);
+                return Ok(RequestPermit::new(self, requester, bytes));
             }
-            let (number, decision) = state.enqueue(source, bytes);
+            let (number, decision) = state.enqueue(requester, bytes);
             // This request may be admissible at once, if the queued ones are all over their share.
             state.admit_waiters(&self.limits);
             if state.waiting > self.limits.waiting_max {
-                state.evict_one(source);
+                state.evict_one(requester);
             }
-            Waiting { admission: self, source, number, bytes, decision, is_done: false }
+            Waiting { admission: self, requester, number, bytes, decision, is_done: false }
         };
         match tokio::time::timeout(self.limits.wait_max, &mut waiting.decision).await {
             Ok(Ok(true)) => Ok(waiting.admitted()),
@@ -295,14 +322,14 @@ impl Admission {
 }
 
 impl RequestPermit {
-    fn new(admission: &Arc<Admission>, source: Source, bytes: u64) -> Self {
-        Self { admission: admission.clone(), source, bytes: Mutex::new(Some(bytes)) }
+    fn new(admission: &Arc<Admission>, requester: Requester, bytes: u64) -> Self {
+        Self { admission: admission.clone(), requester, bytes: Mutex::new(Some(bytes)) }
     }
 
     /// Returns the request's source.
     #[must_use]
     pub fn source(&self) -> Source {
-        self.source
+        self.requester.source
     }
 
     /// Grows the reservation to `bytes`. Must be called before the body is read.
@@ -312,7 +339,7 @@ impl RequestPermit {
     pub async fn hold(&self, bytes: u64) -> Result<(), Refused> {
         if !self.grow(bytes.min(self.admission.limits.bytes_max)) {
             self.release();
-            let mut again = self.admission.admit(self.source, bytes).await?;
+            let mut again = self.admission.admit(self.requester, bytes).await?;
             std::mem::swap(&mut *self.bytes.lock(), again.bytes.get_mut());
         }
         Ok(())
@@ -326,12 +353,12 @@ impl RequestPermit {
             return true;
         }
         let (limits, mut state) = (&self.admission.limits, self.admission.state.lock());
-        let held = state.held.get(&self.source).copied().unwrap_or_default();
+        let held = state.held.get(&self.requester.source).copied().unwrap_or_default();
         if !state.has_memory(limits, more) || !state.is_below_memory_share(limits, held) {
             return false;
         }
         state.bytes += more;
-        state.held.entry(self.source).or_default().bytes += more;
+        state.held.entry(self.requester.source).or_default().bytes += more;
         *own = bytes;
         true
     }
@@ -339,7 +366,7 @@ impl RequestPermit {
     fn release(&self) {
         let Some(bytes) = self.bytes.lock().take() else { return };
         let mut state = self.admission.state.lock();
-        state.release(self.source, bytes);
+        state.release(self.requester, bytes);
         state.admit_waiters(&self.admission.limits);
     }
 }

@@ -15,7 +15,7 @@ use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Version, reques
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::admission::{Admission, AdmissionLimits, RequestPermit};
+use super::admission::{Admission, AdmissionLimits, RequestPermit, Requester};
 use super::control;
 use super::cors;
 use super::endpoint::{Endpoint, is_control_request};
@@ -241,7 +241,10 @@ impl Shared {
         } else {
             0
         };
-        self.admission.admit(source, bytes).await.map_err(|refused| self.slow_down(refused))
+        self.admission
+            .admit(Requester { source, is_write: !parts.method.is_safe() }, bytes)
+            .await
+            .map_err(|refused| self.slow_down(refused))
     }
 
     /// Logs a denied request with its reason, unless too many were logged recently.

@@ -147,7 +147,7 @@ pub(super) async fn run(
     let decoder = FormDecoder::new(&boundary, limits.form_head_bytes_max);
     let head = {
         // A client without credentials could hold a permit by stalling here, so these reads have their own limit and timeout.
-        let permit = shared.unauthenticated_forms.admit(call.permit.source(), 0).await;
+        let permit = shared.unauthenticated_forms.admit(call.permit.source().into(), 0).await;
         let _permit = permit.map_err(|refused| shared.slow_down(refused))?;
         let reading = FormInbound::read_head(call.inbound, decoder, limits.body_idle_timeout);
         tokio::time::timeout(limits.header_timeout, reading).await

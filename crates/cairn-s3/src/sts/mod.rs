@@ -135,7 +135,7 @@ impl Incoming<'_> {
             idle_timeout: limits.body_idle_timeout,
         };
         // As for a POST form, a client without credentials must not hold many permits by stalling.
-        let permit = shared.unauthenticated_forms.admit(self.permit.source(), 0).await;
+        let permit = shared.unauthenticated_forms.admit(self.permit.source().into(), 0).await;
         let _permit = permit.map_err(|refused| shared.slow_down(refused))?;
         let mut body = VerifiedBody::new(self.inbound, expectations);
         let read = tokio::time::timeout(limits.header_timeout, body.read_all(BODY_BYTES_MAX)).await;

@@ -6,8 +6,9 @@ use super::*;
 
 type Admitting = Pin<Box<dyn Future<Output = Result<RequestPermit, Refused>>>>;
 
-fn source(number: u8) -> Source {
-    Source::of([192, 0, 2, number].into())
+/// Sources from 100 on send writes, from the address that is 100 lower.
+fn source(number: u8) -> Requester {
+    Requester { source: Source::of([192, 0, 2, number % 100].into()), is_write: number >= 100 }
 }
 
 fn admission(running_max: usize, bytes_max: u64, waiting_max: usize) -> Arc<Admission> {
@@ -220,4 +221,22 @@ async fn one_source_never_takes_all_permits_or_memory() {
     assert!(outcome.is_none());
     drop(admitted(try_admit(&admission, 2, 5).1));
     drop(admitted(try_admit(&admission, 1, 0).1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_that_fill_the_permits_and_the_queue_leave_room_for_reads() {
+    for writers in [1, 50] {
+        let admission = admission(40, 9000, 20);
+        let writes: Vec<_> = (0..200).map(|number| try_admit(&admission, 101 + number % writers, 1)).collect();
+        assert_eq!((admission.running(), admission.waiting()), (30, 20));
+        let mut reads: Vec<_> = (0..6).map(|_| admitted(try_admit(&admission, 1, 0).1)).collect();
+        if writers == 1 {
+            let (mut queued, outcome) = try_admit(&admission, 1, 0);
+            assert!(outcome.is_none(), "a write leaves the full queue instead");
+            reads.pop();
+            drop(admitted(poll_once(&mut queued)));
+        }
+        drop((writes, reads));
+        assert_eq!((admission.running(), admission.waiting(), admission.state.lock().writing), (0, 0, 0));
+    }
 }
