@@ -39,6 +39,9 @@ s3:
   service:
     # Type of the S3 Service: `ClusterIP`, `LoadBalancer` or `NodePort`.
     type: ClusterIP
+    # Whether the Service sends clients to the gateways of their own zone while one is ready, with `mode: clusters`.
+    # Clients then hold no connection to a zone that is lost. It needs Kubernetes 1.31 and each zone's `topologyZone`.
+    preferSameZone: true
     # Annotations of the S3 Service.
     annotations: {}
 
@@ -130,6 +133,11 @@ clusters:
     # Whether the chart shortens the Cluster's `primaryLease` to 5 s, which needs CloudNativePG 1.30. `auto` is true
     # unless the chart finds an older version. Set false for an older version under a plain `helm template`.
     primaryLease: auto
+    # Whether a lost primary is replaced within seconds, before Kubernetes notices its node. It needs the witness and
+    # the operator, which may then delete pods in the release's namespace. No other application may use the Cluster.
+    earlyFailover: true
+    # Whether the installation warns about a control plane that would not survive a zone. It lists the Nodes for that.
+    checkControlPlane: true
     # Merged over the Cluster's spec. Configure backups here. `bootstrap.recovery` replaces the chart's `initdb`.
     # Without `imageName` or `imageCatalogRef`, a new Cluster gets PostgreSQL 18 and an existing one keeps its image.
     spec: {}

@@ -13,7 +13,24 @@ from typing import Any
 import boto3
 import release
 from client import BUCKET
-from commands import CONTROL_PLANE, HERE, NAMESPACE, STATE, apply, get, kubectl, report, resource, run, start, wait_for, write
+from commands import (
+    CONTROL_PLANE,
+    HERE,
+    LOGS,
+    NAMESPACE,
+    REPOSITORY,
+    STATE,
+    ZONES,
+    apply,
+    get,
+    kubectl,
+    report,
+    resource,
+    run,
+    start,
+    wait_for,
+    write,
+)
 from node import Node
 
 BALANCER = f"http://{CONTROL_PLANE}:9000"
@@ -51,6 +68,26 @@ def node_of(pod: Any) -> Node:
     return Node(pod["spec"]["nodeName"])
 
 
+def timeline() -> int:
+    return int(get("clusters")["items"][0]["status"]["timelineID"])
+
+
+def node_of_cloudnativepg_leader() -> Node:
+    holder = get("leases --namespace=cnpg-system")["items"][0]["spec"]["holderIdentity"]
+    return node_of(get(f"pod/{holder.split('_')[0]} --namespace=cnpg-system"))
+
+
+def switch_over(node: Node) -> None:
+    """Makes the instance on this node the primary, as `kubectl cnpg promote` does."""
+    if node_of(primary()) != node:
+        pod = get(f"pods --selector=cnpg.io/podRole=instance --field-selector=spec.nodeName={node.name}")["items"][0]
+        status = {"targetPrimary": pod["metadata"]["name"], "phase": "Switchover in progress"}
+        kubectl("patch clusters/cairn-catalog --subresource=status --type=merge --patch", json.dumps({"status": status}))
+        wait_for("the switchover", lambda: node_of(primary()) == node)
+        wait_for("a healthy Cluster", lambda: get("clusters/cairn-catalog")["status"]["phase"] == "Cluster in healthy state")
+        release.wait_until_ready()
+
+
 class Scenario(unittest.TestCase):
     @classmethod
     def setUpClass(cls) -> None:
@@ -72,31 +109,49 @@ class Scenario(unittest.TestCase):
         self.s3.put_object(Bucket=BUCKET, Key=key, Body=bytes(40_000))
 
     @contextlib.contextmanager
-    def under_load(self, name: str, avoiding: Node | None = None) -> Iterator[None]:
-        """Runs one client through the balancer, and one through the Service on a node that stays up.
+    def history(self, name: str, flood_threads: int = 0) -> Iterator[None]:
+        """Runs the lab's client through the balancer and each gateway. xtask checks that the saved history is linearizable."""
+        gateways = [f"http://{pod['status']['podIP']}:9000" for pod in get(f"pods --selector={release.GATEWAYS}")["items"]]
+        marker, path = STATE / "running", LOGS / f"history-{time.time_ns()}.json"
+        command = [sys.executable, str(REPOSITORY / "tests/lab/continuity.py"), str(marker), str(flood_threads), *gateways]
+        environment = os.environ | {"AWS_ENDPOINT_URL": BALANCER}
+        with path.open("w") as output, subprocess.Popen(command, stdout=output, env=environment) as process:
+            try:
+                wait_for("the clients", marker.exists)
+                yield
+            finally:
+                marker.unlink(missing_ok=True)
+        self.assertEqual(process.returncode, 0, "an acknowledged write is not readable")
+        result = json.loads(path.read_text())
+        report(f"measured: {name}; balancer: longest {result['pauses']} s, failed: {result['failures']}")
+        if not flood_threads:
+            self.assertEqual(result["failures"], [])
 
-        A lost write fails the scenario, and so does a failed request through the balancer. Pauses depend on the machine, so they
-        are only reported.
+    @contextlib.contextmanager
+    def under_load(self, name: str, avoiding: Node | None = None) -> Iterator[None]:
+        """Runs clients through the balancer, and through the Service on two nodes that stay up.
+
+        A lost write or a failed request fails the scenario. Pauses depend on the machine, so they are only reported.
         """
-        node = Node("gland" if avoiding == Node("geneva") else "geneva")
-        client, service = [sys.executable, HERE / "client.py"], f"http://{get('service/cairn')['spec']['clusterIP']}"
-        commands = {"balancer": [*client, BALANCER], "Service": ["nsenter", "--net", f"--target={node.pid}", *client, service]}
+        nodes = [node for node in map(Node, ZONES) if node != avoiding][:2]
+        client = [sys.executable, str(HERE / "client.py"), f"http://{get('service/cairn')['spec']['clusterIP']}"]
         failures = []
-        with contextlib.ExitStack() as stack:
+        with self.history(name), contextlib.ExitStack() as stack:
             clients = {}
-            for path, command in commands.items():
-                clients[path] = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
-                self.assertEqual(clients[path].stdout.readline(), b"started\n")
+            for node in nodes:
+                command = ["nsenter", "--net", f"--target={node.pid}", *client]
+                clients[node] = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+                self.assertEqual(clients[node].stdout.readline(), b"started\n")
             time.sleep(3)
             report(name)
             yield
             release.wait_until_ready()
-            for path, process in clients.items():
+            for node, process in clients.items():
                 output, _ = process.communicate()
                 self.assertEqual(process.returncode, 0, "an acknowledged write is not readable")
                 for operation, result in json.loads(output).items():
                     summary = "longest {pause:.1f} s, {requests} requests, {retries} retries, failed: {failures}".format(**result)
-                    report(f"measured: {name}; {path}; {operation}: {summary}")
-                    failures += result["failures"] if path == "balancer" else []
+                    report(f"measured: {name}; Service in {node.name}; {operation}: {summary}")
+                    failures += result["failures"]
         self.assertEqual(failures, [])
         self.assertFalse(json.loads(admin("--json catalog status"))["mayLack"], "the catalog may have lost commits (P5)")

@@ -1,9 +1,11 @@
 """Faults and maintenance on three nodes, with the chart's SeaweedFS and the real CloudNativePG operator."""
 
+import contextlib
 import os
 import re
 import signal
 import time
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -31,7 +33,10 @@ from commands import (
     write,
 )
 from node import Node
-from scenario import Scenario, admin, node_of, primary
+from scenario import Scenario, admin, node_of, node_of_cloudnativepg_leader, primary, switch_over, timeline
+
+OVERLOAD_SECONDS = 300
+OVERLOAD_THREADS = 256
 
 
 def documented(page: str, block: str, variables: str = "") -> None:
@@ -47,39 +52,52 @@ def instance_manager(pod: Any) -> int:
     return next(int(pid) for pid in pids if variable in Path(f"/proc/{pid}/environ").read_bytes())
 
 
-class Zones(Scenario):
-    def wait_for_writes_without(self, node: Node) -> None:
-        wait_for("a primary on another node", lambda: node_of(primary()) != node)
-        report(f"the primary is on {node_of(primary()).name}")
-        self.write()
-        time.sleep(5)
+def failover_record() -> dict[str, str]:
+    return dict(get("configmap/cairn-catalog-failover").get("data") or {})
 
-    def kill(self, node: Node) -> None:
-        with self.under_load(f"kill {node.name} ({'primary' if node_of(primary()) == node else 'standby'})", node):
-            node.kill()
+
+class Zones(Scenario):
+    def lose(self, node: Node, fault: Callable[[], None], recovery: Callable[[], None]) -> None:
+        """The node stays lost until Kubernetes has noticed. A primary on it must be replaced behind a fence (P9)."""
+        has_primary = node_of(primary()) == node
+        roles = ("primary" if has_primary else "standby") + (", leader" if node_of_cloudnativepg_leader() == node else "")
+        with self.under_load(f"{fault.__name__} {node.name} ({roles})", node):
+            fault()
             try:
                 wait_for("Kubernetes to notice", lambda: not is_ready(get(f"node/{node.name}")))
-                self.wait_for_writes_without(node)
+                wait_for("a primary on another node", lambda: node_of(primary()) != node)
+                self.write()
+                self.assertEqual("fence" in failover_record(), has_primary)
             finally:
-                node.start()
+                recovery()
+        wait_for("the fence to go", lambda: not failover_record())
 
-    def test_kill_geneva(self) -> None:
-        self.kill(Node("geneva"))
+    @contextlib.contextmanager
+    def without_failover(self) -> Iterator[None]:
+        before = timeline(), primary()["metadata"]["uid"]
+        yield
+        release.wait_until_ready()
+        self.assertEqual((timeline(), primary()["metadata"]["uid"]), before)
+        self.assertNotIn("fence", failover_record())
 
-    def test_kill_gland(self) -> None:
-        self.kill(Node("gland"))
-
-    def test_kill_lucerne(self) -> None:
-        self.kill(Node("lucerne"))
+    def test_kill(self) -> None:
+        """Kills each node once: with the primary and CloudNativePG's leader, with the primary alone, and with a standby."""
+        first = node_of_cloudnativepg_leader()
+        switch_over(first)
+        self.lose(first, first.kill, first.start)
+        second, third = sorted({Node(zone) for zone in ZONES} - {first}, key=node_of_cloudnativepg_leader().__eq__)
+        switch_over(second)
+        self.lose(second, second.kill, second.start)
+        switch_over(first)
+        self.lose(third, third.kill, third.start)
 
     def test_partition(self) -> None:
         node = node_of(primary())
-        with self.under_load("cut off the primary's node", node):
-            node.cut()
-            try:
-                self.wait_for_writes_without(node)
-            finally:
-                node.heal()
+        self.lose(node, node.cut, node.heal)
+
+    def test_overload(self) -> None:
+        with self.without_failover(), self.history("overload", OVERLOAD_THREADS):
+            time.sleep(OVERLOAD_SECONDS)
 
     def test_freeze(self) -> None:
         pod = primary()
@@ -91,7 +109,7 @@ class Zones(Scenario):
 
     def test_api_server_outage(self) -> None:
         pid = int(control_plane.API_SERVER_PID.read_text())
-        with self.under_load("hang the API server"):
+        with self.without_failover(), self.under_load("hang the API server"):
             os.kill(pid, signal.SIGSTOP)
             try:
                 time.sleep(30)

@@ -91,6 +91,16 @@ tests:
           - {labels: '{alertname="CairnServerErrors"}', value: 1}
           - {labels: '{alertname="CairnDiskSlow"}', value: 1}
           - {labels: '{alertname="CairnFilesShort"}', value: 1}
+  - name: an early failover is at risk with one operator replica
+    interval: 1m
+    input_series:
+      - {series: 'cairn_operator_early_failover_ready{job="cairn-operator", instance="a"}', values: 1+0x60}
+      - {series: 'cairn_operator_early_failover_ready{job="cairn-operator", instance="b"}', values: 1+0x29 0+0x30}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="CairnEarlyFailoverAtRisk"}', eval_time: 25m, exp_samples: []}
+      - expr: count(ALERTS{alertname="CairnEarlyFailoverAtRisk", alertstate="firing"})
+        eval_time: 55m
+        exp_samples: [{labels: '{}', value: 1}]
   - name: a store without any target is down, and other jobs raise no alert
     interval: 1m
     input_series:

@@ -4,7 +4,8 @@
 # Usage: container.sh FILES TOOLS COMMAND...
 #
 # The container's root is an in-memory overlay on this machine's, so nothing that it installs remains. The command starts in
-# /opt/test, which is the directory FILES. TOOLS keeps its path. Both are read-only.
+# /opt/test, which is the directory FILES. TOOLS keeps its path. Both are read-only. With NETWORK set to the file of a network
+# namespace, the container uses that network.
 set -euo pipefail
 files=$1 tools=$2
 shift 2
@@ -62,7 +63,9 @@ layers=$(mktemp --directory)
 (
     echo "$BASHPID" >"$cgroup/cgroup.procs"
     export files tools layers
-    exec unshare --mount --pid --net --uts --ipc --cgroup --kill-child bash -euc "$(declare -f boot); boot"
+    network=(unshare --net)
+    [ -z "${NETWORK:-}" ] || network=(nsenter "--net=$NETWORK")
+    exec "${network[@]}" unshare --mount --pid --uts --ipc --cgroup --kill-child bash -euc "$(declare -f boot); boot"
 ) &
 supervisor=$!
 trap stop EXIT

@@ -32,7 +32,7 @@ use life::Lab;
 pub use namespaces::are_possible;
 use plan::{Name, Place, Zone, ports};
 use stack::{Programs, Shape};
-pub use suite::{NEEDS as TRIAL_NEEDS, run as trial};
+pub use suite::{NEEDS as TRIAL_NEEDS, hosts, run as trial};
 
 /// The tools that a lab needs.
 const NEEDS: &[&crate::provision::Tool] = Programs::TOOLS;
@@ -208,13 +208,17 @@ fn up(workspace: &Workspace, name: &Name, shape: Shape) -> anyhow::Result<()> {
     for tool in NEEDS {
         tool.provide(&mut context).with_context(|| format!("cannot install {} (see {})", tool.name, log_path.display()))?;
     }
-    if shape.needs_cairn() {
+    let mut programs = Programs::of(&context);
+    if let Some(binary) = &shape.binary {
+        programs.cairn = binary.canonicalize().with_context(|| format!("cannot find {}", binary.display()))?;
+        programs.generator.clone_from(&programs.cairn);
+    } else {
         say("building the gateway in release mode");
         let mut build = workspace.cargo(&["build", "--locked", "--release", "--package", "cairn"]);
         context.run(&mut build).with_context(|| format!("the gateway cannot be built (see {})", log_path.display()))?;
     }
     let started = clock::now();
-    let lab = Lab::up(name, shape, &Programs::of(&context), &workspace.logs().join(name.prefix()), &mut say)?;
+    let lab = Lab::up(name, shape, &programs, &workspace.logs().join(name.prefix()), &mut say)?;
     say(&format!("\n{} in three datacentres, up after {:.0} s.\n", lab.shape().stack.title(), started.elapsed().as_secs_f64()));
     for (what, endpoint) in life::endpoints(&lab) {
         say(&format!("  {what:<26}{endpoint}"));

@@ -6,6 +6,7 @@ mod clock;
 mod dist;
 mod e2e;
 mod fuzz;
+mod history;
 mod http;
 mod image;
 mod lab;

@@ -9,6 +9,8 @@
 //! - `<!-- prints: NAME -->`: output of the block with this name; see [`shows`].
 //! - `<!-- not run: REASON -->`: code that no test can run.
 
+use std::path::Path;
+
 /// The directory of the pages, relative to the root.
 pub const DIRECTORY: &str = "docs/tools/";
 
@@ -61,6 +63,17 @@ pub fn blocks(page: &str) -> Result<Vec<Block>, (usize, String)> {
         before = line;
     }
     Ok(blocks)
+}
+
+/// Writes each of a page's scripts and files into a directory, under its name.
+pub fn write_blocks(root: &Path, page: &str, directory: &Path) -> anyhow::Result<()> {
+    let blocks = blocks(&std::fs::read_to_string(root.join(page))?);
+    for block in blocks.map_err(|(line, error)| anyhow::anyhow!("{page}:{line}: {error}"))? {
+        if let Kind::Run(name) | Kind::File(name) = block.kind {
+            std::fs::write(directory.join(name), block.text)?;
+        }
+    }
+    Ok(())
 }
 
 /// Parses the comment above a block.

@@ -152,6 +152,15 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "three-hosts",
+        what: "the output of `cairn cluster init` installs under systemd as documented, and survives the loss of each host",
+        when: When::Long,
+        needs: lab::hosts::NEEDS,
+        load: Load::Exclusive,
+        run: lab::hosts::run,
+        ..SUITE
+    },
+    Step {
         name: "cargo-install",
         what: "cargo installs the last commit from a git URL, and that binary passes the README's tour",
         when: When::Long,

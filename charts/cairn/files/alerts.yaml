@@ -1,5 +1,5 @@
 # Prometheus alerting rules for Cairn. docs/operations/runbooks.md has an entry for each.
-# Every selector starts with the same job matcher, which the Helm chart replaces with that of its release.
+# Every selector starts with the job matcher of the gateways or the operator, which the Helm chart replaces with its own.
 groups:
   - name: cairn
     rules:
@@ -60,6 +60,11 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations: {summary: "If the PostgreSQL primary is lost, reads will wait for a full failover."}
+      - alert: CairnEarlyFailoverAtRisk
+        expr: sum by (namespace, job) (cairn_operator_early_failover_ready{job="cairn-operator"}) < 2
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "Fewer than two operator replicas can start an early failover."}
       - alert: CairnLifecycleLag
         expr: max by (namespace, job) (cairn_lifecycle_lag_seconds{job="cairn"}) > 86400
         for: 1h

@@ -20,6 +20,36 @@ certificate that the administrator supplies.
 {{- end -}}
 {{- end }}
 
+{{- /* Whether the gateways vote against a lost primary, and the operator deletes its pod (ADR 39). */ -}}
+{{- define "cairn.hasEarlyFailover" -}}
+{{- if and (include "cairn.hasWitness" .) .Values.operator.enabled (dig "earlyFailover" true .Values.clusters.cloudNativePG) }}yes{{ end -}}
+{{- end }}
+
+{{- /*
+Why the control plane may not survive the loss of a zone, or nothing. Reading Nodes needs cluster-wide permissions, and a managed
+control plane has none.
+*/ -}}
+{{- define "cairn.controlPlaneRisk" -}}
+{{- $zones := list -}}
+{{- $isChecked := dig "checkControlPlane" true .Values.clusters.cloudNativePG -}}
+{{- if and $isChecked (or .Values.operator.enabled (include "cairn.installsCrd" .)) -}}
+  {{- range (lookup "v1" "Node" "" "").items -}}
+    {{- $labels := .metadata.labels | default dict -}}
+    {{- if hasKey $labels "node-role.kubernetes.io/control-plane" -}}
+      {{- $zones = append $zones (get $labels "topology.kubernetes.io/zone" | default .metadata.name) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- $risks := list -}}
+{{- range uniq $zones -}}
+  {{- $count := sub (len $zones) (len (without $zones .)) -}}
+  {{- if ge (mul 2 $count) (len $zones) -}}
+    {{- $risks = append $risks (printf "WARNING: %d of %d control plane nodes are in %s." $count (len $zones) .) -}}
+  {{- end -}}
+{{- end -}}
+{{- if $risks }}{{ first $risks }}{{ else if and $isChecked (not $zones) }}The chart cannot see the control plane's nodes.{{ end -}}
+{{- end }}
+
 {{- define "cairn.databaseHost" -}}
 {{ include "cairn.databaseName" . }}-{{ ternary "rw" "instances" (empty (include "cairn.hasWitness" .)) }}
 {{- end }}
@@ -77,7 +107,7 @@ postgresql:
     # A new primary commits nothing until a standby has reconnected. The default is 5 s.
     wal_retrieve_retry_interval: 1s
 probes:
-  # A primary that reaches neither the API server nor another instance shuts down without waiting for its clients. A hung
+  # A primary that cannot reach the API server and one of its standbys shuts down without waiting for its clients. A hung
   # instance manager ignores SIGTERM, and would block the failover for the pod's grace period of 30 minutes.
   liveness: {isolationCheck: {enabled: true}, terminationGracePeriodSeconds: 10}
   # The operator fails over only from an unready pod, and standbys reach only a ready primary.

@@ -38,6 +38,7 @@
   {{- $_ := set $variables "CAIRN_CLOUDNATIVEPG_CLUSTER" (printf "%s/%s" $root.Release.Namespace (include "cairn.databaseName" $root)) -}}
   {{- $_ := set $variables "CAIRN_CLOUDNATIVEPG_CREDENTIALS" "/etc/cairn/kubernetes" -}}
 {{- end -}}
+{{- if include "cairn.hasEarlyFailover" $root }}{{ $_ := set $variables "CAIRN_CLOUDNATIVEPG_EARLY_FAILOVER" "true" }}{{ end -}}
 {{- $usesApi := or (include "cairn.readsClusterKeys" $root) (include "cairn.hasWitness" $root) -}}
 {{- if include "cairn.readsClusterKeys" $root -}}
   {{- $_ := set $variables "CAIRN_OIDC_CA_FILE" "/etc/cairn/kubernetes/ca.crt" -}}

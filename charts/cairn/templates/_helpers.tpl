@@ -140,3 +140,13 @@ a lost node, and only then promotes a standby.
   {{- with $wait }}{{ include "cairn.seconds" (dict "duration" . "unit" "s") }}{{ end -}}
 {{- end -}}
 {{- end }}
+
+{{- /*
+Keeps a Service's clients in their own zone. A connection to a lost zone stalls until the client's timeout, even after Kubernetes has
+removed the endpoint. The field is enabled from 1.31 on, and 1.35 renames its value.
+*/ -}}
+{{- define "cairn.preferSameZone" -}}
+{{- if semverCompare ">=1.31.0-0" .Capabilities.KubeVersion.Version -}}
+trafficDistribution: {{ ternary "PreferSameZone" "PreferClose" (semverCompare ">=1.35.0-0" .Capabilities.KubeVersion.Version) }}
+{{- end -}}
+{{- end }}

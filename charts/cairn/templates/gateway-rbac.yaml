@@ -16,6 +16,8 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 rules:
   - {apiGroups: [postgresql.cnpg.io], resources: [clusters], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [get]}
+  # The votes for an early failover. Gateways that do not vote must still see those of the others.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ include "cairn.databaseName" . }}-failover], verbs: [get, update]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

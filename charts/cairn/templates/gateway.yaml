@@ -70,6 +70,8 @@ spec:
   {{- if eq .Values.mode "directories" }}
   # A full store is not ready, but its only pod must still serve reads and deletes.
   publishNotReadyAddresses: true
+  {{- else if dig "preferSameZone" true .Values.s3.service }}
+  {{- include "cairn.preferSameZone" . | nindent 2 }}
   {{- end }}
   selector: {{- $selector | nindent 4 }}
   ports:
@@ -83,6 +85,8 @@ metadata:
 spec:
   {{- if eq .Values.mode "directories" }}
   publishNotReadyAddresses: true
+  {{- else }}
+  {{- include "cairn.preferSameZone" . | nindent 2 }}
   {{- end }}
   selector: {{- $selector | nindent 4 }}
   ports:

@@ -31,11 +31,15 @@ spec:
       tolerations: {{ toYaml . | nindent 8 }}
       {{- end }}
       topologySpreadConstraints:
+        {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
         - maxSkew: 1
-          topologyKey: topology.kubernetes.io/zone
+          topologyKey: {{ . }}
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {{- $selector | nindent 14 }}
+          # Old pods do not count during an upgrade, or all new ones could start in one zone.
+          matchLabelKeys: [pod-template-hash]
+        {{- end }}
       containers:
         - name: operator
           image: {{ include "cairn.image" $ }}
@@ -67,6 +71,9 @@ spec:
             - {name: CAIRN_LOG_FORMAT, value: json}
             {{- with include "cairn.issuer" $ }}
             - {name: CAIRN_SERVICE_ACCOUNT_ISSUER, value: {{ quote . }}}
+            {{- end }}
+            {{- if include "cairn.hasEarlyFailover" $ }}
+            - {name: CAIRN_EARLY_FAILOVER_CLUSTER, value: {{ include "cairn.databaseName" $ | quote }}}
             {{- end }}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

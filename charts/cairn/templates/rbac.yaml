@@ -21,6 +21,12 @@ rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   # Cleanup records for buckets whose namespace was deleted before the gateway could delete them.
   - {apiGroups: [""], resources: [configmaps], verbs: [get, list, create, delete]}
+  {{- if include "cairn.hasEarlyFailover" . }}
+  # Early failover. RBAC cannot select the catalog's pods by label, and their names are not known in advance.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ include "cairn.databaseName" . }}-failover], verbs: [update]}
+  - {apiGroups: [postgresql.cnpg.io], resources: [clusters], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [get]}
+  - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

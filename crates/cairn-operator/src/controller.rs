@@ -17,6 +17,7 @@ use kube::{Api, Client, Resource, ResourceExt};
 
 use crate::bucket::{ApiGroup, Bucket};
 use crate::client::{WatchPause, watch_config, with_timeouts};
+use crate::failover::Failover;
 use crate::failpoint::Failpoint;
 use crate::finalizer;
 use crate::gateway::Gateway;
@@ -47,6 +48,8 @@ pub struct Settings {
     pub issuer: Option<String>,
     /// How long the old key stays valid after a rotation.
     pub overlap: Duration,
+    /// The CloudNativePG Cluster in the operator's namespace whose lost primary it replaces early.
+    pub catalog: Option<String>,
     /// The name of the Lease for leader election.
     pub lease: String,
     /// This replica's holder identity in the Lease.
@@ -76,6 +79,10 @@ pub async fn run(settings: Settings, gateway: Gateway, stop: impl Future<Output 
     let client = with_timeouts(Client::try_default().await.map_err(|error| unreachable(&error))?);
     let version = client.apiserver_version().await.map_err(|error| unreachable(&error))?;
     tracing::info!(version = version.git_version, "connected to the Kubernetes API server");
+    let mut tasks = tokio::task::JoinSet::new();
+    if let Some(catalog) = settings.catalog {
+        tasks.spawn(Failover::new(client.clone(), catalog, Arc::clone(&settings.metrics)).run());
+    }
     check_crd(&client, &settings.group).await?;
     let mut cluster = cluster_name(&client, settings.cluster).await?;
     if settings.group != ApiGroup::default() {

@@ -11,6 +11,8 @@
 //!
 //! [`credentials`], [`secrets`], `cozystack` and [`status`] make the decisions without I/O, and `reconcile` carries them out.
 //! `configuration` and `roles` handle the remaining fields. [`Gateway`] sends the requests to the store.
+//!
+//! `failover` is independent of Buckets. It starts the catalog's early failover under CloudNativePG.
 
 pub mod bucket;
 mod client;
@@ -18,6 +20,7 @@ mod configuration;
 pub mod controller;
 mod cozystack;
 pub mod credentials;
+mod failover;
 pub mod failpoint;
 mod finalizer;
 pub mod gateway;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cairn_metrics::{Gauge, Histogram, HistogramSnapshot};
+use cairn_metrics::{Counter, Gauge, Histogram, HistogramSnapshot};
 use parking_lot::Mutex;
 
 /// The outcome label of a successful reconcile.
@@ -20,6 +20,10 @@ pub struct Metrics {
     outcomes: Mutex<BTreeMap<&'static str, u64>>,
     /// The number of resources whose last reconcile failed.
     pub failing: Gauge,
+    /// Whether this replica could start an early failover. `None` if it is not configured to.
+    pub is_failover_ready: Mutex<Option<bool>>,
+    /// The primaries that this replica has fenced.
+    pub failovers: Counter,
 }
 
 impl Default for Metrics {
@@ -29,6 +33,8 @@ impl Default for Metrics {
             durations: Histogram::of_times(),
             outcomes: Mutex::default(),
             failing: Gauge::default(),
+            is_failover_ready: Mutex::default(),
+            failovers: Counter::default(),
         }
     }
 }

@@ -7,6 +7,7 @@ mod backoff;
 pub mod codec;
 mod condition;
 pub mod crc;
+pub mod failover;
 mod format;
 pub mod frame;
 pub mod ids;

@@ -21,6 +21,7 @@ use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 
 use crate::admin::command::AdminOptions;
 use crate::cloudnativepg::CloudNativePgOptions;
+use crate::cluster::ClusterCommand;
 use crate::config::{DatabaseSettings, Sources, ZoneSettings};
 use crate::data_directory::parse_zone;
 
@@ -57,6 +58,9 @@ pub enum Command {
     Admin(AdminOptions),
     /// Check a configuration, its storage and the gateway that runs on it, without changing anything
     Doctor(DoctorOptions),
+    /// Set up a store on hosts in three datacentres
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
     /// Run the Kubernetes operator, which creates a bucket and its credentials for each Bucket resource
     Operator(OperatorOptions),
     /// Print the CustomResourceDefinition of Bucket: cairn crd | kubectl apply --server-side -f -

@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use cairn_catalog::postgres::{CloudNativePg, CloudNativePgSettings, PostgresSettings};
+use cairn_config::value::boolean;
 use cairn_engines::ServeError;
-use clap::Args;
+use cairn_types::ZoneName;
+use clap::{ArgAction, Args};
 
 /// The Cluster that holds the first catalog database, declared as [`crate::cli`] describes.
 #[derive(Debug, Clone, Args)]
@@ -27,26 +29,43 @@ pub struct CloudNativePgOptions {
     #[arg(id = "cloudnativepg.credentials", long = "cloudnativepg-credentials", env = "CAIRN_CLOUDNATIVEPG_CREDENTIALS")]
     #[arg(value_name = "DIR", default_value = "/var/run/secrets/kubernetes.io/serviceaccount", hide_short_help = true)]
     pub credentials: PathBuf,
+    /// Vote for a failover when the primary is lost, without waiting for Kubernetes to notice its node
+    ///
+    /// Needs --own-zone, `cairn operator --early-failover-cluster`, and the verbs get and update on the ConfigMap NAME-failover.
+    /// No other application may use the Cluster.
+    #[arg(
+        id = "cloudnativepg.early_failover",
+        long = "cloudnativepg-early-failover",
+        env = "CAIRN_CLOUDNATIVEPG_EARLY_FAILOVER"
+    )]
+    #[arg(value_name = "BOOL", default_value_t = false, action = ArgAction::Set, value_parser = boolean, hide_short_help = true)]
+    pub early_failover: bool,
 }
 
 /// Options that have no effect without another one.
-pub const REQUIREMENTS: [(&str, &str); 3] = [
+pub const REQUIREMENTS: [(&str, &str); 4] = [
     ("cloudnativepg.cluster", "postgresql.connection"),
     ("cloudnativepg.api_server", "cloudnativepg.cluster"),
     ("cloudnativepg.credentials", "cloudnativepg.cluster"),
+    ("cloudnativepg.early_failover", "cloudnativepg.cluster"),
 ];
 
 impl CloudNativePgOptions {
     /// Adds the witness to a database's settings, if a Cluster is configured.
-    pub fn apply(&self, mut database: PostgresSettings) -> Result<PostgresSettings, ServeError> {
-        let Self { cluster: Some(cluster), api_server, credentials } = self.clone() else { return Ok(database) };
+    pub fn apply(&self, mut database: PostgresSettings, own_zone: Option<&ZoneName>) -> Result<PostgresSettings, ServeError> {
+        let Self { cluster: Some(cluster), api_server, credentials, early_failover } = self.clone() else { return Ok(database) };
         let invalid = |reason: &str| ServeError(format!("invalid settings for CloudNativePG: {reason}"));
         if database.witness.is_some() {
             return Err(invalid("set either cloudnativepg.cluster or patroni.etcd, not both"));
         }
         let api_server = api_server.or_else(api_server_of_pod);
         let api_server = api_server.ok_or_else(|| invalid("the gateway does not run in a pod; set cloudnativepg.api_server"))?;
-        let witness = CloudNativePg::new(&CloudNativePgSettings { cluster, api_server, credentials }, database.clone());
+        if early_failover && own_zone.is_none() {
+            return Err(invalid("cloudnativepg.early_failover needs own_zone, because each zone has one vote"));
+        }
+        let voting_zone = own_zone.filter(|_| early_failover).map(|zone| zone.as_str().to_ascii_lowercase());
+        let settings = CloudNativePgSettings { cluster, api_server, credentials, voting_zone };
+        let witness = CloudNativePg::new(&settings, database.clone());
         database.witness = Some(Arc::new(witness.map_err(|reason| invalid(&reason))?));
         Ok(database)
     }

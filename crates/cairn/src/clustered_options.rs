@@ -43,15 +43,16 @@ pub fn settings(options: &ServeOptions, limits: Limits) -> Result<Option<Cluster
         .master_key_file
         .as_deref()
         .ok_or_else(|| ServeError("all gateways of a clustered store share one master key; set --master-key-file".to_owned()))?;
+    let own_zone = options.own_zone.as_ref();
     Ok(Some(ClusteredSettings {
         database: Database {
-            postgres: options.cloudnativepg.apply(postgres(connection, &options.postgresql, options.own_zone.as_ref())?)?,
+            postgres: options.cloudnativepg.apply(postgres(connection, &options.postgresql, own_zone)?, own_zone)?,
             takes_buckets: options.postgresql.new_buckets,
         },
         additional: options
             .file_databases
             .iter()
-            .map(|database| additional(database, &options.postgresql, options.own_zone.as_ref()))
+            .map(|database| additional(database, &options.postgresql, own_zone))
             .collect::<Result<_, _>>()?,
         limits,
         zones,

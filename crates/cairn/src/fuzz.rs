@@ -10,9 +10,10 @@ use crate::data_directory::parse_zone;
 use crate::doctor::certificate::validity;
 use crate::{clustered_options, config, root_key};
 
-/// `cairn.toml`. Every error has a message and a valid position.
+/// `cairn.toml`, and the file of `cairn cluster init`. Every error has a message and a valid position.
 pub fn configuration(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
+    crate::cluster::fuzz(text);
     if let Err(error) = config::read::settings(text, "/etc/cairn".as_ref()) {
         assert!(!error.message.is_empty() && text.is_char_boundary(error.offset), "{error:?}");
     }

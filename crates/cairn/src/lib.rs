@@ -7,6 +7,7 @@ mod admin;
 mod banner;
 mod cli;
 mod cloudnativepg;
+mod cluster;
 mod clustered_options;
 mod config;
 mod console;
@@ -61,6 +62,7 @@ pub fn run(commit: &str) -> ExitCode {
         Command::Serve(options) => serve::run(options),
         Command::Admin(options) => return admin::command::run(options),
         Command::Doctor(options) => return doctor::run(&options),
+        Command::Cluster(command) => cluster::run(&command),
         Command::Operator(options) => operator::run(options),
         Command::Crd(options) => operator::print_definition(&options),
         Command::Completion(options) => options.run(Cli::command()).map_err(ServeError),

@@ -16,6 +16,8 @@ use crate::{http, ports};
 /// The labels of a gateway in the rules file, and in the release that this suite renders.
 const PLAIN: &str = r#"job="cairn""#;
 const RELEASE: &str = r#"job="check-cairn-metrics", namespace="storage""#;
+/// The same for the operator.
+const OPERATOR: [&str; 2] = [r#"job="cairn-operator""#, r#"job="check-cairn-operator-metrics", namespace="storage""#];
 
 /// Runs every scenario.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
@@ -34,7 +36,9 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
             Ok(())
         })?;
         suite.check("the alerts fire", |suite| test_rules(suite, &rules, &cases))?;
-        suite.check("the chart's alerts fire", |suite| test_rules(suite, &chart_rules, &cases.replace(PLAIN, RELEASE)))?;
+        suite.check("the chart's alerts fire", |suite| {
+            test_rules(suite, &chart_rules, &cases.replace(PLAIN, RELEASE).replace(OPERATOR[0], OPERATOR[1]))
+        })?;
         suite.check("promtool accepts the gateway's metrics", |suite| {
             let path = suite.scratch.join("scraped");
             std::fs::write(&path, &scraped)?;
@@ -101,6 +105,7 @@ fn test_rules(suite: &mut Suite<'_, '_>, rules: &str, cases: &str) -> anyhow::Re
 /// The selectors of the gateway's metrics in `text`. Fails for one that is not limited to the release.
 fn selectors(text: &str) -> anyhow::Result<Vec<String>> {
     let starts = text.match_indices("cairn_").chain(text.match_indices("process_"));
+    let starts = starts.filter(|(start, _)| !text[*start..].starts_with("cairn_operator_"));
     let found = starts.map(|(start, _)| {
         let selector = text[start..].split_inclusive('}').next().unwrap_or_default();
         let matchers = selector.trim_start_matches(|character: char| character.is_ascii_alphanumeric() || character == '_');

@@ -5,12 +5,12 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use clap::ValueEnum as _;
 
 use super::{fresh_directory, tour};
 use crate::dist::{self, Package};
-use crate::pages::{self, Kind};
+use crate::pages;
 use crate::process::capture;
 use crate::provision::{AWS_CLI_1, BUILDAH, HELM, NAMESPACES, SYSTEMD, Tool};
 use crate::steps::{Context, Counts};
@@ -43,12 +43,7 @@ pub fn cargo_install(context: &mut Context<'_>) -> anyhow::Result<Counts> {
 fn prepare(context: &Context<'_>) -> anyhow::Result<PathBuf> {
     let (root, files) = (context.workspace.root(), context.workspace.target().join("e2e").join(context.name));
     fresh_directory(&files)?;
-    let blocks = pages::blocks(&std::fs::read_to_string(root.join(PAGE))?);
-    for block in blocks.map_err(|(line, error)| anyhow!("{PAGE}:{line}: {error}"))? {
-        if let Kind::Run(name) | Kind::File(name) = block.kind {
-            std::fs::write(files.join(name), block.text)?;
-        }
-    }
+    pages::write_blocks(root, PAGE, &files)?;
     std::fs::write(files.join("tour"), tour::of_readme(root)?)?;
     std::fs::copy(root.join("tests/packages/scenarios.sh"), files.join("scenarios.sh"))?;
     Ok(files)

@@ -147,6 +147,14 @@ fn scenarios(context: &mut Context<'_>, mut cluster: Command, module: &str) -> a
     let ended = context.run(&mut cluster);
     let report = std::fs::read_to_string(context.workspace.logs().join(format!("{}.log", context.name)))?;
     let counts = unittest_result(ended, &report)?;
+    for entry in std::fs::read_dir(context.workspace.logs().join(context.name))? {
+        let path = entry?.path();
+        if counts.failed == 0 && path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("history-")) {
+            let report: crate::history::Report = serde_json::from_slice(&std::fs::read(&path)?)?;
+            let requests = report.check().with_context(|| format!("{} is not linearizable", path.display()))?;
+            context.say(&format!("measured: {requests} requests are linearizable"))?;
+        }
+    }
     anyhow::ensure!(counts != Counts::default(), "{ONLY} matches no scenario in tests/kubernetes/{module}.py");
     Ok(counts)
 }

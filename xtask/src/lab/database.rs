@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::plan::{Name, Place, Zone, ports};
 use super::stack::patroni;
-use super::{http, life, namespaces};
+use super::{http, namespaces};
 
 /// A cluster member, as Patroni lists it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -132,35 +132,6 @@ pub fn run(
             ("PATH", "/usr/bin:/bin"),
         ]);
     crate::process::capture(&mut command).map(|response| response.trim().to_owned())
-}
-
-/// Timeout for a standby to replicate the new database.
-const KNOWN_SECONDS_MAX: u64 = 120;
-
-/// Creates the gateways' role and database if needed, and waits until every member has them. A client with several hosts fails at
-/// the first one that lacks the database.
-///
-/// # Errors
-/// If the primary refuses, or a standby times out.
-pub fn create(lab: &Name) -> anyhow::Result<()> {
-    let (user, password) = (patroni::USER, patroni::PASSWORD);
-    let ask = |statement: &str| {
-        run(lab, Place::Client, Target::Primary, (patroni::ADMINISTRATOR, "postgres"), statement, Duration::from_secs(30))
-    };
-    if ask(&format!("SELECT 1 FROM pg_roles WHERE rolname = '{user}'"))?.is_empty() {
-        ask(&format!("CREATE ROLE {user} LOGIN PASSWORD '{password}'"))?;
-        // Gateways read the standbys' positions from `pg_stat_replication`.
-        ask(&format!("GRANT pg_read_all_stats TO {user}"))?;
-    }
-    if ask(&format!("SELECT 1 FROM pg_database WHERE datname = '{user}'"))?.is_empty() {
-        ask(&format!("CREATE DATABASE {user} OWNER {user} TEMPLATE template0"))?;
-    }
-    for zone in Zone::ALL {
-        life::wait_until("every member knows the gateways' database", KNOWN_SECONDS_MAX, || {
-            run(lab, Place::Client, Target::Member(zone), (user, user), "SELECT 1", Duration::from_secs(30)).map(drop)
-        })?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

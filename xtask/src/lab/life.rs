@@ -117,9 +117,6 @@ impl Lab {
                 component.start(&self.name).with_context(|| format!("{} {}", component.home.name(), component.name))?;
             }
             self.wait_for_phase(phase)?;
-            if names.contains(patroni::NAME) {
-                database::create(&self.name).context("the gateways' database cannot be created")?;
-            }
             let names: Vec<&str> = names.into_iter().collect();
             say(&format!("{:5.1} s  {}", started.elapsed().as_secs_f64(), names.join(", ")));
         }
@@ -212,6 +209,9 @@ impl Lab {
 
     /// Checks that a datacentre's master knows all its volume servers.
     pub fn has_volume_servers(&self, zone: Zone) -> anyhow::Result<()> {
+        if self.shape().stack == Stack::Empty {
+            return Ok(());
+        }
         let response = http::get(&self.name, Place::Zone(zone), zone.at(ports::MASTER), "/dir/status")?;
         let text = String::from_utf8_lossy(&response.body).into_owned();
         let zones: &[Zone] = if self.shape().stack == Stack::Cairn { &[zone] } else { &Zone::ALL };
@@ -353,6 +353,7 @@ pub fn endpoints(lab: &Lab) -> Vec<(String, String)> {
                     endpoints.push((format!("{}: gateway", zone.name()), format!("http://{}   {ready}", zone.at(ports::S3))));
                 }
             }
+            Stack::Empty => continue,
             Stack::SeaweedFs => {
                 endpoints.push((format!("{}: S3 gateway", zone.name()), format!("http://{}", zone.at(ports::SEAWEEDFS_S3))));
             }

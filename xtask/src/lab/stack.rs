@@ -1,8 +1,9 @@
-//! The components of a lab, their start order and their configuration.
+//! The components of a lab, and their start order. `cairn cluster init` generates their configuration.
 
 pub mod balancer;
 pub mod etcd;
 pub mod gateway;
+mod generated;
 pub mod patroni;
 pub mod seaweedfs;
 
@@ -12,6 +13,7 @@ use anyhow::{Context as _, ensure};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
+use self::generated::Generated;
 use super::component::{self, Component, Home};
 use super::plan::{Name, Zone, ports};
 use super::wire;
@@ -33,6 +35,8 @@ pub enum Stack {
     /// For comparison: one stock SeaweedFS cluster across all three, with replication 200 and its own S3 gateways.
     #[value(name = "seaweedfs")]
     SeaweedFs,
+    /// Only the networks, for services that you start yourself.
+    Empty,
 }
 
 impl Stack {
@@ -41,6 +45,7 @@ impl Stack {
         match self {
             Self::Cairn => "Cairn on SeaweedFS and PostgreSQL",
             Self::SeaweedFs => "stock SeaweedFS with replication 200",
+            Self::Empty => "Empty networks",
         }
     }
 }
@@ -69,9 +74,14 @@ pub struct Shape {
     /// project's binary.
     #[arg(long, value_name = "COMMAND", default_value = gateway::CAIRN)]
     pub gateway: String,
-    /// The gateways' configuration file, with placeholders such as {zone} (see docs/development/lab.md).
+    /// A file that replaces the gateways' generated configuration, with placeholders such as {zone} (see
+    /// docs/development/lab.md).
     #[arg(long, value_name = "FILE")]
     pub gateway_config: Option<PathBuf>,
+    /// Use this `cairn` binary instead of building the release binary.
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip)]
+    pub binary: Option<PathBuf>,
     /// Number of catalog shards, each a schema in the lab's PostgreSQL.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=8))]
     #[serde(default = "one")]
@@ -88,6 +98,10 @@ pub struct Shape {
     #[arg(skip)]
     #[serde(default)]
     pub skip_index_sync: bool,
+    /// The gateways' `--max-requests`, if it is not the default.
+    #[arg(skip)]
+    #[serde(default)]
+    pub requests_max: Option<u32>,
 }
 
 fn one() -> u8 {
@@ -104,6 +118,8 @@ impl Default for Shape {
             volume_slots: seaweedfs::VOLUME_SLOTS,
             gateway: gateway::CAIRN.to_owned(),
             gateway_config: None,
+            binary: None,
+            requests_max: None,
             databases: 1,
             gateways_later: false,
             filer_on_postgresql: false,
@@ -123,11 +139,6 @@ impl Shape {
         self.stack == Stack::Cairn && self.gateway != gateway::NONE
     }
 
-    /// Whether the lab needs the `cairn` binary.
-    pub fn needs_cairn(&self) -> bool {
-        self.has_gateways() && self.gateway.contains("{cairn}")
-    }
-
     /// Whether the lab runs PostgreSQL.
     pub fn has_postgresql(&self) -> bool {
         self.stack == Stack::Cairn || self.filer_on_postgresql
@@ -144,8 +155,10 @@ pub struct Programs {
     pub etcd: PathBuf,
     /// HAProxy.
     pub haproxy: PathBuf,
-    /// The `cairn` binary.
+    /// The gateways' binary.
     pub cairn: PathBuf,
+    /// The binary that runs `cairn cluster init`.
+    pub generator: PathBuf,
 }
 
 impl Programs {
@@ -168,6 +181,7 @@ impl Programs {
             etcd: provision::ETCD.program(tools),
             haproxy: provision::HAPROXY.program(tools),
             cairn: context.cairn(),
+            generator: context.cairn(),
         }
     }
 }
@@ -182,18 +196,23 @@ pub fn components(lab: &Name, shape: &Shape, programs: &Programs) -> anyhow::Res
         "stock SeaweedFS has its own gateways: --gateway applies only to --stack cairn"
     );
     let mut components = vec![wire::component(lab, shape.round_trip_ms)?];
+    let generated = Generated::new(lab, shape, programs)?;
     for zone in Zone::ALL {
-        components.extend(seaweedfs::components(lab, shape, zone, &programs.weed)?);
+        components.extend(match shape.stack {
+            Stack::Cairn => seaweedfs::components(&generated, shape, zone)?,
+            Stack::SeaweedFs => seaweedfs::stock_components(lab, shape, zone, &programs.weed)?,
+            Stack::Empty => Vec::new(),
+        });
         if shape.has_postgresql() {
-            components.push(etcd::component(zone, &programs.etcd));
-            components.push(patroni::component(lab, zone, &programs.patroni)?);
+            components.push(generated.component(zone, &etcd::UNIT)?);
+            components.push(patroni::component(lab, &generated, zone)?);
         }
         if shape.has_gateways() {
-            components.extend(gateway::component(lab, shape, zone, &programs.cairn)?);
+            components.push(gateway::component(lab, &generated, shape, zone, &programs.cairn)?);
         }
     }
     if shape.speaks_s3() {
-        components.push(balancer::component(lab, shape, &programs.haproxy)?);
+        components.push(balancer::component(lab, &generated, shape, &programs.haproxy)?);
     }
     components.sort_by_key(|component| component.phase);
     Ok(components)

@@ -10,6 +10,7 @@ mod continuity;
 mod databases;
 mod encryption;
 mod gateways;
+pub mod hosts;
 mod lost;
 mod migration;
 mod remains;
@@ -140,6 +141,7 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     suite.check("a killed `up` leaves nothing", |suite| suite.killed_up(Killed::Up))?;
     if long {
         suite.check("`down` cleans up after `up` and its guard are killed", |suite| suite.killed_up(Killed::UpAndGuard))?;
+        suite.check("reads are served while more writers wait than a gateway admits", Suite::waiting_writers)?;
         suite.check("a rolling upgrade fails no request, and finalizing locks a paused gateway out", Suite::rolling_upgrade)?;
         for (build, weed) in [("standard", &provision::SEAWEEDFS), ("large-disk", &provision::SEAWEEDFS_LARGE_DISK)] {
             let title = format!("six gateways write to 8 volume slots of the {build} build without filling them");
@@ -596,7 +598,8 @@ impl Suite<'_, '_> {
             .current_dir(self.context.workspace.root())
             .args(["--pdeathsig", "KILL", "--"])
             .arg(crate::process::own_program())
-            .args(["lab", "--name", &name.to_string(), "up", "--gateway", gateway::NONE]);
+            .args(["lab", "--name", &name.to_string(), "up", "--gateway", gateway::NONE, "--binary"])
+            .arg(self.context.cairn());
         let mut up = crate::process::Running::start(&mut command, crate::process::Streams::to_log(&self.context.log)?)?;
         let started = clock::now();
         // By then the proxy, etcd and SeaweedFS are running.

@@ -1,4 +1,4 @@
-//! What a gateway does while its heartbeats fail: it prepares reads from the standbys (P6), and votes for a failover (P7).
+//! What a gateway does while its heartbeats fail: it prepares reads from the standbys (P6), and votes for a failover (P7, P9).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +33,16 @@ pub(super) async fn report_readiness(monitor: Arc<PrimaryMonitor>) {
     }
 }
 
+/// Lets the witness prepare for an outage. Runs until the monitor stops.
+pub(super) async fn maintain(monitor: Arc<PrimaryMonitor>, witness: Arc<dyn Witness>) {
+    while !monitor.is_stopped() {
+        sleep(HEARTBEAT_INTERVAL).await;
+        if let Some(primary) = monitor.verified_primary() {
+            witness.maintain(&primary).await;
+        }
+    }
+}
+
 /// Runs until the monitor stops.
 pub(super) async fn run(monitor: Arc<PrimaryMonitor>, witness: Option<Arc<dyn Witness>>) {
     let early_failover = witness.as_deref().and_then(Witness::early_failover);
@@ -57,7 +67,7 @@ pub(super) async fn run(monitor: Arc<PrimaryMonitor>, witness: Option<Arc<dyn Wi
         }
         was_readable = is_readable;
 
-        let Some(failover) = early_failover else { continue };
+        let Some(failover) = early_failover.filter(|failover| monitor.has_format(failover.format_min())) else { continue };
         let now = Instant::now();
         let lost = outage.filter(|(primary, standbys)| {
             standbys.are_quiescent(now)

@@ -90,6 +90,9 @@ impl Pool {
         }
         if settings.replication == Replication::Required {
             tokio::spawn(super::outage::report_readiness(monitor.clone()));
+            if let Some(witness) = settings.witness.clone() {
+                tokio::spawn(super::outage::maintain(monitor.clone(), witness));
+            }
         }
         Self { settings, monitor, idle: Mutex::default(), free, clock }
     }

@@ -122,8 +122,8 @@ pub(super) async fn poll_until(mut condition: impl FnMut() -> bool) {
 /// Reads the result of [`REPLICATION`].
 fn membership(row: &tokio_postgres::Row) -> Option<Membership> {
     let count = |column| usize::try_from(row.get::<_, i64>(column)).ok();
-    let is_finalized = StoreFormat(row.get::<_, i32>(1).cast_unsigned()) > StoreFormat::V1;
-    is_finalized.then_some(Membership { connected: count(2)?, sufficient: count(3)? })
+    let format = StoreFormat(row.get::<_, i32>(1).cast_unsigned());
+    (format > StoreFormat::V1).then_some(Membership { connected: count(2)?, sufficient: count(3)?, format })
 }
 
 /// Waits until the primary shows every commit that a gateway may have read from a standby (P6). Such a commit has been running
@@ -245,10 +245,19 @@ impl PrimaryMonitor {
         let (epoch, time) = (unsigned(row.get(5)), CatalogTime(time_ms));
         self.observe(&primary.endpoint, Some(primary.instance));
         let writes_from = self.writes_from(primary, age, sent);
-        let beat = Beat { sent, primary: primary.clone(), writes_from, incarnations, epoch, time, membership, is_revoked: false };
+        let mut beat =
+            Beat { sent, primary: primary.clone(), writes_from, incarnations, epoch, time, membership, is_revoked: false };
         if !self.grant(&beat, is_required)? {
-            // While this gateway had no lease, others may have read from the standbys (P6) or fenced this server (P7).
-            futures::try_join!(await_delayed_commits(connection), settings.check_witness(primary))?;
+            // While this gateway had no lease, others may have read from the standbys (P6) or fenced this server (P7, P9).
+            let ((), (), are_earlier_leases_over) = futures::try_join!(
+                await_delayed_commits(connection),
+                settings.check_witness(primary),
+                settings.readmit(primary)
+            )?;
+            if are_earlier_leases_over {
+                beat.writes_from = sent;
+                *self.seen.lock() = Some(Seen { primary: primary.clone(), writes_from: sent });
+            }
             self.grant(&beat, false)?;
         }
         // From now on, a server that lacks this heartbeat or anything before it has lost commits.
@@ -300,6 +309,11 @@ impl PrimaryMonitor {
         // A standby that was first seen after the last heartbeat counts from the next one on.
         let heartbeat = if beat.has_lease() { Instant::now() } else { beat.sent };
         self.servers.lock().standbys(&beat.primary, membership, heartbeat).err().map(|obstacle| obstacle.to_string())
+    }
+
+    /// Whether the last heartbeat found the gateways of all earlier formats locked out (U2).
+    pub(super) fn has_format(&self, format: StoreFormat) -> bool {
+        self.last.borrow().as_ref().and_then(|beat| beat.membership).is_some_and(|membership| membership.format >= format)
     }
 
     /// Whether a primary is on a later timeline than the last heartbeat.
@@ -394,10 +408,6 @@ impl PrimaryMonitor {
     /// When writes to a server may start. This is decided when the server is first seen and then follows the gateway's own clock.
     /// A gateway that has used no other server goes by the timeline's age in catalog time.
     fn writes_from(&self, primary: &Arc<Primary>, age: Duration, sent: Instant) -> Instant {
-        if self.witness.as_deref().and_then(Witness::early_failover).is_some() {
-            // No lease outlasts the previous primary's lock (P7).
-            return sent;
-        }
         let mut seen = self.seen.lock();
         let is_known = |seen: &Seen| {
             let (ServerInstance { system, timeline, started_us }, before) = (primary.instance, seen.primary.instance);

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_types::StoreFormat;
 use futures::future::BoxFuture;
 
 use super::failure::Failure;
@@ -67,14 +68,26 @@ pub trait Witness: Send + Sync {
     ///   expires.
     /// - While elections are disabled (Patroni's `pause`), the lock guarantees nothing, so the call fails.
     ///
-    /// A witness without early failover may instead prove that no successor had been promoted at the time of the call, and return
-    /// the length of one lease. The write delay after a promotion covers that lease (ADR 32).
+    /// A witness without a lock may instead prove that no successor had been promoted at the time of the call, and return the
+    /// length of one lease. The write delay after a promotion covers that lease (ADR 32).
     fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>>;
 
     /// Whether no election to replace this primary has started, and the next one will compare the positions of all its
     /// `standbys`. WAL that one of them had before the call then survives a failover (P6).
     fn next_election_consults(&self, _primary: Primary, _standbys: usize) -> BoxFuture<'_, bool> {
         Box::pin(std::future::ready(false))
+    }
+
+    /// Called after a heartbeat has committed, before a gateway without a lease takes one. Fails if the primary may be fenced
+    /// (P9). Returns whether every lease on its predecessor has ended, so that writes need no delay.
+    fn readmit<'a>(&'a self, _primary: &'a Primary) -> BoxFuture<'a, Result<bool, String>> {
+        // With early failover, no lease outlasts the previous primary's lock (P7).
+        Box::pin(std::future::ready(Ok(self.early_failover().is_some())))
+    }
+
+    /// Called twice a second while the gateway has a lease on this primary.
+    fn maintain<'a>(&'a self, _primary: &'a Primary) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::ready(()))
     }
 
     /// How to replace a lost primary before its lock expires, if the administrator has enabled that.
@@ -93,14 +106,19 @@ pub trait Witness: Send + Sync {
     }
 }
 
-/// Replaces a lost primary before its leader lock expires (P7). No lease outlasts such a lock, however the lock ends.
+/// Replaces a lost primary before its cluster manager would (P7, P9).
 pub trait EarlyFailover: Send + Sync {
-    /// Votes to replace the primary. If the votes already fence it, awaits `has_no_leases` and then releases its lock. Returns
-    /// whether this call released it.
+    /// Votes to replace the primary. `has_no_leases` queries the standbys, and proves that every lease has lapsed. Returns whether
+    /// this call released the primary's lock.
     fn vote<'a>(&'a self, primary: &'a Primary, has_no_leases: BoxFuture<'a, bool>) -> BoxFuture<'a, Result<bool, String>>;
 
     /// Withdraws this gateway's vote, if it has one.
     fn withdraw(&self) -> BoxFuture<'_, ()>;
+
+    /// The first store format whose gateways all read the votes. Older gateways must be locked out before any votes (U2).
+    fn format_min(&self) -> StoreFormat {
+        StoreFormat::V2
+    }
 }
 
 /// The connection settings and timeouts of one catalog database.
@@ -192,6 +210,12 @@ impl PostgresSettings {
             Ok(_) => Err(Failure::Unreachable("the primary's leader lock is about to expire".to_owned())),
             Err(reason) => Err(Failure::Unreachable(format!("cannot confirm that this server is the primary: {reason}"))),
         }
+    }
+
+    /// See [`Witness::readmit`].
+    pub(super) async fn readmit(&self, primary: &Primary) -> Result<bool, Failure> {
+        let Some(witness) = &self.witness else { return Ok(false) };
+        witness.readmit(primary).await.map_err(|reason| Failure::Unreachable(format!("cannot take a lease: {reason}")))
     }
 
     /// The timeout of one attempt, which allows for a lock wait and a slow server. After it, the connection is closed and the

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use cairn_types::StoreFormat;
 use tokio::time::Instant;
 
 use super::settings::{Endpoint, LEASE_DURATION, Primary, ServerInstance};
@@ -40,6 +41,8 @@ pub(super) struct Membership {
     pub connected: usize,
     /// How many of them can each acknowledge a commit alone (`ANY 1`).
     pub sufficient: usize,
+    /// Gateways of earlier formats are locked out (U2).
+    pub format: StoreFormat,
 }
 
 /// Why the probed standbys may not include every server that can acknowledge a commit.

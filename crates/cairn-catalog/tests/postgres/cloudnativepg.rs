@@ -1,4 +1,4 @@
-//! The CloudNativePG witness (P4) on real servers. The test plays the API server; `pods-zones` runs the real operator.
+//! The CloudNativePG witness (P4) and its votes (P9) on real servers. The test plays the API server; `pods-zones` runs the real operator.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use cairn_catalog::postgres::{
     CloudNativePg, CloudNativePgSettings, ConnectionString, Endpoint, PostgresSettings, Primary, ServerInstance, Witness,
 };
 use parking_lot::Mutex;
-use serde_json::json;
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, UnixStream};
 use tokio::time::{Duration, sleep};
 
@@ -20,7 +20,11 @@ struct Cluster {
     port: u16,
     instance: ServerInstance,
     response: Arc<Mutex<(u16, String)>>,
+    /// The ConfigMap with the votes.
+    record: Arc<Mutex<Value>>,
     witness: CloudNativePg,
+    /// The witnesses of gateways that vote, in two zones.
+    voters: [CloudNativePg; 2],
 }
 
 impl Cluster {
@@ -40,10 +44,22 @@ impl Cluster {
         let api = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let settings = settings(" Storage/db ", &format!("http://{}", api.local_addr().expect("an address")));
         let response = Arc::new(Mutex::new((403, String::new())));
-        tokio::spawn(serve_api(api, response.clone()));
-        let connection = ConnectionString::new(format!("host=localhost port={port} user=cairn dbname=postgres"));
-        let witness = CloudNativePg::new(&settings, PostgresSettings::new(connection)).expect("a witness");
-        Self { servers, port, instance, response, witness }
+        let record = Arc::new(Mutex::new(Value::Null));
+        tokio::spawn(serve_api(api, response.clone(), record.clone()));
+        let witness = |zone: Option<&str>| {
+            let connection = ConnectionString::new(format!("host=localhost port={port} user=cairn dbname=postgres"));
+            let settings = CloudNativePgSettings { voting_zone: zone.map(str::to_owned), ..settings.clone() };
+            CloudNativePg::new(&settings, PostgresSettings::new(connection)).expect("a witness")
+        };
+        Self {
+            servers,
+            port,
+            instance,
+            response,
+            record,
+            witness: witness(None),
+            voters: [Some("gland"), Some("lucerne")].map(witness),
+        }
     }
 
     fn report(&self, current: &str, target: &str) {
@@ -73,6 +89,29 @@ impl Cluster {
         *self.response.lock() = (503, String::new());
     }
 
+    fn votes(&self) -> usize {
+        self.record.lock()["data"].to_string().matches("vote.").count()
+    }
+
+    async fn vote(&self, voter: usize, has_no_leases: impl Future<Output = bool> + Send) {
+        let failover = self.voters[voter].early_failover().expect("a voter");
+        // A request can time out on a busy machine, and then adds no vote.
+        let _ = failover.vote(&self.primary(), Box::pin(has_no_leases)).await;
+    }
+
+    async fn vote_until(&self, voter: usize, votes: usize) {
+        eventually(async || {
+            self.vote(voter, async { true }).await;
+            self.votes() == votes
+        })
+        .await;
+    }
+
+    /// Waits for this result of a gateway's attempt to take a new lease.
+    async fn expect_readmission(&self, primary: &Primary, expected: &str) {
+        eventually(async || format!("{:?}", self.witness.readmit(primary).await).contains(expected)).await;
+    }
+
     /// Waits for this result about `db-1`. It retries, because a request can time out on a busy machine.
     async fn expect(&self, expected: &str) {
         let mut result = String::new();
@@ -89,7 +128,21 @@ impl Cluster {
 }
 
 fn settings(cluster: &str, api_server: &str) -> CloudNativePgSettings {
-    CloudNativePgSettings { cluster: cluster.to_owned(), api_server: api_server.to_owned(), credentials: "missing".into() }
+    CloudNativePgSettings {
+        cluster: cluster.to_owned(),
+        api_server: api_server.to_owned(),
+        credentials: "missing".into(),
+        voting_zone: None,
+    }
+}
+
+async fn eventually(condition: impl AsyncFn() -> bool) {
+    let wait = async {
+        while !condition().await {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), wait).await.expect("the expected result");
 }
 
 async fn forward(listener: TcpListener, socket: std::path::PathBuf) {
@@ -100,15 +153,89 @@ async fn forward(listener: TcpListener, socket: std::path::PathBuf) {
     }
 }
 
-async fn serve_api(listener: TcpListener, response: Arc<Mutex<(u16, String)>>) {
-    while let Ok((mut client, _)) = listener.accept().await {
-        let mut lines = BufReader::new(&mut client).lines();
-        let Ok(Some(request)) = lines.next_line().await else { continue };
-        assert_eq!(request, "GET /apis/postgresql.cnpg.io/v1/namespaces/storage/clusters/db HTTP/1.1");
-        while lines.next_line().await.is_ok_and(|line| line.is_some_and(|line| !line.is_empty())) {}
-        let (status, body) = response.lock().clone();
+/// The ConfigMap is forbidden while it is null, and unavailable together with the Cluster.
+async fn serve_api(listener: TcpListener, response: Arc<Mutex<(u16, String)>>, record: Arc<Mutex<Value>>) {
+    while let Ok((client, _)) = listener.accept().await {
+        let (mut client, mut head) = (BufReader::new(client), String::new());
+        while client.read_line(&mut head).await.is_ok_and(|length| length > 2) {}
+        let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        let mut body = vec![0; length.unwrap_or(0)];
+        if head.is_empty() || client.read_exact(&mut body).await.is_err() {
+            continue;
+        }
+        let (status, body) = if head.starts_with("GET /apis/postgresql.cnpg.io/v1/namespaces/storage/clusters/db HTTP") {
+            response.lock().clone()
+        } else {
+            assert!(head.contains(" /api/v1/namespaces/storage/configmaps/db-failover HTTP"), "{head}");
+            let mut record = record.lock();
+            match serde_json::from_slice::<Value>(&body) {
+                _ if response.lock().0 == 503 => (503, String::new()),
+                _ if record.is_null() => (403, String::new()),
+                Err(_) => (200, record.to_string()),
+                Ok(new) if new["metadata"] == record["metadata"] => {
+                    let version = format!("{}1", new["metadata"]["resourceVersion"].as_str().expect("a version"));
+                    *record = json!({ "metadata": { "resourceVersion": version }, "data": new["data"] });
+                    (200, record.to_string())
+                }
+                Ok(_) => (409, String::new()),
+            }
+        };
         let _ = client.write_all(format!("HTTP/1.1 {status} \r\nconnection: close\r\n\r\n{body}").as_bytes()).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
+async fn no_gateway_takes_a_lease_while_votes_or_a_fence_may_exist() {
+    let cluster = Cluster::start().await;
+    let primary = cluster.primary();
+    // With the permissions of release 0.2.0, nothing changes.
+    cluster.report("db-1", "db-1");
+    cluster.expect("Ok(3s), consults all: true").await;
+    cluster.fail_api();
+    cluster.expect_readmission(&primary, "Ok(false)").await;
+
+    *cluster.record.lock() = json!({ "metadata": { "resourceVersion": "1" } });
+    cluster.report("db-1", "db-1");
+    cluster.vote(0, async { true }).await;
+    assert_eq!(cluster.votes(), 0, "the standbys stream");
+    cluster.expect_readmission(&primary, "Ok(false)").await;
+    cluster.fail_api();
+    cluster.expect_readmission(&primary, "since the last check for a fence").await;
+    eventually(async || {
+        cluster.report("db-1", "db-1");
+        cluster.witness.maintain(&primary).await;
+        cluster.fail_api();
+        cluster.witness.readmit(&primary).await == Ok(false)
+    })
+    .await;
+
+    cluster.servers[0].crash();
+    cluster.expect_readmission(&primary, "since the last check for a fence").await;
+    cluster.report("db-1", "db-1");
+    cluster.vote_until(0, 1).await;
+    cluster.vote(0, async { true }).await;
+    cluster.vote(1, async { false }).await;
+    assert_eq!(cluster.votes(), 1, "a zone has one vote, and none while a lease may exist");
+    // A gateway takes a lease after the second voter has queried the standbys.
+    let overtaken = async { cluster.witness.readmit(&primary).await == Ok(false) };
+    cluster.vote(1, overtaken).await;
+    assert!(cluster.votes() < 2, "the late vote counts");
+
+    cluster.expect_readmission(&primary, "Ok(false)").await;
+    assert_eq!(cluster.votes(), 0);
+    cluster.vote_until(0, 1).await;
+    cluster.vote_until(1, 2).await;
+    cluster.record.lock()["data"]["fence"] = json!("uid");
+    cluster.expect_readmission(&primary, "delete the pod db-1").await;
+    cluster.expect("consults all: false").await;
+    for (timeline, expected) in [(2, "Ok(true)"), (3, "Ok(false)")] {
+        let successor = Primary { instance: ServerInstance { timeline, ..primary.instance }, ..primary.clone() };
+        cluster.expect_readmission(&successor, expected).await;
+    }
+    assert_eq!(cluster.votes(), 2, "a gateway changed the fence");
+    *cluster.record.lock() = Value::Null;
+    cluster.expect_readmission(&primary, "needs the verbs").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -65,6 +65,7 @@ fn configuration_seeds() -> Vec<Vec<u8>> {
     let pages = [
         include_str!("../../../../docs/reference/configuration.md"),
         include_str!("../../../../docs/getting-started/three-datacentres.md"),
+        include_str!("../../../../docs/how-to/manual-setup.md"),
     ];
     let blocks = pages.into_iter().flat_map(|page| page.split("```toml\n").skip(1));
     blocks.filter_map(|block| Some(block.split_once("```")?.0.into())).collect()

@@ -9,7 +9,7 @@ mod issuers;
 pub(crate) mod read;
 mod renamed;
 mod setting;
-mod values;
+pub(crate) mod values;
 mod variables;
 mod zones;
 
@@ -126,7 +126,7 @@ impl Resolver<'_> {
                 self.sources.require(&[("client_cert", "client_key"), ("client_key", "client_cert")]).map_err(usage_error)?;
                 options.sources = self.sources.clone();
             }
-            Command::Crd(_) | Command::Completion(_) | Command::Man(_) => {}
+            Command::Cluster(_) | Command::Crd(_) | Command::Completion(_) | Command::Man(_) => {}
         }
         Ok(cli)
     }
@@ -159,10 +159,7 @@ impl Resolver<'_> {
         let text = cairn_config::file::read_text(file, FILE_BYTES_MAX).map_err(|error| format!("{source}: {error}"))?;
         self.file_log_format = read::log_format(&text);
         let absolute = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
-        read::settings(&text, absolute.parent().unwrap_or(Path::new("/"))).map_err(|error| {
-            let line = text.get(..error.offset).map_or(1, |before| before.matches('\n').count() + 1);
-            format!("{}, line {line}: {}", file.display(), error.message)
-        })
+        read::settings(&text, absolute.parent().unwrap_or(Path::new("/"))).map_err(|error| error.located(file, &text))
     }
 
     /// Sets the defaults of `command`, and of the subcommands that were invoked, from the sources other than current flags.

@@ -14,6 +14,14 @@ pub struct ParseError {
     pub message: String,
 }
 
+impl ParseError {
+    /// The message, after the name of the file and the line in its text.
+    pub fn located(&self, file: &Path, text: &str) -> String {
+        let line = text.get(..self.offset).map_or(1, |before| before.matches('\n').count() + 1);
+        format!("{}, line {line}: {}", file.display(), self.message)
+    }
+}
+
 pub fn error_at<T>(offset: usize, message: impl Into<String>) -> Result<T, ParseError> {
     Err(ParseError { offset, message: message.into() })
 }

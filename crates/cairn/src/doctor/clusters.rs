@@ -80,7 +80,7 @@ async fn database(settings: &PostgresSettings) -> Vec<Finding> {
                 "database",
                 format!("Cannot use the catalog database: {error}."),
                 "Gateways with this configuration cannot start, and running ones make their clients wait.",
-                "Fix the reported cause. docs/getting-started/three-datacentres.md lists the database requirements.",
+                "Fix the reported cause. docs/how-to/manual-setup.md lists the database requirements.",
             )];
         }
     };

@@ -74,6 +74,12 @@ pub struct OperatorOptions {
     /// Namespaces to reconcile; defaults to all. The operator needs access to Secrets only in these
     #[arg(long, env = "CAIRN_WATCH_NAMESPACES", value_name = "NAME,…", value_delimiter = ',', value_parser = namespace)]
     pub watch_namespaces: Vec<String>,
+    /// CloudNativePG Cluster of the catalog, in the operator's namespace; enables early failover
+    ///
+    /// The operator deletes the primary's pod when gateways in two zones have lost it. The gateways need
+    /// --cloudnativepg-early-failover.
+    #[arg(long, env = "CAIRN_EARLY_FAILOVER_CLUSTER", value_name = "NAME", value_parser = catalog_name)]
+    pub early_failover_cluster: Option<String>,
     /// Address for /healthz, /readyz and /metrics; off by default
     #[arg(long, env = "CAIRN_OPERATOR_LISTEN", value_name = "ADDR:PORT", value_parser = listen_address)]
     pub listen: Option<SocketAddr>,
@@ -109,6 +115,11 @@ fn namespace(text: &str) -> Result<String, String> {
     // An API group consists of two or more such labels.
     let is_name = text.len() <= 63 && !text.contains('.') && format!("{text}.a").parse::<ApiGroup>().is_ok();
     if is_name { Ok(text.to_owned()) } else { Err("expected a namespace name".to_owned()) }
+}
+
+/// Validates the name of a CloudNativePG Cluster, which is a DNS label too.
+fn catalog_name(text: &str) -> Result<String, String> {
+    namespace(text).map_err(|_| "expected the name of a Cluster in the operator's namespace, without the namespace".to_owned())
 }
 
 /// Returns the CRD as YAML.
@@ -171,6 +182,7 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
         pool: options.storage_pool,
         issuer: options.service_account_issuer,
         overlap: options.credentials_overlap,
+        catalog: options.early_failover_cluster,
         lease,
         identity: format!("{identity}-{own:016x}"),
         metrics: Arc::clone(&metrics),

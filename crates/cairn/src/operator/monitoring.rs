@@ -20,6 +20,9 @@ families! {
         "Reconciles by outcome: Done, or the reason in the Ready condition.";
     DURATIONS = "cairn_operator_reconciliation_duration_seconds" Histogram [] "Duration of a reconcile.";
     FAILING = "cairn_operator_buckets_failing" Gauge [] "Buckets whose last reconcile failed.";
+    FAILOVER_READY = "cairn_operator_early_failover_ready" Gauge []
+        "1 while this replica can read the gateways' votes. Absent without early failover.";
+    FAILOVERS = "cairn_operator_early_failovers_total" Counter [] "PostgreSQL primaries that this replica has fenced.";
 }
 
 /// Serves until `stop` becomes true.
@@ -51,6 +54,10 @@ fn text(metrics: &Metrics) -> String {
     }
     exposition.family(&DURATIONS).histogram(&[], &metrics.durations(), 1_000_000);
     exposition.single(&FAILING, metrics.failing.get());
+    if let Some(is_ready) = *metrics.is_failover_ready.lock() {
+        exposition.single(&FAILOVER_READY, u64::from(is_ready));
+        exposition.single(&FAILOVERS, metrics.failovers.get());
+    }
     exposition.finish()
 }
 
@@ -64,6 +71,7 @@ mod tests {
     fn every_metric_is_exposed_and_documented() {
         let metrics = Metrics::default();
         metrics.record("Done", Duration::from_millis(7));
+        metrics.is_failover_ready.lock().replace(true);
         let (exposition, page) = (text(&metrics), include_str!("../../../../docs/operations/kubernetes.md"));
         for Family { name, kind, help, .. } in ALL {
             assert!(exposition.contains(&format!("# TYPE {name} {}", kind.name())), "{exposition}");

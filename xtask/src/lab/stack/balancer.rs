@@ -2,7 +2,6 @@
 //! connections to the ready ones. It runs in TCP mode, so clients see exactly what a gateway sent. It closes the connections to a
 //! dead gateway, so that their clients retry elsewhere.
 
-use std::fmt::Write as _;
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -10,28 +9,20 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
+use super::generated::{Generated, adapt};
 use super::{Shape, Stack, configure, words};
 use crate::lab::component::{self, Component, Home};
 use crate::lab::plan::{Name, Place, Zone, ports};
 
 /// The component's name.
 pub const NAME: &str = "haproxy";
-/// The health check interval, and the consecutive failures that mark a gateway down.
-const CHECK_INTERVAL_MS: u32 = 200;
-const FAILURES: u32 = 2;
-/// The health check timeout.
-const CHECK_TIMEOUT_MS: u32 = 500;
-/// The connect timeout, after which another gateway is tried.
-const CONNECT_MS_MAX: u32 = 400;
-/// The idle timeout. It exceeds the 45 s that a request may wait during a failover.
-const IDLE_SECONDS_MAX: u32 = 75;
 
 /// The load balancer's component.
 ///
 /// # Errors
 /// If its configuration cannot be written.
-pub fn component(lab: &Name, shape: &Shape, program: &Path) -> anyhow::Result<Component> {
-    let path = configure(lab, Home::Client, NAME, "haproxy.cfg", &configuration(shape.stack))?;
+pub fn component(lab: &Name, generated: &Generated<'_>, shape: &Shape, program: &Path) -> anyhow::Result<Component> {
+    let path = configure(lab, Home::Client, NAME, "haproxy.cfg", &configuration(generated, shape.stack)?)?;
     Ok(Component {
         home: Home::Client,
         name: NAME.to_owned(),
@@ -42,45 +33,14 @@ pub fn component(lab: &Name, shape: &Shape, program: &Path) -> anyhow::Result<Co
     })
 }
 
-fn configuration(stack: Stack) -> String {
-    let (port, checked, path) = match stack {
-        Stack::Cairn => (ports::S3, ports::ADMIN, "/readyz"),
-        Stack::SeaweedFs => (ports::SEAWEEDFS_S3, ports::SEAWEEDFS_S3, "/status"),
-    };
-    let mut text = format!(
-        "global
-    stats socket unix@./stats mode 600 level admin
-    maxconn 8192
-
-defaults
-    mode tcp
-    timeout connect {CONNECT_MS_MAX}ms
-    timeout client {IDLE_SECONDS_MAX}s
-    timeout server {IDLE_SECONDS_MAX}s
-    timeout check {CHECK_TIMEOUT_MS}ms
-    retries 3
-    option redispatch 1
-
-frontend s3
-    bind {}:{}
-    default_backend gateways
-
-backend gateways
-    # Not the one with the fewest connections: that is the one that has just died.
-    balance roundrobin
-    option httpchk
-    http-check send meth GET uri {path} ver HTTP/1.1 hdr Host lab
-    http-check expect status 200
-    default-server check port {checked} inter {CHECK_INTERVAL_MS}ms fall {FAILURES} rise 2 on-marked-down shutdown-sessions
-",
-        Place::Client.address(),
-        ports::S3,
-    );
-    for zone in Zone::ALL {
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(text, "    server {} {}", zone.name(), zone.at(port));
+fn configuration(generated: &Generated<'_>, stack: Stack) -> anyhow::Result<String> {
+    let mut text = adapt(&generated.read("haproxy.cfg")?, "/run/haproxy/admin.sock", "unix@./stats")?;
+    text = adapt(&text, "    user haproxy\n    group haproxy\n", "")?;
+    if stack == Stack::SeaweedFs {
+        text = adapt(&text, "/minio/health/ready", "/status")?;
+        text = adapt(&text, &format!(":{}", ports::S3), &format!(":{}", ports::SEAWEEDFS_S3))?;
     }
-    text
+    adapt(&text, "bind :80", &format!("bind {}:{}", Place::Client.address(), ports::S3))
 }
 
 /// Each gateway's state in the load balancer: `UP`, `DOWN` or a transition.
@@ -97,7 +57,7 @@ pub fn servers(lab: &Name) -> anyhow::Result<Vec<(Zone, String)>> {
 /// # Errors
 /// If the load balancer does not respond or rejects a command.
 pub fn drain(lab: &Name, zone: Zone) -> anyhow::Result<()> {
-    change(lab, &format!("set server gateways/{0} state drain; disable health gateways/{0}", zone.name()))
+    change(lab, &format!("set server cairn/{0} state drain; disable health cairn/{0}", zone.name()))
 }
 
 /// Reverses [`drain`].
@@ -105,7 +65,7 @@ pub fn drain(lab: &Name, zone: Zone) -> anyhow::Result<()> {
 /// # Errors
 /// If the load balancer does not respond or rejects a command.
 pub fn resume(lab: &Name, zone: Zone) -> anyhow::Result<()> {
-    change(lab, &format!("enable health gateways/{0}; set server gateways/{0} state ready", zone.name()))
+    change(lab, &format!("enable health cairn/{0}; set server cairn/{0} state ready", zone.name()))
 }
 
 /// Runs commands that print nothing when they succeed.

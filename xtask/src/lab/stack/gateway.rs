@@ -1,83 +1,48 @@
-//! The gateway of each datacentre. It is defined by a command and a configuration template, which default to Cairn's. The lab
-//! assumes only that it serves S3 on one port and `/readyz` on another.
+//! The gateway of each datacentre. A custom command and a configuration template can replace the generated ones. The lab assumes
+//! only that it serves S3 and its health checks on the usual ports.
 
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 
-use super::{ACCESS_KEY_ID, SECRET_ACCESS_KEY, Shape, configure, patroni};
-use crate::lab::component::{self, Component, Home};
+use super::generated::{Generated, Unit, adapt};
+use super::{Shape, configure, patroni};
+use crate::lab::component::{Component, Home};
 use crate::lab::plan::{Name, Zone, ports};
 
 /// The command that means no gateways.
 pub const NONE: &str = "none";
 /// The default command.
 pub const CAIRN: &str = "{cairn} serve --config {config}";
-/// The default configuration template.
-const CONFIGURATION: &str = include_str!("gateway.toml");
-/// The master key of a lab's gateways. It protects only stores inside a lab.
-const MASTER_KEY: &str = "6c61622d6c61622d6c61622d6c61622d6c61622d6c61622d6c61622d6c61622d";
 /// The start phase: after the storage services and before the load balancer.
 pub const PHASE: u8 = 3;
 /// The component's name.
 pub const NAME: &str = "gateway";
 
-/// The gateway of a datacentre, if the lab has gateways.
+/// The gateway of a datacentre.
 ///
 /// # Errors
 /// If the configuration cannot be read or written, or has an unknown placeholder.
-pub fn component(lab: &Name, shape: &Shape, zone: Zone, program: &Path) -> anyhow::Result<Option<Component>> {
-    if shape.gateway == NONE {
-        return Ok(None);
-    }
-    let directory = component::directory(lab, Home::Zone(zone), NAME);
+pub fn component(lab: &Name, generated: &Generated<'_>, shape: &Shape, zone: Zone, program: &Path) -> anyhow::Result<Component> {
+    let unit = Unit { name: "cairn", configuration: NAME, data: ("/var/lib/cairn", "data"), component: NAME, phase: PHASE };
+    let mut component = generated.component(zone, &unit)?;
+    let directory = component.directory(lab);
     let mut known = words(zone, &directory.to_string_lossy());
-    known.push(("cairn".to_owned(), program.to_string_lossy().into_owned()));
-    known.push(("master_key".to_owned(), master_key(&directory)?.to_string_lossy().into_owned()));
-    let (text, whose) = if let Some(path) = &shape.gateway_config {
-        let text = std::fs::read_to_string(path).with_context(|| format!("{} cannot be read", path.display()))?;
-        (text, path.display().to_string())
-    } else {
-        let zone_table = if shape.skip_index_sync { "[[zones]]\nskip_index_sync = true" } else { "[[zones]]" };
-        let text = CONFIGURATION.replace("[[zones]]", zone_table) + &additional_databases(shape.databases);
-        (text, "the lab's own configuration".to_owned())
-    };
-    let filled = fill(&text, &known).context(whose)?;
-    known.push(("config".to_owned(), configure(lab, Home::Zone(zone), NAME, "cairn.toml", &filled)?));
-    let command = shape.gateway.split_whitespace().map(|word| fill(word, &known)).collect::<anyhow::Result<Vec<_>>>()?;
-    ensure!(!command.is_empty(), "--gateway is empty; a lab without gateways is --gateway {NONE}");
-    Ok(Some(Component {
-        home: Home::Zone(zone),
-        name: NAME.to_owned(),
-        command,
-        environment: vec![
-            ("CAIRN_ROOT_ACCESS_KEY_ID".to_owned(), ACCESS_KEY_ID.to_owned()),
-            ("CAIRN_ROOT_SECRET_ACCESS_KEY".to_owned(), SECRET_ACCESS_KEY.to_owned()),
-            // A variable, because release 0.1.0 rejects an unknown key. A custom file decides for itself.
-            ("CAIRN_PATRONI_EARLY_FAILOVER".to_owned(), if shape.gateway_config.is_none() { "true" } else { "" }.to_owned()),
-        ],
-        as_postgres: false,
-        phase: PHASE,
-    }))
-}
-
-/// The configuration of the additional catalog databases.
-fn additional_databases(databases: u8) -> String {
-    let further = (1..databases)
-        .map(|number| format!("\n[[further_databases]]\nconnection = \"{{postgresql}}\"\nschema = \"cairn_{number}\"\n"));
-    further.collect()
-}
-
-/// Writes the shared master key, readable only by its owner, and returns its path.
-fn master_key(directory: &Path) -> anyhow::Result<PathBuf> {
-    let path = directory.join("master-key");
-    std::fs::create_dir_all(directory).with_context(|| format!("{} cannot be created", directory.display()))?;
-    let opened = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
-    let written = opened.and_then(|mut file| writeln!(file, "{MASTER_KEY}"));
-    written.with_context(|| format!("{} cannot be written", path.display()))?;
-    Ok(path)
+    let paths = [("cairn", program), ("master_key", &directory.join("master-key")), ("config", &directory.join("cairn.toml"))];
+    known.extend(paths.map(|(word, path)| (word.to_owned(), path.to_string_lossy().into_owned())));
+    let path = shape.gateway_config.clone().unwrap_or_else(|| directory.join("cairn.toml"));
+    let text = std::fs::read_to_string(&path).with_context(|| format!("{} cannot be read", path.display()))?;
+    let mut text = fill(&text, &known).with_context(|| path.display().to_string())?;
+    if shape.skip_index_sync {
+        text = adapt(&text, "[[zones]]", "[[zones]]\nskip_index_sync = true")?;
+    }
+    configure(lab, Home::Zone(zone), NAME, "cairn.toml", &text)?;
+    if shape.gateway != CAIRN {
+        component.command = shape.gateway.split_whitespace().map(|word| fill(word, &known)).collect::<anyhow::Result<_>>()?;
+        ensure!(!component.command.is_empty(), "--gateway is empty; a lab without gateways is --gateway {NONE}");
+    }
+    component.environment.extend(shape.requests_max.map(|count| ("CAIRN_MAX_REQUESTS".to_owned(), count.to_string())));
+    Ok(component)
 }
 
 /// The placeholders of commands and configurations, with their values.

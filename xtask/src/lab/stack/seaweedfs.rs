@@ -3,9 +3,11 @@
 
 use std::path::Path;
 
+use anyhow::Context as _;
 use serde_json::json;
 
-use super::{ACCESS_KEY_ID, SECRET_ACCESS_KEY, Shape, Stack, configure, words};
+use super::generated::{self, Generated, Unit};
+use super::{ACCESS_KEY_ID, SECRET_ACCESS_KEY, Shape, configure, words};
 use crate::lab::component::{Component, Home};
 use crate::lab::plan::{Name, Zone, ports};
 
@@ -28,12 +30,26 @@ pub fn volume_servers(shape: &Shape) -> impl Iterator<Item = (String, u16)> + us
     (0..shape.volume_servers).map(|number| (format!("{VOLUME}-{}", number + 1), ports::VOLUME + number))
 }
 
-/// The SeaweedFS components of a datacentre.
-///
-/// # Errors
-/// If a configuration cannot be written.
-pub fn components(lab: &Name, shape: &Shape, zone: Zone, weed: &Path) -> anyhow::Result<Vec<Component>> {
-    let stock = shape.stack == Stack::SeaweedFs;
+/// The master and the volume servers of a zone.
+pub fn components(generated: &Generated<'_>, shape: &Shape, zone: Zone) -> anyhow::Result<Vec<Component>> {
+    let data = ("/var/lib/cairn-master", "data");
+    let master = Unit { name: "cairn-master", configuration: "seaweedfs", data, component: MASTER, phase: 1 };
+    let mut components = vec![generated.component(zone, &master)?];
+    for (number, (component, _)) in (1..).zip(volume_servers(shape)) {
+        let (name, data) = (format!("cairn-volume-{number}"), format!("{}/cairn-volumes", generated::disk(number)));
+        let mut server =
+            generated.component(zone, &Unit { name: &name, data: (&data, "data"), component: &component, phase: 2, ..master })?;
+        // All volume servers share one disk, so the script that derives the slots from its size is left out.
+        let start = server.command.iter().position(|word| word == "volume").context("the unit does not run `weed volume`")?;
+        server.command.drain(..start - 1);
+        server.command.push(format!("-max={}", shape.volume_slots));
+        components.push(server);
+    }
+    Ok(components)
+}
+
+/// A datacentre's part of the stock cluster.
+pub fn stock_components(lab: &Name, shape: &Shape, zone: Zone, weed: &Path) -> anyhow::Result<Vec<Component>> {
     let home = Home::Zone(zone);
     let component = |name: &str, phase: u8, port: u16, mut arguments: Vec<String>| -> anyhow::Result<Component> {
         // SeaweedFS does not create its data directory.
@@ -44,22 +60,16 @@ pub fn components(lab: &Name, shape: &Shape, zone: Zone, weed: &Path) -> anyhow:
         Ok(Component { home, name: name.to_owned(), command: all, environment: Vec::new(), as_postgres: false, phase })
     };
     let (ip, bind) = (format!("-ip={}", zone.address()), format!("-ip.bind={}", zone.address()));
-    let masters = if stock {
-        Zone::ALL.map(|zone| zone.at(ports::MASTER).to_string()).join(",")
-    } else {
-        zone.at(ports::MASTER).to_string()
-    };
-    let mut of_master = vec![
+    let masters = Zone::ALL.map(|zone| zone.at(ports::MASTER).to_string()).join(",");
+    let of_master = vec![
         ip.clone(),
         bind.clone(),
         "-mdir=data".to_owned(),
-        format!("-defaultReplication={}", if stock { "200" } else { "000" }),
+        "-defaultReplication=200".to_owned(),
+        format!("-peers={masters}"),
         format!("-volumeSizeLimitMB={}", shape.volume_mib),
         "-telemetry=false".to_owned(),
     ];
-    if stock {
-        of_master.push(format!("-peers={masters}"));
-    }
     let mut components = vec![component(MASTER, 1, ports::MASTER, of_master)?];
     for (name, port) in volume_servers(shape) {
         let arguments = vec![
@@ -72,36 +82,34 @@ pub fn components(lab: &Name, shape: &Shape, zone: Zone, weed: &Path) -> anyhow:
         ];
         components.push(component(&name, 2, port, arguments)?);
     }
-    if stock {
-        let arguments = vec![
-            ip,
-            bind.clone(),
-            "-defaultStoreDir=data".to_owned(),
-            format!("-dataCenter={}", zone.name()),
-            format!("-master={masters}"),
-            "-localSocket=socket".to_owned(),
-        ];
-        // Start the filers one at a time: a filer queries its peers, and exits if one of them is still starting.
-        let phase = 3 + Zone::ALL.iter().position(|other| *other == zone).unwrap_or_default() as u8;
-        components.push(component(FILER, phase, ports::FILER, arguments)?);
-        let key = json!({"accessKey": ACCESS_KEY_ID, "secretKey": SECRET_ACCESS_KEY});
-        let actions = ["Admin", "Read", "List", "Tagging", "Write"];
-        let identities = json!({"identities": [{"name": "lab", "credentials": [key], "actions": actions}]});
-        let config = configure(lab, home, S3, "s3.json", &format!("{identities:#}\n"))?;
-        let mut arguments = vec![
-            bind,
-            format!("-filer={}", zone.at(ports::FILER)),
-            format!("-dataCenter={}", zone.name()),
-            format!("-config={config}"),
-            "-port.iceberg=0".to_owned(),
-            "-localSocket=socket".to_owned(),
-        ];
-        // Only newer versions have this listener, and older ones reject the flag.
-        let help = std::process::Command::new(weed).args(["s3", "-h"]).output()?;
-        if String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).contains("-port.lance") {
-            arguments.push("-port.lance=0".to_owned());
-        }
-        components.push(component(S3, 6, ports::SEAWEEDFS_S3, arguments)?);
+    let arguments = vec![
+        ip,
+        bind.clone(),
+        "-defaultStoreDir=data".to_owned(),
+        format!("-dataCenter={}", zone.name()),
+        format!("-master={masters}"),
+        "-localSocket=socket".to_owned(),
+    ];
+    // Start the filers one at a time: a filer queries its peers, and exits if one of them is still starting.
+    let phase = 3 + Zone::ALL.iter().position(|other| *other == zone).unwrap_or_default() as u8;
+    components.push(component(FILER, phase, ports::FILER, arguments)?);
+    let key = json!({"accessKey": ACCESS_KEY_ID, "secretKey": SECRET_ACCESS_KEY});
+    let actions = ["Admin", "Read", "List", "Tagging", "Write"];
+    let identities = json!({"identities": [{"name": "lab", "credentials": [key], "actions": actions}]});
+    let config = configure(lab, home, S3, "s3.json", &format!("{identities:#}\n"))?;
+    let mut arguments = vec![
+        bind,
+        format!("-filer={}", zone.at(ports::FILER)),
+        format!("-dataCenter={}", zone.name()),
+        format!("-config={config}"),
+        "-port.iceberg=0".to_owned(),
+        "-localSocket=socket".to_owned(),
+    ];
+    // Only newer versions have this listener, and older ones reject the flag.
+    let help = std::process::Command::new(weed).args(["s3", "-h"]).output()?;
+    if String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).contains("-port.lance") {
+        arguments.push("-port.lance=0".to_owned());
     }
+    components.push(component(S3, 6, ports::SEAWEEDFS_S3, arguments)?);
     Ok(components)
 }

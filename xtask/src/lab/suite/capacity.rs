@@ -87,7 +87,7 @@ impl Suite<'_, '_> {
         let mut configuration = std::fs::read_to_string(from.join("cairn.toml"))?;
         configuration = configuration.replace(&*from.join("data").to_string_lossy(), &to.join("data").to_string_lossy());
         for port in [ports::S3, ports::ADMIN, ports::METRICS] {
-            configuration = configuration.replace(&zone.at(port).to_string(), &zone.at(port + ports::SECOND_GATEWAY).to_string());
+            configuration = configuration.replace(&format!(":{port}\""), &format!(":{}\"", port + ports::SECOND_GATEWAY));
         }
         std::fs::create_dir_all(&to)?;
         std::fs::write(to.join("cairn.toml"), configuration)?;

@@ -1,23 +1,17 @@
 //! Service continuity when PostgreSQL's primary fails or is moved (P6, P7). Stock clients measure their pauses through the load
 //! balancer, while other clients record a history through every gateway for the linearizability checker.
 
-#[allow(dead_code, reason = "the crash test uses the rest")]
-#[path = "../../../../crates/cairn/tests/trials/crash/model.rs"]
-mod model;
-
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use serde::Deserialize;
 
-use self::model::{Action, Condition, Content, Operation, Version};
 use super::gateways::Fault;
-use super::{RECOVERY_SECONDS_MAX, ROUND_TRIP_MS, Suite};
+use super::{Programs, RECOVERY_SECONDS_MAX, ROUND_TRIP_MS, Shape, Suite};
 use crate::clock;
+use crate::history::Report;
 use crate::lab::component::{self, Home};
 use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::patroni;
@@ -31,69 +25,8 @@ const CALM: Duration = Duration::from_secs(3);
 const FOREVER_MS: u64 = 3_600_000;
 const OVERLOAD: Duration = Duration::from_mins(10);
 const OVERLOAD_THREADS: u32 = 256;
-/// The checker recurses once for each request.
-const CHECKER_STACK_BYTES: usize = 256 << 20;
-
-/// The output of `continuity.py`.
-#[derive(Deserialize)]
-pub struct Report {
-    /// The slowest request of each kind, in seconds.
-    pauses: BTreeMap<String, f64>,
-    failures: Vec<String>,
-    verified: u64,
-    keys: Vec<History>,
-}
-
-#[derive(Deserialize)]
-struct History {
-    last: u64,
-    requests: Vec<Request>,
-}
-
-#[derive(Deserialize)]
-struct Request {
-    kind: Kind,
-    begun: u64,
-    ended: Option<u64>,
-    value: u64,
-    expected: Option<u64>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Kind {
-    Read,
-    Write,
-    Refused,
-}
-
-impl Report {
-    pub fn no_request_failed(self) -> anyhow::Result<()> {
-        ensure!(self.failures.is_empty(), "requests failed: {:?}", self.failures);
-        Ok(())
-    }
-}
-
-impl History {
-    fn check(&self) -> anyhow::Result<()> {
-        let operation = |request: &Request| {
-            let condition = request.expected.map_or(Condition::Always, Condition::IfIs);
-            let action = match request.kind {
-                Kind::Read => Action::Saw(Some(request.value)),
-                Kind::Write => Action::Put(condition, request.value),
-                Kind::Refused => Action::PutRefused(condition),
-            };
-            Operation { begun: request.begun, ended: request.ended, action, version: None }
-        };
-        let mut operations: Vec<_> = self.requests.iter().map(operation).collect();
-        // The search is fastest if it tries writes with an unknown outcome last.
-        operations.sort_by_key(|operation| operation.ended.unwrap_or(u64::MAX));
-        let last = vec![Version { id: None, content: Content::Value(self.last) }];
-        let checker = std::thread::Builder::new().stack_size(CHECKER_STACK_BYTES);
-        let result = checker.spawn(move || model::explain(&Vec::new(), &operations, &last, false))?.join();
-        result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map_err(|history| anyhow!(history))
-    }
-}
+/// `--max-requests` of gateways that the writers fill.
+const FEW_REQUESTS: u32 = 32;
 
 impl Suite<'_, '_> {
     /// Runs the clients during a disturbance, which gets the primary's datacentre. Checks their history, and heals the lab.
@@ -119,9 +52,8 @@ impl Suite<'_, '_> {
         // The client reads everything back while a failed datacentre is still offline.
         let report = Self::client_report(client, &output, clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
         let report: Report = serde_json::from_value(report)?;
-        report.keys.iter().try_for_each(History::check)?;
+        let requests = report.check()?;
         let (Report { pauses, failures, verified, .. }, zone) = (&report, primary.name());
-        let requests: usize = report.keys.iter().map(|key| key.requests.len()).sum();
         self.context.say(&format!(
             "       {zone}: slowest requests in seconds {pauses:?}; {} failed; {verified} writes verified; {requests} requests linearizable",
             failures.len()
@@ -182,6 +114,25 @@ impl Suite<'_, '_> {
         self.disturb(0, |suite, primary| {
             fault.inject(suite.lab()?, primary)?;
             suite.wait_for_successor_of(primary)
+        })
+    }
+
+    /// Runs in a separate lab, whose gateways run fewer requests than there are writers.
+    pub fn waiting_writers(&mut self) -> anyhow::Result<()> {
+        let shape = Shape { round_trip_ms: ROUND_TRIP_MS, requests_max: Some(FEW_REQUESTS), ..Shape::default() };
+        self.in_new_lab("few", shape, &Programs::of(self.context), |suite| {
+            let report = suite.disturb(6 * FEW_REQUESTS, |suite, primary| {
+                // A pause makes the writers wait for longer than a failover does.
+                suite.patronictl(&["pause"])?;
+                sleep(4 * CALM);
+                suite.patronictl(&["resume"])?;
+                sleep(CALM);
+                Fault::Kill.inject(suite.lab()?, primary)?;
+                suite.wait_for_successor_of(primary)
+            })?;
+            ensure!(report.failures.iter().any(|failure| failure.contains("SlowDown")), "the writers did not fill the gateways");
+            ensure!(report.failures.iter().all(|failure| failure.starts_with("put")), "reads failed: {:?}", report.failures);
+            Ok(())
         })
     }
 

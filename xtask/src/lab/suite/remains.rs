@@ -12,7 +12,7 @@ use crate::lab::plan::Name;
 use crate::steps::Context;
 
 /// The name prefixes of a run's labs. The run's number follows.
-const KINDS: [&str; 6] = ["gate", "kill", "roll", "six", "stock", "two"];
+const KINDS: [&str; 8] = ["few", "gate", "hosts", "kill", "roll", "six", "stock", "two"];
 
 /// Limits on the leftovers listed in an error, and on the length of each command line.
 const LISTED_MAX: usize = 12;

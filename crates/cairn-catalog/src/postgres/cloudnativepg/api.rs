@@ -1,12 +1,16 @@
-//! Reads one Cluster resource from the Kubernetes API server.
+//! The requests to the Kubernetes API server, for one Cluster and the ConfigMap with its failover record.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_http::{Client, Limits, Origin, Server};
-use http::header::AUTHORIZATION;
-use http::{HeaderValue, Request, StatusCode};
+use cairn_types::failover::{FailoverRecord, config_map_name};
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use super::super::tls::TlsSettings;
 use super::status::ClusterStatus;
@@ -25,12 +29,29 @@ pub struct CloudNativePgSettings {
     pub api_server: String,
     /// A directory with a service account's `token` and the API server's `ca.crt`.
     pub credentials: PathBuf,
+    /// Enables early failover (P9): the zone for which this gateway votes.
+    pub voting_zone: Option<String>,
+}
+
+/// A failover record, and the other fields of its ConfigMap. They include the resource version.
+pub(super) struct StoredRecord {
+    pub record: FailoverRecord,
+    other: Map<String, Value>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ConfigMap {
+    #[serde(default)]
+    data: BTreeMap<String, String>,
+    #[serde(flatten)]
+    other: Map<String, Value>,
 }
 
 pub(super) struct ClusterApi {
     client: Client,
     cluster: String,
     path: String,
+    record_path: String,
     /// Read for each request, because the kubelet rotates the token.
     token_file: Option<PathBuf>,
 }
@@ -42,6 +63,7 @@ impl ClusterApi {
         let names = cluster.split_once('/').filter(|(namespace, name)| is_name(namespace) && is_name(name));
         let (namespace, name) = names.ok_or_else(|| format!("{cluster:?} does not name a Cluster: write NAMESPACE/NAME"))?;
         let path = format!("/apis/postgresql.cnpg.io/v1/namespaces/{namespace}/clusters/{name}");
+        let record_path = format!("/api/v1/namespaces/{namespace}/configmaps/{}", config_map_name(name));
         let origin = settings.api_server.trim().parse().ok().and_then(|uri| Origin::of(&uri).ok());
         let origin = origin.ok_or("the API server's URL is invalid: write https://HOST:PORT")?;
         let (mut tls, mut token_file) = (None, None);
@@ -52,23 +74,64 @@ impl ClusterApi {
             authorization(token_file.insert(settings.credentials.join("token")))?;
         }
         let client = Client::new(Server::tcp(&origin, tls), Limits::new(REQUEST_TIMEOUT, RESPONSE_BYTES_MAX));
-        Ok(Self { client, cluster, path, token_file })
+        Ok(Self { client, cluster, path, record_path, token_file })
     }
 
-    /// A linearizable read, because the request names no resource version.
-    pub(super) async fn status(&self) -> Result<ClusterStatus, String> {
-        let mut request = Request::get(&self.path).body(Bytes::new()).map_err(|error| error.to_string())?;
+    /// A `GET` is a linearizable read, because it names no resource version.
+    async fn send(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Response<Bytes>, String> {
+        let request = Request::builder().method(method).uri(path).header(CONTENT_TYPE, "application/json");
+        let mut request = request.body(Bytes::from(body)).map_err(|error| error.to_string())?;
         if let Some(file) = self.token_file.clone() {
             let value = tokio::task::spawn_blocking(move || authorization(&file)).await.map_err(|error| error.to_string())??;
             request.headers_mut().insert(AUTHORIZATION, value);
         }
-        let response = self.client.send(request).await.map_err(|error| format!("the Kubernetes API server: {error}"))?;
+        self.client.send(request).await.map_err(|error| format!("the Kubernetes API server: {error}"))
+    }
+
+    pub(super) async fn status(&self) -> Result<ClusterStatus, String> {
+        let response = self.send(Method::GET, &self.path, Vec::new()).await?;
         let cluster = &self.cluster;
         match response.status() {
             StatusCode::OK => ClusterStatus::parse(response.body()),
             StatusCode::NOT_FOUND => Err(format!("the Cluster {cluster} does not exist; check cloudnativepg.cluster")),
             StatusCode::FORBIDDEN => Err(format!("the gateway's service account needs the verb `get` on the Cluster {cluster}")),
             other => Err(format!("the Kubernetes API server returned {other}")),
+        }
+    }
+
+    /// Returns `None` if the ConfigMap does not exist, or if it is forbidden and not required.
+    pub(super) async fn record(&self, is_required: bool) -> Result<Option<StoredRecord>, String> {
+        let response = self.send(Method::GET, &self.record_path, Vec::new()).await?;
+        match response.status() {
+            StatusCode::OK => {
+                let ConfigMap { data, other } = serde_json::from_slice(response.body())
+                    .map_err(|error| format!("cannot parse the ConfigMap with the votes: {error}"))?;
+                Ok(Some(StoredRecord { record: FailoverRecord(data), other }))
+            }
+            StatusCode::NOT_FOUND => Ok(None),
+            StatusCode::FORBIDDEN if !is_required => Ok(None),
+            other => Err(self.record_error(other)),
+        }
+    }
+
+    /// Replaces the record. Returns false if it has changed since it was read.
+    pub(super) async fn replace(&self, stored: StoredRecord, record: FailoverRecord) -> Result<bool, String> {
+        let body = serde_json::to_vec(&ConfigMap { data: record.0, other: stored.other }).map_err(|error| error.to_string())?;
+        match self.send(Method::PUT, &self.record_path, body).await?.status() {
+            StatusCode::OK => Ok(true),
+            StatusCode::CONFLICT | StatusCode::NOT_FOUND => Ok(false),
+            other => Err(self.record_error(other)),
+        }
+    }
+
+    fn record_error(&self, status: StatusCode) -> String {
+        if status == StatusCode::FORBIDDEN {
+            format!(
+                "the gateway's service account needs the verbs `get` and `update` on the ConfigMap {}",
+                config_map_name(&self.cluster)
+            )
+        } else {
+            format!("the Kubernetes API server returned {status}")
         }
     }
 }

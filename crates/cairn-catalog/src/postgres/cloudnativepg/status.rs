@@ -20,7 +20,7 @@ pub(super) enum Verdict {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct ClusterStatus {
-    current_primary: String,
+    pub current_primary: String,
     target_primary: String,
     /// Every instance that has a volume, including those without a pod.
     instance_names: BTreeSet<String>,
@@ -75,8 +75,13 @@ impl ClusterStatus {
         if target == PENDING { Verdict::FailoverPending } else { Verdict::Confirmed }
     }
 
-    pub(super) fn addresses(&self) -> BTreeSet<IpAddr> {
+    fn addresses(&self) -> BTreeSet<IpAddr> {
         self.instances_reported_state.values().filter_map(|instance| instance.ip.parse().ok()).collect()
+    }
+
+    /// The addresses of all instances but this primary.
+    pub(super) fn standbys(&self, primary: IpAddr) -> Vec<IpAddr> {
+        self.addresses().into_iter().filter(|address| *address != primary).collect()
     }
 
     /// At least one, so that an incomplete status confirms nothing.

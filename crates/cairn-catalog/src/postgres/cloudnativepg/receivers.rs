@@ -1,0 +1,85 @@
+//! Queries the standbys' WAL receivers.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use futures::Stream;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use crate::postgres::connection::{RawConnection, target_for};
+use crate::postgres::failure::Failure;
+use crate::postgres::settings::{Endpoint, PostgresSettings, Primary};
+
+/// The timeout for one standby. With that of the API server, it fits in a lease.
+const TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// The view has a row from when a WAL receiver has connected until it exits. It reports `streaming` on a silent link until
+/// `wal_receiver_timeout`, so its last message must be recent too.
+const RECEIVER: &str = "SELECT pid, (extract(epoch FROM pg_postmaster_start_time()) * 1e6)::bigint, \
+    coalesce(pg_is_in_recovery() AND (SELECT system_identifier FROM pg_control_system()) = $1 AND status = 'streaming' \
+    AND received_tli = $2::bigint AND last_msg_receipt_time > now() - interval '2 s', false) FROM pg_stat_wal_receiver";
+
+/// A WAL receiver process. It has one connection in its life.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Process {
+    standby: IpAddr,
+    server_started_us: i64,
+    pid: i32,
+}
+
+/// The state of a standby's WAL receiver.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Receiver {
+    /// It receives the primary's timeline.
+    Streaming(Process),
+    /// None is connected.
+    Stopped,
+    /// The standby does not respond, or its receiver is silent or follows another primary.
+    Unknown,
+}
+
+pub(super) struct Receivers {
+    database: PostgresSettings,
+    idle: Mutex<BTreeMap<IpAddr, RawConnection>>,
+}
+
+impl Receivers {
+    pub(super) fn new(database: PostgresSettings) -> Self {
+        Self { database, idle: Mutex::default() }
+    }
+
+    /// Queries these standbys at once, and yields the results as they arrive.
+    pub(super) fn query<'a>(
+        &'a self,
+        standbys: &[IpAddr],
+        primary: &'a Primary,
+    ) -> impl Stream<Item = Receiver> + Unpin + use<'a> {
+        self.idle.lock().retain(|address, _| standbys.contains(address));
+        let query = |standby| async move {
+            timeout(TIMEOUT, self.of(standby, primary)).await.ok().and_then(Result::ok).unwrap_or(Receiver::Unknown)
+        };
+        standbys.iter().copied().map(query).collect::<FuturesUnordered<_>>()
+    }
+
+    async fn of(&self, standby: IpAddr, primary: &Primary) -> Result<Receiver, Failure> {
+        let idle = self.idle.lock().remove(&standby).filter(|connection| !connection.client().is_closed());
+        let connection = if let Some(connection) = idle {
+            connection
+        } else {
+            // All instances have the same port and the same certificate.
+            let address = Some(SocketAddr::new(standby, primary.endpoint.port));
+            let target = target_for(&self.database, &Endpoint { address, ..primary.endpoint.clone() })?;
+            RawConnection::open_in_any_role(&self.database, &target).await?
+        };
+        let row = connection.client().query_opt(RECEIVER, &[&primary.instance.system, &primary.instance.timeline]).await?;
+        self.idle.lock().insert(standby, connection);
+        Ok(match row {
+            None => Receiver::Stopped,
+            Some(row) if row.get(2) => Receiver::Streaming(Process { standby, server_started_us: row.get(1), pid: row.get(0) }),
+            Some(_) => Receiver::Unknown,
+        })
+    }
+}

@@ -1,0 +1,118 @@
+//! Turns the gateways' votes into a fence, and deletes the pod of the fenced CloudNativePG primary (P9, ADR 39).
+//!
+//! Every replica runs this, because the leader may be lost together with the primary. Each write requires the version that was
+//! read, and each deletion the pod's UID, so replicas can race or crash at any step.
+
+mod checks;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_types::failover::{FailoverRecord, config_map_name};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::api::{ApiResource, DeleteParams, DynamicObject, GroupVersionKind, PostParams, Preconditions};
+use kube::{Api, Client, Resource as _, ResourceExt as _};
+use tokio::time::{sleep, timeout};
+
+use crate::metrics::Metrics;
+
+/// The record is polled, because a watch on an API server in the lost zone would stay silent for a minute.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// After this long, a round is repeated on a new connection.
+const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Handles the record of one Cluster in the operator's namespace.
+pub struct Failover {
+    cluster: String,
+    resource: ApiResource,
+    clusters: Api<DynamicObject>,
+    records: Api<ConfigMap>,
+    pods: Api<Pod>,
+    metrics: Arc<Metrics>,
+}
+
+impl Failover {
+    pub fn new(client: Client, cluster: String, metrics: Arc<Metrics>) -> Self {
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("postgresql.cnpg.io", "v1", "Cluster"));
+        let clusters = Api::default_namespaced_with(client.clone(), &resource);
+        let (records, pods) = (Api::default_namespaced(client.clone()), Api::default_namespaced(client));
+        Self { cluster, resource, clusters, records, pods, metrics }
+    }
+
+    /// Never returns.
+    pub async fn run(self) {
+        let mut logged = None;
+        loop {
+            let outcome = timeout(ROUND_TIMEOUT, self.round()).await;
+            let (is_ready, notice) = match outcome {
+                Ok(Ok(declined)) => (true, declined.map(str::to_owned)),
+                Ok(Err(kube::Error::Api(status))) if status.is_conflict() || status.is_already_exists() => (true, None),
+                Ok(Err(error)) => (false, Some(error.to_string())),
+                Err(_) => (false, Some("the API server does not respond".to_owned())),
+            };
+            self.metrics.is_failover_ready.lock().replace(is_ready);
+            // The gateways vote again after each refusal, so the same reason is logged only once in a while.
+            let is_repeated =
+                |(last, at): &(Option<String>, tokio::time::Instant)| *last == notice && at.elapsed().as_secs() < 60;
+            if notice.is_some() && !logged.as_ref().is_some_and(is_repeated) {
+                tracing::warn!(cluster = self.cluster, reason = notice, "cannot start an early failover");
+                logged = Some((notice, tokio::time::Instant::now()));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the reason if it declined the gateways' votes.
+    async fn round(&self) -> Result<Option<&'static str>, kube::Error> {
+        let Some(stored) = self.records.get_opt(&config_map_name(&self.cluster)).await? else {
+            return self.create_record().await.map(|()| None);
+        };
+        let record = FailoverRecord(stored.data.clone().unwrap_or_default());
+        if record.fence().is_none() && !record.has_quorum() {
+            return Ok(None);
+        }
+        let selector = format!("cnpg.io/cluster={},cnpg.io/podRole=instance", self.cluster);
+        let selector = kube::api::ListParams::default().labels(&selector);
+        let (cluster, pods) = futures::try_join!(self.clusters.get(&self.cluster), self.pods.list(&selector))?;
+        if let Some(uid) = record.fence() {
+            match pods.iter().find(|pod| pod.metadata.uid.as_deref() == Some(uid)) {
+                Some(pod) if pod.metadata.deletion_timestamp.is_none() => self.delete(pod, false).await?,
+                None if checks::has_primary(&cluster, &pods.items) => self.store(stored, FailoverRecord::default()).await?,
+                _ => {}
+            }
+            return Ok(None);
+        }
+        match checks::pod_to_fence(&record, &cluster, &pods.items) {
+            Ok(pod) => {
+                // A fence without a deletion would block a primary that returns.
+                self.delete(pod, true).await?;
+                self.store(stored, record.with_fence(&pod.uid().unwrap_or_default())).await?;
+                self.metrics.failovers.add(1);
+                tracing::warn!(pod = pod.name_any(), "gateways in two zones have lost the PostgreSQL primary; deleting its pod");
+                self.delete(pod, false).await.map(|()| None)
+            }
+            // These votes must not count when the obstacle is gone, because the primary may have returned by then.
+            Err(reason) => self.store(stored, FailoverRecord::default()).await.map(|()| Some(reason)),
+        }
+    }
+
+    /// The Cluster owns the record but does not control it, or each vote would make CloudNativePG poll the lost primary.
+    async fn create_record(&self) -> Result<(), kube::Error> {
+        let owner = self.clusters.get(&self.cluster).await?.owner_ref(&self.resource);
+        let name = Some(config_map_name(&self.cluster));
+        let metadata = ObjectMeta { name, owner_references: owner.map(|owner| vec![owner]), ..ObjectMeta::default() };
+        self.records.create(&PostParams::default(), &ConfigMap { metadata, ..ConfigMap::default() }).await.map(drop)
+    }
+
+    async fn store(&self, stored: ConfigMap, record: FailoverRecord) -> Result<(), kube::Error> {
+        let changed = ConfigMap { data: Some(record.0), ..stored };
+        self.records.replace(&changed.name_any(), &PostParams::default(), &changed).await.map(drop)
+    }
+
+    /// Deletes this pod and no later one with its name. The pod keeps its grace period.
+    async fn delete(&self, pod: &Pod, dry_run: bool) -> Result<(), kube::Error> {
+        let preconditions = Some(Preconditions { uid: pod.uid(), resource_version: None });
+        self.pods.delete(&pod.name_any(), &DeleteParams { dry_run, preconditions, ..DeleteParams::default() }).await.map(drop)
+    }
+}

@@ -1,0 +1,100 @@
+//! Decides from a Cluster and its instances' pods whether the primary may be fenced. No I/O.
+
+use cairn_types::failover::FailoverRecord;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use kube::api::DynamicObject;
+use serde_json::Value;
+
+const HEALTHY: &str = "Cluster in healthy state";
+
+fn is_ready(pod: &Pod) -> bool {
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    pod.metadata.deletion_timestamp.is_none() && conditions.any(|found| found.type_ == "Ready" && found.status == "True")
+}
+
+/// The pod of the primary, unless CloudNativePG is replacing it.
+fn primary<'a>(cluster: &DynamicObject, pods: &'a [Pod]) -> Option<&'a Pod> {
+    let status = &cluster.data["status"];
+    pods.iter().find(|pod| status["currentPrimary"] == pod.name_any() && status["targetPrimary"] == pod.name_any())
+}
+
+/// Whether no election can still be running.
+pub(super) fn has_primary(cluster: &DynamicObject, pods: &[Pod]) -> bool {
+    primary(cluster, pods).is_some_and(is_ready)
+}
+
+/// Returns the pod that the votes are against, or the reason why its deletion would not start a safe failover.
+pub(super) fn pod_to_fence<'a>(
+    record: &FailoverRecord,
+    cluster: &DynamicObject,
+    pods: &'a [Pod],
+) -> Result<&'a Pod, &'static str> {
+    let annotation = |name: &str| cluster.annotations().get(name).map_or("", |value| value.trim());
+    let spec = |path: &str| cluster.data["spec"].pointer(path).unwrap_or(&Value::Null);
+    let address = |pod: &Pod| pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok();
+    let is_voted = |pod: &&Pod| pod.name_any() == record.pod() && address(pod).is_some() && address(pod) == record.address();
+    let obstacles = [
+        (!matches!(annotation("cnpg.io/fencedInstances"), "" | "[]"), "an administrator has fenced an instance"),
+        (annotation("cnpg.io/hibernation") == "on", "the Cluster is hibernated"),
+        (annotation("cnpg.io/reconciliationLoop") == "disabled", "the Cluster's reconciliation is disabled"),
+        (spec("/failoverDelay").as_u64().is_some_and(|delay| delay > 0), "the Cluster has a failoverDelay"),
+        (spec("/postgresql/synchronous/failoverQuorum") != true, "the Cluster lacks postgresql.synchronous.failoverQuorum"),
+        (cluster.data["status"]["phase"] != HEALTHY, "the Cluster is not healthy, so CloudNativePG is already acting"),
+        (spec("/instances") != pods.len() || !pods.iter().all(is_ready), "the pod of an instance is not Ready"),
+    ];
+    match obstacles.into_iter().find(|(applies, _)| *applies) {
+        Some((_, reason)) => Err(reason),
+        None => primary(cluster, pods).filter(is_voted).ok_or("the votes are not against the current primary"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_types::failover::Timeline;
+    use serde_json::json;
+
+    use super::*;
+
+    /// Decides about a healthy Cluster after one replacement in its JSON and that of its pods.
+    fn decide(from: &str, to: &str) -> Result<String, &'static str> {
+        let pod = |number| {
+            let status = json!({ "podIP": format!("10.0.0.{number}"), "conditions": [{ "type": "Ready", "status": "True" }] });
+            json!({ "metadata": { "name": format!("db-{number}"), "uid": format!("uid-{number}") }, "status": status })
+        };
+        let cluster = json!({
+            "metadata": { "annotations": { "note": "" } },
+            "spec": { "instances": 3, "failoverDelay": 0, "postgresql": { "synchronous": { "failoverQuorum": true } } },
+            "status": { "phase": HEALTHY, "currentPrimary": "db-1", "targetPrimary": "db-1" },
+        });
+        let text = json!([cluster, [pod(1), pod(2), pod(3)]]).to_string();
+        assert!(text.contains(from), "{from}");
+        let (cluster, pods): (DynamicObject, Vec<Pod>) = serde_json::from_str(&text.replacen(from, to, 1)).unwrap();
+        let timeline = Timeline { system: 1, number: 1 };
+        let record = FailoverRecord::default().with_vote("gland", "db-1", [10, 0, 0, 1].into(), timeline).unwrap();
+        pod_to_fence(&record, &cluster, &pods).map(|pod| pod.uid().unwrap())
+    }
+
+    /// P9
+    #[test]
+    fn only_the_voted_primary_of_a_healthy_cluster_is_fenced() {
+        assert_eq!(decide("", "").as_deref(), Ok("uid-1"));
+        assert!(decide(r#""note":"""#, r#""cnpg.io/fencedInstances":"[]""#).is_ok());
+        for (from, to, reason) in [
+            (r#""note":"""#, r#""cnpg.io/fencedInstances":"[\"*\"]""#, "has fenced"),
+            (r#""note":"""#, r#""cnpg.io/hibernation":"on""#, "hibernated"),
+            (r#""note":"""#, r#""cnpg.io/reconciliationLoop":"disabled""#, "is disabled"),
+            (r#""failoverDelay":0"#, r#""failoverDelay":30"#, "failoverDelay"),
+            ("true", "false", "failoverQuorum"),
+            (HEALTHY, "Primary instance is being restarted in-place", "not healthy"),
+            (r#""instances":3"#, r#""instances":4"#, "not Ready"),
+            ("True", "False", "not Ready"),
+            (r#""uid":"uid-2""#, r#""deletionTimestamp":"2026-01-01T00:00:00Z""#, "not Ready"),
+            (r#""targetPrimary":"db-1""#, r#""targetPrimary":"pending""#, "not against"),
+            ("10.0.0.1", "10.0.0.9", "not against"),
+        ] {
+            let decision = decide(from, to);
+            assert!(decision.as_ref().is_err_and(|found| found.contains(reason)), "{to}: {decision:?}");
+        }
+    }
+}

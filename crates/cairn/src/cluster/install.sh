@@ -1,0 +1,190 @@
+#!/bin/sh
+# Installs Cairn's services on the host that host.env describes, and starts those that are not running.
+# It checks everything before it changes anything. It restarts no service and deletes no data, so you can run it again.
+# With --without-gateway it does not start the gateway, which would create a store in the target of a migration.
+set -eu
+cd "$(dirname "$0")"
+PATH=$PATH:/usr/local/bin:/usr/local/sbin:/usr/sbin:/sbin
+host='' address='' identity='' volume_mib='' services=''
+# shellcheck source=/dev/null
+. ./host.env
+programs=/usr/local/lib/cairn
+systemd=/etc/systemd/system
+problems=0 links='' devices='' started='' outdated=''
+
+problem() {
+    echo "error: $*" >&2
+    problems=$((problems + 1))
+}
+
+# each FUNCTION: calls it with the fields of each service.
+each() {
+    while read -r unit user configuration parent data; do "$1"; done <<END
+$services
+END
+}
+
+# is_at_least VERSION MINIMUM
+is_at_least() {
+    [ "$(printf '%s\n' "$1" "$2" | sort --version-sort | head -n 1)" = "$2" ]
+}
+
+# require NAME PATH ADVICE MINIMUM ARGUMENT: checks a program, and the version that it prints for the argument.
+require() {
+    version=
+    if [ ! -x "$2" ]; then
+        problem "$1 is not installed. $3"
+    elif case $(readlink -f "$2") in /home/* | /root/* | /tmp/*) true ;; *) false ;; esac ||
+        ! version=$(cd / && setpriv --reuid=65534 --regid=65534 --clear-groups "$2" "$5" 2>/dev/null); then
+        problem "a service cannot run $2. Install it for all users, for example in /usr/local/bin."
+    else
+        version=$(echo "$version" | grep -oE '[0-9]+(\.[0-9]+)+' | head -n 1 || true)
+        is_at_least "${version:-0}" "$4" || problem "$2 has version $version, and Cairn needs $4 or later. $3"
+    fi
+}
+
+# program NAME ADVICE MINIMUM ARGUMENT
+program() {
+    path=$(command -v "$1" || readlink "$programs/$1" || true)
+    require "$1" "$path" "$2" "$3" "$4"
+    links="$links $1=$path"
+}
+
+check_programs() {
+    program cairn "Install the package cairn, or its tarball (docs/getting-started/install.md)." 0.3.0 --version
+    [ -d etc/seaweedfs ] || return 0
+    program weed "Put it in /usr/local/bin, from a SeaweedFS release or the conda-forge package seaweedfs." 4.18 version
+    [ -d etc/patroni ] || return 0
+    program patroni "Install the package patroni from Debian 13 or PostgreSQL's repository, or patroni[etcd3] from PyPI." 4.0 --version
+    program etcd "Install the package etcd-server (Debian, Ubuntu) or etcd." 3.4 --version
+    case $version in 3.4.*) fixed=3.4.31 ;; *) fixed=3.5.13 ;; esac
+    is_at_least "${version:-$fixed}" $fixed || echo "warning: upgrade etcd $version to $fixed or later, which fix errors in its leases." >&2
+    # The data files belong to one major version, so an installed host keeps its own.
+    postgresql=$(readlink "$programs/postgresql" || find /usr/lib/postgresql/*/bin /usr/pgsql-*/bin -name initdb -printf '%h\n' 2>/dev/null | sort --version-sort | tail -n 1)
+    postgresql=${postgresql:-$(dirname "$(command -v initdb || echo /missing/initdb)")}
+    require PostgreSQL "$postgresql/initdb" "Install the package postgresql (Debian, Ubuntu) or postgresql-server." 15 --version
+    links="$links postgresql=$postgresql"
+}
+
+check_directory() {
+    if [ ! -d "$parent" ]; then
+        problem "$parent does not exist. Mount the disk there."
+    elif findmnt --fstab --mountpoint "$parent" >/dev/null && ! mountpoint --quiet "$parent"; then
+        problem "$parent is in /etc/fstab, but is not mounted. Mount it."
+    elif [ -n "$(ls -A "$data" 2>/dev/null)" ] && [ "$(cat "$data.identity" 2>/dev/null)" != "$identity" ]; then
+        problem "$data holds data of another store or host. Move it away."
+    elif [ "${unit#cairn-volume}" != "$unit" ]; then
+        [ "$(df -Pm "$parent" | awk 'END { print $2 }')" -ge $((volume_mib * 6)) ] ||
+            problem "$parent is smaller than six volumes of $volume_mib MiB. Use a larger disk, or lower volume_size in the cluster file."
+        device=$(stat -c %d "$parent")
+        case " $devices " in *" $device "*) problem "$parent is on the same file system as another disk. Mount its own." ;; esac
+        devices="$devices $device"
+        [ "$device" != "$(stat -c %d /)" ] || echo "warning: $parent is on the root file system, which it can fill." >&2
+    fi
+}
+
+check_host() {
+    ip -o address | grep -qF " $address/" || problem "this is the directory of $host, but this machine lacks its address $address."
+    [ -d /run/systemd/system ] || problem "systemd is not running."
+    installed=$(cat /etc/cairn/identity 2>/dev/null || echo "$identity")
+    if [ "$installed" != "$identity" ]; then
+        problem "this machine is \"$installed\", but these files are for \"$identity\". Run \`cairn cluster init\` with its original output directory."
+    elif grep -oE '^[0-9a-fA-F]{64}' /etc/cairn/gateway/master-key 2>/dev/null | grep -qvixFf "$keys"; then
+        problem "/etc/cairn/gateway/master-key has a key that secrets/master-key lacks. Add it there, or delete it here if it is retired."
+    fi
+}
+
+# put SOURCE TARGET GROUP MODE: installs a file if it differs.
+put() {
+    cmp -s "$1" "$2" || {
+        install -o root -g "$3" -m "$4" "$1" "$2.new"
+        mv "$2.new" "$2"
+    }
+}
+
+install_service() {
+    getent passwd "$user" >/dev/null || useradd --system --user-group --home-dir /nonexistent --shell /usr/sbin/nologin "$user"
+    install -d -o root -g "$user" -m 750 "/etc/cairn/$configuration"
+    for file in "etc/$configuration"/*; do
+        [ ! -e "$file" ] || put "$file" "/etc/cairn/${file#etc/}" "$user" 640
+    done
+    echo "$identity" >"$data.identity"
+    install -d -o "$user" -g "$user" -m 700 "$data"
+    # A reinstalled system may have given the user another ID.
+    [ -z "$(find "$data" -maxdepth 1 ! -user "$user" -print -quit)" ] || chown -R "$user:$user" "$data"
+    put "units/$unit.service" "$systemd/$unit.service" root 644
+    # While a standby is down, its replication slot may take a quarter of the disk.
+    if [ "$unit" = cairn-patroni ] && [ ! -e /etc/cairn/patroni/wal-limit.yml ]; then
+        limit=$(df -Pm "$data" | awk 'END { printf "%dMB", $2 / 4 }')
+        echo "bootstrap: {dcs: {postgresql: {parameters: {max_slot_wal_keep_size: $limit}}}}" >/etc/cairn/patroni/wal-limit.yml
+    fi
+}
+
+# A service needs a restart if one of its files is newer than its process.
+start_service() {
+    [ "$unit" != "$skipped" ] || return 0
+    pid=$(systemctl show --value --property MainPID "$unit")
+    set -- "$systemd/$unit.service" "/etc/cairn/$configuration"
+    [ "$unit" != cairn ] || set -- "$@" /etc/cairn/cairn.toml
+    systemctl enable --quiet "$unit"
+    if [ "$pid" = 0 ]; then
+        systemctl restart "$unit" || problem "$unit does not start. See: journalctl -u $unit"
+        started="$started $unit"
+    elif [ -n "$(find "$@" -type f -newermt "$(($(ps -o etimes= -p "$pid") - 1)) seconds ago" -print -quit)" ]; then
+        outdated="$outdated $unit"
+    fi
+}
+
+case $* in
+'') skipped= ;;
+--without-gateway) skipped=cairn ;;
+*) problem "usage: sudo sh $0 [--without-gateway]" ;;
+esac
+[ "$(id -u)" = 0 ] || {
+    echo "error: run this as root: sudo sh $0" >&2
+    exit 1
+}
+for tool in ip:iproute2 ps:procps setpriv:util-linux findmnt:util-linux systemctl:systemd useradd:passwd; do
+    command -v "${tool%:*}" >/dev/null || problem "${tool%:*} is not installed. Install the package ${tool#*:}."
+done
+[ $problems = 0 ] || exit 1
+umask 077
+keys=$(mktemp)
+trap 'rm -f "$keys"' EXIT
+grep -oE '[0-9a-fA-F]{64}' etc/gateway/master-key >"$keys"
+check_host
+check_programs
+each check_directory
+if [ $problems != 0 ]; then
+    echo "Nothing was changed." >&2
+    exit 1
+fi
+
+umask 022
+install -d -m 755 /etc/cairn "$programs"
+echo "$identity" >/etc/cairn/identity
+for link in $links; do
+    ln -sfn "${link#*=}" "$programs/${link%%=*}"
+done
+each install_service
+if [ -e /etc/cairn/cairn.toml ] && ! cmp -s etc/cairn.toml /etc/cairn/cairn.toml; then
+    cp -p /etc/cairn/cairn.toml /etc/cairn/cairn.toml.previous
+fi
+put etc/cairn.toml /etc/cairn/cairn.toml root 644
+for file in "$systemd"/cairn-volume-*.service; do
+    if [ -e "$file" ] && [ ! -e "units/${file##*/}" ]; then
+        systemctl disable --quiet --now "${file##*/}"
+        rm "$file"
+        echo "Removed ${file##*/}. Its data is still on its disk."
+    fi
+done
+systemctl daemon-reload
+each start_service
+[ $problems = 0 ] || exit 1
+[ -z "$started" ] || echo "Started on $host:$started"
+if [ -n "$outdated" ]; then
+    echo "These services still use their old files. While all other hosts are healthy, run: sudo systemctl restart$outdated"
+elif [ -z "$started" ]; then
+    echo "$host is up to date."
+fi
+echo "$PWD holds secrets, so delete it now."

@@ -1,0 +1,238 @@
+//! Parses the cluster file. Names, addresses and paths are limited to characters that need no quoting in any generated file.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+
+use cairn_config::suggest::{did_you_mean, nearest};
+use cairn_config::value::{boolean, size_in};
+use cairn_types::ZoneName;
+use cairn_types::ids::ZONE_COUNT;
+use serde::Serialize;
+use toml::de::DeTable;
+
+use crate::config::values::{ParseError, Value, entries, error_at, scalar, string, strings, tables, unknown_key};
+
+const KEYS: [&str; 5] = ["hosts", "endpoints", "tls", "volume_size", "gateway_settings"];
+const HOST_KEYS: [&str; 5] = ["name", "zone", "address", "disks", "database"];
+const HOSTS_MAX: usize = 300;
+/// The volume servers' ports start at 8080, and must stay below the S3 port.
+pub const DISKS_MAX: usize = 200;
+const MIB: u64 = 1 << 20;
+/// The standard build of SeaweedFS refuses larger volumes.
+const VOLUME_MIB_MAX: u64 = 30_000;
+/// The services cannot write below these directories.
+const HIDDEN: [&str; 8] = ["/home", "/root", "/tmp", "/var/tmp", "/run", "/dev", "/proc", "/sys"];
+
+/// The contents of a cluster file.
+#[derive(Debug, Serialize)]
+pub struct Layout {
+    /// In the order of the file. The first host of each zone runs etcd, PostgreSQL and the SeaweedFS master.
+    pub hosts: Vec<Host>,
+    /// The names and addresses under which clients reach S3, besides the hosts' addresses.
+    pub endpoints: Vec<String>,
+    pub tls: bool,
+    pub volume_mib: u64,
+    /// Lines for each gateway's configuration file.
+    pub gateway_settings: String,
+    #[serde(skip)]
+    pub tls_offset: usize,
+    /// The offset of each line of `gateway_settings`.
+    #[serde(skip)]
+    pub gateway_settings_lines: Vec<usize>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Host {
+    pub name: String,
+    pub zone: String,
+    pub address: Ipv4Addr,
+    pub disks: Vec<Disk>,
+    /// The directory below which PostgreSQL keeps its files. Only the first host of a zone has one.
+    pub database: Option<String>,
+    #[serde(skip)]
+    pub offset: usize,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Disk {
+    pub path: String,
+    /// From 1. It gives the volume server's unit and port, and stays when other disks are added or removed.
+    pub number: usize,
+}
+
+impl Layout {
+    pub fn parse(text: &str) -> Result<Self, ParseError> {
+        let table = DeTable::parse(text)
+            .or_else(|error| error_at(error.span().map_or(0, |span| span.start), format!("invalid TOML: {}", error.message())))?;
+        let mut layout = Self {
+            hosts: Vec::new(),
+            endpoints: Vec::new(),
+            tls: true,
+            volume_mib: VOLUME_MIB_MAX,
+            gateway_settings: String::new(),
+            tls_offset: 0,
+            gateway_settings_lines: Vec::new(),
+        };
+        for (key, value) in entries(table.get_ref()) {
+            let (offset, name) = (key.span().start, &**key.get_ref());
+            let single = scalar(value.get_ref()).unwrap_or_default();
+            let invalid = |error: &dyn std::fmt::Display| ParseError { offset, message: format!("{name}: {error}") };
+            match name {
+                "hosts" => {
+                    for host in tables("hosts", "a host", "write [[hosts]] above each host", value, offset)? {
+                        let (keys, offset) = host?;
+                        layout.add_host(keys, offset)?;
+                    }
+                }
+                "endpoints" => layout.endpoints = endpoints(value)?,
+                "tls" => (layout.tls, layout.tls_offset) = (boolean(&single).map_err(|error| invalid(&error))?, offset),
+                "volume_size" => {
+                    layout.volume_mib = size_in(64 * MIB..=VOLUME_MIB_MAX * MIB)(&single).map_err(|error| invalid(&error))? / MIB;
+                }
+                "gateway_settings" => {
+                    string(name, value)?.clone_into(&mut layout.gateway_settings);
+                    layout.gateway_settings_lines = line_offsets(text, value);
+                }
+                _ => return error_at(offset, format!("unknown key {name}.{}", did_you_mean(nearest(name, KEYS)))),
+            }
+        }
+        let zones: Vec<_> = layout.first_hosts().map(|host| host.zone.as_str()).collect();
+        if zones.len() < ZONE_COUNT {
+            let found = if zones.is_empty() { "no [[hosts]]".to_owned() } else { format!("only {}", zones.join(" and ")) };
+            let offset = layout.hosts.last().map_or(0, |host| host.offset);
+            return error_at(offset, format!("a store needs hosts in three zones, but the file has {found}"));
+        }
+        let lacks_disks = |first: &&Host| layout.hosts.iter().all(|host| host.zone != first.zone || host.disks.is_empty());
+        if let Some(host) = layout.first_hosts().find(lacks_disks) {
+            return error_at(host.offset, format!("no host in zone {} has a disk: add disks = [\"/mnt/disk1\"]", host.zone));
+        }
+        Ok(layout)
+    }
+
+    /// The first host of each zone, in the order of the zones.
+    pub fn first_hosts(&self) -> impl Iterator<Item = &Host> + Clone {
+        self.hosts.iter().filter(|host| host.database.is_some())
+    }
+
+    /// The endpoints that are names.
+    pub fn domains(&self) -> impl Iterator<Item = &String> {
+        self.endpoints.iter().filter(|endpoint| endpoint.parse::<Ipv4Addr>().is_err())
+    }
+
+    fn add_host(&mut self, keys: &DeTable<'_>, offset: usize) -> Result<(), ParseError> {
+        for (key, _) in entries(keys).into_iter().filter(|(key, _)| !HOST_KEYS.contains(&&**key.get_ref())) {
+            if KEYS.contains(&&**key.get_ref()) {
+                return error_at(key.span().start, format!("move {} above the first [[hosts]]", key.get_ref()));
+            }
+            unknown_key::<()>("hosts", key, &HOST_KEYS)?;
+        }
+        if self.hosts.len() == HOSTS_MAX {
+            return error_at(offset, format!("a cluster can have at most {HOSTS_MAX} hosts"));
+        }
+        let required = |key: &str| {
+            let value = keys.get(key).ok_or_else(|| ParseError { offset, message: format!("this host has no {key}") })?;
+            Ok((string(key, value)?.trim().to_ascii_lowercase(), value.span().start))
+        };
+        let (name, at) = required("name")?;
+        if !is_dns_name(&name) {
+            return error_at(at, format!("{name:?} is not a host name: use letters, digits, '-' and '.'"));
+        }
+        if self.hosts.iter().any(|host| host.name == name) {
+            return error_at(at, format!("two hosts have the name {name}"));
+        }
+        let (address, at) = required("address")?;
+        let is_reachable = |ip: &Ipv4Addr| !(ip.is_loopback() || ip.is_unspecified() || ip.is_multicast() || ip.is_broadcast());
+        let Some(address) = address.parse().ok().filter(is_reachable) else {
+            return error_at(at, format!("{address:?} is not an IPv4 address that other hosts can reach, such as 10.0.1.10"));
+        };
+        if let Some(other) = self.hosts.iter().find(|host| host.address == address) {
+            return error_at(at, format!("{} has the address {address} too", other.name));
+        }
+        let (zone, at) = required("zone")?;
+        let zone = ZoneName::try_from(zone).or_else(|error| error_at(at, error.to_string()))?.to_string();
+        let zones: Vec<_> = self.first_hosts().map(|host| host.zone.as_str()).collect();
+        let is_first = !zones.contains(&zone.as_str());
+        if is_first && zones.len() == ZONE_COUNT {
+            let suggestion = did_you_mean(nearest(&zone, zones.iter().copied()));
+            return error_at(
+                at,
+                format!("a store has three zones, and {zone} is a fourth after {}.{suggestion}", zones.join(", ")),
+            );
+        }
+        let database = match keys.get("database") {
+            Some(value) if is_first => Some(directory(string("database", value)?, value)?),
+            Some(value) => return error_at(value.span().start, "only the first host of a zone runs PostgreSQL; remove database"),
+            None => is_first.then(|| "/var/lib".to_owned()),
+        };
+        let disks = keys.get("disks").map(disks).transpose()?.unwrap_or_default();
+        self.hosts.push(Host { name, zone, address, disks, database, offset });
+        Ok(())
+    }
+}
+
+fn is_dns_name(name: &str) -> bool {
+    let is_label = |label: &str| {
+        let has_valid_ends = !label.starts_with('-') && !label.ends_with('-');
+        (1..=63).contains(&label.len())
+            && has_valid_ends
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    name.len() <= 200 && name.split('.').all(is_label)
+}
+
+fn endpoints(value: &Value<'_>) -> Result<Vec<String>, ParseError> {
+    let check = |text: String| {
+        let name = text.trim().trim_end_matches('.').to_ascii_lowercase();
+        let advice = "write a name or an IPv4 address without a scheme, a port or a wildcard";
+        if is_dns_name(&name) { Ok(name) } else { error_at(value.span().start, format!("invalid endpoint {text:?}: {advice}")) }
+    };
+    strings("endpoints", value)?.into_iter().map(check).collect()
+}
+
+fn disks(value: &Value<'_>) -> Result<Vec<Disk>, ParseError> {
+    let items = value.get_ref().as_array();
+    if items.is_some_and(|items| items.is_empty()) {
+        return Ok(Vec::new());
+    }
+    let mut disks = Vec::<Disk>::new();
+    for (index, text) in strings("disks", value)?.iter().enumerate() {
+        let item = items.and_then(|items| items.get(index)).unwrap_or(value);
+        let path = directory(text, item)?;
+        if disks.iter().any(|disk| disk.path == path) {
+            return error_at(item.span().start, format!("the disk {path} is listed twice"));
+        }
+        if index == DISKS_MAX {
+            return error_at(item.span().start, format!("a host can have at most {DISKS_MAX} disks"));
+        }
+        disks.push(Disk { path, number: index + 1 });
+    }
+    Ok(disks)
+}
+
+/// Returns an absolute path without repeated or trailing slashes.
+fn directory(text: &str, value: &Value<'_>) -> Result<String, ParseError> {
+    let parts: Vec<_> = text.trim().split('/').filter(|part| !part.is_empty()).collect();
+    let is_plain = |part: &&str| {
+        !matches!(*part, "." | "..") && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+    };
+    let path = format!("/{}", parts.join("/"));
+    let problem = if !text.trim().starts_with('/') || parts.is_empty() || !parts.iter().all(is_plain) {
+        "is not an absolute path of letters, digits, '-', '_' and '.', such as /mnt/disk1"
+    } else if path.starts_with("/dev/") {
+        "is a device: create a file system on it, mount it, and write the mount point"
+    } else if HIDDEN.iter().any(|hidden| Path::new(&path).starts_with(hidden)) {
+        "is in a directory that the services cannot use: mount the disk below /mnt or /srv"
+    } else {
+        return Ok(path);
+    };
+    error_at(value.span().start, format!("{text:?} {problem}"))
+}
+
+/// The offset in the file of each line of a string's value.
+fn line_offsets(text: &str, value: &Value<'_>) -> Vec<usize> {
+    let (start, source) = (value.span().start, text.get(value.span()).unwrap_or_default());
+    // TOML drops a line break that follows the opening quotes.
+    let starts_below = source.trim_start_matches(['"', '\'']).starts_with(['\r', '\n']);
+    let later = source.match_indices('\n').map(|(at, _)| start + at + 1);
+    std::iter::once(start).chain(later).skip(usize::from(starts_below)).collect()
+}

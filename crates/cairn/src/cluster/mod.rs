@@ -1,0 +1,92 @@
+//! `cairn cluster init`: generates the configuration of a store in three datacentres from a list of its hosts.
+//!
+//! It only writes files. Each host's `install.sh` installs them, and systemd runs the services.
+
+mod layout;
+mod output;
+mod plan;
+mod render;
+mod secrets;
+mod state;
+
+use std::path::{Path, PathBuf};
+
+use cairn_disk::Environment;
+use cairn_engines::ServeError;
+use clap::{Args, Subcommand};
+
+use self::layout::Layout;
+use self::output::Output;
+use self::secrets::Secrets;
+use self::state::State;
+use crate::config::values::ParseError;
+
+/// The size limit of the cluster file.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The subcommands of `cairn cluster`.
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Write each host's configuration and install script. Run it again after you add a disk or a host
+    #[command(after_help = EXAMPLE)]
+    Init(InitOptions),
+}
+
+const EXAMPLE: &str = "The file has one such table for each host, with hosts in three zones:
+
+  [[hosts]]
+  name = \"geneva-1\"
+  zone = \"geneva\"
+  address = \"10.0.1.10\"
+  disks = [\"/mnt/disk1\"]";
+
+/// The options of `cairn cluster init`.
+#[derive(Debug, Args)]
+pub struct InitOptions {
+    /// TOML file that lists the hosts with their zones, addresses and disks
+    #[arg(value_name = "FILE", default_value = "cluster.toml")]
+    file: PathBuf,
+    /// Directory for the generated files and the secrets. Defaults to the file's path without its extension
+    #[arg(long, value_name = "DIR")]
+    output: Option<PathBuf>,
+    /// Accept that hosts or disks of the previous run are missing. Move their volumes away first
+    #[arg(long)]
+    allow_removal: bool,
+}
+
+/// Runs the subcommand.
+pub fn run(ClusterCommand::Init(options): &ClusterCommand) -> Result<(), ServeError> {
+    let report = init(options, &Environment::real()).map_err(ServeError)?;
+    cairn_config::manual::print(report.as_bytes()).map_err(ServeError)
+}
+
+/// Returns the text for the administrator. Writes nothing unless the file is valid.
+fn init(options: &InitOptions, environment: &Environment) -> Result<String, String> {
+    let text = cairn_config::file::read_text(&options.file, FILE_BYTES_MAX).map_err(|error| format!("{error}\n\n{EXAMPLE}"))?;
+    let located = |error: ParseError| error.located(&options.file, &text);
+    let mut layout = Layout::parse(&text).map_err(located)?;
+    let output = Output::open(options.output.clone().unwrap_or_else(|| default_output(&options.file)))?;
+    let previous = output.state()?;
+    let state = State::after(previous.as_ref(), &mut layout, options.allow_removal).map_err(located)?;
+    render::check_gateway_settings(&layout).map_err(located)?;
+    let secrets = Secrets::load(&output, &layout, previous.is_some(), environment)?;
+    let files = render::all(&layout, &secrets, &output.absolute()).map_err(|error| format!("cannot render a file: {error:#}"))?;
+    let report = plan::describe(&output, &layout, previous.as_ref(), &files);
+    output.write(&secrets, &state, &files)?;
+    Ok(report)
+}
+
+fn default_output(file: &Path) -> PathBuf {
+    file.with_extension(if file.extension().is_some() { "" } else { "d" })
+}
+
+/// A fuzz target: every error has a valid position.
+pub fn fuzz(text: &str) {
+    let checked = Layout::parse(text).and_then(|layout| render::check_gateway_settings(&layout));
+    if let Err(error) = checked {
+        assert!(!error.message.is_empty() && text.is_char_boundary(error.offset), "{error:?}");
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,105 @@
+//! The output directory. It holds secrets, so only its owner can enter it.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use cairn_config::file::{Cause, FileError, read_text};
+
+use super::secrets::Secrets;
+use super::state::State;
+
+const STATE: &str = "state.json";
+const SECRETS: &str = "secrets";
+/// Everything below it is generated.
+pub const HOSTS: &str = "hosts";
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// Generated files by their path in the output directory.
+pub type Files = BTreeMap<String, String>;
+
+pub struct Output {
+    pub directory: PathBuf,
+}
+
+impl Output {
+    /// Refuses a directory that holds something else. Creates nothing.
+    pub fn open(directory: PathBuf) -> Result<Self, String> {
+        let is_own = [STATE, SECRETS].iter().any(|name| directory.join(name).exists());
+        let is_free = !directory.exists() || fs::read_dir(&directory).is_ok_and(|mut entries| entries.next().is_none());
+        if is_own || is_free {
+            return Ok(Self { directory });
+        }
+        Err(format!("{} exists and was not written by this command: choose another directory with --output", directory.display()))
+    }
+
+    pub fn absolute(&self) -> PathBuf {
+        std::path::absolute(&self.directory).unwrap_or_else(|_| self.directory.clone())
+    }
+
+    /// What the previous run recorded.
+    pub fn state(&self) -> Result<Option<State>, String> {
+        let path = self.directory.join(STATE);
+        let damaged = |cause: &dyn std::fmt::Display| format!("{} is {cause}. Restore it from your backup", path.display());
+        match read(&path)? {
+            Some(text) => serde_json::from_str(&text).map(Some).map_err(|error| damaged(&format!("damaged: {error}"))),
+            None if self.directory.join(HOSTS).exists() => Err(damaged(&"missing")),
+            None => Ok(None),
+        }
+    }
+
+    pub fn secret_path(&self, name: &str) -> PathBuf {
+        self.directory.join(SECRETS).join(name)
+    }
+
+    pub fn secret(&self, name: &str) -> Result<Option<String>, String> {
+        Ok(read(&self.secret_path(name))?.map(|text| text.replace("\r\n", "\n")))
+    }
+
+    /// Whether the previous run wrote this file with this text.
+    pub fn has(&self, path: &str, text: &str) -> bool {
+        fs::read(self.directory.join(path)).is_ok_and(|bytes| bytes == text.as_bytes())
+    }
+
+    /// Writes the secrets first, so that no host's directory holds one that the next run would generate anew.
+    pub fn write(&self, secrets: &Secrets, state: &State, files: &Files) -> Result<(), String> {
+        let write_all = || {
+            for (name, text) in &secrets.files {
+                replace(&self.secret_path(name), text)?;
+            }
+            fs::set_permissions(&self.directory, fs::Permissions::from_mode(0o700))?;
+            replace(&self.directory.join(STATE), &(serde_json::to_string_pretty(state)? + "\n"))?;
+            if self.directory.join(HOSTS).exists() {
+                fs::remove_dir_all(self.directory.join(HOSTS))?;
+            }
+            files.iter().try_for_each(|(path, text)| create(&self.directory.join(path), text).map(drop))
+        };
+        write_all().map_err(|error: io::Error| format!("cannot write to {}: {error}", self.directory.display()))
+    }
+}
+
+fn read(path: &Path) -> Result<Option<String>, String> {
+    match read_text(path, FILE_BYTES_MAX) {
+        Ok(text) => Ok(Some(text.to_string())),
+        Err(FileError { cause: Cause::Io(error), .. }) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+fn create(path: &Path, text: &str) -> io::Result<fs::File> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(path))?;
+    let mode = if path.extension().is_some_and(|extension| extension == "sh") { 0o700 } else { 0o600 };
+    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path)?;
+    file.write_all(text.as_bytes())?;
+    Ok(file)
+}
+
+/// Replaces a file atomically and durably.
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let temporary = path.with_added_extension("new");
+    create(&temporary, text)?.sync_all()?;
+    fs::rename(&temporary, path)?;
+    fs::File::open(path.parent().unwrap_or(path))?.sync_all()
+}

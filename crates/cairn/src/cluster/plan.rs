@@ -1,0 +1,66 @@
+//! Tells the administrator what to do with the generated files: what to install, and what to restart in which order.
+
+use super::layout::{Host, Layout};
+use super::output::{Files, HOSTS, Output};
+use super::render::{GATEWAY_FILE, Service, connections, services};
+use super::state::State;
+
+const WAIT: &str = "sudo cairn admin --config /etc/cairn/cairn.toml zone wait";
+
+/// Compares the new files with those in the output directory, so it must run before they are written.
+pub fn describe(output: &Output, layout: &Layout, previous: Option<&State>, files: &Files) -> String {
+    let directory = output.directory.display();
+    let install = |host: &Host| {
+        format!("Copy {directory}/{HOSTS}/{0} to {1}, and run there: sudo sh {0}/install.sh", host.name, host.address)
+    };
+    let has_changed = |prefix: &str| {
+        let mut below = files.range(prefix.to_owned()..).take_while(|(path, _)| path.starts_with(prefix));
+        below.any(|(path, text)| !output.has(path, text))
+    };
+    let mut steps = Vec::new();
+    let heading = if let Some(previous) = previous {
+        let needed = connections(layout.hosts.len());
+        if needed > connections(previous.hosts.len()) {
+            let patronictl = "sudo patronictl -c /etc/cairn/patroni";
+            steps.push(format!("On one zone's first host: {patronictl} edit-config -p max_connections={needed}"));
+            steps.push(format!("Restart PostgreSQL, the standbys first and one at a time: {patronictl} restart cairn HOST"));
+        }
+        for known in previous.hosts.iter().filter(|known| layout.hosts.iter().all(|host| host.name != known.name)) {
+            steps.push(format!("On {}, stop and disable every service whose name starts with cairn.", known.name));
+        }
+        for host in layout.hosts.iter().filter(|host| has_changed(&format!("{HOSTS}/{}/", host.name))) {
+            steps.push(install(host));
+            let root = format!("{HOSTS}/{}", host.name);
+            let needs_restart = |service: &Service| {
+                let unit = format!("{root}/units/{}.service", service.unit);
+                let is_installed = output.directory.join(&unit).exists();
+                let is_gateway_changed = service.unit == "cairn" && has_changed(&format!("{root}/etc/{GATEWAY_FILE}"));
+                is_installed
+                    && (has_changed(&unit)
+                        || has_changed(&format!("{root}/etc/{}/", service.configuration))
+                        || is_gateway_changed)
+            };
+            let units: Vec<_> = services(host).into_iter().filter(needs_restart).map(|service| service.unit).collect();
+            if !units.is_empty() {
+                steps.push(format!("On {}: sudo systemctl restart {}", host.name, units.join(" ")));
+                steps.push(format!("On {}, wait until `{WAIT}` and `cairn doctor` succeed.", host.name));
+            }
+        }
+        if has_changed("haproxy.cfg") {
+            steps.push(format!("Install {directory}/haproxy.cfg on the load balancers, and reload them."));
+        }
+        if steps.is_empty() {
+            return format!("{directory} is up to date. Each install.sh says whether its host is.\n");
+        }
+        format!("Updated {directory}, and kept its secrets. Do this in order, one host at a time:")
+    } else {
+        steps.push(format!("Back up {directory}. It holds the master key, and every later run needs it."));
+        steps.extend(layout.hosts.iter().map(install));
+        steps.push(format!("On any host, wait for the store: {WAIT}"));
+        steps.push(format!("Point the AWS tools at it: . {directory}/client/env"));
+        steps.push(format!("Put a load balancer in front of the gateways, with {directory}/haproxy.cfg."));
+        format!("Wrote {directory} for {} hosts. Next:", layout.hosts.len())
+    };
+    let lines = (1..).zip(steps).map(|(number, step)| format!("{number:3}. {step}\n"));
+    std::iter::once(heading + "\n\n").chain(lines).collect()
+}

@@ -1,0 +1,153 @@
+//! The cluster's passwords, keys and certificates. Each is a file in `secrets`, which is generated once and then kept.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cairn_config::file::values;
+use cairn_disk::Environment;
+use cairn_store::administration::Credentials;
+use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+
+use super::layout::{Host, Layout};
+use super::output::Output;
+use crate::doctor::certificate::validity;
+use crate::root_key;
+
+const YEAR: Duration = Duration::from_secs(365 * 86_400);
+const CA_LIFETIME: Duration = YEAR.saturating_mul(50);
+/// Nothing renews a certificate by itself, and an expired one stops its host.
+const HOST_LIFETIME: Duration = YEAR.saturating_mul(10);
+const RENEW_BEFORE: Duration = YEAR.saturating_mul(2);
+/// Allows for hosts whose clock is behind.
+const BACKDATE: Duration = Duration::from_secs(86_400);
+const PASSWORDS: [&str; 5] = ["cairn", "postgres", "replicator", "rewinder", "patroni"];
+
+/// The secrets by file name.
+pub struct Secrets {
+    pub files: BTreeMap<String, String>,
+    pub root_key: Credentials,
+}
+
+struct Loader<'a> {
+    output: &'a Output,
+    files: BTreeMap<String, String>,
+    /// Hosts may be using the secrets, so a new one would lock them out or lose the data.
+    is_in_use: bool,
+    now: Duration,
+}
+
+impl Secrets {
+    /// Reads the secrets and generates the missing ones. An administrator may supply all but the CA before the first run.
+    pub fn load(output: &Output, layout: &Layout, is_in_use: bool, environment: &Environment) -> Result<Self, String> {
+        let mut loader = Loader { output, files: BTreeMap::new(), is_in_use, now: environment.clock.wall() };
+        let random = |length: usize| {
+            let mut bytes = vec![0; length];
+            environment.random.fill(&mut bytes);
+            Ok(hex::encode(bytes) + "\n")
+        };
+        let invalid = |name: &str, rule: &str| format!("{} must hold {rule}", output.secret_path(name).display());
+        let keys = loader.keep("master-key", || random(32))?;
+        if values(&keys).next().is_none() || !values(&keys).all(|(_, key)| key.len() == 64 && hex::decode(key).is_ok()) {
+            return Err(invalid("master-key", "keys of 64 hexadecimal digits, one per line"));
+        }
+        loader.keep("cluster-id", || random(8))?;
+        for name in PASSWORDS.map(|role| format!("{role}-password")) {
+            loader.keep(&name, || random(20))?;
+        }
+        let is_plain =
+            |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_+/=.".contains(&byte));
+        if let Some((name, _)) = loader.files.iter().find(|(name, text)| *name != "master-key" && !is_plain(text.trim())) {
+            return Err(invalid(name, "one line of letters, digits and the characters -_+/=."));
+        }
+        let text = loader.keep("root-credentials", || Ok(root_key::text(&Credentials::generate(&*environment.random))))?;
+        let is_usable =
+            |key: &Credentials| is_plain(&key.access_key_id) && is_plain(&String::from_utf8_lossy(key.secret.expose()));
+        let root_key = root_key::parse(&text).filter(is_usable);
+        let root_key =
+            root_key.ok_or_else(|| invalid("root-credentials", "an aws_access_key_id and an aws_secret_access_key"))?;
+        if layout.tls {
+            let issuer = loader.authority()?;
+            layout.hosts.iter().try_for_each(|host| loader.certify(host, layout, &issuer))?;
+        }
+        Ok(Self { files: loader.files, root_key })
+    }
+
+    /// The contents of a secret that [`Self::load`] has provided.
+    pub fn get(&self, name: &str) -> &str {
+        self.files.get(name).map_or("", String::as_str)
+    }
+}
+
+fn failed(error: impl std::fmt::Display) -> String {
+    format!("cannot issue a certificate: {error}")
+}
+
+impl Loader<'_> {
+    fn keep(&mut self, name: &str, generate: impl FnOnce() -> Result<String, String>) -> Result<String, String> {
+        let text = match self.output.secret(name)? {
+            Some(text) => text,
+            None if self.is_in_use => {
+                let path = self.output.secret_path(name);
+                return Err(format!(
+                    "{} is missing. Restore it from your backup: the hosts would refuse a new one",
+                    path.display()
+                ));
+            }
+            None => generate()?,
+        };
+        self.files.insert(name.to_owned(), text.clone());
+        Ok(text)
+    }
+
+    /// The subject has no common name, because etcd's JSON API refuses one once its users are enabled.
+    fn parameters(&self, unit: &str, names: Vec<String>, lifetime: Duration) -> Result<CertificateParams, String> {
+        let mut parameters = CertificateParams::new(names).map_err(failed)?;
+        parameters.distinguished_name = rcgen::DistinguishedName::new();
+        parameters.distinguished_name.push(DnType::OrganizationName, "Cairn");
+        parameters.distinguished_name.push(DnType::OrganizationalUnitName, unit);
+        let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(self.now.as_secs());
+        (parameters.not_before, parameters.not_after) = (now - BACKDATE, now + lifetime);
+        Ok(parameters)
+    }
+
+    fn authority(&mut self) -> Result<Issuer<'static, KeyPair>, String> {
+        if !self.is_in_use && self.output.secret("ca.crt")?.is_some() {
+            let path = self.output.secret_path("ca.crt");
+            return Err(format!("the cluster needs a CA of its own: remove {} and ca.key beside it", path.display()));
+        }
+        let key = self.keep("ca.key", || KeyPair::generate().map(|key| key.serialize_pem()).map_err(failed))?;
+        let key = KeyPair::from_pem(&key).map_err(|error| format!("{}: {error}", self.output.secret_path("ca.key").display()))?;
+        let id = self.files.get("cluster-id").map_or("", |id| id.trim());
+        let mut parameters = self.parameters(&format!("CA {id}"), Vec::new(), CA_LIFETIME)?;
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        self.keep("ca.crt", || Ok(parameters.self_signed(&key).map_err(failed)?.pem()))?;
+        Ok(Issuer::new(parameters, key))
+    }
+
+    /// Keeps a host's certificate unless its names have changed or it expires soon. It serves as a client certificate too.
+    fn certify(&mut self, host: &Host, layout: &Layout, issuer: &Issuer<'_, KeyPair>) -> Result<(), String> {
+        let wildcards = layout.domains().map(|domain| format!("*.{domain}"));
+        let own = [host.address.to_string(), host.name.clone()];
+        let names: Vec<_> = own.into_iter().chain(layout.endpoints.iter().cloned()).chain(wildcards).collect();
+        let (header, file) = (format!("# {}\n", names.join(" ")), format!("host-{}.pem", host.name));
+        let is_current = |text: &String| {
+            let period = CertificateDer::from_pem_slice(text.as_bytes()).ok().and_then(|certificate| validity(&certificate));
+            text.starts_with(&header) && period.is_some_and(|(_, end)| end > (self.now + RENEW_BEFORE).as_secs())
+        };
+        let text = if let Some(text) = self.output.secret(&file)?.filter(|text| self.is_in_use && is_current(text)) {
+            text
+        } else {
+            let (key, mut parameters) =
+                (KeyPair::generate().map_err(failed)?, self.parameters(&host.zone, names, HOST_LIFETIME)?);
+            parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+            parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+            parameters.use_authority_key_identifier_extension = true;
+            format!("{header}{}{}", parameters.signed_by(&key, issuer).map_err(failed)?.pem(), key.serialize_pem())
+        };
+        self.files.insert(file, text);
+        Ok(())
+    }
+}

@@ -1,0 +1,87 @@
+//! What one run records for the next, and the changes of the cluster file that would harm a running store.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+
+use super::layout::{DISKS_MAX, Host, Layout};
+use crate::config::values::{ParseError, error_at};
+
+const REMOVAL: &str = "Move its volumes away (docs/operations/move-a-zone.md), and then run this with --allow-removal";
+
+/// The contents of `state.json`.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct State {
+    tls: bool,
+    pub hosts: Vec<KnownHost>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownHost {
+    pub name: String,
+    zone: String,
+    address: Ipv4Addr,
+    database: Option<String>,
+    /// The number of each disk, by its path.
+    disks: BTreeMap<String, usize>,
+}
+
+impl State {
+    /// Checks the layout against the previous run, and gives its disks the numbers that they had then.
+    pub fn after(previous: Option<&Self>, layout: &mut Layout, allows_removal: bool) -> Result<Self, ParseError> {
+        if let Some(previous) = previous {
+            previous.check_first_hosts(layout)?;
+            for known in &previous.hosts {
+                match layout.hosts.iter_mut().find(|host| host.name == known.name) {
+                    Some(host) => known.apply_to(host, allows_removal)?,
+                    None if allows_removal || known.disks.is_empty() => {}
+                    None => return error_at(0, format!("the host {} is missing. {REMOVAL}", known.name)),
+                }
+            }
+        }
+        let known = |host: &Host| KnownHost {
+            name: host.name.clone(),
+            zone: host.zone.clone(),
+            address: host.address,
+            database: host.database.clone(),
+            disks: host.disks.iter().map(|disk| (disk.path.clone(), disk.number)).collect(),
+        };
+        Ok(Self { tls: layout.tls, hosts: layout.hosts.iter().map(known).collect() })
+    }
+
+    /// etcd stores its members' names and URLs, and the store its zones' names and order.
+    fn check_first_hosts(&self, layout: &Layout) -> Result<(), ParseError> {
+        let advice = "If no host is installed yet, delete the output directory and start again";
+        if layout.tls != self.tls {
+            return error_at(layout.tls_offset, format!("tls was {}, and cannot change in a running store. {advice}", self.tls));
+        }
+        for (known, host) in self.hosts.iter().filter(|known| known.database.is_some()).zip(layout.first_hosts()) {
+            let KnownHost { name, zone, address, database, .. } = known;
+            if (name, zone, address, database) != (&host.name, &host.zone, &host.address, &host.database) {
+                let database = database.as_deref().unwrap_or_default();
+                let expected = format!("{name} in zone {zone}, with the address {address} and its database in {database}");
+                let rule = "The order of the zones and the first host of each cannot change, so add new hosts at the end";
+                return error_at(host.offset, format!("expected {expected}. {rule}. {advice}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl KnownHost {
+    fn apply_to(&self, host: &mut Host, allows_removal: bool) -> Result<(), ParseError> {
+        if host.zone != self.zone && !self.disks.is_empty() {
+            return error_at(host.offset, format!("{} holds data of zone {}, and cannot move to another", self.name, self.zone));
+        }
+        let missing = self.disks.keys().find(|path| host.disks.iter().all(|disk| disk.path != **path));
+        if let Some(path) = missing.filter(|_| !allows_removal) {
+            return error_at(host.offset, format!("the disk {path} of {} is missing. {REMOVAL}", self.name));
+        }
+        let mut unused = (1..=2 * DISKS_MAX).filter(|number| !self.disks.values().any(|used| used == number));
+        for disk in &mut host.disks {
+            disk.number = self.disks.get(&disk.path).copied().or_else(|| unused.next()).unwrap_or_default();
+        }
+        Ok(())
+    }
+}

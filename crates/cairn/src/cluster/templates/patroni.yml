@@ -1,0 +1,89 @@
+# {{ header }}
+{% set data = host.database ~ "/cairn-postgresql" %}
+{% set kind = "hostssl" if cluster.tls else "host" %}
+{% set method = "scram-sha-256 clientcert=verify-ca" if cluster.tls else "scram-sha-256" %}
+scope: cairn
+name: "{{ host.name }}"
+
+restapi:
+  listen: {{ host.address }}:8008
+  connect_address: {{ host.address }}:8008
+  authentication: {username: patroni, password: "{{ secrets['patroni-password'] }}"}
+{% if cluster.tls %}
+  cafile: /etc/cairn/patroni/ca.crt
+  certfile: /etc/cairn/patroni/host.crt
+  keyfile: /etc/cairn/patroni/host.key
+  verify_client: required
+
+ctl:
+  cacert: /etc/cairn/patroni/ca.crt
+  certfile: /etc/cairn/patroni/host.crt
+  keyfile: /etc/cairn/patroni/host.key
+{% endif %}
+
+etcd3:
+  # Only the local member. Patroni could otherwise be watching the lost one, and miss an early failover.
+  hosts: ["{{ host.address }}:2379"]
+  use_proxies: true
+  protocol: {{ scheme }}
+{% if cluster.tls %}
+  cacert: /etc/cairn/patroni/ca.crt
+  cert: /etc/cairn/patroni/host.crt
+  key: /etc/cairn/patroni/host.key
+{% endif %}
+
+# This section applies when the cluster is created. Afterwards, use `patronictl edit-config`.
+bootstrap:
+  dcs:
+    # The lowest ttl that Patroni accepts. One loop and two retry timeouts must fit in it.
+    ttl: 20
+    loop_wait: 5
+    retry_timeout: 7
+    synchronous_mode: quorum
+    synchronous_mode_strict: true
+    postgresql:
+      use_pg_rewind: true
+      # install.sh adds max_slot_wal_keep_size, from the size of the disk.
+      parameters:
+        max_connections: {{ connections }}
+        max_locks_per_transaction: 256
+        wal_keep_size: 256MB
+        # A new primary acknowledges nothing until a standby has reconnected.
+        wal_retrieve_retry_interval: 500ms
+  initdb: [data-checksums, encoding: UTF8, locale: C.UTF-8]
+  post_bootstrap: /usr/local/lib/cairn/postgresql/psql -X -v ON_ERROR_STOP=1 -f /etc/cairn/patroni/create-database.sql
+
+postgresql:
+  listen: {{ host.address }}:5432
+  connect_address: {{ host.address }}:5432
+  use_unix_socket: true
+  data_dir: {{ data }}/data
+  pgpass: {{ data }}/pgpass
+  bin_dir: /usr/local/lib/cairn/postgresql
+  basebackup: [checkpoint: fast]
+  authentication:
+{% for purpose, role in [["superuser", "postgres"], ["replication", "replicator"], ["rewind", "rewinder"]] %}
+    {{ purpose }}:
+      username: {{ role }}
+      password: "{{ secrets[role ~ '-password'] }}"
+{% if cluster.tls %}
+      sslmode: verify-full
+      sslrootcert: /etc/cairn/patroni/ca.crt
+      sslcert: /etc/cairn/patroni/host.crt
+      sslkey: /etc/cairn/patroni/host.key
+{% endif %}
+{% endfor %}
+  # No rule names an address, so a new host needs no change here.
+  pg_hba:
+    - local all postgres peer
+    - {{ kind }} cairn cairn all scram-sha-256
+    - {{ kind }} replication replicator all {{ method }}
+    - {{ kind }} all all all {{ method }}
+  parameters:
+    unix_socket_directories: {{ data }}
+{% if cluster.tls %}
+    ssl: "on"
+    ssl_ca_file: /etc/cairn/patroni/ca.crt
+    ssl_cert_file: /etc/cairn/patroni/host.crt
+    ssl_key_file: /etc/cairn/patroni/host.key
+{% endif %}

@@ -1,0 +1,139 @@
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+
+use super::*;
+
+/// A directory with the cluster file of the getting-started page.
+struct Workstation(tempfile::TempDir);
+
+fn example() -> String {
+    let page = include_str!("../../../../docs/getting-started/three-datacentres.md");
+    page.split_once("```toml\n").unwrap().1.split_once("```").unwrap().0.to_owned()
+}
+
+impl Workstation {
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    fn run(&self, text: impl AsRef<[u8]>, allow_removal: bool) -> Result<String, String> {
+        let file = self.0.path().join("cluster.toml");
+        fs::write(&file, text).unwrap();
+        init(&InitOptions { file, output: None, allow_removal }, &Environment::real())
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join("cluster").join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    /// Makes a mistake in the example, and expects its message at the line that has `marker`.
+    fn expect_error(&self, (from, to): (&str, &str), marker: &str, message: &str) {
+        let text = example().replacen(from, to, 1);
+        let line = text[..text.find(marker).unwrap()].matches('\n').count() + 1;
+        let error = self.run(&text, false).unwrap_err();
+        assert!(error.contains(&format!("cluster.toml, line {line}: ")) && error.contains(message), "{to}: {error}");
+    }
+}
+
+fn is_private(path: &Path) -> bool {
+    let mut children = fs::read_dir(path).into_iter().flatten();
+    path.metadata().unwrap().permissions().mode().trailing_zeros() >= 6
+        && children.all(|child| is_private(&child.unwrap().path()))
+}
+
+#[test]
+fn the_example_gives_private_files_that_a_gateway_accepts() {
+    let workstation = Workstation::new();
+    let report = workstation.run(example(), false).unwrap();
+    assert!(report.contains("sudo sh lucerne-1/install.sh") && is_private(&workstation.path("")), "{report}");
+    let options = crate::config::of_file(&workstation.path("hosts/gland-1/etc/cairn.toml")).unwrap();
+    assert!(options.postgresql.patroni_early_failover && options.domains == ["s3.example.org"]);
+    assert_eq!(options.postgresql.patroni_etcd[0], "https://10.0.2.10:2379");
+    let file = |name: &str| workstation.path(&format!("hosts/gland-1/etc/gateway/{name}"));
+    cairn_config::tls::client_config(Some(&file("ca.crt")), Some((&file("host.crt"), &file("host.key")))).unwrap();
+    let ca_key = workstation.read("secrets/ca.key");
+    assert!(["host.key", "ca.crt", "host.crt"].iter().all(|name| !fs::read_to_string(file(name)).unwrap().contains(&ca_key)));
+
+    let windows = format!("\u{feff}{}", example().replace("zone = \"gland\"", "zone = \" Gland\"").replace('\n', "\r\n"));
+    let utf16: Vec<u8> = windows.replace("/mnt/disk1", "/mnt//disk1/").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert!(workstation.run(utf16, false).unwrap().contains("is up to date"));
+}
+
+#[test]
+fn a_mistake_is_reported_with_its_line_and_writes_nothing() {
+    let workstation = Workstation::new();
+    let fourth = "zone = \"lucerne\"\naddress = \"10.0.3.11\"\n[[hosts]]\nname = \"x\"\nzone = \"genva\"";
+    let settings = "gateway_settings = '''\nlog.access = \"all\"\nlog.fromat = \"json\"\n'''\nendpoints";
+    for (change, marker, message) in [
+        (("address = \"10.0.2", "adress = \"10.0.2"), "adress", "Did you mean address?"),
+        (("endpoints", "endpoint"), "endpoint", "Did you mean endpoints?"),
+        (("\"10.0.2.10\"", "10.0.2.10"), "10.0.2.10", "invalid TOML"),
+        (("10.0.2.10", "10.0.2.10/24"), "/24", "not an IPv4 address"),
+        (("10.0.3.10", " 10.0.1.10"), "\" 10.0", "geneva-1 has the address"),
+        (("gland-1", "Geneva-1"), "Geneva-1", "two hosts have the name"),
+        (("gland-1", "../x"), "../x", "not a host name"),
+        (("zone = \"gland\"\n", ""), "[[hosts]]\nname = \"gland", "has no zone"),
+        (("zone = \"lucerne\"", "zone = \"gland\""), "[[hosts]]\nname = \"lucerne", "only geneva and gland"),
+        (("zone = \"lucerne\"", fourth), "genva", "Did you mean geneva?"),
+        (("disks = [\"/mnt/disk1\", \"/mnt/disk2\"]", ""), "[[hosts]]", "no host in zone geneva has a disk"),
+        (("\"/mnt/disk2\"", "\n\"/dev/sdb\""), "/dev/sdb", "is a device"),
+        (("/mnt/disk2", "/mnt/disk1/"), "disks", "listed twice"),
+        (("/mnt/disk2", "/mnt/a b; reboot"), "disks", "not an absolute path"),
+        (("/mnt/disk2", "/home/disk"), "disks", "services cannot use"),
+        (("s3.example.org", "https://s3.example.org"), "endpoints", "without a scheme"),
+        (("disks", "tls = false\ndisks"), "tls", "move tls above"),
+        (("endpoints", "volume_size = 30000\nendpoints"), "volume_size", "volume_size: "),
+        (("endpoints", settings), "fromat", "Did you mean format?"),
+        (("endpoints", "gateway_settings = '''\n\n[s3]\n'''\nendpoints"), "[s3]", "Write keys with dots"),
+    ] {
+        workstation.expect_error(change, marker, message);
+    }
+    assert!(!workstation.path("").exists());
+    fs::create_dir_all(workstation.path("photos")).unwrap();
+    assert!(workstation.run(example(), false).unwrap_err().contains("was not written by this command"));
+}
+
+#[test]
+fn a_later_run_keeps_the_secrets_and_the_disks_and_says_what_to_restart() {
+    let workstation = Workstation::new();
+    workstation.run(example(), false).unwrap();
+    let secrets = || {
+        ["master-key", "ca.crt", "cairn-password", "host-gland-1.pem"].map(|name| workstation.read(&format!("secrets/{name}")))
+    };
+    let before = secrets();
+    for (change, marker, message) in [
+        (("10.0.2.10", "10.0.2.11"), "[[hosts]]\nname = \"gland", "with the address 10.0.2.10"),
+        (("\"gland\"", "\"nyon\""), "[[hosts]]\nname = \"gland", "in zone gland"),
+        (("\"/mnt/disk1\", ", ""), "[[hosts]]", "--allow-removal"),
+        (("endpoints", "\ntls = false\nendpoints"), "tls", "cannot change"),
+    ] {
+        workstation.expect_error(change, marker, message);
+    }
+
+    let host = |number| {
+        format!("[[hosts]]\nname = \"h{number}\"\nzone = \"gland\"\naddress = \"10.0.4.{number}\"\ndisks = \"/mnt/a\"\n")
+    };
+    let grown = example().replacen("disks = [", "disks = [\"/mnt/new\", ", 1) + &host(1);
+    let report = workstation.run(&grown, false).unwrap();
+    assert!(["geneva-1/install.sh", "h1/install.sh", "haproxy.cfg"].iter().all(|step| report.contains(step)), "{report}");
+    assert!(!report.contains("restart") && !report.contains("gland-1"), "{report}");
+    assert!(workstation.read("hosts/geneva-1/units/cairn-volume-3.service").contains("-port=8082 \\\n    -dir=/mnt/new/"));
+    assert!(!workstation.path("hosts/h1/units/cairn-etcd.service").exists());
+
+    let changed = format!("gateway_settings = 'log.access = \"all\"'\n{grown}{}", (2..9).map(host).collect::<String>());
+    let report = workstation.run(changed, false).unwrap();
+    assert!(report.contains("On gland-1: sudo systemctl restart cairn\n") && report.contains("max_connections=540"), "{report}");
+    assert!(workstation.run(example(), false).unwrap_err().contains("--allow-removal"));
+    assert!(workstation.run(example(), true).unwrap().contains("On h1, stop"));
+    assert!(!workstation.path("hosts/geneva-1/units/cairn-volume-3.service").exists());
+    assert_eq!(secrets(), before);
+
+    for lost in ["secrets/master-key", "state.json"] {
+        fs::remove_file(workstation.path(lost)).unwrap();
+        assert!(workstation.run(example(), false).unwrap_err().contains(&format!("{lost} is missing")));
+    }
+}
