@@ -83,16 +83,19 @@ impl Failover {
             }
             return Ok(None);
         }
+        // Declined votes must not count when the obstacle is gone, because the primary may have returned by then.
         match checks::pod_to_fence(&record, &cluster, &pods.items) {
             Ok(pod) => {
                 // A fence without a deletion would block a primary that returns.
-                self.delete(pod, true).await?;
+                if let Err(error) = self.delete(pod, true).await {
+                    self.store(stored, FailoverRecord::default()).await?;
+                    return Err(error);
+                }
                 self.store(stored, record.with_fence(&pod.uid().unwrap_or_default())).await?;
                 self.metrics.failovers.add(1);
                 tracing::warn!(pod = pod.name_any(), "gateways in two zones have lost the PostgreSQL primary; deleting its pod");
                 self.delete(pod, false).await.map(|()| None)
             }
-            // These votes must not count when the obstacle is gone, because the primary may have returned by then.
             Err(reason) => self.store(stored, FailoverRecord::default()).await.map(|()| Some(reason)),
         }
     }
