@@ -10,7 +10,7 @@ host='' address='' identity='' volume_mib='' services=''
 . ./host.env
 programs=/usr/local/lib/cairn
 systemd=/etc/systemd/system
-problems=0 links='' devices='' started='' outdated=''
+problems=0 links='' devices='' started='' outdated='' processes='' is_waiting=''
 
 problem() {
     echo "error: $*" >&2
@@ -83,15 +83,32 @@ check_directory() {
     fi
 }
 
+# keys_in FILE: prints the master keys without comments.
+keys_in() {
+    grep -soE '^[[:space:]]*[0-9a-fA-F]{64}' "$1" | tr -d '[:blank:]'
+}
+
+# check_secret FILE PATTERN NAME: the lines that match must equal the installed ones, which the other hosts rely on.
+check_secret() {
+    [ -e "/etc/cairn/$1" ] || return 0
+    [ "$(grep -s "$2" "etc/$1" | tr -d '[:space:]')" = "$(grep "$2" "/etc/cairn/$1" | tr -d '[:space:]')" ] ||
+        problem "/etc/cairn/$1 has another $3. Restore the original output directory, or delete this file if the change is intended."
+}
+
 check_host() {
     ip -o address | grep -qF " $address/" || problem "this is the directory of $host, but this machine lacks its address $address."
     [ -d /run/systemd/system ] || problem "systemd is not running."
     installed=$(cat /etc/cairn/identity 2>/dev/null || echo "$identity")
     if [ "$installed" != "$identity" ]; then
         problem "this machine is \"$installed\", but these files are for \"$identity\". Run \`cairn cluster init\` with its original output directory."
-    elif grep -oE '^[0-9a-fA-F]{64}' /etc/cairn/gateway/master-key 2>/dev/null | grep -qvixFf "$keys"; then
+        return
+    fi
+    if keys_in /etc/cairn/gateway/master-key | grep -qvixFf "$keys"; then
         problem "/etc/cairn/gateway/master-key has a key that secrets/master-key lacks. Add it there, or delete it here if it is retired."
     fi
+    check_secret gateway/ca.crt . "CA certificate"
+    check_secret gateway/postgresql-password . "database password"
+    check_secret patroni/patroni.yml '^ *password:' "database password"
 }
 
 # put SOURCE TARGET GROUP MODE: installs a file if it differs.
@@ -102,13 +119,21 @@ put() {
     }
 }
 
+# mark FILE: writes the identity if it is missing. A crash must not leave an empty file, which the next run would refuse.
+mark() {
+    [ "$(cat "$1" 2>/dev/null)" != "$identity" ] || return 0
+    echo "$identity" >"$1.new"
+    sync "$1.new"
+    mv "$1.new" "$1"
+}
+
 install_service() {
     getent passwd "$user" >/dev/null || useradd --system --user-group --home-dir /nonexistent --shell /usr/sbin/nologin "$user"
     install -d -o root -g "$user" -m 750 "/etc/cairn/$configuration"
     for file in "etc/$configuration"/*; do
         [ ! -e "$file" ] || put "$file" "/etc/cairn/${file#etc/}" "$user" 640
     done
-    echo "$identity" >"$data.identity"
+    mark "$data.identity"
     install -d -o "$user" -g "$user" -m 700 "$data"
     # A reinstalled system may have given the user another ID.
     [ -z "$(find "$data" -maxdepth 1 ! -user "$user" -print -quit)" ] || chown -R "$user:$user" "$data"
@@ -120,19 +145,41 @@ install_service() {
     fi
 }
 
+process_of() {
+    systemctl show --value --property MainPID "$1"
+}
+
 # A service needs a restart if one of its files is newer than its process.
 start_service() {
     [ "$unit" != "$skipped" ] || return 0
-    pid=$(systemctl show --value --property MainPID "$unit")
+    pid=$(process_of "$unit")
     set -- "$systemd/$unit.service" "/etc/cairn/$configuration"
     [ "$unit" != cairn ] || set -- "$@" /etc/cairn/cairn.toml
     systemctl enable --quiet "$unit"
     if [ "$pid" = 0 ]; then
-        systemctl restart "$unit" || problem "$unit does not start. See: journalctl -u $unit"
+        systemctl restart "$unit" || true
+        pid=$(process_of "$unit")
         started="$started $unit"
     elif [ -n "$(find "$@" -type f -newermt "$(($(ps -o etimes= -p "$pid") - 1)) seconds ago" -print -quit)" ]; then
         outdated="$outdated $unit"
     fi
+    processes="$processes $unit=$pid"
+}
+
+# systemd reports success once it has executed a program. Of the services that wait for other hosts, only Patroni exits.
+check_processes() {
+    sleep 4
+    for process in $processes; do
+        unit=${process%=*} pid=${process#*=}
+        if [ "$pid" != 0 ] && [ "$pid" = "$(process_of "$unit")" ]; then
+            continue
+        elif [ "$unit" = cairn-patroni ]; then
+            echo "warning: $unit restarts until etcd runs in two zones. If it already does, see: journalctl -u $unit" >&2
+            is_waiting=yes
+        else
+            problem "$unit does not stay running. See: journalctl -u $unit"
+        fi
+    done
 }
 
 case $* in
@@ -151,7 +198,7 @@ done
 umask 077
 keys=$(mktemp)
 trap 'rm -f "$keys"' EXIT
-grep -oE '[0-9a-fA-F]{64}' etc/gateway/master-key >"$keys"
+keys_in etc/gateway/master-key >"$keys"
 check_host
 check_programs
 each check_directory
@@ -162,7 +209,7 @@ fi
 
 umask 022
 install -d -m 755 /etc/cairn "$programs"
-echo "$identity" >/etc/cairn/identity
+mark /etc/cairn/identity
 for link in $links; do
     ln -sfn "${link#*=}" "$programs/${link%%=*}"
 done
@@ -172,7 +219,7 @@ if [ -e /etc/cairn/cairn.toml ] && ! cmp -s etc/cairn.toml /etc/cairn/cairn.toml
 fi
 put etc/cairn.toml /etc/cairn/cairn.toml root 644
 for file in "$systemd"/cairn-volume-*.service; do
-    if [ -e "$file" ] && [ ! -e "units/${file##*/}" ]; then
+    if [ -e "$file" ] && ! echo "$services" | grep -q "^$(basename "$file" .service) "; then
         systemctl disable --quiet --now "${file##*/}"
         rm "$file"
         echo "Removed ${file##*/}. Its data is still on its disk."
@@ -180,11 +227,12 @@ for file in "$systemd"/cairn-volume-*.service; do
 done
 systemctl daemon-reload
 each start_service
+check_processes
 [ $problems = 0 ] || exit 1
 [ -z "$started" ] || echo "Started on $host:$started"
 if [ -n "$outdated" ]; then
     echo "These services still use their old files. While all other hosts are healthy, run: sudo systemctl restart$outdated"
-elif [ -z "$started" ]; then
+elif [ -z "$started$is_waiting" ]; then
     echo "$host is up to date."
 fi
 echo "$PWD holds secrets, so delete it now."
