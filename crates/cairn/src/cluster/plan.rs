@@ -6,6 +6,8 @@ use super::render::{GATEWAY_FILE, Service, connections, services};
 use super::state::State;
 
 const WAIT: &str = "sudo cairn admin --config /etc/cairn/cairn.toml zone wait";
+const DOCTOR: &str = "sudo -u cairn cairn doctor --config /etc/cairn/cairn.toml";
+const PATRONICTL: &str = "sudo patronictl -c /etc/cairn/patroni";
 
 /// Compares the new files with those in the output directory, so it must run before they are written.
 pub fn describe(output: &Output, layout: &Layout, previous: Option<&State>, files: &Files) -> String {
@@ -18,15 +20,20 @@ pub fn describe(output: &Output, layout: &Layout, previous: Option<&State>, file
         below.any(|(path, text)| !output.has(path, text))
     };
     let mut steps = Vec::new();
+    let mut reminder = String::new();
     let heading = if let Some(previous) = previous {
-        let needed = connections(layout.hosts.len());
+        let (hosts, needed) = (layout.hosts.len(), connections(layout.hosts.len()));
         if needed > connections(previous.hosts.len()) {
-            let patronictl = "sudo patronictl -c /etc/cairn/patroni";
-            steps.push(format!("On one zone's first host: {patronictl} edit-config -p max_connections={needed}"));
-            steps.push(format!("Restart PostgreSQL, the standbys first and one at a time: {patronictl} restart cairn HOST"));
+            steps.push(format!("On one zone's first host: {PATRONICTL} edit-config -p max_connections={needed}"));
+            steps.push(format!("Restart PostgreSQL, the standbys first and one at a time: {PATRONICTL} restart cairn HOST"));
+        } else if needed > connections(0) {
+            // The administrator may not have followed the steps of the run that added the hosts.
+            reminder =
+                format!("\n{hosts} hosts need max_connections={needed} or more. Check it with: {PATRONICTL} show-config\n");
         }
         for known in previous.hosts.iter().filter(|known| layout.hosts.iter().all(|host| host.name != known.name)) {
-            steps.push(format!("On {}, stop and disable every service whose name starts with cairn.", known.name));
+            let name = &known.name;
+            steps.push(format!("On {name}, stop and disable every service whose name starts with cairn, and delete /etc/cairn."));
         }
         for host in layout.hosts.iter().filter(|host| has_changed(&format!("{HOSTS}/{}/", host.name))) {
             steps.push(install(host));
@@ -43,24 +50,24 @@ pub fn describe(output: &Output, layout: &Layout, previous: Option<&State>, file
             let units: Vec<_> = services(host).into_iter().filter(needs_restart).map(|service| service.unit).collect();
             if !units.is_empty() {
                 steps.push(format!("On {}: sudo systemctl restart {}", host.name, units.join(" ")));
-                steps.push(format!("On {}, wait until `{WAIT}` and `cairn doctor` succeed.", host.name));
+                steps.push(format!("On {}, wait until `{WAIT}` and `{DOCTOR}` succeed.", host.name));
             }
         }
         if has_changed("haproxy.cfg") {
             steps.push(format!("Install {directory}/haproxy.cfg on the load balancers, and reload them."));
         }
         if steps.is_empty() {
-            return format!("{directory} is up to date. Each install.sh says whether its host is.\n");
+            return format!("{directory} is up to date. Finish any steps that an earlier run printed.\n{reminder}");
         }
         format!("Updated {directory}, and kept its secrets. Do this in order, one host at a time:")
     } else {
         steps.push(format!("Back up {directory}. It holds the master key, and every later run needs it."));
         steps.extend(layout.hosts.iter().map(install));
-        steps.push(format!("On any host, wait for the store: {WAIT}"));
+        steps.push(format!("On any host, wait for the store: {WAIT} --timeout 5m"));
         steps.push(format!("Point the AWS tools at it: . {directory}/client/env"));
         steps.push(format!("Put a load balancer in front of the gateways, with {directory}/haproxy.cfg."));
         format!("Wrote {directory} for {} hosts. Next:", layout.hosts.len())
     };
     let lines = (1..).zip(steps).map(|(number, step)| format!("{number:3}. {step}\n"));
-    std::iter::once(heading + "\n\n").chain(lines).collect()
+    std::iter::once(heading + "\n\n").chain(lines).chain([reminder]).collect()
 }

@@ -39,8 +39,15 @@ struct Loader<'a> {
 }
 
 impl Secrets {
-    /// Reads the secrets and generates the missing ones. An administrator may supply all but the CA before the first run.
+    /// Reads the secrets and generates the missing ones. An administrator may supply keys and passwords before the first run.
     pub fn load(output: &Output, layout: &Layout, is_in_use: bool, environment: &Environment) -> Result<Self, String> {
+        if !is_in_use && output.secret("cluster-id")?.is_some() {
+            let directory = output.directory.display();
+            return Err(format!(
+                "{directory}/state.json is missing, but an earlier run wrote the secrets. Restore it from your backup. \
+                 If no host is installed yet, remove cluster-id, ca.crt and ca.key from {directory}/secrets instead"
+            ));
+        }
         let mut loader = Loader { output, files: BTreeMap::new(), is_in_use, now: environment.clock.wall() };
         let random = |length: usize| {
             let mut bytes = vec![0; length];

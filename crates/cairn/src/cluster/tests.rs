@@ -124,9 +124,12 @@ fn a_later_run_keeps_the_secrets_and_the_disks_and_says_what_to_restart() {
     assert!(workstation.read("hosts/geneva-1/units/cairn-volume-3.service").contains("-port=8082 \\\n    -dir=/mnt/new/"));
     assert!(!workstation.path("hosts/h1/units/cairn-etcd.service").exists());
 
-    let changed = format!("gateway_settings = 'log.access = \"all\"'\n{grown}{}", (2..9).map(host).collect::<String>());
-    let report = workstation.run(changed, false).unwrap();
-    assert!(report.contains("On gland-1: sudo systemctl restart cairn\n") && report.contains("max_connections=540"), "{report}");
+    let changed = format!("gateway_settings = 'log.access = \"all\"'\n{grown}");
+    let report = workstation.run(&changed, false).unwrap();
+    assert!(report.contains("On gland-1: sudo systemctl restart cairn\n") && !report.contains("max_connections"), "{report}");
+    let large = changed + &(2..9).map(host).collect::<String>();
+    assert!(workstation.run(&large, false).unwrap().contains("edit-config -p max_connections=540"));
+    assert!(workstation.run(&large, false).unwrap().contains("11 hosts need max_connections=540"));
     assert!(workstation.run(example(), false).unwrap_err().contains("--allow-removal"));
     assert!(workstation.run(example(), true).unwrap().contains("On h1, stop"));
     assert!(!workstation.path("hosts/geneva-1/units/cairn-volume-3.service").exists());
@@ -136,4 +139,6 @@ fn a_later_run_keeps_the_secrets_and_the_disks_and_says_what_to_restart() {
         fs::remove_file(workstation.path(lost)).unwrap();
         assert!(workstation.run(example(), false).unwrap_err().contains(&format!("{lost} is missing")));
     }
+    fs::remove_dir_all(workstation.path("hosts")).unwrap();
+    assert!(workstation.run(example(), false).unwrap_err().contains("state.json is missing"));
 }
