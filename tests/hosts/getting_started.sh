@@ -29,20 +29,27 @@ eventually() {
 }
 healthy() { for zone in "${zones[@]}"; do eventually on "$zone" 'bash -e /opt/test/check'; done; }
 finish() {
-    for zone in "${zones[@]}"; do on "$zone" 'tail -n 200 /var/log/cairn*.log' >"$zone.log" || true; done
-    pkill --full '^sleep 899$' || true
-    pkill --parent $$ haproxy || true
+    for zone in "${zones[@]}"; do
+        on "$zone" 'tail -n 200 /var/log/cairn*.log' >"$zone.log" || true
+        on "$zone" 'kill "$(cat /run/ready)"' || true
+    done
+    [ -z "${balancer:-}" ] || kill "$balancer" || true
     wait
 }
 trap finish EXIT
 
+cat >sudo <<'END'
+#!/bin/sh
+[ "$1" != -u ] || { user=$2 && shift 2 && exec setpriv --reuid "$user" --regid "$user" --init-groups "$@"; }
+exec "$@"
+END
 for zone in "${zones[@]}"; do
-    NETWORK=/run/netns/cairn-$LAB-$zone "$container" "$PWD" "$TOOLS" bash -c 'touch /run/ready; exec sleep 899' &
+    NETWORK=/run/netns/cairn-$LAB-$zone "$container" "$PWD" "$TOOLS" bash -c 'echo $$ >/run/ready; exec sleep 899' &
 done
 bash -e init
 for zone in "${zones[@]}"; do
     eventually on "$zone" 'test -e /run/ready'
-    on "$zone" 'ln -s /usr/bin/env /usr/local/bin/sudo
+    on "$zone" 'install /opt/test/sudo /usr/local/bin
         mkdir /etc/systemd/system/service.d /mnt/disk{1,2,3}
         printf "[Service]\nStandardOutput=append:/var/log/%%n.log\n" >/etc/systemd/system/service.d/log.conf
         for disk in /mnt/disk*; do mount -t tmpfs -o size=1T,mode=755 tmpfs "$disk"; done'
@@ -91,6 +98,7 @@ PGPASSWORD=$(cat cluster/secrets/cairn-password) refused 'no encryption' psql "h
 . cluster/client/env
 sed -e '/^ *\(user\|group\|stats\) /d' -e "s|/etc/haproxy/cairn-ca.crt|$AWS_CA_BUNDLE|" cluster/haproxy.cfg >haproxy.cfg
 haproxy -db -f haproxy.cfg &
+balancer=$!
 export AWS_ENDPOINT_URL=https://10.90.9.1
 head -c 9M /dev/urandom >large
 for zone in "${zones[@]}"; do
@@ -106,7 +114,7 @@ done
 sha256sum cluster/secrets/* >sums
 sed -i 's|"/mnt/disk2"|&, "/mnt/disk3"|' cluster.toml
 bash -e init >steps
-refused '' grep restart steps
+[ "$(grep -c restart steps)" = 0 ]
 sha256sum --check --quiet sums
 for zone in "${zones[@]}"; do
     copy "$zone"
@@ -122,6 +130,17 @@ for zone in "${zones[@]}"; do
     healthy
 done
 for zone in "${zones[@]}"; do aws s3 cp "s3://first/without-$zone" - | cmp - large; done
+
+# The package's default configuration must not start an empty store, and the script must report a service that stops at once.
+on geneva 'echo "data = \"/var/lib/cairn\"" >/etc/cairn/cairn.toml'
+refused 'cairn.service' on geneva 'systemctl restart cairn'
+on geneva 'grep -F "is not the generated file" /var/log/cairn.service.log
+    mkdir /etc/systemd/system/cairn.service.d
+    printf "[Service]\nEnvironment=CAIRN_LOG_FORMAT=none\n" >/etc/systemd/system/cairn.service.d/broken.conf'
+refused 'cairn does not stay running' on geneva 'bash -e /opt/test/install'
+on geneva 'echo other >"$HOST/etc/gateway/postgresql-password"; echo other >"$HOST/etc/gateway/ca.crt"'
+refused 'has another database password' on geneva 'bash -e /opt/test/install'
+grep -F 'has another CA certificate' output
 
 # An administrator who has lost the output directory must not replace the master key.
 cairn cluster init --output again
