@@ -96,15 +96,39 @@ tests:
     input_series:
       - {series: 'cairn_operator_early_failover_ready{job="cairn-operator", instance="a"}', values: 1+0x60}
       - {series: 'cairn_operator_early_failover_ready{job="cairn-operator", instance="b"}', values: 1+0x29 0+0x30}
+      - {series: 'up{job="cairn-operator", instance="a"}', values: 1+0x60}
     promql_expr_test:
       - {expr: 'ALERTS{alertname="CairnEarlyFailoverAtRisk"}', eval_time: 25m, exp_samples: []}
       - expr: count(ALERTS{alertname="CairnEarlyFailoverAtRisk", alertstate="firing"})
         eval_time: 55m
         exp_samples: [{labels: '{}', value: 1}]
+  - name: an early failover is at risk when every operator replica is down or gone
+    interval: 1m
+    input_series:
+      - {series: 'cairn_operator_early_failover_ready{job="cairn-operator", instance="a"}', values: 1+0x29 stale}
+      - {series: 'cairn_operator_early_failover_ready{job="cairn-operator", instance="b"}', values: 1+0x29 stale}
+      - {series: 'up{job="cairn-operator", instance="a"}', values: 1+0x29 0+0x30 stale}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="CairnEarlyFailoverAtRisk"}', eval_time: 25m, exp_samples: []}
+      - expr: count(ALERTS{alertname="CairnEarlyFailoverAtRisk", alertstate="firing"})
+        eval_time: 55m
+        exp_samples: [{labels: '{}', value: 1}]
+      - expr: count(ALERTS{alertname="CairnEarlyFailoverAtRisk", alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: an early failover that was turned off is not at risk
+    interval: 1m
+    input_series:
+      - {series: 'cairn_operator_early_failover_ready{job="cairn-operator", instance="a"}', values: 1+0x9 stale}
+      - {series: 'cairn_operator_early_failover_ready{job="cairn-operator", instance="b"}', values: 1+0x9 stale}
+      - {series: 'up{job="cairn-operator", instance="a"}', values: 1+0x60}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="CairnEarlyFailoverAtRisk"}', eval_time: 55m, exp_samples: []}
   - name: a store without any target is down, and other jobs raise no alert
     interval: 1m
     input_series:
       - {series: 'up{job="other"}', values: 1+0x30}
+      - {series: 'up{job="cairn-operator"}', values: 0+0x30}
       - {series: 'process_open_fds{job="other"}', values: 999+0x30}
       - {series: 'process_max_fds{job="other"}', values: 1000+0x30}
     promql_expr_test:

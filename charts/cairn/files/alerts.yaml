@@ -61,7 +61,13 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "If the PostgreSQL primary is lost, reads will wait for a full failover."}
       - alert: CairnEarlyFailoverAtRisk
-        expr: sum by (namespace, job) (cairn_operator_early_failover_ready{job="cairn-operator"}) < 2
+        # The second part applies when no replica is up, if one reported early failover in the past week.
+        expr: |
+          sum by (namespace, job) (cairn_operator_early_failover_ready{job="cairn-operator"}) < 2
+          or (
+            0 * sum by (namespace, job) (last_over_time(cairn_operator_early_failover_ready{job="cairn-operator"}[7d]))
+            unless on (namespace, job) up{job="cairn-operator"} == 1
+          )
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "Fewer than two operator replicas can start an early failover."}
