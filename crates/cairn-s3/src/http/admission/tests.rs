@@ -18,7 +18,9 @@ fn admission(running_max: usize, bytes_max: u64, waiting_max: usize) -> Arc<Admi
 /// Starts an admission and polls it once.
 fn try_admit(admission: &Arc<Admission>, number: u8, bytes: u64) -> (Admitting, Option<Result<RequestPermit, Refused>>) {
     let admission = admission.clone();
-    let mut admitting: Admitting = Box::pin(async move { admission.admit(source(number), bytes).await });
+    // A test that never yields would use up Tokio's budget, after which a decided request still appears queued.
+    let mut admitting: Admitting =
+        Box::pin(tokio::task::unconstrained(async move { admission.admit(source(number), bytes).await }));
     let outcome = poll_once(&mut admitting);
     (admitting, outcome)
 }
