@@ -13,6 +13,7 @@ import os
 import random
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -36,6 +37,7 @@ history: dict[str, list[dict[str, Any]]] = {key: [] for key in KEYS}
 values_by_etag: dict[str, int] = {}
 written: dict[str, bytes] = {}
 failures: list[str] = []
+slowed: list[str] = []
 
 
 def is_running() -> bool:
@@ -44,6 +46,12 @@ def is_running() -> bool:
 
 def etag(body: bytes) -> str:
     return f'"{hashlib.md5(body).hexdigest()}"'
+
+
+def note_slow_down(event_name: str, parsed_response: dict[str, Any] | None, **_: object) -> None:
+    """Sees every attempt, including those that the SDK retries."""
+    if (parsed_response or {}).get("Error", {}).get("Code") == "SlowDown":
+        slowed.append(event_name.rpartition(".")[2])
 
 
 def get_image(s3: Any) -> None:
@@ -137,6 +145,8 @@ def main(flood_threads: int, gateways: list[str]) -> None:
         get_image(client)
     direct = [boto3.client("s3", endpoint_url=url, config=NO_RETRIES) for url in gateways]
     flooding = boto3.client("s3", config=Config(max_pool_connections=flood_threads + 1))
+    for client in [flooding, *direct, *(client for _, client in stock)]:
+        client.meta.events.register("response-received.s3", note_slow_down)
     MARKER.touch()
     with ThreadPoolExecutor(len(stock) + 2 * len(direct) + flood_threads) as pool:
         timed = [(name, pool.submit(slowest, client, requests[name])) for name, client in stock]
@@ -149,7 +159,8 @@ def main(flood_threads: int, gateways: list[str]) -> None:
         bodies = pool.map(lambda key: s3.get_object(Bucket=BUCKET, Key=key)["Body"].read(), written)
         assert all(body == expected for body, expected in zip(bodies, written.values(), strict=True))
     keys = [{"last": read(s3, key), "requests": history[key]} for key in KEYS]
-    print(json.dumps({"pauses": pauses, "failures": failures, "verified": len(written), "keys": keys}))
+    report = {"pauses": pauses, "failures": failures, "slowed": Counter(slowed), "verified": len(written), "keys": keys}
+    print(json.dumps(report))
 
 
 if __name__ == "__main__":

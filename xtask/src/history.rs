@@ -20,6 +20,9 @@ pub struct Report {
     /// The slowest request of each kind, in seconds.
     pub pauses: BTreeMap<String, f64>,
     pub failures: Vec<String>,
+    /// The attempts that got `SlowDown`, by operation.
+    #[serde(default)]
+    pub slowed: BTreeMap<String, u64>,
     pub verified: u64,
     keys: Vec<History>,
 }

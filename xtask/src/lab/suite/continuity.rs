@@ -130,7 +130,9 @@ impl Suite<'_, '_> {
                 Fault::Kill.inject(suite.lab()?, primary)?;
                 suite.wait_for_successor_of(primary)
             })?;
-            ensure!(report.failures.iter().any(|failure| failure.contains("SlowDown")), "the writers did not fill the gateways");
+            suite.context.say(&format!("       attempts that got SlowDown: {:?}", report.slowed))?;
+            ensure!(report.slowed.contains_key("PutObject"), "the writers did not fill the gateways");
+            ensure!(report.slowed.len() == 1, "reads got SlowDown");
             ensure!(report.failures.iter().all(|failure| failure.starts_with("put")), "reads failed: {:?}", report.failures);
             Ok(())
         })
