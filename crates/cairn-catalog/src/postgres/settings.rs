@@ -108,8 +108,8 @@ pub trait Witness: Send + Sync {
 
 /// Replaces a lost primary before its cluster manager would (P7, P9).
 pub trait EarlyFailover: Send + Sync {
-    /// Votes to replace the primary. `has_no_leases` queries the standbys, and proves that every lease has lapsed. Returns whether
-    /// this call released the primary's lock.
+    /// Votes to replace the primary. `has_no_leases` queries the standbys, and proves that every lease has lapsed. Returns
+    /// whether this call released the primary's lock.
     fn vote<'a>(&'a self, primary: &'a Primary, has_no_leases: BoxFuture<'a, bool>) -> BoxFuture<'a, Result<bool, String>>;
 
     /// Withdraws this gateway's vote, if it has one.

@@ -1,4 +1,5 @@
-//! The CloudNativePG witness (P4) and its votes (P9) on real servers. The test plays the API server; `pods-zones` runs the real operator.
+//! The CloudNativePG witness (P4) and its votes (P9) on real servers. The test plays the API server; `pods-zones` runs
+//! the real operator.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

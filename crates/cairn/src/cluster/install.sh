@@ -34,7 +34,7 @@ require() {
     version=
     if [ ! -x "$2" ]; then
         problem "$1 is not installed. $3"
-    elif case $(readlink -f "$2") in /home/* | /root/* | /tmp/*) true ;; *) false ;; esac ||
+    elif case $(readlink -f "$2" | cut -d / -f 2) in home | root | tmp) true ;; *) false ;; esac ||
         ! version=$(cd / && setpriv --reuid=65534 --regid=65534 --clear-groups "$2" "$5" 2>/dev/null); then
         problem "a service cannot run $2. Install it for all users, for example in /usr/local/bin."
     else

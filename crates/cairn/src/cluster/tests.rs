@@ -83,7 +83,7 @@ fn a_mistake_is_reported_with_its_line_and_writes_nothing() {
         (("\"/mnt/disk2\"", "\n\"/dev/sdb\""), "/dev/sdb", "is a device"),
         (("/mnt/disk2", "/mnt/disk1/"), "disks", "listed twice"),
         (("/mnt/disk2", "/mnt/a b; reboot"), "disks", "not an absolute path"),
-        (("/mnt/disk2", "/home/disk"), "disks", "services cannot use"),
+        (("/mnt/disk2", "/run/disk"), "disks", "services cannot use"),
         (("s3.example.org", "https://s3.example.org"), "endpoints", "without a scheme"),
         (("disks", "tls = false\ndisks"), "tls", "move tls above"),
         (("endpoints", "volume_size = 30000\nendpoints"), "volume_size", "volume_size: "),
