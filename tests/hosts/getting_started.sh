@@ -3,6 +3,7 @@
 #
 # It runs in the lab's client network, in a directory with the page's blocks as files. The containers have no package sources, so
 # the test tools take the place of the packages.
+# shellcheck disable=SC2016 # The hosts expand the commands in single quotes.
 set -euxo pipefail
 : "${LAB:?}" "${XTASK:?}" "${TOOLS:?}" "${PATRONI:?}" "${WEED:?}"
 container=$(dirname "$0")/../packages/container.sh
