@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_types::records::{BucketRecord, LeaseRecord, UsageRecord};
-use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, SessionId, StoreFormat, TenantId, UploadId};
+use cairn_types::records::{BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, UsageRecord};
+use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use tokio::time::Instant;
 
@@ -207,6 +207,19 @@ impl<Machine: Backend> LifecycleCatalog for BackendCatalog<Machine> {
     queries! {
         lifecycle_buckets = LifecycleBuckets(request: ListAfter<BucketId>) -> LifecycleBuckets;
         scan_lifecycle = ScanLifecycle(request: ScanLifecycle) -> LifecycleScan;
+    }
+}
+
+impl<Machine: Backend> ImportCatalog for BackendCatalog<Machine> {
+    commands! {
+        import_key = ImportKey(request: ImportKey) -> Option<ImportedKeyRecord>;
+        save_import = SaveImport(request: SaveImport) -> ();
+        forget_import = ForgetImport(bucket: BucketId) -> bool;
+    }
+    queries! {
+        imported_keys = ImportedKeys(bucket: BucketId, keys: Vec<ObjectKey>) -> ImportedKeys;
+        list_imported_keys = ListImportedKeys(request: ListImportedKeys) -> Page<(ObjectKey, ImportedKeyRecord)>;
+        imports = Imports(request: ListAfter<BucketId>) -> Page<(BucketId, ImportProgress)>;
     }
 }
 

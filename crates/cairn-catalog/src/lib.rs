@@ -41,8 +41,8 @@ pub use memory::{InMemoryCatalog, MemoryMachine};
 /// The catalog's traits. Code that calls a concrete catalog type imports them; `dyn Catalog` does not need them.
 pub mod prelude {
     pub use crate::{
-        Catalog, ChunkCatalog, DirectoryCatalog, LifecycleCatalog, MaintenanceCatalog, ObjectCatalog, SessionCatalog,
-        UploadCatalog,
+        Catalog, ChunkCatalog, DirectoryCatalog, ImportCatalog, LifecycleCatalog, MaintenanceCatalog, ObjectCatalog,
+        SessionCatalog, UploadCatalog,
     };
 }
 
@@ -70,6 +70,7 @@ pub trait Catalog:
     + SessionCatalog
     + DirectoryCatalog
     + LifecycleCatalog
+    + ImportCatalog
     + MaintenanceCatalog
     + Send
     + Sync

@@ -15,6 +15,7 @@ pub mod lifecycle;
 pub mod object;
 pub mod records;
 pub mod time;
+mod version_id;
 
 pub use backoff::Backoff;
 pub use condition::WriteCondition;
@@ -25,6 +26,7 @@ pub use object::{
     UploadId, VersionId,
 };
 pub use time::{CatalogTime, Now, WallTime};
+pub use version_id::ForeignId;
 
 /// The log target of the audit log, which is written at every log level.
 pub const AUDIT_LOG: &str = "cairn_audit";

@@ -51,13 +51,15 @@ pub enum InvalidObjectKey {
     },
 }
 
-/// A version id. Its bytes are internal to the store; S3 clients see 32 hexadecimal digits or `null`.
+/// A version id. S3 clients see `null`, 32 hexadecimal digits, or the id that an import kept.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum VersionId {
     /// The version that a bucket keeps while versioning was never enabled or is suspended.
     Null,
     /// A version written while versioning was enabled.
     Id([u8; 16]),
+    /// An imported version whose id has another form.
+    Foreign(crate::ForeignId),
 }
 
 /// An unguessable multipart upload id. Clients see 32 hexadecimal digits.
@@ -231,6 +233,12 @@ impl VersionId {
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if text == "null" { Some(Self::Null) } else { parse_hexadecimal(text).map(Self::Id) }
+    }
+
+    /// Like [`VersionId::parse`], and accepts the ids of other services, which only an imported bucket has.
+    #[must_use]
+    pub fn parse_any(text: &str) -> Option<Self> {
+        Self::parse(text).or_else(|| crate::ForeignId::parse(text.as_bytes()).map(Self::Foreign))
     }
 }
 
@@ -446,6 +454,7 @@ impl fmt::Display for VersionId {
         match self {
             Self::Null => formatter.write_str("null"),
             Self::Id(bytes) => write_hexadecimal(formatter, bytes),
+            Self::Foreign(id) => formatter.write_str(id.as_str()),
         }
     }
 }

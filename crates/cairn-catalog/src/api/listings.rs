@@ -68,7 +68,7 @@ pub struct ListObjects {
 pub struct ListedObject {
     /// The object key.
     pub key: ObjectKey,
-    /// The fields that a listing shows.
+    /// The fields that a listing shows. The version's id is not among them, and is wrong for an imported version.
     pub version: VersionSummary,
 }
 
@@ -86,8 +86,8 @@ pub struct ListVersions {
 pub enum VersionPosition {
     /// After a key or common prefix.
     Name(ListPosition),
-    /// After this version of this key. The id of a `null` version does not reveal its position. If such a version has been
-    /// deleted, the listing restarts at the key's newest version, so it may repeat versions but never skips one (R2).
+    /// After this version of this key. The id of a `null` or imported version does not reveal its position. If such a
+    /// version has been deleted, the listing restarts at the key's newest version. It may repeat versions, but skips none (R2).
     Version(ObjectKey, VersionId),
 }
 

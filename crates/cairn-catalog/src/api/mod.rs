@@ -2,6 +2,7 @@
 
 mod blobs;
 mod directory;
+mod imports;
 mod lifecycle;
 mod listings;
 mod maintenance;
@@ -13,6 +14,7 @@ mod uploads;
 
 pub use blobs::*;
 pub use directory::*;
+pub use imports::*;
 pub use lifecycle::*;
 pub use listings::*;
 pub use maintenance::*;

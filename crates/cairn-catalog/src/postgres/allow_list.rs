@@ -8,16 +8,16 @@
 //!   it only if it has no effect on a PUT, a copy, a DELETE or an UploadPart. Otherwise decline the commands that use it.
 
 use cairn_types::records::{
-    AclRecord, BlobContent, BucketRecord, BucketTagsRecord, CorsRecord, EncryptionRecord, Layout, LifecycleRecord,
+    AclRecord, BlobContent, BucketRecord, BucketTagsRecord, CorsRecord, EncryptionRecord, ImportRecord, Layout, LifecycleRecord,
     LockConfiguration, ObjectEncryptionRecord, OfBucket, OfVersion, OwnershipRecord, PolicyRecord, PublicPrefixesRecord, Quota,
     Registered, UploadHeadersRecord, UsageRecord, WebsiteRecord,
 };
 
 use super::columns::VersionColumns;
 use crate::BucketSetting;
-use crate::state::tables;
+use crate::state::{imports, tables};
 
-/// The kinds of bucket configuration that have no effect on a commit.
+/// The kinds of bucket configuration that have no effect on a client's commit.
 pub(super) const BUCKET_KINDS: &[u8] = &[
     <BucketTagsRecord as Registered<OfBucket>>::KIND.number,
     <CorsRecord as Registered<OfBucket>>::KIND.number,
@@ -28,6 +28,7 @@ pub(super) const BUCKET_KINDS: &[u8] = &[
     <WebsiteRecord as Registered<OfBucket>>::KIND.number,
     <LifecycleRecord as Registered<OfBucket>>::KIND.number,
     <EncryptionRecord as Registered<OfBucket>>::KIND.number,
+    <ImportRecord as Registered<OfBucket>>::KIND.number,
 ];
 
 /// The extended attributes that a commit only stores.
@@ -58,7 +59,7 @@ pub(super) fn allows_bucket(bucket: &BucketRecord) -> bool {
 /// Whether a change of this setting must wait for the bucket's running commits, which have read the previous value.
 pub(super) fn affects_commits(setting: &BucketSetting) -> bool {
     match setting {
-        BucketSetting::Config(change) => !BUCKET_KINDS.contains(&change.kind.number),
+        BucketSetting::Config(change) => change.kind.number == imports::KIND || !BUCKET_KINDS.contains(&change.kind.number),
         BucketSetting::ObjectLock(_) => true,
         // Writes in flight may exceed a quota (ADR 19).
         BucketSetting::Quota(_) | BucketSetting::PublicAccessBlock(_) | BucketSetting::ObjectOwnership(_) => false,
@@ -88,6 +89,8 @@ const _: fn(VersionColumns, UsageRecord) = |version, usage| {
         blobs: _,
         attributes: _,
         object_lock: _,
+        // `check_fast_path` declines to replace such a version, and `Request` to copy one.
+        foreign_id: _,
     } = version;
     let UsageRecord {
         objects: _,
@@ -101,4 +104,4 @@ const _: fn(VersionColumns, UsageRecord) = |version, usage| {
     } = usage;
 };
 
-const _: () = assert!(tables::ALL.len() == 34, "make the fast path decline the commands that use the new table, then count it");
+const _: () = assert!(tables::ALL.len() == 38, "make the fast path decline the commands that use the new table, then count it");

@@ -9,12 +9,12 @@ use cairn_types::records::{
 use cairn_types::{BucketId, CatalogTime, Checksum, ETag, Now, VersionId, WallTime};
 use tokio_postgres::Row;
 
-use crate::state::version_id;
+use crate::state::{derived_sequence, version_id};
 use crate::{CatalogError, CatalogResult};
 
 /// The columns of a version, in table order.
 pub(super) const VERSION: &str = "key, sequence, has_id, modified_ms, created_ms, length, etag, checksum, storage_class, body, owner, \
-    part_count, extents, blobs, attributes, object_lock";
+    part_count, extents, blobs, attributes, object_lock, foreign_id";
 
 /// The first columns of a version, which are all that a listing needs.
 pub(super) const SUMMARY: &str = "key, sequence, has_id, modified_ms, created_ms, length, etag, checksum, storage_class";
@@ -76,6 +76,7 @@ pub(super) struct VersionColumns {
     pub blobs: Option<Vec<u8>>,
     pub attributes: Option<Vec<u8>>,
     pub object_lock: Option<Vec<u8>>,
+    pub foreign_id: Option<Vec<u8>>,
 }
 
 /// Encodes metadata and tags for the `attributes` column.
@@ -99,13 +100,15 @@ fn blob_ids(extents: &[Extent]) -> Option<Vec<u8>> {
 }
 
 impl VersionColumns {
-    pub(super) fn of(row: &VersionRow) -> Self {
+    pub(super) fn of(bucket: BucketId, key: &[u8], row: &VersionRow) -> Self {
+        let foreign = |id| (id != VersionId::Null && derived_sequence(bucket, key, id).is_none()).then(|| encode(&id));
         match row {
             VersionRow::Marker(marker) => Self {
                 sequence: signed(marker.sequence),
                 has_id: marker.id != VersionId::Null,
                 modified_ms: signed(marker.last_modified.0),
                 created_ms: signed(marker.created.0),
+                foreign_id: foreign(marker.id),
                 ..Self::default()
             },
             VersionRow::Version(VersionRecord { summary, details }) => {
@@ -120,6 +123,7 @@ impl VersionColumns {
                     storage_class: Some(enum_number(&summary.storage_class)),
                     attributes: Some(attributes(&details.metadata, &details.tags)),
                     object_lock: details.lock.as_ref().map(encode),
+                    foreign_id: foreign(summary.id),
                     ..Self::default()
                 };
                 match &details.body {
@@ -150,6 +154,7 @@ impl VersionColumns {
             blobs: row.get(13),
             attributes: row.get(14),
             object_lock: row.get(15),
+            foreign_id: row.get(16),
             ..Self::read_summary(row, 0)
         }
     }
@@ -169,8 +174,11 @@ impl VersionColumns {
         }
     }
 
-    fn id(&self, bucket: BucketId, key: &[u8]) -> VersionId {
-        if self.has_id { version_id(bucket, key, unsigned(self.sequence)) } else { VersionId::Null }
+    fn id(&self, bucket: BucketId, key: &[u8]) -> CatalogResult<VersionId> {
+        match &self.foreign_id {
+            Some(id) => decode(id, "a version's id"),
+            None => Ok(if self.has_id { version_id(bucket, key, unsigned(self.sequence)) } else { VersionId::Null }),
+        }
     }
 
     /// The fields that listings show; `None` for a delete marker.
@@ -183,7 +191,7 @@ impl VersionColumns {
         let class = [u8::try_from(storage_class).map_err(|_| corrupt("a storage class"))?];
         Ok(Some(VersionSummary {
             sequence: unsigned(self.sequence),
-            id: self.id(bucket, key),
+            id: self.id(bucket, key)?,
             last_modified: WallTime(unsigned(self.modified_ms)),
             created: CatalogTime(unsigned(self.created_ms)),
             length: unsigned(length),
@@ -198,7 +206,7 @@ impl VersionColumns {
         let Some(summary) = self.summary(bucket, key)? else {
             return Ok(VersionRow::Marker(MarkerRecord {
                 sequence: unsigned(self.sequence),
-                id: self.id(bucket, key),
+                id: self.id(bucket, key)?,
                 last_modified: WallTime(unsigned(self.modified_ms)),
                 created: CatalogTime(unsigned(self.created_ms)),
             }));

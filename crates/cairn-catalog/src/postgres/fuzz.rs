@@ -17,17 +17,18 @@ use super::{ConnectionString, PostgresSettings, connection};
 pub fn version_columns(data: &[u8]) {
     let Ok(row) = VersionRow::decode(&Bytes::copy_from_slice(data)) else { return };
     let read = |columns: &VersionColumns| columns.row(BucketId(1), b"key");
-    let intact = VersionColumns::of(&row);
-    assert_eq!(read(&intact).ok().map(|again| VersionColumns::of(&again)), Some(intact));
+    let of = |row: &VersionRow| VersionColumns::of(BucketId(1), b"key", row);
+    let intact = of(&row);
+    assert_eq!(read(&intact).ok().map(|again| of(&again)), Some(intact));
     let VersionRow::Version(version) = &row else { return };
     // Arbitrary bytes that the fuzzer controls.
     let noise = version.details.tags.first().map(|(_, value)| value.as_bytes().to_vec());
     for corrupt in [
-        VersionColumns { length: None, ..VersionColumns::of(&row) },
-        VersionColumns { storage_class: None, ..VersionColumns::of(&row) },
-        VersionColumns { etag: noise.clone(), ..VersionColumns::of(&row) },
-        VersionColumns { extents: noise.clone(), ..VersionColumns::of(&row) },
-        VersionColumns { attributes: noise, ..VersionColumns::of(&row) },
+        VersionColumns { length: None, ..of(&row) },
+        VersionColumns { storage_class: None, ..of(&row) },
+        VersionColumns { etag: noise.clone(), ..of(&row) },
+        VersionColumns { extents: noise.clone(), ..of(&row) },
+        VersionColumns { attributes: noise, ..of(&row) },
     ] {
         assert!(!matches!(read(&corrupt), Ok(VersionRow::Marker(_))), "a corrupt version counts as deleted");
     }

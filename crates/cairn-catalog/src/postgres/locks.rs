@@ -13,7 +13,10 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::allow_list;
 use super::settings::PostgresSettings;
 use crate::state::Command;
-use crate::{AddLocatorsBatch, LifecycleTarget, MoveLocatorsBatch, NewContent, SourceVersion, UploadName};
+use crate::{
+    AddLocatorsBatch, ImportKey, ImportedContent, LifecycleTarget, MoveLocatorsBatch, NewContent, SaveImport, SourceVersion,
+    UploadName,
+};
 
 /// What a lock protects.
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +47,8 @@ enum Scope {
     Note = 12,
     /// A bucket's lifecycle rules and their progress (E1).
     Lifecycle = 20,
+    /// An import's progress.
+    Import = 21,
 }
 
 /// A set of locks, in acquisition order.
@@ -212,6 +217,20 @@ impl Locks {
                         LifecycleTarget::Upload { id, .. } => self.upload(*id, false),
                     }
                 }
+            }
+            Command::ImportKey(ImportKey { session, change, append }) => {
+                self.bucket(change.bucket);
+                self.session(*session);
+                self.key(change.bucket, change.key.as_bytes(), false);
+                self.shared(Scope::Zones, &[]);
+                match append.as_ref().and_then(|version| version.object.as_ref()) {
+                    Some((ImportedContent::Whole(content), _)) => self.content(content),
+                    Some((ImportedContent::Parts(upload, _), _)) => self.upload(*upload, false),
+                    None => {}
+                }
+            }
+            Command::SaveImport(SaveImport { bucket, .. }) | Command::ForgetImport(bucket) => {
+                self.exclusive(Scope::Import, &bucket.0.to_be_bytes());
             }
             Command::AddLocators(AddLocatorsBatch { session, .. }) | Command::MoveLocators(MoveLocatorsBatch { session, .. }) => {
                 self.session(*session);

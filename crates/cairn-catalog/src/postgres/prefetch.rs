@@ -13,8 +13,11 @@ use crate::state::migration::ROWS_MAX;
 use crate::state::queries::index_spans;
 use crate::state::reader::Table;
 use crate::state::uploads::read_upload_id;
-use crate::state::{Command, Query, lifecycle, tables, version_sequence};
-use crate::{ApplyLifecycle, ImportedRow, LifecycleTarget, Limits, MIGRATION_NOTE, NewContent, SourceVersion, UploadName};
+use crate::state::{Command, Query, derived_sequence, imports, lifecycle, tables};
+use crate::{
+    ApplyLifecycle, ImportKey, ImportedContent, ImportedRow, LifecycleTarget, Limits, MIGRATION_NOTE, NewContent, SourceVersion,
+    UploadName,
+};
 
 /// Rows to fetch.
 #[derive(Debug, Default)]
@@ -74,11 +77,17 @@ impl Prefetch {
     }
 
     fn version(&mut self, bucket: BucketId, key: &ObjectKey, id: VersionId) {
-        match id {
-            VersionId::Null => self.null(bucket, key),
-            VersionId::Id(bytes) => {
-                self.point(tables::NONCURRENT, tables::noncurrent_key(bucket, key.as_bytes(), version_sequence(&bytes)));
-            }
+        match derived_sequence(bucket, key.as_bytes(), id) {
+            Some(sequence) => self.point(tables::NONCURRENT, tables::noncurrent_key(bucket, key.as_bytes(), sequence)),
+            None if id == VersionId::Null => self.null(bucket, key),
+            None => self.point(tables::FOREIGN_IDS, tables::foreign_id_key(bucket, key.as_bytes(), id)),
+        }
+    }
+
+    fn imported_keys<'a>(&mut self, bucket: BucketId, keys: impl IntoIterator<Item = &'a ObjectKey>) {
+        self.point(tables::BUCKET_CONFIG, tables::bucket_config_key(bucket, imports::KIND));
+        for key in keys {
+            self.point(tables::IMPORTED_KEYS, tables::current_key(bucket, key.as_bytes()));
         }
     }
 
@@ -177,6 +186,20 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
             all.bucket(name.bucket);
         }
         Command::ApplyLifecycle(request) => lifecycle_actions(&mut all, request),
+        Command::ImportKey(ImportKey { session, change, append }) => {
+            all.bucket(change.bucket);
+            all.session(*session);
+            all.imported_keys(change.bucket, [&change.key]);
+            all.current(change.bucket, &change.key);
+            all.meta(tables::META_SEQUENCE);
+            let updated = change.update.iter().map(|(id, _)| id);
+            for id in change.remove.iter().chain(updated).chain(append.iter().map(|version| &version.id)) {
+                all.version(change.bucket, &change.key, *id);
+            }
+            if let Some((ImportedContent::Whole(content), _)) = append.as_ref().and_then(|version| version.object.as_ref()) {
+                all.content(content);
+            }
+        }
         Command::AddLocators(batch) => {
             all.session(batch.session);
             all.zones();
@@ -312,6 +335,15 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
             if request.after.is_none() {
                 all.with_prefix(tables::LIFECYCLE, &[], i64::from(request.limit.max(1)) + 1);
             }
+        }
+        Query::ImportedKeys((bucket, keys)) => all.imported_keys(*bucket, keys),
+        Query::ListImportedKeys(request) => {
+            let (table, from, to) = imports::range_of(request);
+            let limit = i64::from(request.limit.clamp(1, limits.page_length_max)) + 1;
+            all.ranges.push(MissingRange { span: Span { table, from: from.clone(), to }, from, limit });
+        }
+        Query::Imports(request) if request.after.is_none() => {
+            all.with_prefix(tables::IMPORTS, &[], i64::from(request.limit.max(1)) + 1);
         }
         Query::Blobs(ids) => all.blobs(ids.iter().copied()),
         Query::IncompleteBlobs(request) => {

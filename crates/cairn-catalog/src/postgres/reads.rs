@@ -25,6 +25,7 @@ pub(super) fn access_for(query: &Query) -> Access {
     match query {
         Query::LifecycleBuckets(_)
         | Query::ScanLifecycle(_)
+        | Query::Imports(_)
         | Query::BlobPage(_)
         | Query::IncompleteBlobs(_)
         | Query::AreReferenced(_)
@@ -75,7 +76,7 @@ async fn get_current(connection: &PooledConnection, request: &GetVersion) -> Res
     let Some(row) = connection.client().query_opt(&statement, &parameters).await? else {
         return Err(CatalogError::NoSuchBucket.into());
     };
-    let settings: &[u8] = row.get(16);
+    let settings: &[u8] = row.get(17);
     let settings = cairn_types::records::BucketRecord::decode(&Bytes::copy_from_slice(settings)).map_err(CatalogError::from)?;
     if row.get::<_, Option<&[u8]>>(0).is_none() {
         // A versioned bucket may have a delete marker for the key.
@@ -88,15 +89,15 @@ async fn get_current(connection: &PooledConnection, request: &GetVersion) -> Res
         (_, false) => None,
         (Body::Empty, true) => Some(FoundContent::Inline(Bytes::new())),
         (Body::Inline(id), true) => {
-            let bytes: Option<&[u8]> = row.get(17);
+            let bytes: Option<&[u8]> = row.get(18);
             let bytes = bytes.ok_or_else(|| CatalogError::Corrupt(format!("inline body {} is referenced but missing", id.0)))?;
             Some(FoundContent::Inline(Bytes::copy_from_slice(bytes)))
         }
         (Body::Manifest { id, .. }, true) => Some(FoundContent::Manifest(*id)),
         (Body::Extents(extents), true) => {
-            let Some(blob) = row.get::<_, Option<&[u8]>>(18) else { return Ok(None) };
+            let Some(blob) = row.get::<_, Option<&[u8]>>(19) else { return Ok(None) };
             let id = crate::state::tables::read_blob_key(blob)?;
-            let blobs = vec![(id, blob_record(&row, 18)?)];
+            let blobs = vec![(id, blob_record(&row, 19)?)];
             Some(FoundContent::Extents(FoundExtents { extents: extents.clone(), blobs, inline: Vec::new() }))
         }
     };

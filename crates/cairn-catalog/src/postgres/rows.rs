@@ -76,15 +76,8 @@ fn read(layout: Layout, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
         }
         Layout::Versions(name) => {
             let row_key = key(0);
-            let columns = VersionColumns::read(row);
-            let version = if name == CURRENT {
-                let (bucket, key) = tables::read_current_key(&row_key)?;
-                columns.row(bucket, key)?
-            } else {
-                let (bucket, key, _) = tables::read_noncurrent_key(&row_key)?;
-                columns.row(bucket, &key)?
-            };
-            (row_key, version.encode())
+            let (bucket, key) = object_of(name, &row_key)?;
+            (row_key, VersionColumns::read(row).row(bucket, &key)?.encode())
         }
         Layout::Blobs => (key(0), blob_record(row, 0)?.encode()),
         Layout::Usage => {
@@ -121,6 +114,15 @@ pub(super) fn source(layout: Layout) -> (String, &'static str) {
         Layout::Incomplete => ("missing, key".to_owned(), "blobs"),
         Layout::PendingDeletion => ("remaining, due_ms, key".to_owned(), "blobs"),
         Layout::Usage => (format!("key, {}", USAGE.map(|name| format!("sum({name})::bigint")).join(", ")), "usage_deltas"),
+    }
+}
+
+/// The bucket and the object key of a row in the version table of this name.
+pub(super) fn object_of(table: &str, row_key: &[u8]) -> CatalogResult<(cairn_types::BucketId, Vec<u8>)> {
+    if table == CURRENT {
+        tables::read_current_key(row_key).map(|(bucket, key)| (bucket, key.to_vec()))
+    } else {
+        tables::read_noncurrent_key(row_key).map(|(bucket, key, _)| (bucket, key))
     }
 }
 

@@ -67,7 +67,10 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ch
                     all.put_with("zones", "incarnation", &key, incarnation, &value);
                 }
                 Layout::Usage => all.change_usage(&key, &UsageRecord::decode(&value)?, lane, checks_quota),
-                Layout::Versions(name) => all.put_version(name, &key, VersionColumns::of(&VersionRow::decode(&value)?)),
+                Layout::Versions(name) => {
+                    let (bucket, object) = super::rows::object_of(name, &key)?;
+                    all.put_version(name, &key, VersionColumns::of(bucket, &object, &VersionRow::decode(&value)?));
+                }
             },
         }
     }
@@ -219,6 +222,7 @@ impl Statements {
             columns.blobs,
             columns.attributes,
             columns.object_lock,
+            columns.foreign_id,
         ];
         self.push(text, parameters);
     }

@@ -10,7 +10,7 @@ use cairn_types::{BucketId, StoreFormat};
 use super::reader::{StateReader, Table, rows_with_prefix};
 use super::tables::{BUCKET_CONFIG, BUCKET_CORS, BUCKET_TAGS, bucket_config_key, bucket_key, read_bucket_config_key};
 use super::transaction::Transaction;
-use super::{lifecycle, upgrade};
+use super::{imports, lifecycle, upgrade};
 use crate::{BUCKET_CONFIG_LENGTH_MAX, CatalogError, CatalogResult};
 
 /// Kind numbers and their tables in format 1.
@@ -44,6 +44,9 @@ pub(super) fn write(transaction: &mut Transaction<'_>, bucket: BucketId, change:
     }
     if kind.number == lifecycle::KIND {
         lifecycle::rules_change(transaction, bucket, value.as_ref())?;
+    }
+    if let Some(import) = value.as_ref().filter(|_| kind.number == imports::KIND) {
+        imports::record_changes(transaction, bucket, import)?;
     }
     let mut row = (BUCKET_CONFIG, bucket_config_key(bucket, kind.number));
     if let Some((_, table)) = FORMAT_1_TABLES.into_iter().find(|(number, _)| *number == kind.number) {

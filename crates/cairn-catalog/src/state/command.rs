@@ -1,15 +1,15 @@
 //! Commands and queries as values, and their dispatch.
 
 use bytes::Bytes;
-use cairn_types::records::{BucketRecord, LeaseRecord, UsageRecord};
-use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, SessionId, StoreFormat, TenantId, UploadId};
+use cairn_types::records::{BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, UsageRecord};
+use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId};
 
-use super::lifecycle;
 use super::quota::QuotaCheck;
 use super::reader::StateReader;
 use super::tables::{META_EPOCH, META_TIME};
 use super::transaction::{Transaction, meta};
 use super::{blobs, directory, listing, migration, notes, queries, sessions, store_settings, upgrade, uploads, versions, zones};
+use super::{imports, lifecycle};
 use crate::{
     AccessKeyName, AddLocatorsBatch, AddOutcome, AdoptTenant, AdvanceRebuild, AssignedNumbers, BlobPage, CatalogError,
     CatalogResult, ChangeVersion, Changed, ChunkLocation, ClearLocatorsBatch, CloseSilentSessions, CompleteUpload,
@@ -24,6 +24,7 @@ use crate::{
 };
 use crate::{ApplyLifecycle, LifecycleApplied, LifecycleBuckets, LifecycleScan, ScanLifecycle};
 use crate::{ChangeStoreSetting, ListStoreSettings, StoreSettingName};
+use crate::{ImportKey, ImportedKeys, ListImportedKeys, SaveImport};
 
 /// Declares an enum of requests and the enum of their results.
 macro_rules! operations {
@@ -54,6 +55,7 @@ impl Command {
     #[must_use]
     pub fn adds_data(&self) -> bool {
         matches!(self, Self::PutVersion(_) | Self::CopyVersion(_) | Self::CreateUpload(_) | Self::PutPart(_) | Self::CopyPart(_))
+            || matches!(self, Self::ImportKey(ImportKey { append: Some(_), .. }))
     }
 }
 
@@ -73,6 +75,9 @@ operations! {
     CompleteUpload(CompleteUpload) -> Written;
     AbortUpload(UploadName) -> ();
     ApplyLifecycle(ApplyLifecycle) -> LifecycleApplied;
+    ImportKey(ImportKey) -> Option<ImportedKeyRecord>;
+    SaveImport(SaveImport) -> ();
+    ForgetImport(BucketId) -> bool;
     AddLocators(AddLocatorsBatch) -> Vec<AddOutcome>;
     ClearLocators(ClearLocatorsBatch) -> Vec<bool>;
     MoveLocators(MoveLocatorsBatch) -> Vec<bool>;
@@ -124,6 +129,9 @@ operations! {
     ManifestParts(ManifestParts) -> ManifestPage;
     LifecycleBuckets(ListAfter<BucketId>) -> LifecycleBuckets;
     ScanLifecycle(ScanLifecycle) -> LifecycleScan;
+    ImportedKeys((BucketId, Vec<ObjectKey>)) -> ImportedKeys;
+    ListImportedKeys(ListImportedKeys) -> Page<(ObjectKey, ImportedKeyRecord)>;
+    Imports(ListAfter<BucketId>) -> Page<(BucketId, ImportProgress)>;
     Blobs(Vec<BlobId>) -> Vec<Option<FoundBlob>>;
     BlobPage(ListBlobs) -> BlobPage<BlobId>;
     IncompleteBlobs(ListIncomplete) -> BlobPage<IncompletePosition>;
@@ -180,6 +188,12 @@ fn change(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome
             Outcome::AbortUpload(())
         }
         Command::ApplyLifecycle(request) => Outcome::ApplyLifecycle(lifecycle::apply(transaction, request)?),
+        Command::ImportKey(request) => Outcome::ImportKey(imports::import_key(transaction, request)?),
+        Command::SaveImport(request) => {
+            imports::save(transaction, &request)?;
+            Outcome::SaveImport(())
+        }
+        Command::ForgetImport(bucket) => Outcome::ForgetImport(imports::forget(transaction, bucket)?),
         Command::AddLocators(batch) => Outcome::AddLocators(blobs::add_locators(transaction, batch)?),
         Command::ClearLocators(batch) => Outcome::ClearLocators(blobs::clear_locators(transaction, batch)?),
         Command::MoveLocators(batch) => Outcome::MoveLocators(blobs::move_locators(transaction, batch)?),
@@ -265,6 +279,9 @@ pub fn run_query(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, qu
         Query::ManifestParts(request) => QueryResult::ManifestParts(queries::manifest_parts(reader, page, &request)?),
         Query::LifecycleBuckets(request) => QueryResult::LifecycleBuckets(lifecycle::buckets(reader, time(), &request)?),
         Query::ScanLifecycle(request) => QueryResult::ScanLifecycle(lifecycle::scan::run(reader, time()?, &request)?),
+        Query::ImportedKeys((bucket, keys)) => QueryResult::ImportedKeys(imports::find(reader, bucket, &keys)?),
+        Query::ListImportedKeys(request) => QueryResult::ListImportedKeys(imports::list_keys(reader, page, &request)?),
+        Query::Imports(request) => QueryResult::Imports(imports::list(reader, &request)?),
         Query::Blobs(ids) => QueryResult::Blobs(queries::blobs(reader, &ids)?),
         Query::BlobPage(request) => QueryResult::BlobPage(queries::blob_page(reader, page, &request)?),
         Query::IncompleteBlobs(request) => QueryResult::IncompleteBlobs(queries::incomplete(reader, page, &request)?),

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use cairn_types::records::{InlineId, ManifestId, ZoneSet};
-use cairn_types::{AccountId, BlobId, BucketId, CatalogTime, SessionId, TenantId, ZoneIndex};
+use cairn_types::{AccountId, BlobId, BucketId, CatalogTime, SessionId, TenantId, VersionId, ZoneIndex};
 
 use crate::{CatalogError, CatalogResult, IncompletePosition, PendingDeletionPosition};
 
@@ -139,6 +139,12 @@ pub fn read_current_key(row: &[u8]) -> CatalogResult<(BucketId, &[u8])> {
 #[must_use]
 pub fn noncurrent_key(bucket: BucketId, key: &[u8], sequence: u64) -> Bytes {
     Key::number(bucket.0).then_escaped(key).then_number(!sequence).bytes()
+}
+
+/// The key of a row in `FOREIGN_IDS`.
+#[must_use]
+pub fn foreign_id_key(bucket: BucketId, key: &[u8], id: VersionId) -> Bytes {
+    Key::number(bucket.0).then_escaped(key).then(id.to_string().as_bytes()).bytes()
 }
 
 /// The inverse of [`noncurrent_key`].

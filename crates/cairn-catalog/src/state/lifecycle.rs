@@ -40,6 +40,12 @@ pub(super) fn rules_change(transaction: &mut Transaction<'_>, bucket: BucketId, 
     if transaction.get(BUCKET_CONFIG, &bucket_config_key(bucket, KIND))?.as_ref() == rules {
         return Ok(());
     }
+    let is_importing = super::imports::phase(transaction, bucket)?.is_active();
+    schedule(transaction, bucket, rules.filter(|_| !is_importing))
+}
+
+/// Starts passes with these rules. Without an enabled rule, no action is applied to the bucket.
+pub(super) fn schedule(transaction: &mut Transaction<'_>, bucket: BucketId, rules: Option<&Bytes>) -> CatalogResult<()> {
     let rules = rules.map(LifecycleRecord::decode).transpose()?;
     if rules.is_some_and(|record| record.rules.iter().any(|rule| rule.is_enabled)) {
         let (revision, configured) = (transaction.next_sequence()?, transaction.now().catalog);

@@ -18,7 +18,7 @@ use super::tables::{
     read_upload_key, rows_from_key, rows_of_key, upload_key,
 };
 use super::uploads::{found, read_upload_id};
-use super::versions::{newest_noncurrent, null_pointer, version_sequence};
+use super::versions::{newest_noncurrent, null_pointer, sequence_of};
 use crate::{
     CatalogError, CatalogResult, ListEntry, ListObjects, ListPosition, ListScope, ListUploads, ListVersions, ListedObject,
     ListedRow, ListedVersion, ObjectPage, Page, UploadPage, UploadPosition, VersionPage, VersionPosition,
@@ -233,8 +233,8 @@ pub(super) fn versions(
                 by_name(Some(&name))
             } else {
                 let sequence = match id {
-                    VersionId::Id(bytes) => Some(version_sequence(bytes)),
                     VersionId::Null => null_sequence(reader, bucket, key.as_bytes())?,
+                    id => sequence_of(reader, bucket, key.as_bytes(), *id)?,
                 };
                 // If the position is unknown, list all of the key's versions: a repeat is better than a gap (R2).
                 let older = older_rows(reader, bucket, key.as_bytes(), sequence.unwrap_or(u64::MAX))?;

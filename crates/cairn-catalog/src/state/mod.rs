@@ -14,6 +14,7 @@ mod bucket_config;
 mod command;
 mod conditions;
 mod directory;
+pub(crate) mod imports;
 mod keys;
 pub(crate) mod lifecycle;
 pub(crate) mod listing;
@@ -37,7 +38,7 @@ pub(crate) use reader::is_empty_range;
 pub use reader::{Overlay, StateReader};
 pub use row::{Table, Write};
 pub use transaction::Transaction;
-pub use versions::{version_id, version_sequence};
+pub use versions::{derived_sequence, version_id};
 
 use cairn_types::Now;
 

@@ -19,6 +19,7 @@ pub fn growing_bucket(command: &Command) -> Option<BucketId> {
     match command {
         Command::PutVersion(request) => Some(request.bucket),
         Command::CopyVersion(request) => Some(request.bucket),
+        Command::ImportKey(request) => Some(request.change.bucket),
         Command::PutPart(request) => Some(request.upload.bucket),
         Command::CopyPart(request) => Some(request.upload.bucket),
         Command::CompleteUpload(request) => Some(request.upload.bucket),

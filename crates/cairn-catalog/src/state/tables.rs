@@ -129,6 +129,15 @@ tables! {
     NULL_VERSIONS = 3, Plain("null_versions"), Copied;
     /// `(bucket, descending day)` → nothing. The days on which retention periods end; the first row is the latest.
     RETAINED = 31, Plain("retained"), Copied;
+    /// `(bucket, escaped key, version id)` → the sequence of an imported version or marker, whose id is not derived from it.
+    FOREIGN_IDS = 35, Plain("foreign_ids"), Copied;
+
+    /// `bucket` → [`cairn_types::records::ImportProgress`], until the import's key records are deleted.
+    IMPORTS = 36, Plain("imports"), Copied;
+    /// `(bucket, key)` → [`cairn_types::records::ImportedKeyRecord`].
+    IMPORTED_KEYS = 37, Plain("imported_keys"), Copied;
+    /// A copy of the rows of [`IMPORTED_KEYS`] that an import's report lists.
+    IMPORT_REPORTS = 38, Plain("import_reports"), Copied;
 
     /// `session` → [`cairn_types::records::SessionRecord`], while the session is open.
     SESSIONS = 14, Sessions, Local;

@@ -265,25 +265,12 @@ pub(super) fn complete(transaction: &mut Transaction<'_>, request: CompleteUploa
         };
     };
     let CompleteUpload { upload: name, parts: listed, part_length_min, object_length_max, etag, checksum, condition } = request;
-    let UploadName { bucket, key, .. } = name;
-    let (lengths, unlisted) = match_parts(transaction, owner, &listed, part_length_min)?;
-    let length = lengths.iter().fold(0_u64, |sum, (_, length)| sum.saturating_add(*length));
+    let (body, length) = close(transaction, &name, owner, &listed, part_length_min)?;
     if length > object_length_max {
         return Err(CatalogError::EntityTooLarge { length });
     }
+    let UploadName { bucket, key, .. } = name;
     let target = Target::prepare(transaction, bucket, settings, key.clone(), &condition)?;
-
-    queue_for_release(transaction, bucket, owner, unlisted)?;
-    let count = lengths.len() as u64;
-    let manifest = ManifestRecord::new(lengths);
-    let part_count = manifest.part_count();
-    transaction.put_record(MANIFESTS, owner_key(owner), &manifest);
-    transaction.delete(UPLOADS, upload_key(bucket, key.as_bytes(), owner.0));
-    change_usage(transaction, bucket, |usage| {
-        usage.uploads = usage.uploads.saturating_sub(1);
-        usage.parts = usage.parts.saturating_sub(count);
-        usage.part_bytes = usage.part_bytes.saturating_sub(length);
-    })?;
     let attributes = VersionAttributes {
         etag,
         checksum,
@@ -293,7 +280,7 @@ pub(super) fn complete(transaction: &mut Transaction<'_>, request: CompleteUploa
         // Validated when the upload started. A retention that has expired since is harmless.
         lock: upload.attributes.lock,
     };
-    let written = target.install(transaction, Body::Manifest { id: owner, part_count }, length, attributes)?;
+    let written = target.install(transaction, body, length, attributes)?;
 
     let completed = CompletedRecord {
         bucket,
@@ -311,6 +298,29 @@ pub(super) fn complete(transaction: &mut Transaction<'_>, request: CompleteUploa
     transaction.put_record(COMPLETED, owner_key(owner), &completed);
     transaction.put(COMPLETED_DUE, due_key(due, owner), Bytes::new());
     Ok(written)
+}
+
+/// Turns the listed parts into a manifest, and ends the upload. Returns the body of the new version and its length.
+pub(super) fn close(
+    transaction: &mut Transaction<'_>,
+    name: &UploadName,
+    owner: ManifestId,
+    listed: &[ListedPart],
+    part_length_min: u64,
+) -> CatalogResult<(Body, u64)> {
+    let (lengths, unlisted) = match_parts(transaction, owner, listed, part_length_min)?;
+    let length = lengths.iter().fold(0_u64, |sum, (_, length)| sum.saturating_add(*length));
+    queue_for_release(transaction, name.bucket, owner, unlisted)?;
+    let count = lengths.len() as u64;
+    let manifest = ManifestRecord::new(lengths);
+    transaction.put_record(MANIFESTS, owner_key(owner), &manifest);
+    transaction.delete(UPLOADS, upload_key(name.bucket, name.key.as_bytes(), owner.0));
+    change_usage(transaction, name.bucket, |usage| {
+        usage.uploads = usage.uploads.saturating_sub(1);
+        usage.parts = usage.parts.saturating_sub(count);
+        usage.part_bytes = usage.part_bytes.saturating_sub(length);
+    })?;
+    Ok((Body::Manifest { id: owner, part_count: manifest.part_count() }, length))
 }
 
 /// The numbers and lengths of the listed parts, and the rows of the unlisted ones.

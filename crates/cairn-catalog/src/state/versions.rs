@@ -5,6 +5,7 @@
 //! - A key's row in `CURRENT` is its newest version. All of its rows in `NONCURRENT` have lower sequence numbers.
 //! - If a key has no row in `CURRENT`, it has none in `NONCURRENT` either, or its newest one there is a delete marker.
 //! - A key has at most one `null` version or marker. `NULL_VERSIONS` points to it if and only if it is in `NONCURRENT`.
+//! - `FOREIGN_IDS` points to every version and marker whose id is neither `null` nor derived from its sequence number.
 //! - A bucket that was never versioned has rows only in `CURRENT`.
 
 use std::collections::BTreeSet;
@@ -24,8 +25,8 @@ use super::directory::bucket_record;
 use super::reader::{StateReader, queue_with_prefix, record, rows_with_prefix};
 use super::sessions::check_open;
 use super::tables::{
-    ABANDONED, CURRENT, MANIFESTS, NONCURRENT, NULL_VERSIONS, RETAINED, USAGE, bucket_key, current_key, due_key, noncurrent_key,
-    number_value, owner_key, read_noncurrent_key, read_number, retained_key, rows_of_key,
+    ABANDONED, CURRENT, FOREIGN_IDS, MANIFESTS, NONCURRENT, NULL_VERSIONS, RETAINED, USAGE, bucket_key, current_key, due_key,
+    foreign_id_key, noncurrent_key, number_value, owner_key, read_noncurrent_key, read_number, retained_key, rows_of_key,
 };
 use super::transaction::Transaction;
 use crate::embedded::log::rules::{Rule, holds};
@@ -48,11 +49,34 @@ pub fn version_id(bucket: BucketId, key: &[u8], sequence: u64) -> VersionId {
     VersionId::Id(id)
 }
 
-/// Extracts the sequence number from any id, including one that this catalog never issued.
-pub fn version_sequence(id: &[u8; 16]) -> u64 {
-    let (hash, rest) = id.split_at(8);
+/// The sequence number from which [`version_id`] derived this id. `None` for any other id.
+pub fn derived_sequence(bucket: BucketId, key: &[u8], id: VersionId) -> Option<u64> {
+    let VersionId::Id(bytes) = id else { return None };
+    let (hash, rest) = bytes.split_at(8);
     let number = |bytes: &[u8]| bytes.try_into().map_or(0, u64::from_be_bytes);
-    number(rest) ^ number(hash).rotate_left(32)
+    Some(number(rest) ^ number(hash).rotate_left(32)).filter(|sequence| version_id(bucket, key, *sequence) == id)
+}
+
+/// The sequence number that an id refers to. A derived id reveals it even after the version's deletion. For `null`, it is known
+/// only while the version is noncurrent.
+pub(super) fn sequence_of(
+    reader: &(impl StateReader + ?Sized),
+    bucket: BucketId,
+    key: &[u8],
+    id: VersionId,
+) -> CatalogResult<Option<u64>> {
+    match derived_sequence(bucket, key, id) {
+        None if id == VersionId::Null => null_pointer(reader, bucket, key),
+        None => reader.get(FOREIGN_IDS, &foreign_id_key(bucket, key, id))?.map(|row| read_number(&row)).transpose(),
+        derived => Ok(derived),
+    }
+}
+
+/// Deletes the lookup row of a removed version, if it was imported.
+fn forget_id(transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8], id: VersionId) {
+    if id != VersionId::Null && derived_sequence(bucket, key, id).is_none() {
+        transaction.delete(FOREIGN_IDS, foreign_id_key(bucket, key, id));
+    }
 }
 
 /// A version with its encoded row.
@@ -111,13 +135,7 @@ pub(super) fn locate(
     if let Some(stored) = current.filter(|stored| stored.version.summary.id == id) {
         return Ok(Some(Located::Current(stored)));
     }
-    let sequence = match id {
-        VersionId::Id(bytes) => version_sequence(&bytes),
-        VersionId::Null => match null_pointer(reader, bucket, key)? {
-            Some(sequence) => sequence,
-            None => return Ok(None),
-        },
-    };
+    let Some(sequence) = sequence_of(reader, bucket, key, id)? else { return Ok(None) };
     let row: Option<VersionRow> = record(reader, NONCURRENT, &noncurrent_key(bucket, key, sequence))?;
     Ok(row.filter(|row| row_id(row) == id).map(Located::Noncurrent))
 }
@@ -158,7 +176,7 @@ pub(super) fn put(transaction: &mut Transaction<'_>, request: PutVersion) -> Cat
     target.install(transaction, body_of(extents), length, attributes)
 }
 
-fn body_of(mut extents: Vec<Extent>) -> Body {
+pub(super) fn body_of(mut extents: Vec<Extent>) -> Body {
     match extents.as_mut_slice() {
         [] => Body::Empty,
         [Extent::Inline { id, .. }] => Body::Inline(*id),
@@ -268,16 +286,52 @@ impl Target {
         let lock = ObjectLock::of_new(lock, settings.lock, if is_early_for_older { WallTime(now.catalog.0) } else { now.wall });
         let summary =
             VersionSummary { sequence, id, last_modified: now.wall, created: now.catalog, length, etag, checksum, storage_class };
-        let mut version = VersionRecord { summary, details: VersionDetails { body, metadata, tags, lock: None } };
-        set_lock(transaction, bucket, &mut version, lock)?;
-        transaction.put_record(CURRENT, current_key(bucket, key.as_bytes()), &VersionRow::Version(version));
-        change_usage(transaction, bucket, |usage| {
-            usage.objects += 1;
-            usage.object_bytes += length;
-        })?;
+        let version = VersionRecord { summary, details: VersionDetails { body, metadata, tags, lock: None } };
+        insert_current(transaction, bucket, key.as_bytes(), version, lock)?;
         let versioning = settings.versioning;
         Ok(Written { version_id: id, versioning, sequence, last_modified: now.wall, length, etag, checksum })
     }
+}
+
+/// Writes a new version for a key that has no current one.
+pub(super) fn insert_current(
+    transaction: &mut Transaction<'_>,
+    bucket: BucketId,
+    key: &[u8],
+    mut version: VersionRecord,
+    lock: Option<ObjectLock>,
+) -> CatalogResult<()> {
+    let length = version.summary.length;
+    set_lock(transaction, bucket, &mut version, lock)?;
+    transaction.put_record(CURRENT, current_key(bucket, key), &VersionRow::Version(version));
+    change_usage(transaction, bucket, |usage| {
+        usage.objects += 1;
+        usage.object_bytes += length;
+    })
+}
+
+/// Writes a new delete marker for a key that has no current version.
+pub(super) fn insert_marker(
+    transaction: &mut Transaction<'_>,
+    bucket: BucketId,
+    key: &[u8],
+    marker: MarkerRecord,
+) -> CatalogResult<()> {
+    if marker.id == VersionId::Null {
+        transaction.put(NULL_VERSIONS, current_key(bucket, key), number_value(marker.sequence));
+    }
+    transaction.put_record(NONCURRENT, noncurrent_key(bucket, key, marker.sequence), &VersionRow::Marker(marker));
+    change_usage(transaction, bucket, |usage| usage.delete_markers += 1)
+}
+
+/// Stores a changed version in its place.
+pub(super) fn rewrite(transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8], version: VersionRecord, is_current: bool) {
+    let (table, row) = if is_current {
+        (CURRENT, current_key(bucket, key))
+    } else {
+        (NONCURRENT, noncurrent_key(bucket, key, version.summary.sequence))
+    };
+    transaction.put_record(table, row, &VersionRow::Version(version));
 }
 
 /// Prepares for a new `null` version or marker: removes the existing one, and demotes a current version that has a real id.
@@ -307,7 +361,7 @@ fn replace_null(
 }
 
 /// Makes the current version noncurrent.
-fn demote(transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8], stored: &Stored) -> CatalogResult<()> {
+pub(super) fn demote(transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8], stored: &Stored) -> CatalogResult<()> {
     let VersionSummary { sequence, id, length, .. } = stored.version.summary;
     transaction.delete(CURRENT, current_key(bucket, key));
     transaction.put(NONCURRENT, noncurrent_key(bucket, key, sequence), stored.row.clone());
@@ -376,6 +430,7 @@ pub(super) fn remove_current(
     version.check_removal(transaction.now(), bypasses_governance)?;
     let length = version.summary.length;
     transaction.delete(CURRENT, current_key(bucket, key));
+    forget_id(transaction, bucket, key, version.summary.id);
     change_usage(transaction, bucket, |usage| {
         usage.objects = usage.objects.saturating_sub(1);
         usage.object_bytes = usage.object_bytes.saturating_sub(length);
@@ -398,6 +453,7 @@ pub(super) fn remove_noncurrent(
         VersionRow::Marker(marker) => (marker.sequence, marker.id),
     };
     transaction.delete(NONCURRENT, noncurrent_key(bucket, key, sequence));
+    forget_id(transaction, bucket, key, id);
     if id == VersionId::Null {
         transaction.delete(NULL_VERSIONS, current_key(bucket, key));
     }
@@ -445,13 +501,8 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeVersion) 
             set_lock(transaction, bucket, &mut version, lock)?;
         }
     }
-    let VersionSummary { sequence, id, .. } = version.summary;
-    let row = VersionRow::Version(version);
-    if is_current {
-        transaction.put_record(CURRENT, current_key(bucket, key), &row);
-    } else {
-        transaction.put_record(NONCURRENT, noncurrent_key(bucket, key, sequence), &row);
-    }
+    let id = version.summary.id;
+    rewrite(transaction, bucket, key, version, is_current);
     Ok(Changed { version_id: id, versioning: settings.versioning })
 }
 
@@ -466,7 +517,7 @@ pub(super) fn not_a_marker(row: VersionRow) -> CatalogResult<VersionRecord> {
 }
 
 /// Sets a version's lock, and records until what catalog time the bucket holds a locked version. `trash_bucket` checks this.
-fn set_lock(
+pub(super) fn set_lock(
     transaction: &mut Transaction<'_>,
     bucket: BucketId,
     version: &mut VersionRecord,
@@ -576,6 +627,21 @@ fn delete_target(
     }
 }
 
+/// Permanently deletes versions and markers of one key.
+pub(super) fn remove_several(
+    transaction: &mut Transaction<'_>,
+    bucket: BucketId,
+    key: &[u8],
+    ids: &[VersionId],
+) -> CatalogResult<()> {
+    let mut promotions = PendingPromotions::default();
+    for id in ids {
+        let current = current(transaction, bucket, key)?;
+        delete_one(transaction, bucket, key, current, *id, false, &mut promotions)?;
+    }
+    promotions.promote_all(transaction, bucket)
+}
+
 /// Permanently deletes a version or marker.
 fn delete_one(
     transaction: &mut Transaction<'_>,
@@ -626,12 +692,9 @@ pub(super) fn add_delete_marker(
         version_id(bucket, key, sequence)
     } else {
         replace_null(transaction, bucket, key, versioning, current)?;
-        transaction.put(NULL_VERSIONS, current_key(bucket, key), number_value(sequence));
         VersionId::Null
     };
     let now = transaction.now();
-    let marker = MarkerRecord { sequence, id, last_modified: now.wall, created: now.catalog };
-    transaction.put_record(NONCURRENT, noncurrent_key(bucket, key, sequence), &VersionRow::Marker(marker));
-    change_usage(transaction, bucket, |usage| usage.delete_markers += 1)?;
+    insert_marker(transaction, bucket, key, MarkerRecord { sequence, id, last_modified: now.wall, created: now.catalog })?;
     Ok(Deleted { version_id: Some(id), is_delete_marker: true, changed: true })
 }

@@ -7,6 +7,7 @@
 pub mod blobs;
 pub mod conditions;
 pub mod directory;
+pub mod imports;
 pub mod leases;
 pub mod lifecycle;
 pub mod locks;
@@ -134,6 +135,8 @@ pub async fn run_all(make: &Make) {
         lifecycle::keeps_an_older_null_version_while_suspended;
         lifecycle::decides_again_in_the_commit;
         lifecycle::rejects_a_batch_that_may_be_out_of_date;
+        imports::keep_foreign_ids;
+        imports::commit_only_on_the_state_that_was_read;
         notes::change_only_by_compare_and_swap;
         notes::have_size_limits;
         migration::rows_are_exported_completely_and_in_order;

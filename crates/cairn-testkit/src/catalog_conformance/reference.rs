@@ -340,7 +340,7 @@ impl ReferenceBucket {
                     let Some(version) = self.versions(name).iter().rev().nth(*row) else { return false };
                     let order = match id {
                         VersionId::Null => self.find(name, *id).map(|version| version.order),
-                        VersionId::Id(_) => self.made.get(id).copied(),
+                        VersionId::Id(_) | VersionId::Foreign(_) => self.made.get(id).copied(),
                     };
                     // A deleted null version gives no position, so all versions are listed.
                     order.is_none_or(|order| version.order < order)

@@ -14,7 +14,7 @@ use super::access::{AclRecord, OwnershipRecord, PolicyRecord, PublicPrefixesReco
 use super::{BucketTagsRecord, CorsRecord, UploadHeadersRecord};
 use super::{DomainRecord, PublicBlockRecord, WebsiteRecord};
 use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord, StoreEncryptionRecord};
-use super::{LifecycleRecord, PausedJobRecord};
+use super::{ImportRecord, LifecycleRecord, PausedJobRecord, RemoteRecord};
 use crate::StoreFormat;
 use crate::codec::{DecodeError, Field, Problem, Record};
 
@@ -45,6 +45,7 @@ register! { OfBucket;
     7 => WebsiteRecord, "a website configuration", V2;
     8 => LifecycleRecord, "a lifecycle configuration", V2;
     9 => EncryptionRecord, "default encryption", V2;
+    10 => ImportRecord, "an import", V3;
 }
 
 register! { OfVersion;
@@ -57,6 +58,7 @@ register! { OfStore;
     1 => PublicBlockRecord, "blocking public access for a tenant or the service", V2;
     2 => DomainRecord, "a custom domain", V2;
     3 => PausedJobRecord, "pausing a job", V3;
+    4 => RemoteRecord, "a remote", V3;
     20 => KeyRecord, "server-side encryption", V2;
     21 => StoreEncryptionRecord, "server-side encryption", V2;
     22 => MasterKeyRecord, "managing the master key", V2;

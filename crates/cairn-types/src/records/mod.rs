@@ -6,6 +6,7 @@ mod blob;
 mod bucket_settings;
 mod directory;
 mod encryption;
+mod import;
 mod jobs;
 mod kinds;
 mod lifecycle;
@@ -31,6 +32,10 @@ pub use directory::{
 pub use encryption::{
     DefaultEncryption, ENCRYPTED_FRAME_DATA_LENGTH, ENCRYPTED_FRAME_TAG_LENGTH, EncryptionMode, EncryptionRecord, KeyRecord,
     KeyVersion, MasterKeyRecord, ObjectEncryptionRecord, Salt, StoreEncryptionRecord, encrypted_frame_count, encrypted_length,
+};
+pub use import::{
+    ImportCounts, ImportPass, ImportPhase, ImportProgress, ImportRecord, ImportSurvey, ImportedKeyRecord, RemoteRecord,
+    RemoteService, SealedSecret,
 };
 pub use jobs::PausedJobRecord;
 pub use kinds::{

@@ -270,7 +270,7 @@ fields!(ETag { digest, part_count });
 transparent!(InlineId, ManifestId);
 numbered!(Extent, "an extent" { 0 => Inline { id, length }, 1 => Blob { id, offset, length } });
 numbered!(Body, "a body" { 0 => Empty, 1 => Inline(id), 2 => Extents(extents), 3 => Manifest { id, part_count } });
-numbered!(VersionId, "a version's id" { 0 => Null, 1 => Id(bytes) });
+numbered!(VersionId, "a version's id" { 0 => Null, 1 => Id(bytes), 2 => Foreign(text) });
 
 numbered!(ChecksumAlgorithm, "a checksum's algorithm" {
     1 => Crc32,

@@ -35,6 +35,7 @@ fn is_housekeeping(write: &Write) -> bool {
             tables::INCOMPLETE,
             tables::PENDING_DELETION,
             tables::LIFECYCLE,
+            tables::IMPORTS,
             tables::COMPLETED,
             tables::COMPLETED_DUE,
             tables::SESSIONS,

@@ -49,6 +49,7 @@ pub(super) fn is_point_read(query: &Query) -> bool {
         | Query::Usage(_)
         | Query::AssignedNumbers(())
         | Query::Time(()) => true,
+        Query::ImportedKeys((_, keys)) => keys.len() <= POINTS_MAX,
         Query::Blobs(ids) => ids.len() <= POINTS_MAX,
         Query::AreReferenced(chunks) => chunks.len() <= POINTS_MAX,
         Query::ManifestParts(request) => request.limit as usize <= POINTS_MAX,
@@ -59,6 +60,8 @@ pub(super) fn is_point_read(query: &Query) -> bool {
         | Query::ListUploads(_)
         | Query::LifecycleBuckets(_)
         | Query::ScanLifecycle(_)
+        | Query::ListImportedKeys(_)
+        | Query::Imports(_)
         | Query::BlobPage(_)
         | Query::IncompleteBlobs(_)
         | Query::BlobsPendingDeletion(_)

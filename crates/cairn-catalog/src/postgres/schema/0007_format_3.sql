@@ -1,6 +1,14 @@
--- Gives store format 3 a schema version (ADR 24), and adds the allow-list of the fast path (allow_list.rs). It changes no table.
+-- Gives store format 3 a schema version (ADR 24), and adds imports and the allow-list of the fast path (allow_list.rs).
 -- Release 0.2.0 knows six migrations. It keeps working until raise_fence marks this version as required, and then exits at
 -- start-up (U2). It does not call check_fast_path, which is safe: until then, the store contains nothing that it does not know.
+
+-- The id of an imported version, which is not derived from its sequence (ADR 40). Adding these columns rewrites no row.
+ALTER TABLE current_versions ADD COLUMN foreign_id bytea;
+ALTER TABLE other_versions ADD COLUMN foreign_id bytea;
+CREATE TABLE foreign_ids (key bytea PRIMARY KEY, value bytea NOT NULL);
+CREATE TABLE imports (key bytea PRIMARY KEY, value bytea NOT NULL);
+CREATE TABLE imported_keys (key bytea PRIMARY KEY, value bytea NOT NULL);
+CREATE TABLE import_reports (key bytea PRIMARY KEY, value bytea NOT NULL);
 
 -- Reads the varint at offset `at` of a record, and returns it with the offset after it.
 CREATE FUNCTION read_varint(bytes bytea, INOUT at integer, OUT value bigint) LANGUAGE plpgsql AS $$
@@ -76,7 +84,8 @@ BEGIN
             FROM uploads u WHERE u.key = upload_key;
         RETURN '{}';
     END IF;
-    PERFORM check_version(v.body, v.attributes, version_kinds, NULL) FROM current_versions v WHERE v.key = row_key;
+    PERFORM CASE WHEN v.foreign_id IS NOT NULL THEN other_case('the version was imported')
+        ELSE check_version(v.body, v.attributes, version_kinds, NULL) END FROM current_versions v WHERE v.key = row_key;
     -- While versioning is suspended, a write also replaces a noncurrent null version.
     IF bucket.versioning = 2 THEN
         PERFORM check_version(v.body, v.attributes, version_kinds, NULL) FROM other_versions v WHERE v.key = (
