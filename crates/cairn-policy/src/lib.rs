@@ -6,6 +6,7 @@ mod acl;
 mod action;
 mod bucket;
 mod decision;
+pub mod foreign;
 mod policy;
 mod reason;
 mod request;

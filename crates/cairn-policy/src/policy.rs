@@ -28,6 +28,11 @@ use self::text::{Budget, Text};
 use self::truth::Truth;
 use crate::{KeyFacts, Object, Parameter, Request};
 
+/// Whether a pattern with `*` and `?` matches the text.
+pub(crate) fn glob_matches(pattern: &str, text: &str) -> bool {
+    pattern::Pattern::glob(pattern).matches_fixed(text)
+}
+
 /// What a policy is attached to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PolicyKind {
