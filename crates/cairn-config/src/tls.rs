@@ -65,11 +65,25 @@ pub fn client_config(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> Res
     })
 }
 
+/// Returns a configuration that trusts the CAs in a PEM text, or the system's if there is none. The error is the cause.
+pub fn trusting(pem: Option<&str>) -> Result<ClientConfig, String> {
+    let Some(pem) = pem else { return client_config(None, None).map_err(|error| error.to_string()) };
+    let mut roots = RootCertStore::empty();
+    for certificate in parse_certificates(pem)? {
+        roots.add(certificate).map_err(|error| error.to_string())?;
+    }
+    Ok(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
+}
+
 fn certificates(role: Role, file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
     let pem = read_pem(file).map_err(|error| role.unreadable(&error))?;
+    parse_certificates(&pem).map_err(|cause| role.invalid(file, &cause))
+}
+
+fn parse_certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, &'static str> {
     match CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>() {
-        Ok(found) if found.is_empty() => Err(role.invalid(file, &"it holds no certificate in PEM")),
+        Ok(found) if found.is_empty() => Err("it holds no certificate in PEM"),
         Ok(found) => Ok(found),
-        Err(_) => Err(role.invalid(file, &"a PEM block in it is truncated or malformed")),
+        Err(_) => Err("a PEM block in it is truncated or malformed"),
     }
 }

@@ -1,14 +1,16 @@
-//! An HTTP/1.1 client for small control requests to one server, such as a gateway's admin API or etcd.
+//! An HTTP/1.1 client for one server, such as a gateway's admin API, etcd or the source of an import.
 //!
-//! Every request has a deadline and a response size limit. The client follows no redirect and uses no proxy, so it connects only
-//! to the server that it was created for. It never repeats a request that the server may have received.
+//! Every request has a deadline, and every buffered response a size limit. The client follows no redirect and uses no proxy, so
+//! it connects only to the server that it was created for. It never repeats a request that the server may have received.
 //!
-//! Object data does not go through this client. The SeaweedFS zone has its own, which streams bodies.
+//! Request bodies are buffered. The SeaweedFS zone has its own client, which streams them.
 
 mod origin;
 mod server;
+mod stream;
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,10 +25,11 @@ use tokio::time::{Instant, timeout};
 
 pub use origin::{Origin, OriginError};
 pub use server::Server;
+pub use stream::Body;
 
 /// How long an idle connection is kept. It is shorter than common idle timeouts of servers, including the admin API's.
 const IDLE_MAX: Duration = Duration::from_secs(3);
-const IDLE_COUNT_MAX: usize = 32;
+const IDLE_COUNT_MAX: usize = 64;
 
 type Sender = SendRequest<Full<Bytes>>;
 
@@ -75,14 +78,17 @@ impl Limits {
 pub struct Client {
     server: Server,
     limits: Limits,
-    /// Idle connections and when each was last used. A TLS handshake takes longer than most requests.
-    idle: Mutex<Vec<(Sender, Instant)>>,
+    pool: Arc<Pool>,
 }
+
+/// Idle connections and when each was last used. A TLS handshake takes longer than most requests.
+#[derive(Default)]
+struct Pool(Mutex<Vec<(Sender, Instant)>>);
 
 impl Client {
     /// Creates a client. It does not connect.
     pub fn new(server: Server, limits: Limits) -> Self {
-        Self { server, limits, idle: Mutex::default() }
+        Self { server, limits, pool: Arc::default() }
     }
 
     /// Sends a request whose URI is a path and query, and returns the response whatever its status. Adds `Host` if it is missing.
@@ -96,15 +102,23 @@ impl Client {
             let body = Limited::new(body, response_bytes_max).collect().await.map_err(|error| {
                 if error.is::<LengthLimitError>() { Error::TooLarge(response_bytes_max) } else { Error::Incomplete(error) }
             })?;
-            self.keep(sender);
+            self.pool.keep(sender);
             Ok(Response::from_parts(head, body.to_bytes()))
         };
         timeout(deadline, exchange).await.unwrap_or(Err(Error::TimedOut(deadline)))
     }
 
+    /// Like [`Client::send`], for a response of any size. The deadline applies to its headers, and then to each piece.
+    pub async fn stream(&self, request: Request<Bytes>) -> Result<Response<Body>, Error> {
+        let (mut request, silence_max) = (request.map(Full::new), self.limits.timeout);
+        request.headers_mut().entry(HOST).or_insert_with(|| self.server.host());
+        let (sender, response) = timeout(silence_max, self.start(request)).await.unwrap_or(Err(Error::TimedOut(silence_max)))?;
+        Ok(response.map(|incoming| Body { incoming, sender: Some(sender), pool: self.pool.clone(), silence_max }))
+    }
+
     /// Sends the request on an idle connection, or on a new one.
     async fn start(&self, mut request: Request<Full<Bytes>>) -> Result<(Sender, Response<Incoming>), Error> {
-        while let Some(mut sender) = self.take_idle() {
+        while let Some(mut sender) = self.pool.take() {
             if sender.ready().await.is_err() {
                 continue;
             }
@@ -135,15 +149,17 @@ impl Client {
         tokio::spawn(connection);
         Ok(sender)
     }
+}
 
-    fn take_idle(&self) -> Option<Sender> {
-        let mut idle = self.idle.lock();
+impl Pool {
+    fn take(&self) -> Option<Sender> {
+        let mut idle = self.0.lock();
         idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_MAX);
         idle.pop().map(|(sender, _)| sender)
     }
 
     fn keep(&self, sender: Sender) {
-        let mut idle = self.idle.lock();
+        let mut idle = self.0.lock();
         if idle.len() < IDLE_COUNT_MAX {
             idle.push((sender, Instant::now()));
         }

@@ -28,5 +28,6 @@ mod upgrade;
 
 pub use config::StoreConfig;
 pub use identity::{administration, key_shares, secrets};
+pub use objects::import::StagedBody;
 pub use objects::lifecycle::{LifecycleConfig, LifecycleStatus};
 pub use store::{Store, StoreParts, StoreStatus};

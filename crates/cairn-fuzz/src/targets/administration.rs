@@ -15,6 +15,7 @@ const PARTS: &[Part] = &[
     Part { name: "configuration", run: fuzz::configuration, seeds: configuration_seeds, memory: Memory::AtMost(64 << 20) },
     Part { name: "option_value", run: fuzz::option_value, seeds: option_seeds, memory: Memory::PerByte(256) },
     Part { name: "certificate", run: fuzz::certificate, seeds: certificate_seeds, memory: Memory::PerByte(8) },
+    Part { name: "source_listing", run: cairn_import::fuzz_listing, seeds: listing_seeds, memory: Memory::PerByte(1024) },
 ];
 
 const HEX: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
@@ -22,6 +23,14 @@ const BASE64: &str = "q83vEjRWeJCrze8SNFZ4kKvN7xI0VniQq83vEjRWeJA=";
 
 fn owned<const COUNT: usize>(texts: [String; COUNT]) -> Vec<Vec<u8>> {
     texts.map(String::into_bytes).to_vec()
+}
+
+fn listing_seeds() -> Vec<Vec<u8>> {
+    let version = "<Key>a+%2F</Key><VersionId>7f-1</VersionId><LastModified>2026-01-02T03:04:05Z</LastModified><Size>1</Size>";
+    let entries = format!("<Version>{version}</Version><CommonPrefixes><Prefix>b/</Prefix></CommonPrefixes>");
+    owned([format!(
+        "<ListVersionsResult><EncodingType>url</EncodingType><IsTruncated>true</IsTruncated>{entries}</ListVersionsResult>"
+    )])
 }
 
 fn request_seeds() -> Vec<Vec<u8>> {

@@ -15,6 +15,7 @@ pub(super) const TARGET: Target = Target { name: "policy", parts: PARTS, cost: 1
 const PARTS: &[Part] = &[
     Part { name: "bucket_policy", run: bucket_policy, seeds: bucket_seeds, memory: Memory::PerByte(8192) },
     Part { name: "key_policy", run: key_policy, seeds: key_seeds, memory: Memory::PerByte(8192) },
+    Part { name: "foreign", run: foreign, seeds: foreign_seeds, memory: Memory::PerByte(8192) },
 ];
 
 const OWNER: AccountId = AccountId([1; 32]);
@@ -95,6 +96,25 @@ fn key_policy(input: &[u8]) {
         let is_allowed = allows(key(1, Authority::Grants(Some(Access::Read)), &scope), action, &BucketConfig::default());
         assert!(!is_allowed || action.access() == Access::Read, "a key policy gives {action} to a read-only key (A2)");
     }
+}
+
+/// Reads the input as SeaweedFS's configuration, and as the policy of a MinIO user.
+fn foreign(input: &[u8]) {
+    let Ok(text) = std::str::from_utf8(input) else { return };
+    let _ = cairn_policy::foreign::from_seaweedfs(text);
+    let policies = format!(r#"{{"p":{text}}}"#);
+    let files = [
+        ("policies.json", policies.as_str()),
+        ("users.json", r#"{"u":{"secretKey":"s","status":"enabled"}}"#),
+        ("user_mappings.json", r#"{"u":{"policy":"p"}}"#),
+    ];
+    let empty = ["groups.json", "group_mappings.json", "svcaccts.json"].map(|name| (name, "{}"));
+    let _ = cairn_policy::foreign::from_minio(&files.into_iter().chain(empty).collect(), None);
+}
+
+fn foreign_seeds() -> Vec<Vec<u8>> {
+    let seaweedfs = br#"{"identities":[{"name":"a","credentials":[{"accessKey":"a"}],"actions":["Read:b*","Admin:b/c/*"]}]}"#;
+    key_seeds().into_iter().chain([seaweedfs.to_vec()]).collect()
 }
 
 /// The part of a statement that follows its principal.

@@ -249,7 +249,7 @@ impl Call<'_> {
     /// Looks up the version that the request names. The outer error is a denial or bad input; the inner one may be reported.
     pub(super) async fn head_version(&self, bucket: &Bucket) -> S3Result<StoreResult<ObjectHead>> {
         let request =
-            GetObject { bucket: bucket.id, key: self.key()?.clone(), version_id: self.version_id()?, part_number: None };
+            GetObject { bucket: bucket.id, key: self.key()?.clone(), version_id: self.version_id(bucket)?, part_number: None };
         let found = self.shared.store.head_object(request).await;
         self.check_lookup(bucket, found.as_ref())?;
         Ok(found)
@@ -279,8 +279,13 @@ impl Call<'_> {
             Decision::NeedsObject => self.change_found_version(bucket, |_| Ok(Some(change.clone()))).await,
             Decision::Allow(_) => {
                 self.authorization.set_pending(false);
-                let request =
-                    ChangeVersion { bucket: bucket.id, key: key.clone(), version_id: self.version_id()?, change, expected: None };
+                let request = ChangeVersion {
+                    bucket: bucket.id,
+                    key: key.clone(),
+                    version_id: self.version_id(bucket)?,
+                    change,
+                    expected: None,
+                };
                 let changed = self.store().change_object(request).await;
                 if let Err(error) = &changed {
                     self.check_lookup(bucket, Err(error))?;
@@ -296,7 +301,7 @@ impl Call<'_> {
         bucket: &Bucket,
         change_of: impl Fn(&ObjectHead) -> S3Result<Option<VersionChange>>,
     ) -> S3Result<Changed> {
-        let (key, version_id) = (self.key()?, self.version_id()?);
+        let (key, version_id) = (self.key()?, self.version_id(bucket)?);
         for _ in 0..ATTEMPTS {
             // Each attempt finds another state, which needs its own decision.
             self.authorization.set_pending(true);

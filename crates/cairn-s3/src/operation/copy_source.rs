@@ -68,7 +68,7 @@ impl Source {
             let shown = String::from_utf8_lossy(call.header("x-amz-copy-source").unwrap_or_default());
             return Err(S3Error::invalid_argument("x-amz-copy-source", shown, "Invalid copy source bucket name"));
         }
-        let version_id = name.version_id.as_deref().map(parse_version_id).transpose()?;
+        let version_id = name.version_id.as_deref().map(|text| parse_version_id(text, None)).transpose()?;
         let Some(bucket) = call.find_bucket(&name.bucket).await? else {
             let request = call.access_request(read_action(version_id), None, Some(name.key.as_str()));
             return Err(call.missing_bucket(&AccessRequest { bucket_name: &name.bucket, ..request }, Some(&values_of(&name))));
@@ -81,6 +81,7 @@ impl Source {
             Decision::NeedsObject => drop(source.lookup(call).await?),
             Decision::Deny(reason) => return Err(call.denial(&request, Some(&values), reason)),
         }
+        source.name.version_id.as_deref().map(|text| parse_version_id(text, Some(&source.bucket))).transpose()?;
         call.check_owner(&source.bucket, "x-amz-source-expected-bucket-owner")?;
         if source.bucket.name.as_str() != source.name.bucket {
             // An alias must not get around a condition on `s3:x-amz-copy-source`.

@@ -12,7 +12,7 @@ use crate::http::response::{self, S3Response};
 pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let target = DeleteTarget {
         key: call.key()?.clone(),
-        version_id: call.version_id()?,
+        version_id: call.version_id(bucket)?,
         condition: call.authorize_precondition(bucket, call.key()?, delete_condition(call.headers)?).await?,
         bypasses_governance: object_lock::bypasses_governance(call, bucket, call.key()?, None),
     };

@@ -58,6 +58,7 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
             tokio::task::yield_now().await;
         }
         let outcome = match entry.target {
+            Ok(target) if target.version_id.is_some_and(|id| !bucket.accepts(id)) => Err(S3Error::new(&code::NO_SUCH_VERSION)),
             Ok(target) => authorize_entry(call, bucket, target, entry.version_id.clone()).await,
             Err(error) => Err(error),
         };
@@ -159,7 +160,7 @@ fn parse_target(object: &Element, key: &str, version_id: Option<&str>) -> S3Resu
     })?;
     let version_id = match version_id {
         None => None,
-        Some(text) => Some(VersionId::parse(text).ok_or_else(|| S3Error::new(&code::NO_SUCH_VERSION))?),
+        Some(text) => Some(VersionId::parse_any(text).ok_or_else(|| S3Error::new(&code::NO_SUCH_VERSION))?),
     };
     let mut condition = match object.child_text("ETag") {
         None => WriteCondition::None,

@@ -184,6 +184,32 @@ pub(super) fn is_named(call: &Call<'_>, bucket: &Bucket) -> bool {
         || matches!(bucket.config.get(), Ok(Some(EncryptionRecord { default: Some(_), .. })))
 }
 
+/// The encryption of a write that names none.
+pub(super) async fn default_mode(store: &dyn ObjectStore, bucket: &Bucket) -> StoreResult<Option<EncryptionMode>> {
+    mode_of(store, bucket, bucket.config.get::<EncryptionRecord>()?.and_then(|config| config.default.as_ref())).await
+}
+
+/// Resolves what a request or a bucket has chosen. Without a choice, the store's setting applies.
+async fn mode_of(
+    store: &dyn ObjectStore,
+    bucket: &Bucket,
+    chosen: Option<&DefaultEncryption>,
+) -> StoreResult<Option<EncryptionMode>> {
+    Ok(match chosen {
+        Some(DefaultEncryption::Store) => Some(EncryptionMode::Store),
+        Some(DefaultEncryption::Kms(id)) => Some(EncryptionMode::Kms {
+            tenant: bucket.tenant,
+            key: id.as_deref().map(key_name).transpose().map_err(StoreError::Key)?.flatten(),
+            context: None,
+            bucket_key: bucket.config.get::<EncryptionRecord>()?.is_some_and(|config| config.bucket_key),
+        }),
+        None => {
+            let setting: Option<StoreEncryptionRecord> = store.setting("").await?;
+            setting.is_some_and(|setting| setting.encrypts_new_objects).then_some(EncryptionMode::Store)
+        }
+    })
+}
+
 /// Decrypts a checksum. Without the key, a sealed checksum is omitted.
 pub(super) fn reveal(key: Option<&DataKey>, checksum: &mut Option<Checksum>) -> StoreResult<()> {
     if let Some(sealed) = checksum.filter(|checksum| checksum.seal().is_some()) {
@@ -234,22 +260,11 @@ impl Encryption {
             Some(DefaultEncryption::Kms(Some(id))) => Some(id.trim()).filter(|id| is_key_arn(id)).map(str::to_owned),
             _ => None,
         };
-        let mode = match chosen {
-            Some(DefaultEncryption::Store) => Some(EncryptionMode::Store),
-            Some(DefaultEncryption::Kms(id)) => Some(EncryptionMode::Kms {
-                tenant: bucket.tenant,
-                key: id.as_deref().map(key_name).transpose().map_err(StoreError::Key)?.flatten(),
-                context: context.map(parse_context).transpose()?,
-                bucket_key: match call.header(BUCKET_KEY) {
-                    Some(value) => value.eq_ignore_ascii_case(b"true"),
-                    None => config.is_some_and(|config| config.bucket_key),
-                },
-            }),
-            None => {
-                let setting: Option<StoreEncryptionRecord> = call.store().setting("").await?;
-                setting.is_some_and(|setting| setting.encrypts_new_objects).then_some(EncryptionMode::Store)
-            }
-        };
+        let mut mode = mode_of(call.store(), bucket, chosen).await?;
+        if let Some(EncryptionMode::Kms { context: own_context, bucket_key, .. }) = &mut mode {
+            *own_context = context.map(parse_context).transpose()?;
+            *bucket_key = call.header(BUCKET_KEY).map_or(*bucket_key, |value| value.eq_ignore_ascii_case(b"true"));
+        }
         check_key_access(call, mode.as_ref())?;
         Ok(Self { mode, customer: None, key_arn })
     }

@@ -39,7 +39,7 @@ const OVERRIDES: [(&str, HeaderName); 6] = [
 ];
 
 pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, wants: Wants) -> S3Result<S3Response> {
-    let version_id = call.version_id()?;
+    let version_id = call.version_id(bucket)?;
     let part_number = match call.query.get("partNumber") {
         None => None,
         Some(text) => Some(parse_part_number(text).ok_or_else(|| {

@@ -58,7 +58,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     let wanted = parse_wanted(call.headers)?;
     let limit = number(call, "x-amz-max-parts", ENTRIES_MAX)?.min(ENTRIES_MAX);
     let after = number(call, "x-amz-part-number-marker", 0)?;
-    let version_id = call.version_id()?;
+    let version_id = call.version_id(bucket)?;
     let key = call.key()?.clone();
     let found = if wanted.contains(&Attribute::ObjectParts) {
         let request = ObjectParts { bucket: bucket.id, key, version_id, after, limit: limit.max(1) };

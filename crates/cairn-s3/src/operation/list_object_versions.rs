@@ -5,10 +5,9 @@ use cairn_types::{ObjectKey, VersionId};
 
 use super::Call;
 use super::accounts::Owners;
-use super::listing::{Listing, items, write_content};
+use super::listing::{Listing, items, write_content, write_last_modified};
 use crate::error::{S3Error, S3Result};
 use crate::http::response::{self, S3Response};
-use crate::text::date;
 use crate::xml::writer::XmlWriter;
 
 pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
@@ -19,7 +18,10 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
         Page { entries: Vec::new(), is_truncated: false }
     } else {
         call.store()
-            .list_versions(ListVersions { scope: listing.scope(bucket), after: position(&listing, key_marker, version_marker)? })
+            .list_versions(ListVersions {
+                scope: listing.scope(bucket),
+                after: position(&listing, bucket, key_marker, version_marker)?,
+            })
             .await?
     };
     let versions = items(&page).filter(|version| matches!(version.row, ListedRow::Version(_)));
@@ -44,14 +46,19 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     writer.value("MaxKeys", listing.limit);
     writer.value("IsTruncated", page.is_truncated);
     for version in items(&page) {
-        write_version(&mut writer, &listing, version, &owners);
+        write_version(&mut writer, &listing, bucket, version, &owners);
     }
     listing.write_common_prefixes(&mut writer, &page);
     writer.close("ListVersionsResult");
     Ok(response::xml(writer))
 }
 
-fn position(listing: &Listing<'_>, key: Option<&str>, version: Option<&str>) -> S3Result<Option<VersionPosition>> {
+fn position(
+    listing: &Listing<'_>,
+    bucket: &Bucket,
+    key: Option<&str>,
+    version: Option<&str>,
+) -> S3Result<Option<VersionPosition>> {
     match (key, version) {
         (None, None | Some("")) => Ok(None),
         (None, Some(version)) => Err(S3Error::invalid_argument(
@@ -63,14 +70,14 @@ fn position(listing: &Listing<'_>, key: Option<&str>, version: Option<&str>) -> 
         (Some(_), Some("")) => Err(S3Error::invalid_argument("version-id-marker", "", "A version-id marker cannot be empty.")),
         (Some(key), Some(version)) => {
             let invalid = || S3Error::invalid_argument("version-id-marker", version, "Invalid version id specified");
-            let version = VersionId::parse(version).ok_or_else(invalid)?;
+            let version = VersionId::parse_any(version).filter(|id| bucket.accepts(*id)).ok_or_else(invalid)?;
             let key: ObjectKey = key.parse().map_err(|_| invalid())?;
             Ok(Some(VersionPosition::Version(key, version)))
         }
     }
 }
 
-fn write_version(writer: &mut XmlWriter, listing: &Listing<'_>, version: &ListedVersion, owners: &Owners) {
+fn write_version(writer: &mut XmlWriter, listing: &Listing<'_>, bucket: &Bucket, version: &ListedVersion, owners: &Owners) {
     let (element, last_modified) = match &version.row {
         ListedRow::Version(summary) => ("Version", summary.last_modified),
         ListedRow::Marker(marker) => ("DeleteMarker", marker.last_modified),
@@ -79,7 +86,7 @@ fn write_version(writer: &mut XmlWriter, listing: &Listing<'_>, version: &Listed
     writer.text("Key", &listing.show(version.key.as_str()));
     writer.value("VersionId", version.row.version_id());
     writer.value("IsLatest", version.is_latest);
-    writer.bytes("LastModified", &date::iso8601_whole_seconds(last_modified.0));
+    write_last_modified(writer, bucket, last_modified);
     if let ListedRow::Version(summary) = &version.row {
         write_content(writer, summary);
         writer.text("StorageClass", summary.storage_class.name());

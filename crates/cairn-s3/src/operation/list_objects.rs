@@ -4,10 +4,10 @@ use cairn_store::api::{Bucket, ListEntry, ListObjects, ListPosition, ListedObjec
 
 use super::Call;
 use super::accounts::Owners;
-use super::listing::{Listing, items, write_content};
+use super::listing::{Listing, items, write_content, write_last_modified};
 use crate::error::{S3Error, S3Result};
 use crate::http::response::{self, S3Response};
-use crate::text::{base64, date};
+use crate::text::base64;
 use crate::xml::writer::XmlWriter;
 
 /// The version of the listing API.
@@ -68,17 +68,17 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, version: Version) -> S
     let versions: Vec<_> = items(&page).filter(|_| has_owner).map(|object| (&object.key, None)).collect();
     let owners = Owners::load(call, bucket, &versions).await?;
     for object in items(&page) {
-        write_object(&mut writer, &listing, object, has_owner.then_some(&owners));
+        write_object(&mut writer, &listing, bucket, object, has_owner.then_some(&owners));
     }
     listing.write_common_prefixes(&mut writer, &page);
     writer.close("ListBucketResult");
     Ok(response::xml(writer))
 }
 
-fn write_object(writer: &mut XmlWriter, listing: &Listing<'_>, object: &ListedObject, owners: Option<&Owners>) {
+fn write_object(writer: &mut XmlWriter, listing: &Listing<'_>, bucket: &Bucket, object: &ListedObject, owners: Option<&Owners>) {
     writer.open("Contents");
     writer.text("Key", &listing.show(object.key.as_str()));
-    writer.bytes("LastModified", &date::iso8601_whole_seconds(object.version.last_modified.0));
+    write_last_modified(writer, bucket, object.version.last_modified);
     write_content(writer, &object.version);
     if let Some(owners) = owners {
         owners.write(writer, &object.key, None);

@@ -4,11 +4,11 @@ use std::borrow::Cow;
 
 use cairn_store::api::{Bucket, ListEntry, ListPosition, ListScope, Page};
 use cairn_types::records::VersionSummary;
-use cairn_types::{ChecksumAlgorithm, ChecksumType};
+use cairn_types::{ChecksumAlgorithm, ChecksumType, WallTime};
 
 use super::Call;
 use crate::error::{S3Error, S3Result};
-use crate::text::percent;
+use crate::text::{date, percent};
 use crate::xml::writer::XmlWriter;
 
 /// AWS's limit on the page size.
@@ -116,6 +116,12 @@ pub(super) fn write_checksum_kind(writer: &mut XmlWriter, checksum: Option<(Chec
 /// The entries of a page that are not common prefixes.
 pub(super) fn items<T>(page: &Page<ListEntry<T>>) -> impl DoubleEndedIterator<Item = &T> {
     page.entries.iter().filter_map(|entry| if let ListEntry::Item(item) = entry { Some(item) } else { None })
+}
+
+/// Writes a version's date. An imported bucket keeps the milliseconds that its source listed, or sync tools would copy it again.
+pub(super) fn write_last_modified(writer: &mut XmlWriter, bucket: &Bucket, time: WallTime) {
+    let format = if bucket.is_imported() { date::iso8601 } else { date::iso8601_whole_seconds };
+    writer.bytes("LastModified", &format(time.0));
 }
 
 /// Writes a version's ETag, checksum and size.

@@ -27,6 +27,7 @@ mod delete_object;
 mod delete_objects;
 mod empty_headers;
 mod encryption;
+pub mod foreign;
 mod get_bucket_location;
 mod get_object;
 mod get_object_attributes;
@@ -215,8 +216,8 @@ impl Call<'_> {
     }
 
     /// Parses the `versionId` parameter.
-    fn version_id(&self) -> S3Result<Option<VersionId>> {
-        self.query.get("versionId").map(parse_version_id).transpose()
+    fn version_id(&self, bucket: &Bucket) -> S3Result<Option<VersionId>> {
+        self.query.get("versionId").map(|text| parse_version_id(text, Some(bucket))).transpose()
     }
 
     /// Parses the `uploadId` parameter. A malformed ID is reported as `NoSuchUpload`.
@@ -374,11 +375,13 @@ fn too_large(length: u64, length_max: u64) -> S3Error {
         .field("MaxSizeAllowed", length_max.to_string())
 }
 
-fn parse_version_id(text: &str) -> S3Result<VersionId> {
+/// Without a bucket, an ID that only an imported bucket can have is accepted too.
+fn parse_version_id(text: &str, bucket: Option<&Bucket>) -> S3Result<VersionId> {
     if text.is_empty() {
         return Err(S3Error::invalid_argument("versionId", text, "Version id cannot be the empty string"));
     }
-    VersionId::parse(text).ok_or_else(|| S3Error::invalid_argument("versionId", text, "Invalid version id specified"))
+    let id = VersionId::parse_any(text).filter(|id| bucket.is_none_or(|bucket| bucket.accepts(*id)));
+    id.ok_or_else(|| S3Error::invalid_argument("versionId", text, "Invalid version id specified"))
 }
 
 fn parse_part_number(text: &str) -> Option<u32> {

@@ -2,9 +2,10 @@
 
 use cairn_catalog::FoundBucket;
 use cairn_types::records::{
-    BucketConfig, BucketConfigChange, LockConfiguration, ObjectOwnership, PublicAccessBlock, Quota, Tags, Versioning,
+    BucketConfig, BucketConfigChange, ImportRecord, LockConfiguration, ObjectOwnership, PublicAccessBlock, Quota, Tags,
+    Versioning,
 };
-use cairn_types::{AccountId, BucketId, BucketName, TenantId};
+use cairn_types::{AccountId, BucketId, BucketName, TenantId, VersionId};
 
 /// A bucket with its settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +34,20 @@ pub struct Bucket {
     pub lock: Option<LockConfiguration>,
     /// The quota.
     pub quota: Quota,
+}
+
+impl Bucket {
+    /// Whether a version of this bucket can have this id. Only an import brings ids of another form.
+    #[must_use]
+    pub fn accepts(&self, id: VersionId) -> bool {
+        !matches!(id, VersionId::Foreign(_)) || self.is_imported()
+    }
+
+    /// Whether an import created the bucket.
+    #[must_use]
+    pub fn is_imported(&self) -> bool {
+        !matches!(self.config.get::<ImportRecord>(), Ok(None))
+    }
 }
 
 impl From<FoundBucket> for Bucket {

@@ -10,6 +10,7 @@ use aws_lc_rs::{constant_time, hmac};
 use bytes::Bytes;
 use cairn_types::codec::Field;
 use cairn_types::records::KindChange;
+use cairn_types::records::SealedSecret;
 use cairn_types::{Checksum, ETag, ObjectMetadata};
 use futures::future::BoxFuture;
 use zeroize::Zeroizing;
@@ -111,6 +112,13 @@ impl NewKey {
         metadata.attributes.apply(KindChange::put(&self.record));
     }
 
+    /// Encrypts a short secret. `context` says what it is for, and must be the same when it is opened.
+    pub fn seal_secret(self, secret: &[u8], context: &str) -> StoreResult<SealedSecret> {
+        let (mut text, (cipher, nonce)) = (Zeroizing::new(secret.to_vec()), self.key.secret_cipher()?);
+        let tag = cipher.seal_in_place_separate_tag(nonce, Aad::from(context), &mut text).map_err(cipher_failure)?;
+        Ok(SealedSecret { key: self.record, ciphertext: [text.as_slice(), tag.as_ref()].concat().into() })
+    }
+
     /// Encrypts a whole object.
     pub fn encrypt(self, body: &mut dyn ObjectBody) -> StoreResult<EncryptingBody<'_>> {
         EncryptingBody::new(body, self.key, WHOLE_OBJECT)
@@ -145,6 +153,19 @@ impl DataKey {
     /// Encrypts one upload of a part, under a new salt (C2).
     pub fn encrypt_part(self, body: &mut dyn ObjectBody, part_number: u32) -> StoreResult<EncryptingBody<'_>> {
         EncryptingBody::new(body, self, (part_number, random()?))
+    }
+
+    /// The inverse of [`NewKey::seal_secret`].
+    pub async fn open_secret(sealed: &SealedSecret, context: &str, keys: &dyn KeyService) -> StoreResult<Zeroizing<Vec<u8>>> {
+        let (cipher, nonce) = keys.unwrap_key(&sealed.key).await?.secret_cipher()?;
+        let mut text = Zeroizing::new(sealed.ciphertext.to_vec());
+        let opened = cipher.open_in_place(nonce, Aad::from(context), &mut text).map(|secret| Zeroizing::new(secret.to_vec()));
+        opened.map_err(|_| StoreError::Corrupt("a stored secret failed authentication".to_owned()))
+    }
+
+    /// The nonce is fixed, because the key encrypts one secret (C2).
+    fn secret_cipher(&self) -> StoreResult<(LessSafeKey, Nonce)> {
+        Ok((cipher(&AES_256_GCM_SIV, self.derive(&[b"secret\0"]).as_ref())?, Nonce::assume_unique_for_key([0; NONCE_LEN])))
     }
 
     /// Returns the checksum as it must be stored (C1).

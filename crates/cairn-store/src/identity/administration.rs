@@ -551,13 +551,21 @@ impl Store {
         }
     }
 
+    /// Whether a key with this ID and this secret exists.
+    pub async fn has_credentials(&self, credentials: &Credentials) -> AdministrationResult<bool> {
+        Ok(self.stored_key(&credentials.access_key_id).await?.is_some_and(|found| self.has_secret(&found, credentials)))
+    }
+
+    fn has_secret(&self, found: &catalog::FoundAccessKey, credentials: &Credentials) -> bool {
+        let secret = self.settings.key_ring().open(&found.record.sealed_secret, &found.access_key_id);
+        secret.is_ok_and(|secret| secret.as_slice() == credentials.secret.expose())
+    }
+
     /// Whether these credentials match an enabled root key.
     pub async fn is_root_key(&self, credentials: &Credentials) -> AdministrationResult<bool> {
         let found = self.stored_key(&credentials.access_key_id).await?;
         Ok(found.is_some_and(|found| {
-            let secret = self.settings.key_ring().open(&found.record.sealed_secret, &found.access_key_id);
-            let is_same = secret.is_ok_and(|secret| secret.as_slice() == credentials.secret.expose());
-            is_same && found.record.enabled && found.record.grants.contains(&ROOT_GRANT)
+            self.has_secret(&found, credentials) && found.record.enabled && found.record.grants.contains(&ROOT_GRANT)
         }))
     }
 

@@ -1,6 +1,7 @@
 //! Implements [`ObjectStore`] for [`Store`]. Each operation is one catalog commit or query.
 
 mod decrypt;
+pub(crate) mod import;
 pub(crate) mod lifecycle;
 mod read;
 pub(crate) mod reaper;

@@ -1,0 +1,212 @@
+//! Reads a source bucket's configuration, and translates it with the S3 API's own parsers.
+
+use cairn_s3::operation::{
+    ConfigDocument, TagTarget, parse_lock_configuration, parse_ownership_controls, parse_public_access_block, parse_tagging,
+};
+use cairn_s3::text::date;
+use cairn_s3::xml::import::Imported;
+use cairn_s3::xml::reader::{self, Element};
+use cairn_store::api::{
+    BucketConfigChange, BucketSetting, BucketTagsRecord, LockConfiguration, ObjectOwnership, PublicAccessBlock, Versioning,
+};
+use cairn_store::encryption::{DefaultEncryption, EncryptionRecord};
+use cairn_types::codec::Record as _;
+use cairn_types::records::{AclRecord, OwnershipRecord, Permission, PolicyRecord};
+use cairn_types::{AccountId, WallTime};
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::source::{Software, Source, parse, public_grants, text};
+use crate::{ImportError, ImportResult, policy};
+
+/// One setting, with the name and the digest by which a change on the source is noticed.
+pub struct Setting {
+    pub name: &'static str,
+    pub digest: [u8; 16],
+    pub change: BucketSetting,
+}
+
+/// A source bucket's configuration, as Cairn will store it.
+pub struct Configuration {
+    pub versioning: Versioning,
+    pub lock: Option<LockConfiguration>,
+    pub settings: Vec<Setting>,
+    pub notes: Vec<String>,
+    pub reads_acls: bool,
+    pub default_encryption: Option<DefaultEncryption>,
+    /// The source's clock.
+    pub now: Option<WallTime>,
+}
+
+impl Configuration {
+    fn add(&mut self, name: &'static str, change: BucketConfigChange) {
+        let digest = xxh3_128(change.value.as_deref().unwrap_or_default()).to_be_bytes();
+        self.settings.push(Setting { name, digest, change: BucketSetting::Config(change) });
+    }
+}
+
+impl Source {
+    /// Reads one document of the bucket. `None` if it has none, or the source lacks the feature.
+    async fn subresource(&self, name: &str) -> ImportResult<Option<String>> {
+        match self.document("", &[(name, Some(""))]).await? {
+            // A source that does not know the parameter lists the bucket.
+            Ok((_, document)) if reader::parse(&document, "ListBucketResult").is_ok() => Ok(None),
+            Ok((_, document)) => Ok(Some(String::from_utf8_lossy(&document).into_owned()).filter(|text| !text.trim().is_empty())),
+            Err(refusal)
+                if matches!(refusal.status.as_u16(), 404 | 405 | 501) && !matches!(&*refusal.code, "" | "NoSuchBucket") =>
+            {
+                Ok(None)
+            }
+            Err(refusal) => Err(refusal.into()),
+        }
+    }
+
+    /// `block` is the Block Public Access of the destination's tenant.
+    pub async fn configuration(&self, name: &str, owner: AccountId, block: PublicAccessBlock) -> ImportResult<Configuration> {
+        let (headers, versioning) = match self.document("", &[("versioning", Some(""))]).await? {
+            Err(refusal) if refusal.code == "NoSuchBucket" => {
+                return Err(ImportError::NotFound(format!("the source has no bucket {name:?}")));
+            }
+            Err(refusal) if refusal.status.as_u16() == 501 => (http::HeaderMap::new(), Element::default()),
+            answer => {
+                let (headers, document) = answer?;
+                (headers, parse(&document, "VersioningConfiguration")?)
+            }
+        };
+        let software = Software::of(&headers);
+        let lock = self.subresource("object-lock").await?.filter(|text| text.contains(">Enabled<"));
+        let lock = lock.map(|text| parse_lock_configuration(text.as_bytes())).transpose();
+        let mut all = Configuration {
+            versioning: match versioning.child_text("Status") {
+                Some("Enabled") => Versioning::Enabled,
+                Some("Suspended") => Versioning::Suspended,
+                _ => Versioning::Unversioned,
+            },
+            lock: lock
+                .map_err(|error| ImportError::Invalid(format!("its Object Lock cannot be imported: {}", error.message())))?,
+            settings: Vec::new(),
+            notes: Vec::new(),
+            reads_acls: false,
+            default_encryption: None,
+            now: text(&headers, "date").and_then(date::parse_http).map(|seconds| WallTime(seconds * 1000)),
+        };
+        if versioning.child("ExcludedPrefixes").is_some() || versioning.child_text("ExcludeFolders") == Some("true") {
+            all.notes.push("Versioning will also apply to the prefixes and folders that the source excludes".to_owned());
+        }
+        self.read_access(&mut all, (name, owner), block, software).await?;
+        self.read_documents(&mut all).await?;
+        for (name, what) in [("notification", "Event notifications"), ("replication", "Replication rules")] {
+            // These are only reported, so the key need not be allowed to read them.
+            let text = self.subresource(name).await.unwrap_or_default().unwrap_or_default();
+            if ["<Event>", "<Rule>"].iter().any(|element| text.contains(element)) {
+                all.notes.push(format!("{what} are left out"));
+            }
+        }
+        Ok(all)
+    }
+
+    async fn read_access(
+        &self,
+        all: &mut Configuration,
+        (name, owner): (&str, AccountId),
+        inherited: PublicAccessBlock,
+        software: Software,
+    ) -> ImportResult<()> {
+        let everything = PublicAccessBlock {
+            block_public_acls: true,
+            ignore_public_acls: true,
+            block_public_policy: true,
+            restrict_public_buckets: true,
+        };
+        let own = self.subresource("publicAccessBlock").await?;
+        let own = own.map_or(PublicAccessBlock::NONE, |text| parse_public_access_block(text.as_bytes()).unwrap_or(everything));
+        let digest = xxh3_128(format!("{own:?}").as_bytes()).to_be_bytes();
+        all.settings.push(Setting { name: "public-access-block", digest, change: BucketSetting::PublicAccessBlock(Some(own)) });
+
+        let blocks_policy = own.restrict_public_buckets || inherited.block_public_policy;
+        let text = self.subresource("policy").await?;
+        let change = text.and_then(|text| policy::translate(&text, name, blocks_policy, &mut all.notes));
+        all.add("policy", change.unwrap_or_else(BucketConfigChange::delete::<PolicyRecord>));
+
+        let ownership =
+            self.subresource("ownershipControls").await?.and_then(|text| parse_ownership_controls(text.as_bytes()).ok());
+        // MinIO has no ACLs. SeaweedFS stores those of objects, but enforces only a bucket's public READ.
+        let has_acls = software != Software::Minio
+            && ownership != Some(ObjectOwnership::BucketOwnerEnforced)
+            && !(own.ignore_public_acls || inherited.block_public_acls);
+        all.reads_acls = has_acls && software != Software::Seaweedfs;
+        let document = if has_acls { self.subresource("acl").await? } else { None };
+        let document = document.map(|text| parse(text.as_bytes(), "AccessControlPolicy")).transpose()?;
+        let (mut acl, is_narrowed) = document.map_or((None, false), |document| public_grants(&document, owner));
+        if is_narrowed {
+            all.notes.push("ACL grants to other accounts of the source are left out, also those of objects".to_owned());
+        }
+        if let Some(acl) = acl.as_mut().filter(|_| software == Software::Seaweedfs) {
+            acl.grants.retain(|grant| !grant.grantee.is_public() || grant.permission == Permission::Read);
+            all.notes
+                .push("The public ACL allows only listings here; use `cairn admin bucket publish` for the objects".to_owned());
+        }
+        let enabled = (all.reads_acls || acl.is_some()).then_some(ObjectOwnership::BucketOwnerPreferred);
+        let ownership = ownership.or(enabled).map(|ownership| BucketConfigChange::put(&OwnershipRecord { ownership }));
+        all.add("ownership", ownership.unwrap_or_else(BucketConfigChange::delete::<OwnershipRecord>));
+        all.add("acl", acl.as_ref().map_or_else(BucketConfigChange::delete::<AclRecord>, BucketConfigChange::put));
+        Ok(())
+    }
+
+    async fn read_documents(&self, all: &mut Configuration) -> ImportResult<()> {
+        let tags = self.subresource("tagging").await?.map(|text| parse_tagging(text.as_bytes(), TagTarget::Bucket)).transpose();
+        let tags = tags.unwrap_or_else(|error| {
+            all.notes.push(format!("The bucket's tags are left out: {}", error.message()));
+            None
+        });
+        let tags = tags.filter(|tags| !tags.is_empty()).map(|tags| BucketConfigChange::put(&BucketTagsRecord { tags }));
+        all.add("tagging", tags.unwrap_or_else(BucketConfigChange::delete::<BucketTagsRecord>));
+
+        for kind in ConfigDocument::ALL {
+            if kind.name == "ownership" {
+                continue;
+            }
+            let parse = |text: &str| Imported::read(&kind.schema, text).and_then(|imported| (kind.parse)(&imported));
+            let text = match (kind.name, self.subresource(kind.name).await?) {
+                ("lifecycle", Some(text)) => usable_rules(&text, |text| parse(text).err(), &mut all.notes),
+                // MinIO's ARN of a key has no region and no account.
+                ("encryption", Some(text)) if !text.contains(":key/") && !text.contains(":alias/") => {
+                    Some(text.replace("arn:aws:kms:", ""))
+                }
+                (_, text) => text,
+            };
+            let change = match text.as_deref().map(parse) {
+                Some(Ok(change)) => change,
+                Some(Err(error)) if kind.name == "encryption" => {
+                    all.notes.push(format!("The default encryption becomes SSE-S3: {}", error.message()));
+                    let default = Some(DefaultEncryption::Store);
+                    BucketConfigChange::put(&EncryptionRecord { default, bucket_key: false, blocks_customer_keys: None })
+                }
+                Some(Err(error)) => {
+                    all.notes.push(format!("The {} configuration is left out: {}", kind.name, error.message()));
+                    (kind.delete)()
+                }
+                None => (kind.delete)(),
+            };
+            if kind.name == "encryption" {
+                all.default_encryption =
+                    change.value.as_ref().map(EncryptionRecord::decode).transpose()?.and_then(|record| record.default);
+            }
+            all.add(kind.name, change);
+        }
+        Ok(())
+    }
+}
+
+/// Returns a lifecycle configuration without the rules that `check` rejects, or `None` if none remains.
+fn usable_rules(text: &str, check: impl Fn(&str) -> Option<cairn_s3::error::S3Error>, notes: &mut Vec<String>) -> Option<String> {
+    let document = |rules: &str| format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>");
+    let mut kept = String::new();
+    for (number, (rule, _)) in (1..).zip(text.split("<Rule>").skip(1).filter_map(|rest| rest.split_once("</Rule>"))) {
+        let rule = format!("<Rule>{rule}</Rule>");
+        match check(&document(&rule)) {
+            Some(error) => notes.push(format!("Lifecycle rule {number} is left out: {}", error.message())),
+            None => kept.push_str(&rule),
+        }
+    }
+    (!kept.is_empty()).then(|| document(&kept))
+}

@@ -1,0 +1,74 @@
+//! The errors of imports.
+
+use cairn_store::api::StoreError;
+
+/// The result of an import's operation.
+pub type ImportResult<T> = Result<T, ImportError>;
+
+/// Why an operation failed. The messages are for administrators, and may name the remote's address.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ImportError {
+    /// The source did not respond or reported a fault of its own. A retry may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The request, the remote's definition or the source's response is wrong.
+    #[error("{0}")]
+    Invalid(String),
+    /// The source has a version, but does not return its data.
+    #[error("{0}")]
+    Unreadable(String),
+    /// The remote or the import does not exist.
+    #[error("{0}")]
+    NotFound(String),
+    /// The state of a remote, a bucket or an import forbids the operation.
+    #[error("{0}")]
+    Conflict(String),
+    /// This store failed.
+    #[error("{}", advice(.0))]
+    Store(#[from] StoreError),
+}
+
+fn advice(error: &StoreError) -> String {
+    match error {
+        StoreError::QuotaExceeded => "the bucket's quota is exceeded; raise it with `cairn admin bucket set-quota`".to_owned(),
+        StoreError::OutOfSpace => "the store is full; add space or delete data".to_owned(),
+        StoreError::Key(refusal) => format!("the bucket's default encryption fails, because {refusal}; see `cairn admin kms`"),
+        other => other.to_string(),
+    }
+}
+
+impl ImportError {
+    /// Whether the error may end without an administrator.
+    pub(crate) fn is_transient(&self) -> bool {
+        use StoreError::{Busy, OutcomeUnknown, PreconditionFailed, Unavailable};
+        matches!(self, Self::Unavailable(_) | Self::Store(Busy(_) | Unavailable(_) | OutcomeUnknown(_) | PreconditionFailed))
+    }
+
+    /// Whether the import of other keys can continue.
+    pub(crate) fn affects_one_key(&self) -> bool {
+        use StoreError::{BucketState, Internal, NoSuchUpload, NoSuchVersion, ObjectLock};
+        match self {
+            Self::Store(error) => matches!(error, BucketState(_) | Internal(_) | NoSuchUpload | NoSuchVersion | ObjectLock(_)),
+            _ => true,
+        }
+    }
+
+    /// The error for an S3 client. It never says that something is missing (I3), and does not name the source.
+    pub(crate) fn for_client(self) -> StoreError {
+        use StoreError::{Busy, NoSuchBucket, OutOfSpace, QuotaExceeded, Unavailable};
+        match self {
+            Self::Store(error @ (Busy(_) | Unavailable(_) | NoSuchBucket | OutOfSpace | QuotaExceeded)) => error,
+            Self::Unreadable(_) => StoreError::BucketState("The object is on the source of an import, and cannot be read there."),
+            error => {
+                tracing::debug!(%error, "a request to an importing bucket failed");
+                Unavailable("The bucket is being imported, and its source is not available.".to_owned())
+            }
+        }
+    }
+}
+
+impl From<cairn_types::codec::DecodeError> for ImportError {
+    fn from(error: cairn_types::codec::DecodeError) -> Self {
+        Self::Store(error.into())
+    }
+}

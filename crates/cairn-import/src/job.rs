@@ -1,0 +1,374 @@
+//! The background job. In each round it advances every import that has work by one page of the source's listing.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use cairn_catalog::ListImportedKeys;
+use cairn_store::api::{DeleteTarget, ListEntry, ListScope, ListVersions, StoreError, WriteCondition};
+use cairn_store::jobs::{Context, Job, RateLimiter, Registration, Round};
+use cairn_types::records::{ImportCounts, ImportPass, ImportPhase, ImportProgress, ImportRecord, ImportSurvey};
+use cairn_types::{Backoff, BucketId, ObjectKey, TenantId};
+use futures::future::BoxFuture;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::Instant;
+
+use crate::key::Known;
+use crate::source::Entry;
+use crate::{Import, ImportError, ImportResult, Imports, copy};
+
+/// The job's counters.
+pub mod counters {
+    use cairn_store::jobs::Counter;
+
+    /// The bytes read from sources.
+    pub const BYTES: Counter = Counter("bytes_imported");
+    /// The keys examined.
+    pub const KEYS: Counter = Counter("keys_imported");
+    /// The imports that have been switched and still depend on their source.
+    pub const SWITCHED: Counter = Counter("imports_switched");
+    /// The imports that an error blocks, or whose last pass failed for some keys.
+    pub const FAILING: Counter = Counter("imports_failing");
+}
+
+pub const NAME: &str = "import";
+/// How often the job looks for imports that another gateway has started, and for changes to a running one.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The delay after an error, and after a pass with failures.
+const BACKOFF: Backoff = Backoff { min: Duration::from_secs(1), max: Duration::from_secs(60) };
+const PAGE: u32 = 1000;
+/// The most keys in transfer, for all imports together.
+const KEYS_AT_ONCE: usize = 32;
+const IMPORTS_AT_ONCE: usize = 4;
+/// A round takes no more keys once it has this much to copy, and [`KEYS_AT_ONCE`] keys several times over.
+const ROUND_BYTES: u64 = 8 << 30;
+/// How many pages the survey counts in one round.
+const SURVEY_PAGES: usize = 20;
+
+/// Limits the job's bandwidth, and shows that it makes progress.
+#[derive(Clone)]
+pub struct Pacer {
+    context: Arc<Context>,
+    limiter: Option<Arc<Mutex<(Instant, RateLimiter)>>>,
+}
+
+impl Pacer {
+    pub async fn pace(&self, bytes: u64) {
+        self.context.advance(counters::BYTES, bytes);
+        let delay = self.limiter.as_ref().map(|limiter| {
+            let (origin, limiter) = &mut *limiter.lock();
+            limiter.take(origin.elapsed(), bytes)
+        });
+        if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
+            tokio::time::sleep(delay).await;
+        }
+    }
+}
+
+pub fn registration(imports: &Arc<Imports>) -> Registration {
+    // The imports own the store, which owns the job.
+    let (weak, work) = (Arc::downgrade(imports), imports.work.clone());
+    let create = move |context| Importer {
+        imports: weak.clone(),
+        work: work.clone(),
+        context,
+        transfers: Arc::new(Semaphore::new(KEYS_AT_ONCE)),
+        limiters: Mutex::default(),
+        delays: Mutex::default(),
+    };
+    Registration::new(NAME, POLL_INTERVAL, create).lease("import").progress(counters::KEYS).pausable().cancellable()
+}
+
+struct Importer {
+    imports: Weak<Imports>,
+    work: Arc<Notify>,
+    context: Arc<Context>,
+    transfers: Arc<Semaphore>,
+    /// The imports from one remote share their limit.
+    #[allow(clippy::type_complexity, reason = "a map of one kind of value")]
+    limiters: Mutex<HashMap<(String, u64), Arc<Mutex<(Instant, RateLimiter)>>>>,
+    delays: Mutex<HashMap<BucketId, Delay>>,
+}
+
+/// The backoff of one import. An administrator's request ends it.
+struct Delay {
+    requested: u64,
+    length: Duration,
+    until: Instant,
+}
+
+impl Job for Importer {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let Some(imports) = self.imports.upgrade() else { return Ok(false) };
+            let mut all = imports.all().await?;
+            if !all.is_empty() && !self.context.has_lease().await? {
+                all.clear();
+            }
+            let is_failing = |progress: &ImportProgress| {
+                progress.error.is_some() || progress.finished.as_ref().is_some_and(|pass| pass.counts.failed > 0)
+            };
+            self.context.set(counters::FAILING, all.iter().filter(|(_, progress)| is_failing(progress)).count() as u64);
+            let steps: Vec<_> = all.into_iter().map(|(id, progress)| self.step(&imports, id, progress)).collect();
+            let steps: Vec<_> = stream::iter(steps).buffer_unordered(IMPORTS_AT_ONCE).collect().await;
+            self.context
+                .set(counters::SWITCHED, steps.iter().filter(|(phase, _)| *phase == ImportPhase::Switched).count() as u64);
+            Ok(steps.iter().any(|(_, has_more)| *has_more))
+        })
+    }
+
+    fn wait_for_work(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(self.work.notified())
+    }
+}
+
+impl Importer {
+    /// Advances one import. Returns its phase, and whether it has more work now.
+    async fn step(&self, imports: &Imports, id: BucketId, progress: ImportProgress) -> (ImportPhase, bool) {
+        let (requested, mut phase) = (progress.requested, ImportPhase::Closed);
+        let stepped = async {
+            let stored = imports.stored(id).await?;
+            phase = stored.as_ref().map_or(phase, |(_, record)| record.phase);
+            if self.delays.lock().get(&id).is_some_and(|delay| delay.requested == requested && delay.until > Instant::now()) {
+                return Ok(false);
+            }
+            match stored {
+                Some((bucket, _)) if bucket.tenant == TenantId::TRASH => Ok(false),
+                Some(_) if phase == ImportPhase::Cancelled => delete_copy(imports, id).await.map(|()| true),
+                Some((bucket, record)) if phase != ImportPhase::Closed => {
+                    let Some(pass) = due_pass(phase, &progress) else { return Ok(false) };
+                    let import = Import { pacer: Some(self.pacer(&record)), ..imports.open(bucket, record.clone()).await? };
+                    tokio::select! {
+                        advanced = self.advance(imports, Arc::new(import), pass, &progress) => advanced,
+                        () = record_changed(imports, id, &record) => Ok(true),
+                    }
+                }
+                _ => {
+                    let store = imports.store(id.database())?;
+                    match copy::abort_uploads(store, id).await {
+                        Ok(()) | Err(ImportError::Store(StoreError::NoSuchBucket)) => Ok(store.forget_import(id).await?),
+                        Err(error) => Err(error),
+                    }
+                }
+            }
+        };
+        let has_more = match Box::pin(stepped).await {
+            Ok(has_more) => has_more,
+            // The phase has changed.
+            Err(ImportError::Store(StoreError::PreconditionFailed)) => true,
+            Err(error) => {
+                self.context.record_error(&error);
+                self.delay(id, requested);
+                let error = Some((error.to_string(), !error.is_transient()));
+                let note = |stored: &mut ImportProgress| {
+                    if stored.requested == requested {
+                        stored.error.clone_from(&error);
+                    }
+                };
+                if let Ok(store) = imports.store(id.database()) {
+                    let _ = store.change_import(id, note).await;
+                }
+                false
+            }
+        };
+        (phase, has_more)
+    }
+
+    fn delay(&self, id: BucketId, requested: u64) {
+        let mut delays = self.delays.lock();
+        let length =
+            BACKOFF.after(delays.get(&id).filter(|last| last.requested == requested).map_or(Duration::ZERO, |last| last.length));
+        delays.insert(id, Delay { requested, length, until: Instant::now() + length });
+    }
+
+    fn pacer(&self, record: &ImportRecord) -> Pacer {
+        let limiter = record.bytes_per_second.map(|rate| {
+            let new = || Arc::new(Mutex::new((Instant::now(), RateLimiter::new(rate, rate / 4))));
+            self.limiters.lock().entry((record.remote.clone(), rate)).or_insert_with(new).clone()
+        });
+        Pacer { context: self.context.clone(), limiter }
+    }
+
+    /// Works through one page of a pass, and stores the progress.
+    async fn advance(
+        &self,
+        imports: &Imports,
+        import: Arc<Import>,
+        mut pass: ImportPass,
+        before: &ImportProgress,
+    ) -> ImportResult<bool> {
+        let id = import.bucket.id;
+        if pass.phase == ImportPhase::Copying && pass.position.is_none() {
+            copy::abort_uploads(&import.store, id).await?;
+        }
+        let survey = async {
+            let survey = import.survey(before.survey.clone()).await?;
+            import.store.change_import(id, |progress| progress.survey = survey.clone()).await?;
+            ImportResult::Ok(())
+        };
+        // The survey is only an estimate, so the pass does not depend on it.
+        let (paged, _) = tokio::join!(self.page(&import, &mut pass), survey);
+        paged?;
+        let (is_finished, ImportCounts { failed, imported, versions, bytes, .. }) = (pass.position.is_none(), pass.counts);
+        let is_second =
+            before.finished.as_ref().is_some_and(|last| last.phase == ImportPhase::Switched && last.counts.failed == 0);
+        if is_finished && pass.phase == ImportPhase::Switched && is_second && failed + imported == 0 {
+            // Until the next commit, the status must not show the previous pass as the last one.
+            import.store.change_import(id, |progress| progress.finished = None).await?;
+            copy::abort_uploads(&import.store, id).await?;
+            imports.change_record(id, ImportPhase::Switched, |record| record.phase = ImportPhase::Complete).await?;
+        }
+        let save = |progress: &mut ImportProgress| {
+            (progress.error, progress.running) = (None, Some(pass.clone()));
+            if is_finished {
+                progress.finished = progress.running.take();
+                progress.survey = ImportSurvey { position: None, is_finished, versions, bytes };
+            }
+        };
+        import.store.change_import(id, save).await?;
+        if is_finished && failed > 0 {
+            self.delay(id, pass.request);
+        }
+        Ok(true)
+    }
+
+    /// Merges a page of the source's listing with the key records, and imports the keys that differ.
+    async fn page(&self, import: &Arc<Import>, pass: &mut ImportPass) -> ImportResult<()> {
+        let after = pass.position.clone();
+        let request = ListImportedKeys { bucket: import.bucket.id, only_reported: false, after: after.clone(), limit: PAGE };
+        let records = import.store.list_imported_keys(request).await?;
+        let listed = import.source.page("", None, after.as_deref(), PAGE).await?;
+        let last_record = records.entries.last().filter(|_| records.is_truncated).map(|(key, _)| key.as_str().to_owned());
+        let mut through = last_record.into_iter().chain(listed.through).min();
+        let mut keys: BTreeMap<ObjectKey, Known> = BTreeMap::new();
+        for (key, record) in records.entries {
+            keys.insert(key.clone(), Known { key, record: Some(record), versions: None });
+        }
+        for (key, versions) in listed.entries.into_iter().filter_map(Entry::into_key) {
+            keys.entry(key.clone()).or_insert(Known { key, record: None, versions: None }).versions = Some(versions);
+        }
+        keys.retain(|key, _| through.as_deref().is_none_or(|through| key.as_str() <= through));
+
+        let (mut counts, mut work, mut work_bytes) = (pass.counts, Vec::new(), 0);
+        for known in keys.into_values() {
+            let versions = known.versions.as_deref().unwrap_or_default();
+            let bytes = versions.iter().fold(0, |sum: u64, version| sum.saturating_add(version.length));
+            (counts.versions, counts.bytes) = (counts.versions + versions.len() as u64, counts.bytes.saturating_add(bytes));
+            if import.is_unchanged(&known) {
+                count(&mut counts, &known);
+                self.context.advance(counters::KEYS, 1);
+                continue;
+            }
+            work_bytes = bytes.saturating_add(work_bytes);
+            let is_last = work_bytes > ROUND_BYTES && work.len() >= 4 * KEYS_AT_ONCE;
+            through = is_last.then(|| known.key.as_str().to_owned()).or(through);
+            work.push(known);
+            if is_last {
+                break;
+            }
+        }
+        // Each key has its own task, so that hashing and encryption use all cores. Dropping the set cancels them.
+        let mut tasks = tokio::task::JoinSet::new();
+        for known in work {
+            let (import, transfers, context) = (import.clone(), self.transfers.clone(), self.context.clone());
+            tasks.spawn(async move {
+                let _permit = transfers.acquire().await;
+                Box::pin(import.import_or_report(known)).await.inspect(|_| context.advance(counters::KEYS, 1))
+            });
+        }
+        while let Some(joined) = tasks.join_next().await {
+            let (known, is_imported) = joined.map_err(|error| StoreError::Internal(error.to_string()))??;
+            counts.imported += u64::from(is_imported);
+            count(&mut counts, &known);
+        }
+        (pass.position, pass.counts) = (through, counts);
+        Ok(())
+    }
+}
+
+fn count(counts: &mut ImportCounts, known: &Known) {
+    let Some(record) = &known.record else { return };
+    counts.unverified += u64::from(record.is_unverified);
+    counts.unreadable += u64::from(record.unreadable.is_some());
+    counts.failed += u64::from(record.failure.is_some());
+    counts.changed += u64::from(record.has_changed);
+}
+
+/// The pass to continue or to start, if there is one.
+fn due_pass(phase: ImportPhase, progress: &ImportProgress) -> Option<ImportPass> {
+    let is_done =
+        |last: &ImportPass| phase != ImportPhase::Switched && last.request == progress.requested && last.counts.failed == 0;
+    let new = ImportPass { phase, request: progress.requested, position: None, counts: ImportCounts::default() };
+    // The first request follows the bucket's configuration.
+    let is_due = progress.requested > 0 && !progress.finished.as_ref().is_some_and(is_done);
+    progress.running.clone().filter(|running| running.phase == phase).or(is_due.then_some(new))
+}
+
+/// Completes when an administrator has changed an import, so that a slow page does not delay a switch or a new limit.
+async fn record_changed(imports: &Imports, id: BucketId, record: &ImportRecord) {
+    loop {
+        let _ = tokio::time::timeout(POLL_INTERVAL, imports.work.notified()).await;
+        let is_same = |found: &ImportRecord| {
+            let is_own_change = (record.phase, found.phase) == (ImportPhase::Switched, ImportPhase::Complete);
+            is_own_change
+                || ImportRecord { documents: record.documents.clone(), notes: record.notes.clone(), ..found.clone() } == *record
+        };
+        if imports.stored(id).await.is_ok_and(|stored| !stored.is_some_and(|(_, found)| is_same(&found))) {
+            return;
+        }
+    }
+}
+
+/// Deletes one page of a cancelled import's versions, and at the end its bucket. No version is locked (I5).
+async fn delete_copy(imports: &Imports, bucket: BucketId) -> ImportResult<()> {
+    let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit: PAGE };
+    let page = imports.front.list_versions(ListVersions { scope, after: None }).await?;
+    if page.entries.is_empty() {
+        copy::abort_uploads(imports.store(bucket.database())?, bucket).await?;
+        return Ok(imports.front.delete_bucket(bucket).await?);
+    }
+    let targets = page.entries.into_iter().filter_map(|entry| {
+        let ListEntry::Item(version) = entry else { return None };
+        let version_id = Some(version.row.version_id());
+        Some(DeleteTarget { key: version.key, version_id, condition: WriteCondition::None, bypasses_governance: false })
+    });
+    let results = imports.front.delete_objects(bucket, targets.collect()).await?;
+    Ok(stream::iter(results).try_for_each(|_| std::future::ready(Ok(()))).await?)
+}
+
+impl Import {
+    /// Imports a key, or records why that fails. Returns whether it was copied or settled without a change after the switch.
+    async fn import_or_report(&self, mut known: Known) -> ImportResult<(Known, bool)> {
+        let was_settled = known.record.as_ref().is_some_and(|record| record.is_settled);
+        let mut result = self.import_key(&mut known).await;
+        if result.as_ref().is_err_and(ImportError::affects_one_key) {
+            // An outage of the source fails the whole page here, and is not recorded for each key.
+            self.source.page("", None, None, 1).await?;
+            result = self.import_key(&mut known).await;
+        }
+        match &result {
+            Err(error) if error.affects_one_key() => self.record_failure(&mut known, error).await?,
+            Err(error) => return Err(error.clone()),
+            Ok(()) => {}
+        }
+        let has_changed = known.record.as_ref().is_some_and(|record| record.has_changed);
+        Ok((known, result.is_ok() && !was_settled && !has_changed))
+    }
+
+    /// Counts some more pages of the source.
+    async fn survey(&self, mut survey: ImportSurvey) -> ImportResult<ImportSurvey> {
+        for _ in 0..SURVEY_PAGES {
+            if survey.is_finished {
+                break;
+            }
+            let page = self.source.page("", None, survey.position.as_deref(), PAGE).await?;
+            for version in page.entries.into_iter().filter_map(Entry::into_key).flat_map(|(_, versions)| versions) {
+                (survey.versions, survey.bytes) = (survey.versions + 1, survey.bytes.saturating_add(version.length));
+            }
+            (survey.is_finished, survey.position) = (page.through.is_none(), page.through);
+        }
+        Ok(survey)
+    }
+}

@@ -1,0 +1,250 @@
+//! Makes one key equal to the source's, and settles it after the switch (I1, I2, I4). The job and clients' writes both use this.
+
+use std::collections::HashMap;
+
+use cairn_catalog::{IMPORT_STEPS_MAX, ImportedVersion, KeyImport, VersionAttributes};
+use cairn_store::api::{ListEntry, ListScope, ListVersions, ListedRow, ObjectStore as _, StoreError, VersionPosition};
+use cairn_types::records::{ImportPhase, ImportedKeyRecord};
+use cairn_types::{ObjectKey, VersionId};
+use xxhash_rust::xxh3::Xxh3;
+
+use crate::source::SourceVersion;
+use crate::{Import, ImportError, ImportResult};
+
+/// How often an import starts over because another gateway imports the same key. Each time, that gateway has made progress.
+const ATTEMPTS_MAX: u32 = 20;
+/// The source's `Date` header has whole seconds.
+const CLOCK_RESOLUTION_MS: u64 = 1000;
+
+/// A key whose record was read before its versions on the source (I2).
+pub struct Known {
+    pub key: ObjectKey,
+    pub record: Option<ImportedKeyRecord>,
+    /// Newest first. `None` if the listing had no entry, which a lookup must confirm.
+    pub versions: Option<Vec<SourceVersion>>,
+}
+
+/// The commits to one key. Removals and updates are collected, and go with the next commit.
+struct Steps<'a> {
+    import: &'a Import,
+    key: &'a ObjectKey,
+    /// The stored record.
+    stored: &'a mut Option<ImportedKeyRecord>,
+    /// The record that the next commit writes.
+    record: ImportedKeyRecord,
+    remove: Vec<VersionId>,
+    update: Vec<(VersionId, VersionAttributes)>,
+}
+
+impl Steps<'_> {
+    fn next(&mut self) -> KeyImport {
+        let is_empty = self.record == ImportedKeyRecord { digest: Some(self.import.digest(&[])), ..ImportedKeyRecord::default() };
+        KeyImport {
+            bucket: self.import.bucket.id,
+            key: self.key.clone(),
+            phase: self.import.record.phase,
+            revision: self.stored.as_ref().map(|stored| stored.revision),
+            remove: std::mem::take(&mut self.remove),
+            update: std::mem::take(&mut self.update),
+            record: (!is_empty).then(|| self.record.clone()),
+        }
+    }
+
+    /// Commits what has been collected, and then a delete marker in the place of this version.
+    async fn commit(&mut self, marker: Option<&SourceVersion>) -> ImportResult<()> {
+        let marker = marker.map(|marker| ImportedVersion { id: marker.id, last_modified: marker.last_modified, object: None });
+        *self.stored = self.import.store.import_key(self.next(), marker).await?;
+        Ok(())
+    }
+
+    async fn commit_if_full(&mut self) -> ImportResult<()> {
+        if self.remove.len().max(self.update.len()) < IMPORT_STEPS_MAX { Ok(()) } else { self.commit(None).await }
+    }
+}
+
+impl Import {
+    /// The digest of a key's listing.
+    fn digest(&self, versions: &[SourceVersion]) -> [u8; 16] {
+        let mut hasher = Xxh3::new();
+        for SourceVersion { id, last_modified, is_marker, length, etag, .. } in versions {
+            let etag = if self.record.hides_etags { "" } else { etag };
+            hasher.update(format!("{id} {} {is_marker} {length} {etag}\n", last_modified.0).as_bytes());
+        }
+        hasher.digest128().to_be_bytes()
+    }
+
+    /// Whether a pass has nothing to do for this key.
+    pub(crate) fn is_unchanged(&self, Known { record, versions, .. }: &Known) -> bool {
+        let digest = Some(self.digest(versions.as_deref().unwrap_or_default()));
+        record.as_ref().is_some_and(|record| {
+            let is_final = record.is_settled || self.record.phase == ImportPhase::Copying;
+            is_final && record.failure.is_none() && (record.digest == digest || (record.is_settled && record.has_changed))
+        })
+    }
+
+    /// Imports a key, or compares a settled one with the source. `known.record` follows the commits.
+    pub(crate) async fn import_key(&self, known: &mut Known) -> ImportResult<()> {
+        let was_settled = known.record.as_ref().is_some_and(|record| record.is_settled);
+        for _ in 0..ATTEMPTS_MAX {
+            let is_final = was_settled || self.record.phase == ImportPhase::Complete;
+            let versions = match known.versions.take().filter(|_| !is_final) {
+                Some(versions) => versions,
+                None => self.source.versions(&known.key).await?,
+            };
+            let record = known.record.clone().unwrap_or_default();
+            let (key, stored) = (&known.key, &mut known.record);
+            let mut steps = Steps { import: self, key, stored, record, remove: Vec::new(), update: Vec::new() };
+            let result =
+                if is_final { self.compare(&mut steps, &versions).await } else { self.mirror(&mut steps, &versions).await };
+            // An error may also stem from another gateway's commit, such as a version that it has replaced.
+            let Err(error) = result else { return Ok(()) };
+            let mut found = self.store.imported_keys(self.bucket.id, std::slice::from_ref(&known.key)).await?;
+            let record = found.records.pop().flatten();
+            if found.phase != self.record.phase {
+                return Err(StoreError::PreconditionFailed.into());
+            } else if record == known.record {
+                return Err(error);
+            }
+            known.record = record;
+            if !was_settled && known.record.as_ref().is_some_and(|record| record.is_settled) {
+                return Ok(());
+            }
+        }
+        Err(StoreError::Busy("another gateway is importing the key".to_owned()).into())
+    }
+
+    /// Stores why a key could not be imported.
+    pub(crate) async fn record_failure(&self, known: &mut Known, error: &ImportError) -> ImportResult<()> {
+        let record = ImportedKeyRecord { failure: Some(error.to_string()), ..known.record.clone().unwrap_or_default() };
+        let (key, stored) = (&known.key, &mut known.record);
+        Steps { import: self, key, stored, record, remove: Vec::new(), update: Vec::new() }.commit(None).await
+    }
+
+    async fn compare(&self, steps: &mut Steps<'_>, versions: &[SourceVersion]) -> ImportResult<()> {
+        let record = &mut steps.record;
+        record.has_changed |= *record.digest.get_or_insert(self.digest(&[])) != self.digest(versions);
+        (record.is_settled, record.failure) = (true, None);
+        if steps.stored.as_ref() == Some(&steps.record) { Ok(()) } else { steps.commit(None).await }
+    }
+
+    async fn mirror(&self, steps: &mut Steps<'_>, newest_first: &[SourceVersion]) -> ImportResult<()> {
+        let (key, settles) = (steps.key, self.record.phase == ImportPhase::Switched);
+        let source: Vec<&SourceVersion> = newest_first.iter().rev().collect();
+        (steps.record.digest, steps.record.unreadable, steps.record.revision) = (None, None, 0);
+        let (kept, next) = self.remove_outdated(steps, &source).await?;
+        steps.record.is_unverified &= !kept.is_empty();
+        let mut has_versions = !kept.is_empty();
+        for version in kept.into_iter().filter(|version| settles && !version.is_marker) {
+            let id = version.source_id.as_deref();
+            let described = self.describe(key.as_str(), id, &self.source.head(key.as_str(), id).await?).await?;
+            steps.update.push((version.id, described.attributes));
+            steps.commit_if_full().await?;
+        }
+        let finish = |record: &mut ImportedKeyRecord| {
+            let is_late = |version: &SourceVersion| {
+                self.record.switched.is_some_and(|switched| version.last_modified.0 > switched.0 + CLOCK_RESOLUTION_MS)
+            };
+            (record.digest, record.is_settled, record.failure) = (Some(self.digest(newest_first)), settles, None);
+            record.has_changed = newest_first.iter().any(is_late);
+        };
+        let mut newest_unreadable = None;
+        for (index, version) in source.iter().enumerate().skip(next) {
+            let is_last = index + 1 == source.len();
+            let copied = match if version.is_marker { Ok(None) } else { self.copy(key, version).await.map(Some) } {
+                Err(ImportError::Unreadable(why)) => {
+                    steps.record.unreadable = Some(format!("the version {} was left out, because {why}", version.id));
+                    newest_unreadable = is_last.then_some(*version);
+                    continue;
+                }
+                copied => copied?,
+            };
+            if version.id == VersionId::Null {
+                steps.record.null_digest = Some(self.digest(std::slice::from_ref(*version)));
+            }
+            steps.record.is_unverified |= copied.as_ref().is_some_and(|copied| !copied.is_verified);
+            if is_last {
+                finish(&mut steps.record);
+            }
+            match copied {
+                Some(copied) => *steps.stored = self.commit(steps.next(), version, copied).await?,
+                None => steps.commit(Some(version)).await?,
+            }
+            if is_last {
+                return Ok(());
+            }
+            has_versions = true;
+        }
+        finish(&mut steps.record);
+        // An older version must not become current in the place of one that was left out.
+        steps.commit(newest_unreadable.filter(|_| settles && has_versions)).await
+    }
+
+    /// Removes local versions until the rest is the start of `source`, apart from unreadable ones. Returns that rest, and the index
+    /// of the first version to append.
+    async fn remove_outdated<'a>(
+        &self,
+        steps: &mut Steps<'_>,
+        source: &[&'a SourceVersion],
+    ) -> ImportResult<(Vec<&'a SourceVersion>, usize)> {
+        // Every commit of a version also writes the record.
+        let local = if steps.stored.is_some() { self.local_versions(steps.key).await? } else { Vec::new() };
+        let positions: HashMap<_, _> =
+            source.iter().enumerate().map(|(index, version)| (version.id, (index, *version))).collect();
+        let (key, mut kept, mut next, mut is_in_order) = (steps.key.as_str(), Vec::new(), 0, true);
+        for row in local.iter().rev() {
+            let id = row.version_id();
+            match positions.get(&id) {
+                None => self.source.confirm_gone(key, id).await?,
+                // SeaweedFS changes a version's date and headers with its lock.
+                Some((_, version)) if matches!(row, ListedRow::Version(own) if own.last_modified != version.last_modified) => {}
+                Some((_, null)) if id == VersionId::Null && !self.is_copy_of(&steps.record, null) => {}
+                Some(&(index, version)) => {
+                    while let Some(missing) = source.get(next).filter(|_| is_in_order && next < index) {
+                        match self.source.unreadable(key, missing).await? {
+                            Some(why) => {
+                                steps.record.unreadable = Some(format!("the version {} was left out, because {why}", missing.id));
+                            }
+                            None => break,
+                        }
+                        next += 1;
+                    }
+                    is_in_order &= next == index;
+                    if is_in_order {
+                        kept.push(version);
+                        next += 1;
+                        continue;
+                    }
+                }
+            }
+            steps.remove.push(id);
+            steps.commit_if_full().await?;
+        }
+        Ok((kept, next))
+    }
+
+    /// Whether the local `null` version is known to be this one. Without its ETag, a date in whole seconds does not prove that.
+    fn is_copy_of(&self, record: &ImportedKeyRecord, null: &SourceVersion) -> bool {
+        let is_ambiguous = self.record.hides_etags && null.last_modified.0.is_multiple_of(1000);
+        record.null_digest == Some(self.digest(std::slice::from_ref(null))) && !(is_ambiguous && self.record.switched.is_some())
+    }
+
+    /// The key's local versions, newest first.
+    async fn local_versions(&self, key: &ObjectKey) -> ImportResult<Vec<ListedRow>> {
+        let mut rows: Vec<ListedRow> = Vec::new();
+        loop {
+            let limit = if rows.is_empty() { 4 } else { 1000 };
+            let scope = ListScope { bucket: self.bucket.id, prefix: key.as_str().to_owned(), delimiter: None, limit };
+            let after = rows.last().map(|last| VersionPosition::Version(key.clone(), last.version_id()));
+            let page = self.store.list_versions(ListVersions { scope, after }).await?;
+            for entry in page.entries {
+                match entry {
+                    ListEntry::Item(version) if version.key == *key => rows.push(version.row),
+                    _ => return Ok(rows),
+                }
+            }
+            if !page.is_truncated {
+                return Ok(rows);
+            }
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Previews an import, one page of the source's listing at a time. It changes nothing.
+
+use cairn_admin_api::{ImportPlan, ImportedKey};
+use cairn_s3::xml::reader;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use crate::source::{Entry, Source};
+use crate::{Destination, ImportError, ImportResult, Imports};
+
+const PAGE: u32 = 1000;
+const CHECKS_AT_ONCE: usize = 16;
+
+impl Imports {
+    /// Counts the page after a marker. With `checks`, it also reads a byte of each version. The first page has the notes.
+    pub async fn plan(&self, to: &Destination, after: Option<&str>, checks: bool) -> ImportResult<ImportPlan> {
+        let mut plan = ImportPlan::default();
+        let source = Source::new(self.service(&to.remote).await?, to.name.as_str());
+        if after.is_none() {
+            plan.notes = self.read_configuration(to).await?.1.notes;
+            match self.existing(to).await {
+                Err(ImportError::Conflict(problem)) => plan.problem = Some(problem),
+                found => drop(found?),
+            }
+            let uploads = source.document("", &[("uploads", Some("")), ("max-uploads", Some("1"))]).await?;
+            let uploads = uploads.ok().and_then(|(_, document)| reader::parse(&document, "ListMultipartUploadsResult").ok());
+            if uploads.is_some_and(|root| root.child("Upload").is_some()) {
+                plan.notes.push("Open multipart uploads do not move".to_owned());
+            }
+        }
+        let page = source.page("", None, after, PAGE).await?;
+        let keys: Vec<_> = page.entries.into_iter().filter_map(Entry::into_key).collect();
+        let mut probes = Vec::new();
+        for (key, version) in keys.iter().flat_map(|(key, versions)| versions.iter().map(move |version| (key, version))) {
+            *if version.is_marker { &mut plan.delete_markers } else { &mut plan.versions } += 1;
+            plan.bytes = plan.bytes.saturating_add(version.length);
+            if checks && !version.is_marker {
+                let source = &source;
+                probes.push(async move {
+                    let (failure, unreadable) = match source.unreadable(key.as_str(), version).await {
+                        Ok(why) => (None, why.map(|why| format!("the version {} would be left out, because {why}", version.id))),
+                        Err(ImportError::Invalid(failure)) => (Some(failure), None),
+                        Err(error) => return Err(error),
+                    };
+                    Ok(ImportedKey { key: key.as_str().to_owned(), failure, unreadable, changed: false, unverified: false })
+                });
+            }
+        }
+        plan.checked_versions = probes.len() as u64;
+        plan.keys = stream::iter(probes).buffered(CHECKS_AT_ONCE).try_collect().await?;
+        plan.keys.retain(|key| key.failure.is_some() || key.unreadable.is_some());
+        plan.next = page.through;
+        Ok(plan)
+    }
+}

@@ -1,0 +1,106 @@
+//! Translates a bucket policy. What has no exact translation allows less, and never more.
+
+use cairn_policy::Policy;
+use cairn_store::api::BucketConfigChange;
+use serde_json::{Value, json};
+
+/// Returns the change that stores the policy, or `None` if no statement remains.
+pub fn translate(text: &str, bucket: &str, blocks_public: bool, notes: &mut Vec<String>) -> Option<BucketConfigChange> {
+    let source: Value = serde_json::from_str(text).unwrap_or_default();
+    let document = |statements: &[Value]| {
+        json!({ "Version": source.get("Version").cloned().unwrap_or(json!("2008-10-17")), "Statement": statements }).to_string()
+    };
+    let parse = |statements: &[Value]| Policy::parse_bucket_policy(&document(statements), bucket);
+    let statements = match source.get("Statement") {
+        Some(Value::Array(statements)) => statements.clone(),
+        Some(statement) => vec![statement.clone()],
+        // A policy that cannot be read may deny anything.
+        None => vec![Value::Null],
+    };
+    let arn = format!("arn:aws:s3:::{bucket}");
+    let deny_all = json!({ "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": [arn, format!("{arn}/*")] });
+    let mut kept = Vec::new();
+    for (number, statement) in (1..).zip(&statements) {
+        let problem = match parse(std::slice::from_ref(statement)) {
+            Err(error) => error.to_string(),
+            Ok(_) if !is_about_everyone(statement) => "it names accounts of the source".to_owned(),
+            Ok(policy) if policy.is_public() && blocks_public => "Block Public Access forbids it".to_owned(),
+            Ok(_) => {
+                kept.push(statement.clone());
+                continue;
+            }
+        };
+        if statement["Effect"] == "Allow" {
+            notes.push(format!("Statement {number} of the policy is left out: {problem}"));
+            continue;
+        }
+        notes.push(format!("Statement {number} of the policy now denies more, so correct it: {problem}"));
+        let mut broader = deny_all.clone();
+        for (field, opposite) in [("Action", "NotAction"), ("Resource", "NotResource"), ("Condition", "Condition")] {
+            let mut candidate = broader.clone();
+            if let Some((fields, name)) =
+                candidate.as_object_mut().zip([field, opposite].into_iter().find(|name| statement.get(name).is_some()))
+            {
+                fields.remove(field);
+                fields.insert(name.to_owned(), statement[name].clone());
+            }
+            let names_accounts = field == "Condition" && names_accounts(&candidate);
+            if !names_accounts && parse(std::slice::from_ref(&candidate)).is_ok() {
+                broader = candidate;
+            }
+        }
+        kept.push(broader);
+    }
+    let text = if kept == statements { text.to_owned() } else { document(&kept) };
+    let fallback = document(&[deny_all]);
+    [text, document(&kept), fallback.clone()].into_iter().filter(|_| !kept.is_empty()).find_map(|text| {
+        let policy = Policy::parse_bucket_policy(&text, bucket).ok()?;
+        if text == fallback && kept.len() > 1 {
+            notes.push("The policy is too large, and now denies everything, so correct it".to_owned());
+        }
+        Some(policy.bucket_change(&text))
+    })
+}
+
+/// Whether a statement means the same for the accounts of any service.
+fn is_about_everyone(statement: &Value) -> bool {
+    let principal = statement["Principal"].get("AWS").unwrap_or(&statement["Principal"]);
+    (*principal == json!("*") || *principal == json!(["*"])) && !names_accounts(statement)
+}
+
+fn names_accounts(statement: &Value) -> bool {
+    let text = statement.to_string().to_ascii_lowercase();
+    ["aws:principal", "aws:userid", "aws:username", "aws:sourceaccount", "aws:sourcearn"].iter().any(|key| text.contains(key))
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_types::codec::Record as _;
+    use cairn_types::records::PolicyRecord;
+
+    use super::*;
+
+    fn translated(statements: &Value, blocks_public: bool) -> (Value, usize) {
+        let (text, mut notes) = (json!({ "Version": "2012-10-17", "Statement": statements }).to_string(), Vec::new());
+        let stored = translate(&text, "data", blocks_public, &mut notes)
+            .map(|change| PolicyRecord::decode(&change.value.unwrap()).unwrap());
+        (
+            stored.map_or(Value::Null, |stored| serde_json::from_str::<Value>(&stored.text).unwrap()["Statement"].take()),
+            notes.len(),
+        )
+    }
+
+    #[test]
+    fn a_translated_policy_never_allows_more() {
+        let statement = |effect: &str, principal: Value, action: &str| json!({ "Effect": effect, "Principal": principal, "Action": action, "Resource": "arn:aws:s3:::data/a/*" });
+        let public = statement("Allow", json!({ "AWS": ["*"] }), "s3:GetObject");
+        let user = json!({ "AWS": "arn:aws:iam::111122223333:root" });
+        assert_eq!(translated(&json!([public]), false), (json!([public]), 0));
+        assert_eq!(translated(&json!([public]), true), (Value::Null, 1));
+        assert_eq!(translated(&json!([public, statement("Allow", user.clone(), "s3:PutObject")]), false), (json!([public]), 1));
+        let everyone = statement("Deny", json!("*"), "s3:DeleteObject");
+        assert_eq!(translated(&json!([statement("Deny", user, "s3:DeleteObject")]), false), (json!([everyone]), 1));
+        let anything = statement("Deny", json!("*"), "s3:*");
+        assert_eq!(translated(&json!([statement("Deny", json!("*"), "s3:Unheard")]), false), (json!([anything]), 1));
+    }
+}

@@ -1,0 +1,260 @@
+//! Lists a switched bucket: settled keys from the catalog, and all others from the source (I3, R2).
+
+use std::collections::{BTreeMap, HashMap};
+
+use cairn_store::api::{
+    ListEntry, ListObjects, ListPosition, ListScope, ListVersions, ListedObject, ListedRow, ListedVersion, ObjectPage, Page,
+    VersionPage, VersionPosition,
+};
+use cairn_types::records::{ImportPhase, MarkerRecord, VersionSummary};
+use cairn_types::{CatalogTime, ETag, ObjectKey};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use super::read::NO_SEQUENCE;
+use crate::source::{Entry, SourceVersion};
+use crate::{Import, ImportError, ImportResult};
+
+/// How many keys or common prefixes are checked on the source at once.
+const CHECKS_AT_ONCE: usize = 16;
+const PAGE_MAX: u32 = 1000;
+
+type Listed = ListEntry<ListedVersion>;
+
+/// What to list.
+#[derive(Clone)]
+struct Listing {
+    scope: ListScope,
+    /// Whether to list only current versions.
+    is_current: bool,
+}
+
+fn name(entry: &Listed) -> &str {
+    match entry {
+        ListEntry::Item(version) => version.key.as_str(),
+        ListEntry::Prefix(prefix) => prefix,
+    }
+}
+
+fn position(entry: &Listed) -> VersionPosition {
+    match entry {
+        ListEntry::Item(version) => VersionPosition::Version(version.key.clone(), version.row.version_id()),
+        ListEntry::Prefix(prefix) => VersionPosition::Name(ListPosition::Prefix(prefix.clone())),
+    }
+}
+
+/// Converts a key's versions, of which the first `skipped` are on earlier pages.
+fn rows(key: &ObjectKey, versions: Vec<SourceVersion>, skipped: usize, is_current: bool) -> Vec<Listed> {
+    let shown = versions
+        .into_iter()
+        .enumerate()
+        .skip(skipped)
+        .filter(|(index, version)| !is_current || (*index == 0 && !version.is_marker));
+    let convert =
+        |(index, SourceVersion { id, last_modified, is_marker, length, etag, storage_class, .. }): (usize, SourceVersion)| {
+            let (sequence, created) = (NO_SEQUENCE, CatalogTime(0));
+            let etag = SourceVersion::parse_etag(&etag).unwrap_or(ETag::of_bytes([0; 16]));
+            let row = if is_marker {
+                ListedRow::Marker(MarkerRecord { sequence, id, last_modified, created })
+            } else {
+                ListedRow::Version(VersionSummary {
+                    sequence,
+                    id,
+                    last_modified,
+                    created,
+                    length,
+                    etag,
+                    checksum: None,
+                    storage_class,
+                })
+            };
+            ListEntry::Item(ListedVersion { key: key.clone(), is_latest: index == 0, row })
+        };
+    shown.map(convert).collect()
+}
+
+impl Listing {
+    /// The common prefix that a name falls into.
+    fn folder<'a>(&self, name: &'a str) -> Option<&'a str> {
+        let delimiter = self.scope.delimiter.as_deref().filter(|delimiter| !delimiter.is_empty())?;
+        let offset = name.strip_prefix(&self.scope.prefix)?.find(delimiter)?;
+        name.get(..self.scope.prefix.len() + offset + delimiter.len())
+    }
+
+    /// The source's marker for a position.
+    fn marker(&self, after: &VersionPosition) -> String {
+        let (name, is_prefix) = match after {
+            VersionPosition::Version(key, _) => (key.as_str(), false),
+            VersionPosition::Name(ListPosition::Key(key)) => (key.as_str(), false),
+            VersionPosition::Name(ListPosition::Prefix(prefix)) => (prefix.as_str(), true),
+        };
+        self.folder(name).or(is_prefix.then_some(name)).map_or_else(|| name.to_owned(), |folder| format!("{folder}{}", char::MAX))
+    }
+}
+
+impl Import {
+    pub(super) async fn list_objects(self, request: ListObjects) -> ImportResult<ObjectPage> {
+        let page =
+            self.list(Listing { scope: request.scope, is_current: true }, request.after.map(VersionPosition::Name)).await?;
+        let entries = page.entries.into_iter().filter_map(|entry| match entry {
+            ListEntry::Item(ListedVersion { key, row: ListedRow::Version(version), .. }) => {
+                Some(ListEntry::Item(ListedObject { key, version }))
+            }
+            ListEntry::Item(_) => None,
+            ListEntry::Prefix(prefix) => Some(ListEntry::Prefix(prefix)),
+        });
+        Ok(Page { entries: entries.collect(), is_truncated: page.is_truncated })
+    }
+
+    pub(super) async fn list_versions(self, request: ListVersions) -> ImportResult<VersionPage> {
+        self.list(Listing { scope: request.scope, is_current: false }, request.after).await
+    }
+
+    async fn list(&self, mut listing: Listing, mut after: Option<VersionPosition>) -> ImportResult<VersionPage> {
+        let (limit, mut entries) = (listing.scope.limit as usize, Vec::new());
+        listing.scope.limit = listing.scope.limit.saturating_add(1).min(PAGE_MAX);
+        loop {
+            let (window, next) = self.window(&listing, after).await?;
+            let checks: Vec<_> = window.into_iter().map(|entry| self.unless_empty(&listing, entry)).collect();
+            let mut checked = stream::iter(checks).buffered(CHECKS_AT_ONCE);
+            while let Some(entry) = checked.try_next().await? {
+                if entry.is_some() && entries.len() == limit {
+                    return Ok(Page { entries, is_truncated: limit > 0 });
+                }
+                entries.extend(entry);
+            }
+            drop(checked);
+            let Some(next) = next else { break };
+            // A full page needs only one more entry, to know that it is not the last.
+            (after, listing.scope.limit) = (Some(next), if entries.len() == limit { 16 } else { PAGE_MAX });
+        }
+        Ok(Page { entries, is_truncated: false })
+    }
+
+    /// Drops a common prefix whose keys are all deleted, here or on the source.
+    async fn unless_empty(&self, listing: &Listing, entry: Listed) -> ImportResult<Option<Listed>> {
+        let ListEntry::Prefix(prefix) = &entry else { return Ok(Some(entry)) };
+        let scope = ListScope { bucket: listing.scope.bucket, prefix: prefix.clone(), delimiter: None, limit: 1 };
+        let (mut below, mut after) = (Listing { scope, is_current: listing.is_current }, None);
+        loop {
+            match self.window(&below, after).await? {
+                (found, _) if !found.is_empty() => return Ok(Some(entry)),
+                (_, None) => return Ok(None),
+                (_, next) => (after, below.scope.limit) = (next, PAGE_MAX),
+            }
+        }
+    }
+
+    async fn local(&self, Listing { scope, is_current }: &Listing, after: Option<&VersionPosition>) -> ImportResult<VersionPage> {
+        if !is_current {
+            return Ok(self.front.list_versions(ListVersions { scope: scope.clone(), after: after.cloned() }).await?);
+        }
+        let after = after.map(|after| match after {
+            VersionPosition::Name(name) => name.clone(),
+            VersionPosition::Version(key, _) => ListPosition::Key(key.as_str().to_owned()),
+        });
+        Ok(self.front.list_objects(ListObjects { scope: scope.clone(), after }).await?.map(|entry| match entry {
+            ListEntry::Item(ListedObject { key, version }) => {
+                ListEntry::Item(ListedVersion { key, is_latest: true, row: ListedRow::Version(version) })
+            }
+            ListEntry::Prefix(prefix) => ListEntry::Prefix(prefix),
+        }))
+    }
+
+    /// The source's entries after a position, by name, and the marker through which they are complete.
+    async fn remote(
+        &self,
+        listing: &Listing,
+        after: Option<&VersionPosition>,
+    ) -> ImportResult<(BTreeMap<String, Vec<Listed>>, Option<String>)> {
+        let (ListScope { prefix, delimiter, limit, .. }, marker) = (&listing.scope, after.map(|after| listing.marker(after)));
+        let delimiter = delimiter.as_deref().filter(|delimiter| !delimiter.is_empty());
+        let page = self.source.page(prefix, delimiter, marker.as_deref(), *limit).await?;
+        let mut names = BTreeMap::new();
+        if let Some(VersionPosition::Version(key, id)) = after.filter(|_| !listing.is_current)
+            && key.as_str().starts_with(prefix)
+            && listing.folder(key.as_str()).is_none()
+        {
+            let versions = self.source.versions(key).await?;
+            let skipped = versions.iter().position(|version| version.id == *id).map_or(0, |index| index + 1);
+            names.insert(key.as_str().to_owned(), rows(key, versions, skipped, false));
+        }
+        for entry in page.entries {
+            match (listing.folder(entry.name()).map(str::to_owned), entry) {
+                (None, Entry::Key((key, versions))) => {
+                    names.insert(key.as_str().to_owned(), rows(&key, versions, 0, listing.is_current))
+                }
+                (Some(folder), _) | (None, Entry::Prefix(folder)) => {
+                    names.insert(folder.clone(), vec![ListEntry::Prefix(folder)])
+                }
+            };
+        }
+        // The source may repeat the common prefix that contains the marker.
+        names.retain(|name, entries| {
+            !matches!(entries.first(), Some(ListEntry::Prefix(_))) || marker.as_ref().is_none_or(|marker| name > marker)
+        });
+        Ok((names, page.through))
+    }
+
+    /// Merges one page of each side, as far as both are complete. Returns the position at which more may follow.
+    async fn window(
+        &self,
+        listing: &Listing,
+        after: Option<VersionPosition>,
+    ) -> ImportResult<(Vec<Listed>, Option<VersionPosition>)> {
+        let (mut names, source_end) = self.remote(listing, after.as_ref()).await?;
+        let first = self.local(listing, after.as_ref()).await?;
+        let mut keys: Vec<ObjectKey> =
+            first.entries.iter().map(name).chain(names.keys().map(String::as_str)).filter_map(|name| name.parse().ok()).collect();
+        keys.sort();
+        keys.dedup();
+        let marks = self.store.imported_keys(self.bucket.id, &keys).await?;
+        // A closed import deletes its marks, and all its keys are local.
+        let is_local = marks
+            .records
+            .iter()
+            .map(|record| marks.phase != ImportPhase::Switched || record.as_ref().is_some_and(|record| record.is_settled));
+        let is_settled: HashMap<&str, bool> = keys.iter().map(ObjectKey::as_str).zip(is_local).collect();
+        // Only a listing that is newer than a mark shows that key's state. A key that appears only here is newer than this request.
+        let second = self.local(listing, after.as_ref()).await?;
+
+        let local_end = |page: &VersionPage| page.entries.last().filter(|_| page.is_truncated).map(|last| name(last).to_owned());
+        let end = [source_end, local_end(&first), local_end(&second)].into_iter().flatten().min();
+        let is_within = |name: &str| end.as_deref().is_none_or(|end| name <= end);
+        let mut next = end.clone().map(|end| VersionPosition::Name(ListPosition::Key(end)));
+        let settled = |name: &str| is_settled.get(name).copied();
+        if let Some(last) = second.entries.last().filter(|last| second.is_truncated && end.as_deref() == Some(name(last)))
+            && settled(name(last)) == Some(true)
+        {
+            next = Some(position(last));
+        }
+        let mut absent = Vec::new();
+        for entry in first.entries.iter().filter(|entry| is_within(name(entry)) && !names.contains_key(name(entry))) {
+            if let ListEntry::Item(ListedVersion { key, is_latest: true, row: ListedRow::Version(_) }) = entry
+                && settled(key.as_str()) == Some(false)
+            {
+                absent.push(self.confirm_absent(key));
+            }
+        }
+        stream::iter(absent).buffer_unordered(CHECKS_AT_ONCE).try_collect::<()>().await?;
+        for (name, entries) in &mut names {
+            entries.retain(|entry| matches!(entry, ListEntry::Prefix(_)) || settled(name) != Some(true));
+        }
+        for entry in second.entries {
+            let entries = names.entry(name(&entry).to_owned()).or_default();
+            match entry {
+                ListEntry::Prefix(_) => *entries = vec![entry],
+                ListEntry::Item(_) if settled(name(&entry)) == Some(true) => entries.push(entry),
+                ListEntry::Item(_) => {}
+            }
+        }
+        Ok((names.into_iter().filter(|(name, _)| is_within(name)).flat_map(|(_, entries)| entries).collect(), next))
+    }
+
+    /// Fails if the source still has an object that an earlier pass copied and its listing now lacks (I3).
+    async fn confirm_absent(&self, key: &ObjectKey) -> ImportResult<()> {
+        match self.source.current_if_plain(key.as_str()).await? {
+            Some(_) => Err(ImportError::Unavailable("the source's listing lacks an object".to_owned())),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,399 @@
+//! The store that S3 requests use. For an importing bucket it applies I1 and I3, and for any other it only forwards the call.
+//!
+//! Every request resolves its bucket here before it uses the id, and an import's bucket has its record from its creation. So the
+//! ids that this store has seen with an active import are all that it needs to intercept.
+
+mod listing;
+mod read;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+#[allow(clippy::wildcard_imports, reason = "this module implements the whole API")]
+use cairn_store::api::*;
+use cairn_store::encryption::KeyService;
+use cairn_types::records::{ImportPhase, ImportRecord};
+use cairn_types::{AccountId, BucketId, ObjectKey, TenantId, UploadId};
+use futures::future::{BoxFuture, Shared};
+use futures::{FutureExt as _, StreamExt as _, stream};
+use parking_lot::{Mutex, RwLock};
+use tokio::time::{Instant, timeout_at};
+
+use crate::copy::IMPORTER;
+use crate::key::Known;
+use crate::{Import, ImportError, ImportResult, Imports};
+
+/// How long a request waits for the source or for its key to settle, before it gets `SlowDown`.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+/// The most keys that one gateway settles for clients at once.
+const SETTLING_MAX: usize = 256;
+/// How many keys of one `DeleteObjects` settle at once.
+const DELETES_AT_ONCE: usize = 16;
+const READ_ONLY: &str = "The bucket is being imported, and accepts writes only after `cairn admin import switch`.";
+
+type Settling = Shared<BoxFuture<'static, StoreResult<()>>>;
+
+pub struct ImportingStore {
+    imports: Arc<Imports>,
+    /// Whether `importing` has ever had an entry. Until then, a request takes no lock here.
+    has_imports: AtomicBool,
+    importing: RwLock<HashSet<BucketId>>,
+    /// The imports of keys that clients wait for. They outlive their requests, so that a retry finds them finished.
+    settling: Arc<Mutex<HashMap<(BucketId, ObjectKey), Settling>>>,
+}
+
+fn slow() -> StoreError {
+    StoreError::Busy("the key is being imported".to_owned())
+}
+
+/// Runs a read that depends on the source.
+async fn with_source<T>(read: impl Future<Output = ImportResult<T>>) -> StoreResult<T> {
+    timeout_at(Instant::now() + 2 * WAIT_MAX, Box::pin(read)).await.map_err(|_| slow())?.map_err(ImportError::for_client)
+}
+
+impl ImportingStore {
+    pub fn new(imports: Arc<Imports>) -> Self {
+        Self { imports, has_imports: AtomicBool::new(false), importing: RwLock::default(), settling: Arc::default() }
+    }
+
+    fn front(&self) -> &dyn ObjectStore {
+        &*self.imports.front
+    }
+
+    fn is_importing(&self, bucket: BucketId) -> bool {
+        self.has_imports.load(Ordering::Acquire) && self.importing.read().contains(&bucket)
+    }
+
+    /// Remembers whether a resolved bucket is being imported. A corrupt record counts as an import, whose requests then fail.
+    fn note(&self, found: StoreResult<Option<Arc<Bucket>>>) -> StoreResult<Option<Arc<Bucket>>> {
+        if let Ok(Some(bucket)) = &found
+            && let Some(record) = bucket.config.get::<ImportRecord>().transpose()
+        {
+            let is_active = record.map_or(true, |record| record.phase.is_active());
+            if is_active != self.is_importing(bucket.id) {
+                self.has_imports.store(true, Ordering::Release);
+                let mut importing = self.importing.write();
+                if is_active {
+                    importing.insert(bucket.id)
+                } else {
+                    importing.remove(&bucket.id)
+                };
+            }
+        }
+        found
+    }
+
+    /// Reads the phase and a key's record from the catalog. Without a key, it reads only the phase.
+    async fn state(&self, bucket: BucketId, key: Option<&ObjectKey>) -> StoreResult<(ImportPhase, Option<Known>)> {
+        let keys = key.map(std::slice::from_ref).unwrap_or_default();
+        let mut found = self.imports.store(bucket.database())?.imported_keys(bucket, keys).await?;
+        let record = found.records.pop().flatten();
+        let is_unsettled = found.phase == ImportPhase::Switched && !record.as_ref().is_some_and(|record| record.is_settled);
+        Ok((found.phase, key.filter(|_| is_unsettled).map(|key| Known { key: key.clone(), record, versions: None })))
+    }
+
+    /// Opens an import that the catalog has just shown as switched.
+    async fn switched(&self, id: BucketId) -> StoreResult<Import> {
+        let cached = self.front().bucket_by_id(id).await?.ok_or(StoreError::NoSuchBucket)?;
+        let (bucket, record) = match cached.config.get::<ImportRecord>()?.filter(|record| record.switched.is_some()).cloned() {
+            Some(record) => (cached, record),
+            None => self.imports.stored(id).await?.ok_or(StoreError::NoSuchBucket)?,
+        };
+        self.imports.open(bucket, ImportRecord { phase: ImportPhase::Switched, ..record }).await.map_err(ImportError::for_client)
+    }
+
+    /// Returns the import if this key must be read from the source (I3).
+    async fn unsettled(&self, bucket: BucketId, key: &ObjectKey) -> StoreResult<Option<Import>> {
+        match self.state(bucket, Some(key)).await? {
+            (_, Some(_)) => self.switched(bucket).await.map(Some),
+            (_, None) => Ok(None),
+        }
+    }
+
+    /// Makes a key of a switched bucket local. Returns the phase in which it was local.
+    async fn settle(&self, bucket: BucketId, key: &ObjectKey, until: Instant) -> StoreResult<ImportPhase> {
+        if !self.is_importing(bucket) {
+            return Ok(ImportPhase::Closed);
+        }
+        loop {
+            let (phase, known) = self.state(bucket, Some(key)).await?;
+            let Some(mut known) = known else { return Ok(phase) };
+            let import = self.switched(bucket).await?;
+            let settling = {
+                let (mut all, name) = (self.settling.lock(), (bucket, key.clone()));
+                if (all.len() >= SETTLING_MAX && !all.contains_key(&name)) || Instant::now() >= until {
+                    return Err(slow());
+                }
+                let registry = self.settling.clone();
+                let start = || {
+                    let name = name.clone();
+                    let task = tokio::spawn(async move {
+                        let result = std::panic::AssertUnwindSafe(Box::pin(import.import_key(&mut known))).catch_unwind().await;
+                        registry.lock().remove(&name);
+                        result.unwrap_or_else(|_| Err(slow().into()))
+                    });
+                    let ended = |joined: Result<ImportResult<()>, _>| match joined {
+                        Ok(Err(ImportError::Store(StoreError::PreconditionFailed))) => Err(StoreError::PreconditionFailed),
+                        Ok(result) => result.map_err(ImportError::for_client),
+                        Err(_) => Err(slow()),
+                    };
+                    task.map(ended).boxed().shared()
+                };
+                all.entry(name.clone()).or_insert_with(start).clone()
+            };
+            match timeout_at(until, settling).await.map_err(|_| slow())? {
+                // The phase has advanced.
+                Err(StoreError::PreconditionFailed) => {}
+                settled => return settled.map(|()| phase),
+            }
+        }
+    }
+
+    /// Admits a change of a key (I1).
+    async fn admit(&self, bucket: BucketId, key: &ObjectKey, until: Instant) -> StoreResult<()> {
+        match Box::pin(self.settle(bucket, key, until)).await? {
+            ImportPhase::Copying | ImportPhase::Cancelled => Err(StoreError::BucketState(READ_ONLY)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Admits a copy. The caller read an unsettled source from the other service, and reads it again after `SourceChanged`.
+    async fn admit_copy(&self, source: &SourceVersion, bucket: BucketId, key: &ObjectKey) -> StoreResult<()> {
+        let until = Instant::now() + WAIT_MAX;
+        self.admit(bucket, key, until).await?;
+        self.settle(source.bucket, &source.key, until).await.map(drop)
+    }
+
+    async fn delete_settled(&self, bucket: BucketId, targets: Vec<DeleteTarget>) -> StoreResult<Vec<StoreResult<Deleted>>> {
+        let until = Instant::now() + WAIT_MAX;
+        let admissions: Vec<_> = targets.iter().map(|target| self.admit(bucket, &target.key, until)).collect();
+        let admissions: Vec<_> = stream::iter(admissions).buffered(DELETES_AT_ONCE).collect().await;
+        // SDKs retry a failed request, but not a failed entry.
+        admissions.into_iter().collect::<StoreResult<()>>()?;
+        self.front().delete_objects(bucket, targets).await
+    }
+
+    /// Lists the uploads of clients, without those through which objects are being copied.
+    async fn own_uploads(&self, mut request: ListUploads) -> StoreResult<UploadPage> {
+        loop {
+            let mut page = self.front().list_uploads(request.clone()).await?;
+            if let Some(ListEntry::Item(last)) = page.entries.last() {
+                request.after = Some(UploadPosition::Upload(last.name.key.clone(), last.name.upload_id));
+            }
+            page.entries.retain(|entry| !matches!(entry, ListEntry::Item(upload) if upload.initiator == IMPORTER));
+            if !page.entries.is_empty() || !page.is_truncated {
+                return Ok(page);
+            }
+        }
+    }
+}
+
+/// Implements methods that an import does not affect.
+macro_rules! forward {
+    ($($method:ident($($name:ident: $type:ty),*) -> $result:ty;)*) => {
+        $(fn $method(&self, $($name: $type),*) -> BoxFuture<'_, $result> {
+            self.front().$method($($name),*)
+        })*
+    };
+}
+
+/// Implements methods that change one key.
+macro_rules! change {
+    ($($method:ident($request:ident: $type:ty) of $key:expr => $result:ty;)*) => {
+        $(fn $method(&self, $request: $type) -> BoxFuture<'_, StoreResult<$result>> {
+            if !self.is_importing($request.bucket) {
+                return self.front().$method($request);
+            }
+            Box::pin(async move {
+                self.admit($request.bucket, $key, Instant::now() + WAIT_MAX).await?;
+                self.front().$method($request).await
+            })
+        })*
+    };
+}
+
+impl ObjectStore for ImportingStore {
+    // An upload's key was settled when the upload was created.
+    forward! {
+        change_store_setting(request: ChangeStoreSetting) -> StoreResult<()>;
+        account_name(tenant: TenantId, account: AccountId) -> StoreResult<Option<String>>;
+        create_bucket(request: CreateBucket) -> StoreResult<Arc<Bucket>>;
+        wait_for_cache_expiry() -> ();
+        list_buckets(request: ListBuckets) -> StoreResult<Page<Arc<Bucket>>>;
+        bucket_config(bucket: BucketId) -> StoreResult<BucketConfig>;
+        configure_bucket(bucket: BucketId, setting: BucketSetting) -> StoreResult<()>;
+        set_versioning(bucket: BucketId, versioning: Versioning) -> StoreResult<()>;
+        upload(upload: UploadName) -> StoreResult<FoundUpload>;
+        list_parts(request: ListParts) -> StoreResult<Page<FoundUploadPart>>;
+        upload_for_completion(upload: UploadName) -> StoreResult<UploadState>;
+        complete_upload(request: CompleteUpload) -> StoreResult<Written>;
+        abort_upload(upload: UploadName) -> StoreResult<()>;
+    }
+
+    change! {
+        change_object(request: ChangeVersion) of &request.key => Changed;
+        delete_object(request: DeleteVersion) of &request.target.key => Deleted;
+        create_upload(request: CreateUpload) of &request.key => UploadId;
+    }
+
+    fn access_key<'a>(&'a self, access_key_id: &'a str) -> BoxFuture<'a, StoreResult<Option<Arc<AccessKey>>>> {
+        self.front().access_key(access_key_id)
+    }
+
+    fn credentials(&self) -> &dyn CredentialService {
+        self.front().credentials()
+    }
+
+    fn key_service(&self) -> &dyn KeyService {
+        self.front().key_service()
+    }
+
+    fn store_setting<'a>(&'a self, kind: Kind, name: &'a str) -> BoxFuture<'a, StoreResult<Option<Bytes>>> {
+        self.front().store_setting(kind, name)
+    }
+
+    fn bucket<'a>(&'a self, tenant: TenantId, name: &'a str) -> BoxFuture<'a, StoreResult<Option<Arc<Bucket>>>> {
+        Box::pin(self.front().bucket(tenant, name).map(|found| self.note(found)))
+    }
+
+    fn bucket_by_id(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<Option<Arc<Bucket>>>> {
+        Box::pin(self.front().bucket_by_id(bucket).map(|found| self.note(found)))
+    }
+
+    fn delete_bucket(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<()>> {
+        Box::pin(async move {
+            // The admin API finds a bucket in the catalog, so the id may be new here.
+            match self.imports.stored(bucket).await? {
+                Some((_, record)) if record.phase.is_active() => Err(StoreError::BucketState(
+                    "The bucket is being imported. Wait for the import, or end it with `cairn admin import cancel`",
+                )),
+                _ => self.front().delete_bucket(bucket).await,
+            }
+        })
+    }
+
+    fn put_object<'a>(&'a self, request: PutObject, body: &'a mut dyn ObjectBody) -> BoxFuture<'a, StoreResult<Written>> {
+        if !self.is_importing(request.bucket) {
+            return self.front().put_object(request, body);
+        }
+        Box::pin(async move {
+            self.admit(request.bucket, &request.key, Instant::now() + WAIT_MAX).await?;
+            self.front().put_object(request, body).await
+        })
+    }
+
+    fn upload_part<'a>(
+        &'a self,
+        request: UploadPart,
+        body: &'a mut dyn ObjectBody,
+    ) -> BoxFuture<'a, StoreResult<FoundUploadPart>> {
+        self.front().upload_part(request, body)
+    }
+
+    fn delete_objects(
+        &self,
+        bucket: BucketId,
+        targets: Vec<DeleteTarget>,
+    ) -> BoxFuture<'_, StoreResult<Vec<StoreResult<Deleted>>>> {
+        if self.is_importing(bucket) {
+            Box::pin(self.delete_settled(bucket, targets))
+        } else {
+            self.front().delete_objects(bucket, targets)
+        }
+    }
+
+    fn copy_object(&self, request: CopyObject) -> BoxFuture<'_, StoreResult<Written>> {
+        if !self.is_importing(request.bucket) && !self.is_importing(request.source.bucket) {
+            return self.front().copy_object(request);
+        }
+        Box::pin(async move {
+            self.admit_copy(&request.source, request.bucket, &request.key).await?;
+            self.front().copy_object(request).await
+        })
+    }
+
+    fn copy_part(&self, request: CopyPart) -> BoxFuture<'_, StoreResult<FoundUploadPart>> {
+        if !self.is_importing(request.source.bucket) {
+            return self.front().copy_part(request);
+        }
+        Box::pin(async move {
+            self.admit_copy(&request.source, request.upload.bucket, &request.upload.key).await?;
+            self.front().copy_part(request).await
+        })
+    }
+
+    fn get_object(&self, request: GetObject) -> BoxFuture<'_, StoreResult<OpenObject>> {
+        if !self.is_importing(request.bucket) {
+            return self.front().get_object(request);
+        }
+        Box::pin(async move {
+            match self.unsettled(request.bucket, &request.key).await? {
+                Some(import) => with_source(import.read(request)).await?,
+                None => self.front().get_object(request).await,
+            }
+        })
+    }
+
+    fn head_object(&self, request: GetObject) -> BoxFuture<'_, StoreResult<ObjectHead>> {
+        if !self.is_importing(request.bucket) {
+            return self.front().head_object(request);
+        }
+        Box::pin(async move {
+            match self.unsettled(request.bucket, &request.key).await? {
+                Some(import) => with_source(import.read(request)).await?.map(|open| open.head),
+                None => self.front().head_object(request).await,
+            }
+        })
+    }
+
+    fn object_parts(&self, request: ObjectParts) -> BoxFuture<'_, StoreResult<FoundParts>> {
+        if !self.is_importing(request.bucket) {
+            return self.front().object_parts(request);
+        }
+        Box::pin(async move {
+            let ObjectParts { bucket, key, version_id, .. } = request.clone();
+            let head = self.head_object(GetObject { bucket, key, version_id, part_number: None }).await?;
+            if head.sequence == read::NO_SEQUENCE && head.etag.part_count == 0 {
+                return Ok(FoundParts { head, part_count: 0, page: Page { entries: Vec::new(), is_truncated: false } });
+            }
+            // S3 has no request for the sizes of all parts that every source supports.
+            self.settle(bucket, &request.key, Instant::now() + WAIT_MAX).await?;
+            self.front().object_parts(request).await
+        })
+    }
+
+    fn list_objects(&self, request: ListObjects) -> BoxFuture<'_, StoreResult<ObjectPage>> {
+        if !self.is_importing(request.scope.bucket) {
+            return self.front().list_objects(request);
+        }
+        Box::pin(async move {
+            match self.state(request.scope.bucket, None).await?.0 {
+                ImportPhase::Switched => with_source(self.switched(request.scope.bucket).await?.list_objects(request)).await,
+                _ => self.front().list_objects(request).await,
+            }
+        })
+    }
+
+    fn list_versions(&self, request: ListVersions) -> BoxFuture<'_, StoreResult<VersionPage>> {
+        if !self.is_importing(request.scope.bucket) {
+            return self.front().list_versions(request);
+        }
+        Box::pin(async move {
+            match self.state(request.scope.bucket, None).await?.0 {
+                ImportPhase::Switched => with_source(self.switched(request.scope.bucket).await?.list_versions(request)).await,
+                _ => self.front().list_versions(request).await,
+            }
+        })
+    }
+
+    fn list_uploads(&self, request: ListUploads) -> BoxFuture<'_, StoreResult<UploadPage>> {
+        if self.is_importing(request.scope.bucket) {
+            Box::pin(self.own_uploads(request))
+        } else {
+            self.front().list_uploads(request)
+        }
+    }
+}

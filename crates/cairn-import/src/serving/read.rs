@@ -1,0 +1,100 @@
+//! Serves an unsettled key from the source (I3).
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use cairn_catalog::VersionAttributes;
+use cairn_s3::text::date;
+use cairn_store::api::{FoundPart, GetObject, ObjectContent, ObjectHead, ObjectReader, OpenObject, StoreError, StoreResult};
+use cairn_types::records::PartSpan;
+use cairn_types::{ObjectKey, WallTime};
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
+
+use crate::source::{SourceVersion, content_range, text};
+use crate::{Import, ImportError, ImportResult};
+
+/// The sequence number of a version that is not in the catalog. A commit that expects it fails with `SourceChanged`.
+pub const NO_SEQUENCE: u64 = 0;
+
+struct SourceReader {
+    import: Import,
+    key: ObjectKey,
+    version: Option<String>,
+    length: u64,
+}
+
+impl ObjectReader for SourceReader {
+    fn read(self: Box<Self>, range: Range<u64>) -> BoxStream<'static, StoreResult<Bytes>> {
+        if range.is_empty() {
+            return stream::empty().boxed();
+        }
+        let open = async move {
+            let response = self.import.source.get_range(self.key.as_str(), self.version.as_deref(), &range).await?;
+            let whole = text(response.headers(), "content-length")
+                .and_then(|length| length.parse().ok())
+                .map(|length| (0..length, length));
+            if content_range(response.headers()).or(whole) != Some((range, self.length)) {
+                return Err(ImportError::Invalid("the source returned another range".to_owned()));
+            }
+            Ok(self.import.pieces(response.into_body()))
+        };
+        stream::once(open).try_flatten().map_err(ImportError::for_client).boxed()
+    }
+}
+
+impl Import {
+    /// Opens a version. The inner error is the source's confirmed answer.
+    pub(super) async fn read(self, request: GetObject) -> ImportResult<StoreResult<OpenObject>> {
+        let GetObject { key, version_id, part_number, .. } = request;
+        let current = if version_id.is_none() { self.source.current_if_plain(key.as_str()).await? } else { None };
+        let (headers, version) = if let Some(headers) = current {
+            let version = text(&headers, "x-amz-version-id").map(str::to_owned);
+            (headers, version)
+        } else {
+            let versions = self.source.versions(&key).await?;
+            match versions.into_iter().find(|version| version_id.is_none_or(|id| id == version.id)) {
+                None => return Ok(Err(if version_id.is_some() { StoreError::NoSuchVersion } else { StoreError::NoSuchKey })),
+                Some(SourceVersion { is_marker: true, id, last_modified, .. }) => {
+                    return Ok(Err(StoreError::IsDeleteMarker { version_id: id, last_modified_ms: last_modified.0 }));
+                }
+                Some(SourceVersion { source_id, .. }) => (self.source.head(key.as_str(), source_id.as_deref()).await?, source_id),
+            }
+        };
+        let described = self.describe(key.as_str(), version.as_deref(), &headers).await?;
+        let (VersionAttributes { etag, checksum, metadata, tags, storage_class, lock }, length) =
+            (described.attributes, described.length);
+        let mut part = None;
+        if let Some(number) = part_number {
+            let part_count = etag.part_count.max(1);
+            if number > part_count {
+                return Ok(Err(StoreError::NoSuchPart));
+            }
+            let mut range = 0..length;
+            if part_count > 1 {
+                let response = self.source.get(key.as_str(), version.as_deref(), Some(number)).await?;
+                range = content_range(response.headers())
+                    .ok_or_else(|| ImportError::Invalid("the source has no parts".to_owned()))?
+                    .0;
+            }
+            let span =
+                PartSpan { ordinal: number - 1, number, offset: range.start, length: range.end.saturating_sub(range.start) };
+            part = Some(FoundPart { span, part_count, checksum: None });
+        }
+        let head = ObjectHead {
+            version_id: SourceVersion::id_of(version.as_deref()),
+            versioning: self.bucket.versioning,
+            sequence: NO_SEQUENCE,
+            last_modified: WallTime(text(&headers, "last-modified").and_then(date::parse_http).unwrap_or_default() * 1000),
+            length,
+            etag,
+            checksum,
+            metadata,
+            tags,
+            lock,
+            part,
+            storage_class,
+        };
+        Ok(Ok(OpenObject { head, content: ObjectContent::Chunks(Box::new(SourceReader { import: self, key, version, length })) }))
+    }
+}

@@ -1,0 +1,346 @@
+//! Lists a source bucket in byte order and in whole keys, whatever order the source pages in.
+
+use std::collections::BTreeMap;
+
+use cairn_s3::text::{date, percent};
+use cairn_s3::xml::reader::Element;
+use cairn_types::records::StorageClass;
+use cairn_types::{ETag, ObjectKey, VersionId, WallTime};
+use futures::future::BoxFuture;
+use http::StatusCode;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{Software, Source, parse, text};
+use crate::{ImportError, ImportResult};
+
+/// S3's largest page.
+const PAGE_MAX: u32 = 1000;
+/// The size of the page that finds one key.
+const LOOKUP_PAGE: u32 = 16;
+/// The most versions of one key, which are all held in memory.
+const KEY_VERSIONS_MAX: usize = 100_000;
+
+/// What MinIO appends to the key in `NextKeyMarker`.
+const MINIO_MARKER_SUFFIX: &str = "[minio_cache:v2,return:]";
+/// What SeaweedFS appends to a key for the directory of its versions.
+pub(super) const VERSIONS_SUFFIX: &str = ".versions";
+
+/// A version or delete marker in the source's listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SourceVersion {
+    /// The id that it has here.
+    pub id: VersionId,
+    /// The id that it has there. `None` if the source has no versioning.
+    pub source_id: Option<String>,
+    pub last_modified: WallTime,
+    pub is_marker: bool,
+    pub length: u64,
+    pub etag: String,
+    pub storage_class: StorageClass,
+}
+
+impl SourceVersion {
+    pub fn id_of(text: Option<&str>) -> VersionId {
+        let hashed = |text: &str| VersionId::Id(xxh3_128(text.as_bytes()).to_be_bytes());
+        text.filter(|text| !text.is_empty())
+            .map_or(VersionId::Null, |text| VersionId::parse_any(text).unwrap_or_else(|| hashed(text)))
+    }
+
+    pub fn parse_etag(text: &str) -> Option<ETag> {
+        ETag::parse(&text.trim_matches('"').to_ascii_lowercase())
+    }
+}
+
+/// A key with all its versions, newest first.
+pub type ListedKey = (ObjectKey, Vec<SourceVersion>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Entry {
+    Key(ListedKey),
+    Prefix(String),
+}
+
+impl Entry {
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Key((key, _)) => key.as_str(),
+            Self::Prefix(prefix) => prefix,
+        }
+    }
+
+    pub fn into_key(self) -> Option<ListedKey> {
+        if let Self::Key(key) = self { Some(key) } else { None }
+    }
+}
+
+/// All entries from the requested position through `through`.
+pub struct SourcePage {
+    pub entries: Vec<Entry>,
+    /// The marker at which the listing resumes; `None` at its end.
+    pub through: Option<String>,
+}
+
+/// One response, by name. A common prefix has no versions.
+#[derive(Debug, Default)]
+struct RawPage {
+    entries: BTreeMap<String, Vec<SourceVersion>>,
+    is_truncated: bool,
+    may_skip: bool,
+}
+
+impl Source {
+    /// Lists the entries after a marker. A page may be empty and still have a successor.
+    pub async fn page(&self, prefix: &str, delimiter: Option<&str>, after: Option<&str>, limit: u32) -> ImportResult<SourcePage> {
+        let after = after.filter(|after| *after >= prefix);
+        if after.is_some_and(|after| !after.starts_with(prefix)) {
+            return Ok(SourcePage { entries: Vec::new(), through: None });
+        }
+        let (names, through) = self.complete_range(prefix, delimiter, after, limit.clamp(LOOKUP_PAGE, PAGE_MAX)).await?;
+        let mut entries = Vec::with_capacity(names.len());
+        for (name, versions) in names {
+            entries.push(if versions.is_empty() { Entry::Prefix(name) } else { Entry::Key((object_key(&name)?, versions)) });
+        }
+        Ok(SourcePage { entries, through })
+    }
+
+    /// The versions of one key, newest first. It fails if the source serves an object that its listing lacks (I3).
+    pub async fn versions(&self, key: &ObjectKey) -> ImportResult<Vec<SourceVersion>> {
+        let versions = self.listed_versions(key.as_str()).await?;
+        if versions.first().is_none_or(|newest| newest.is_marker) && self.current_if_plain(key.as_str()).await?.is_some() {
+            return Err(ImportError::Unavailable("the source has the object, but does not list it".to_owned()));
+        }
+        Ok(versions)
+    }
+
+    async fn listed_versions(&self, key: &str) -> ImportResult<Vec<SourceVersion>> {
+        let (mut versions, mut limit) = (Vec::<SourceVersion>::new(), LOOKUP_PAGE);
+        loop {
+            let marker = versions.last().and_then(|last| last.source_id.as_deref());
+            let mut page = self.request(key, Some("/"), marker.map(|_| key), marker, limit).await?;
+            let found = page.entries.remove(key).unwrap_or_default();
+            // In directory order, other keys may come before some of this key's versions.
+            let is_complete = !page.is_truncated || (!page.entries.is_empty() && (!page.may_skip || limit == PAGE_MAX));
+            if is_complete || page.entries.is_empty() {
+                if found.last().is_some_and(|last| versions.iter().any(|known| known.id == last.id))
+                    || (!is_complete && found.is_empty())
+                {
+                    return Err(ImportError::Invalid("the source's listing does not advance".to_owned()));
+                }
+                versions.extend(found);
+            }
+            if is_complete && page.is_truncated && page.may_skip {
+                // SeaweedFS keeps the versions in this directory, which may come after the end of the page.
+                let mut rest = self.request(&format!("{key}{VERSIONS_SUFFIX}"), Some("/"), None, None, PAGE_MAX).await?;
+                let rest = rest.entries.remove(key).unwrap_or_default();
+                if !rest.is_empty() && versions.len() <= PAGE_MAX as usize {
+                    versions.retain(|version| rest.iter().all(|other| other.id != version.id));
+                    versions.splice(..0, rest);
+                }
+            }
+            if is_complete {
+                return self.ordered(key, versions, page.may_skip).await;
+            }
+            if versions.len() > KEY_VERSIONS_MAX {
+                return Err(ImportError::Invalid(format!(
+                    "the key {key:?} has more than {KEY_VERSIONS_MAX} versions; delete some"
+                )));
+            }
+            limit = PAGE_MAX;
+        }
+    }
+
+    /// SeaweedFS lists a `null` version last, even if it was written while versioning was suspended and is the newest.
+    async fn ordered(&self, key: &str, mut versions: Vec<SourceVersion>, may_skip: bool) -> ImportResult<Vec<SourceVersion>> {
+        if may_skip
+            && versions.len() > 1
+            && let Some(null) = versions.pop_if(|last| last.id == VersionId::Null)
+        {
+            let current = self.current(key).await?.map(|head| SourceVersion::id_of(text(&head, "x-amz-version-id")));
+            let newer = versions.iter().take_while(|version| version.last_modified >= null.last_modified).count();
+            let index = if current == Some(VersionId::Null) { 0 } else { newer.max(1) };
+            versions.insert(index, null);
+        }
+        Ok(versions)
+    }
+
+    /// Returns a range of the listing that lacks nothing, and its end.
+    #[allow(clippy::type_complexity, reason = "the future is boxed because it recurses")]
+    fn complete_range<'a>(
+        &'a self,
+        prefix: &'a str,
+        delimiter: Option<&'a str>,
+        after: Option<&'a str>,
+        limit: u32,
+    ) -> BoxFuture<'a, ImportResult<(BTreeMap<String, Vec<SourceVersion>>, Option<String>)>> {
+        Box::pin(async move {
+            let RawPage { mut entries, is_truncated, may_skip } = self.request(prefix, delimiter, after, None, limit).await?;
+            entries.retain(|name, _| name.starts_with(prefix));
+            let mut through = None;
+            if is_truncated {
+                let stuck =
+                    || ImportError::Unavailable("the source returned an empty page of a listing that has not ended".to_owned());
+                let last = entries.keys().next_back().ok_or_else(stuck)?.clone();
+                let skipped = if may_skip { self.first_skipped(prefix, after, &last).await? } else { None };
+                let end = skipped.as_ref().map_or(last, |(shared, _)| shared.clone());
+                // The last key may have more versions.
+                let removed = entries.split_off(&end).remove(&end);
+                through = entries.iter().next_back().map(marker_after);
+                if through.is_none() {
+                    return match skipped {
+                        Some((shared, narrower)) if shared != narrower => {
+                            let after = after.filter(|after| after.starts_with(&narrower));
+                            let (entries, through) = self.complete_range(&narrower, delimiter, after, limit).await?;
+                            Ok((entries, through.or_else(|| Some(format!("{narrower}{}", char::MAX)))))
+                        }
+                        None if removed.is_some_and(|versions| versions.is_empty()) => {
+                            let through = Some(marker_after((&end, &Vec::new())));
+                            Ok(([(end, Vec::new())].into(), through))
+                        }
+                        _ => {
+                            let versions = self.listed_versions(&end).await?;
+                            Ok(((!versions.is_empty()).then(|| (end.clone(), versions)).into_iter().collect(), Some(end)))
+                        }
+                    };
+                }
+            }
+            for (key, versions) in entries.iter_mut().filter(|(_, versions)| may_skip && versions.len() > 1) {
+                *versions = self.ordered(key, std::mem::take(versions), may_skip).await?;
+            }
+            Ok((entries, through))
+        })
+    }
+
+    /// Finds the first name before `last` that a page in directory order may lack (ADR 40). Returns what it shares with `last`,
+    /// and that with its next character.
+    async fn first_skipped(&self, prefix: &str, after: Option<&str>, last: &str) -> ImportResult<Option<(String, String)>> {
+        for (index, _) in last.char_indices().filter(|(index, character)| *index >= prefix.len().max(1) && *character <= '/') {
+            let (shared, bound) = (&last[..index], &last[..=index]);
+            if after.is_some_and(|after| after >= bound) {
+                continue;
+            }
+            let siblings = self.request(shared, Some("/"), after.filter(|after| *after >= shared), None, LOOKUP_PAGE).await?;
+            if siblings.is_truncated && after.is_none_or(|after| after < shared) {
+                let own = self.request(&format!("{shared}{VERSIONS_SUFFIX}"), Some("/"), None, None, LOOKUP_PAGE).await?;
+                if own.entries.contains_key(shared) {
+                    return Ok(Some((shared.to_owned(), shared.to_owned())));
+                }
+            }
+            // A common prefix that contains the marker is not listed, so it is found from the marker.
+            let open = after.filter(|after| after.starts_with(shared) && *after < bound && after.len() > index);
+            let open = open.filter(|after| after[index..].contains('/') && !after[index + 1..].starts_with(char::MAX));
+            let first = open
+                .or(siblings.entries.keys().map(String::as_str).find(|name| name.starts_with(shared)))
+                .filter(|first| *first < bound);
+            if let Some(first) = first {
+                return Ok(Some((shared.to_owned(), first[..first.len().min(index + 1)].to_owned())));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Requests one page. After a marker that it did not issue, MinIO counts keys before the marker against the page's limit, and
+    /// can then report a false end. A marker in its own form avoids that but costs it more, so it only confirms an end.
+    async fn request(
+        &self,
+        prefix: &str,
+        delimiter: Option<&str>,
+        after: Option<&str>,
+        after_version: Option<&str>,
+        limit: u32,
+    ) -> ImportResult<RawPage> {
+        let (page, software) = self.request_once(prefix, delimiter, (after, after_version), "", limit).await?;
+        if page.is_truncated || after.is_none() || !matches!(software, Software::Minio | Software::Unknown) {
+            return Ok(page);
+        }
+        let (second, _) = self.request_once(prefix, delimiter, (after, after_version), MINIO_MARKER_SUFFIX, limit).await?;
+        let size = |page: &RawPage| page.entries.values().map(|versions| versions.len().max(1)).sum::<usize>();
+        Ok(if second.is_truncated || size(&second) > size(&page) { second } else { page })
+    }
+
+    /// A source without `ListObjectVersions` has no versioning.
+    async fn request_once(
+        &self,
+        prefix: &str,
+        delimiter: Option<&str>,
+        (after, after_version): (Option<&str>, Option<&str>),
+        marker_suffix: &str,
+        limit: u32,
+    ) -> ImportResult<(RawPage, Software)> {
+        let (limit, marker) = (limit.to_string(), after.map(|after| format!("{after}{marker_suffix}")));
+        let common =
+            [("prefix", Some(prefix)), ("delimiter", delimiter), ("max-keys", Some(&*limit)), ("encoding-type", Some("url"))];
+        let query =
+            [&common[..], &[("versions", Some("")), ("key-marker", marker.as_deref()), ("version-id-marker", after_version)]]
+                .concat();
+        let (root, (headers, document)) = match self.document("", &query).await? {
+            Err(refusal) if refusal.status == StatusCode::NOT_IMPLEMENTED => {
+                let query = [&common[..], &[("list-type", Some("2")), ("start-after", after)]].concat();
+                ("ListBucketResult", self.document("", &query).await??)
+            }
+            // MinIO cannot store such a name, so it has none.
+            Err(refusal) if refusal.code.starts_with("XMinioInvalid") && after.is_none() => {
+                return Ok((RawPage::default(), Software::Minio));
+            }
+            answer => ("ListVersionsResult", answer?),
+        };
+        let mut page = read_page(&parse(&document, root)?)?;
+        page.may_skip = matches!(Software::of(&headers), Software::Seaweedfs | Software::Unknown);
+        let is_new = |name: &str| after.is_none_or(|after| name > after || (after_version.is_some() && name == after));
+        page.entries.retain(|name, _| is_new(name));
+        Ok((page, Software::of(&headers)))
+    }
+}
+
+/// The marker that resumes after a key, or after everything in a common prefix.
+fn marker_after((name, versions): (&String, &Vec<SourceVersion>)) -> String {
+    if versions.is_empty() { format!("{name}{}", char::MAX) } else { name.clone() }
+}
+
+fn object_key(name: &str) -> ImportResult<ObjectKey> {
+    name.parse().map_err(|error| ImportError::Invalid(format!("rename the key {name:?} on the source: {error}")))
+}
+
+fn read_page(root: &Element) -> ImportResult<RawPage> {
+    let invalid = |what: &str| ImportError::Invalid(format!("an entry of the source's listing has no valid {what}"));
+    let is_encoded = root.child_text("EncodingType") == Some("url");
+    let name = |element: &Element, field: &str| {
+        let name = &element.child(field).ok_or_else(|| invalid(field))?.text;
+        if is_encoded { percent::decode_query(name).map(String::from).map_err(|_| invalid(field)) } else { Ok(name.clone()) }
+    };
+    let is_truncated = root.child_text("IsTruncated").ok_or_else(|| invalid("IsTruncated"))? == "true";
+    let mut page = RawPage { is_truncated, ..RawPage::default() };
+    for element in &root.children {
+        let is_marker = match element.name.as_str() {
+            "CommonPrefixes" => {
+                page.entries.entry(name(element, "Prefix")?).or_default();
+                continue;
+            }
+            "Version" | "Contents" => false,
+            "DeleteMarker" => true,
+            _ => continue,
+        };
+        let source_id = element.child_text("VersionId").filter(|id| !id.is_empty());
+        let last_modified =
+            element.child_text("LastModified").and_then(date::parse_iso8601).ok_or_else(|| invalid("LastModified"))?;
+        let length = element.child_text("Size").and_then(|size| size.parse().ok()).or(is_marker.then_some(0));
+        let class = element.child_text("StorageClass");
+        page.entries.entry(name(element, "Key")?).or_default().push(SourceVersion {
+            id: SourceVersion::id_of(source_id),
+            source_id: source_id.map(str::to_owned),
+            last_modified: WallTime(last_modified),
+            is_marker,
+            length: length.ok_or_else(|| invalid("Size"))?,
+            etag: element.child_text("ETag").unwrap_or_default().to_owned(),
+            storage_class: StorageClass::ALL.into_iter().find(|known| Some(known.name()) == class).unwrap_or_default(),
+        });
+    }
+    Ok(page)
+}
+
+/// A fuzz target: no listing makes the parser panic, and every version id is printed as it was parsed.
+pub fn fuzz_listing(data: &[u8]) {
+    let Ok(page) = parse(data, "ListVersionsResult").and_then(|root| read_page(&root)) else { return };
+    for version in page.entries.values().flatten() {
+        assert_eq!(VersionId::parse_any(&version.id.to_string()), Some(version.id));
+    }
+}

@@ -1,0 +1,223 @@
+//! Reads one version of the source: its headers, tags, ACL, lock and data.
+
+use std::ops::Range;
+
+use cairn_catalog::VersionAttributes;
+use cairn_http::Body;
+use cairn_s3::checksum::headers::{header_name, parse_value};
+use cairn_s3::operation::foreign;
+use cairn_s3::text::date;
+use cairn_s3::xml::reader::Element;
+use cairn_store::api::Bucket;
+use cairn_types::records::{
+    AclGrant, AclRecord, AttributeChange, Grantee, LegalHold, ObjectLock, Permission, Retention, RetentionMode, Tags,
+};
+use cairn_types::{Checksum, ChecksumAlgorithm, ETag, VersionId, WallTime};
+use http::{HeaderMap, Method, Response, StatusCode};
+
+use super::listing::VERSIONS_SUFFIX;
+use super::{Answer, Software, Source, SourceVersion, parse, text};
+use crate::{ImportError, ImportResult};
+
+/// A version, as the source describes it.
+pub struct Described {
+    /// Its ETag is zero unless `has_etag`.
+    pub attributes: VersionAttributes,
+    /// Whether the source's ETag has a form that Cairn can store.
+    pub has_etag: bool,
+    pub length: u64,
+    pub was_encrypted: bool,
+}
+
+impl Source {
+    async fn object(
+        &self,
+        method: Method,
+        (key, version): (&str, Option<&str>),
+        part: Option<u32>,
+        range: Option<&str>,
+    ) -> ImportResult<Answer<Response<Body>>> {
+        let part = part.map(|number| number.to_string());
+        let target = self.target(key, &[("partNumber", part.as_deref()), ("versionId", version)]);
+        let header = range.map_or(("x-amz-checksum-mode", "ENABLED"), |range| ("range", range));
+        self.service.send(&method, &target, &[header]).await
+    }
+
+    /// The headers of a key's current version. `None` does not prove that it has none, because a HEAD has no error document.
+    pub async fn current(&self, key: &str) -> ImportResult<Option<HeaderMap>> {
+        match self.object(Method::HEAD, (key, None), None, None).await? {
+            Ok(response) => Ok(Some(response.into_parts().0.headers)),
+            Err(refusal) if matches!(refusal.status.as_u16(), 400 | 404 | 405) => Ok(None),
+            Err(refusal) => Err(refusal.into()),
+        }
+    }
+
+    /// Like [`Source::current`], for a key that the source has not listed. SeaweedFS answers for `a/b` when it is asked for `a//b`
+    /// or `a\b`, which would bypass a policy, and with an empty object for a directory. Only a listing decides about such keys.
+    pub async fn current_if_plain(&self, key: &str) -> ImportResult<Option<HeaderMap>> {
+        let is_special = |part: &str| matches!(part, "" | "." | ".." | ".uploads") || part.ends_with(VERSIONS_SUFFIX);
+        if key.split('/').any(is_special) || key.contains(|character: char| character == '\\' || character.is_control()) {
+            return Ok(None);
+        }
+        Ok(self.current(key).await?.filter(|headers| text(headers, "content-length") != Some("0")))
+    }
+
+    /// The headers of a version. Errors: [`ImportError::Unreadable`].
+    pub async fn head(&self, key: &str, version: Option<&str>) -> ImportResult<HeaderMap> {
+        let response = match self.object(Method::HEAD, (key, version), None, None).await? {
+            Ok(response) => response,
+            // Only the response to a GET says why.
+            Err(_) => self.get(key, version, None).await?,
+        };
+        Ok(response.into_parts().0.headers)
+    }
+
+    /// Opens a version, or one of its parts. Errors: [`ImportError::Unreadable`].
+    pub async fn get(&self, key: &str, version: Option<&str>, part: Option<u32>) -> ImportResult<Response<Body>> {
+        Ok(self.object(Method::GET, (key, version), part, None).await??)
+    }
+
+    /// Opens a range that is not empty. Errors: [`ImportError::Unreadable`].
+    pub async fn get_range(&self, key: &str, version: Option<&str>, range: &Range<u64>) -> ImportResult<Response<Body>> {
+        let header = format!("bytes={}-{}", range.start, range.end.saturating_sub(1));
+        Ok(self.object(Method::GET, (key, version), None, Some(&header)).await??)
+    }
+
+    /// Why a version cannot be read, if it cannot.
+    pub async fn unreadable(&self, key: &str, version: &SourceVersion) -> ImportResult<Option<String>> {
+        let id = version.source_id.as_deref();
+        let probe = match version.length {
+            _ if version.is_marker => return Ok(None),
+            0 => self.get(key, id, None).await,
+            _ => self.get_range(key, id, &(0..1)).await,
+        };
+        match probe {
+            Ok(response) => Ok(response.into_body().collect(1).await.ok().and(None)),
+            Err(ImportError::Unreadable(why)) => Ok(Some(why)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Fails unless the source confirms that a version which its listing lacks is gone (I4).
+    pub async fn confirm_gone(&self, key: &str, id: VersionId) -> ImportResult<()> {
+        match self.object(Method::GET, (key, Some(&id.to_string())), None, Some("bytes=0-0")).await? {
+            Err(refusal) if matches!(refusal.code.as_str(), "NoSuchKey" | "NoSuchVersion") && !refusal.is_delete_marker => Ok(()),
+            // A directory has taken the key's place.
+            Ok(response)
+                if Software::of(response.headers()) == Software::Seaweedfs
+                    && text(response.headers(), "content-length") == Some("0") =>
+            {
+                Ok(())
+            }
+            // The source never issued the hash of a long id.
+            Err(refusal) if refusal.code == "InvalidArgument" && refusal.message.to_ascii_lowercase().contains("version") => {
+                Ok(())
+            }
+            Err(refusal) if refusal.status.is_server_error() || refusal.status == StatusCode::FORBIDDEN => Err(refusal.into()),
+            _ => Err(ImportError::Unavailable(format!("the source does not list the version {id}, but has not deleted it"))),
+        }
+    }
+
+    /// Completes a version's headers with its tags and, if asked, its ACL and its lock.
+    pub async fn describe(
+        &self,
+        bucket: &Bucket,
+        (key, version): (&str, Option<&str>),
+        headers: &HeaderMap,
+        (reads_acl, reads_lock): (bool, bool),
+    ) -> ImportResult<Described> {
+        let invalid = |what: &str| ImportError::Invalid(format!("the source's response has {what}"));
+        let (mut metadata, storage_class) = foreign::stored_headers(headers).map_err(|error| invalid(error.message()))?;
+        let length =
+            text(headers, "content-length").and_then(|length| length.parse().ok()).ok_or_else(|| invalid("no length"))?;
+        let subresource = async |name: &'static str, root: &'static str| match self
+            .document(key, &[(name, Some("")), ("versionId", version)])
+            .await?
+        {
+            Ok((_, document)) => parse(&document, root).map(Some),
+            Err(refusal) if refusal.code.starts_with("NoSuchObjectL") || refusal.code.starts_with("ObjectLockConf") => Ok(None),
+            Err(refusal) if refusal.code == "NoSuchTagSet" || refusal.status == StatusCode::NOT_IMPLEMENTED => Ok(None),
+            Err(refusal) => Err(refusal.into()),
+        };
+        let mut tags = Tags::new();
+        let count = text(headers, "x-amz-tagging-count");
+        if count.map_or(Software::of(headers) == Software::Unknown, |count| count != "0") {
+            tags = subresource("tagging", "Tagging").await?.as_ref().map(read_tags).unwrap_or_default();
+        }
+        if reads_acl
+            && let Some(document) = subresource("acl", "AccessControlPolicy").await?
+            && let Some(acl) = public_grants(&document, bucket.owner).0
+        {
+            metadata.attributes.apply(AttributeChange::put(&acl));
+        }
+        let mut lock = ObjectLock::default();
+        // Without permission to read a lock, its headers would be silently absent.
+        if reads_lock && bucket.lock.is_some() {
+            let retention = subresource("retention", "Retention").await?.unwrap_or_default();
+            if let Some(mode) = retention.child_text("Mode").filter(|mode| !mode.is_empty()) {
+                let until = retention.child_text("RetainUntilDate").and_then(date::parse_iso8601).map(WallTime);
+                let (mode, until) = RetentionMode::parse(mode).zip(until).ok_or_else(|| invalid("an invalid retention"))?;
+                lock.retention = Some(Retention { mode, until });
+            }
+            lock.legal_hold = match subresource("legal-hold", "LegalHold").await?.unwrap_or_default().child_text("Status") {
+                Some("ON") => LegalHold::On,
+                Some("OFF") => LegalHold::Off,
+                _ => LegalHold::Never,
+            };
+        }
+        let etag = text(headers, "etag").and_then(SourceVersion::parse_etag);
+        let attributes = VersionAttributes {
+            etag: etag.unwrap_or(ETag::of_bytes([0; 16])),
+            checksum: checksum(headers),
+            metadata,
+            tags,
+            storage_class,
+            lock: Some(lock).filter(|lock| *lock != ObjectLock::default()),
+        };
+        let was_encrypted = headers.contains_key("x-amz-server-side-encryption");
+        Ok(Described { attributes, has_etag: etag.is_some(), length, was_encrypted })
+    }
+}
+
+/// Reads tags without the limits of the S3 API, which the source has already applied in its own way.
+fn read_tags(root: &Element) -> Tags {
+    let field = |tag: &Element, name| tag.child(name).map(|child| child.text.clone()).unwrap_or_default();
+    let tags = root.children_named("TagSet").flat_map(|set| set.children_named("Tag"));
+    let sorted: std::collections::BTreeMap<_, _> = tags.map(|tag| (field(tag, "Key"), field(tag, "Value"))).collect();
+    sorted.into_iter().collect()
+}
+
+fn checksum(headers: &HeaderMap) -> Option<Checksum> {
+    ChecksumAlgorithm::ALL.into_iter().find_map(|algorithm| {
+        let value = text(headers, header_name(algorithm))?;
+        let Some((value, parts)) = value.split_once('-') else { return parse_value(algorithm, value.as_bytes()) };
+        Checksum::composite(algorithm, parse_value(algorithm, value.as_bytes())?.value(), parts.parse().ok()?)
+    })
+}
+
+/// The range in a response, and the object's length.
+pub fn content_range(headers: &HeaderMap) -> Option<(Range<u64>, u64)> {
+    let (range, length) = text(headers, "content-range")?.strip_prefix("bytes ")?.split_once('/')?;
+    let (first, last) = range.split_once('-')?;
+    Some((first.parse().ok()?..last.parse::<u64>().ok()?.checked_add(1)?, length.parse().ok()?))
+}
+
+/// Translates an ACL. The source's accounts do not exist here, so only grants to everyone remain. Returns `None` for a private ACL,
+/// and whether a grant was left out.
+pub fn public_grants(document: &Element, owner: cairn_types::AccountId) -> (Option<AclRecord>, bool) {
+    let source_owner = document.child("Owner").and_then(|owner| owner.child_text("ID")).unwrap_or_default();
+    let (mut acl, mut is_narrowed) = (AclRecord::private(owner), false);
+    for grant in document.children_named("AccessControlList").flat_map(|list| list.children_named("Grant")) {
+        let field = |name| grant.child("Grantee").and_then(|grantee| grantee.child_text(name)).unwrap_or_default();
+        let permission = grant.child_text("Permission").and_then(Permission::parse);
+        match (field("URI"), permission) {
+            ("http://acs.amazonaws.com/groups/global/AllUsers", Some(permission)) => {
+                acl.grants.push(AclGrant { grantee: Grantee::AllUsers, permission });
+            }
+            ("", _) if field("ID") == source_owner => {}
+            _ => is_narrowed = true,
+        }
+    }
+    acl.grants.truncate(AclRecord::GRANTS_MAX);
+    (acl.is_public().then_some(acl), is_narrowed)
+}

@@ -1,0 +1,22 @@
+//! Applies the S3 API's own rules to an object that comes from another service, so that an import needs no second copy of them.
+
+use cairn_store::api::{Bucket, ObjectStore, StorageClass, StoreResult};
+use cairn_store::encryption::{EncryptionMode, NewKey, WrappingKey};
+use cairn_types::ObjectMetadata;
+use http::HeaderMap;
+
+use crate::error::S3Result;
+
+/// Returns the headers to store and the storage class, from the response to a GET or HEAD request.
+pub fn stored_headers(response: &HeaderMap) -> S3Result<(ObjectMetadata, StorageClass)> {
+    Ok((super::metadata::parse(response, usize::MAX)?, super::unsupported::storage_class(response)))
+}
+
+/// Generates the data key of a version that is encrypted as its bucket asks. One that `was_encrypted` gets at least SSE-S3.
+pub async fn default_key(store: &dyn ObjectStore, bucket: &Bucket, was_encrypted: bool) -> StoreResult<Option<NewKey>> {
+    let mode = super::encryption::default_mode(store, bucket).await?.or(was_encrypted.then_some(EncryptionMode::Store));
+    match mode {
+        Some(mode) => NewKey::generate(mode, WrappingKey::Managed(store.key_service())).await.map(Some),
+        None => Ok(None),
+    }
+}

@@ -1,0 +1,100 @@
+//! The store's part of an import: it stores bodies, and commits them as versions with the source's ids and dates (ADR 40).
+
+use cairn_catalog::{
+    FoundBucket, ImportKey, ImportedContent, ImportedKeys, ImportedVersion, KeyImport, ListAfter, ListImportedKeys, SaveImport,
+    VersionAttributes,
+};
+use cairn_types::records::{ImportProgress, ImportedKeyRecord};
+use cairn_types::{BucketId, ObjectKey, VersionId, WallTime};
+
+use super::write::{StoredBody, with_encryption};
+use crate::api::{Digests, ObjectBody, Page, StoreError, StoreResult};
+use crate::encryption::BodyEncryption;
+use crate::error::store_error;
+use crate::store::Store;
+
+/// A verified body that is stored and not committed. If it is dropped, garbage collection removes its chunks.
+pub struct StagedBody {
+    stored: StoredBody,
+    digests: Digests,
+    encryption: Option<BodyEncryption>,
+}
+
+impl Store {
+    /// Stores and verifies a body for [`Store::import_body`].
+    pub async fn stage_body(&self, body: &mut dyn ObjectBody) -> StoreResult<StagedBody> {
+        let (stored, digests) = self.core.take_body(body).await?;
+        Ok(StagedBody { stored, digests, encryption: body.encryption() })
+    }
+
+    /// Like [`Store::import_key`], for a version that has a staged body and its digests.
+    pub async fn import_body(
+        &self,
+        change: KeyImport,
+        (id, last_modified, attributes): (VersionId, WallTime, VersionAttributes),
+        StagedBody { stored, digests, encryption }: StagedBody,
+    ) -> StoreResult<Option<ImportedKeyRecord>> {
+        let attributes = VersionAttributes { etag: digests.etag, checksum: digests.checksum, ..attributes };
+        let committed = self.core.commit_body(stored, |catalog, session, content| {
+            let object = Some((ImportedContent::Whole(with_encryption(content, encryption)), attributes.clone()));
+            let append = Some(ImportedVersion { id, last_modified, object });
+            catalog.import_key(ImportKey { session, change: change.clone(), append })
+        });
+        committed.await.map_err(store_error)
+    }
+
+    /// See [`cairn_catalog::ImportCatalog::import_key`].
+    pub async fn import_key(&self, change: KeyImport, append: Option<ImportedVersion>) -> StoreResult<Option<ImportedKeyRecord>> {
+        let request = |session| ImportKey { session, change: change.clone(), append: append.clone() };
+        self.core.commit(|catalog, session| catalog.import_key(request(session))).await.map_err(store_error)
+    }
+
+    /// See [`cairn_catalog::ImportCatalog::imported_keys`].
+    pub async fn imported_keys(&self, bucket: BucketId, keys: &[ObjectKey]) -> StoreResult<ImportedKeys> {
+        self.core.query(|catalog| catalog.imported_keys(bucket, keys.to_vec())).await
+    }
+
+    /// See [`cairn_catalog::ImportCatalog::list_imported_keys`].
+    pub async fn list_imported_keys(&self, request: ListImportedKeys) -> StoreResult<Page<(ObjectKey, ImportedKeyRecord)>> {
+        self.core.query(|catalog| catalog.list_imported_keys(request.clone())).await
+    }
+
+    /// See [`cairn_catalog::ImportCatalog::imports`].
+    pub async fn imports(&self, after: Option<BucketId>, limit: u32) -> StoreResult<Page<(BucketId, ImportProgress)>> {
+        self.core.query(|catalog| catalog.imports(ListAfter { after, limit })).await
+    }
+
+    /// Reads the progress of one import. Errors: [`StoreError::NoSuchBucket`].
+    pub async fn import_progress(&self, bucket: BucketId) -> StoreResult<ImportProgress> {
+        let next = self.imports(bucket.0.checked_sub(1).map(BucketId), 1).await?.entries.pop();
+        next.filter(|(id, _)| *id == bucket).map(|(_, progress)| progress).ok_or(StoreError::NoSuchBucket)
+    }
+
+    /// Changes an import's progress by compare-and-swap, and returns it.
+    pub async fn change_import(&self, bucket: BucketId, change: impl Fn(&mut ImportProgress)) -> StoreResult<ImportProgress> {
+        let mut retries = self.core.retry_budget();
+        loop {
+            let expected = self.import_progress(bucket).await?;
+            let mut progress = expected.clone();
+            change(&mut progress);
+            if progress == expected {
+                return Ok(progress);
+            }
+            let request = SaveImport { bucket, expected, progress };
+            match self.core.change(|catalog| catalog.save_import(request.clone())).await {
+                Err(StoreError::PreconditionFailed) if retries.pause().await => {}
+                saved => return saved.map(|()| request.progress),
+            }
+        }
+    }
+
+    /// See [`cairn_catalog::ImportCatalog::forget_import`].
+    pub async fn forget_import(&self, bucket: BucketId) -> StoreResult<bool> {
+        self.core.change(|catalog| catalog.forget_import(bucket)).await
+    }
+
+    /// Reads a bucket of this database from the catalog, even if it is in the trash.
+    pub async fn stored_bucket(&self, bucket: BucketId) -> StoreResult<Option<FoundBucket>> {
+        self.core.query(|catalog| catalog.bucket(bucket)).await
+    }
+}
