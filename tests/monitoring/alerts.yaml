@@ -35,6 +35,8 @@ tests:
         values: 0+0x119 1+0x120
       - series: 'cairn_catalog_standby_reads_disabled{job="cairn"}'
         values: 0+0x59 1+0x9 0+0x49 1+0x120
+      - series: 'cairn_import_failing_buckets{job="cairn"}'
+        values: 0+0x59 1+0x9 0+0x49 1+0x120
       - series: 'cairn_lifecycle_lag_seconds{job="cairn"}'
         values: 600+0x119 90000+0x120
       - series: 'cairn_job_paused{job="cairn", name="scrub"}'
@@ -82,6 +84,7 @@ tests:
           - {labels: '{alertname="CairnCatalogNeedsReview"}', value: 1}
           - {labels: '{alertname="CairnStandbyReadsDisabled"}', value: 1}
           - {labels: '{alertname="CairnLifecycleLag"}', value: 1}
+          - {labels: '{alertname="CairnImportFailing"}', value: 1}
           - {labels: '{alertname="CairnJobPaused"}', value: 1}
           - {labels: '{alertname="CairnJobStalled"}', value: 1}
           - {labels: '{alertname="CairnJobPanicked"}', value: 1}

@@ -76,6 +76,11 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations: {summary: "A bucket's lifecycle rules have not been fully applied for a day."}
+      - alert: CairnImportFailing
+        expr: max by (namespace, job) (cairn_import_failing_buckets{job="cairn"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "An import cannot continue, or fails for some keys."}
       - alert: CairnJobPaused
         expr: max by (namespace, job, name) (cairn_job_paused{job="cairn"}) > 0
         for: 1h

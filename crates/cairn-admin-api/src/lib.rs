@@ -2,7 +2,7 @@
 //!
 //! The API is the same on the Unix socket and over the network (K2). Within a version, responses may gain fields and requests may
 //! gain optional fields; nothing else changes. A request with an unknown field is rejected, so a restriction is never silently
-//! ignored. A secret appears only in the request that imports a key and in the response that creates one.
+//! ignored. A secret appears only in a request that imports keys or adds a remote, and in the response that creates a key.
 //!
 //! Lists take `limit` (1 to 1,000, default 1,000) and `after` (the previous page's `next`). A page can be empty and still have a
 //! `next`. An error has a 4xx or 5xx status and a [`Failure`] body.
@@ -14,6 +14,8 @@ mod buckets;
 mod console;
 mod encryption;
 mod explain;
+mod identity_imports;
+mod imports;
 mod jobs;
 mod keys;
 mod lifecycle;
@@ -36,6 +38,10 @@ pub use buckets::{
 pub use console::ConsoleLink;
 pub use encryption::{EncryptionStatus, KmsKey, MasterKey, MasterKeyState, NewKmsKey, SetEncryption};
 pub use explain::AccessExplanation;
+pub use identity_imports::{IdentityImport, IdentityOutcome, IdentitySource, ImportedIdentity, NewIdentityImport};
+pub use imports::{
+    CancelImport, Import, ImportPass, ImportPhase, ImportPlan, ImportedKey, NewImport, NewRemote, Remote, RemoteBuckets,
+};
 pub use jobs::{Job, JobChange, JobState};
 pub use keys::{KeyScope, NewRole, Role, role_arn};
 pub use lifecycle::{LifecycleCounts, LifecyclePass, LifecyclePreview, LifecycleStatus, PreviewLifecycle};

@@ -73,6 +73,8 @@ logged_inputs! {
     allow_delete = "/scope/allowDelete",
     key_policy = "/scope/policy",
     expires = "/expires",
+    dry_run = "/dryRun",
+    root_user = "/rootUser",
     role = "/role",
     issuer = "/issuer",
     subjects = "/subjects",
@@ -107,6 +109,14 @@ logged_inputs! {
     restrict_public_buckets = "/restrictPublicBuckets",
     encrypt_new_objects = "/encryptNewObjects",
     kms_key = "/kmsKey",
+    remote = "/remote",
+    url = "/s3",
+    region = "/region",
+    ca = "/ca",
+    replace = "/replace",
+    import = "/import",
+    ignore_etags = "/ignoreEtags",
+    force = "/force",
 }
 
 impl Entry {
@@ -126,6 +136,8 @@ impl Entry {
                 ("jobs", "name") => "job",
                 ("tenants", "name") => "tenant",
                 ("kms-keys", "name") => "kmsKey",
+                ("remotes", "name") => "remote",
+                ("imports", "id") => "import",
                 ("roles", "name") => "role",
                 ("accounts", "name" | "id") => "account",
                 ("buckets" | "trash", "name") => "bucket",
@@ -137,10 +149,16 @@ impl Entry {
         if let Some(claims) = inputs.get_mut("claims") {
             *claims = claims.to_string().into();
         }
+        // A URL with a password is rejected, but its request is logged too.
+        if let Some(url) = inputs.get_mut("s3").filter(|url| url.as_str().is_some_and(|url| url.contains(['@', '?']))) {
+            *url = "(invalid)".into();
+        }
         let mut action = action;
         if let Some(mut credentials) = inputs.remove("credentials") {
             inputs.insert("accessKeyId".to_owned(), credentials["accessKeyId"].take());
-            action = "import a key";
+            if collection == "keys" {
+                action = "import a key";
+            }
         }
         Self { caller: call.caller.clone(), operation, action, inputs: inputs.into() }
     }
@@ -212,7 +230,7 @@ mod tests {
             }
         }
         assert!(inputs.len() > 40, "{inputs:?}");
-        for input in inputs.into_iter().filter(|input| !["name", "id", "credentials"].contains(input)) {
+        for input in inputs.into_iter().filter(|input| !["name", "id", "credentials", "export"].contains(input)) {
             assert!(POINTERS.iter().any(|pointer| pointer.split('/').nth(1) == Some(input)), "{input} is not logged");
         }
     }

@@ -13,7 +13,7 @@ use aide::{OperationInput, OperationOutput};
 use axum::extract::{FromRequest, FromRequestParts, RawPathParams, Request};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use cairn_admin_api::{FailureCode, PreviewLifecycle, SetBucketConfig, encode};
+use cairn_admin_api::{FailureCode, NewIdentityImport, PreviewLifecycle, SetBucketConfig, encode};
 use http::{Method, StatusCode};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -51,6 +51,9 @@ fn has_body<B: 'static>() -> bool {
 }
 
 fn body_bytes_max<B: 'static>() -> usize {
+    if TypeId::of::<B>() == TypeId::of::<NewIdentityImport>() {
+        return NewIdentityImport::BYTES_MAX;
+    }
     let has_document = [TypeId::of::<SetBucketConfig>(), TypeId::of::<PreviewLifecycle>()].contains(&TypeId::of::<B>());
     if has_document { connections::DOCUMENT_BODY_BYTES_MAX } else { connections::BODY_BYTES_MAX }
 }

@@ -25,8 +25,10 @@ pub fn all() -> Routes {
     let groups = [zone_routes, audit_routes, migration_routes, upgrade_routes, tenant_routes, key_routes, bucket_routes];
     let groups = groups.into_iter().chain([
         crate::handlers::encryption::routes as fn(Routes) -> Routes,
+        crate::handlers::identity_imports::routes,
         crate::console::routes,
         crate::handlers::jobs::routes,
+        crate::handlers::imports::routes,
     ]);
     groups.chain(public::GROUPS).fold(lifecycle_routes(Routes::default()), |routes, add| add(routes)).get(
         "/v1/openapi.json",

@@ -22,6 +22,7 @@ const TEMPLATES: &[(&str, &str)] = embed!("templates":
     "user/settings.html", "user/access.html", "user/rules.html", "user/cors.html", "user/lifecycle.html",
     "user/lifecycle-preview.html",
     "admin/overview.html", "admin/tenants.html", "admin/usage.html", "admin/keys.html", "admin/new-key.html", "admin/trash.html",
+    "admin/imports.html",
     "admin/audit.html",
 );
 const ASSETS: &[(&str, &str)] = embed!("assets": "console.css", "console.js", "page.js", "upload.js", "logo.svg");

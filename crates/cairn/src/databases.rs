@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cairn_admin_server::{Backend, Database};
 use cairn_disk::Environment;
+use cairn_import::Imports;
 use cairn_replica::runner::{Context, Job, Registration, Round};
 use cairn_store::api::ObjectStore;
 use cairn_store::secrets::KeyRing;
@@ -22,6 +23,7 @@ const RECONCILE_INTERVAL: Duration = Duration::from_secs(3600);
 pub struct Databases {
     first: Arc<Store>,
     additional: Vec<Arc<Store>>,
+    imports: Arc<Imports>,
     front: Arc<dyn ObjectStore>,
 }
 
@@ -46,7 +48,7 @@ impl Databases {
         // Clustered mode always uses the router, so that a gateway notices a database that other gateways added and it does not
         // know.
         if !engines.catalog().is_shared() {
-            return Self { first: first.clone(), additional, front: first.clone() };
+            return Self::new(environment, first, additional, first.clone());
         }
         let shards = additional.iter().zip(engines.additional());
         let shards = shards.map(|(store, engines)| Shard { store: store.clone(), takes_buckets: engines.takes_buckets });
@@ -57,7 +59,13 @@ impl Databases {
             let create = move |context| NameReconciler { router: router.clone(), context, has_started: false };
             first.jobs().start(Registration::new("bucket-names", RECONCILE_INTERVAL, create).lease("collect").cancellable());
         }
-        Self { first: first.clone(), additional, front: sharded }
+        Self::new(environment, first, additional, sharded)
+    }
+
+    fn new(environment: &Environment, first: &Arc<Store>, additional: Vec<Arc<Store>>, router: Arc<dyn ObjectStore>) -> Self {
+        let stores = std::iter::once(first).chain(&additional).cloned().collect();
+        let imports = Imports::start(router, stores, environment.clock.clone());
+        Self { first: first.clone(), additional, front: imports.serving(), imports }
     }
 
     /// The stores of the additional catalog databases.
@@ -80,6 +88,7 @@ impl Databases {
             below,
             random: environment.random.clone(),
             front: self.front.clone(),
+            imports: self.imports.clone(),
             additional,
         };
         let additional = self.additional.iter().zip(engines.additional());

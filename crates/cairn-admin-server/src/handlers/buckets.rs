@@ -67,14 +67,20 @@ pub async fn get(open: &Database, tenant: Option<&str>, name: &str) -> ApiResult
     view(open, &tenant, &found).await?.ok_or_else(|| ApiError::from(StoreError::NoSuchBucket))
 }
 
-/// `POST /v1/buckets`.
-pub async fn create(open: &Database, request: NewBucket) -> ApiResult<Bucket> {
+/// Fails if no bucket may be created now.
+pub async fn check_names_are_known(open: &Database) -> ApiResult<()> {
     // A restored catalog may lack a bucket whose objects still exist. A new bucket with that name would hide them permanently.
     if open.catalog.generations().await.map_err(administered::AdministrationError::from)?.has_unreviewed_loss() {
         let message = "buckets cannot be created until the restored catalog is reviewed; see `cairn admin catalog status`. \
             Nothing was changed.";
         return Err(ApiError::new(FailureCode::Unavailable, message));
     }
+    Ok(())
+}
+
+/// `POST /v1/buckets`.
+pub async fn create(open: &Database, request: NewBucket) -> ApiResult<Bucket> {
+    check_names_are_known(open).await?;
     let tenant = find_tenant(&open.store, request.tenant.as_deref()).await?;
     let name = parse_new_name(&request.name)?;
     let owner = match &request.account {

@@ -210,7 +210,10 @@ async fn find_bucket(open: &Database, tenant: TenantId, name: &str) -> ApiResult
 async fn find_version(open: &Database, bucket: &Bucket, key: &str, version_id: Option<&str>) -> ApiResult<Option<ObjectHead>> {
     let key = key.parse::<ObjectKey>().map_err(|error| ApiError::invalid(error.to_string()))?;
     let version_id = version_id
-        .map(|text| VersionId::parse(text).ok_or_else(|| ApiError::invalid("a version ID is null or 32 hexadecimal digits")))
+        .map(|text| {
+            let id = VersionId::parse_any(text).filter(|id| bucket.accepts(*id));
+            id.ok_or_else(|| ApiError::invalid("a version ID is null or 32 hexadecimal digits"))
+        })
         .transpose()?;
     match open.front.head_object(GetObject { bucket: bucket.id, key, version_id, part_number: None }).await {
         Ok(head) => Ok(Some(head)),

@@ -8,6 +8,8 @@ pub mod directory;
 pub mod domains;
 pub mod encryption;
 pub mod explain;
+pub mod identity_imports;
+pub mod imports;
 pub mod jobs;
 pub mod keys;
 pub mod lifecycle;

@@ -76,6 +76,7 @@ fn only_requests_reject_unknown_fields() {
             "NewDomain",
             "NewKmsKey",
             "SetEncryption",
+            "NewIdentityImport",
             "SetBucketConfig",
             "PublicPrefixes",
             "PublicAccessBlock",

@@ -32,6 +32,7 @@ impl Administrator<'_> {
             (true, []) => safety::overview(self).await,
             (true, ["tenants"]) => Ok(Reply::Page("admin/tenants.html", self.page("/v1/tenants?").await?)),
             (true, ["trash"]) => Ok(Reply::Page("admin/trash.html", self.page("/v1/trash?").await?)),
+            (true, ["imports"]) => Ok(Reply::Page("admin/imports.html", self.page("/v1/imports?").await?)),
             (true, ["audit"]) => {
                 Ok(Reply::Page("admin/audit.html", json!({ "audit": optional::<Value>(self.get("/v1/audit").await)? })))
             }

@@ -9,7 +9,7 @@ use cairn_admin_api::{Failure, FailureCode};
 use cairn_admin_client::commands::{
     account, audit, bucket, catalog, encryption, explain, key, lifecycle, migrate, role, tenant, upgrade, usage, zone,
 };
-use cairn_admin_client::commands::{console, domain, job, public_access};
+use cairn_admin_client::commands::{console, domain, import, job, public_access, remote};
 use cairn_admin_client::endpoint::{Endpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult};
@@ -89,6 +89,12 @@ pub enum AdminCommand {
     /// List, publish, configure, delete and restore buckets (create buckets through S3)
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
+    /// Define outside services, such as the source of an import
+    #[command(subcommand)]
+    Remote(remote::RemoteCommand),
+    /// Move buckets and users in from MinIO, SeaweedFS or another S3 service
+    #[command(subcommand)]
+    Import(import::ImportCommand),
     /// List, pause and resume background jobs
     #[command(subcommand)]
     Job(job::JobCommand),
@@ -246,6 +252,8 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
         AdminCommand::PublicAccess(command) => public_access::run(&client, output, command).await,
         AdminCommand::Key(command) => key::run(&client, output, command).await,
         AdminCommand::Role(command) => role::run(&client, output, command).await,
+        AdminCommand::Remote(command) => remote::run(&client, output, command).await,
+        AdminCommand::Import(command) => import::run(&client, output, command).await,
         AdminCommand::Job(command) => job::run(&client, output, command).await,
         AdminCommand::Lifecycle(command) => lifecycle::run(&client, output, command).await,
         AdminCommand::Access(command) => explain::run(&client, output, command).await,

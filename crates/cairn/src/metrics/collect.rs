@@ -352,6 +352,10 @@ fn jobs(text: &mut Exposition, open: &Database) {
         .sample(&["failed"], counts[compact::MOVES_FAILED]);
     text.single(&COMPACTION_BYTES, counts[compact::BYTES_MOVED]);
     text.single(&COMPACTION_WAITING, counts[compact::OLD_COPIES_WAITING]);
+    text.single(&IMPORT_BYTES, counts[cairn_import::counters::BYTES]);
+    text.single(&IMPORT_KEYS, counts[cairn_import::counters::KEYS]);
+    text.single(&IMPORT_SWITCHED, counts[cairn_import::counters::SWITCHED]);
+    text.single(&IMPORT_FAILING, counts[cairn_import::counters::FAILING]);
     text.single(&LIFECYCLE_BUCKETS, counts[lifecycle::BUCKETS]);
     text.single(&LIFECYCLE_LAG, highest(lifecycle::LAG_SECONDS));
     text.single(&LIFECYCLE_EXAMINED, counts[lifecycle::EXAMINED]);

@@ -123,6 +123,14 @@ families! {
         "Errors of the job, including panics.";
     JOB_PANICS = "cairn_job_panics_total" Counter ["name"]
         "Panics of the job. Each one restarts it.";
+    IMPORT_BYTES = "cairn_import_bytes_total" Counter []
+        "Bytes that the import job has read from sources.";
+    IMPORT_KEYS = "cairn_import_keys_total" Counter []
+        "Keys that passes of imports have copied or compared.";
+    IMPORT_SWITCHED = "cairn_import_switched_buckets" Gauge []
+        "Buckets that clients use and that still depend on the source of their import.";
+    IMPORT_FAILING = "cairn_import_failing_buckets" Gauge []
+        "Buckets whose import has an error, or failed for some keys in its last pass.";
     LIFECYCLE_BUCKETS = "cairn_lifecycle_buckets" Gauge []
         "Buckets that have an enabled lifecycle rule.";
     LIFECYCLE_LAG = "cairn_lifecycle_lag_seconds" Gauge []

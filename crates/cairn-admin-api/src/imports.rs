@@ -1,0 +1,187 @@
+//! Remotes, and imports of buckets from them.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Credentials;
+
+/// Defines a remote: an outside service.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NewRemote {
+    /// The remote's name.
+    pub name: String,
+    /// The URL of its S3 API, without a path.
+    pub s3: String,
+    /// The region in signatures. Defaults to `us-east-1`.
+    pub region: Option<String>,
+    /// The CA certificates that verify it, in PEM. Defaults to the gateway's system store.
+    pub ca: Option<String>,
+    /// Its access key. The secret is stored encrypted.
+    pub credentials: Credentials,
+    /// Whether to replace a remote of the same name.
+    #[serde(default)]
+    pub replace: bool,
+}
+
+/// A remote, without its secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Remote {
+    /// The remote's name.
+    pub name: String,
+    /// The URL of its S3 API.
+    pub s3: String,
+    /// The region in signatures.
+    pub region: String,
+    /// Its access key ID.
+    pub access_key_id: String,
+    /// Whether it has CA certificates of its own.
+    pub has_ca: bool,
+}
+
+/// The buckets of a remote.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RemoteBuckets {
+    /// Their names.
+    pub buckets: Vec<String>,
+}
+
+/// What an import would do with one page of a source bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ImportPlan {
+    /// The versions of objects.
+    pub versions: u64,
+    /// The delete markers.
+    pub delete_markers: u64,
+    /// The size of the versions.
+    pub bytes: u64,
+    /// How many versions were checked for being readable.
+    pub checked_versions: u64,
+    /// Those of them that cannot be imported.
+    pub keys: Vec<ImportedKey>,
+    /// What would be narrowed or left out of the configuration. Only the first page has it.
+    pub notes: Vec<String>,
+    /// Why the import cannot start. Only the first page has it.
+    pub problem: Option<String>,
+    /// The `after` value of the next page.
+    pub next: Option<String>,
+}
+
+/// Starts the import of one bucket. For a running import, it changes the options and requests another pass.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NewImport {
+    /// The remote's name.
+    pub remote: String,
+    /// The bucket's name on both sides.
+    pub bucket: String,
+    /// The tenant that gets the bucket. Defaults to the default tenant.
+    pub tenant: Option<String>,
+    /// The bandwidth limit of the background copy; 0 for none. Imports from one remote with the same limit share it.
+    pub bytes_per_second: Option<u64>,
+    /// Whether to import a version that does not match its ETag, and report it as unverified.
+    #[serde(default)]
+    pub ignore_etags: bool,
+}
+
+/// Ends an import.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct CancelImport {
+    /// Required between the switch and the end of the import. The bucket then keeps only what has been copied.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// The phase of an import.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum ImportPhase {
+    /// Clients use the source, and the bucket refuses their writes.
+    Copying,
+    /// Clients use the bucket, which still reads some keys from the source.
+    Switched,
+    /// The bucket no longer needs the source.
+    Complete,
+    /// The import has been ended, and the bucket stays.
+    Closed,
+    /// The import was cancelled before the switch, and the bucket is being deleted.
+    Cancelled,
+}
+
+/// The import of one bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Import {
+    /// The import's ID.
+    pub id: String,
+    /// The remote's name.
+    pub remote: String,
+    /// The bucket's name on the remote.
+    pub bucket: String,
+    /// The bucket's tenant.
+    pub tenant: String,
+    /// The phase.
+    pub phase: ImportPhase,
+    /// The bandwidth limit.
+    pub bytes_per_second: Option<u64>,
+    /// The source's versions and delete markers, once they have been counted.
+    pub source_versions: Option<u64>,
+    /// Their size.
+    pub source_bytes: Option<u64>,
+    /// The versions and delete markers in the bucket.
+    pub versions: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// The pass in progress.
+    pub pass: Option<ImportPass>,
+    /// The last finished pass. After the switch, passes from before it do not count.
+    pub last_pass: Option<ImportPass>,
+    /// Whether `lastPass` started after the last request for a pass, and the import has nothing more to do but retry failures.
+    pub up_to_date: bool,
+    /// Whether the last comparison found everything of the source in the bucket, and no change after the switch.
+    pub source_can_be_turned_off: bool,
+    /// Why the import cannot continue. It keeps retrying.
+    pub error: Option<String>,
+    /// Whether that error needs an administrator.
+    pub blocked: bool,
+    /// What was narrowed or left out of the configuration.
+    pub notes: Vec<String>,
+}
+
+/// What one scan of the source has seen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ImportPass {
+    /// The source's versions and delete markers.
+    pub versions: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// The keys whose import failed.
+    pub failed_keys: u64,
+    /// The keys of which a version was left out.
+    pub unreadable_keys: u64,
+    /// The keys that changed on the source after the switch.
+    pub changed_keys: u64,
+    /// The keys with a version that no checksum or ETag verifies.
+    pub unverified_keys: u64,
+}
+
+/// A key that an import reports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ImportedKey {
+    /// The object key.
+    pub key: String,
+    /// Why its import failed. The import keeps retrying it.
+    pub failure: Option<String>,
+    /// Why a version was left out.
+    pub unreadable: Option<String>,
+    /// Whether it changed on the source after the switch.
+    pub changed: bool,
+    /// Whether it has a version that no checksum or ETag verifies.
+    pub unverified: bool,
+}

@@ -1,0 +1,295 @@
+//! `cairn admin import`. The admin API imports one bucket per request, and these commands apply it to all buckets of a remote.
+
+mod report;
+
+use std::time::Duration;
+
+use cairn_admin_api::{
+    CancelImport, Empty, Failure, FailureCode, Import, ImportPhase, ImportPlan, ImportedKey, List, NewImport, RemoteBuckets,
+};
+use clap::{Args, Subcommand};
+use tokio::time::Instant;
+
+use self::report::{Planned, Report, Reported};
+use super::filters;
+use super::import_users::{self, ImportUsers};
+use crate::output::Output;
+use crate::progress::{POLL_INTERVAL, Progress};
+use crate::render::count;
+use crate::{Client, ClientResult, encode};
+
+/// How many reported keys of each bucket are shown without `--all-keys`.
+const KEYS_SHOWN: u32 = 20;
+
+/// The buckets that a command applies to.
+#[derive(Debug, Clone, Args)]
+pub struct Selection {
+    /// A remote for all its buckets, or REMOTE/BUCKET for one
+    #[arg(value_name = "REMOTE[/BUCKET]")]
+    source: String,
+    /// The tenant that gets the buckets [default: the default tenant for a new import, and otherwise any]
+    #[arg(long)]
+    tenant: Option<String>,
+}
+
+/// The subcommands of `cairn admin import`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum ImportCommand {
+    /// Import the users of MinIO or SeaweedFS as access keys, with the same secrets
+    ///
+    /// What cannot be translated exactly is narrowed or left out, and reported. An existing key is never changed.
+    Users(ImportUsers),
+    /// Show what would move, how much, and what cannot; this changes nothing
+    Plan {
+        /// The buckets.
+        #[command(flatten)]
+        selection: Selection,
+        /// Check that every version can be read, and not only the first 1,000 of each bucket
+        #[arg(long)]
+        check_all: bool,
+    },
+    /// Create the buckets and copy them in the background; run it again to catch up, or to change the options
+    Start {
+        /// The buckets.
+        #[command(flatten)]
+        selection: Selection,
+        /// Limit the background copy from this remote, such as 200MiB/s; 0 removes the limit
+        #[arg(long, value_name = "RATE", value_parser = cairn_config::value::rate_in(0..=u64::MAX))]
+        bandwidth: Option<u64>,
+        /// Import versions that do not match their ETag, and report them as unverified
+        #[arg(long)]
+        ignore_etags: bool,
+    },
+    /// Hand the buckets to their clients; stop all writes to the source first
+    Switch {
+        /// The buckets.
+        #[command(flatten)]
+        selection: Selection,
+    },
+    /// Run a pass and wait for it; exits with 0 if everything is copied and the source has not changed since the switch
+    Wait {
+        /// The buckets.
+        #[command(flatten)]
+        selection: Selection,
+        /// Stop waiting after this long, such as 2h; the import continues
+        #[arg(long, value_name = "DURATION", value_parser = cairn_config::value::duration)]
+        timeout: Option<Duration>,
+    },
+    /// Show the progress and the result of the last pass
+    Status {
+        /// A remote, or REMOTE/BUCKET [default: all imports]
+        #[arg(value_name = "REMOTE[/BUCKET]")]
+        source: Option<String>,
+        /// Show only this tenant's imports
+        #[arg(long)]
+        tenant: Option<String>,
+        /// List every reported key, and not only the first 20 of each bucket
+        #[arg(long)]
+        all_keys: bool,
+    },
+    /// End an import: before the switch this deletes the copy, and after it the bucket stays
+    Cancel {
+        /// The buckets.
+        #[command(flatten)]
+        selection: Selection,
+        /// End it although the bucket still reads from the source, and give up what has not been copied
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+impl Selection {
+    fn parts(&self) -> (&str, Option<&str>) {
+        let source = self.source.trim().trim_end_matches('/');
+        source.split_once('/').map_or((source, None), |(remote, bucket)| (remote, Some(bucket)))
+    }
+
+    /// The selected buckets of the remote.
+    async fn buckets(&self, client: &Client) -> ClientResult<Vec<String>> {
+        let (remote, None) = self.parts() else { return Ok(self.parts().1.into_iter().map(str::to_owned).collect()) };
+        let found: RemoteBuckets = client.get(&format!("/v1/remotes/{}/buckets", encode(remote))).await?;
+        if found.buckets.is_empty() {
+            return Err(Failure::new(
+                FailureCode::NotFound,
+                format!("the remote's key sees no buckets; name one as {remote}/BUCKET"),
+            ));
+        }
+        Ok(found.buckets)
+    }
+
+    fn contains(&self, import: &Import) -> bool {
+        let (remote, bucket) = self.parts();
+        (remote.is_empty() || import.remote == remote)
+            && bucket.is_none_or(|bucket| import.bucket == bucket)
+            && self.tenant.as_ref().is_none_or(|tenant| import.tenant == *tenant)
+    }
+
+    async fn all_imports(&self, client: &Client) -> ClientResult<Vec<Import>> {
+        Ok(client.list("/v1/imports").await?.into_iter().filter(|import| self.contains(import)).collect())
+    }
+
+    /// The selected imports, of which there must be one.
+    async fn imports(&self, client: &Client) -> ClientResult<Vec<Import>> {
+        let imports = self.all_imports(client).await?;
+        let message = format!("there is no import of {0:?}; see `cairn admin import status`, or start one", self.source);
+        if imports.is_empty() { Err(Failure::new(FailureCode::NotFound, message)) } else { Ok(imports) }
+    }
+}
+
+/// The failures of single buckets. They do not stop the command for the others.
+#[derive(Default)]
+struct Failures(Vec<Failure>);
+
+impl Failures {
+    fn keep<T>(&mut self, bucket: &str, result: ClientResult<T>) -> Option<T> {
+        result.map_err(|failure| self.0.push(Failure::new(failure.code, format!("{bucket}: {}", failure.message)))).ok()
+    }
+
+    fn into_result(self) -> ClientResult<()> {
+        let message = self.0.iter().map(|failure| failure.message.as_str()).collect::<Vec<_>>().join("\ncairn: ");
+        self.0.first().map_or(Ok(()), |first| Err(Failure::new(first.code, message)))
+    }
+}
+
+/// Runs the command.
+pub async fn run(client: &Client, output: Output, command: ImportCommand) -> ClientResult<()> {
+    let (mut failures, mut done) = (Failures::default(), Vec::<Import>::new());
+    let path = |import: &Import, action: &str| format!("/v1/imports/{}/{action}", import.id);
+    let buckets = |imports: &[Import]| count(imports.len() as u64, "bucket", "buckets");
+    let text = match command {
+        ImportCommand::Users(arguments) => return import_users::run(client, output, arguments).await,
+        ImportCommand::Plan { selection, check_all } => return plan(client, output, &selection, check_all).await,
+        ImportCommand::Wait { selection, timeout } => return wait(client, output, &selection, timeout).await,
+        ImportCommand::Status { source, tenant, all_keys } => {
+            let selection = Selection { source: source.unwrap_or_default(), tenant };
+            let imports = if selection.source.is_empty() {
+                selection.all_imports(client).await?
+            } else {
+                selection.imports(client).await?
+            };
+            let report = read_report(client, imports, all_keys).await?;
+            return output.result(&report, || report.text());
+        }
+        ImportCommand::Start { selection, bandwidth, ignore_etags } => {
+            let running = selection.all_imports(client).await?;
+            for bucket in selection.buckets(client).await? {
+                // A repeated command must not make a second copy in the default tenant.
+                let tenant = running.iter().find(|import| import.bucket == bucket).map(|import| import.tenant.clone());
+                let (remote, tenant) = (selection.parts().0.to_owned(), selection.tenant.clone().or(tenant));
+                let request = NewImport { remote, bucket, tenant, bytes_per_second: bandwidth, ignore_etags };
+                done.extend(failures.keep(&request.bucket, client.post("/v1/imports", &request).await));
+            }
+            format!("{}Importing {}. Next: cairn admin import wait {}\n", report::notes(&done), buckets(&done), selection.source)
+        }
+        ImportCommand::Switch { selection } => {
+            for import in selection.imports(client).await? {
+                done.extend(failures.keep(&import.bucket, client.post(&path(&import, "switch"), &Empty {}).await));
+            }
+            let next = format!("Keep the source running until `cairn admin import wait {}` succeeds.", selection.source);
+            format!("{}Switched {}. Point their clients at Cairn now.\n{next}\n", report::notes(&done), buckets(&done))
+        }
+        ImportCommand::Cancel { selection, force } => {
+            for import in selection.imports(client).await? {
+                done.extend(failures.keep(&import.bucket, client.post(&path(&import, "cancel"), &CancelImport { force }).await));
+            }
+            let mut progress = Progress::new(output);
+            let is_deleted = |import: &Import| import.phase == ImportPhase::Cancelled && !import.blocked;
+            while let Some(import) = selection.all_imports(client).await?.into_iter().find(is_deleted) {
+                progress.show(&format!("Deleting the copy of {}. {}", import.bucket, import.error.unwrap_or_default()), None);
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            let line = |import: &Import| match import.phase {
+                ImportPhase::Cancelled => format!("Cancelled the import of {}, and deleted the copy.\n", import.bucket),
+                _ => format!("Ended the import of {}. The bucket stays.\n", import.bucket),
+            };
+            done.iter().map(line).collect()
+        }
+    };
+    if !done.is_empty() {
+        output.list(done, |_| text)?;
+    }
+    failures.into_result()
+}
+
+async fn plan(client: &Client, output: Output, selection: &Selection, checks_all: bool) -> ClientResult<()> {
+    let (mut failures, mut buckets, mut progress) = (Failures::default(), Vec::new(), Progress::new(output));
+    for bucket in selection.buckets(client).await? {
+        let mut total = Planned { bucket: bucket.clone(), plan: ImportPlan::default() };
+        loop {
+            let after = total.plan.next.take();
+            let check = Some((checks_all || after.is_none()).to_string());
+            let query = filters(&[
+                ("bucket", Some(bucket.clone())),
+                ("tenant", selection.tenant.clone()),
+                ("after", after),
+                ("check", check),
+            ]);
+            let page = client.get(&format!("/v1/remotes/{}/plan?{query}", encode(selection.parts().0))).await;
+            let Some(page) = failures.keep(&bucket, page) else { break };
+            total.add(page);
+            if total.plan.next.is_none() {
+                failures.keep(
+                    &bucket,
+                    total.plan.problem.clone().map_or(Ok(()), |problem| Err(Failure::new(FailureCode::InUse, problem))),
+                );
+                buckets.push(total);
+                break;
+            }
+            progress.show(&format!("Counting {bucket}: {}.", count(total.plan.versions, "version", "versions")), None);
+        }
+    }
+    drop(progress);
+    if !buckets.is_empty() {
+        output.list(buckets, report::plan)?;
+    }
+    failures.into_result()
+}
+
+async fn wait(client: &Client, output: Output, selection: &Selection, timeout: Option<Duration>) -> ClientResult<()> {
+    let (until, mut progress) = (timeout.map(|timeout| Instant::now() + timeout), Progress::new(output));
+    let mut unasked = selection.imports(client).await?;
+    let imports = loop {
+        let polled = async {
+            while let Some(import) = unasked.last() {
+                let _: Import = client.post(&format!("/v1/imports/{}/pass", import.id), &Empty {}).await?;
+                unasked.pop();
+            }
+            selection.imports(client).await
+        };
+        match polled.await {
+            Ok(imports) if imports.iter().all(|import| import.up_to_date || import.blocked) => break imports,
+            Ok(imports) => report::show(&mut progress, &imports),
+            // The import survives a restart of the gateway and an outage of the source, and so does this command.
+            Err(failure) if failure.code == FailureCode::Unavailable => {
+                progress.show(&format!("Retrying: {}", failure.message), None);
+            }
+            Err(failure) => return Err(failure),
+        }
+        if until.is_some_and(|until| Instant::now() >= until) {
+            return Err(Failure::new(
+                FailureCode::Unavailable,
+                "The import has not finished, and continues; see `cairn admin import status`.",
+            ));
+        }
+        tokio::time::sleep(POLL_INTERVAL / 2).await;
+    };
+    drop(progress);
+    let report = read_report(client, imports, false).await?;
+    output.result(&report, || report.text())?;
+    report.problem().map_or(Ok(()), |problem| Err(Failure::new(FailureCode::InUse, problem)))
+}
+
+async fn read_report(client: &Client, imports: Vec<Import>, all_keys: bool) -> ClientResult<Report> {
+    let mut items = Vec::new();
+    for import in imports {
+        let path = format!("/v1/imports/{}/keys", import.id);
+        let page: List<ImportedKey> = if all_keys {
+            List { items: client.list(&path).await?, next: None }
+        } else {
+            client.get(&format!("{path}?limit={KEYS_SHOWN}")).await?
+        };
+        items.push(Reported { import, keys: page.items, more_keys: page.next.is_some() });
+    }
+    let source_can_be_turned_off = !items.is_empty() && items.iter().all(|item| item.import.source_can_be_turned_off);
+    Ok(Report { items, source_can_be_turned_off })
+}

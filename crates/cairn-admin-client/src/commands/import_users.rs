@@ -1,0 +1,146 @@
+//! `cairn admin import users`. The command unpacks an archive itself, so that the gateway parses only JSON.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::fs::File;
+use std::io::{self, Cursor, Read};
+use std::path::{Path, PathBuf};
+
+use cairn_admin_api::{Failure, IdentityImport, IdentityOutcome, IdentitySource, NewIdentityImport, Secret};
+use clap::Args;
+use zeroize::Zeroizing;
+
+use crate::output::Output;
+use crate::render::{row, table_of};
+use crate::{Client, ClientResult};
+
+/// The limit on the file, and on the sum of an archive's unpacked files. Escaping them in JSON can double their size.
+const BYTES_MAX: usize = NewIdentityImport::BYTES_MAX / 2;
+/// MinIO's export has fewer than ten.
+const ENTRIES_MAX: usize = 100;
+
+/// The arguments of `cairn admin import users`.
+#[derive(Debug, Clone, Args)]
+pub struct ImportUsers {
+    /// The zip file from `mc admin cluster iam export`, or SeaweedFS's S3 configuration (JSON); - is standard input
+    file: PathBuf,
+    /// The tenant of the new keys [default: the default tenant]
+    #[arg(long)]
+    tenant: Option<String>,
+    /// The name of MinIO's root user, to import its service accounts too
+    #[arg(long, value_name = "NAME")]
+    root_user: Option<String>,
+    /// Print the report and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Runs the command.
+pub async fn run(client: &Client, output: Output, arguments: ImportUsers) -> ClientResult<()> {
+    let ImportUsers { file, tenant, root_user, dry_run } = arguments;
+    let export = read(&file).map_err(|cause| Failure::invalid(format!("{} {cause}. Nothing was changed.", file.display())))?;
+    let request = NewIdentityImport { export, tenant, root_user, dry_run };
+    let report: IdentityImport = client.post("/v1/identity-imports", &request).await?;
+    output.result(&report, || render(&report))
+}
+
+fn read(path: &Path) -> Result<IdentitySource, String> {
+    let bytes = match path.to_str() {
+        Some("-") => read_bounded(io::stdin(), BYTES_MAX)?,
+        _ => read_bounded(File::open(path).map_err(|error| format!("cannot be read: {error}"))?, BYTES_MAX)?,
+    };
+    if bytes.starts_with(b"PK") { unpack(&bytes).map(IdentitySource::Minio) } else { text(&bytes).map(IdentitySource::Seaweedfs) }
+}
+
+fn read_bounded(reader: impl Read, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
+    let mut bytes = Zeroizing::new(Vec::new());
+    reader.take(bytes_max as u64 + 1).read_to_end(&mut bytes).map_err(|error| format!("cannot be read: {error}"))?;
+    if bytes.len() > bytes_max { Err(format!("holds more than {} MiB", BYTES_MAX >> 20)) } else { Ok(bytes) }
+}
+
+fn text(bytes: &[u8]) -> Result<Secret, String> {
+    cairn_config::file::decode(bytes).map(|text| Secret(text.to_string())).map_err(|cause| cause.to_string())
+}
+
+/// Returns the JSON files by name. Their directory is ignored, because it changes when the archive is packed again.
+fn unpack(bytes: &[u8]) -> Result<BTreeMap<String, Secret>, String> {
+    let invalid = |error: zip::result::ZipError| format!("is not a usable zip archive: {error}");
+    let mut archive = zip::ZipArchive::new(Cursor::new(bytes)).map_err(invalid)?;
+    if archive.len() > ENTRIES_MAX {
+        return Err(format!("has more than {ENTRIES_MAX} entries, so it is not from `mc admin cluster iam export`"));
+    }
+    let mut files = BTreeMap::new();
+    let mut remaining = BYTES_MAX;
+    for index in 0..archive.len() {
+        let entry = archive.by_index(index).map_err(invalid)?;
+        let name = String::from_utf8_lossy(entry.name_raw()).rsplit(['/', '\\']).next().unwrap_or_default().to_owned();
+        // macOS adds a binary `._NAME` for each file.
+        if name.starts_with('.') || Path::new(&name).extension().is_none_or(|extension| extension != "json") {
+            continue;
+        }
+        let content = read_bounded(entry, remaining)?;
+        remaining -= content.len();
+        let content = text(&content).map_err(|cause| format!("has a file {name:?} that {cause}"))?;
+        if files.insert(name.clone(), content).is_some() {
+            return Err(format!("has two files named {name:?}"));
+        }
+    }
+    Ok(files)
+}
+
+fn render(report: &IdentityImport) -> String {
+    // Names come from the file, and could hold terminal escape sequences.
+    let shown = |name: &str| name.escape_debug().to_string();
+    let created = if report.dry_run { "to create" } else { "created" };
+    let label = |outcome| match outcome {
+        IdentityOutcome::Created => created,
+        IdentityOutcome::Unchanged => "unchanged",
+        IdentityOutcome::Conflict => "in conflict",
+        IdentityOutcome::Skipped => "skipped",
+    };
+    let mut text = table_of(&report.identities, "The file has no users.\n", ["USER", "ACCESS KEY ID", "OUTCOME"], |identity| {
+        let has_key = matches!(identity.outcome, IdentityOutcome::Created | IdentityOutcome::Unchanged);
+        let narrowed = if has_key && !identity.notes.is_empty() { ", narrowed" } else { "" };
+        let id = shown(identity.access_key_id.as_deref().unwrap_or("-"));
+        row([&shown(&identity.user), &id, &format!("{}{narrowed}", label(identity.outcome))])
+    });
+    for identity in report.identities.iter().filter(|identity| !identity.notes.is_empty()) {
+        let _ = writeln!(text, "\n{}:", shown(identity.access_key_id.as_deref().unwrap_or(&identity.user)));
+        for note in &identity.notes {
+            let _ = writeln!(text, "  {note}");
+        }
+    }
+    let outcomes = [IdentityOutcome::Created, IdentityOutcome::Unchanged, IdentityOutcome::Conflict, IdentityOutcome::Skipped];
+    let counts = outcomes.map(|outcome| {
+        format!("{} {}", report.identities.iter().filter(|identity| identity.outcome == outcome).count(), label(outcome))
+    });
+    let dry_run = if report.dry_run { " This was a dry run; nothing was changed." } else { "" };
+    let _ = writeln!(text, "\nTenant {}: {}.{dry_run}", report.tenant, counts.join(", "));
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    fn archive(files: &[(&str, &[u8])]) -> Vec<u8> {
+        let mut writer = zip::ZipWriter::new(Cursor::new(Vec::new()));
+        for (name, content) in files {
+            writer.start_file(*name, zip::write::SimpleFileOptions::default()).unwrap();
+            writer.write_all(content).unwrap();
+        }
+        writer.finish().unwrap().into_inner()
+    }
+
+    #[test]
+    fn an_archive_is_unpacked_within_limits() {
+        let packed = archive(&[("a/iam-assets/users.json", b"{}"), ("__MACOSX/._users.json", b"\xff")]);
+        assert_eq!(unpack(&packed).unwrap(), [("users.json".to_owned(), Secret("{}".to_owned()))].into());
+        assert!(unpack(&packed[..packed.len() / 2]).unwrap_err().starts_with("is not a usable zip archive"));
+        assert!(unpack(&archive(&[("a/users.json", b"{}"), ("b/users.json", b"{}")])).unwrap_err().starts_with("has two files"));
+        let large = vec![b' '; BYTES_MAX];
+        assert_eq!(unpack(&archive(&[("a.json", b"{}"), ("b.json", &large)])).unwrap_err(), "holds more than 8 MiB");
+    }
+}
