@@ -7,7 +7,6 @@
 mod aws;
 mod boto3;
 mod browser;
-pub mod catalog_copies;
 mod certificate;
 pub mod console;
 pub mod guides;
@@ -15,6 +14,7 @@ mod kubernetes;
 mod mc;
 pub mod monitoring;
 mod nginx;
+pub mod own_servers;
 pub mod packages;
 mod page;
 mod plain;

@@ -161,6 +161,15 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "import-benchmark",
+        what: "prints the speed of an import beside rclone's, and its memory for ten times the objects",
+        when: When::Long,
+        needs: e2e::own_servers::IMPORT_TOOLS,
+        load: Load::Exclusive,
+        run: e2e::own_servers::import_benchmark,
+        ..SUITE
+    },
+    Step {
         name: "cargo-install",
         what: "cargo installs the last commit from a git URL, and that binary passes the README's tour",
         when: When::Long,
@@ -228,10 +237,10 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "catalog-copies",
         what: "a catalog backup is tested and restored as documented without harm to the store; --long adds clones and shards",
-        needs: e2e::catalog_copies::TOOLS,
+        needs: e2e::own_servers::TOOLS,
         load: Load::Light,
         minutes_max: 30,
-        run: e2e::catalog_copies::run,
+        run: e2e::own_servers::catalog_copies,
         ..SUITE
     },
     Step {
@@ -305,6 +314,15 @@ pub const STEPS: &[Step] = &[
         load: Load::Light,
         minutes_max: 15,
         run: |context| trials::run(context, "drills"),
+        ..SUITE
+    },
+    Step {
+        name: "imports",
+        what: "buckets and users move in from MinIO while clients use them; --long adds SeaweedFS, Cairn, restic and Delta Lake",
+        needs: e2e::own_servers::IMPORT_TOOLS,
+        load: Load::Light,
+        minutes_max: 20,
+        run: e2e::own_servers::imports,
         ..SUITE
     },
     Step {

@@ -1,0 +1,72 @@
+//! Runs the Python suites that start their own servers, with the classes in `tests/catalog_copies/servers.py`.
+
+use std::fs::File;
+use std::path::PathBuf;
+use std::process::Command;
+
+use super::{boto3, fresh_directory};
+use crate::history::Report;
+use crate::ports;
+use crate::process::{self, Streams};
+use crate::provision::{BOTO3, DATA_LAKE, MC, MINIO, POSTGRESQL, RCLONE, RESTIC, SEAWEEDFS, Tool};
+use crate::steps::{Context, Counts};
+
+/// The tools of [`catalog_copies`].
+pub const TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS];
+/// The tools of [`imports`].
+pub const IMPORT_TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC, &RCLONE, &RESTIC, &DATA_LAKE];
+
+/// How many ports one test may use.
+const PORTS: usize = 64;
+
+/// Backs up, restores and clones clustered stores.
+pub fn catalog_copies(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    run(context, "tests/catalog_copies", "test*.py", &[])
+}
+
+/// Imports buckets and users, and checks the history of the clients that were switched.
+pub fn imports(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    let counts = run(context, "tests/imports", "test*.py", IMPORT_TOOLS)?;
+    if counts.failed == 0 {
+        let report: Report = serde_json::from_slice(&std::fs::read(directory(context).join("history.json"))?)?;
+        context.say(&format!("{} requests across a switch are linearizable", report.check()?))?;
+    }
+    Ok(counts)
+}
+
+/// Measures imports beside rclone.
+pub fn import_benchmark(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    run(context, "tests/imports", "benchmark.py", IMPORT_TOOLS)
+}
+
+fn directory(context: &Context<'_>) -> PathBuf {
+    context.workspace.target().join("e2e").join(context.name)
+}
+
+fn run(context: &mut Context<'_>, tests: &str, pattern: &str, on_path: &[&Tool]) -> anyhow::Result<Counts> {
+    let (workspace, tools, directory) = (context.workspace, context.workspace.tools(), directory(context));
+    fresh_directory(&directory)?;
+    let ports: Vec<String> = (0..PORTS).map(|_| ports::port().to_string()).collect();
+    let programs =
+        on_path.iter().map(|tool| tool.program(&tools)).chain([context.cairn()]).map(|program| program.with_file_name(""));
+    let mut command = Command::new(BOTO3.program(&tools));
+    command
+        .args(["-B", "-W", "ignore::ResourceWarning", "-m", "unittest", "discover", "--verbose", "--pattern", pattern])
+        .arg(workspace.root().join(tests))
+        .env_clear()
+        .env("PATH", std::env::join_paths(programs.chain(["/usr/bin".into(), "/bin".into()]))?)
+        .env("PYTHONPATH", workspace.root().join("tests/catalog_copies"))
+        .env("HOME", &directory)
+        .env("AWS_EC2_METADATA_DISABLED", "true")
+        .env("CAIRN_TEST_BINARY", context.cairn())
+        .env("CAIRN_TEST_PORTS", ports.join(" "))
+        .env("CAIRN_TEST_WEED", SEAWEEDFS.program(&tools))
+        .env("CAIRN_TEST_DELTA_PYTHON", DATA_LAKE.program(&tools))
+        .env("CAIRN_TEST_POSTGRES_PROGRAMS", POSTGRESQL.program(&tools).with_file_name(""))
+        .envs(context.long.then_some(("CAIRN_LONG", "1")));
+    let report = directory.join("report");
+    let ended = process::run_with(&mut command, Streams::to_log(&File::create(&report)?)?, context.deadline);
+    let text = std::fs::read_to_string(&report)?;
+    context.say(&text)?;
+    boto3::unittest_result(ended, &text)
+}
