@@ -17,5 +17,6 @@ pub mod quarantine;
 pub mod repair;
 pub mod scrub;
 pub mod session;
+mod sweep_note;
 pub mod sweep_plan;
 pub mod transfer;

@@ -25,6 +25,7 @@ mod leases;
 mod link;
 mod quarantine;
 mod rate_limits;
+mod sweeps;
 mod whole_reads;
 mod world;
 mod zone;

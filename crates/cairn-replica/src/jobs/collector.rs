@@ -14,15 +14,19 @@
 //! If a zone or the catalog is unavailable, the page ends and nothing is collected. The sweep later resumes from the last listed
 //! page, provided that the zone's incarnation is unchanged. A sweep that did not finish, or that failed to delete a copy, is
 //! repeated.
+//!
+//! In a shared catalog, each session check saves the swept sessions and the positions of the full sweeps for the next lease
+//! holder. An embedded store saves nothing, because it needs a full sweep for what a crash or a restored directory left behind.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_types::{ChunkId, Incarnation, Locator, ZoneIndex};
+use cairn_types::{CatalogTime, ChunkId, Incarnation, Locator, SessionId, ZoneIndex};
 use cairn_zone::{Found, ZoneError};
 
-use crate::catalog_port::{PerZone, PortResult, Replica};
+use crate::catalog_port::{PerZone, PortResult, Replica, with_timeout};
+use crate::jobs::sweep_note::{Position, Progress, SweepNote, ZoneProgress};
 use crate::jobs::sweep_plan::{Scope, SweepHistory, ViewHistory};
 use crate::replicator::{DisabledRule, Replicator};
 use crate::runner::{Context, Counter, Job, Registration, Round};
@@ -40,7 +44,7 @@ pub struct CollectorConfig {
     /// finds late writes (S2).
     pub late_after: Duration,
     /// The interval between full sweeps of each zone. They find even later writes, and copies whose deletion failed after their
-    /// record released them. The first sweep after startup is also a full one.
+    /// record released them. Unless the catalog is shared, the first sweep after startup is also a full one.
     pub whole_after: Duration,
 }
 
@@ -69,24 +73,52 @@ pub const ORPHANS_DELETED: Counter = Counter("orphans_deleted");
 /// Failed deletes, which are retried.
 pub const ORPHAN_DELETES_FAILED: Counter = Counter("orphan_deletes_failed");
 
+/// In a shared catalog, the delay after an incremental sweep for each thousand copies that it listed. A sweep lists about an hour
+/// of all gateways' writes, so one sweep for each closed session would list every copy once per gateway.
+const DELAY_PER_THOUSAND_COPIES: Duration = Duration::from_secs(5);
+const DELAY_MAX: Duration = Duration::from_mins(30);
+
 /// A running sweep of one zone.
 struct Sweep {
     scope: Scope,
-    /// The catalog generation of the sweep's view.
-    generation: u64,
-    /// The sweep restarts if the zone's incarnation changes.
-    incarnation: Option<Incarnation>,
-    from: Option<Bytes>,
-    /// A delete has failed.
-    failed: bool,
-    /// The zone did not respond. The sweep resumes after the next session check.
+    position: Position,
+    /// The copies that this collector has listed.
+    listed: u64,
+    /// The zone did not respond, or there is no usable view. The sweep can resume after the next session check.
     paused: bool,
+}
+
+impl Sweep {
+    fn new(scope: Scope, position: Position) -> Self {
+        Self { scope, position, listed: 0, paused: true }
+    }
 }
 
 #[derive(Default)]
 struct ZoneState {
     swept: SweepHistory,
-    sweep: Option<Sweep>,
+    incremental: Option<Sweep>,
+    full: Option<Sweep>,
+    /// The earliest start of the next incremental sweep.
+    next_incremental: Duration,
+}
+
+impl ZoneState {
+    fn resume(ZoneProgress { swept, full }: ZoneProgress) -> Self {
+        Self { swept, full: full.map(|position| Sweep::new(Scope::full(&Arc::default()), position)), ..Self::default() }
+    }
+
+    fn progress(&self) -> ZoneProgress {
+        ZoneProgress { swept: self.swept.clone(), full: self.full.as_ref().map(|sweep| sweep.position.clone()) }
+    }
+
+    fn is_sweeping(&self) -> bool {
+        self.incremental.iter().chain(&self.full).any(|sweep| !sweep.paused)
+    }
+
+    fn sweep(&mut self, is_full: bool) -> &mut Option<Sweep> {
+        if is_full { &mut self.full } else { &mut self.incremental }
+    }
 }
 
 /// The job that deletes orphaned copies. Several gateways can safely collect at the same time.
@@ -99,6 +131,8 @@ pub fn job(replicator: &Arc<Replicator>, config: CollectorConfig) -> Registratio
         views: ViewHistory::default(),
         generation: 0,
         zones: PerZone::default(),
+        note: SweepNote::default(),
+        next_check: Duration::ZERO,
     });
     registration.lease("collect").busy_delay(page_pause).progress(ORPHANS_DELETED).pausable()
 }
@@ -108,9 +142,12 @@ struct Collector {
     replicator: Arc<Replicator>,
     config: CollectorConfig,
     views: ViewHistory,
-    /// The catalog generation of these views.
+    /// The catalog generation of these views and of all sweeps.
     generation: u64,
     zones: PerZone<ZoneState>,
+    note: SweepNote,
+    /// When the sessions are checked even though a sweep is running.
+    next_check: Duration,
 }
 
 /// The outcome of sweeping one page.
@@ -133,76 +170,87 @@ enum PageGarbage {
 }
 
 impl Job for Collector {
-    /// Sweeps one page of each zone that has a running sweep. If there is none, it checks the sessions first. An offline zone is
-    /// skipped until the next session check.
+    /// Advances each running sweep by one page. If there is none, or a check is due, it checks the sessions first. An offline
+    /// zone is skipped until the next session check.
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
-            // A gateway that gets the lease later can use its own views, because sessions stay closed within a generation.
             if !self.context.has_lease().await? {
                 return Ok(false);
             }
-            let is_sweeping = |zone: &ZoneState| zone.sweep.as_ref().is_some_and(|sweep| !sweep.paused);
-            if !self.zones.iter().any(is_sweeping) {
+            if self.replicator.zones.now() >= self.next_check || !self.zones.iter().any(ZoneState::is_sweeping) {
                 self.check_sessions().await?;
             }
             for zone in ZoneIndex::ALL {
-                self.continue_sweep(zone).await?;
+                for is_full in [false, true] {
+                    self.continue_sweep(zone, is_full).await?;
+                }
             }
-            Ok(self.zones.iter().any(is_sweeping))
+            Ok(self.zones.iter().any(ZoneState::is_sweeping))
         })
     }
 }
 
 impl Collector {
-    async fn continue_sweep(&mut self, zone: ZoneIndex) -> PortResult<()> {
-        let Some(mut sweep) = self.zones[zone.get()].sweep.take_if(|sweep| !sweep.paused) else { return Ok(()) };
+    async fn continue_sweep(&mut self, zone: ZoneIndex, is_full: bool) -> PortResult<()> {
+        let Some(mut sweep) = self.zones[zone.get()].sweep(is_full).take_if(|sweep| !sweep.paused) else { return Ok(()) };
         let outcome = self.page(zone, &mut sweep).await;
         let state = &mut self.zones[zone.get()];
         match outcome {
-            Ok(PageOutcome::More) | Err(_) => state.sweep = Some(sweep),
-            Ok(PageOutcome::Later) => state.sweep = Some(Sweep { paused: true, ..sweep }),
+            Ok(PageOutcome::More) | Err(_) => *state.sweep(is_full) = Some(sweep),
+            Ok(PageOutcome::Later) => *state.sweep(is_full) = Some(Sweep { paused: true, ..sweep }),
             Ok(PageOutcome::Abandoned) => {}
             Ok(PageOutcome::Last) => {
-                if !sweep.failed {
-                    state.swept.finished(&sweep.scope);
+                if !sweep.position.failed {
+                    state.swept.finished(&sweep.scope, sweep.position.began);
+                }
+                if !is_full && self.replicator.catalog.is_shared() {
+                    let delay = DELAY_PER_THOUSAND_COPIES * u32::try_from(sweep.listed / 1_000).unwrap_or(u32::MAX);
+                    state.next_incremental = self.replicator.zones.now() + delay.min(DELAY_MAX);
                 }
                 self.context.advance(SWEEPS[zone.get()], 1);
-                self.context.add(FULL_SWEEPS[zone.get()], sweep.scope.is_whole().into());
+                self.context.add(FULL_SWEEPS[zone.get()], is_full.into());
             }
         }
         outcome.map(drop)
     }
 
-    /// Closes dead sessions before any listing (S2), and starts the sweeps that are due.
+    /// Closes dead sessions before any listing (S2), starts the sweeps that are due, and saves the progress.
     async fn check_sessions(&mut self) -> PortResult<()> {
-        let Self { views, generation, zones, .. } = self;
-        let view = self.replicator.catalog.close_dead_sessions().await?;
-        if view.generation != *generation {
-            // The views and the sweep history belong to the previous generation.
+        let Self { replicator, config, views, generation, zones, note, next_check, .. } = self;
+        let port = &replicator.catalog;
+        let view = port.close_dead_sessions().await?;
+        let now = replicator.zones.now();
+        // Other gateways read the start of a full sweep, so they need a common clock.
+        let time =
+            if port.is_shared() { with_timeout(port.deadline, port.catalog.time()).await?.since(CatalogTime(0)) } else { now };
+        let saved = if port.is_shared() { note.load_if_changed(port).await? } else { None };
+        if saved.is_some() || view.generation != *generation {
+            // The views belong to the previous generation, or are older than another gateway's sweeps.
             *generation = view.generation;
             *views = ViewHistory::default();
-            *zones = PerZone::default();
+            *zones = saved.filter(|saved| saved.generation == view.generation).unwrap_or_default().zones.map(ZoneState::resume);
         }
-        let now = self.replicator.zones.now();
+        let is_suspended = view.newest == SessionId(0);
         views.seen(view, now);
-        let aged = views.aged(now, self.config.late_after);
-        for ZoneState { swept, sweep } in zones {
-            if let Some(sweep) = sweep {
-                // The sweep's view is still valid, because sessions stay closed.
-                sweep.paused = false;
-                continue;
+        let aged = views.aged(now, config.late_after);
+        for zone in &mut *zones {
+            let start = |scope| Sweep::new(scope, Position { began: time, ..Position::default() });
+            if let Some(sweep) = &mut zone.full {
+                sweep.scope = Scope::full(&aged);
+            } else if zone.swept.starts_full(&aged, time, config.whole_after) {
+                zone.full = Some(start(Scope::full(&aged)));
             }
-            let scope = swept.scope(&aged, now, self.config.whole_after);
-            *sweep = scope.map(|scope| Sweep {
-                scope,
-                generation: *generation,
-                incarnation: None,
-                from: None,
-                failed: false,
-                paused: false,
-            });
+            // A running sweep's view is still valid, because sessions stay closed.
+            if zone.incremental.is_none() && now >= zone.next_incremental {
+                zone.incremental = zone.swept.incremental(&aged).map(start);
+            }
+            for sweep in zone.incremental.iter_mut().chain(&mut zone.full) {
+                // A sweep would pass over all garbage while collection is suspended (P5), or while no view is old enough.
+                sweep.paused = is_suspended || aged.newest == SessionId(0);
+            }
         }
-        Ok(())
+        *next_check = now + config.session_check_interval;
+        note.save(port, &Progress { generation: *generation, zones: zones.each_ref().map(ZoneState::progress) }).await
     }
 
     async fn page(&self, zone: ZoneIndex, sweep: &mut Sweep) -> PortResult<PageOutcome> {
@@ -210,11 +258,12 @@ impl Collector {
         let Some(incarnation) = zones.incarnation(zone) else {
             return Ok(PageOutcome::Later);
         };
-        if sweep.incarnation != Some(incarnation) {
-            sweep.incarnation = Some(incarnation);
-            sweep.from = None;
+        if sweep.position.incarnation != Some(incarnation) {
+            sweep.position.incarnation = Some(incarnation);
+            sweep.position.from = None;
         }
-        let page = match zones.enumerate(zone, sweep.scope.since, sweep.from.clone(), self.config.page).await {
+        let from = sweep.position.from.clone().map(Bytes::from);
+        let page = match zones.enumerate(zone, sweep.scope.since, from, self.config.page).await {
             Ok(page) if zones.incarnation(zone) == Some(incarnation) => page,
             Ok(_) => return Ok(PageOutcome::More),
             Err(error) => {
@@ -227,13 +276,14 @@ impl Collector {
             }
         };
         self.context.add(COPIES_LISTED, page.found.len() as u64);
+        sweep.listed += page.found.len() as u64;
         match self.delete_garbage(sweep, zone, incarnation, page.found).await? {
             PageGarbage::AllGone => {}
-            PageGarbage::SomeStay => sweep.failed = true,
+            PageGarbage::SomeStay => sweep.position.failed = true,
             PageGarbage::OfAnotherGeneration => return Ok(PageOutcome::Abandoned),
         }
-        sweep.from = page.next;
-        Ok(if sweep.from.is_some() { PageOutcome::More } else { PageOutcome::Last })
+        sweep.position.from = page.next.map(Vec::from);
+        Ok(if sweep.position.from.is_some() { PageOutcome::More } else { PageOutcome::Last })
     }
 
     /// Deletes the garbage among the listed copies.
@@ -266,7 +316,7 @@ impl Collector {
             return Ok(PageGarbage::AllGone);
         }
         // Generations only increase. If this one matches after the query, it also matched during the query.
-        if self.replicator.catalog.generation().await? != sweep.generation {
+        if self.replicator.catalog.generation().await? != self.generation {
             return Ok(PageGarbage::OfAnotherGeneration);
         }
         Ok(if self.delete(zone, incarnation, candidates).await { PageGarbage::AllGone } else { PageGarbage::SomeStay })

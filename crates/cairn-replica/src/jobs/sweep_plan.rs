@@ -8,7 +8,7 @@
 //! It follows that one sweep removes all garbage of a session, if it starts after the session closed and its last write must have
 //! arrived. A sweep therefore lists only what was written since the earliest unswept session: typically a few hours of writes,
 //! whatever the size of the store. Rare full sweeps find writes that arrived after every deadline, and copies whose deletion
-//! failed after their record released them.
+//! failed after their record released them. A full sweep of a large store takes weeks, so incremental sweeps run beside it.
 //!
 //! docs/design/replication.md lists the failure scenarios.
 
@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_types::SessionId;
+use serde::{Deserialize, Serialize};
 
 use crate::catalog_port::SessionView;
 
@@ -49,10 +50,29 @@ impl ViewHistory {
     }
 }
 
-/// The sessions that a zone has been swept for, and the start of its last full sweep.
-#[derive(Debug, Default)]
+/// The sessions that were closed in a view.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct ClosedSessions {
+    newest: SessionId,
+    /// In ascending order.
+    open: Vec<SessionId>,
+}
+
+impl ClosedSessions {
+    fn of(view: &SessionView) -> Self {
+        Self { newest: view.newest, open: view.open_ids().collect() }
+    }
+
+    fn contains(&self, session: SessionId) -> bool {
+        session <= self.newest && self.open.binary_search(&session).is_err()
+    }
+}
+
+/// The sessions that a zone has been swept for, and the start of its last full sweep. It is part of a stored format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SweepHistory {
-    settled: Arc<SessionView>,
+    /// They have been swept, or are left to the first full sweep. `None` until that has started.
+    settled: Option<ClosedSessions>,
     whole: Option<Duration>,
 }
 
@@ -63,55 +83,55 @@ pub struct Scope {
     pub since: SessionId,
     /// An unreferenced copy is garbage if its session is closed in this view.
     view: Arc<SessionView>,
-    /// Sessions that are closed in this view have already been swept.
-    settled: Arc<SessionView>,
-    began: Duration,
+    /// These sessions have already been swept.
+    settled: ClosedSessions,
 }
 
 impl SweepHistory {
-    /// The sweep that is due, if any. It is a full sweep if the last one began `whole_after` ago. Otherwise it covers the unswept
-    /// sessions that are closed in `aged`.
-    #[must_use]
-    pub fn scope(&self, aged: &Arc<SessionView>, now: Duration, whole_after: Duration) -> Option<Scope> {
-        let earliest = self.earliest_unsettled(aged)?;
-        let whole = self.whole.is_none_or(|began| now.saturating_sub(began) >= whole_after);
-        let (since, settled) = match (whole, earliest) {
-            (true, _) => (SessionId(0), Arc::default()),
-            (false, Some(since)) => (since, Arc::clone(&self.settled)),
-            (false, None) => return None,
-        };
-        Some(Scope { since, view: Arc::clone(aged), settled, began: now })
+    /// Whether the caller must start a full sweep, because none that finished began in the last `whole_after`. It needs a view
+    /// that is not empty.
+    pub fn starts_full(&mut self, aged: &SessionView, now: Duration, whole_after: Duration) -> bool {
+        if aged.newest == SessionId(0) {
+            return false;
+        }
+        self.settled.get_or_insert_with(|| ClosedSessions::of(aged));
+        self.whole.is_none_or(|began| now.saturating_sub(began) >= whole_after)
     }
 
-    /// The earliest session that is closed in `aged` and not yet swept. The outer `None` means that the view is empty: no session
-    /// was ever opened, or no view is old enough.
-    #[allow(clippy::option_option, reason = "the only caller distinguishes an empty view from no unswept session")]
-    fn earliest_unsettled(&self, aged: &SessionView) -> Option<Option<SessionId>> {
-        if aged.newest == SessionId(0) {
-            return None;
-        }
-        let reopened = self.settled.open_ids().find(|session| aged.is_closed(*session));
-        let mut new = SessionId(self.settled.newest.0.saturating_add(1));
+    /// The incremental sweep that is due, if any. It covers the unswept sessions that are closed in `aged`.
+    #[must_use]
+    pub fn incremental(&self, aged: &Arc<SessionView>) -> Option<Scope> {
+        let settled = self.settled.as_ref()?;
+        let reopened = settled.open.iter().copied().find(|session| aged.is_closed(*session));
+        let mut new = SessionId(settled.newest.0.saturating_add(1));
         while new <= aged.newest && !aged.is_closed(new) {
             new.0 += 1;
         }
-        Some(reopened.or_else(|| aged.is_closed(new).then_some(new)))
+        let since = reopened.or_else(|| aged.is_closed(new).then_some(new))?;
+        Some(Scope { since, view: Arc::clone(aged), settled: settled.clone() })
     }
 
     /// Records that a sweep has finished and deleted all the garbage that it found.
-    pub fn finished(&mut self, scope: &Scope) {
-        self.settled = Arc::clone(&scope.view);
+    pub fn finished(&mut self, scope: &Scope, began: Duration) {
         if scope.is_whole() {
-            self.whole = Some(scope.began);
+            self.whole = Some(began);
+        } else {
+            self.settled = Some(ClosedSessions::of(&scope.view));
         }
     }
 }
 
 impl Scope {
+    /// The scope of a full sweep.
+    #[must_use]
+    pub fn full(aged: &Arc<SessionView>) -> Self {
+        Self { since: SessionId(0), view: Arc::clone(aged), settled: ClosedSessions::default() }
+    }
+
     /// Whether an unreferenced copy of this session is garbage.
     #[must_use]
     pub fn covers(&self, session: SessionId) -> bool {
-        self.view.is_closed(session) && (self.is_whole() || !self.settled.is_closed(session))
+        self.view.is_closed(session) && (self.is_whole() || !self.settled.contains(session))
     }
 
     /// Whether the sweep lists every copy.
@@ -136,9 +156,9 @@ mod tests {
     /// The state of a zone after a full sweep with this view.
     fn swept(open: &[u64], newest: u64) -> SweepHistory {
         let mut swept = SweepHistory::default();
-        let scope = swept.scope(&Arc::new(view(open, newest)), at(0), WEEK).unwrap();
-        assert!(scope.is_whole(), "the first sweep");
-        swept.finished(&scope);
+        let aged = Arc::new(view(open, newest));
+        assert!(swept.starts_full(&aged, at(0), WEEK), "the first sweep");
+        swept.finished(&Scope::full(&aged), at(0));
         swept
     }
 
@@ -170,16 +190,19 @@ mod tests {
 
     #[test]
     fn the_first_sweep_is_full_and_needs_a_view() {
-        let swept = SweepHistory::default();
-        assert_eq!(swept.scope(&Arc::default(), at(0), WEEK), None);
-        let scope = swept.scope(&Arc::new(view(&[5, 9], 9)), at(0), WEEK).unwrap();
+        let (mut swept, aged) = (SweepHistory::default(), Arc::new(view(&[5, 9], 9)));
+        assert!(!swept.starts_full(&SessionView::default(), at(0), WEEK));
+        assert_eq!(swept.incremental(&aged), None);
+        assert!(swept.starts_full(&aged, at(0), WEEK));
+        assert_eq!(swept.incremental(&aged), None, "the full sweep covers these sessions");
+        let scope = Scope::full(&aged);
         assert_eq!((scope.since, covered(&scope)), (SessionId(0), vec![0, 1, 2, 3, 4, 6, 7, 8]));
     }
 
     #[test]
     fn s2_open_sessions_and_later_ones_are_never_covered() {
         let swept = swept(&[5, 9], 9);
-        let scope = swept.scope(&Arc::new(view(&[9, 11], 12)), at(1), WEEK).unwrap();
+        let scope = swept.incremental(&Arc::new(view(&[9, 11], 12))).unwrap();
         assert_eq!((scope.since, covered(&scope)), (SessionId(5), vec![5, 10, 12]));
     }
 
@@ -195,7 +218,7 @@ mod tests {
             ((&[], 9), (&[10], 10), None),
         ] {
             let swept = swept(settled.0, settled.1);
-            let scope = swept.scope(&Arc::new(view(now.0, now.1)), at(1), WEEK);
+            let scope = swept.incremental(&Arc::new(view(now.0, now.1)));
             assert_eq!(scope.map(|scope| scope.since.0), since, "{settled:?} {now:?}");
         }
     }
@@ -204,13 +227,14 @@ mod tests {
     fn full_sweeps_recur_and_unfinished_sweeps_stay_due() {
         let mut swept = swept(&[9], 9);
         let later = Arc::new(view(&[10], 10));
-        let scope = swept.scope(&later, at(5), WEEK).unwrap();
-        assert_eq!(swept.scope(&later, at(5), WEEK), Some(scope.clone()), "it is due until it has finished");
-        swept.finished(&scope);
-        assert_eq!(swept.scope(&later, at(6), WEEK), None);
-        let whole = swept.scope(&later, WEEK, WEEK).unwrap();
+        let scope = swept.incremental(&later).unwrap();
+        assert_eq!(swept.incremental(&later), Some(scope.clone()), "it is due until it has finished");
+        swept.finished(&scope, at(5));
+        assert_eq!((swept.incremental(&later), swept.starts_full(&later, at(6), WEEK)), (None, false));
+        assert!(swept.starts_full(&later, WEEK, WEEK) && swept.starts_full(&later, WEEK, WEEK));
+        let whole = Scope::full(&later);
         assert!(whole.is_whole() && whole.covers(SessionId(2)) && !whole.covers(SessionId(10)));
-        swept.finished(&whole);
-        assert_eq!(swept.scope(&later, WEEK + at(1), WEEK), None);
+        swept.finished(&whole, WEEK);
+        assert!(!swept.starts_full(&later, WEEK + at(1), WEEK));
     }
 }

@@ -1,0 +1,89 @@
+//! The garbage collector's progress in a shared catalog, from which the next lease holder continues.
+//!
+//! The note only says what a sweep can skip. It never justifies a deletion, because each collector uses its own views of the
+//! sessions (S2, P5). A wrong note therefore at worst leaves orphans to the next full sweep.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_catalog::SaveNote;
+use cairn_types::Incarnation;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog_port::{BlobCatalog, PerZone, PortResult, with_timeout};
+use crate::jobs::sweep_plan::SweepHistory;
+
+/// Format 1: [`Progress`] in JSON. Any other text means that nothing has been swept.
+const NOTE: &str = "sweeps-1";
+
+/// The contents of the note. Its times are catalog time.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The progress is void in any other generation (P5).
+    pub generation: u64,
+    pub zones: PerZone<ZoneProgress>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ZoneProgress {
+    pub swept: SweepHistory,
+    /// The running full sweep.
+    pub full: Option<Position>,
+}
+
+/// How far a sweep has come.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    pub began: Duration,
+    /// The sweep restarts if the zone's incarnation changes.
+    pub incarnation: Option<Incarnation>,
+    /// The zone's cursor.
+    pub from: Option<Vec<u8>>,
+    /// A delete has failed.
+    pub failed: bool,
+}
+
+/// A collector's access to the note.
+#[derive(Default)]
+pub struct SweepNote {
+    /// The revision and the text that this collector last read or saved.
+    known: Option<(u64, Bytes)>,
+}
+
+impl SweepNote {
+    /// Returns the saved progress, unless this collector has already read it or saved it itself.
+    pub async fn load_if_changed(&mut self, port: &BlobCatalog) -> PortResult<Option<Progress>> {
+        let note = with_timeout(port.deadline, port.catalog.note(NOTE.to_owned())).await?;
+        let found = note.map(|note| (note.revision, note.text)).unwrap_or_default();
+        let progress = (self.known.as_ref() != Some(&found)).then(|| serde_json::from_slice(&found.1).unwrap_or_default());
+        self.known = Some(found);
+        Ok(progress)
+    }
+
+    /// Does nothing if another collector has saved since the last load. The next load then returns that collector's progress.
+    pub async fn save(&mut self, port: &BlobCatalog, progress: &Progress) -> PortResult<()> {
+        let text = Bytes::from(serde_json::to_vec(progress).unwrap_or_default());
+        let Some(known) = self.known.as_mut().filter(|(_, saved)| *saved != text) else { return Ok(()) };
+        let request = SaveNote { name: NOTE.to_owned(), revision: known.0, text: text.clone() };
+        if with_timeout(port.deadline, port.catalog.save_note(request)).await? {
+            *known = (known.0 + 1, text);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Invariant 8.
+    #[test]
+    fn format_1_is_stable() {
+        let zone = concat!(
+            r#"{"swept":{"settled":{"newest":9,"open":[5,9]},"whole":{"secs":60,"nanos":0}},"#,
+            r#""full":{"began":{"secs":90,"nanos":0},"incarnation":2,"from":[1,255],"failed":false}}"#
+        );
+        let text = format!(r#"{{"generation":1,"zones":[{zone},{zone},{zone}]}}"#);
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<Progress>(&text).unwrap()).unwrap(), text);
+    }
+}
