@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::{BlobId, ChunkId, ZoneIndex};
+use cairn_types::{BlobId, ChunkId, SessionId, ZoneIndex};
 use cairn_zone::{Found, ZoneError};
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 
-use crate::catalog_port::{Blob, PerZone, PortResult, Replica, SessionView};
+use crate::catalog_port::{Blob, PerZone, PortResult, Replica, SessionView, with_timeout};
 use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::rate_limit::RateLimiter;
@@ -223,12 +223,18 @@ impl Audit {
     // -- referenced copies
     // ---------------------------------------------------------------------------------------------------------
 
-    /// Reads and verifies every referenced copy.
+    /// Reads and verifies every referenced copy, except those of sessions that open meanwhile. Clients may write faster than the
+    /// audit reads.
     pub async fn read_copies(&self) -> PortResult<()> {
+        let port = &self.replicator.catalog;
+        let view = self.with_retries(|| async { Ok(with_timeout(port.deadline, port.catalog.sessions()).await?) }).await?;
+        // A catalog that may have lost commits does not report its newest session (P5).
+        let last_session = if view.newest == SessionId(0) { SessionId(u64::MAX) } else { view.newest };
         let mut after = None;
         loop {
             self.with_retries(|| self.replicator.refresh_incarnations()).await?;
-            let page = self.with_retries(|| self.replicator.catalog.blobs(after, self.config.page)).await?;
+            let mut page = self.with_retries(|| self.replicator.catalog.blobs(after, self.config.page)).await?;
+            page.blobs.retain(|blob| blob.id.session <= last_session);
             let chunks =
                 page.blobs.iter().flat_map(|blob| (0_u32..).take(blob.content.chunks.len()).map(move |ordinal| (blob, ordinal)));
             let checks = stream::iter(chunks).for_each_concurrent(self.config.at_once, |(blob, ordinal)| async move {
@@ -348,7 +354,7 @@ impl Audit {
         let (mut listed, mut bytes, mut attempts) = (0, 0, 1);
         let mut from: Option<Bytes> = None;
         loop {
-            let page = match zones.enumerate(zone, cairn_types::SessionId(0), from.clone(), self.config.listed_page).await {
+            let page = match zones.enumerate(zone, SessionId(0), from.clone(), self.config.listed_page).await {
                 Ok(page) if zones.incarnation(zone) == Some(incarnation) => page,
                 Err(ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_)) if attempts < self.config.attempts => {
                     attempts += 1;
@@ -361,6 +367,7 @@ impl Audit {
                     return Ok(None);
                 }
             };
+            attempts = 1;
             listed += page.found.len() as u64;
             bytes += page.found.iter().map(|found| found.length).sum::<u64>();
             let unreferenced = page.found.into_iter().map(|found| {

@@ -160,3 +160,37 @@ async fn a_zone_with_a_new_incarnation_is_under_replicated() {
     assert_eq!((found.zones[third.get()].good, found.zones[third.get()].listed), (0, Some(0)));
     assert!(!found.is_whole());
 }
+
+/// Clients may write faster than the audit reads.
+#[tokio::test(start_paused = true)]
+async fn blobs_of_later_sessions_are_not_read() {
+    let fixture = Fixture::filled(12, 1_900).await;
+    let audit = audit(&fixture, AuditConfig { bytes_per_second: 2_000, page: 5, ..AuditConfig::default() });
+    let writing = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        fixture.replace_session().await;
+        for object in 12..24 {
+            fixture.put(object, 1_900).await.unwrap();
+        }
+    };
+    futures::join!(audit.read_copies(), writing).0.unwrap();
+    assert_eq!(audit.findings().blobs, 12);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_listing_outlasts_many_short_outages() {
+    let fixture = Fixture::filled(30, 1_900).await;
+    let config = AuditConfig { attempts: 3, listed_page: 1, listed_pause: Duration::from_secs(1), ..AuditConfig::default() };
+    let audit = audit(&fixture, config);
+    let outages = async {
+        for _ in 0..8 {
+            for (health, seconds) in [(Health::Healthy, 3), (Health::Offline, 1)] {
+                fixture.zones[0].set_health(health);
+                tokio::time::sleep(Duration::from_secs(seconds)).await;
+            }
+        }
+        fixture.zones[0].set_health(Health::Healthy);
+    };
+    futures::join!(audit.list_zones(), outages).0.unwrap();
+    assert_eq!(audit.findings().zones[0].listed, Some(30));
+}
