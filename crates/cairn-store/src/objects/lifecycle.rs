@@ -32,7 +32,8 @@ const BATCHES_PER_TURN: usize = 16;
 pub struct LifecycleConfig {
     /// The length of a day in the rules.
     pub day: Day,
-    /// How often the job checks for buckets whose pass is due.
+    /// The interval between checks for due passes, for each page of buckets with rules. Every gateway checks, so a fixed interval
+    /// would make the catalog's load grow with the buckets.
     pub check_interval: Duration,
     /// How long after start-up the job leaves alone the rules that were stored earlier (E4). A restored catalog may have lost
     /// their removal, and the administrator can record the restore only through a running gateway.
@@ -106,6 +107,7 @@ pub(crate) fn job(core: &Arc<Core>) -> Registration {
         config: config.clone(),
         deadline,
         first_check: OnceLock::new(),
+        idle_until: Instant::now(),
     };
     let job = Registration::new("lifecycle", check_interval, create).lease("lifecycle").progress(counters::EXAMINED);
     job.rate_limit(actions_per_second, actions_max.into()).pausable().cancellable()
@@ -118,6 +120,8 @@ struct Lifecycle {
     deadline: Duration,
     /// When the catalog first responded, in monotonic and in catalog time.
     first_check: OnceLock<(Instant, CatalogTime)>,
+    /// The next check, if the last round ended without work.
+    idle_until: Instant,
 }
 
 impl Job for Lifecycle {
@@ -128,9 +132,17 @@ impl Job for Lifecycle {
 
 impl Lifecycle {
     /// Gives every bucket whose pass is due one turn, and further turns until the next check. Returns whether passes remain.
-    async fn take_turns(&self) -> Result<bool, JobError> {
-        let next_check = Instant::now() + self.config.check_interval;
-        let mut queue = self.due_buckets().await?;
+    async fn take_turns(&mut self) -> Result<bool, JobError> {
+        let began = Instant::now();
+        if began < self.idle_until {
+            return Ok(false);
+        }
+        let (mut queue, pages) = self.due_buckets().await?;
+        let next_check = began + self.config.check_interval * pages;
+        // One turn for every bucket can take hours. The longest wait comes first, so that restarts do not favour the low IDs.
+        queue.make_contiguous().sort_by_key(|(_, progress)| {
+            progress.running.as_ref().map_or_else(|| progress.due(self.config.day), |(pass, _)| pass.updated.catalog)
+        });
         let mut first_turns = queue.len();
         while let Some((bucket, progress)) = queue.pop_front() {
             if !self.context.has_lease().await? {
@@ -150,6 +162,7 @@ impl Lifecycle {
                 }
             }
         }
+        self.idle_until = next_check;
         Ok(false)
     }
 
@@ -170,10 +183,13 @@ impl Lifecycle {
         }
     }
 
-    /// Every gateway runs this, so that the lag is reported even if no gateway holds the lease.
-    async fn due_buckets(&self) -> CatalogResult<VecDeque<(BucketId, LifecycleProgress)>> {
+    /// Every gateway runs this, so that the lag is reported even if no gateway holds the lease. It also returns the number of
+    /// pages that it read.
+    async fn due_buckets(&self) -> CatalogResult<(VecDeque<(BucketId, LifecycleProgress)>, u32)> {
         let (mut due, mut after, mut buckets, mut lag) = (VecDeque::new(), None, 0, Duration::ZERO);
+        let mut pages = 0;
         loop {
+            pages += 1;
             let listing = self.catalog.lifecycle_buckets(ListAfter { after, limit: BUCKETS_AT_ONCE });
             let LifecycleBuckets { page, now, is_paused } = with_timeout(self.deadline, listing).await?;
             let (first_check, first_time) = *self.first_check.get_or_init(|| (Instant::now(), now));
@@ -190,7 +206,7 @@ impl Lifecycle {
             if !page.is_truncated {
                 self.context.set(counters::BUCKETS, buckets);
                 self.context.set(counters::LAG_SECONDS, lag.as_secs());
-                return Ok(due);
+                return Ok((due, pages));
             }
         }
     }

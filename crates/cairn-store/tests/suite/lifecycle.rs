@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
-use cairn_store::api::{BucketConfigChange, ObjectStore};
+use cairn_store::api::{BucketConfigChange, ObjectStore, PutObject};
 use cairn_store::jobs::lifecycle::{BUCKETS, DELETED, EXAMINED, FAILURES, LAG_SECONDS};
 use cairn_store::{LifecycleConfig, StoreConfig};
 use cairn_types::records::{LifecycleCursor, LifecycleRecord, LifecycleRule, Schedule};
-use cairn_types::{StoreFormat, WallTime};
+use cairn_types::{BucketId, StoreFormat, WallTime};
 use tokio::time::sleep;
 
 use crate::common::faulty_catalog::Fault;
-use crate::common::{World, limits, quick, sample};
+use crate::common::{Body, World, limits, new_bucket, quick, sample};
 
 const DAY_SECONDS: i64 = 86_400;
 
@@ -126,4 +126,45 @@ async fn bucket_in_the_trash_keeps_its_objects_and_causes_no_lag() {
     world.store.restore_bucket(world.bucket.id, None).await.unwrap();
     sleep(Duration::from_mins(1)).await;
     assert_eq!(objects(&world).await, 0);
+}
+
+async fn bucket_with_rules(world: &World, name: &str) -> BucketId {
+    let bucket = world.store.create_bucket(new_bucket(name, world.account)).await.unwrap().id;
+    world.store.change_bucket_config(bucket, BucketConfigChange::put(&expire_after(1))).await.unwrap();
+    bucket
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_gateway_reads_one_page_of_buckets_per_interval() {
+    let world = with_objects(1, LifecycleConfig::default()).await;
+    for number in 0..1_100 {
+        bucket_with_rules(&world, &format!("bucket-{number}")).await;
+    }
+    sleep(Duration::from_mins(2)).await;
+    world.faults.lifecycle_pages.store(0, Ordering::SeqCst);
+    sleep(30 * world.config.lifecycle.check_interval).await;
+    let pages = world.faults.lifecycle_pages.load(Ordering::SeqCst);
+    assert!((20..=33).contains(&pages), "{pages}");
+
+    world.clock.jump_wall(3 * DAY_SECONDS);
+    set_rules(&world, &expire_after(1)).await;
+    sleep(Duration::from_mins(1)).await;
+    assert_eq!((objects(&world).await, world.store.jobs().counts()[BUCKETS]), (0, 1_101));
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_restart_the_bucket_that_waited_longest_goes_first() {
+    let config = LifecycleConfig { actions_per_second: 1, actions_max: 1, start_delay: Duration::ZERO, ..Default::default() };
+    let mut world = with_objects(100, config).await;
+    set_rules(&world, &expire_after(1)).await;
+    let bucket = bucket_with_rules(&world, "second").await;
+    let request = PutObject { bucket, ..world.put_request("key") };
+    world.store.put_object(request, &mut Body::new(&sample(10, 1))).await.unwrap();
+    world.clock.jump_wall(3 * DAY_SECONDS);
+    // No gateway runs for long enough to finish the first bucket's turn.
+    for _ in 0..3 {
+        world.restart();
+        sleep(Duration::from_secs(20)).await;
+    }
+    assert_eq!(world.catalog.usage(bucket).await.unwrap().objects, 0);
 }

@@ -1,7 +1,7 @@
 //! A catalog that is unavailable, hangs or loses responses on request.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
@@ -36,6 +36,8 @@ pub struct Faults {
     pub is_shared: AtomicBool,
     /// Whether the catalog may have lost commits (P5).
     pub has_unreviewed_loss: AtomicBool,
+    /// How many pages of buckets with lifecycle rules were requested.
+    pub lifecycle_pages: AtomicU64,
 }
 
 impl Faults {
@@ -130,6 +132,7 @@ impl Backend for FaultyMachine {
 
     fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
         Box::pin(async move {
+            self.faults.lifecycle_pages.fetch_add(matches!(query, Query::LifecycleBuckets(_)).into(), Ordering::SeqCst);
             let fault = *self.faults.queries.lock();
             match fault {
                 None => self.inner.machine().query(query).await,
