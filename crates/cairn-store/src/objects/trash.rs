@@ -3,6 +3,7 @@
 //! Clients cannot see a bucket in the trash, and an administrator can restore it until it expires. Its contents are then deleted,
 //! except for what Object Lock retains (K3), and the bucket is deleted with its last version.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,13 +21,21 @@ use crate::core::Core;
 const BUCKETS_AT_ONCE: u32 = 100;
 /// The page size for uploads.
 const UPLOADS_AT_ONCE: u32 = 100;
+/// The most pages of versions that are deleted from one bucket before the next bucket gets its turn.
+const PAGES_PER_TURN: u32 = 16;
 
 /// Versions and delete markers that were deleted.
 const VERSIONS_PURGED: Counter = Counter("versions_purged");
 
 pub(crate) fn job(core: &Arc<Core>) -> Registration {
     let (catalog, config, deadline) = (Arc::clone(&core.catalog), core.config.trash.clone(), core.config.catalog_deadline);
-    let create = move |context| Trash { catalog: Arc::clone(&catalog), context, keep_for: config.keep_for, deadline };
+    let create = move |context| Trash {
+        catalog: Arc::clone(&catalog),
+        context,
+        keep_for: config.keep_for,
+        deadline,
+        unfinished: BTreeMap::new(),
+    };
     Registration::new("trash", config.check_interval, create).lease("trash").progress(VERSIONS_PURGED).pausable()
 }
 
@@ -35,22 +44,32 @@ struct Trash {
     context: Arc<Context>,
     keep_for: Duration,
     deadline: Duration,
+    /// Where each bucket continues whose turn ended in the last round.
+    unfinished: BTreeMap<BucketId, VersionPosition>,
 }
 
 impl Job for Trash {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
-            if self.context.has_lease().await? {
-                self.purge_expired().await?;
+            if !self.context.has_lease().await? {
+                return Ok(false);
             }
-            Ok(false)
+            let outcome = self.purge_expired().await;
+            let has_more = !self.unfinished.is_empty();
+            match outcome {
+                // The backoff of a failed round would delay the other buckets.
+                Err(error) if has_more => self.context.record_error(error),
+                outcome => outcome?,
+            }
+            Ok(has_more)
         })
     }
 }
 
 impl Trash {
-    /// Purges all expired buckets. A failure does not block the other buckets, and the first error is returned.
-    async fn purge_expired(&self) -> CatalogResult<()> {
+    /// Gives each expired bucket one turn. A failure does not block the other buckets, and the first error is returned.
+    async fn purge_expired(&mut self) -> CatalogResult<()> {
+        let mut positions = std::mem::take(&mut self.unfinished);
         // After a rollback, the trash may hold buckets that had been restored (P5).
         if with_timeout(self.deadline, self.catalog.generations()).await?.has_unreviewed_loss() {
             return Ok(());
@@ -66,7 +85,7 @@ impl Trash {
                 }
                 let trashed = bucket.record.trashed.as_ref();
                 let is_due = trashed.is_some_and(|trashed| now >= trashed.since.deadline(self.keep_for).catalog);
-                if is_due && let Err(error) = self.remove(bucket).await {
+                if is_due && let Err(error) = self.remove(bucket, positions.remove(&bucket.id)).await {
                     tracing::warn!(bucket = bucket.id.0, %error, "cannot purge a bucket from the trash");
                     outcome = outcome.and(Err(error));
                 }
@@ -78,7 +97,7 @@ impl Trash {
         }
     }
 
-    async fn remove(&self, bucket: &FoundBucket) -> CatalogResult<()> {
+    async fn remove(&mut self, bucket: &FoundBucket, after: Option<VersionPosition>) -> CatalogResult<()> {
         // This comes first, so that a partly deleted bucket cannot be restored.
         match with_timeout(self.deadline, self.catalog.mark_bucket_for_purge(bucket.id)).await {
             Ok(()) => {}
@@ -86,7 +105,11 @@ impl Trash {
             Err(error) => return Err(error),
         }
         self.abort_uploads(bucket.id).await?;
-        let retained = self.empty(bucket.id).await?;
+        let (retained, next) = self.empty(bucket.id, after).await?;
+        if let Some(next) = next {
+            self.unfinished.insert(bucket.id, next);
+            return Ok(());
+        }
         if retained > 0 || self.context.should_stop() {
             tracing::debug!(bucket = bucket.id.0, retained, "a bucket stays in the trash because of locked versions");
             return Ok(());
@@ -126,10 +149,10 @@ impl Trash {
         Ok(())
     }
 
-    /// Deletes all versions that are not locked, and returns the number of the others.
-    async fn empty(&self, bucket: BucketId) -> CatalogResult<u64> {
+    /// Deletes versions for one turn. Returns the number of locked ones, and where to continue if more follow.
+    async fn empty(&self, bucket: BucketId, mut after: Option<VersionPosition>) -> CatalogResult<(u64, Option<VersionPosition>)> {
         let limit = u32::try_from(self.catalog.limits().delete_count_max).unwrap_or(u32::MAX).max(1);
-        let (mut after, mut retained) = (None, 0);
+        let (mut pages, mut retained) = (0, 0);
         loop {
             let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit };
             let page = with_timeout(self.deadline, self.catalog.list_versions(ListVersions { scope, after })).await?;
@@ -152,11 +175,16 @@ impl Trash {
                     with_timeout(self.deadline, self.catalog.delete_versions(DeleteVersions { bucket, targets })).await?;
                 let locked = deleted.iter().filter(|outcome| outcome.is_err()).count();
                 retained += locked as u64;
+                // Pages of locked versions do not count, or their buckets could keep the job busy for ever.
+                pages += u32::from(locked < deleted.len());
                 self.context.add(VERSIONS_PURGED, (deleted.len() - locked) as u64);
                 self.context.record_progress();
             }
             if !page.is_truncated || self.context.should_stop() {
-                return Ok(retained);
+                return Ok((retained, None));
+            }
+            if pages == PAGES_PER_TURN {
+                return Ok((retained, after));
             }
         }
     }

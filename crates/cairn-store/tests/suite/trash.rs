@@ -1,15 +1,18 @@
 //! A bucket in the trash can be restored intact until it expires, and never afterwards. Locked versions outlast the expiry (K3).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::common::faulty_catalog::Fault;
-use crate::common::{Body, MIB, World, key, new_bucket, sample};
+use crate::common::{Body, MIB, World, key, limits, new_bucket, quick, sample};
+use cairn_catalog::Limits;
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::{ChangeVersion, CreateBucket, ObjectStore, PutObject, StoreError};
 use cairn_types::records::{LockConfiguration, LockRefusal, Retention, RetentionMode, VersionChange};
 use cairn_types::{BucketId, TenantId, WallTime};
+use parking_lot::Mutex;
 
 const HOUR: Duration = Duration::from_hours(1);
 const DAY: Duration = Duration::from_hours(24);
@@ -124,4 +127,29 @@ async fn expired_buckets_do_not_hide_restorable_ones() {
     let both = world.store.trash(None, 2).await.unwrap().entries;
     world.catalog.mark_bucket_for_purge(both[0].id).await.unwrap();
     assert_eq!(world.store.trash(None, 1).await.unwrap().entries.first().map(|found| found.id), Some(both[1].id));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_bucket_takes_turns_with_the_others() {
+    let world = World::with(quick(), Limits { delete_count_max: 1, ..limits() }).await;
+    let mut buckets = Vec::new();
+    for name in ["one", "other"] {
+        let bucket = make_bucket(&world, name, None).await;
+        for number in 0..60 {
+            put(&world, bucket, &number.to_string()).await;
+        }
+        world.store.trash_bucket(bucket).await.unwrap();
+        buckets.push(bucket);
+    }
+    let deletes = Arc::new(Mutex::new(Vec::new()));
+    let recorded = Arc::clone(&deletes);
+    world.faults.on_commands(Fault::Offline, 1, move |command| {
+        if let Command::DeleteVersions(request) = command {
+            recorded.lock().push(request.bucket);
+        }
+        false
+    });
+    pass(&world, 7 * DAY).await;
+    assert!(!exists(&world, buckets[0]).await && !exists(&world, buckets[1]).await);
+    assert_eq!(deletes.lock().chunk_by(PartialEq::eq).map(<[_]>::len).max(), Some(16));
 }
