@@ -230,10 +230,15 @@ pub(super) fn list_access_keys(
         None => (ACCESS_KEYS, Bytes::new()),
     };
     let after = request.after.as_ref().map(|after| Key::of(&prefix).then(after.as_bytes()).bytes());
-    page(reader, table, &prefix, after.as_deref(), request.limit, |key, _| {
+    let rows = page(reader, table, &prefix, after.as_deref(), request.limit, |key, _| Ok(Some(key)))?;
+    let read = |key: &Bytes| {
         let id = key.get(prefix.len()..).and_then(|id| std::str::from_utf8(id).ok());
         access_key(reader, id.ok_or_else(|| CatalogError::Corrupt("invalid access key id".to_owned()))?)
-    })
+    };
+    // Every key is read before an error is returned, so that the round trips to PostgreSQL do not grow with the page.
+    let entries: Vec<_> = rows.entries.iter().map(read).collect();
+    let entries = entries.into_iter().filter_map(Result::transpose).collect::<CatalogResult<_>>()?;
+    Ok(Page { entries, is_truncated: rows.is_truncated })
 }
 
 fn check_grants(transaction: &Transaction<'_>, grants: &[cairn_types::records::Grant]) -> CatalogResult<()> {

@@ -54,38 +54,78 @@ impl MasterKeys {
 
 /// Counts the records under each master key. It reads every access key and key record.
 pub fn master_keys_in_use(catalog: &dyn Catalog) -> CatalogFuture<'_, BTreeMap<MasterKeyId, MasterKeyUse>> {
-    Box::pin(count_uses(catalog))
+    Box::pin(async move {
+        let (mut uses, mut next) = (BTreeMap::new(), Some(Scan::AccessKeys(None)));
+        while let Some(scan) = next {
+            next = scan.page(catalog).await?.add_to(&mut uses);
+        }
+        Ok(uses)
+    })
 }
 
-async fn count_uses(catalog: &dyn Catalog) -> CatalogResult<BTreeMap<MasterKeyId, MasterKeyUse>> {
-    let mut uses: BTreeMap<MasterKeyId, MasterKeyUse> = BTreeMap::new();
-    let mut after = None;
-    loop {
-        let page = catalog.list_access_keys(ListAccessKeys { account: None, after, limit: PAGE }).await?;
-        for id in page.entries.iter().filter_map(|key| master_key_of(&key.record.sealed_secret)) {
-            uses.entry(id).or_default().access_keys += 1;
-        }
-        after = page.entries.last().filter(|_| page.is_truncated).map(|last| last.access_key_id.clone());
-        if after.is_none() {
-            break;
-        }
-    }
-    loop {
-        let request = ListStoreSettings { kind: KEYS.number, prefix: String::new(), after, limit: PAGE };
-        let page = catalog.list_store_settings(request).await?;
-        for (_, bytes) in &page.entries {
-            for id in KeyRecord::decode(bytes)?.versions.iter().filter_map(|version| master_key_of(&version.sealed)) {
-                uses.entry(id).or_default().key_versions += 1;
+/// The position of a scan of the encrypted records.
+enum Scan {
+    AccessKeys(Option<String>),
+    KeyRecords(Option<String>),
+}
+
+/// The master key of each record in one page of a [`Scan`].
+#[derive(Default)]
+struct ScanPage {
+    access_keys: Vec<MasterKeyId>,
+    key_versions: Vec<MasterKeyId>,
+    next: Option<Scan>,
+}
+
+impl Scan {
+    async fn page(&self, catalog: &dyn Catalog) -> CatalogResult<ScanPage> {
+        let mut found = ScanPage::default();
+        match self {
+            Self::AccessKeys(after) => {
+                let page = catalog.list_access_keys(ListAccessKeys { account: None, after: after.clone(), limit: PAGE }).await?;
+                found.access_keys.extend(page.entries.iter().filter_map(|key| master_key_of(&key.record.sealed_secret)));
+                let last = page.entries.last().filter(|_| page.is_truncated);
+                found.next = Some(last.map_or(Self::KeyRecords(None), |last| Self::AccessKeys(Some(last.access_key_id.clone()))));
+            }
+            Self::KeyRecords(after) => {
+                let request = ListStoreSettings { kind: KEYS.number, prefix: String::new(), after: after.clone(), limit: PAGE };
+                let page = catalog.list_store_settings(request).await?;
+                for (_, bytes) in &page.entries {
+                    let record = KeyRecord::decode(bytes)?;
+                    found.key_versions.extend(record.versions.iter().filter_map(|version| master_key_of(&version.sealed)));
+                }
+                let last = page.entries.last().filter(|_| page.is_truncated);
+                found.next = last.map(|(name, _)| Self::KeyRecords(Some(name.clone())));
             }
         }
-        after = page.entries.last().filter(|_| page.is_truncated).map(|(name, _)| name.clone());
-        if after.is_none() {
-            return Ok(uses);
+        Ok(found)
+    }
+}
+
+impl ScanPage {
+    /// Counts the page's records, and returns where the scan continues.
+    fn add_to(self, uses: &mut BTreeMap<MasterKeyId, MasterKeyUse>) -> Option<Scan> {
+        for id in self.access_keys {
+            uses.entry(id).or_default().access_keys += 1;
         }
+        for id in self.key_versions {
+            uses.entry(id).or_default().key_versions += 1;
+        }
+        self.next
     }
 }
 
 impl Store {
+    /// Like [`master_keys_in_use`], with retries. Each page has its own deadline, so that a gateway starts with any number of
+    /// keys.
+    async fn count_master_key_uses(&self) -> StoreResult<BTreeMap<MasterKeyId, MasterKeyUse>> {
+        let (mut uses, mut next) = (BTreeMap::new(), Some(Scan::AccessKeys(None)));
+        while let Some(scan) = next {
+            next = self.core.query(|catalog| Box::pin(scan.page(catalog))).await?.add_to(&mut uses);
+        }
+        Ok(uses)
+    }
+
     /// The state of the master keys, read from the catalog.
     pub async fn master_keys(&self) -> StoreResult<MasterKeys> {
         let _guard = self.changing_secrets.lock().await;
@@ -96,7 +136,7 @@ impl Store {
             is_backed_up: record.as_ref().is_some_and(|record| record.is_backed_up),
             retired: record.into_iter().flat_map(|record| record.retired).map(MasterKeyId).collect(),
             held: ring.ids().collect(),
-            in_use: self.core.query(master_keys_in_use).await?,
+            in_use: self.count_master_key_uses().await?,
         })
     }
 
@@ -140,7 +180,7 @@ impl Store {
     pub async fn forget_master_key(&self, id: MasterKeyId) -> AdministrationResult<()> {
         let _guard = self.changing_secrets.lock().await;
         let ring = self.sealing_ring().await?;
-        if ring.current().id() == id || self.core.query(master_keys_in_use).await?.contains_key(&id) {
+        if ring.current().id() == id || self.count_master_key_uses().await?.contains_key(&id) {
             return Err(AdministrationError::InUse("master key"));
         }
         self.set_keys(KeyRing::clone(&ring).without_key(id));

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::{World, new_bucket};
+use crate::common::faulty_catalog::Fault;
+use crate::common::{World, limits, new_bucket, quick};
 use cairn_catalog::prelude::*;
 use cairn_catalog::{AccessKeyName, ChangeStoreSetting, DeleteBucket, UpdateAccessKey};
+use cairn_store::StoreConfig;
 use cairn_store::administration::{AccessKeyChange, AdministrationError, Credentials, NewAccessKey, Resealed};
 use cairn_store::api::{ListBuckets, ObjectStore, StoreError};
 use cairn_store::api::{SettingCondition, StoreSettings};
@@ -235,4 +237,16 @@ async fn queued_requests_fail_within_one_timeout_while_the_catalog_is_offline() 
     let results = futures::future::join_all((0..10).map(|_| world.store.access_key("root"))).await;
     assert!(results.iter().all(|result| matches!(result, Err(StoreError::Unavailable(_)))), "{results:?}");
     assert!(began.elapsed() <= world.config.request_timeout + Duration::from_secs(1), "{:?}", began.elapsed());
+}
+
+/// A gateway counts the keys under each master key before it serves.
+#[tokio::test(start_paused = true)]
+async fn each_page_of_keys_has_its_own_deadline_at_startup() {
+    let world = World::with(StoreConfig { request_timeout: Duration::from_millis(250), ..quick() }, limits()).await;
+    for _ in 0..600 {
+        world.store.create_access_key(key_of(&world)).await.unwrap();
+    }
+    world.faults.on_queries(Fault::Late);
+    let keys = world.store.select_master_key().await.unwrap();
+    assert_eq!(keys.in_use[&keys.current].access_keys, 601);
 }

@@ -52,3 +52,43 @@ async fn commits_nothing_after_a_statement_that_was_not_sent() {
         assert_eq!((*is_committed.lock(), commit), (!fails_at_once, (!fails_at_once).then_some(Ok(3))));
     }
 }
+
+#[test]
+fn a_page_of_keys_takes_a_few_round_trips() {
+    use cairn_types::records::{AccessKeyRecord, KeyDetails};
+    use cairn_types::{AccountId, TenantId};
+
+    use crate::state::{Query, run_query};
+    use crate::{Limits, ListAccessKeys};
+
+    let key = |number: u8| {
+        let record = AccessKeyRecord {
+            tenant: TenantId::DEFAULT,
+            account: AccountId([number; 32]),
+            sealed_secret: Bytes::new(),
+            grants: Vec::new(),
+            enabled: true,
+            expires: None,
+            description: String::new(),
+            created: Now::default(),
+            details: KeyDetails::default(),
+        };
+        (Bytes::from(format!("key-{number:03}")), record.encode())
+    };
+    let rows: BTreeMap<Bytes, Bytes> = (0..200).map(key).collect();
+    let query = || Query::ListAccessKeys(ListAccessKeys { account: None, after: None, limit: 1000 });
+    let (mut cache, mut round_trips) = (RowCache::default(), 0);
+    while run_query(&cache, &Limits::default(), CatalogTime(0), query()).is_err() {
+        assert!(cache.is_missing());
+        let (points, ranges) = cache.take_missing_of_query().unwrap();
+        for (table, key) in points {
+            cache.store(table, key.clone(), rows.get(&key).cloned());
+        }
+        for range in ranges {
+            let found = rows.range(Bytes::from(range.from.clone())..).take(range.limit.try_into().unwrap());
+            cache.store_range(range, found.map(|(key, value)| (key.clone(), value.clone())).collect());
+        }
+        round_trips += 1;
+    }
+    assert!(round_trips <= 5, "{round_trips}");
+}
