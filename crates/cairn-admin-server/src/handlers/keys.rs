@@ -136,7 +136,14 @@ pub async fn list(open: &Database, filter: &KeyFilter) -> ApiResult<List<Key>> {
     let selection =
         Selection::new(store, tenant.as_deref(), account.as_deref(), bucket.as_deref(), description.as_deref()).await?;
     let is_shown = |key: &AccessKeyInfo| key.details.role.is_none() && selection.contains(key);
-    let page = store.list_access_keys(selection.account, filter.after.clone(), filter.limit.0).await?;
+    let indexed = match selection.tenant.filter(|_| selection.account.is_none() && open.has_primaries()) {
+        Some(tenant) => store.list_tenant_keys(tenant, filter.after.clone(), filter.limit.0).await?,
+        None => None,
+    };
+    let page = match indexed {
+        Some(page) => page,
+        None => store.list_access_keys(selection.account, filter.after.clone(), filter.limit.0).await?,
+    };
     let next = if page.is_truncated { page.entries.last().map(|last| last.access_key_id.clone()) } else { None };
     let mut names = Names::default();
     let mut items = Vec::new();

@@ -250,3 +250,37 @@ async fn each_page_of_keys_has_its_own_deadline_at_startup() {
     let keys = world.store.select_master_key().await.unwrap();
     assert_eq!(keys.in_use[&keys.current].access_keys, 601);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_tenants_keys_are_listed_without_those_of_other_tenants() {
+    let world = World::new().await;
+    let store = &world.store;
+    let mut tenants = Vec::new();
+    for name in ["one", "other"] {
+        let (tenant, mut ids) = (store.create_tenant(name.parse().unwrap(), None).await.unwrap().id, Vec::new());
+        for name in ["first", "second", "third"] {
+            let account = store.create_account(tenant, name).await.unwrap().id;
+            for _ in 0..4 {
+                let key = NewAccessKey { account, grants: Vec::new(), ..key_of(&world) };
+                ids.push(store.create_access_key(key).await.unwrap().access_key_id.clone());
+            }
+        }
+        ids.sort();
+        tenants.push((tenant, ids));
+    }
+    for (tenant, ids) in &tenants {
+        for limit in [1, 5, 12] {
+            let mut after = None;
+            for expected in ids.chunks(limit as usize) {
+                let page = store.list_tenant_keys(*tenant, after, limit).await.unwrap().unwrap();
+                assert_eq!(page.entries.iter().map(|key| key.access_key_id.as_str()).collect::<Vec<_>>(), expected);
+                assert_eq!(page.is_truncated, expected.last() != ids.last());
+                after = expected.last().cloned();
+            }
+        }
+    }
+    for number in 0..30 {
+        store.create_account(tenants[0].0, &format!("account-{number}")).await.unwrap();
+    }
+    assert!(store.list_tenant_keys(tenants[0].0, None, 1).await.unwrap().is_none());
+}
