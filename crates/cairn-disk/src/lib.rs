@@ -97,6 +97,10 @@ pub trait Disk: Send + Sync + 'static {
 pub trait File: Send + Sync {
     /// Reads up to `length` bytes at `offset`; fewer only at the file's end.
     fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'_, io::Result<Bytes>>;
+    /// Like [`File::read_at`], but bypasses the page cache where that is possible.
+    fn read_direct_at(&self, offset: u64, length: usize) -> BoxFuture<'_, io::Result<Bytes>> {
+        self.read_at(offset, length)
+    }
     /// Writes all pieces in order, starting at `offset`.
     fn write_at<'a>(&'a self, offset: u64, pieces: &'a [Bytes]) -> BoxFuture<'a, io::Result<()>>;
     /// Like [`File::write_at`], but bypasses the page cache where that is possible. The data still needs a sync.

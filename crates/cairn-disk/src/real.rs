@@ -11,7 +11,7 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use rustix::fs::{FallocateFlags, FlockOperation};
+use rustix::fs::{FallocateFlags, FlockOperation, OFlags};
 
 use crate::{Disk, File, LockGuard, Metadata, OpenMode, ReadBuffers};
 
@@ -145,6 +145,18 @@ impl File for RealFile {
         })
     }
 
+    fn read_direct_at(&self, offset: u64, length: usize) -> BoxFuture<'_, io::Result<Bytes>> {
+        Box::pin(async move {
+            match direct::reopen(&self.file, OFlags::RDONLY).map(|direct| direct::read(&direct, &READ_BUFFERS, offset, length)) {
+                // The device's blocks are larger than the alignment.
+                Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => {}
+                Some(result) => return result,
+                None => {}
+            }
+            self.read_at(offset, length).await
+        })
+    }
+
     fn write_at<'a>(&'a self, offset: u64, pieces: &'a [Bytes]) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
             // The kernel accepts at most 1,024 pieces per call (`UIO_MAXIOV`).
@@ -172,7 +184,7 @@ impl File for RealFile {
 
     fn write_direct_at<'a>(&'a self, offset: u64, pieces: &'a [Bytes]) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
-            match direct::reopen(&self.file).map(|direct| direct::write(&direct, offset, pieces)) {
+            match direct::reopen(&self.file, OFlags::WRONLY).map(|direct| direct::write(&direct, offset, pieces)) {
                 // The range is not aligned to the device's blocks.
                 Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => {}
                 Some(result) => return result,

@@ -1,4 +1,4 @@
-//! Writes with `O_DIRECT`. Filling the page cache with three copies costs more CPU time than the rest of a large PUT.
+//! Reads and writes with `O_DIRECT`. Filling the page cache costs more CPU time than the rest of a large PUT or GET.
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -9,9 +9,11 @@ use std::os::unix::fs::FileExt as _;
 use bytes::Bytes;
 use rustix::fs::{FsWord, Mode, OFlags};
 
+use crate::ReadBuffers;
+
 /// ext4 and XFS. The same files also get buffered reads and writes, which these two keep coherent with direct writes.
 const FILE_SYSTEMS: [FsWord; 2] = [0xef53, 0x5846_5342];
-/// The alignment of the buffer in memory.
+/// The alignment of buffers in memory, and of reads in the file.
 const ALIGNMENT: usize = 4096;
 /// The size of one write.
 const BUFFER_BYTES: usize = 2 << 20;
@@ -20,11 +22,34 @@ thread_local! {
     static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_BYTES + ALIGNMENT]);
 }
 
-/// Opens the same file for direct writes, if its file system is suitable. Its path may lead to another file by now (L6).
-pub(super) fn reopen(file: &File) -> Option<File> {
+/// Opens the same file for direct I/O, if its file system is suitable. Its path may lead to another file by now (L6).
+pub(super) fn reopen(file: &File, access: OFlags) -> Option<File> {
     rustix::fs::fstatfs(file).ok().filter(|statistics| FILE_SYSTEMS.contains(&statistics.f_type))?;
-    let flags = OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC;
+    let flags = access | OFlags::DIRECT | OFlags::CLOEXEC;
     rustix::fs::open(format!("/proc/self/fd/{}", file.as_raw_fd()), flags, Mode::empty()).ok().map(File::from)
+}
+
+/// Reads the aligned blocks around a range, and returns the part of the range that is in the file.
+pub(super) fn read(file: &File, buffers: &ReadBuffers, offset: u64, length: usize) -> io::Result<Bytes> {
+    let lead = (offset % ALIGNMENT as u64) as usize;
+    let blocks = (lead + length).next_multiple_of(ALIGNMENT);
+    let mut padding = 0;
+    let bytes = buffers.read(blocks + ALIGNMENT, |buffer| {
+        padding = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+        let (buffer, mut filled) = (&mut buffer[padding..padding + blocks], 0);
+        // Only the end of the file leaves a partial block.
+        while filled < blocks && filled.is_multiple_of(ALIGNMENT) {
+            match file.read_at(&mut buffer[filled..], offset - lead as u64 + filled as u64) {
+                Ok(0) => break,
+                Ok(count) => filled += count,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(padding + filled)
+    })?;
+    let start = padding + lead;
+    Ok(bytes.slice(start.min(bytes.len())..(start + length).min(bytes.len())))
 }
 
 /// Writes the pieces through an aligned buffer.
@@ -54,8 +79,24 @@ mod tests {
     fn aligned_writes_need_no_fallback_on_a_suitable_file_system() {
         let file = tempfile::tempfile().unwrap();
         let is_suitable = FILE_SYSTEMS.contains(&rustix::fs::fstatfs(&file).unwrap().f_type);
-        let written = reopen(&file).map(|direct| write(&direct, 4096, &[vec![1; 100].into(), vec![2; 3996].into()]).is_ok());
+        let written = reopen(&file, OFlags::WRONLY)
+            .map(|direct| write(&direct, 4096, &[vec![1; 100].into(), vec![2; 3996].into()]).is_ok());
         assert_eq!(written, is_suitable.then_some(true));
+    }
+
+    #[test]
+    fn a_direct_read_returns_exactly_its_range() {
+        let (file, buffers) = (tempfile::tempfile().unwrap(), ReadBuffers::default());
+        let data: Vec<u8> = (0..=250).cycle().take(300_001).collect();
+        // The pages are still dirty when they are first read.
+        file.write_all_at(&data, 0).unwrap();
+        let Some(direct) = reopen(&file, OFlags::RDONLY) else { return };
+        for offset in [0, 1, 4095, 4096, 200_000, 300_000, 300_001, 400_000] {
+            for length in [0, 1, 4096, 4097, 100_001, 3 << 20] {
+                let expected = &data[offset.min(data.len())..(offset + length).min(data.len())];
+                assert!(read(&direct, &buffers, offset as u64, length).unwrap() == expected, "{length} bytes at {offset}");
+            }
+        }
     }
 
     /// The unaligned ranges and the tmpfs take the fallback.

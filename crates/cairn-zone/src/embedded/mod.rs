@@ -40,6 +40,7 @@ mod lookup;
 mod maintenance;
 mod open;
 mod read;
+mod recent_reads;
 mod recovery;
 mod reserve;
 mod scan;

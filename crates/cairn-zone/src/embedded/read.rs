@@ -17,6 +17,7 @@ use super::format::{RecordAddress, RecordState};
 use super::lookup::{self, read_failed};
 use super::segment::{Record, Segment};
 use super::shared::Shared;
+use super::writer::DIRECT_CHUNK_BYTES_MIN;
 use crate::ZoneError;
 
 /// A range that ends within this many bytes of the record's start is read together with the header.
@@ -109,8 +110,13 @@ async fn read_verified(
     }
     shared.headers.lock().insert(key, (epoch, record));
     let start = RECORD_HEADER_BYTES as u64 + offset;
+    // A chunk that was written past the page cache is not in it before its first read.
+    let is_direct = length > ONE_READ_BYTES_MAX
+        && record.payload_length >= DIRECT_CHUNK_BYTES_MIN
+        && shared.recent_reads.is_first(address, offset + length as u64);
     let bytes = match both {
         Some(both) => both.slice(both.len().min(start as usize)..),
+        None if is_direct => file.read_direct_at(address.offset.saturating_add(start), length).await?,
         None => file.read_at(address.offset.saturating_add(start), length).await?,
     };
     if bytes.len() < length {

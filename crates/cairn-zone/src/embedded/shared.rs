@@ -17,6 +17,7 @@ use quick_cache::unsync::Cache;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 
 use super::format::{BLOCK_BYTES, Entry, RecordAddress, SegmentHeader, SegmentState};
+use super::recent_reads::RecentReads;
 use super::segment::{Record, Segment, Table};
 use super::settings::Settings;
 use crate::ZoneError;
@@ -82,6 +83,7 @@ pub(super) struct Shared {
     /// Whether the file system supports hole punching. Assumed until it refuses.
     pub(super) can_punch: AtomicBool,
     pub(super) headers: Mutex<Cache<(u64, u64), Verified>>,
+    pub(super) recent_reads: RecentReads,
     files: Mutex<Cache<u32, Arc<dyn File>>>,
     position: watch::Sender<u64>,
     offline_reason: RwLock<Option<String>>,
@@ -116,6 +118,7 @@ impl Shared {
             bytes: AtomicU64::new(0),
             can_punch: AtomicBool::new(true),
             headers: Mutex::new(Cache::new(settings.header_cache_max.max(1))),
+            recent_reads: RecentReads::new(),
             files: Mutex::new(Cache::new(settings.open_files_max.max(1))),
             position: watch::Sender::new(position),
             offline_reason: RwLock::new(None),

@@ -25,7 +25,7 @@ use crate::{Placed, ZoneError};
 /// On a nearly full disk, the segment size is halved only while it leaves this many bytes after the first record.
 const SMALL_SEGMENT_EXTRA_BYTES: u64 = 1024 * 1024;
 /// A batch with a chunk of this size bypasses the page cache. Smaller objects are more likely to be read soon.
-const DIRECT_CHUNK_BYTES_MIN: u32 = 1024 * 1024;
+pub(super) const DIRECT_CHUNK_BYTES_MIN: u32 = 1024 * 1024;
 
 /// Why a chunk is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
