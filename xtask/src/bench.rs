@@ -4,7 +4,9 @@
 //! Each round starts the services on empty directories, which limits disk use. Before each measurement, dirty pages are flushed
 //! and the service is idle. Its CPU time is counted until it is idle again, which includes its deferred work.
 
+mod balancer;
 mod cases;
+mod catalog;
 mod clusters;
 mod compaction;
 mod console;
@@ -98,9 +100,18 @@ pub struct Arguments {
     /// Measure clustered mode in the three-datacentre lab, against SeaweedFS's own S3 gateways. Needs root.
     #[arg(long, conflicts_with_all = ["size", "compaction"])]
     clusters: bool,
+    /// Send the requests with minio-go through the load balancer, and compare with SeaweedFS 4.18 and 4.48. It measures put and
+    /// get at 4k, 256k, 1m and 10m. The client reads at random what it has just written.
+    #[arg(long, requires = "clusters", conflicts_with_all = ["recent_seaweedfs", "unsigned"])]
+    balancer: bool,
     /// Run both labs on a SeaweedFS that syncs its index with each write, and set `skip_index_sync`. It is built first.
     #[arg(long, requires = "clusters", conflicts_with = "write")]
     recent_seaweedfs: bool,
+    /// Measure how request costs grow with these numbers of versions in a PostgreSQL catalog, relative to the first. No peer is
+    /// measured.
+    #[arg(long, value_name = "VERSIONS", value_delimiter = ',', value_parser = clap::value_parser!(u64).range(200_000..))]
+    #[arg(conflicts_with_all = ["size", "compaction", "clusters", "lifecycle", "long", "previous"])]
+    catalog: Vec<u64>,
     /// Write the table and the machine description between the markers in docs/reference/performance.md.
     #[arg(long)]
     write: bool,
@@ -134,6 +145,12 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     }
     if let Some(objects) = arguments.lifecycle {
         return lifecycle::run(context, arguments, objects);
+    }
+    if !arguments.catalog.is_empty() {
+        return catalog::run(context, arguments);
+    }
+    if arguments.balancer {
+        return balancer::run(context, arguments);
     }
     if arguments.clusters {
         return clusters::run(context, arguments);
@@ -180,7 +197,12 @@ fn conclude(
         std::fs::write(path, format!("{json:#}\n")).with_context(|| format!("cannot write {}", path.display()))?;
     }
     if arguments.write {
-        let section = if arguments.clusters { "clusters" } else { "bench" };
+        let section = match arguments {
+            Arguments { balancer: true, .. } => "balancer",
+            Arguments { clusters: true, .. } => "clusters",
+            Arguments { catalog, .. } if !catalog.is_empty() => "catalog",
+            _ => "bench",
+        };
         report::write_between_markers(&workspace.root().join("docs/reference/performance.md"), section, markdown)?;
     }
     for target in missed {

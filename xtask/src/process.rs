@@ -178,7 +178,19 @@ fn last_lines(file: &File, start: u64) -> Option<String> {
 
 /// Runs a program and returns its standard output. The error for a non-zero exit status includes its standard error.
 pub fn capture(command: &mut Command) -> anyhow::Result<String> {
-    let output = command.stdin(Stdio::null()).output().with_context(|| format!("cannot start {}", shown(command)))?;
+    output_of(command.stdin(Stdio::null()))
+}
+
+/// Like [`capture`], with `input` on standard input. The input must fit in a pipe's buffer.
+pub fn capture_with_input(command: &mut Command, input: &str) -> anyhow::Result<String> {
+    let (reader, mut writer) = std::io::pipe()?;
+    std::io::Write::write_all(&mut writer, input.as_bytes())?;
+    drop(writer);
+    output_of(command.stdin(reader))
+}
+
+fn output_of(command: &mut Command) -> anyhow::Result<String> {
+    let output = command.output().with_context(|| format!("cannot start {}", shown(command)))?;
     if !output.status.success() {
         bail!("{} exited with {}: {}", shown(command), output.status, String::from_utf8_lossy(&output.stderr).trim());
     }

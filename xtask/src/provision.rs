@@ -173,6 +173,12 @@ pub const SEAWEEDFS_LARGE_DISK: Tool =
 pub const MINIO: Tool =
     Tool { name: "minio", recipe: Recipe::Conda { packages: &["minio-server==2025.01.20.14.49.07"], program: "minio" } };
 
+/// The benchmark's stock client, which is built on minio-go.
+pub const MINIO_GO_LOAD: Tool = Tool {
+    name: "minio-go-load",
+    recipe: Recipe::GoProgram { project: "tests/bench/minio-go", program: "minio-go-load", others: &[] },
+};
+
 /// Garage, an optional peer in the benchmark. It takes a long time to build, so no test uses it.
 pub const GARAGE: Tool = Tool { name: "garage", recipe: Recipe::Cargo { package: "garage", version: "2.5.0" } };
 

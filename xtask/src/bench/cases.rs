@@ -19,6 +19,8 @@ pub enum Kind {
     GetUncached,
     /// `GetObject` of a few objects, repeatedly.
     Get,
+    /// `GetObject` of random objects that were just written. No earlier read has filled a cache.
+    GetRecent,
     /// A page of 1,000 keys by `ListObjectsV2`.
     List,
     /// GET, HEAD, PUT and DELETE.
@@ -41,6 +43,11 @@ impl Operation {
         all
     }
 
+    fn through_balancer() -> Vec<Self> {
+        let sizes = [4 * KIB, 256 * KIB, MIB, 10 * MIB];
+        sizes.into_iter().flat_map(|bytes| [Kind::Put, Kind::GetRecent].map(|kind| Self { kind, bytes })).collect()
+    }
+
     fn size(self, kibibytes: &str, mebibytes: &str) -> String {
         if self.bytes < MIB { format!("{}{kibibytes}", self.bytes / KIB) } else { format!("{}{mebibytes}", self.bytes / MIB) }
     }
@@ -51,7 +58,7 @@ impl Operation {
             Kind::Put => format!("put-{size}"),
             Kind::Multipart => "multipart".to_owned(),
             Kind::GetUncached => format!("uncached-{size}"),
-            Kind::Get => format!("get-{size}"),
+            Kind::Get | Kind::GetRecent => format!("get-{size}"),
             Kind::List => "list".to_owned(),
             Kind::Mixed => "mixed".to_owned(),
         }
@@ -71,6 +78,7 @@ impl Operation {
             Kind::Multipart => format!("Multipart {size}"),
             Kind::GetUncached => format!("GET {size}, uncached"),
             Kind::Get => format!("GET {size}, hot"),
+            Kind::GetRecent => format!("GET {size}"),
             Kind::List => "LIST 1,000 keys".to_owned(),
             Kind::Mixed => format!("Mixed {size}"),
         }
@@ -92,7 +100,15 @@ impl fmt::Display for Case {
 
 /// The cases for the operations in `only`, or for all operations if it is empty.
 pub fn select(only: &[String], connections: &[usize]) -> anyhow::Result<Vec<Case>> {
-    let all = Operation::all();
+    select_from(Operation::all(), only, connections)
+}
+
+/// Like [`select`], for the benchmark through the load balancer. Each GET directly follows the PUT of its size.
+pub fn select_for_balancer(only: &[String], connections: &[usize]) -> anyhow::Result<Vec<Case>> {
+    select_from(Operation::through_balancer(), only, connections)
+}
+
+fn select_from(all: Vec<Operation>, only: &[String], connections: &[usize]) -> anyhow::Result<Vec<Case>> {
     if let Some(name) = only.iter().find(|name| !all.iter().any(|operation| operation.matches(name))) {
         let names: Vec<_> = all.into_iter().map(Operation::name).collect();
         bail!("unknown operation {name:?}; choose from {}", names.join(", "));

@@ -3,7 +3,8 @@
 //!
 //! CPU time covers all processes in the datacentres, including their idle use: gateways, SeaweedFS, PostgreSQL, Patroni and etcd.
 
-use std::path::PathBuf;
+use std::net::SocketAddrV4;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::thread::sleep;
 use std::time::Duration;
@@ -149,36 +150,45 @@ impl Endpoint for Gateway {
 
     fn load_command(&self, context: &Context<'_>) -> Command {
         let port = if self.peer == Peer::Cairn { ports::S3 } else { ports::SEAWEEDFS_S3 };
-        let mut command = Command::new("nsenter");
-        command
-            .arg(format!("--net={}", namespaces::path(&self.lab.name().namespace(Place::Zone(self.client))).display()))
-            .arg("--")
-            .arg(load_generator(context))
-            .args(["--endpoint", &self.zone.at(port).to_string()])
-            .env("AWS_ACCESS_KEY_ID", stack::ACCESS_KEY_ID)
-            .env("AWS_SECRET_ACCESS_KEY", stack::SECRET_ACCESS_KEY);
-        command
+        load_command(self.lab.name(), Place::Zone(self.client), &load_generator(context), self.zone.at(port))
     }
 
     fn directory(&self) -> PathBuf {
         self.lab.name().directory()
     }
 
-    /// Counts all processes in the datacentres, including those that have exited.
     fn settled_cpu(&self) -> anyhow::Result<Duration> {
-        sleep(SETTLE);
-        let mut ticks = 0;
-        for zone in Zone::ALL {
-            let processes = namespaces::processes(&self.lab.name().namespace(Place::Zone(zone)))?;
-            ensure!(!processes.is_empty(), "nothing runs in {}", zone.name());
-            for process in processes {
-                // A process that has just exited is counted with its parent.
-                let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
-                ticks += cpu_ticks_with_children(&stat).unwrap_or_default();
-            }
-        }
-        Ok(Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second()))
+        settled_cpu(self.lab.name())
     }
+}
+
+/// A load generator that runs in one of a lab's networks.
+pub fn load_command(lab: &Name, place: Place, program: &Path, endpoint: SocketAddrV4) -> Command {
+    let mut command = Command::new("nsenter");
+    command
+        .arg(format!("--net={}", namespaces::path(&lab.namespace(place)).display()))
+        .arg("--")
+        .arg(program)
+        .args(["--endpoint", &endpoint.to_string()])
+        .env("AWS_ACCESS_KEY_ID", stack::ACCESS_KEY_ID)
+        .env("AWS_SECRET_ACCESS_KEY", stack::SECRET_ACCESS_KEY);
+    command
+}
+
+/// The CPU time of all processes in the datacentres, including those that have exited.
+pub fn settled_cpu(lab: &Name) -> anyhow::Result<Duration> {
+    sleep(SETTLE);
+    let mut ticks = 0;
+    for zone in Zone::ALL {
+        let processes = namespaces::processes(&lab.namespace(Place::Zone(zone)))?;
+        ensure!(!processes.is_empty(), "nothing runs in {}", zone.name());
+        for process in processes {
+            // A process that has just exited is counted with its parent.
+            let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
+            ticks += cpu_ticks_with_children(&stat).unwrap_or_default();
+        }
+    }
+    Ok(Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second()))
 }
 
 /// The user and system time of a process and its exited children, in clock ticks.

@@ -17,9 +17,12 @@ const READ_BYTES: usize = 1 << 20;
 
 /// Reads the catalog files of all zones below `data` into the page cache.
 pub fn fill(data: &Path) -> anyhow::Result<()> {
-    each_file(data, catalog_files(data)?, |file| {
-        io::copy(&mut BufReader::with_capacity(READ_BYTES, file), &mut io::sink()).map(drop)
-    })
+    each_file(data, catalog_files(data)?, read)
+}
+
+/// Reads all files below `data` into the page cache.
+pub fn fill_all(data: &Path) -> anyhow::Result<()> {
+    each_file(data, all_files(data)?, read)
 }
 
 /// Evicts the clean pages of the catalog files from the page cache.
@@ -29,11 +32,19 @@ pub fn empty(data: &Path) -> anyhow::Result<()> {
 
 /// Evicts the clean pages of all files below `data`.
 pub fn evict_all(data: &Path) -> anyhow::Result<()> {
-    each_file(data, tree::files(data)?.into_keys().filter(|path| data.join(path).is_file()).collect(), evict)
+    each_file(data, all_files(data)?, evict)
+}
+
+fn read(file: File) -> io::Result<()> {
+    io::copy(&mut BufReader::with_capacity(READ_BYTES, file), &mut io::sink()).map(drop)
 }
 
 fn evict(file: File) -> io::Result<()> {
     Ok(fadvise(file, 0, None, Advice::DontNeed)?)
+}
+
+fn all_files(data: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    Ok(tree::files(data)?.into_keys().filter(|path| data.join(path).is_file()).collect())
 }
 
 fn catalog_files(data: &Path) -> anyhow::Result<Vec<PathBuf>> {

@@ -48,6 +48,8 @@ pub enum Peer {
     Variant(Variant),
     /// SeaweedFS with a volume server in each of three data centers, replication 200.
     SeaweedFs,
+    /// SeaweedFS 4.18, which runs only in a lab.
+    OlderSeaweedFs,
     /// MinIO on four directories, with two data and two parity shards.
     MinIo,
     /// Garage with a node in each of three zones, replication factor 3.
@@ -79,6 +81,7 @@ impl Peer {
             Self::Variant(Variant::Anonymous) => "anonymous",
             Self::Variant(Variant::SseS3) => "sse-s3",
             Self::SeaweedFs => "seaweedfs",
+            Self::OlderSeaweedFs => "seaweedfs-4.18",
             Self::MinIo => "minio",
             Self::Garage => "garage",
         }
@@ -93,6 +96,7 @@ impl Peer {
             Self::Variant(Variant::Anonymous) => "Anonymous",
             Self::Variant(Variant::SseS3) => "SSE-S3",
             Self::SeaweedFs => "SeaweedFS",
+            Self::OlderSeaweedFs => "SeaweedFS 4.18",
             Self::MinIo => "MinIO",
             Self::Garage => "Garage",
         }
@@ -142,7 +146,7 @@ impl Service {
         let port = ports::port();
         let names: &[&str] = match peer {
             Peer::Cairn | Peer::Previous | Peer::Variant(_) => &["data/geneva", "data/gland", "data/lucerne"],
-            Peer::SeaweedFs => &["volume-1", "volume-2", "volume-3"],
+            Peer::SeaweedFs | Peer::OlderSeaweedFs => &["volume-1", "volume-2", "volume-3"],
             Peer::MinIo => &["drive-1", "drive-2", "drive-3", "drive-4"],
             Peer::Garage => &["node-1", "node-2", "node-3"],
         };
@@ -156,6 +160,7 @@ impl Service {
         match peer {
             Peer::Cairn | Peer::Previous | Peer::Variant(_) => service.start_cairn(context, port, options, binary),
             Peer::SeaweedFs => service.start_seaweedfs(context, port),
+            Peer::OlderSeaweedFs => bail!("{} runs only in a lab", peer.title()),
             Peer::MinIo => service.start_minio(context, port),
             Peer::Garage => garage::start(&mut service, context, port),
         }

@@ -98,7 +98,7 @@ impl Results {
         self.rounds.values().filter_map(|of_case| of_case.get(&peer)).flatten().map(|measured| measured.failed).sum()
     }
 
-    fn median(&self, case: Case, peer: Peer, figure: Figure) -> Option<f64> {
+    pub fn median(&self, case: Case, peer: Peer, figure: Figure) -> Option<f64> {
         median(self.rounds.get(&case)?.get(&peer)?.iter().map(figure).collect())
     }
 
@@ -125,9 +125,14 @@ impl Results {
 
     /// The machine description and the result table.
     pub fn markdown(&self) -> String {
+        self.markdown_with(Self::table)
+    }
+
+    /// Like [`Self::markdown`], with another table.
+    pub fn markdown_with(&self, table: fn(&Self, &mut String)) -> String {
         let rounds = self.rounds.values().flat_map(BTreeMap::values).map(Vec::len).max().unwrap_or(0);
         let mut out = format!("Medians of {rounds} rounds. {}.\n\n", self.machine);
-        self.table(&mut out);
+        table(self, &mut out);
         for peer in &self.peers {
             let failed = self.failed(*peer);
             if failed > 0 {
@@ -193,7 +198,7 @@ pub fn median(mut values: Vec<f64>) -> Option<f64> {
 }
 
 /// Formats a figure with about three significant digits.
-fn shown(figure: Option<f64>) -> String {
+pub fn shown(figure: Option<f64>) -> String {
     match figure {
         None | Some(0.0) => "–".to_owned(),
         Some(figure) if figure >= 100.0 => format!("{figure:.0}"),

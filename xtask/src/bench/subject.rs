@@ -83,6 +83,8 @@ impl<'run, E: Endpoint> Subject<'run, E> {
             Kind::Multipart => ("multipart", WRITTEN_BYTES_MAX / bytes),
             Kind::GetUncached => ("get-each", (128 * MIB / bytes).clamp(32, 1000)),
             Kind::Get => ("get", hot),
+            // Every service gets the same number of objects, so a slow writer has no smaller set to cache.
+            Kind::GetRecent => ("get", (160 * MIB / bytes).min(250)),
             Kind::List => ("list", self.arguments.objects),
             Kind::Mixed => ("mixed", hot),
         };
@@ -109,7 +111,7 @@ impl<'run, E: Endpoint> Subject<'run, E> {
         if kind == Kind::Put && report["failed"] == 0 {
             self.objects.insert(prefix, report["requests"].as_u64().unwrap_or_default());
         }
-        println!("  {:<10} {case:<17} {}", self.endpoint.peer().name(), measurement.line());
+        println!("  {:<14} {case:<17} {}", self.endpoint.peer().name(), measurement.line());
         Ok(measurement)
     }
 

@@ -30,6 +30,10 @@ pub fn in_the_lab(_: Peer, operation: Operation) -> Vec<Target> {
     vec![Target::RateAtLeast(if is_small_put { 2.0 } else { 1.5 }), Target::P99AtMost(1.0)]
 }
 
+pub fn through_the_balancer(_: Peer, _: Operation) -> Vec<Target> {
+    vec![Target::RateAtLeast(1.2)]
+}
+
 /// Describes each missed target. A failed request to Cairn counts as one.
 pub fn missed(results: &Results, targets: fn(Peer, Operation) -> Vec<Target>) -> Vec<String> {
     let failing = results.others().chain([Peer::Cairn]).filter(|peer| peer.is_current() && results.failed(*peer) > 0);

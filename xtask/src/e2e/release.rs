@@ -3,9 +3,9 @@
 //! This module runs the servers. The S3 and admin API requests are in the scripts of `tests/release`.
 
 mod freeze;
-mod gateway;
+pub mod gateway;
 pub mod names;
-pub(super) mod store;
+pub mod store;
 pub mod upgrade;
 
 use std::path::{Path, PathBuf};

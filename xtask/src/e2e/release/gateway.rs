@@ -59,6 +59,11 @@ impl Gateway {
         })
     }
 
+    /// The host and port of its S3 API.
+    pub fn s3_address(&self) -> String {
+        format!("127.0.0.1:{}", self.s3_port)
+    }
+
     /// Runs `cairn admin` with the space-separated `arguments` and returns its JSON output.
     pub fn admin(&self, arguments: &str) -> anyhow::Result<Value> {
         let mut command = Command::new(&self.binary);
@@ -74,7 +79,7 @@ impl Gateway {
     pub fn script(&self, context: &Context<'_>, script: &str) -> Command {
         let mut command = python(context, script, &self.directory);
         command
-            .env("AWS_ENDPOINT_URL_S3", format!("http://127.0.0.1:{}", self.s3_port))
+            .env("AWS_ENDPOINT_URL_S3", format!("http://{}", self.s3_address()))
             .env("AWS_ACCESS_KEY_ID", Keys::ACCESS_KEY_ID)
             .env("AWS_SECRET_ACCESS_KEY", Keys::SECRET_ACCESS_KEY)
             .env("CAIRN_TEST_ADMIN_SOCKET", format!("{}/admin.sock", self.data))
