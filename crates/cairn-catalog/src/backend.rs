@@ -136,7 +136,8 @@ impl<Machine: Backend> BackendCatalog<Machine> {
             | Command::CloseSilentSessions(_)
             | Command::TakeLease(_)
             | Command::ReleaseLease(_)
-            | Command::SaveNote(_) => Ok(None),
+            | Command::SaveNote(_)
+            | Command::SaveNoteEntries(_) => Ok(None),
             _ => Arc::clone(&self.writes)
                 .try_read_owned()
                 .map(Some)
@@ -252,11 +253,13 @@ impl<Machine: Backend> SessionCatalog for BackendCatalog<Machine> {
         take_lease = TakeLease(request: TakeLease) -> LeaseRecord;
         release_lease = ReleaseLease(request: ReleaseLease) -> ();
         save_note = SaveNote(request: SaveNote) -> bool;
+        save_note_entries = SaveNoteEntries(request: SaveNoteEntries) -> bool;
     }
     queries! {
         sessions = Sessions() -> SessionView;
         leases = Leases() -> Vec<(String, LeaseRecord)>;
         note = Note(name: String) -> Option<FoundNote>;
+        note_entries = NoteEntries(request: ListNoteEntries) -> NoteEntries;
     }
 }
 

@@ -1,5 +1,6 @@
 //! Blobs and zones.
 
+use bytes::Bytes;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::{BlobRecord, Replica, ZoneRecord, ZoneSet};
 use cairn_types::{BlobId, CatalogTime, ChunkId, Incarnation, SessionId, ZoneIndex};
@@ -80,6 +81,8 @@ pub struct AddLocatorsBatch {
     pub session: SessionId,
     /// The new copies.
     pub additions: Vec<AddLocators>,
+    /// The keys to add to the entries of [`crate::VOLUME_INDEX_NOTE`] (B8).
+    pub index_keys: Vec<Bytes>,
 }
 
 /// The result of one [`AddLocators`], which adds all of its locators or none.
@@ -129,6 +132,8 @@ pub struct MoveLocatorsBatch {
     pub session: SessionId,
     /// The replacements.
     pub moves: Vec<MoveLocator>,
+    /// The keys to add to the entries of [`crate::VOLUME_INDEX_NOTE`] (B8).
+    pub index_keys: Vec<Bytes>,
 }
 
 /// The location of one copy of a chunk.
@@ -172,7 +177,7 @@ pub struct ListIncomplete {
     pub limit: u32,
 }
 
-/// A position in the index of under-replicated blobs, which is ordered by missing zones and then by blob.
+/// A position in the index of under-replicated blobs, which is listed by missing zones, most first, and then by blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IncompletePosition {
     /// The zones that do not have the blob.
@@ -192,7 +197,7 @@ pub struct ListPendingDeletion {
     pub limit: u32,
 }
 
-/// A position in the deletion queue, which is ordered by unconfirmed zones and then by due time.
+/// A position in the deletion queue, which is listed by unconfirmed zones, most first, and then by due time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PendingDeletionPosition {
     /// The zones that have not confirmed the deletion.

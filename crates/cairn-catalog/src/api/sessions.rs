@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cairn_types::SessionId;
 use cairn_types::records::{LeaseRecord, SessionRecord};
 
-use crate::CatalogFuture;
+use crate::{CatalogFuture, Page};
 
 /// Writer sessions, leases and notes. These keep working during a write freeze.
 pub trait SessionCatalog {
@@ -44,6 +44,13 @@ pub trait SessionCatalog {
 
     /// Saves a note if its revision still matches (compare-and-swap). Returns `false`, and changes nothing, if it does not.
     fn save_note(&self, request: SaveNote) -> CatalogFuture<'_, bool>;
+
+    /// Returns a note and a page of its entries, from one snapshot. Entries hold state that is too large to rewrite with each
+    /// change.
+    fn note_entries(&self, request: ListNoteEntries) -> CatalogFuture<'_, NoteEntries>;
+
+    /// Like [`SessionCatalog::save_note`], and changes entries of the note in the same commit. Needs store format 3 (U1).
+    fn save_note_entries(&self, request: SaveNoteEntries) -> CatalogFuture<'_, bool>;
 }
 
 /// See [`crate::SessionCatalog::take_lease`].
@@ -134,4 +141,42 @@ pub struct SaveNote {
     pub revision: u64,
     /// The new contents, up to [`NOTE_LENGTH_MAX`] bytes.
     pub text: Bytes,
+}
+
+/// The note whose entries are the index of blobs by volume (B8). An empty text means that no blob is indexed.
+pub const VOLUME_INDEX_NOTE: &str = "volumes-1";
+
+/// See [`crate::SessionCatalog::note_entries`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListNoteEntries {
+    /// The note's name.
+    pub name: String,
+    /// Lists only the entries whose keys start with this.
+    pub prefix: Bytes,
+    /// The lowest key to list.
+    pub from: Bytes,
+    /// The maximum number of entries.
+    pub limit: u32,
+}
+
+/// A note with a page of its entries.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoteEntries {
+    /// The note, if it exists.
+    pub note: Option<FoundNote>,
+    /// The keys and values, in key order.
+    pub page: Page<(Bytes, Bytes)>,
+    /// Whether the store's format has entries (U1).
+    pub is_supported: bool,
+}
+
+/// See [`crate::SessionCatalog::save_note_entries`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SaveNoteEntries {
+    /// The note's next revision.
+    pub note: SaveNote,
+    /// If set, nothing is saved unless the catalog has this generation (P5).
+    pub generation: Option<u64>,
+    /// The keys with their new values. `None` deletes an entry.
+    pub changes: Vec<(Bytes, Option<Bytes>)>,
 }

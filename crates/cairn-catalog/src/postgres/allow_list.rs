@@ -104,4 +104,4 @@ const _: fn(VersionColumns, UsageRecord) = |version, usage| {
     } = usage;
 };
 
-const _: () = assert!(tables::ALL.len() == 38, "make the fast path decline the commands that use the new table, then count it");
+const _: () = assert!(tables::ALL.len() == 39, "make the fast path decline the commands that use the new table, then count it");

@@ -14,8 +14,8 @@ use super::allow_list;
 use super::settings::PostgresSettings;
 use crate::state::Command;
 use crate::{
-    AddLocatorsBatch, ImportKey, ImportedContent, LifecycleTarget, MoveLocatorsBatch, NewContent, SaveImport, SourceVersion,
-    UploadName,
+    AddLocatorsBatch, ImportKey, ImportedContent, LifecycleTarget, MoveLocatorsBatch, NewContent, SaveImport, SaveNoteEntries,
+    SourceVersion, UploadName, VOLUME_INDEX_NOTE,
 };
 
 /// What a lock protects.
@@ -246,6 +246,7 @@ impl Locks {
             Command::ImportRows(request) => {
                 self.exclusive(Scope::Directory, &[]);
                 self.exclusive(Scope::NewSession, &[]);
+                self.exclusive(Scope::Note, VOLUME_INDEX_NOTE.as_bytes());
                 self.session(request.session);
                 self.shared(Scope::Zones, &[]);
             }
@@ -256,7 +257,9 @@ impl Locks {
                 self.exclusive(Scope::Lease, request.name.as_bytes());
             }
             Command::ReleaseLease(request) => self.exclusive(Scope::Lease, request.name.as_bytes()),
-            Command::SaveNote(request) => self.exclusive(Scope::Note, request.name.as_bytes()),
+            Command::SaveNote(note) | Command::SaveNoteEntries(SaveNoteEntries { note, .. }) => {
+                self.exclusive(Scope::Note, note.name.as_bytes());
+            }
             Command::CloseSession(session) => self.close(*session),
             // The result says which sessions are closed, so none may open meanwhile. The caller adds the locks of the silent
             // sessions.
@@ -274,8 +277,12 @@ impl Locks {
             | Command::DeleteAccessKey(_)
             | Command::CreateBucket(_)
             | Command::MarkBucketForPurge(_)
-            | Command::RaiseFormat(_)
             | Command::RestoreBucket(_) => self.exclusive(Scope::Directory, &[]),
+            Command::RaiseFormat(_) => {
+                self.exclusive(Scope::Directory, &[]);
+                // A commit of locators that has read the old format writes no index rows, so it must end first (B8).
+                self.exclusive(Scope::Zones, &[]);
+            }
             Command::SetVersioning(request) => {
                 self.exclusive(Scope::Directory, &[]);
                 self.exclusive(Scope::Bucket, &request.bucket.0.to_be_bytes());

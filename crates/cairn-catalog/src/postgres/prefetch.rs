@@ -13,7 +13,7 @@ use crate::state::migration::ROWS_MAX;
 use crate::state::queries::index_spans;
 use crate::state::reader::Table;
 use crate::state::uploads::read_upload_id;
-use crate::state::{Command, Query, derived_sequence, imports, lifecycle, tables};
+use crate::state::{Command, Query, derived_sequence, imports, lifecycle, notes, tables};
 use crate::{
     ApplyLifecycle, ImportKey, ImportedContent, ImportedRow, LifecycleTarget, Limits, MIGRATION_NOTE, NewContent, SourceVersion,
     UploadName,
@@ -48,6 +48,10 @@ impl Prefetch {
     fn bucket(&mut self, bucket: BucketId) {
         self.point(tables::BUCKETS, tables::bucket_key(bucket));
         self.point(tables::USAGE, tables::bucket_key(bucket));
+    }
+
+    fn note(&mut self, name: &str) {
+        self.point(tables::NOTES, Bytes::copy_from_slice(name.as_bytes()));
     }
 
     fn zones(&mut self) {
@@ -201,11 +205,13 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
             }
         }
         Command::AddLocators(batch) => {
+            all.meta(tables::META_FORMAT);
             all.session(batch.session);
             all.zones();
             all.blobs(batch.additions.iter().map(|addition| addition.blob));
         }
         Command::MoveLocators(batch) => {
+            all.meta(tables::META_FORMAT);
             all.meta(tables::META_UNREVIEWED_LOSS);
             all.session(batch.session);
             all.zones();
@@ -243,7 +249,12 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
                 }
             }
         }
-        Command::SaveNote(request) => all.point(tables::NOTES, Bytes::copy_from_slice(request.name.as_bytes())),
+        Command::SaveNote(request) => all.note(&request.name),
+        Command::SaveNoteEntries(request) => {
+            all.meta(tables::META_FORMAT);
+            all.meta(tables::META_GENERATION);
+            all.note(&request.note.name);
+        }
         // The others are rare, or their reads depend on earlier results.
         _ => {}
     }
@@ -361,7 +372,18 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
         }
         Query::BlobsPendingDeletion(_) => all.meta(tables::META_UNREVIEWED_LOSS),
         Query::Sessions(()) => all.sessions(),
-        Query::Note(name) => all.point(tables::NOTES, Bytes::copy_from_slice(name.as_bytes())),
+        Query::Note(name) => all.note(name),
+        Query::NoteEntries(request) => {
+            all.meta(tables::META_FORMAT);
+            all.note(&request.name);
+            let ((from, to), limit) = (notes::range_of(request), i64::from(request.limit.min(limits.page_length_max)) + 1);
+            all.ranges.push(MissingRange { span: Span { table: tables::NOTE_ENTRIES, from: from.clone(), to }, from, limit });
+        }
+        Query::BlobPage(request) => {
+            let from = request.after.map_or_else(Vec::new, |after| [&tables::blob_key(after)[..], &[0]].concat());
+            let limit = i64::from(request.limit.clamp(1, limits.page_length_max)) + 1;
+            all.ranges.push(MissingRange { span: Span { table: tables::BLOBS, from: from.clone(), to: None }, from, limit });
+        }
         Query::Zones(()) => {
             all.meta(tables::META_GENERATION);
             all.zones();

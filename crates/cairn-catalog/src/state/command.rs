@@ -25,6 +25,7 @@ use crate::{
 use crate::{ApplyLifecycle, LifecycleApplied, LifecycleBuckets, LifecycleScan, ScanLifecycle};
 use crate::{ChangeStoreSetting, ListStoreSettings, StoreSettingName};
 use crate::{ImportKey, ImportedKeys, ListImportedKeys, SaveImport};
+use crate::{ListNoteEntries, NoteEntries, SaveNoteEntries};
 
 /// Declares an enum of requests and the enum of their results.
 macro_rules! operations {
@@ -90,6 +91,7 @@ operations! {
     TakeLease(TakeLease) -> LeaseRecord;
     ReleaseLease(ReleaseLease) -> ();
     SaveNote(SaveNote) -> bool;
+    SaveNoteEntries(SaveNoteEntries) -> bool;
     RetireIncarnation(RetireIncarnation) -> ZoneView;
     AdvanceRebuild(AdvanceRebuild) -> RebuildProgress;
     ChangeStoreSetting(ChangeStoreSetting) -> ();
@@ -140,6 +142,7 @@ operations! {
     Sessions(()) -> SessionView;
     Leases(()) -> Vec<(String, LeaseRecord)>;
     Note(String) -> Option<FoundNote>;
+    NoteEntries(ListNoteEntries) -> NoteEntries;
     Zones(()) -> ZoneView;
     SettingsEpoch(()) -> u64;
     StoreSetting(StoreSettingName) -> Option<Bytes>;
@@ -215,6 +218,7 @@ fn change(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome
             Outcome::ReleaseLease(())
         }
         Command::SaveNote(request) => Outcome::SaveNote(notes::save(transaction, request)?),
+        Command::SaveNoteEntries(request) => Outcome::SaveNoteEntries(notes::save_entries(transaction, request)?),
         Command::RetireIncarnation(request) => Outcome::RetireIncarnation(zones::retire(transaction, request)?),
         Command::AdvanceRebuild(request) => Outcome::AdvanceRebuild(zones::advance(transaction, request)?),
         Command::ChangeStoreSetting(request) => {
@@ -296,6 +300,7 @@ pub fn run_query(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, qu
         }
         Query::Sessions(()) => QueryResult::Sessions(sessions::view(reader)?),
         Query::Leases(()) => QueryResult::Leases(sessions::leases(reader)?),
+        Query::NoteEntries(request) => QueryResult::NoteEntries(notes::entries(reader, page, &request)?),
         Query::Note(name) => QueryResult::Note(notes::find(reader, &name)?),
         Query::Zones(()) => QueryResult::Zones(zones::view(reader)?),
         Query::SettingsEpoch(()) => QueryResult::SettingsEpoch(meta(reader, META_EPOCH)?),

@@ -42,6 +42,9 @@ pub(super) fn given(reader: &dyn StateReader) -> CatalogResult<AssignedNumbers> 
 /// See [`crate::MaintenanceCatalog::import_rows`].
 pub(super) fn import(transaction: &mut Transaction<'_>, request: ImportRows) -> CatalogResult<()> {
     check_open(transaction, request.session)?;
+    if request.rows.iter().any(|row| matches!(row, ImportedRow::Blob { .. })) {
+        super::notes::restart_volume_index(transaction)?;
+    }
     for row in request.rows {
         match row {
             ImportedRow::Plain { table, key, value: Some(value) } => transaction.put(table, key, value),

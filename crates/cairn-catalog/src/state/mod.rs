@@ -19,7 +19,7 @@ mod keys;
 pub(crate) mod lifecycle;
 pub(crate) mod listing;
 pub(crate) mod migration;
-mod notes;
+pub(crate) mod notes;
 pub(crate) mod queries;
 pub(crate) mod quota;
 pub mod reader;

@@ -1,11 +1,22 @@
-//! Notes: named values that are updated by compare-and-swap.
+//! Notes: named values that are updated by compare-and-swap, and their entries.
+
+use std::ops::Bound;
 
 use bytes::Bytes;
+use cairn_types::StoreFormat;
+use cairn_types::records::Kind;
 
 use super::reader::StateReader;
-use super::tables::{NOTES, number_value, read_number};
+use super::tables::{Key, META_GENERATION, NOTE_ENTRIES, NOTES, number_value, prefix_end, read_number};
 use super::transaction::Transaction;
-use crate::{CatalogError, CatalogResult, FoundNote, NOTE_LENGTH_MAX, NOTE_NAME_LENGTH_MAX, SaveNote};
+use super::upgrade::format;
+use crate::{
+    CatalogError, CatalogResult, FoundNote, ListNoteEntries, NOTE_LENGTH_MAX, NOTE_NAME_LENGTH_MAX, NoteEntries, Page, SaveNote,
+    SaveNoteEntries, VOLUME_INDEX_NOTE,
+};
+
+/// What entries need of the store's format (U1).
+pub(super) const ENTRIES: Kind = Kind { number: 0, name: "a record for each volume", since: StoreFormat::V3 };
 
 /// See [`crate::SessionCatalog::note`].
 pub(super) fn find(reader: &(impl StateReader + ?Sized), name: &str) -> CatalogResult<Option<FoundNote>> {
@@ -29,4 +40,59 @@ pub(super) fn save(transaction: &mut Transaction<'_>, request: SaveNote) -> Cata
     let row = [&number_value(revision + 1)[..], &text].concat();
     transaction.put(NOTES, Bytes::from(name), Bytes::from(row));
     Ok(true)
+}
+
+fn entry_key(name: &str, key: &[u8]) -> Bytes {
+    Key::default().then_escaped(name.as_bytes()).then(key).bytes()
+}
+
+/// The first row key of a listing, and the key before which it ends.
+pub(crate) fn range_of(request: &ListNoteEntries) -> (Vec<u8>, Option<Vec<u8>>) {
+    let from = entry_key(&request.name, (&request.from).max(&request.prefix));
+    (from.to_vec(), prefix_end(&entry_key(&request.name, &request.prefix)))
+}
+
+/// See [`crate::SessionCatalog::note_entries`].
+pub(super) fn entries(reader: &dyn StateReader, limit_max: u32, request: &ListNoteEntries) -> CatalogResult<NoteEntries> {
+    let (limit, name_length) = (request.limit.min(limit_max) as usize, entry_key(&request.name, &[]).len());
+    let (from, to) = range_of(request);
+    let rows = reader.range(NOTE_ENTRIES, Bound::Included(&from), to.as_deref().map_or(Bound::Unbounded, Bound::Excluded));
+    let entry = |row: CatalogResult<(Bytes, Bytes)>| row.map(|(key, value)| (key.slice(name_length..), value));
+    let mut entries: Vec<_> = rows.take(limit + 1).map(entry).collect::<CatalogResult<_>>()?;
+    let is_truncated = entries.len() > limit;
+    entries.truncate(limit);
+    let is_supported = format(reader)? >= ENTRIES.since;
+    Ok(NoteEntries { note: find(reader, &request.name)?, page: Page { entries, is_truncated }, is_supported })
+}
+
+/// See [`crate::SessionCatalog::save_note_entries`].
+pub(super) fn save_entries(transaction: &mut Transaction<'_>, request: SaveNoteEntries) -> CatalogResult<bool> {
+    let SaveNoteEntries { note, generation, changes } = request;
+    let (name, current) = (note.name.clone(), transaction.meta(META_GENERATION)?);
+    if generation.is_some_and(|generation| generation != current) || !save(transaction, note)? {
+        return Ok(false);
+    }
+    for (key, value) in changes {
+        match value {
+            Some(value) => transaction.put(NOTE_ENTRIES, entry_key(&name, &key), value),
+            None => transaction.delete(NOTE_ENTRIES, entry_key(&name, &key)),
+        }
+    }
+    Ok(true)
+}
+
+/// Adds rows to the index by volume (B8). An older format has no index, and the index job covers these copies later.
+pub(super) fn index_volumes(transaction: &mut Transaction<'_>, keys: &[Bytes]) -> CatalogResult<()> {
+    if !keys.is_empty() && format(transaction)? >= ENTRIES.since {
+        for key in keys {
+            transaction.put(NOTE_ENTRIES, entry_key(VOLUME_INDEX_NOTE, key), Bytes::new());
+        }
+    }
+    Ok(())
+}
+
+/// Makes the index job start again, because blobs were added behind its cursor (B8).
+pub(super) fn restart_volume_index(transaction: &mut Transaction<'_>) -> CatalogResult<()> {
+    let revision = find(transaction, VOLUME_INDEX_NOTE)?.map_or(0, |note| note.revision);
+    save(transaction, SaveNote { name: VOLUME_INDEX_NOTE.to_owned(), revision, text: Bytes::new() }).map(drop)
 }

@@ -211,20 +211,22 @@ pub(super) fn blob_page(
     Ok(page)
 }
 
-/// Every zone set that intersects `zones`, in the order of their bits.
-fn sets_with(zones: ZoneSet) -> impl Iterator<Item = ZoneSet> {
-    (1..=ZoneSet::ALL.bits()).filter_map(ZoneSet::from_bits).filter(move |set| set.intersects(zones))
+/// Orders zone sets by their size, largest first, so that the blobs with the fewest copies are listed first.
+fn rank(bits: u8) -> (u32, u8) {
+    (bits.count_zeros(), bits)
 }
 
 /// For an index whose keys start with a zone set: the key range of each set that intersects `zones`, from `from` on.
 pub(crate) fn index_spans(zones: ZoneSet, from: Option<&[u8]>) -> impl Iterator<Item = (Vec<u8>, [u8; 1])> {
-    sets_with(zones).filter_map(move |set| {
+    let mut sets: Vec<u8> = (1..=ZoneSet::ALL.bits()).filter(|bits| bits & zones.bits() != 0).collect();
+    sets.sort_by_key(|bits| rank(*bits));
+    sets.into_iter().filter_map(move |bits| {
         let start = match from {
-            Some(from) if from.first() > Some(&set.bits()) => return None,
-            Some(from) if from.first() == Some(&set.bits()) => from.to_vec(),
-            _ => vec![set.bits()],
+            Some(from @ [first, ..]) if *first == bits => from.to_vec(),
+            Some([first, ..]) if rank(*first) > rank(bits) => return None,
+            _ => vec![bits],
         };
-        Some((start, [set.bits() + 1]))
+        Some((start, [bits + 1]))
     })
 }
 

@@ -147,6 +147,8 @@ tables! {
     LEASES = 29, Plain("leases"), Local;
     /// `name` → revision and text. State that gateways share, such as the store's identity.
     NOTES = 30, Plain("notes"), Local;
+    /// `(escaped name of a note, key)` → an entry of that note. Empty before format 3.
+    NOTE_ENTRIES = 39, Plain("note_entries"), Local;
     /// `name` → a number of the whole catalog. A migration raises the target's counters and format instead of copying them.
     META = 26, Meta, Local;
 }

@@ -48,6 +48,7 @@ pub(crate) fn newest_kind(command: &Command) -> Option<Kind> {
             change.value.as_ref().map(|_| change.kind)
         }
         Command::ChangeStoreSetting(request) => request.change.value.as_ref().map(|_| request.change.kind),
+        Command::SaveNoteEntries(_) => Some(super::notes::ENTRIES),
         _ => None,
     };
     kind.filter(|kind| kind.since > StoreFormat::V1)

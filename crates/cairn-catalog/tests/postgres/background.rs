@@ -319,7 +319,7 @@ async fn a_reused_session_id_is_a_different_session() {
     let closed = Err(CatalogError::SessionClosed);
     assert_eq!(first.put_version(put(bucket, session, "c", 1, WriteCondition::None)).await.map(|_| ()), closed);
     // The same for a multi-statement transaction.
-    let additions = AddLocatorsBatch { session, additions: Vec::new() };
+    let additions = AddLocatorsBatch { session, additions: Vec::new(), index_keys: Vec::new() };
     assert_eq!(first.add_locators(additions).await.map(|_| ()), closed);
     assert_eq!(first.take_lease(take("reap", session)).await.map(|_| ()), closed);
     assert_eq!(first.heartbeat_session(session).await, Ok(false));

@@ -102,14 +102,14 @@ async fn a_catalog_that_has_lost_commits_collects_nothing() {
     let location = ChunkLocation { chunk, zone: ZoneIndex::ALL[0], replica: replica(1, "somewhere") };
     for catalog in [&one, &other] {
         assert_eq!(catalog.are_referenced(vec![location.clone()]).await, Ok(vec![true]), "every chunk must count as referenced");
-        let nothing = MoveLocatorsBatch { session, moves: Vec::new() };
+        let nothing = MoveLocatorsBatch { session, moves: Vec::new(), index_keys: Vec::new() };
         assert_eq!(catalog.move_locators(nothing).await, Err(CatalogError::SessionClosed));
         assert!(!catalog.sessions().await.expect("a view").is_closed(session));
         assert!(!catalog.close_silent_sessions(CloseSilentSessions { silent_for }).await.expect("a view").is_closed(session));
     }
     let next = open_session(&one).await;
     assert!(next.0 > session.0 + 1_000_000, "{next:?} may be a reused id");
-    let nothing = MoveLocatorsBatch { session: next, moves: Vec::new() };
+    let nothing = MoveLocatorsBatch { session: next, moves: Vec::new(), index_keys: Vec::new() };
     assert!(matches!(one.move_locators(nothing.clone()).await, Err(CatalogError::Unavailable(_))), "nothing is moved");
     let seen = one.machine().generations().await.expect("generations");
     one.machine().note_reviewed(seen).await.expect("a review");

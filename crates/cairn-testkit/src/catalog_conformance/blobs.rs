@@ -56,7 +56,7 @@ fn addition(blob: BlobId, zone: ZoneIndex, replicas: &[(u32, Replica)]) -> AddLo
 }
 
 async fn add(world: &World<'_>, session: SessionId, addition: AddLocators) -> Result<AddOutcome, CatalogError> {
-    let batch = AddLocatorsBatch { session, additions: vec![addition] };
+    let batch = AddLocatorsBatch { session, additions: vec![addition], index_keys: Vec::new() };
     world.catalog.add_locators(batch).await.map(|outcomes| outcomes[0])
 }
 
@@ -278,7 +278,11 @@ pub async fn moves_locators_within_a_zone(world: &World<'_>) {
     let chunk = ChunkId { blob: id, ordinal: 1 };
     let step = async |session: SessionId, chunk: ChunkId, zone: ZoneIndex, from: &Replica, to: &Replica| {
         let moves = vec![MoveLocator { chunk, zone, from: from.clone(), to: to.clone() }];
-        world.catalog.move_locators(MoveLocatorsBatch { session, moves }).await.map(|responses| responses[0])
+        world
+            .catalog
+            .move_locators(MoveLocatorsBatch { session, moves, index_keys: Vec::new() })
+            .await
+            .map(|responses| responses[0])
     };
     let (new, newer) = (replica(1, "moved"), replica(1, "moved again"));
     for (chunk, zone, from, to) in [

@@ -139,6 +139,8 @@ pub async fn run_all(make: &Make) {
         imports::commit_only_on_the_state_that_was_read;
         notes::change_only_by_compare_and_swap;
         notes::have_size_limits;
+        notes::change_their_entries_atomically;
+        notes::hold_the_index_by_volume;
         migration::rows_are_exported_completely_and_in_order;
         migration::rows_are_imported_unchanged;
         migration::nothing_changes_during_a_write_freeze;

@@ -1,7 +1,11 @@
 //! Notes that gateways share.
 
 use bytes::Bytes;
-use cairn_catalog::{FoundNote, NOTE_LENGTH_MAX, NOTE_NAME_LENGTH_MAX, SaveNote};
+use cairn_catalog::{
+    AddLocatorsBatch, CatalogError, FoundNote, ImportRows, ImportedRow, ListNoteEntries, MoveLocatorsBatch, NOTE_LENGTH_MAX,
+    NOTE_NAME_LENGTH_MAX, SaveNote, SaveNoteEntries, VOLUME_INDEX_NOTE,
+};
+use cairn_types::StoreFormat;
 
 use super::{World, expect_refused};
 
@@ -42,4 +46,55 @@ pub async fn have_size_limits(world: &World<'_>) {
     expect_refused(catalog.save_note(long(NOTE_LENGTH_MAX + 1)).await);
     assert_eq!(catalog.save_note(long(NOTE_LENGTH_MAX)).await, Ok(true));
     assert_eq!(catalog.note("long".to_owned()).await.unwrap().unwrap().text, text(NOTE_LENGTH_MAX));
+}
+
+/// U1, P5: entries need format 3, and change only together with their note.
+pub async fn change_their_entries_atomically(world: &World<'_>) {
+    let catalog = &world.catalog;
+    let text = |text: &'static str| Bytes::from_static(text.as_bytes());
+    let change = async |name, revision, generation, changes: &[(&'static str, Option<&'static str>)]| {
+        let changes = changes.iter().map(|(key, value)| (text(key), value.map(text))).collect();
+        catalog.save_note_entries(SaveNoteEntries { note: save(name, revision, b"head"), generation, changes }).await
+    };
+    let list = async |prefix, from, limit| {
+        let request = ListNoteEntries { name: "a".to_owned(), prefix: text(prefix), from: text(from), limit };
+        let found = catalog.note_entries(request).await.unwrap();
+        let entries = found.page.entries.iter().map(|(key, value)| String::from_utf8([&key[..], value].concat()).unwrap());
+        (found.note.map(|note| note.revision), entries.collect::<Vec<_>>().join(" "), found.page.is_truncated, found.is_supported)
+    };
+    assert!(matches!(change("a", 0, None, &[("x1", Some("A"))]).await, Err(CatalogError::UpgradeRequired(_))));
+    assert_eq!(list("", "", 9).await, (None, String::new(), false, false));
+    catalog.raise_format(StoreFormat::V3).await.unwrap();
+    let generation = catalog.zones().await.unwrap().generation;
+    assert_eq!(change("a", 0, Some(generation), &[("x1", Some("A")), ("x2", Some("B")), ("y", Some("C"))]).await, Ok(true));
+    assert_eq!(change("ax", 0, None, &[("3", Some("of another note"))]).await, Ok(true));
+    assert_eq!(change("a", 0, None, &[("x1", None)]).await, Ok(false), "the revision is old");
+    assert_eq!(change("a", 1, Some(generation + 1), &[("x1", None)]).await, Ok(false), "the generation differs");
+    assert_eq!(list("", "", 2).await, (Some(1), "x1A x2B".to_owned(), true, true));
+    assert_eq!(list("x", "x2", 2).await, (Some(1), "x2B".to_owned(), false, true));
+    assert_eq!(change("a", 1, None, &[("x1", None), ("y", Some("D"))]).await, Ok(true));
+    assert_eq!(list("", "", 9).await, (Some(2), "x2B yD".to_owned(), false, true));
+}
+
+/// B8: a commit of locators writes its index entries, and a migration makes the index job start again.
+pub async fn hold_the_index_by_volume(world: &World<'_>) {
+    let (catalog, session) = (&world.catalog, world.session);
+    let index = async || {
+        let request = ListNoteEntries { name: VOLUME_INDEX_NOTE.to_owned(), prefix: Bytes::new(), from: Bytes::new(), limit: 9 };
+        catalog.note_entries(request).await.unwrap()
+    };
+    let add = async |key: &'static [u8]| {
+        let batch = AddLocatorsBatch { session, additions: Vec::new(), index_keys: vec![Bytes::from_static(key)] };
+        catalog.add_locators(batch).await.unwrap();
+    };
+    add(b"too early").await;
+    catalog.raise_format(StoreFormat::V3).await.unwrap();
+    add(b"added").await;
+    let batch = MoveLocatorsBatch { session, moves: Vec::new(), index_keys: vec![Bytes::from_static(b"moved")] };
+    catalog.move_locators(batch).await.unwrap();
+    assert_eq!(index().await.page.entries.into_iter().map(|(key, _)| key).collect::<Vec<_>>(), ["added", "moved"]);
+    assert_eq!(catalog.save_note(save(VOLUME_INDEX_NOTE, 0, b"a cursor")).await, Ok(true));
+    let rows = vec![ImportedRow::Blob { id: world.blob_id(), record: None }];
+    catalog.import_rows(ImportRows { session, rows }).await.unwrap();
+    assert_eq!(index().await.note, Some(FoundNote { revision: 2, text: Bytes::new() }));
 }

@@ -46,7 +46,7 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     }
     let session = catalog.open_session(OpenSession { gateway: "next".to_owned() }).await.unwrap();
     assert!(session.0 > world.session.0 + 1_000_000, "{session:?} may be a reused id");
-    let nothing = MoveLocatorsBatch { session, moves: Vec::new() };
+    let nothing = MoveLocatorsBatch { session, moves: Vec::new(), index_keys: Vec::new() };
     assert!(matches!(catalog.move_locators(nothing.clone()).await, Err(CatalogError::Unavailable(_))));
     let yet_to_come = Generations { now: restored.now + 1, ..restored };
     assert!(matches!(catalog.note_reviewed(yet_to_come).await, Err(CatalogError::Refused(_))));

@@ -42,6 +42,7 @@ fn is_housekeeping(write: &Write) -> bool {
             tables::ZONES,
             tables::LEASES,
             tables::NOTES,
+            tables::NOTE_ENTRIES,
         ]
         .contains(&table),
     }

@@ -67,6 +67,7 @@ pub(super) fn is_point_read(query: &Query) -> bool {
         | Query::BlobsPendingDeletion(_)
         | Query::Sessions(())
         | Query::Leases(())
+        | Query::NoteEntries(_)
         | Query::ListStoreSettings(_)
         | Query::ListTenants(_)
         | Query::ListAccounts(_)

@@ -60,6 +60,7 @@ fn session_of(command: &Command) -> Option<SessionId> {
         | Command::RaiseFormat(_)
         | Command::SaveImport(_)
         | Command::ForgetImport(_)
+        | Command::SaveNoteEntries(_)
         | Command::SaveNote(_) => None,
     }
 }
@@ -92,8 +93,8 @@ fn every_commit_of_a_session_locks_it() {
         Command::CopyVersion(CopyVersion { session, source: source.clone(), bucket, key, attributes, condition }),
         Command::PutPart(PutPart { session, upload: upload.clone(), part_number: 1, content, etag, checksum: None }),
         Command::CopyPart(CopyPart { session, upload, part_number: 1, source, range: 0..1, etag, checksum: None }),
-        Command::AddLocators(AddLocatorsBatch { session, additions: Vec::new() }),
-        Command::MoveLocators(MoveLocatorsBatch { session, moves: Vec::new() }),
+        Command::AddLocators(AddLocatorsBatch { session, additions: Vec::new(), index_keys: Vec::new() }),
+        Command::MoveLocators(MoveLocatorsBatch { session, moves: Vec::new(), index_keys: Vec::new() }),
         Command::HeartbeatSession(session),
         Command::CloseSession(session),
         Command::TakeLease(TakeLease { name: "a".to_owned(), session, silent_for: Duration::ZERO }),

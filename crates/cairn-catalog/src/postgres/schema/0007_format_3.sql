@@ -10,6 +10,9 @@ CREATE TABLE imports (key bytea PRIMARY KEY, value bytea NOT NULL);
 CREATE TABLE imported_keys (key bytea PRIMARY KEY, value bytea NOT NULL);
 CREATE TABLE import_reports (key bytea PRIMARY KEY, value bytea NOT NULL);
 
+-- The entries of the zones' volumes, and the index of blobs by volume (ADR 41).
+CREATE TABLE note_entries (key bytea PRIMARY KEY, value bytea NOT NULL);
+
 -- Reads the varint at offset `at` of a record, and returns it with the offset after it.
 CREATE FUNCTION read_varint(bytes bytea, INOUT at integer, OUT value bigint) LANGUAGE plpgsql AS $$
 BEGIN
