@@ -356,8 +356,8 @@ impl Zone for FaultyZone {
         self.inner.quarantined_volumes()
     }
 
-    fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
-        self.inner.quarantined_volume_of(locator)
+    fn volume_finder(&self) -> Option<cairn_zone::VolumeFinder> {
+        self.inner.volume_finder()
     }
 
     fn release_quarantine(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {

@@ -69,6 +69,20 @@ pub struct Usage {
     pub free_bytes: Option<u64>,
 }
 
+/// Returns the volume that a locator refers to.
+pub type VolumeFinder = fn(&Locator) -> Option<u32>;
+
+/// What must happen to the copies in a quarantined volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum VolumeTask {
+    /// The volume has lost some of them, so each is read.
+    Verify,
+    /// The volume was declared lost, so they are restored from the other zones.
+    Replace,
+    /// The volume's server is being drained, so they move to other volumes.
+    Drain,
+}
+
 /// Why a zone operation failed. The caller decides whether to try another zone.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ZoneError {
@@ -158,7 +172,7 @@ pub trait Zone: Send + Sync + 'static {
         Box::pin(async { Ok(Page::default()) })
     }
 
-    /// The zone's used and free capacity. Cheap: at most a system call.
+    /// The zone's used and free capacity. Cheap enough to call every few seconds.
     fn usage(&self) -> BoxFuture<'_, Result<Usage, ZoneError>>;
 
     /// Whether reading a chunk in parts costs much more than reading it at once. Does no I/O.
@@ -168,15 +182,25 @@ pub trait Zone: Send + Sync + 'static {
 
     /// The quarantined volumes: those known to have lost durable writes (L7), for example after a restore, while the rest of the
     /// zone is intact. They serve reads and deletions but take no writes. Only a check of every referenced chunk shows what they
-    /// lost. Does no I/O. An engine without volumes returns none.
+    /// lost. The volumes of a server that is being drained count too. Does no I/O. An engine without volumes returns none.
     fn quarantined_volumes(&self) -> BTreeSet<u32> {
         BTreeSet::new()
     }
 
-    /// The volume that this locator refers to, if that volume is quarantined. Does no I/O.
-    fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
-        let _ = locator;
+    /// How to find a locator's volume, also while the zone is offline. `None` for an engine without volumes.
+    fn volume_finder(&self) -> Option<VolumeFinder> {
         None
+    }
+
+    /// What must happen to the copies in a quarantined volume. Does no I/O.
+    fn volume_task(&self, volume: u32) -> VolumeTask {
+        let _ = volume;
+        VolumeTask::Verify
+    }
+
+    /// Declares a drained volume lost, so that its server can be turned off. Any copy that is still referenced is then repaired.
+    fn retire_volume(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+        Box::pin(async move { Err(ZoneError::Refused(format!("volume {volume} is not being drained"))) })
     }
 
     /// Releases a volume from quarantine, so that it takes writes again. The caller must first have verified every chunk in it

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use cairn_catalog::{Catalog, CatalogResult, SaveNote};
+use cairn_catalog::{Catalog, CatalogResult, ListNoteEntries, NoteEntries, SaveNote, SaveNoteEntries};
 use cairn_types::{Incarnation, ZoneIndex};
-use cairn_zone::seaweedfs::record::ClusterRecordStore;
+use cairn_zone::seaweedfs::record::{ClusterRecordStore, EntryChange, StoredPage};
 use futures::future::BoxFuture;
 
-/// A [`ClusterRecordStore`] that is stored as a catalog note.
+/// Entries per page, about 1 MB.
+const PAGE: u32 = 2_000;
+
+/// A [`ClusterRecordStore`] that is stored as a catalog note and its entries.
 pub struct ClusterRecord {
     catalog: Arc<dyn Catalog>,
     name: String,
@@ -38,17 +41,22 @@ impl ClusterRecord {
 }
 
 impl ClusterRecordStore for ClusterRecord {
-    fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
+    fn load(&self, from: Bytes) -> BoxFuture<'_, Result<StoredPage, String>> {
         Box::pin(async move {
-            let found = self.track(self.catalog.note(self.name.clone())).await?;
-            Ok(found.map(|note| (note.revision, note.text)))
+            let request = ListNoteEntries { name: self.name.clone(), prefix: Bytes::new(), from, limit: PAGE };
+            let NoteEntries { note, page, is_supported } = self.track(self.catalog.note_entries(request)).await?;
+            let head = note.map(|note| (note.revision, note.text));
+            Ok(StoredPage { head, entries: page.entries, is_truncated: page.is_truncated, takes_entries: is_supported })
         })
     }
 
-    fn save(&self, revision: u64, record: Bytes) -> BoxFuture<'_, Result<bool, String>> {
+    fn save(&self, revision: u64, head: Bytes, changes: Vec<EntryChange>) -> BoxFuture<'_, Result<bool, String>> {
         Box::pin(async move {
-            let note = SaveNote { name: self.name.clone(), revision, text: record };
-            self.track(self.catalog.save_note(note)).await
+            let note = SaveNote { name: self.name.clone(), revision, text: head };
+            if changes.is_empty() {
+                return self.track(self.catalog.save_note(note)).await;
+            }
+            self.track(self.catalog.save_note_entries(SaveNoteEntries { note, generation: None, changes })).await
         })
     }
 }

@@ -142,7 +142,7 @@ impl Engines {
         let (jobs, incarnations) = (Runner::default(), watch::Sender::new(incarnations_of(&view)));
         let poll = IncarnationPoll { catalog: catalog.clone(), incarnations: incarnations.clone() };
         jobs.start(Registration::new("incarnations", INCARNATION_POLL_INTERVAL, move |_| poll.clone()).cancellable());
-        let slots = ZoneIndex::ALL.map(|_| Arc::new(ZoneSlot::new(chunks.chunk_bytes_max)));
+        let slots = ZoneIndex::ALL.map(|_| Arc::new(ZoneSlot::new(chunks.chunk_bytes_max, Some(seaweedfs::volume_of))));
         let states = ZoneIndex::ALL.map(|_| Arc::new(ClusterState::new(settings.is_backup_test)));
         let supervisor = {
             let (environment, catalog, slots, states) = (environment.clone(), catalog.clone(), slots.clone(), states.clone());

@@ -97,9 +97,10 @@ impl Ownership {
             unchecked.chain(&probe.unsealed).filter(|volume| !probe.quarantined_volumes.contains(volume)).copied().collect();
         if volumes.is_empty() {
             self.seals = Seals::Match;
-            self.is_confirmed |= now - *self.matches_since.get_or_insert(now) >= OBSERVATION_PERIOD && !another_differs;
-            // The other zone may be the first to show that this catalog is a copy.
-            return if self.is_confirmed && !another_differs { Decision::Own } else { Decision::Observe };
+            // Another zone, or a volume that is not checked yet, may be the first to show that this catalog is a copy.
+            let is_undisputed = !another_differs && probe.unchecked == 0;
+            self.is_confirmed |= now - *self.matches_since.get_or_insert(now) >= OBSERVATION_PERIOD && is_undisputed;
+            return if self.is_confirmed && is_undisputed { Decision::Own } else { Decision::Observe };
         }
         let is_ahead = !probe.ahead.is_disjoint(&volumes) || before.as_ref().is_some_and(|before| before.is_ahead);
         // One missed seal can be transient, for example while a volume loads. A gateway that has just started does not wait for a
@@ -139,6 +140,8 @@ mod tests {
         Behind,
         Ahead,
         Unchecked,
+        /// It has changed, and no probe has reached it yet.
+        Waiting,
     }
 
     /// Probes every 10 s. Each step has the state of volume 1 and its size.
@@ -154,6 +157,7 @@ mod tests {
             ahead: one_if(*volume == Volume::Ahead),
             unsealed: one_if(matches!(volume, Volume::Behind | Volume::Ahead)),
             sizes: BTreeMap::from([(1, *size)]),
+            unchecked: usize::from(*volume == Volume::Waiting),
         });
         probes.map(|probe| ownership.decide(&probe, &others)).collect()
     }
@@ -171,6 +175,8 @@ mod tests {
         let mut running = Ownership::default();
         running.confirm();
         assert_eq!(decisions(&mut running, [Differ, Match], &sealed), [Observe; 4]);
+        assert_eq!(at_startup([Match, Match], &[(Volume::Waiting, 1); 5]), [Observe; 5]);
+        assert_eq!(decisions(&mut running, [Match, Match], &[(Volume::Waiting, 1), (Volume::Sealed, 1)]), [Observe, Own]);
         let fresh_copy = [(Volume::Sealed, 1), (Volume::Sealed, 2), (Volume::Ahead, 3), (Volume::Unchecked, 4)];
         assert_eq!(at_startup([Match, Match], &fresh_copy), [Observe, Observe, Refuse, Refuse]);
     }

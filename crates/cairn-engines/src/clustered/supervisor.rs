@@ -55,6 +55,8 @@ pub(super) struct Observation {
     /// An administrator's request, until the supervisor has carried it out.
     pub takeover: Option<Takeover>,
     pub is_backup_test: bool,
+    /// See [`ProbeResult::unchecked`].
+    pub unchecked: usize,
     phase: Phase,
     /// When the phase began.
     since: Instant,
@@ -69,6 +71,7 @@ impl ClusterState {
             ownership: Ownership::default(),
             takeover: None,
             is_backup_test,
+            unchecked: 0,
             phase: Phase::Opening,
             since: Instant::now(),
             notices: Vec::new(),
@@ -113,6 +116,11 @@ impl ClusterState {
         self.0.read().zone.as_ref().map_or(0, |zone| zone.unsupported_servers().len())
     }
 
+    /// The zone's engine, while its cluster is open.
+    pub fn zone(&self) -> Option<SeaweedZone> {
+        self.0.read().zone.clone()
+    }
+
     /// Abandons missing volumes permanently. Fails if one of them is not missing.
     pub async fn decommission(&self, volumes: &BTreeSet<u32>) -> Result<(), String> {
         let (zone, missing) = {
@@ -134,7 +142,7 @@ impl ClusterState {
         let phase = match probe {
             Ok(probe) => {
                 seen.notices = notices(&probe);
-                seen.missing = probe.missing;
+                (seen.missing, seen.unchecked) = (probe.missing, probe.unchecked);
                 probe.unverified.map_or(Phase::Serving, Phase::Unproven)
             }
             Err(error) => Phase::Unreachable(error.to_string()),
@@ -387,6 +395,7 @@ mod tests {
             ahead: BTreeSet::new(),
             unsealed: BTreeSet::new(),
             sizes: BTreeMap::new(),
+            unchecked: 0,
         };
         let notices = notices(&probe);
         assert_eq!(notices.len(), 3, "{notices:?}");

@@ -43,7 +43,11 @@ pub async fn take_over(states: &[Arc<ClusterState>]) -> Result<(), String> {
             );
         }
         let differing: Vec<_> = states.iter().filter(|state| state.0.read().ownership.seals() == Seals::Differ).collect();
-        let is_busy = states.iter().any(|state| state.phase() == Phase::Opening || state.0.read().takeover.is_some());
+        let is_busy = states.iter().any(|state| {
+            let is_opening = state.phase() == Phase::Opening;
+            let seen = state.0.read();
+            is_opening || seen.takeover.is_some() || seen.unchecked > 0
+        });
         if differing.is_empty() && !is_busy {
             return Ok(());
         }

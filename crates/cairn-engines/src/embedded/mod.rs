@@ -107,7 +107,7 @@ impl Engines {
                 return Err(StartError::Failed(format!("cannot open the catalog: {error}")));
             }
         };
-        let slots = ZoneIndex::ALL.map(|_| Arc::new(ZoneSlot::new(segments.chunk_bytes_max)));
+        let slots = ZoneIndex::ALL.map(|_| Arc::new(ZoneSlot::new(segments.chunk_bytes_max, None)));
         let (jobs, full_zones) = (Runner::default(), watch::Sender::new(ZoneSet::EMPTY));
         let check = space::SpaceCheck {
             environment: environment.clone(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
-use cairn_zone::{Capabilities, Page, Placed, Usage, Zone, ZoneError};
+use cairn_zone::{Capabilities, Page, Placed, Usage, VolumeFinder, VolumeTask, Zone, ZoneError};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 
@@ -13,13 +13,19 @@ use parking_lot::RwLock;
 pub struct ZoneSlot {
     state: RwLock<Result<Arc<dyn Zone>, String>>,
     chunk_bytes_max: usize,
+    volume_finder: Option<VolumeFinder>,
     kept_aside: RwLock<Vec<String>>,
 }
 
 impl ZoneSlot {
     /// An empty slot. It reports `chunk_bytes_max` while it is empty.
-    pub(crate) fn new(chunk_bytes_max: usize) -> Self {
-        Self { state: RwLock::new(Err("it is being opened".to_owned())), chunk_bytes_max, kept_aside: RwLock::default() }
+    pub(crate) fn new(chunk_bytes_max: usize, volume_finder: Option<VolumeFinder>) -> Self {
+        Self {
+            state: RwLock::new(Err("it is being opened".to_owned())),
+            chunk_bytes_max,
+            volume_finder,
+            kept_aside: RwLock::default(),
+        }
     }
 
     /// Brings the zone online.
@@ -117,8 +123,16 @@ impl Zone for ZoneSlot {
         self.get().map(|zone| zone.quarantined_volumes()).unwrap_or_default()
     }
 
-    fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
-        self.get().ok()?.quarantined_volume_of(locator)
+    fn volume_finder(&self) -> Option<VolumeFinder> {
+        self.volume_finder
+    }
+
+    fn volume_task(&self, volume: u32) -> VolumeTask {
+        self.get().map_or(VolumeTask::Verify, |zone| zone.volume_task(volume))
+    }
+
+    fn retire_volume(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+        Box::pin(async move { self.get()?.retire_volume(volume).await })
     }
 
     fn release_quarantine(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {

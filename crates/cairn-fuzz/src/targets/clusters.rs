@@ -80,7 +80,7 @@ fn remembered(input: &[u8]) {
 fn remembered_seeds() -> Vec<Vec<u8>> {
     let mut remembered = record::ClusterRecord::new(StoreId(1), ZoneIndex(2), Incarnation(3));
     let (seal, mark) = (record::Seal { key: 1, cookie: 2, number: 3, nonce: [4; 16] }, record::Mark { revision: 5, bytes: 6 });
-    remembered.volumes.insert(7, record::VolumeRecord::new_volume(seal, mark, ["a:80".to_owned()].into()));
+    remembered.volumes.set(7, Some(record::VolumeRecord::new_volume(seal, mark, ["a:80".to_owned()].into())));
     vec![serde_json::to_vec(&remembered).expect("encoding failed")]
 }
 

@@ -21,10 +21,12 @@ use super::http_client::{HttpClient, HttpError, HttpRequest, HttpResponse, Piece
 use super::index::Scans;
 use super::masters::{Masters, Server};
 use super::record::{ClusterRecord, ClusterRecordStore, RecordCache};
+use super::schedule::Schedule;
 use super::settings::{Cluster, Settings, SigningKeys};
 use super::token;
 use super::trust::Trust;
 use super::unsupported::{KindsInUse, UnsupportedServers};
+use super::usage::UsageCache;
 use super::versions::Versions;
 use super::volumes::Volumes;
 use super::wire::{Call, CopyFileRequest};
@@ -71,6 +73,9 @@ pub struct Core {
     pub volumes: Volumes,
     pub assignments: Arc<Assignments>,
     pub scans: Scans,
+    /// Which volumes the probes check. Locking it serializes the probes.
+    pub schedule: tokio::sync::Mutex<Schedule>,
+    pub usage_cache: UsageCache,
     keys: SigningKeys,
     first_counter: u64,
     counter: AtomicU64,
@@ -99,8 +104,7 @@ impl Core {
         let failures = Arc::new(Failures::default());
         let grpc = Arc::new(GrpcClient::new(cluster, &settings, failures.clone()));
         let masters = Arc::new(Masters::new(cluster, &settings, &collection, grpc.clone()));
-        let record_cache =
-            Arc::new(RecordCache::new(records, ClusterRecord::new(store, zone, incarnation), settings.master_timeout));
+        let record_cache = Arc::new(RecordCache::new(records, ClusterRecord::new(store, zone, incarnation), &settings));
         // A random start keeps keys apart even if two processes wrongly share a session.
         let first_counter = environment.random.next_u64();
         Self {
@@ -111,6 +115,8 @@ impl Core {
             unsupported: UnsupportedServers::default(),
             kinds_in_use: cluster.kinds_in_use.reopened(store),
             scans: Scans::default(),
+            schedule: tokio::sync::Mutex::new(Schedule::new(settings.volumes_per_probe, first_counter)),
+            usage_cache: UsageCache::default(),
             keys: cluster.keys.clone(),
             first_counter,
             counter: AtomicU64::new(first_counter),

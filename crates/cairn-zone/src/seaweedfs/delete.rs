@@ -35,6 +35,7 @@ impl Core {
             wanted.extend(fid);
         }
         let mut removed = self.remove(&wanted).await.into_iter();
+        self.trust.deleted_from.lock().extend(wanted.iter().map(|fid| fid.volume));
         let fill = |response: Option<Result<(), ZoneError>>| response.unwrap_or_else(|| removed.next().unwrap_or_else(no_result));
         responses.into_iter().map(fill).collect()
     }

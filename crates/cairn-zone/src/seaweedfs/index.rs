@@ -1,6 +1,6 @@
 //! Replays a volume's index, a log of keys, offsets and sizes, and caches the live needles between the pages of a scan.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -29,6 +29,8 @@ pub struct Window {
     /// The exclusive upper bound, or `None` if the range reaches the end of the volume.
     pub until: Option<u64>,
     pub needles: Vec<Needle>,
+    /// The highest key in the whole index.
+    pub highest_key: u64,
 }
 
 impl Window {
@@ -48,17 +50,21 @@ pub struct Scan {
 
 /// Cached state of the scans in progress.
 #[derive(Default)]
-pub struct Scans(Mutex<VecDeque<Scan>>);
+pub struct Scans {
+    running: Mutex<VecDeque<Scan>>,
+    /// For each idle volume that was listed: its announcement at that time, and its highest key.
+    pub idle_volumes: Mutex<HashMap<u32, (u64, u64)>>,
+}
 
 impl Scans {
     pub fn take(&self, number: u64) -> Option<Scan> {
-        let mut scans = self.0.lock();
+        let mut scans = self.running.lock();
         let at = scans.iter().position(|scan| scan.number == number)?;
         scans.remove(at)
     }
 
     pub fn put(&self, scan: Scan, most: usize) {
-        let mut scans = self.0.lock();
+        let mut scans = self.running.lock();
         scans.push_back(scan);
         while scans.len() > most {
             scans.pop_front();
@@ -100,6 +106,7 @@ pub struct Replay {
     server: u8,
     live: BTreeMap<u64, (u64, u8)>,
     until: Option<u64>,
+    highest_key: u64,
     pub revisions: Vec<u32>,
     /// A key that must be present and has not been seen yet.
     pub awaited: Option<u64>,
@@ -107,7 +114,7 @@ pub struct Replay {
 
 impl Replay {
     pub fn new(from: u64, most: usize) -> Self {
-        Self { from, most, server: 0, live: BTreeMap::new(), until: None, revisions: Vec::new(), awaited: None }
+        Self { from, most, server: 0, live: BTreeMap::new(), until: None, highest_key: 0, revisions: Vec::new(), awaited: None }
     }
 
     pub fn begin(&mut self, server: u8) {
@@ -115,6 +122,7 @@ impl Replay {
     }
 
     pub fn add(&mut self, entry: IndexEntry) {
+        self.highest_key = self.highest_key.max(entry.key);
         if self.awaited == Some(entry.key) && !entry.deleted {
             self.awaited = None;
         }
@@ -146,7 +154,15 @@ impl Replay {
 
     pub fn window(self, volume: u32, servers: Arc<[Server]>) -> Window {
         let needles = self.live.into_iter().map(|(key, (offset, server))| Needle { key, offset, server }).collect();
-        Window { volume, servers, revisions: self.revisions, from: self.from, until: self.until, needles }
+        Window {
+            volume,
+            servers,
+            revisions: self.revisions,
+            from: self.from,
+            until: self.until,
+            needles,
+            highest_key: self.highest_key,
+        }
     }
 }
 

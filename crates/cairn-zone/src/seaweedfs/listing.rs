@@ -7,6 +7,8 @@
 //!
 //! The current volume's keys are cached between pages, and fetched again if they were evicted. Keys only increase during a scan,
 //! so nothing is listed twice. A slow page ends at the next volume boundary, even if it is empty.
+//!
+//! In a large zone, a scan for recent sessions skips the volumes that had only older keys and have not been announced since.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,6 +24,7 @@ use super::format::{ChunkHeader, Cursor, Fid, HEADER_BYTES, NeedleAddress, Needl
 use super::grpc::CallError;
 use super::index::{Needle, Parser, Replay, Scan, Window};
 use super::masters::Server;
+use super::record::VolumeRecord;
 use super::wire::{CopyFileRequest, ReadNeedleBlobRequest, ReadVolumeFileStatusRequest};
 use crate::{Found, Page, ZoneError};
 
@@ -53,14 +56,7 @@ impl Core {
         let mut scan = if let Some(scan) = recorded {
             scan
         } else {
-            // Other gateways may have adopted volumes since this one's last probe.
-            let recorded = self.record_cache.load().await?;
-            let listing = self.volumes.list(&recorded).await?;
-            if let Some((volume, _)) = listing.volumes.iter().find(|(_, found)| found.erasure_coded) {
-                let why = format!("volume {volume} is erasure-coded (ec.encode): its chunks can be read but not listed");
-                return Err(ZoneError::Offline(why));
-            }
-            Scan { number: cursor.scan, volumes: listing.volumes.into_keys().collect(), window: None }
+            Scan { number: cursor.scan, volumes: self.volumes_to_scan(since).await?, window: None }
         };
         let count_max = count_max.clamp(1, self.settings.enumerate_count_max);
         let since_time = Instant::now();
@@ -82,6 +78,30 @@ impl Core {
         Ok(page)
     }
 
+    /// The volumes that can hold chunks of `since` or later sessions, in order.
+    async fn volumes_to_scan(&self, since: SessionId) -> Result<Arc<[u32]>, ZoneError> {
+        // Other gateways may have adopted or announced volumes since this one's last probe.
+        let recorded = self.record_cache.load().await?;
+        if since > SessionId(0) && self.record_cache.is_large() {
+            let idle = self.scans.idle_volumes.lock();
+            let is_older = |volume: &u32, known: &VolumeRecord| {
+                idle.get(volume).is_some_and(|(announced, highest)| *announced == known.announced && *highest < first_key(since))
+            };
+            return Ok(recorded
+                .record
+                .expected()
+                .filter(|(volume, known)| !is_older(volume, known))
+                .map(|(volume, _)| volume)
+                .collect());
+        }
+        let listing = self.volumes.list(&recorded).await?;
+        if let Some((volume, _)) = listing.volumes.iter().find(|(_, found)| found.erasure_coded) {
+            let why = format!("volume {volume} is erasure-coded (ec.encode): its chunks can be read but not listed");
+            return Err(ZoneError::Offline(why));
+        }
+        Ok(listing.volumes.into_keys().collect())
+    }
+
     /// Appends a volume's chunks after the key `after`. Returns the last key visited, or `None` at the end of the volume.
     async fn list_volume(
         &self,
@@ -101,7 +121,9 @@ impl Core {
             let window = match &scan.window {
                 Some(window) if window.holds(volume, from) => window.clone(),
                 _ => {
+                    let announced = self.record_cache.announcement_if_idle(volume);
                     let window = Arc::new(self.window(volume, from).await?);
+                    self.scans.idle_volumes.lock().extend(announced.map(|announced| (volume, (announced, window.highest_key))));
                     scan.window = Some(window.clone());
                     window
                 }

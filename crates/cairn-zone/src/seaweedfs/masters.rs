@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::grpc::{CallError, GrpcClient};
@@ -21,6 +21,10 @@ const GRPC_PORT_ABOVE: u16 = 10_000;
 const ADDRESS_BYTES_MAX: usize = 255 + 6;
 /// A master with a writable volume responds to `Assign` sooner. Without one, version 4.18 waits 10 s even with no free slot.
 const ASSIGN_SLOW_AFTER: Duration = Duration::from_millis(250);
+/// A master needs up to a second for this many volumes of a list.
+const LISTED_PER_SECOND: u32 = 20_000;
+/// The most volumes in one lookup.
+const LOOKUP_MAX: usize = 2_000;
 /// The fewest volumes to grow at once. With fewer writable volumes, the master's periodic check grows two more on its own.
 const GROWTH_MIN: usize = 3;
 /// The most volumes to grow at once: SeaweedFS's default.
@@ -66,6 +70,8 @@ pub struct Volume {
     pub live: u64,
     /// Size in bytes, as of the last heartbeat.
     pub size: u64,
+    /// The number of vacuums, as of the last heartbeat.
+    pub revision: u32,
     /// Whether it refuses writes.
     pub read_only: bool,
     /// Whether it was converted to erasure-coded shards.
@@ -127,6 +133,8 @@ pub struct Masters {
     current: AtomicUsize,
     /// Volume servers in the latest listing.
     server_count: AtomicUsize,
+    /// The number of recorded volumes, which determines the cost of a listing.
+    pub volume_count: AtomicU32,
     /// The volume size limit in the latest listing.
     volume_bytes_max: AtomicU64,
     grpc: Arc<GrpcClient>,
@@ -166,6 +174,7 @@ impl Masters {
             addresses: cluster.masters.clone(),
             current: AtomicUsize::new(0),
             server_count: AtomicUsize::new(0),
+            volume_count: AtomicU32::new(0),
             volume_bytes_max: AtomicU64::new(0),
             grpc,
             timeout: settings.master_timeout,
@@ -196,7 +205,7 @@ impl Masters {
     pub async fn assign(&self, bytes: u64) -> Result<(u32, Vec<Server>), AssignError> {
         let full = || AssignError::Full("no volume takes writes and there are no free volumes left".to_owned());
         let found_full = async {
-            tokio::time::sleep(ASSIGN_SLOW_AFTER).await;
+            tokio::time::sleep(ASSIGN_SLOW_AFTER + self.listing_time()).await;
             self.list().await.is_ok_and(|listing| listing.is_full())
         };
         let result = tokio::select! {
@@ -263,9 +272,30 @@ impl Masters {
         Ok(locations.filter_map(|location| Server::of(&location)).collect())
     }
 
+    /// The servers of each of these volumes. Omits the volumes that have none, and the erasure-coded ones.
+    pub async fn look_up_all(&self, volumes: &[u32]) -> Result<BTreeMap<u32, Vec<Server>>, CallError> {
+        let mut all = BTreeMap::new();
+        for some in volumes.chunks(LOOKUP_MAX) {
+            let volume_or_file_ids = some.iter().map(u32::to_string).collect();
+            let request = LookupVolumeRequest { volume_or_file_ids, collection: self.assign.collection.clone() };
+            for found in self.call(&request, self.timeout).await?.volume_id_locations {
+                let servers: Vec<Server> = found.locations.iter().filter_map(Server::of).collect();
+                if let Some(volume) = found.volume_or_file_id.parse().ok().filter(|_| !servers.is_empty()) {
+                    all.insert(volume, servers);
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// How much longer than another call a listing may take.
+    pub fn listing_time(&self) -> Duration {
+        Duration::from_secs(1) * self.volume_count.load(Ordering::Relaxed) / LISTED_PER_SECOND
+    }
+
     /// Lists the collection's volumes and the names of all collections.
     pub async fn list_cluster(&self) -> Result<Listing, CallError> {
-        let response = self.call(&VolumeListRequest::default(), self.timeout).await?;
+        let response = self.call(&VolumeListRequest::default(), self.timeout + self.listing_time()).await?;
         Ok(self.record(response))
     }
 
@@ -277,7 +307,8 @@ impl Masters {
     /// Lists the collection's volumes.
     pub async fn list(&self) -> Result<Listing, CallError> {
         let collection = &self.assign.collection;
-        let response = self.call(&VolumeListRequest { collection: collection.clone() }, self.timeout).await?;
+        let response =
+            self.call(&VolumeListRequest { collection: collection.clone() }, self.timeout + self.listing_time()).await?;
         Ok(self.record(response))
     }
 
@@ -346,6 +377,7 @@ fn add(volume: &mut Volume, found: &VolumeInformation, server: &Server) {
     volume.servers.push(server.clone());
     volume.live = volume.live.max(found.file_count.saturating_sub(found.delete_count));
     volume.size = volume.size.max(found.size);
+    volume.revision = volume.revision.max(found.compact_revision);
     volume.read_only |= found.read_only;
     volume.expires |= found.ttl != 0;
     // Three decimal digits: additional replicas in other data centres, on other racks, and on the same rack.

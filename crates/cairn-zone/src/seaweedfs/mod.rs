@@ -16,6 +16,7 @@ mod assignments;
 mod connect;
 mod core;
 mod delete;
+mod drain;
 pub mod format;
 pub mod fuzz;
 mod grpc;
@@ -25,8 +26,10 @@ mod inspect;
 mod listing;
 mod masters;
 mod probe;
+mod quarantine;
 mod read;
 pub mod record;
+mod schedule;
 mod seal;
 mod settings;
 mod token;
@@ -36,6 +39,7 @@ mod usage;
 mod vacuum_reserve;
 mod verify;
 mod versions;
+mod volume_check;
 mod volumes;
 mod wire;
 mod write;
@@ -53,6 +57,7 @@ use futures::future::{BoxFuture, FutureExt};
 
 pub use self::core::collection;
 pub use access::Access;
+pub use drain::Drain;
 pub use probe::ProbeResult;
 pub use settings::{Cluster, IndexSync, Settings, SigningKeys, Tls};
 pub use unsupported::KindsInUse;
@@ -62,7 +67,7 @@ use self::core::Core;
 use self::format::NeedleAddress;
 use self::http_client::joined;
 use self::record::ClusterRecordStore;
-use crate::{Capabilities, Page, Placed, Usage, Zone, ZoneError};
+use crate::{Capabilities, Page, Placed, Usage, VolumeFinder, VolumeTask, Zone, ZoneError};
 
 /// Parameters for opening a zone.
 pub struct Opening {
@@ -88,9 +93,15 @@ pub struct Opening {
 /// [`ZoneError::Offline`] if no master responds.
 pub async fn stores(environment: Environment, cluster: &Cluster) -> Result<BTreeSet<StoreId>, ZoneError> {
     let no_owner = (StoreId(0), ZoneIndex(0), Incarnation(0));
-    let core = Core::new(environment, cluster, Settings::default(), Arc::new(record::NoRecordStore), no_owner);
+    let core = Core::new(environment, cluster, Settings::default(), Arc::new(record::MemoryRecordStore::default()), no_owner);
     let listing = core.volumes.list_cluster().await?;
     Ok(listing.collections.iter().filter_map(|name| self::core::store_of(&cluster.collection_prefix, name)).collect())
+}
+
+/// The volume that a locator refers to.
+#[must_use]
+pub fn volume_of(locator: &Locator) -> Option<u32> {
+    NeedleAddress::decode(locator).map(|address| address.fid.volume)
 }
 
 /// A zone on SeaweedFS. Clones share connections and caches.
@@ -211,16 +222,27 @@ impl Zone for SeaweedZone {
         self.core.versions.any_is_recent()
     }
 
-    fn quarantined_volumes(&self) -> BTreeSet<u32> {
-        let seen = self.core.record_cache.seen();
-        // Includes volumes declared lost, because their chunks must be found and repaired.
-        seen.record.volumes.iter().filter(|(_, known)| known.quarantine.is_some()).map(|(volume, _)| *volume).collect()
+    fn volume_finder(&self) -> Option<VolumeFinder> {
+        Some(volume_of)
     }
 
-    fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
-        let address = NeedleAddress::decode(locator).filter(|address| address.incarnation == self.core.incarnation)?;
-        let seen = self.core.record_cache.seen();
-        seen.record.volumes.get(&address.fid.volume)?.quarantine.is_some().then_some(address.fid.volume)
+    fn quarantined_volumes(&self) -> BTreeSet<u32> {
+        self.core.record_cache.seen().closed_volumes.iter().copied().collect()
+    }
+
+    fn volume_task(&self, volume: u32) -> VolumeTask {
+        let record = &self.core.record_cache.seen().record;
+        if record.declared_lost.contains(&volume) {
+            VolumeTask::Replace
+        } else if record.volumes.get(&volume).is_some_and(|known| record.is_draining(known)) {
+            VolumeTask::Drain
+        } else {
+            VolumeTask::Verify
+        }
+    }
+
+    fn retire_volume(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+        self.core.retire_volume(volume).boxed()
     }
 
     fn release_quarantine(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {

@@ -7,54 +7,29 @@
 //!
 //! All gateways share one record per zone incarnation, stored in the catalog. It changes only through [`RecordCache::update`], a
 //! compare-and-swap loop on its revision. A volume is recorded before the first write to it is acknowledged.
+//!
+//! Format 1 is one text with all volumes. Format 2 is a head, and an entry for each volume (ADR 41).
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
+mod announcements;
+mod cache;
+mod entries;
+mod store;
+
+use std::collections::BTreeSet;
+use std::ops::Deref;
 
 use bytes::Bytes;
 use cairn_types::{Incarnation, StoreId, ZoneIndex, crc};
-use futures::future::BoxFuture;
-use parking_lot::RwLock;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde::{Deserialize, Serialize};
 
-use crate::ZoneError;
+pub use cache::{RecordCache, VersionedRecord};
+pub use store::{ClusterRecordStore, EntryChange, MemoryRecordStore, StoredPage};
 
-/// The format version that this build writes.
-pub const FORMAT: u32 = 1;
-/// Maximum compare-and-swap attempts for one update.
-const ATTEMPTS_MAX: usize = 16;
-
-/// Storage for the cluster record of one zone incarnation. It is kept with the chunks' locators, so that neither is restored
-/// without the other.
-pub trait ClusterRecordStore: Send + Sync + 'static {
-    /// Returns the revision and the record, or `None` if none was ever saved. The result reflects every save that completed
-    /// before the call.
-    ///
-    /// # Errors
-    /// The reason that the record is unavailable.
-    fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>>;
-
-    /// Durably and atomically saves the record as the next revision if the current one is `revision` (0 if there is no record
-    /// yet). Otherwise returns `false` and changes nothing.
-    ///
-    /// # Errors
-    /// The reason that the outcome is unknown.
-    fn save(&self, revision: u64, record: Bytes) -> BoxFuture<'_, Result<bool, String>>;
-}
-
-/// Storage for read-only callers: it has no record and saves none.
-pub struct NoRecordStore;
-
-impl ClusterRecordStore for NoRecordStore {
-    fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
-        Box::pin(std::future::ready(Ok(None)))
-    }
-
-    fn save(&self, _: u64, _: Bytes) -> BoxFuture<'_, Result<bool, String>> {
-        Box::pin(std::future::ready(Err("this zone is opened read-only".to_owned())))
-    }
-}
+/// The format that holds all volumes in one text. Stores of format 1 and 2 have it.
+pub const FORMAT_WHOLE: u32 = 1;
+/// The format with an entry for each volume.
+pub const FORMAT_ENTRIES: u32 = 2;
 
 /// A volume's write position, taken from the replica that is furthest behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -81,7 +56,7 @@ pub struct Seal {
     pub key: u64,
     /// The needle's cookie.
     pub cookie: u32,
-    /// The cluster record's revision at the time of writing, plus 1.
+    /// [`VersionedRecord::next_seal_number`] at the time of writing.
     pub number: u64,
     /// Random bytes that make the seal unique.
     pub nonce: [u8; 16],
@@ -101,21 +76,28 @@ pub struct VolumeRecord {
     /// The recorded write position.
     pub mark: Mark,
     /// HTTP addresses of the servers that held the volume. During a move there are more servers than replicas.
-    pub servers: BTreeSet<String>,
+    pub servers: Vec<String>,
     /// The required number of replicas.
     pub copies: usize,
     /// Why the volume is quarantined. It serves reads and deletions but takes no writes until its chunks have been verified
     /// against the catalog.
     #[serde(rename = "suspect")]
     pub quarantine: Option<String>,
+    /// The revision in which a gateway last announced changes to the volume, or 0. Format 1 has no announcements.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub announced: u64,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl VolumeRecord {
     /// The record of a volume that has only its first seal.
     #[must_use]
-    pub fn new_volume(seal: Seal, mark: Mark, servers: BTreeSet<String>) -> Self {
+    pub fn new_volume(seal: Seal, mark: Mark, servers: Vec<String>) -> Self {
         let copies = servers.len();
-        Self { first_seal: seal, seal, previous: None, mark, servers, copies, quarantine: None }
+        Self { first_seal: seal, seal, previous: None, mark, servers, copies, quarantine: None, announced: 0 }
     }
 
     /// The number of seal needles in the volume.
@@ -131,11 +113,54 @@ impl VolumeRecord {
     }
 }
 
+/// The records of the volumes. Clones share their memory, and changes are tracked, so an update costs only what it changes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct VolumeRecords {
+    all: RedBlackTreeMapSync<u32, VolumeRecord>,
+    /// The volumes that the current update may have changed.
+    #[serde(skip)]
+    changed: BTreeSet<u32>,
+}
+
+impl PartialEq for VolumeRecords {
+    fn eq(&self, other: &Self) -> bool {
+        self.all == other.all
+    }
+}
+
+impl Eq for VolumeRecords {}
+
+impl Deref for VolumeRecords {
+    type Target = RedBlackTreeMapSync<u32, VolumeRecord>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.all
+    }
+}
+
+impl VolumeRecords {
+    /// A volume's record, for changing it.
+    pub fn edit(&mut self, volume: u32) -> Option<&mut VolumeRecord> {
+        self.changed.insert(volume);
+        self.all.get_mut(&volume)
+    }
+
+    /// Replaces or removes a volume's record.
+    pub fn set(&mut self, volume: u32, known: Option<VolumeRecord>) {
+        self.changed.insert(volume);
+        match known {
+            Some(known) => self.all.insert_mut(volume, known),
+            None => drop(self.all.remove_mut(&volume)),
+        }
+    }
+}
+
 /// The cluster record of one zone incarnation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterRecord {
-    /// [`FORMAT`].
+    /// [`FORMAT_WHOLE`] or [`FORMAT_ENTRIES`].
     pub format: u32,
     /// The store ID, as 32 hexadecimal digits.
     pub store: String,
@@ -144,10 +169,19 @@ pub struct ClusterRecord {
     /// The zone's incarnation.
     pub incarnation: u64,
     /// Every volume that may hold an acknowledged chunk.
-    pub volumes: BTreeMap<u32, VolumeRecord>,
+    pub volumes: VolumeRecords,
     /// Volumes that an administrator has declared lost, whether recorded or not.
     #[serde(rename = "given_up")]
-    pub declared_lost: BTreeSet<u32>,
+    pub declared_lost: RedBlackTreeSetSync<u32>,
+    /// The HTTP addresses of the servers that are being drained. Format 1 has none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub draining: BTreeSet<String>,
+    /// The number of revisions that held only announcements.
+    #[serde(default, skip_serializing_if = "is_default")]
+    announcing_revisions: u64,
+    /// The sum of the entries' hashes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    entries_hash: u64,
 }
 
 impl ClusterRecord {
@@ -155,18 +189,46 @@ impl ClusterRecord {
     #[must_use]
     pub fn new(store: StoreId, zone: ZoneIndex, incarnation: Incarnation) -> Self {
         Self {
-            format: FORMAT,
+            format: FORMAT_WHOLE,
             store: format!("{:032x}", store.0),
             zone: zone.0,
             incarnation: incarnation.0,
-            volumes: BTreeMap::new(),
-            declared_lost: BTreeSet::new(),
+            volumes: VolumeRecords::default(),
+            declared_lost: RedBlackTreeSetSync::default(),
+            draining: BTreeSet::new(),
+            announcing_revisions: 0,
+            entries_hash: 0,
         }
     }
 
     /// The recorded volumes that were not declared lost.
     pub fn expected(&self) -> impl Iterator<Item = (u32, &VolumeRecord)> {
         self.volumes.iter().filter(|(volume, _)| !self.declared_lost.contains(volume)).map(|(volume, known)| (*volume, known))
+    }
+
+    /// The record of a volume that was not declared lost.
+    #[must_use]
+    pub fn expected_volume(&self, volume: u32) -> Option<&VolumeRecord> {
+        self.volumes.get(&volume).filter(|_| !self.declared_lost.contains(&volume))
+    }
+
+    /// Declares a volume lost, whether it is recorded or not. It stays quarantined until nothing references it.
+    pub fn declare_lost(&mut self, volume: u32) {
+        if let Some(known) = self.volumes.edit(volume) {
+            known.quarantine = Some("it was declared lost".to_owned());
+        }
+        self.declared_lost.insert_mut(volume);
+    }
+
+    /// Whether one of the volume's servers is being drained.
+    #[must_use]
+    pub fn is_draining(&self, known: &VolumeRecord) -> bool {
+        known.servers.iter().any(|server| self.draining.contains(server))
+    }
+
+    /// The record without its volumes.
+    fn head(&self) -> Self {
+        Self { volumes: VolumeRecords::default(), declared_lost: RedBlackTreeSetSync::default(), ..self.clone() }
     }
 
     /// Encodes the record with a checksum.
@@ -197,112 +259,12 @@ impl ClusterRecord {
             return Err(corrupt());
         }
         let Format { format } = serde_json::from_slice(text).map_err(|error| format!("{}: {error}", corrupt()))?;
-        if format != FORMAT {
+        if !(FORMAT_WHOLE..=FORMAT_ENTRIES).contains(&format) {
             return Err(format!(
-                "the cluster record has format {format}, but this version reads format {FORMAT}: another version of Cairn wrote it"
+                "the cluster record has format {format}, but this version reads up to {FORMAT_ENTRIES}: another version of Cairn wrote it"
             ));
         }
         serde_json::from_slice(text).map_err(|error| format!("this version of Cairn cannot read the cluster record: {error}"))
-    }
-}
-
-/// A cluster record with its revision.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VersionedRecord {
-    /// The revision, or 0 if no record was ever saved.
-    pub revision: u64,
-    /// The record.
-    pub record: ClusterRecord,
-}
-
-/// Caches and updates the cluster record of one incarnation.
-pub struct RecordCache {
-    store: Arc<dyn ClusterRecordStore>,
-    blank: ClusterRecord,
-    timeout: Duration,
-    /// Serializes loads and updates, so that the cached revision never decreases.
-    busy: tokio::sync::Mutex<()>,
-    seen: RwLock<Arc<VersionedRecord>>,
-}
-
-impl RecordCache {
-    /// Starts with the blank record, without loading.
-    pub fn new(store: Arc<dyn ClusterRecordStore>, blank: ClusterRecord, timeout: Duration) -> Self {
-        let seen = VersionedRecord { revision: 0, record: blank.clone() };
-        Self { store, blank, timeout, busy: tokio::sync::Mutex::default(), seen: RwLock::new(Arc::new(seen)) }
-    }
-
-    /// The cached record.
-    pub fn seen(&self) -> Arc<VersionedRecord> {
-        self.seen.read().clone()
-    }
-
-    /// Reloads the record.
-    ///
-    /// # Errors
-    /// [`ZoneError::Offline`] if the record is unavailable; [`ZoneError::Refused`] if this version cannot read it.
-    pub async fn load(&self) -> Result<Arc<VersionedRecord>, ZoneError> {
-        let _busy = self.busy.lock().await;
-        self.fetch().await
-    }
-
-    async fn fetch(&self) -> Result<Arc<VersionedRecord>, ZoneError> {
-        let loaded = self.timed(self.store.load()).await?;
-        let recorded = match loaded {
-            None => VersionedRecord { revision: 0, record: self.blank.clone() },
-            Some((revision, record)) => VersionedRecord { revision, record: self.decoded(&record)? },
-        };
-        Ok(self.keep(recorded))
-    }
-
-    fn decoded(&self, encoded: &[u8]) -> Result<ClusterRecord, ZoneError> {
-        let record = ClusterRecord::decode(encoded).map_err(ZoneError::Refused)?;
-        let owner = |record: &ClusterRecord| (record.store.clone(), record.zone, record.incarnation);
-        if owner(&record) == owner(&self.blank) {
-            return Ok(record);
-        }
-        Err(ZoneError::Refused(format!(
-            "the cluster record belongs to zone {} of store {}, incarnation {}, not to zone {} of store {}, incarnation {}",
-            record.zone, record.store, record.incarnation, self.blank.zone, self.blank.store, self.blank.incarnation
-        )))
-    }
-
-    fn keep(&self, recorded: VersionedRecord) -> Arc<VersionedRecord> {
-        let recorded = Arc::new(recorded);
-        *self.seen.write() = recorded.clone();
-        recorded
-    }
-
-    /// Applies `change` to the current record and returns once the result is durable. If another gateway saves first, `change`
-    /// runs again on the new record.
-    ///
-    /// # Errors
-    /// As for [`RecordCache::load`]. The change may still have been saved.
-    pub async fn update<T>(&self, mut change: impl FnMut(&mut ClusterRecord) -> T) -> Result<T, ZoneError> {
-        let _busy = self.busy.lock().await;
-        for _ in 0..ATTEMPTS_MAX {
-            let before = self.fetch().await?;
-            let mut record = before.record.clone();
-            let result = change(&mut record);
-            if record == before.record {
-                return Ok(result);
-            }
-            let encoded = record.encode().map_err(|error| ZoneError::Refused(error.to_string()))?;
-            if self.timed(self.store.save(before.revision, encoded)).await? {
-                self.keep(VersionedRecord { revision: before.revision + 1, record });
-                return Ok(result);
-            }
-        }
-        Err(ZoneError::Offline("cannot update the cluster record: too many concurrent updates".to_owned()))
-    }
-
-    async fn timed<T>(&self, call: BoxFuture<'_, Result<T, String>>) -> Result<T, ZoneError> {
-        let why = match tokio::time::timeout(self.timeout, call).await {
-            Ok(Ok(response)) => return Ok(response),
-            Ok(Err(why)) => why,
-            Err(_) => format!("no response within {:?}", self.timeout),
-        };
-        Err(ZoneError::Offline(format!("the cluster record is unavailable: {why}")))
     }
 }
 

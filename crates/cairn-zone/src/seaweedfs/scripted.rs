@@ -3,6 +3,7 @@
 mod access;
 mod fake;
 mod gateways;
+mod large;
 mod probes;
 mod unsupported;
 
@@ -18,7 +19,7 @@ use futures::future::{BoxFuture, FutureExt as _, join_all};
 use parking_lot::Mutex;
 
 use super::format::{ChunkHeader, Fid, NeedleAddress};
-use super::record::{ClusterRecord, ClusterRecordStore};
+use super::record::{ClusterRecord, ClusterRecordStore, EntryChange, StoredPage};
 use super::settings::{Cluster, IndexSync, Settings};
 use super::{Opening, ProbeResult, SeaweedZone};
 use crate::{Zone, ZoneError};
@@ -28,7 +29,7 @@ fn id(counter: u64) -> ChunkId {
     ChunkId { blob: BlobId { session: SessionId(7), counter }, ordinal: 0 }
 }
 
-/// An in-memory cluster record, shared by all zones opened with it.
+/// An in-memory cluster record of format 1, shared by all zones opened with it.
 #[derive(Clone, Default)]
 struct SharedRecord(Arc<RecordState>);
 
@@ -64,11 +65,11 @@ impl SharedRecord {
 }
 
 impl ClusterRecordStore for SharedRecord {
-    fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
-        async { self.check().map(|()| self.0.record.lock().clone()) }.boxed()
+    fn load(&self, _: Bytes) -> BoxFuture<'_, Result<StoredPage, String>> {
+        async { self.check().map(|()| StoredPage { head: self.0.record.lock().clone(), ..StoredPage::default() }) }.boxed()
     }
 
-    fn save(&self, revision: u64, record: Bytes) -> BoxFuture<'_, Result<bool, String>> {
+    fn save(&self, revision: u64, record: Bytes, _: Vec<EntryChange>) -> BoxFuture<'_, Result<bool, String>> {
         async move {
             self.check()?;
             // Let other gateways interleave.

@@ -1,7 +1,5 @@
 //! Writes and checks seals. Every check distinguishes a missing needle from an unknown state.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use cairn_types::{SessionId, crc};
 use http::{Method, StatusCode, header};
@@ -47,9 +45,12 @@ impl Seal {
     }
 }
 
-/// The servers' HTTP addresses.
-pub fn names(servers: &[Server]) -> BTreeSet<String> {
-    servers.iter().map(|server| server.http.clone()).collect()
+/// The servers' HTTP addresses, sorted.
+pub fn names(servers: &[Server]) -> Vec<String> {
+    let mut names: Vec<String> = servers.iter().map(|server| server.http.clone()).collect();
+    names.sort_unstable();
+    names.dedup();
+    names
 }
 
 impl Core {
@@ -68,7 +69,7 @@ impl Core {
         let seal = Seal {
             key: seal_key(random.next_u64()),
             cookie: (random.next_u64() as u32).max(1),
-            number: self.record_cache.seen().revision + 1,
+            number: self.record_cache.seen().next_seal_number(),
             nonce: (u128::from(high) << 64 | u128::from(low)).to_be_bytes(),
         };
         let data = self.seal_header(volume, &seal);

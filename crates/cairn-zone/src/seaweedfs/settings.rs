@@ -124,6 +124,11 @@ pub struct Settings {
     /// How long writes continue after the last successful probe. Default 60 s, or six probes. Without probes, data loss in the
     /// cluster would go unnoticed.
     pub probe_age_max: Duration,
+    /// Volumes that a probe checks in turn, besides those that can have changed (ADR 41). Default 128. A smaller zone is checked
+    /// whole.
+    pub volumes_per_probe: usize,
+    /// How long an announcement permits writes to a volume. Default 60 s. Gateways watch the volume for three times as long.
+    pub announcement_age_max: Duration,
     /// Connection timeout. Default 1 s. Within a datacentre, connecting takes under a millisecond or never succeeds.
     pub connect_timeout: Duration,
     /// Timeout of one call to a master, after which the next master is tried. Default 3 s.
@@ -171,6 +176,8 @@ impl Default for Settings {
             location_age_max: Duration::from_secs(600),
             trust_age_max: Duration::from_secs(5),
             probe_age_max: Duration::from_secs(60),
+            volumes_per_probe: 128,
+            announcement_age_max: Duration::from_secs(60),
             connect_timeout: Duration::from_secs(1),
             master_timeout: Duration::from_secs(3),
             assign_timeout: Duration::from_secs(12),

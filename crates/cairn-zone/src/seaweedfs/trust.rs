@@ -1,6 +1,6 @@
 //! What this process has [verified](super::verify) about the cluster and its volumes, and its latest writes to them.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,8 +45,10 @@ pub struct Trust {
     pub missed: Mutex<HashSet<u32>>,
     /// Serializes the verification of each volume.
     pub verifying: Mutex<HashMap<u32, Arc<tokio::sync::Mutex<()>>>>,
-    /// Serializes probes.
-    pub probing: tokio::sync::Mutex<()>,
+    /// The volumes in which this process has deleted chunks since its last probe.
+    pub deleted_from: Mutex<BTreeSet<u32>>,
+    /// Some volumes that had their seals in the last probe. They identify the cluster when a volume is adopted.
+    pub proofs: Mutex<Vec<u32>>,
 }
 
 impl Trust {
@@ -79,9 +81,11 @@ impl Trust {
         for fid in fids {
             if let Some(known) = fresh.get_mut(&fid.volume) {
                 known.retain(|known| known != fid);
+                if known.is_empty() {
+                    fresh.remove(&fid.volume);
+                }
             }
         }
-        fresh.retain(|_, fids| !fids.is_empty());
     }
 
     /// Marks a volume as verified. `failures` are its servers' failure counts from before the check.

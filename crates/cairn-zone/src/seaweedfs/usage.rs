@@ -1,10 +1,14 @@
 //! A zone's used and free capacity, from the current counters of its volume servers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
 use http::{Method, StatusCode};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::core::Core;
 use super::format::{HEADER_BYTES, NEEDLE_COUNTED_BYTES};
@@ -12,6 +16,22 @@ use super::http_client::HttpRequest;
 use super::masters::Server;
 use super::record::VolumeRecord;
 use crate::{Usage, ZoneError};
+
+/// A zone with more volumes counts its usage in the background, and reports the last count.
+const COUNTED_AT_ONCE_MAX: usize = 1_000;
+/// Such a zone counts this many volumes per second on average, whatever its size.
+const COUNTED_PER_SECOND: u32 = 200;
+/// The longest status of a volume server, which has about 400 bytes for each volume.
+const STATUS_BYTES_MAX: usize = 64 << 20;
+/// A failed count is repeated this many times sooner.
+const RETRY_FACTOR: u32 = 10;
+
+/// The last count of a large zone.
+#[derive(Default)]
+pub struct UsageCache {
+    last: Mutex<Option<(Instant, Result<Usage, ZoneError>)>>,
+    counting: Arc<tokio::sync::Mutex<()>>,
+}
 
 /// One volume in a volume server's `/status` response.
 #[derive(Debug, serde::Deserialize)]
@@ -45,8 +65,34 @@ pub(super) struct Status {
 }
 
 impl Core {
+    /// The zone's usage. In a large zone it can be some minutes old.
+    pub async fn usage(self: &Arc<Self>) -> Result<Usage, ZoneError> {
+        let volumes = self.record_cache.seen().record.volumes.size();
+        if volumes <= COUNTED_AT_ONCE_MAX {
+            return self.count_usage().await;
+        }
+        let (cache, age_max) = (&self.usage_cache, Duration::from_secs(volumes as u64) / COUNTED_PER_SECOND);
+        let last = cache.last.lock().clone();
+        let is_due =
+            last.as_ref().is_none_or(|(at, usage)| at.elapsed() * if usage.is_ok() { 1 } else { RETRY_FACTOR } > age_max);
+        if is_due && let Ok(counting) = cache.counting.clone().try_lock_owned() {
+            // In its own task, because the count outlasts the deadlines of most callers.
+            let core = self.clone();
+            tokio::spawn(async move {
+                let usage = core.count_usage().await;
+                *core.usage_cache.last.lock() = Some((Instant::now(), usage));
+                drop(counting);
+            });
+        }
+        if last.is_none() {
+            drop(cache.counting.lock().await);
+        }
+        let last = cache.last.lock().clone();
+        last.map_or_else(|| Err(ZoneError::Offline("the zone's usage has not been counted yet".to_owned())), |(_, usage)| usage)
+    }
+
     /// Counts live chunks and their bytes, each replica set once, and the free capacity.
-    pub async fn usage(&self) -> Result<Usage, ZoneError> {
+    async fn count_usage(&self) -> Result<Usage, ZoneError> {
         let recorded = self.record_cache.seen();
         let listing = self.volumes.list(&recorded).await?;
         let servers: BTreeSet<&Server> = listing.volumes.values().flat_map(|volume| &volume.servers).collect();
@@ -82,7 +128,8 @@ impl Core {
     }
 
     pub async fn status(&self, server: &Server) -> Result<Status, ZoneError> {
-        let response = self.http.send(HttpRequest::new(Method::GET, &server.http, "/status".to_owned())).await?;
+        let request = HttpRequest::new(Method::GET, &server.http, "/status".to_owned());
+        let response = self.http.send(HttpRequest { response_bytes_max: STATUS_BYTES_MAX, ..request }).await?;
         if response.status != StatusCode::OK {
             return Err(ZoneError::Offline(format!("{}: {}", server.http, response.error())));
         }

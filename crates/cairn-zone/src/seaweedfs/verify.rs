@@ -3,6 +3,8 @@
 //! A volume takes a write only if all of these hold:
 //!
 //! - It is durably in the shared cluster record, and is neither quarantined nor declared lost.
+//! - None of its servers is being drained.
+//! - In a large zone, it has been announced, so that the sealing gateway watches it.
 //! - Each of its assigned servers has recently returned its latest seal, and has since neither failed a request nor closed a
 //!   connection.
 //! - If a server has failed, the chunks that this process wrote after that seal are still there.
@@ -11,6 +13,7 @@
 //! Even between probes, this prevents writes to a server that returned with less data, to another cluster at the same address,
 //! and to another volume with the same number.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -18,7 +21,8 @@ use futures::future::join_all;
 
 use super::assignments::Assigned;
 use super::core::Core;
-use super::masters::{Server, too_few_replicas};
+use super::drain::is_draining;
+use super::masters::{Server, Volume, too_few_replicas};
 use super::record::{ClusterRecord, VolumeRecord};
 use super::seal::{Checked, Sealed, names};
 use super::trust::{FailureCounts, Verdict};
@@ -68,6 +72,7 @@ impl Core {
         }
         let volume = assigned.volume;
         let recorded = self.record_cache.seen();
+        self.refuse_if_draining(&recorded.record, assigned).await?;
         if recorded.record.declared_lost.contains(&volume) {
             return Err(ZoneError::Offline(format!("volume {volume} was declared lost")));
         }
@@ -75,7 +80,12 @@ impl Core {
             Some(known) => known.clone(),
             None => self.adopt(volume, &assigned.servers).await?,
         };
-        let found = self.verify_volume(volume, &assigned.servers, &known).await;
+        let assigned_too: Vec<u32> = self.assignments.recent().iter().map(|assigned| assigned.volume).collect();
+        let (found, announced) = futures::join!(
+            self.verify_volume(volume, &assigned.servers, &known),
+            self.record_cache.announce(volume, &assigned_too)
+        );
+        announced?;
         if found.is_ok() {
             return found;
         }
@@ -105,7 +115,11 @@ impl Core {
 
     fn trusted(&self, assigned: &Assigned, age_max: Duration) -> Option<FailureCounts> {
         // A verification that was running when the volume was quarantined or declared lost may have succeeded afterwards.
-        self.record_cache.seen().record.volumes.get(&assigned.volume).filter(|known| known.quarantine.is_none())?;
+        let recorded = self.record_cache.seen();
+        recorded.record.volumes.get(&assigned.volume).filter(|known| known.quarantine.is_none())?;
+        if is_draining(&recorded.record, assigned) || !self.record_cache.is_announced(assigned.volume) {
+            return None;
+        }
         self.trust.verified_within(assigned.volume, age_max).filter(|failures| *failures == self.failures(&assigned.servers))
     }
 
@@ -173,8 +187,8 @@ impl Core {
 
     /// Adopts an unrecorded volume before its first write: verifies the cluster's identity, seals the volume and records it.
     async fn adopt(&self, volume: u32, servers: &[Server]) -> Result<VolumeRecord, ZoneError> {
-        let listing = self.volumes.list_cluster().await?;
-        let listed = listing.volumes.get(&volume).filter(|found| names(&found.servers) == names(servers));
+        let volumes = self.list_for_adoption(volume).await?;
+        let listed = volumes.get(&volume).filter(|found| names(&found.servers) == names(servers));
         if listed.is_none() {
             return Err(ZoneError::Offline(format!(
                 "the master assigned volume {volume} but does not list it on the same servers"
@@ -185,9 +199,9 @@ impl Core {
         }
         let recorded = self.record_cache.seen();
         let mut proofs = 0;
-        for (other, known) in recorded.record.expected() {
-            let Some(found) = listing.volumes.get(&other) else { continue };
-            if self.has_first_seal(other, known, found).await {
+        for (other, found) in &volumes {
+            let Some(known) = recorded.record.expected_volume(*other) else { continue };
+            if self.has_first_seal(*other, known, found).await {
                 return self.write_first_seal(volume, servers, false).await;
             }
             proofs += 1;
@@ -197,6 +211,16 @@ impl Core {
         }
         self.probe_requested.notify_one();
         Err(ZoneError::Offline(format!("volume {volume} is in a cluster that cannot be verified as this zone's")))
+    }
+
+    /// A new volume and some recorded ones, from one response of a master. They are therefore in one cluster.
+    async fn list_for_adoption(&self, volume: u32) -> Result<BTreeMap<u32, Volume>, ZoneError> {
+        if !self.record_cache.is_large() {
+            return Ok(self.volumes.list_cluster().await?.volumes);
+        }
+        let wanted = [&self.trust.proofs.lock()[..], &[volume]].concat();
+        let located = self.volumes.look_up_all(&wanted).await?;
+        Ok(located.into_iter().map(|(volume, servers)| (volume, Volume { servers, ..Volume::default() })).collect())
     }
 
     /// Writes a volume's first seal and records it. With `begins`, only if the incarnation has no recorded volume yet.
@@ -222,7 +246,10 @@ impl Core {
                 if record.declared_lost.contains(&volume) || (begins && record.expected().next().is_some()) {
                     return None;
                 }
-                Some(record.volumes.entry(volume).or_insert_with(|| new_volume.clone()).clone())
+                if !record.volumes.contains_key(&volume) && !record.is_draining(&new_volume) {
+                    record.volumes.set(volume, Some(new_volume.clone()));
+                }
+                record.volumes.get(&volume).cloned()
             })
             .await?;
         if known.as_ref().is_none_or(|known| known.first_seal != seal) {
@@ -237,7 +264,7 @@ impl Core {
 
 /// Marks a volume as quarantined in the record, unless it has been sealed since `known` was read.
 pub fn mark_quarantined(record: &mut ClusterRecord, volume: u32, known: &VolumeRecord, why: &str) {
-    if let Some(now) = record.volumes.get_mut(&volume).filter(|now| now.seal == known.seal && now.quarantine.is_none()) {
+    if let Some(now) = record.volumes.edit(volume).filter(|now| now.seal == known.seal && now.quarantine.is_none()) {
         now.quarantine = Some(why.to_owned());
     }
 }

@@ -3,8 +3,9 @@
 //! A master lists only the volumes of online servers, so a scan of that list could silently miss an offline server's chunks.
 //! Listing therefore fails while any recorded volume is missing (S3).
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -18,6 +19,8 @@ use crate::ZoneError;
 
 /// Minimum interval between full volume listings triggered by a missing volume.
 const LIST_EVERY: Duration = Duration::from_secs(1);
+/// The interval grows by this multiple of a listing's time, so that reads of missing volumes cannot overload a master.
+const LIST_PAUSE_FACTOR: u32 = 20;
 
 /// A volume's servers and the time of the lookup.
 type CachedLocation = (Arc<[Server]>, Instant);
@@ -39,12 +42,15 @@ pub struct Volumes {
     settings: Settings,
     locations: Mutex<HashMap<u32, CachedLocation>>,
     properties: Mutex<Properties>,
+    /// Lets concurrent lookups share a listing.
+    listing_again: tokio::sync::Mutex<()>,
 }
 
 impl Volumes {
     /// Starts with an empty cache.
     pub fn new(masters: Arc<Masters>, record_cache: Arc<RecordCache>, settings: Settings) -> Self {
-        Self { masters, record_cache, settings, locations: Mutex::default(), properties: Mutex::default() }
+        let (locations, properties, listing_again) = Default::default();
+        Self { masters, record_cache, settings, locations, properties, listing_again }
     }
 
     /// Whether an administrator has declared this volume lost. It is ignored even if it returns.
@@ -94,28 +100,41 @@ impl Volumes {
     /// The required number of replicas, at least 1. A master that has lost a server lists the remaining replicas as if they were
     /// all. A needle deleted only from those would reappear with the server.
     pub async fn copies(&self, volume: u32) -> Result<usize, ZoneError> {
-        if !self.properties.lock().copies.contains_key(&volume) {
+        let recorded = self.record_cache.seen().record.volumes.get(&volume).map(|known| known.copies);
+        // A large zone is not listed for each new volume.
+        if !self.properties.lock().copies.contains_key(&volume) && (recorded.is_none() || !self.record_cache.is_large()) {
             self.list_again().await?;
         }
-        let listed = self.properties.lock().copies.get(&volume).copied();
-        let recorded = || self.record_cache.seen().record.volumes.get(&volume).map_or(1, |known| known.copies);
-        Ok(listed.unwrap_or_else(recorded).max(1))
+        Ok(self.properties.lock().copies.get(&volume).copied().or(recorded).unwrap_or(1).max(1))
+    }
+
+    /// Asks one master for the servers of these volumes. Omits the volumes that have none, and the erasure-coded ones.
+    pub async fn look_up_all(&self, volumes: &[u32]) -> Result<BTreeMap<u32, Vec<Server>>, ZoneError> {
+        self.masters.look_up_all(volumes).await.map_err(|error| ZoneError::Offline(format!("cannot look up volumes: {error}")))
     }
 
     async fn list_again(&self) -> Result<(), ZoneError> {
-        if self.properties.lock().listed.is_some_and(|listed| listed.elapsed() < LIST_EVERY) {
+        let _listing = self.listing_again.lock().await;
+        let interval = LIST_EVERY + self.masters.listing_time() * LIST_PAUSE_FACTOR;
+        if self.properties.lock().listed.is_some_and(|listed| listed.elapsed() < interval) {
             return Ok(());
         }
         self.listed().await.map(drop)
     }
 
     async fn listed(&self) -> Result<Listing, ZoneError> {
-        self.cache_properties(self.masters.list().await)
+        self.cache_properties(self.masters_for_listing().list().await)
     }
 
     /// Lists the collection's online volumes and the names of all collections.
     pub async fn list_cluster(&self) -> Result<Listing, ZoneError> {
-        self.cache_properties(self.masters.list_cluster().await)
+        self.cache_properties(self.masters_for_listing().list_cluster().await)
+    }
+
+    fn masters_for_listing(&self) -> &Masters {
+        let count = self.record_cache.seen().record.volumes.size();
+        self.masters.volume_count.store(u32::try_from(count).unwrap_or(u32::MAX), Ordering::Relaxed);
+        &self.masters
     }
 
     /// Deletes a collection.

@@ -1,4 +1,4 @@
-//! The SeaweedFS gRPC messages that the engine uses. They are written by hand, because eight calls do not justify a `.proto`
+//! The SeaweedFS gRPC messages that the engine uses. They are written by hand, because ten calls do not justify a `.proto`
 //! compiler in the build. Field numbers and types follow `master.proto` and `volume_server.proto`. Unused fields are omitted.
 
 use std::collections::HashMap;
@@ -26,11 +26,13 @@ calls! {
     AssignRequest => AssignResponse, "/master_pb.Seaweed/Assign";
     LookupVolumeRequest => LookupVolumeResponse, "/master_pb.Seaweed/LookupVolume";
     VolumeListRequest => VolumeListResponse, "/master_pb.Seaweed/VolumeList";
-    CollectionDeleteRequest => CollectionDeleteResponse, "/master_pb.Seaweed/CollectionDelete";
+    CollectionDeleteRequest => Empty, "/master_pb.Seaweed/CollectionDelete";
     BatchDeleteRequest => BatchDeleteResponse, "/volume_server_pb.VolumeServer/BatchDelete";
     CopyFileRequest => CopyFileResponse, "/volume_server_pb.VolumeServer/CopyFile";
     ReadNeedleBlobRequest => ReadNeedleBlobResponse, "/volume_server_pb.VolumeServer/ReadNeedleBlob";
     ReadVolumeFileStatusRequest => ReadVolumeFileStatusResponse, "/volume_server_pb.VolumeServer/ReadVolumeFileStatus";
+    VolumeMarkReadonlyRequest => Empty, "/volume_server_pb.VolumeServer/VolumeMarkReadonly";
+    VolumeMarkWritableRequest => Empty, "/volume_server_pb.VolumeServer/VolumeMarkWritable";
 }
 
 /// A volume server.
@@ -98,6 +100,8 @@ pub struct LookupVolumeResponse {
 /// Where one volume is.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct VolumeIdLocation {
+    #[prost(string, tag = "1")]
+    pub volume_or_file_id: String,
     #[prost(message, repeated, tag = "2")]
     pub locations: Vec<Location>,
     #[prost(string, tag = "3")]
@@ -118,8 +122,9 @@ pub struct CollectionDeleteRequest {
     pub name: String,
 }
 
+/// A response without fields.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct CollectionDeleteResponse {}
+pub struct Empty {}
 
 /// The topology: data centres, racks, servers, disks and volumes.
 #[derive(Clone, PartialEq, Message)]
@@ -196,6 +201,8 @@ pub struct VolumeInformation {
     pub replica_placement: u32,
     #[prost(uint32, tag = "10")]
     pub ttl: u32,
+    #[prost(uint32, tag = "11")]
+    pub compact_revision: u32,
 }
 
 /// An erasure-coded volume.
@@ -301,4 +308,18 @@ pub struct VolumeInfo {
     /// Size of an index offset: 4 bytes, or 5 in the large-disk build.
     #[prost(uint32, tag = "4")]
     pub bytes_offset: u32,
+}
+
+/// Makes a volume read-only until its server restarts. The master then stops assigning it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct VolumeMarkReadonlyRequest {
+    #[prost(uint32, tag = "1")]
+    pub volume_id: u32,
+}
+
+/// Makes a volume writable again.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct VolumeMarkWritableRequest {
+    #[prost(uint32, tag = "1")]
+    pub volume_id: u32,
 }

@@ -107,6 +107,8 @@ impl Core {
         let leftover = UnacknowledgedNeedle { core: self, fid: self.new_fid(assigned.volume, session) };
         self.put(leftover.fid, &assigned, data, crc).await?;
         self.recheck_after_failure(leftover.fid, &assigned, &failures).await?;
+        // The announcement may have expired if this process was paused.
+        self.record_cache.announce(assigned.volume, &[]).await.map_err(|error| retry(error.to_string(), BACKOFF))?;
         Ok(leftover.keep())
     }
 

@@ -109,9 +109,9 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
     let on_first = weed.volume_server(0);
     let mut held: BTreeSet<u32> = BTreeSet::new();
     for round in 1..50 {
-        let known = subject.kept.memory().volumes;
+        let known = subject.record().await.volumes;
         held = known.iter().filter(|(_, known)| known.servers.contains(&on_first)).map(|(volume, _)| *volume).collect();
-        if !held.is_empty() && held.len() < known.len() {
+        if !held.is_empty() && held.len() < known.size() {
             break;
         }
         first.0.extend(Written::write(&*zone, round * 1_000, 20).await.0);
@@ -168,7 +168,7 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
     hard.assert_readable(&*zone).await;
     let mut lost = Vec::new();
     for (id, locator, bytes) in &later.0 {
-        match zone.quarantined_volume_of(locator) {
+        match Some(volume_of(locator)).filter(|volume| quarantined_volumes.contains(volume)) {
             None if missing.contains(&volume_of(locator)) => expect_unavailable(zone.read(locator, *id, 0, 10).await),
             None => expect(&*zone, locator, *id, bytes).await,
             Some(volume) => match zone.read(locator, *id, 0, 10).await {

@@ -5,16 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use cairn_disk::Environment;
 use cairn_testkit::zone_conformance::Subject;
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
-use cairn_zone::seaweedfs::record::{ClusterRecord, ClusterRecordStore};
+use cairn_zone::seaweedfs::record::{ClusterRecord, MemoryRecordStore, RecordCache};
 use cairn_zone::seaweedfs::{Cluster, Opening, SeaweedZone, Settings};
 use cairn_zone::{Zone, ZoneError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
 
 /// Each subject is a separate store, so that many can share a cluster.
 static STORES: AtomicU64 = AtomicU64::new(1);
@@ -24,35 +22,6 @@ pub fn settings() -> Settings {
     Settings { chunk_bytes_max: 1_500_000, volume_growth_count: 2, volumes_in_use: 2, ..Settings::default() }
 }
 
-/// An in-memory cluster record.
-#[derive(Default)]
-pub struct SharedRecord(Mutex<Option<(u64, Bytes)>>);
-
-impl SharedRecord {
-    pub fn memory(&self) -> ClusterRecord {
-        let record = self.0.lock().clone().expect("something is remembered").1;
-        ClusterRecord::decode(&record).expect("a memory")
-    }
-}
-
-impl ClusterRecordStore for SharedRecord {
-    fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
-        async { Ok(self.0.lock().clone()) }.boxed()
-    }
-
-    fn save(&self, revision: u64, record: Bytes) -> BoxFuture<'_, Result<bool, String>> {
-        async move {
-            let mut known = self.0.lock();
-            let is_present = known.as_ref().map_or(0, |(revision, _)| *revision) == revision;
-            if is_present {
-                *known = Some((revision + 1, record));
-            }
-            Ok(is_present)
-        }
-        .boxed()
-    }
-}
-
 /// A zone that can be reopened, with a background task that probes its cluster.
 pub struct TestZone {
     pub cluster: Cluster,
@@ -60,7 +29,7 @@ pub struct TestZone {
     pub store: StoreId,
     pub incarnation: Incarnation,
     pub probe_interval: Duration,
-    pub kept: Arc<SharedRecord>,
+    pub kept: Arc<MemoryRecordStore>,
     zone: Option<Arc<SeaweedZone>>,
     watching: Option<tokio::task::JoinHandle<()>>,
 }
@@ -117,6 +86,12 @@ impl TestZone {
     /// The zone as its concrete type.
     pub fn engine(&self) -> Arc<SeaweedZone> {
         self.zone.clone().expect("open")
+    }
+
+    /// The stored cluster record.
+    pub async fn record(&self) -> ClusterRecord {
+        let blank = ClusterRecord::new(self.store, ZoneIndex(1), self.incarnation);
+        RecordCache::new(self.kept.clone(), blank, &self.settings).load().await.expect("a record").record.clone()
     }
 
     pub fn collection(&self) -> String {

@@ -7,11 +7,9 @@ use cairn_catalog::postgres::{PostgresSettings, Replication, inspect};
 use cairn_disk::Environment;
 use cairn_engines::clustered::settings::{ClusteredSettings, ClusteredZone};
 use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, StoreId, ZoneIndex};
-use cairn_zone::seaweedfs::record::ClusterRecordStore;
+use cairn_zone::seaweedfs::record::MemoryRecordStore;
 use cairn_zone::seaweedfs::{Opening, SeaweedZone, Settings};
 use cairn_zone::{Zone, ZoneError};
-use futures::future::BoxFuture;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::finding::Finding;
@@ -178,7 +176,7 @@ async fn open(
         store,
         zone: index,
         incarnation: Incarnation(1),
-        memory: std::sync::Arc::new(InMemory::default()),
+        memory: std::sync::Arc::new(MemoryRecordStore::default()),
         settings: Settings { volume_growth_count: 1, volumes_in_use: 1, ..Settings::default() },
     };
     SeaweedZone::open(opening).await
@@ -251,23 +249,4 @@ fn timed(zone: &ClusteredZone, (written, read): (Duration, Duration)) -> Finding
         return Finding::warning("cluster", found, means, "Check the disks of its volume servers and the network path to them.");
     }
     Finding::good("cluster", found)
-}
-
-/// An in-memory cluster record for the temporary zone.
-#[derive(Default)]
-struct InMemory(Mutex<Option<(u64, Bytes)>>);
-
-impl ClusterRecordStore for InMemory {
-    fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
-        Box::pin(std::future::ready(Ok(self.0.lock().clone())))
-    }
-
-    fn save(&self, revision: u64, record: Bytes) -> BoxFuture<'_, Result<bool, String>> {
-        let mut known = self.0.lock();
-        let is_present = known.as_ref().map_or(0, |(revision, _)| *revision) == revision;
-        if is_present {
-            *known = Some((revision + 1, record));
-        }
-        Box::pin(std::future::ready(Ok(is_present)))
-    }
 }

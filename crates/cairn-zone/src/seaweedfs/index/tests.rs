@@ -85,8 +85,15 @@ fn replicas_are_merged() {
 
 #[test]
 fn a_window_covers_only_its_range() {
-    let window =
-        Window { volume: 3, servers: Arc::new([]), revisions: Vec::new(), from: 10, until: Some(20), needles: Vec::new() };
+    let window = Window {
+        highest_key: 0,
+        volume: 3,
+        servers: Arc::new([]),
+        revisions: Vec::new(),
+        from: 10,
+        until: Some(20),
+        needles: Vec::new(),
+    };
     assert!(window.holds(3, 10) && window.holds(3, 19));
     assert!(!window.holds(3, 9) && !window.holds(3, 20) && !window.holds(4, 10));
 }

@@ -29,6 +29,7 @@ fn refusals_are_classified() {
 #[test]
 fn a_topology_becomes_the_volumes_of_one_collection() {
     let volume = |id, collection: &str, file_count| VolumeInformation {
+        compact_revision: 0,
         id,
         size: 1_000 * file_count,
         collection: collection.to_owned(),

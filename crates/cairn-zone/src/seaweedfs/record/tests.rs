@@ -1,7 +1,12 @@
+use std::sync::Arc;
+
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::*;
+use crate::ZoneError;
+use crate::seaweedfs::Settings;
 
 const STORE: StoreId = StoreId(7);
 const OWN: ZoneIndex = ZoneIndex(1);
@@ -13,8 +18,10 @@ fn seal(number: u64) -> Seal {
 
 fn memory(volumes: &[u32]) -> ClusterRecord {
     let mut memory = ClusterRecord::new(STORE, OWN, INCARNATION);
-    let known = VolumeRecord::new_volume(seal(1), Mark { revision: 0, bytes: 8 }, BTreeSet::from(["volume:8080".to_owned()]));
-    memory.volumes = volumes.iter().map(|volume| (*volume, known.clone())).collect();
+    let known = VolumeRecord::new_volume(seal(1), Mark { revision: 0, bytes: 8 }, vec!["volume:8080".to_owned()]);
+    for volume in volumes {
+        memory.volumes.set(*volume, Some(known.clone()));
+    }
     memory
 }
 
@@ -27,11 +34,11 @@ struct SharedRecord {
 }
 
 impl ClusterRecordStore for SharedRecord {
-    fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
-        async { Ok(self.record.lock().clone()) }.boxed()
+    fn load(&self, _: Bytes) -> BoxFuture<'_, Result<StoredPage, String>> {
+        async { Ok(StoredPage { head: self.record.lock().clone(), ..StoredPage::default() }) }.boxed()
     }
 
-    fn save(&self, revision: u64, record: Bytes) -> BoxFuture<'_, Result<bool, String>> {
+    fn save(&self, revision: u64, record: Bytes, _: Vec<EntryChange>) -> BoxFuture<'_, Result<bool, String>> {
         async move {
             let mut known = self.record.lock();
             let present = known.as_ref().map_or(0, |(revision, _)| *revision);
@@ -52,7 +59,7 @@ impl ClusterRecordStore for SharedRecord {
 }
 
 fn record_cache(kept: &Arc<SharedRecord>) -> RecordCache {
-    RecordCache::new(kept.clone(), ClusterRecord::new(STORE, OWN, INCARNATION), Duration::from_secs(1))
+    RecordCache::new(kept.clone(), ClusterRecord::new(STORE, OWN, INCARNATION), &Settings::default())
 }
 
 #[tokio::test]
@@ -64,8 +71,8 @@ async fn an_update_is_retried_after_a_concurrent_save() {
     let mut seen = Vec::new();
     record_cache
         .update(|memory| {
-            seen.push(memory.volumes.len());
-            memory.volumes.insert(3, known.clone());
+            seen.push(memory.volumes.size());
+            memory.volumes.set(3, Some(known.clone()));
         })
         .await
         .unwrap();
@@ -76,7 +83,7 @@ async fn an_update_is_retried_after_a_concurrent_save() {
     record_cache.update(|_| ()).await.unwrap();
     assert_eq!(record_cache.seen().revision, 3, "an unchanged record is not saved");
     *kept.failing.lock() = true;
-    let result = record_cache.update(|memory| memory.declared_lost.insert(3)).await;
+    let result = record_cache.update(|memory| memory.declare_lost(3)).await;
     assert!(matches!(result, Err(ZoneError::Offline(why)) if why.contains("the response was lost")));
     assert!(record_cache.seen().record.declared_lost.is_empty(), "a save with an unknown outcome is not cached");
 }
@@ -92,8 +99,8 @@ async fn the_record_of_another_incarnation_is_refused() {
 #[test]
 fn a_record_round_trips_and_rejects_corruption() {
     let mut memory = memory(&[1, 2]);
-    memory.declared_lost.insert(9);
-    let known = memory.volumes.get_mut(&1).unwrap();
+    memory.declare_lost(9);
+    let known = memory.volumes.edit(1).unwrap();
     known.take_seal(seal(2));
     known.quarantine = Some("it is shorter".to_owned());
     let bytes = memory.encode().unwrap();
@@ -128,4 +135,59 @@ fn lengths_are_compared_within_a_revision() {
             && !mark(3, 50).is_behind(mark(2, 100))
             && !mark(0, 50).is_behind(mark(65_535, 100))
     );
+}
+
+/// U1: the previous release reads the record until the upgrade is finalized, and rejects unknown fields.
+#[test]
+fn format_1_keeps_its_text() {
+    let seal = r#"{"key":100,"cookie":9,"number":1,"nonce":[1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1]}"#;
+    let volume = format!(
+        r#"{{"birth":{seal},"seal":{seal},"previous":null,"mark":{{"revision":0,"bytes":8}},"servers":["volume:8080"],"copies":1,"suspect":null}}"#
+    );
+    let text =
+        format!(r#"{{"format":1,"store":"{:032x}","zone":1,"incarnation":4,"volumes":{{"5":{volume}}},"given_up":[9]}}"#, 7);
+    let mut memory = memory(&[5]);
+    memory.declare_lost(9);
+    assert_eq!(memory.encode().unwrap(), format!("{text}\n{:08x}\n", crc::of(text.as_bytes())));
+}
+
+#[tokio::test]
+async fn the_first_update_after_the_upgrade_converts_the_record() {
+    let (store, mut whole) = (Arc::new(MemoryRecordStore::default()), memory(&(1..2_500).collect::<Vec<_>>()));
+    whole.declare_lost(7);
+    whole.declare_lost(9_000);
+    assert!(store.save(0, whole.encode().unwrap(), Vec::new()).await.unwrap());
+    let open = || RecordCache::new(store.clone(), ClusterRecord::new(STORE, OWN, INCARNATION), &Settings::default());
+    let (converting, running) = (open(), open());
+    assert!(!running.load().await.unwrap().has_entries());
+    converting.update(|_| ()).await.unwrap();
+    for cache in [converting, running, open()] {
+        let loaded = cache.load().await.unwrap();
+        assert!(loaded.has_entries() && loaded.revision == 2);
+        assert!((&loaded.record.volumes, &loaded.record.declared_lost) == (&whole.volumes, &whole.declared_lost));
+        assert_eq!(Vec::from_iter(&loaded.closed_volumes), [&7]);
+    }
+}
+
+/// P5: after a restore, the catalog can reach the same revision with other entries.
+#[tokio::test]
+async fn entries_that_the_catalog_has_lost_are_forgotten() {
+    let (store, backup) = (Arc::new(MemoryRecordStore::default()), MemoryRecordStore::default());
+    let open = || RecordCache::new(store.clone(), ClusterRecord::new(STORE, OWN, INCARNATION), &Settings::default());
+    let add = async |cache: &RecordCache, volume| {
+        cache.update(|record| record.volumes.set(volume, Some(memory(&[1]).volumes[&1].clone()))).await.unwrap();
+    };
+    for later in [&[][..], &[3], &[3, 4]] {
+        store.copy_from(&MemoryRecordStore::default());
+        let running = open();
+        add(&running, 1).await;
+        backup.copy_from(&store);
+        add(&running, 2).await;
+        store.copy_from(&backup);
+        for volume in later {
+            add(&open(), *volume).await;
+        }
+        let loaded = running.load().await.unwrap();
+        assert_eq!(loaded.record.volumes.keys().copied().collect::<Vec<_>>(), [&[1], later].concat());
+    }
 }

@@ -27,6 +27,7 @@ use super::super::wire::{
     DataCenterInfo, DataNodeInfo, DeleteResult, DiskInfo, EcShardInformation, Location, LookupVolumeRequest,
     LookupVolumeResponse, RackInfo, ReadNeedleBlobRequest, ReadNeedleBlobResponse, ReadVolumeFileStatusRequest,
     ReadVolumeFileStatusResponse, TopologyInfo, VolumeIdLocation, VolumeInformation, VolumeListRequest, VolumeListResponse,
+    VolumeMarkReadonlyRequest,
 };
 
 /// The volume that the master assigns by default.
@@ -146,6 +147,12 @@ impl FakeVolume {
     /// An empty volume with the same number and collection.
     pub fn again(&self) -> Self {
         Self { collection: self.collection.clone(), ..Self::default() }
+    }
+
+    /// A volume of the same collection that holds one needle.
+    pub fn with_needle(&self, key: u64, cookie: u32, data: Bytes) -> Self {
+        let written = data.len() as u64 + 40;
+        Self { stored: [(key, Stored { cookie, data, offset: 1 << 20, deleted: false })].into(), written, ..self.again() }
     }
 
     /// Loses all chunks and keeps the seals.
@@ -338,7 +345,12 @@ impl Fake {
 
     /// Changes the default volume.
     pub fn change(&self, change: impl FnOnce(&mut FakeVolume)) {
-        change(self.state.volumes.lock().entry(VOLUME).or_default());
+        self.change_volume(VOLUME, change);
+    }
+
+    /// Changes any volume.
+    pub fn change_volume(&self, volume: u32, change: impl FnOnce(&mut FakeVolume)) {
+        change(self.state.volumes.lock().entry(volume).or_default());
     }
 
     /// Copies all volumes.
@@ -553,15 +565,9 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
         }
         LookupVolumeRequest::PATH => {
             let request = LookupVolumeRequest::decode(message).expect("a message");
-            let volume: u32 = request.volume_or_file_ids[0].parse().expect("a volume");
-            let volumes = state.volumes.lock();
-            // A master ignores shards if the given collection has normal volumes.
-            let found = volumes.get(&volume).filter(|found| !found.unlisted).is_some_and(|found| {
-                request.collection.is_empty() || (!found.erasure_coded && request.collection == found.collection)
-            });
-            let found =
-                VolumeIdLocation { locations: found.then(|| state.location()).into_iter().collect(), error: String::new() };
-            Ok(LookupVolumeResponse { volume_id_locations: vec![found] }.encode_to_vec())
+            let volume_id_locations =
+                request.volume_or_file_ids.iter().map(|id| look_up(&state, id, &request.collection)).collect();
+            Ok(LookupVolumeResponse { volume_id_locations }.encode_to_vec())
         }
         VolumeListRequest::PATH => {
             let request = VolumeListRequest::decode(message).expect("a message");
@@ -623,6 +629,7 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
             let blob = volumes.get(&request.volume_id).and_then(|volume| volume.blob(request.offset));
             blob.map(|needle_blob| ReadNeedleBlobResponse { needle_blob }.encode_to_vec()).ok_or("read past the end")
         }
+        VolumeMarkReadonlyRequest::PATH => Ok(Vec::new()),
         other => panic!("{other} is not called"),
     };
     Ok(grpc_response(response))
@@ -643,7 +650,20 @@ fn inspection(state: &State, path: &str, message: &[u8]) -> Option<Response<Fram
     }
 }
 
+fn look_up(state: &State, id: &str, collection: &str) -> VolumeIdLocation {
+    let volumes = state.volumes.lock();
+    let found = volumes.get(&id.parse().expect("a volume")).filter(|found| !found.unlisted);
+    // A master ignores shards if the given collection has normal volumes.
+    let found = found.filter(|found| collection.is_empty() || (!found.erasure_coded && collection == found.collection));
+    VolumeIdLocation {
+        volume_or_file_id: id.to_owned(),
+        locations: Vec::from_iter(found.map(|_| state.location())),
+        error: String::new(),
+    }
+}
+
 fn listing(state: &State, collection: &str) -> VolumeListResponse {
+    state.note("list ".to_owned());
     let is_requested = |name: &str| collection.is_empty() || name == collection;
     let volumes = state.volumes.lock();
     let listed = || volumes.iter().filter(|(_, found)| !found.unlisted && is_requested(&found.collection));
@@ -655,7 +675,11 @@ fn listing(state: &State, collection: &str) -> VolumeListResponse {
     };
     let mut volume_infos: Vec<_> = listed()
         .filter(|(_, found)| !found.erasure_coded)
-        .map(|(volume, found)| information(*volume, &found.collection, found.read_only))
+        .map(|(volume, found)| VolumeInformation {
+            size: 8 + found.written,
+            compact_revision: found.revision,
+            ..information(*volume, &found.collection, found.read_only)
+        })
         .collect();
     volume_infos.extend(state.others.lock().iter().filter(|name| is_requested(name)).map(|name| information(999, name, false)));
     let shards = |(volume, found): (&u32, &FakeVolume)| EcShardInformation { id: *volume, collection: found.collection.clone() };

@@ -96,7 +96,7 @@ async fn a_release_does_not_clear_a_newer_quarantine() {
     write(&zone, 1).await.expect("writing");
     let change = |why: &str| {
         let mut memory = record.memory();
-        memory.volumes.get_mut(&VOLUME).expect("it").quarantine = Some(why.to_owned());
+        memory.volumes.edit(VOLUME).expect("it").quarantine = Some(why.to_owned());
         *record.0.record.lock() = Some((record.revision() + 1, memory.encode().expect("a record")));
     };
     change("first");
@@ -153,7 +153,7 @@ async fn an_incarnation_starts_on_one_cluster() {
     for _ in 0..3 {
         join_all(zones.iter().map(|zone| zone.probe(true))).await;
     }
-    assert_eq!(record.memory().volumes.len(), 1);
+    assert_eq!(record.memory().volumes.size(), 1);
     let written = join_all(zones.iter().map(|zone| write(zone, 1))).await;
     assert_eq!(written.iter().filter(|response| response.is_ok()).count(), 1, "{written:?}");
 }

@@ -48,7 +48,8 @@ async fn a_volume_is_recorded_before_its_first_write_is_acknowledged() {
     let (fake, record) = (Arc::new(Fake::start().await), SharedRecord::default());
     let zone = open_with(&fake, short_timeouts(), &record).await;
     let log = fake.clone();
-    *record.0.saved.lock() = Some(Box::new(move |_, memory| log.note(&format!("saved {:?}", memory.volumes.keys()))));
+    *record.0.saved.lock() =
+        Some(Box::new(move |_, memory| log.note(&format!("saved {:?}", memory.volumes.keys().collect::<Vec<_>>()))));
     assign(&fake, &[&zone], 8);
     record.set_unavailable(Some("cut off"));
     expect_unavailable(write(&zone, 1).await);
@@ -173,10 +174,10 @@ async fn data_loss_quarantines_the_volume_and_not_the_zone() {
         assert_eq!((probed.unverified, probed.missing), (None, numbers(&[])));
     }
     assert_eq!(zone.quarantined_volumes(), numbers(&[VOLUME]));
-    assert_eq!(zone.quarantined_volume_of(&first.locator), Some(VOLUME));
+    assert_eq!(super::super::volume_of(&first.locator), Some(VOLUME));
     assign(&fake, &[&zone], 8);
     let third = write(&zone, 3).await.expect("writing to another volume");
-    assert_eq!(zone.quarantined_volume_of(&third.locator), None);
+    assert_eq!(super::super::volume_of(&third.locator), Some(8));
     assert_eq!(third.incarnation, Incarnation(1), "the incarnation continues");
     assert_eq!(zone.read(&first.locator, id(1), 0, 4).await.expect("what it has"), Bytes::from_static(b"some"));
     assert!(matches!(zone.read(&second.locator, id(2), 0, 4).await, Err(ZoneError::NotFound)), "a lost chunk needs repair");
@@ -469,7 +470,9 @@ async fn an_unreadable_record_is_refused_with_a_reason() {
     let (fake, record) = (Fake::start().await, SharedRecord::default());
     drop(open_with(&fake, short_timeouts(), &record).await);
     let (revision, stored) = record.0.record.lock().clone().expect("a record");
-    let newer = ClusterRecord { format: 2, ..record.memory() }.encode().expect("a record");
+    let mut newer = record.memory();
+    newer.format = 3;
+    let newer = newer.encode().expect("a record");
     let mut flipped = stored.to_vec();
     flipped[20] ^= 1;
     for (bad, message) in [(newer, "another version of Cairn"), (flipped.into(), "corrupt")] {

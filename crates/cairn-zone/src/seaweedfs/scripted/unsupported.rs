@@ -33,7 +33,7 @@ async fn a_zone_without_data_on_an_unsupported_server_adopts_no_volume_on_one() 
         assign(&fake, &[&zone], 8);
         write(&zone, 1).await.expect_err("writing");
         assert!(zone.unsupported_servers().concat().contains(cause), "{:?}", zone.unsupported_servers());
-        assert_eq!(record.memory().volumes.into_keys().collect::<Vec<_>>(), [VOLUME]);
+        assert_eq!(record.memory().volumes.keys().copied().collect::<Vec<_>>(), [VOLUME]);
     }
 }
 

@@ -1,0 +1,151 @@
+//! Drains a volume server, so that an administrator can turn it off (ADR 41).
+//!
+//! The cluster record lists the server. Its volumes then take no writes, and the quarantine job moves their chunks to other
+//! volumes (B4). A volume that holds no referenced chunk any more is declared lost. Nothing on the server is ever deleted.
+
+use super::SeaweedZone;
+use super::assignments::Assigned;
+use super::core::Core;
+use super::record::{ClusterRecord, FORMAT_ENTRIES};
+use super::wire::{VolumeMarkReadonlyRequest, VolumeMarkWritableRequest};
+use crate::ZoneError;
+
+/// The progress of a drain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Drain {
+    /// The server's HTTP address.
+    pub server: String,
+    /// How many of its volumes are still in use.
+    pub volumes_left: u64,
+    /// Their size, including deleted and moved chunks.
+    pub bytes_left: u64,
+}
+
+/// Whether an assigned volume is on a server that is being drained.
+pub fn is_draining(record: &ClusterRecord, assigned: &Assigned) -> bool {
+    assigned.servers.iter().any(|server| record.draining.contains(&server.http))
+}
+
+impl SeaweedZone {
+    /// The servers that are being drained, or have been. Does no I/O.
+    #[must_use]
+    pub fn drains(&self) -> Vec<Drain> {
+        let seen = self.core.record_cache.seen();
+        let progress = |server: &String| {
+            // A retired volume counts until the scan for copies that were registered late has released it.
+            let closed = seen.closed_volumes.iter().filter_map(|volume| seen.record.volumes.get(volume));
+            let sizes: Vec<u64> = closed.filter(|known| known.servers.contains(server)).map(|known| known.mark.bytes).collect();
+            Drain { server: server.clone(), volumes_left: sizes.len() as u64, bytes_left: sizes.iter().sum() }
+        };
+        seen.record.draining.iter().map(progress).collect()
+    }
+
+    /// Starts to drain the server with this HTTP address. Repeating the call changes nothing.
+    ///
+    /// # Errors
+    /// [`ZoneError::Refused`] with the cause and the next step; [`ZoneError::Offline`] if the cluster or the record is
+    /// unavailable.
+    pub async fn start_drain(&self, address: &str) -> Result<(), ZoneError> {
+        let refuse = |why: String| Err(ZoneError::Refused(why));
+        let (recorded, listing) = (self.core.record_cache.load().await?, self.core.volumes.list_cluster().await?);
+        if recorded.record.draining.contains(address) {
+            return Ok(());
+        }
+        if !listing.servers.iter().any(|server| server.http == address) {
+            let known: Vec<&str> = listing.servers.iter().map(|server| server.http.as_str()).collect();
+            return refuse(format!("the master knows no volume server {address}. It knows {}", known.join(", ")));
+        }
+        // The record can be a cycle of probes behind a `volume.move`.
+        let is_here = |volume: &u32| {
+            listing.volumes.get(volume).is_some_and(|found| found.servers.iter().any(|server| server.http == address))
+        };
+        let own = || recorded.record.expected().filter(|(volume, _)| is_here(volume));
+        if let Some((volume, _)) = own().find(|(_, known)| known.copies > 1) {
+            return refuse(format!(
+                "volume {volume} has replicas on other servers, so {address} needs no drain. Stop it, and run SeaweedFS's \
+                 volume.fix.replication"
+            ));
+        }
+        let is_staying = |http: &String| http != address && !recorded.record.draining.contains(http);
+        let slots = listing.slots.iter().filter(|(server, _)| is_staying(&server.http)).map(|(_, slots)| slots);
+        let room: u64 = slots
+            .map(|slots| {
+                let unfilled: u64 = slots.volume_sizes.iter().map(|size| listing.volume_bytes_max.saturating_sub(*size)).sum();
+                slots.free.saturating_mul(listing.volume_bytes_max).saturating_add(unfilled)
+            })
+            .fold(0, u64::saturating_add);
+        let needed: u64 = own().map(|(_, known)| known.mark.bytes).sum();
+        if room <= needed {
+            return refuse(format!(
+                "the other volume servers have room for {room} bytes, and {address} holds {needed}. Add a server first"
+            ));
+        }
+        let start = |record: &mut ClusterRecord| {
+            (record.format == FORMAT_ENTRIES).then(|| {
+                for (volume, _) in own() {
+                    if let Some(known) =
+                        record.volumes.edit(volume).filter(|known| known.servers.iter().all(|server| server != address))
+                    {
+                        known.servers.push(address.to_owned());
+                    }
+                }
+                record.draining.insert(address.to_owned())
+            })
+        };
+        if self.core.record_cache.update(start).await?.is_some() {
+            Ok(())
+        } else {
+            refuse("a drain needs store format 3. Run `cairn admin upgrade finalize` first".to_owned())
+        }
+    }
+
+    /// Lets the server take writes again. Volumes that were already drained stay unused. Returns `false` if there was no drain.
+    ///
+    /// # Errors
+    /// [`ZoneError::Offline`] if the record is unavailable.
+    pub async fn cancel_drain(&self, address: &str) -> Result<bool, ZoneError> {
+        let core = &self.core;
+        let was_draining = core.record_cache.update(|record| record.draining.remove(address)).await?;
+        if was_draining && let Ok(listing) = core.volumes.list_cluster().await {
+            for (volume, found) in
+                listing.volumes.iter().filter(|(_, found)| found.read_only && found.size < listing.volume_bytes_max)
+            {
+                let server =
+                    found.servers.iter().find(|server| server.http == address && !core.volumes.is_declared_lost(*volume));
+                // After a failure, the volume stays read-only until its server restarts.
+                if let Some(server) = server {
+                    let _ = core.call(server, &VolumeMarkWritableRequest { volume_id: *volume }).await;
+                }
+            }
+        }
+        Ok(was_draining)
+    }
+}
+
+impl Core {
+    /// Fails for a volume on a server that is being drained, and tells the master to assign others.
+    pub async fn refuse_if_draining(&self, record: &ClusterRecord, assigned: &Assigned) -> Result<(), ZoneError> {
+        let (volume, is_draining) = (assigned.volume, is_draining(record, assigned));
+        // A volume that was drained before a cancellation must not be assigned forever either.
+        if (is_draining || record.declared_lost.contains(&volume)) && self.access().may_delete().is_ok() {
+            for server in assigned.servers.iter() {
+                let _ = self.call(server, &VolumeMarkReadonlyRequest { volume_id: volume }).await;
+            }
+        }
+        if is_draining { Err(ZoneError::Offline(format!("the server of volume {volume} is being drained"))) } else { Ok(()) }
+    }
+
+    /// See [`crate::Zone::retire_volume`].
+    pub async fn retire_volume(&self, volume: u32) -> Result<(), ZoneError> {
+        self.access().may_delete()?;
+        let retire = |record: &mut ClusterRecord| {
+            let is_draining = record.expected_volume(volume).is_some_and(|known| record.is_draining(known));
+            if is_draining {
+                record.declare_lost(volume);
+            }
+            is_draining
+        };
+        let is_retired = self.record_cache.update(retire).await?;
+        if is_retired { Ok(()) } else { Err(ZoneError::Refused(format!("volume {volume} is not being drained"))) }
+    }
+}

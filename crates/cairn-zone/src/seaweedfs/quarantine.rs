@@ -1,0 +1,94 @@
+//! Quarantines volumes, releases them, and declares them lost (L7).
+
+use std::collections::BTreeSet;
+
+use super::SeaweedZone;
+use super::masters::too_few_replicas;
+use super::record::ClusterRecord;
+use super::seal::Sealed;
+use crate::ZoneError;
+
+/// Keeps an update far below the size limit of a commit.
+const VOLUMES_PER_UPDATE: usize = 2_000;
+
+impl SeaweedZone {
+    /// Declares a volume permanently lost. Its chunks then read as missing and are repaired from other zones when they are next
+    /// checked. The volume need not be in the cluster record.
+    ///
+    /// # Errors
+    /// [`ZoneError::Offline`] if the record cannot be updated.
+    pub async fn decommission(&self, volume: u32) -> Result<(), ZoneError> {
+        self.core.record_cache.update(|record| record.declare_lost(volume)).await?;
+        self.core.trust.distrust(volume);
+        self.core.assignments.avoid_volume(volume);
+        Ok(())
+    }
+
+    /// Quarantines volumes for a reason that the caller found. Skips volumes that are not in the cluster record.
+    ///
+    /// # Errors
+    /// [`ZoneError::Offline`] if the record cannot be updated.
+    pub async fn quarantine(&self, volumes: &BTreeSet<u32>, why: &str) -> Result<(), ZoneError> {
+        for some in Vec::from_iter(volumes).chunks(VOLUMES_PER_UPDATE) {
+            let quarantine = |record: &mut ClusterRecord| {
+                for volume in some {
+                    if let Some(known) = record.volumes.edit(**volume) {
+                        known.quarantine.get_or_insert_with(|| why.to_owned());
+                    }
+                }
+            };
+            self.core.record_cache.update(quarantine).await?;
+        }
+        Ok(())
+    }
+
+    /// Releases a volume from quarantine, so that it takes writes again. The caller has verified that every chunk expected in it
+    /// is either present or no longer referenced.
+    ///
+    /// # Errors
+    /// [`ZoneError::Refused`] if the volume is not quarantined; [`ZoneError::Offline`] if it cannot be sealed or recorded.
+    pub async fn release_quarantine(&self, volume: u32) -> Result<(), ZoneError> {
+        let core = &self.core;
+        core.access().require_full_access()?;
+        let recorded = core.record_cache.load().await?;
+        let Some(known) = recorded.record.volumes.get(&volume).filter(|known| known.quarantine.is_some()) else {
+            return Err(ZoneError::Refused(format!("volume {volume} is not quarantined")));
+        };
+        if recorded.record.declared_lost.contains(&volume) {
+            // Nothing references the volume any more, so only its entry in the list of lost volumes stays.
+            return core.record_cache.update(|record| record.volumes.set(volume, None)).await;
+        }
+        let servers = core.volumes.look_up(volume).await?;
+        if servers.len() < known.copies {
+            return Err(ZoneError::Offline(too_few_replicas(volume, &servers, known.copies)));
+        }
+        if core.sealed(volume, &servers, &known.first_seal).await != Sealed::Everywhere {
+            return Err(ZoneError::Offline(format!("not all replicas of volume {volume} have its first seal")));
+        }
+        let marks = core.marks(volume, &servers).await?;
+        // A copy of the catalog that recorded one of these must not find the volume unchanged (P8). They are listed before the
+        // new seal is recorded, so none of them can become this catalog's latest seal.
+        let mut unrecorded = core.seals_in(volume).await?;
+        unrecorded.retain(|seal| *seal != known.first_seal && *seal != known.seal);
+        let fresh = core.trust.fresh(volume);
+        let seal = core.put_seal(volume, &servers).await?;
+        let released = core
+            .record_cache
+            .update(|record| {
+                let now = record.volumes.edit(volume).filter(|now| now.seal == known.seal && now.quarantine == known.quarantine);
+                now.map(|now| {
+                    now.take_seal(seal);
+                    now.mark = marks.iter().min().copied().unwrap_or(now.mark);
+                    now.quarantine = None;
+                })
+            })
+            .await?;
+        if released.is_none() {
+            let _ = core.remove(&[seal.fid(volume)]).await;
+            return Err(ZoneError::Offline(format!("the record of volume {volume} changed concurrently")));
+        }
+        core.trust.forget(&fresh);
+        let _ = core.remove(&unrecorded.iter().map(|seal| seal.fid(volume)).collect::<Vec<_>>()).await;
+        Ok(())
+    }
+}

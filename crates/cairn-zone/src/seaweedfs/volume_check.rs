@@ -1,0 +1,224 @@
+//! Checks that one volume still holds its recorded data, and renews its seal (L7).
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+
+use super::core::Core;
+use super::format::Fid;
+use super::masters::{Server, Volume, too_few_replicas};
+use super::record::{ClusterRecord, Mark, Seal, VolumeRecord};
+use super::seal::{Sealed, names};
+use super::trust::FailureCounts;
+use super::verify::Fresh;
+use crate::ZoneError;
+
+/// Which seals a probe renews.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Renewal {
+    Nothing,
+    /// Those of the volumes that have changed.
+    Changed,
+    /// Also that of one unchanged volume.
+    AtLeastOne,
+}
+
+/// A probe's result for one recorded volume.
+pub enum VolumeResult {
+    Missing,
+    /// It holds at least the recorded data.
+    Verified(Box<Verified>),
+    /// It cannot be fully verified. Carries the reason and whether any replica returned a seal.
+    Unknown(String, bool),
+    /// It has lost data. Carries the reason and whether the evidence is conclusive.
+    Behind(String, bool),
+    Ahead,
+}
+
+impl VolumeResult {
+    /// Whether a replica returned a recorded seal.
+    pub fn has_seal(&self) -> bool {
+        matches!(self, Self::Verified(_) | Self::Unknown(_, true) | Self::Behind(..) | Self::Ahead)
+    }
+}
+
+pub struct Verified {
+    known: VolumeRecord,
+    servers: Vec<Server>,
+    copies: usize,
+    pub failures: FailureCounts,
+    /// The write position to record. Growth is recorded only with a new seal, or if the volume is read-only.
+    mark: Option<Mark>,
+    pub seal: Option<Seal>,
+    pub covered: Vec<Fid>,
+    /// Whether the volume has changes that neither the record nor `mark` covers.
+    pub is_unsealed: bool,
+    /// Whether the volume refused a seal although no new listing calls it read-only.
+    pub has_refused_seal: bool,
+}
+
+impl Core {
+    /// Probes one volume. `unresponsive` lists the servers that have already failed in this probe. They are skipped, so that the
+    /// probe ends before the verification of the other servers expires. `is_current` says whether `found` is from a new listing.
+    pub async fn probe_volume(
+        &self,
+        volume: u32,
+        known: &VolumeRecord,
+        (found, is_current): (Option<&Volume>, bool),
+        renewal: Renewal,
+        unresponsive: &Mutex<BTreeSet<String>>,
+    ) -> VolumeResult {
+        let Some(found) = found else { return VolumeResult::Missing };
+        if found.erasure_coded {
+            let has_seal = self.has_first_seal(volume, known, found).await;
+            return VolumeResult::Unknown(format!("volume {volume} is erasure-coded (ec.encode)"), has_seal);
+        }
+        let servers = &found.servers;
+        let copies = usize::try_from(found.copies).unwrap_or(usize::MAX).max(1);
+        if servers.is_empty() || servers.len() < copies {
+            return VolumeResult::Unknown(too_few_replicas(volume, servers, copies), false);
+        }
+        if let Some(server) = servers.iter().find(|server| unresponsive.lock().contains(&server.http)) {
+            return VolumeResult::Unknown(format!("{} did not respond to this probe", server.http), false);
+        }
+        let failures = self.failures(servers);
+        let marks = match self.marks(volume, servers).await {
+            Ok(marks) => marks,
+            Err(error) => {
+                let failed = self.failures(servers).into_iter().filter(|(server, count)| failures.get(server) != Some(count));
+                unresponsive.lock().extend(failed.map(|(server, _)| server));
+                return VolumeResult::Unknown(error.to_string(), false);
+            }
+        };
+        let before = self.sealed(volume, servers, &known.seal).await;
+        if before != Sealed::Everywhere {
+            return self.without_seal(volume, known, servers, before).await;
+        }
+        if known.quarantine.is_some() {
+            return VolumeResult::Unknown(format!("volume {volume} is quarantined"), true);
+        }
+        if marks.iter().all(|mark| mark.is_behind(known.mark)) {
+            let (now, then) = (marks.iter().max().map_or(0, |mark| mark.bytes), known.mark.bytes);
+            return VolumeResult::Behind(format!("it ends at byte {now}, but byte {then} was durable"), true);
+        }
+        match self.check_recent_writes(volume, servers, &failures).await {
+            Fresh::There => {}
+            Fresh::Lost(why) => return VolumeResult::Behind(why, true),
+            Fresh::Unknown(why) => return VolumeResult::Unknown(why, true),
+        }
+        // First seals are never deleted, so a record that has no others cannot be outdated by a missing seal (P8).
+        if marks.iter().any(|mark| *mark != known.mark)
+            && self.record_cache.seen().record.expected().all(|(_, known)| known.seal == known.first_seal)
+        {
+            match self.has_newer_seals(volume).await {
+                Ok(true) => return VolumeResult::Ahead,
+                Ok(false) => {}
+                Err(error) => return VolumeResult::Unknown(error.to_string(), true),
+            }
+        }
+        let mut verified = Box::new(Verified {
+            known: known.clone(),
+            servers: servers.clone(),
+            copies,
+            failures,
+            mark: None,
+            seal: None,
+            covered: Vec::new(),
+            is_unsealed: marks.iter().min() != Some(&known.mark),
+            has_refused_seal: false,
+        });
+        let moved = names(servers) != known.servers;
+        let sealing = renewal != Renewal::Nothing;
+        if moved || renewal == Renewal::AtLeastOne || marks.iter().any(|mark| *mark != known.mark) {
+            // A server does not sync a volume that it has copied. The replica counts only after a sync.
+            if let Err(error) = self.sync(volume, servers).await {
+                return VolumeResult::Unknown(error.to_string(), true);
+            }
+            // An older listing may call a volume read-only that takes writes again.
+            let is_read_only = found.read_only && is_current;
+            if sealing && !is_read_only {
+                verified = match self.reseal(volume, verified).await {
+                    VolumeResult::Verified(verified) => verified,
+                    other => return other,
+                };
+            }
+            if sealing && verified.seal.is_none() {
+                verified.mark = marks.iter().min().copied().filter(|_| is_read_only);
+                verified.has_refused_seal = !is_read_only;
+            }
+            verified.is_unsealed &= verified.mark.is_none();
+        }
+        VolumeResult::Verified(verified)
+    }
+
+    /// Seals a volume that has grown. Checks the recorded seal again after writing the new one: a volume that lost data before
+    /// the new seal would lack the old one.
+    async fn reseal(&self, volume: u32, mut verified: Box<Verified>) -> VolumeResult {
+        let (known, servers) = (verified.known.clone(), verified.servers.clone());
+        let covered = self.trust.fresh(volume);
+        if let Some(previous) = known.previous {
+            let _ = self.remove(&[previous.fid(volume)]).await;
+        }
+        let Ok(seal) = self.put_seal(volume, &servers).await else {
+            return VolumeResult::Verified(verified);
+        };
+        match self.sealed(volume, &servers, &known.seal).await {
+            Sealed::Everywhere => {}
+            other => return self.without_seal(volume, &known, &servers, other).await,
+        }
+        match self.marks(volume, &servers).await {
+            Ok(marks) => {
+                (verified.mark, verified.seal, verified.covered) = (marks.into_iter().min(), Some(seal), covered);
+                VolumeResult::Verified(verified)
+            }
+            Err(error) => VolumeResult::Unknown(error.to_string(), true),
+        }
+    }
+
+    /// Classifies a volume whose latest seal is not in all replicas.
+    async fn without_seal(&self, volume: u32, known: &VolumeRecord, servers: &[Server], sealed: Sealed) -> VolumeResult {
+        if let Sealed::Partly(there, why) = sealed {
+            return VolumeResult::Unknown(why, there > 0);
+        }
+        match self.sealed(volume, servers, &known.first_seal).await {
+            // This is another volume with the same number, so the recorded one is missing.
+            Sealed::Nowhere => return VolumeResult::Missing,
+            Sealed::Partly(0, why) => return VolumeResult::Unknown(why, false),
+            Sealed::Everywhere | Sealed::Partly(..) => {}
+        }
+        match self.has_newer_seals(volume).await {
+            Ok(true) => VolumeResult::Ahead,
+            Ok(false) => VolumeResult::Behind("its latest seal is missing".to_owned(), false),
+            Err(error) => VolumeResult::Unknown(error.to_string(), true),
+        }
+    }
+
+    /// Whether a volume has a seal that no gateway of this catalog can have written yet.
+    async fn has_newer_seals(&self, volume: u32) -> Result<bool, ZoneError> {
+        let seals = self.seals_in(volume).await?;
+        let next = self.record_cache.load().await?.next_seal_number();
+        // Another gateway may be writing a seal for the next revision right now.
+        Ok(seals.iter().any(|seal| seal.number > next))
+    }
+}
+
+/// Applies a probe's result for a volume if its record has not changed since. Returns whether it did.
+pub fn apply_result(record: &mut ClusterRecord, volume: u32, found: &Verified) -> bool {
+    let declared_lost = record.declared_lost.contains(&volume);
+    let Some(known) = record.volumes.edit(volume).filter(|known| known.seal == found.known.seal && known.quarantine.is_none())
+    else {
+        return false;
+    };
+    if declared_lost {
+        return false;
+    }
+    if let Some(mark) = found.mark {
+        known.servers = names(&found.servers);
+        known.copies = found.copies;
+        known.mark = mark;
+    }
+    if let Some(seal) = found.seal {
+        known.take_seal(seal);
+    }
+    true
+}
