@@ -25,7 +25,8 @@ use cairn_catalog::{
 };
 use cairn_types::frame::{ChunkShape, FrameError, FrameKind};
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, ZoneIndex};
+use cairn_types::{BlobId, CatalogTime, ChunkId, Incarnation, SessionId, ZoneIndex};
+use cairn_zone::VolumeFinder;
 
 pub use cairn_catalog::{
     AddLocators, AddOutcome, ClearLocators, IncompletePosition, MoveLocator, PendingDeletionPosition, SessionView,
@@ -123,32 +124,6 @@ pub struct DuePage {
     pub overdue: Duration,
 }
 
-/// The position and the end of a scrub scan.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ScrubBookmark {
-    /// The last blob that was checked.
-    pub after: BlobId,
-    /// The newest session when the scan started. Blobs of later sessions are left to the next scan, because clients may write
-    /// faster than the scrub reads.
-    pub last_session: SessionId,
-}
-
-/// The note with the scrub's bookmark, format 1: a blob's session and counter, and the last session, in decimal. Any other text
-/// means that the scrub starts at the beginning.
-const SCRUB_NOTE: &str = "scrub-1";
-
-impl ScrubBookmark {
-    fn decode(text: &[u8]) -> Option<Self> {
-        let mut numbers = std::str::from_utf8(text).ok()?.split(' ').map_while(|number| number.parse().ok());
-        let after = BlobId { session: SessionId(numbers.next()?), counter: numbers.next()? };
-        Some(Self { after, last_session: SessionId(numbers.next()?) })
-    }
-
-    fn encode(self) -> Bytes {
-        format!("{} {} {}", self.after.session.0, self.after.counter, self.last_session.0).into()
-    }
-}
-
 /// The catalog operations that the replica layer uses. A page holds at most `count_max` blobs, and `from` is the `next` of the
 /// previous page.
 pub struct BlobCatalog {
@@ -162,10 +137,12 @@ pub struct BlobCatalog {
     pub lease_silence_max: Duration,
     /// The timeout of one request, so that a hung catalog cannot block a job or the heartbeat forever.
     pub deadline: Duration,
+    /// See [`cairn_zone::Zone::volume_finder`].
+    pub volume_finder: Option<VolumeFinder>,
 }
 
 impl BlobCatalog {
-    async fn call<T>(&self, request: CatalogFuture<'_, T>) -> PortResult<T> {
+    pub(crate) async fn call<T>(&self, request: CatalogFuture<'_, T>) -> PortResult<T> {
         Ok(with_timeout(self.deadline, request).await?)
     }
 
@@ -205,21 +182,33 @@ impl BlobCatalog {
         self.call(self.catalog.release_lease(ReleaseLease { name: lease, session })).await
     }
 
-    /// The scrub position that any gateway last saved, or `None` if the next scan starts from the beginning.
-    pub async fn scrub_bookmark(&self) -> PortResult<Option<ScrubBookmark>> {
-        let note = self.call(self.catalog.note(SCRUB_NOTE.to_owned())).await?;
-        Ok(note.and_then(|note| ScrubBookmark::decode(&note.text)))
+    /// The name and the holder of each lease that has not expired, and the catalog time.
+    pub async fn live_leases(&self) -> PortResult<(Vec<(String, SessionId)>, CatalogTime)> {
+        let (leases, view, now) = futures::try_join!(self.call(self.catalog.leases()), self.sessions(), self.time())?;
+        let is_live = |holder: &SessionId| {
+            view.open.iter().any(|(session, record)| session == holder && now.since(record.heartbeat) < self.lease_silence_max)
+        };
+        Ok((leases.into_iter().map(|(name, lease)| (name, lease.session)).filter(|(_, holder)| is_live(holder)).collect(), now))
     }
 
-    /// Compare-and-swap on the scrub position. Returns `false` if it is no longer `from`.
-    pub async fn move_scrub_bookmark(&self, from: Option<ScrubBookmark>, to: Option<ScrubBookmark>) -> PortResult<bool> {
-        let note = self.call(self.catalog.note(SCRUB_NOTE.to_owned())).await?;
-        let (revision, bookmark) = note.map(|note| (note.revision, ScrubBookmark::decode(&note.text))).unwrap_or_default();
-        if bookmark != from || from == to {
-            return Ok(bookmark == from);
-        }
-        let text = to.map_or_else(Bytes::new, ScrubBookmark::encode);
-        self.call(self.catalog.save_note(SaveNote { name: SCRUB_NOTE.to_owned(), revision, text })).await
+    /// The catalog time (T1).
+    pub async fn time(&self) -> PortResult<CatalogTime> {
+        self.call(self.catalog.time()).await
+    }
+
+    /// The open sessions.
+    pub async fn sessions(&self) -> PortResult<SessionView> {
+        self.call(self.catalog.sessions()).await
+    }
+
+    /// A note's revision and text. A note that does not exist has revision 0.
+    pub async fn note(&self, name: &str) -> PortResult<(u64, Bytes)> {
+        Ok(self.call(self.catalog.note(name.to_owned())).await?.map(|note| (note.revision, note.text)).unwrap_or_default())
+    }
+
+    /// Saves a note if it still has this revision, and returns whether it did.
+    pub async fn save_note(&self, name: &str, revision: u64, text: Bytes) -> PortResult<bool> {
+        self.call(self.catalog.save_note(SaveNote { name: name.to_owned(), revision, text })).await
     }
 
     /// Durably opens a session, with an ID above all earlier ones (S1).
@@ -229,7 +218,7 @@ impl BlobCatalog {
 
     /// The highest known session.
     pub async fn newest_session(&self) -> PortResult<SessionId> {
-        let view = self.call(self.catalog.sessions()).await?;
+        let view = self.sessions().await?;
         // A catalog that may have lost commits reports only the open sessions (P5).
         Ok(view.open_ids().fold(view.newest, Ord::max))
     }
@@ -291,7 +280,11 @@ impl BlobCatalog {
 
     /// Registers copies (B4) and returns one outcome per request, in order. See [`cairn_catalog::ChunkCatalog::add_locators`].
     pub async fn add_locators(&self, session: SessionId, additions: Vec<AddLocators>) -> PortResult<Vec<AddOutcome>> {
-        let request = AddLocatorsBatch { session, additions: additions.clone() };
+        // The index job has not passed this open session, so it will cover the session's own blobs (B8).
+        let of_others = additions.iter().filter(|addition| addition.blob.session != session);
+        let index_keys = of_others
+            .flat_map(|added| added.replicas.iter().filter_map(|(_, copy)| self.index_key(added.blob, added.zone, copy)));
+        let request = AddLocatorsBatch { session, index_keys: index_keys.collect(), additions: additions.clone() };
         if let Some(outcomes) = self.call_in_session(self.catalog.add_locators(request)).await? {
             return one_per_request(outcomes, additions.len());
         }
@@ -321,7 +314,8 @@ impl BlobCatalog {
     pub async fn move_locators(&self, session: SessionId, moves: Vec<MoveLocator>) -> PortResult<Vec<bool>> {
         let new: Vec<ChunkLocation> =
             moves.iter().map(|moved| ChunkLocation { chunk: moved.chunk, zone: moved.zone, replica: moved.to.clone() }).collect();
-        match self.call_in_session(self.catalog.move_locators(MoveLocatorsBatch { session, moves })).await? {
+        let index_keys = moves.iter().filter_map(|moved| self.index_key(moved.chunk.blob, moved.zone, &moved.to)).collect();
+        match self.call_in_session(self.catalog.move_locators(MoveLocatorsBatch { session, moves, index_keys })).await? {
             Some(results) => one_per_request(results, new.len()),
             // As for additions, an earlier attempt may have succeeded, and the current records decide.
             None => self.call(self.catalog.are_referenced(new)).await,
@@ -346,7 +340,7 @@ impl BlobCatalog {
         let page = self.call(self.catalog.blobs_pending_deletion(request)).await?;
         let earliest = page.blobs.iter().filter_map(|(_, record)| Some(record.pending_deletion?.due)).min();
         let overdue = match earliest {
-            Some(due) => self.call(self.catalog.time()).await?.since(due),
+            Some(due) => self.time().await?.since(due),
             None => Duration::ZERO,
         };
         Ok(DuePage { page: page.into(), overdue })

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | Keep the writer session open | [`session`] |
 //! | Find corrupt and missing copies | [`scrub`], [`quarantine`], [`audit`] |
+//! | Find the copies in a volume | [`indexer`] |
 //! | Restore three copies | [`repair`] |
 //! | Reclaim space | [`deletion`], [`collector`], [`compact`] |
 //! | Migrate to another store | [`transfer`] |
@@ -13,6 +14,7 @@ pub mod collector;
 pub mod compact;
 pub(crate) mod corruption_queue;
 pub mod deletion;
+pub mod indexer;
 pub mod quarantine;
 pub mod repair;
 pub mod scrub;

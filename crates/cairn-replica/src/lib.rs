@@ -29,6 +29,7 @@ pub mod rate_limit;
 pub mod replicator;
 pub mod runner;
 pub mod tasks;
+mod volume_index;
 mod writer_session;
 pub mod zones;
 

@@ -19,6 +19,11 @@ impl RateLimiter {
         Self { rate_per_second: rate_per_second.max(1), burst, tokens: i128::from(burst), updated: Duration::ZERO }
     }
 
+    /// Changes the rate, with a burst of one second.
+    pub fn set_rate(&mut self, rate_per_second: u64) {
+        (self.rate_per_second, self.burst) = (rate_per_second.max(1), rate_per_second);
+    }
+
     fn refill(&mut self, now: Duration) {
         let gained = now.saturating_sub(self.updated).as_nanos() * u128::from(self.rate_per_second) / 1_000_000_000;
         if gained > 0 {

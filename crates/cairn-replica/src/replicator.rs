@@ -236,6 +236,12 @@ impl Replicator {
         }
     }
 
+    /// Whether the zones keep their chunks in volumes.
+    #[must_use]
+    pub fn has_volumes(&self) -> bool {
+        self.catalog.volume_finder.is_some()
+    }
+
     /// The zones.
     #[must_use]
     pub fn zones(&self) -> &Arc<Zones> {

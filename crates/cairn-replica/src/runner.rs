@@ -12,6 +12,7 @@ mod job;
 mod lease;
 #[cfg(test)]
 mod manual;
+mod members;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -32,6 +33,7 @@ pub use job::{Job, JobError, Registration, Round};
 pub use lease::Leaseholder;
 #[cfg(test)]
 pub(crate) use manual::Manual;
+pub use members::Members;
 pub use status::{Counter, Counts, JobState, JobStatus};
 
 /// The first delay after a failed round. It doubles up to the job's interval.

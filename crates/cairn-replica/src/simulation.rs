@@ -8,6 +8,7 @@
 //! - Invariant 1: an acknowledged write is in two zones at that moment, and reads back unchanged.
 //! - Invariant 4: no referenced copy is missing or corrupt, except through an injected fault. After a quiet period, the zones
 //!   hold only referenced copies.
+//! - B8: the index by volume covers every copy behind its cursor.
 //! - Invariant 5: every blob with a missing copy is in the index. After a quiet period, no copy is missing.
 //!
 //! `CAIRN_SEED=n cargo test -p cairn-replica simulation::seeds` replays a seed. `CAIRN_SEEDS=n` sets the number of seeds, and
@@ -25,6 +26,7 @@ mod leases;
 mod link;
 mod quarantine;
 mod rate_limits;
+mod scale;
 mod sweeps;
 mod whole_reads;
 mod world;

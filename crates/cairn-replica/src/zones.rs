@@ -12,7 +12,7 @@ use bytes::Bytes;
 use cairn_metrics::{Histogram, HistogramSnapshot};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId, ZoneIndex};
-use cairn_zone::{Capabilities, Page, Placed, Zone, ZoneError};
+use cairn_zone::{Capabilities, Page, Placed, VolumeTask, Zone, ZoneError};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -510,10 +510,21 @@ impl Zones {
         self.member(zone).zone.quarantined_volumes()
     }
 
-    /// The quarantined volume that this locator points into, if any.
+    /// What must happen to the copies in a quarantined volume.
     #[must_use]
-    pub fn quarantined_volume_of(&self, zone: ZoneIndex, locator: &Locator) -> Option<u32> {
-        self.member(zone).zone.quarantined_volume_of(locator)
+    pub fn volume_task(&self, zone: ZoneIndex, volume: u32) -> VolumeTask {
+        self.member(zone).zone.volume_task(volume)
+    }
+
+    /// Retires a volume after all its copies were moved.
+    pub async fn retire_volume(&self, zone: ZoneIndex, volume: u32) -> Result<(), ZoneError> {
+        deadline(self.config.batch_deadline, self.member(zone).zone.retire_volume(volume)).await
+    }
+
+    /// The stored bytes of the largest zone that reports them.
+    pub(crate) async fn largest_size(&self) -> Option<u64> {
+        let usages = self.members.iter().map(|member| deadline(self.config.read_deadline, member.zone.usage()));
+        futures::future::join_all(usages).await.into_iter().flatten().map(|usage| usage.bytes).max()
     }
 
     /// Releases a volume from quarantine after all its copies were verified.

@@ -11,8 +11,7 @@ use cairn_catalog::{CatalogResult, ChangeStoreSetting, ListStoreSettings, SaveNo
 use cairn_replica::SessionSupervisor;
 use cairn_replica::catalog_port::with_timeout;
 use cairn_replica::data_path::probe;
-use cairn_replica::jobs::quarantine;
-pub use cairn_replica::jobs::{collector, compact, deletion, repair, scrub};
+pub use cairn_replica::jobs::{collector, compact, deletion, indexer, quarantine, repair, scrub};
 pub use cairn_replica::rate_limit::RateLimiter;
 use cairn_replica::runner::Runner;
 pub use cairn_replica::runner::{Context, Counter, Counts, Job, JobState, JobStatus, Registration, Round, catch_panic};
@@ -96,6 +95,9 @@ impl Jobs {
             jobs.start(compact::job(replicator, config.compaction.clone()));
             jobs.start(scrub::job(replicator, config.scrub.clone()));
             jobs.start(quarantine::job(replicator, config.quarantine.clone()));
+            if replicator.has_volumes() {
+                jobs.start(indexer::job(replicator, indexer::IndexerConfig::default()));
+            }
             jobs.start(reaper::job(core));
             jobs.start(trash::job(core));
             jobs.start(crate::objects::lifecycle::job(core));

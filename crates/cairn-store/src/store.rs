@@ -90,6 +90,7 @@ impl Store {
             session_silence_max: config.session_silence_max,
             lease_silence_max: config.lease_silence_max,
             deadline: config.catalog_deadline,
+            volume_finder: zones[0].volume_finder(),
         };
         let zones = Zones::new(zones, config.zones.clone());
         let replicator = Replicator::start(zones, Arc::new(adapter), config.replicator.clone());

@@ -1,9 +1,11 @@
 //! Verifies quarantined volumes, which have lost acknowledged writes (L7), and releases them once nothing is missing.
 //!
 //! The zone reports which volumes are quarantined ([`cairn_zone::Zone::quarantined_volumes`]), and the catalog knows what they
-//! should hold. A scan over all blobs reads and verifies each referenced copy in those volumes (B1). Missing and corrupt copies
-//! go to [`super::repair`], which reads them again and removes them from the record only if a good copy exists (B4). A volume is
-//! released only after a full scan has found each of its copies good or no longer referenced.
+//! should hold. A scan visits the blobs that the index by volume selects (B8), and verifies each of their copies in those volumes
+//! (B1). Missing and corrupt copies go to [`super::repair`], which reads them again and removes them from the record only if a
+//! good copy exists (B4). A volume is released only after a full scan has found each of its copies good or no longer referenced.
+//!
+//! The same scan empties volumes that were declared lost or are being drained ([`evacuate`]).
 //!
 //! # Copies that are registered late
 //!
@@ -36,6 +38,7 @@
 //!
 //! While no volume is quarantined, the job sends no requests, not even for a lease.
 
+mod evacuate;
 #[cfg(test)]
 mod tests;
 mod tracker;
@@ -45,6 +48,7 @@ use std::time::Duration;
 
 use cairn_types::frame::ChunkShape;
 use cairn_types::{Incarnation, ZoneIndex};
+use cairn_zone::VolumeTask;
 use futures::future::BoxFuture;
 
 use crate::catalog_port::{Blob, PortResult};
@@ -52,7 +56,7 @@ use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::{DisabledRule, Replicator};
 use crate::runner::{Context, Counter, Job, Registration, Round};
-use tracker::{ScanLimits, ScanResult, Tracker};
+use tracker::{ScanLimits, ScanResult, Scope, Tracker};
 
 /// Limits and timing of the scans of quarantined volumes.
 #[derive(Debug, Clone)]
@@ -78,9 +82,9 @@ pub struct QuarantineConfig {
 impl Default for QuarantineConfig {
     fn default() -> Self {
         Self {
-            bytes_per_second: 16 * 1024 * 1024,
+            bytes_per_second: 64 * 1024 * 1024,
             page: 256,
-            volumes_max: 8,
+            volumes_max: 64,
             reports_max: 1_024,
             read_timeout: Duration::from_secs(300),
             pause_min: Duration::from_secs(60),
@@ -103,8 +107,21 @@ pub const QUARANTINED_COPIES_UNREAD: Counter = Counter("quarantined_copies_unrea
 /// Volumes that were released.
 pub const VOLUMES_RELEASED: Counter = Counter("volumes_released");
 
+/// Copies in lost volumes that were removed from their records without a read.
+pub const LOST_COPIES_CLEARED: Counter = Counter("lost_copies_cleared");
+/// Stored bytes that were moved off draining servers.
+pub const BYTES_DRAINED: Counter = Counter("bytes_drained");
+
+/// A copy in a scanned volume.
+#[derive(Clone)]
+struct FoundCopy {
+    blob: Arc<Blob>,
+    ordinal: u32,
+    volume: u32,
+}
+
 /// The cost of scanning a blob record, in bytes of the rate limit.
-const SCAN_COST_BYTES: u64 = 1024;
+const SCAN_COST_BYTES: u64 = 4096;
 
 /// The job that verifies and releases quarantined volumes. It reports corrupt copies to the repair job of the same gateway.
 pub fn job(replicator: &Arc<Replicator>, config: QuarantineConfig) -> Registration {
@@ -179,11 +196,13 @@ impl Quarantine {
         if self.replicator.corruption.lock().len() >= self.config.reports_max {
             return Ok(false);
         }
-        let page = self.replicator.catalog.blobs(tracker.after(), self.config.page).await?;
+        let scope = self.scope(tracker, zone, incarnation).await?;
+        let page = self.replicator.catalog.blobs(scope.candidates.skip(tracker.after()), self.config.page).await?;
         self.context.throttle(SCAN_COST_BYTES * page.blobs.len() as u64).await;
-        let Some(referenced) = self.copies_in_volumes(tracker, zone, incarnation, &page.blobs) else { return Ok(false) };
-        for (blob, referenced) in page.blobs.iter().zip(referenced) {
-            for (ordinal, volume) in referenced {
+        let Some(found) = self.copies_in_volumes(tracker, zone, incarnation, &page.blobs) else { return Ok(false) };
+        let mut rest = self.evacuate(tracker, &scope, found).await?.into_iter().peekable();
+        for blob in &page.blobs {
+            while let Some(FoundCopy { ordinal, volume, .. }) = rest.next_if(|copy| copy.blob.id == blob.id) {
                 if tracker.reads(volume) && !self.verify_copy(tracker, zone, volume, blob, ordinal).await? {
                     return Ok(false);
                 }
@@ -199,30 +218,41 @@ impl Quarantine {
         let generation = self.replicator.catalog.generation().await?;
         self.context.add(QUARANTINE_SCANS, is_last.into());
         for volume in tracker.end(generation, self.replicator.zones.now(), &self.limits()) {
-            self.release_quarantine(tracker, zone, volume).await;
+            self.release(tracker, zone, volume, scope.drained.contains(&volume)).await;
         }
         Ok(false)
     }
 
-    /// For each blob, the ordinals and volumes of its copies in the scanned volumes. Returns `None` if the zone may have been
-    /// offline, because it then reports no quarantine.
+    /// The scope of the current scan.
+    async fn scope(&self, tracker: &mut Tracker, zone: ZoneIndex, incarnation: Incarnation) -> PortResult<Arc<Scope>> {
+        if let Some(scope) = tracker.scope() {
+            return Ok(scope);
+        }
+        let volumes = tracker.volumes();
+        let candidates = self.replicator.catalog.candidates(zone, incarnation, &volumes).await?;
+        let drained = volumes.into_iter().filter(|volume| self.replicator.zones.volume_task(zone, *volume) == VolumeTask::Drain);
+        let scope = Arc::new(Scope { candidates, drained: drained.collect() });
+        tracker.set_scope(Arc::clone(&scope));
+        Ok(scope)
+    }
+
+    /// The blobs' copies in the scanned volumes, in order. Returns `None` if the zone may have been offline, because it then
+    /// reports no quarantine.
     fn copies_in_volumes(
         &self,
         tracker: &Tracker,
         zone: ZoneIndex,
         incarnation: Incarnation,
         blobs: &[Arc<Blob>],
-    ) -> Option<Vec<Vec<(u32, u32)>>> {
-        let zones = &self.replicator.zones;
-        let of_blob = |blob: &Arc<Blob>| {
-            let referenced = blob.numbered_chunks().filter_map(|(ordinal, chunk)| {
-                let replica = chunk.replicas.get(zone.get())?.as_ref()?;
-                let volume = zones.quarantined_volume_of(zone, &replica.locator)?;
-                tracker.reads(volume).then_some((ordinal, volume))
-            });
-            referenced.collect()
-        };
-        let referenced = blobs.iter().map(of_blob).collect();
+    ) -> Option<Vec<FoundCopy>> {
+        let (zones, mut referenced) = (&self.replicator.zones, Vec::new());
+        for blob in blobs {
+            referenced.extend(blob.numbered_chunks().filter_map(|(ordinal, chunk)| {
+                let replica = chunk.replicas.get(zone.get())?.as_ref().filter(|replica| replica.incarnation == incarnation)?;
+                let volume = self.replicator.catalog.volume_of(replica)?;
+                tracker.reads(volume).then(|| FoundCopy { blob: Arc::clone(blob), ordinal, volume })
+            }));
+        }
         (zones.incarnation(zone) == Some(incarnation) && tracker.are_among(&zones.quarantined_volumes(zone)))
             .then_some(referenced)
     }
@@ -271,10 +301,13 @@ impl Quarantine {
         Ok(true)
     }
 
-    async fn release_quarantine(&self, tracker: &mut Tracker, zone: ZoneIndex, volume: u32) {
-        match self.replicator.zones.release_quarantine(zone, volume).await {
+    async fn release(&self, tracker: &mut Tracker, zone: ZoneIndex, volume: u32, is_drained: bool) {
+        let zones = &self.replicator.zones;
+        let released =
+            if is_drained { zones.retire_volume(zone, volume).await } else { zones.release_quarantine(zone, volume).await };
+        match released {
             Ok(()) => {
-                tracing::info!(%zone, volume, "verified a quarantined volume; it accepts writes again");
+                tracing::info!(%zone, volume, is_drained, "released a volume; all its referenced copies are good or were replaced");
                 self.context.advance(VOLUMES_RELEASED, 1);
                 tracker.released(volume);
             }

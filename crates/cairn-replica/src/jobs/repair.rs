@@ -4,7 +4,9 @@
 //! copy is removed from its record, or when the rebuild cursor of a zone that lost its data passes it (B2). Every copied byte is
 //! verified (B1). Every new copy is registered under this gateway's session or deleted again (B4).
 //!
-//! A copy is removed from its record only just after another copy of the chunk has been read and verified in full. A zone that
+//! All gateways share the list, and blobs with one copy come first. The holder of the lease advances the rebuild cursors.
+//!
+//! This job removes a copy from its record only just after another copy of the chunk has been read and verified in full. A zone that
 //! wrongly reports every chunk as missing therefore causes extra work but no data loss.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +30,7 @@ use crate::writer_session::WriterSession;
 /// Limits and timing of repair.
 #[derive(Debug, Clone)]
 pub struct RepairConfig {
-    /// The rate limit in stored bytes that are read for copying.
+    /// One gateway's rate limit in stored bytes that are read for copying.
     pub bytes_per_second: u64,
     /// The number of blobs that are repaired concurrently. Each holds one chunk in memory.
     pub blobs_at_once: usize,
@@ -76,6 +78,9 @@ pub const REPORTS_UNCONFIRMED: Counter = Counter("reports_unconfirmed");
 /// Distinct chunks that had no good copy at the last check. Any value above 0 needs an administrator.
 pub const CHUNKS_WITHOUT_COPY: Counter = Counter("chunks_without_copy");
 
+/// The recent rate of all gateways together, estimated from this gateway's share.
+pub const REPAIR_BYTES_PER_SECOND: Counter = Counter("repair_bytes_per_second");
+
 /// The result of checking a copy that was reported as corrupt.
 enum CheckResult {
     /// The copy is good, is no longer referenced, or has been replaced.
@@ -92,7 +97,12 @@ const LOST_MAX: usize = 16_384;
 /// The maximum number of blobs whose first sighting is remembered. Further blobs are repaired without delay.
 const FIRST_SEEN_MAX: usize = 16_384;
 
-/// The repair job. Each gateway handles its own corruption reports, and the holder of the lease repairs incomplete blobs.
+/// The time over which the rate is measured.
+const RATE_WINDOW: Duration = Duration::from_secs(10);
+/// The delay after a page that had only other gateways' blobs.
+const OTHERS_PAUSE: Duration = Duration::from_millis(50);
+
+/// The repair job. Each gateway handles its own corruption reports and its share of the incomplete blobs.
 pub fn job(replicator: &Arc<Replicator>, config: RepairConfig) -> Registration {
     let (replicator, rate) = (Arc::clone(replicator), config.bytes_per_second);
     let lost = Arc::default();
@@ -101,6 +111,9 @@ pub fn job(replicator: &Arc<Replicator>, config: RepairConfig) -> Registration {
         replicator: Arc::clone(&replicator),
         config: config.clone(),
         from: None,
+        urgent_from: None,
+        member_count: 1,
+        rate_window: (Duration::ZERO, 0),
         first_seen: BTreeMap::new(),
         lost: Arc::clone(&lost),
         lost_checked: (Duration::ZERO, None),
@@ -114,6 +127,11 @@ struct Repair {
     config: RepairConfig,
     /// The cursor in the index of incomplete blobs.
     from: Option<IncompletePosition>,
+    /// A second cursor, over the blobs that have only one copy.
+    urgent_from: Option<IncompletePosition>,
+    member_count: u64,
+    /// When the measurement of the rate began, and [`BYTES_REPAIRED`] at that time.
+    rate_window: (Duration, u64),
     /// When each recent incomplete blob was first seen.
     first_seen: BTreeMap<BlobId, Duration>,
     /// Corrupt copies of chunks that have no other readable copy. They outlive a panic, as their counter does.
@@ -130,7 +148,10 @@ pub fn zones_to_fill(chunk: &ChunkRecord, incarnations: &Incarnations, available
 
 impl Job for Repair {
     fn round(&mut self) -> Round<'_> {
-        Box::pin(async { Ok(self.repair_page().await?) })
+        Box::pin(async {
+            self.measure_rate();
+            Ok(self.repair_page().await?)
+        })
     }
 }
 
@@ -144,33 +165,65 @@ impl Repair {
         };
         let more_reports = self.handle_reports(&session).await?;
         self.recheck_lost(&session).await?;
-        if !self.context.has_lease().await? {
-            return Ok(more_reports);
-        }
-        let rebuilding = self.replicator.catalog.advance_rebuilds(self.config.page).await?;
+        let rebuilding = self.context.has_lease().await? && self.replicator.catalog.advance_rebuilds(self.config.page).await?;
         let available = self.available(&incarnations);
         if available.is_empty() {
             return Ok(more_reports || rebuilding);
         }
+        // A long pass over one zone's missing copies must not delay a blob that lacks another zone too.
+        if let Some(IncompletePosition { missing, .. }) = self.from.filter(|from| from.missing.len() == 1) {
+            let others = ZoneSet::ALL.difference(missing);
+            let mut page = self.replicator.catalog.incomplete(others, self.urgent_from.take(), self.config.page).await?;
+            page.blobs.retain(|blob| blob.content.missing(&incarnations).len() > 1);
+            self.urgent_from = page.next.filter(|_| !page.blobs.is_empty());
+            if self.repair_share(page.blobs, &session, &incarnations).await? > 0 {
+                return Ok(true);
+            }
+        }
         let page = self.replicator.catalog.incomplete(available, self.from.take(), self.config.page).await?;
-        let now = self.replicator.zones.now();
-        let ready: Vec<Arc<Blob>> = page.blobs.into_iter().filter(|blob| self.is_settled(blob.id, now)).collect();
-        let made: u64 = stream::iter(ready)
-            .map(|blob| {
-                let (job, session) = (&*self, &session);
-                async move { job.repair_blob(&blob, session, &incarnations, available).await }
-            })
-            .buffer_unordered(self.config.blobs_at_once.max(1))
-            .fold(0, |sum, made| async move { sum + made })
-            .await;
+        let made = self.repair_share(page.blobs, &session, &incarnations).await?;
         let more_pages = page.next.is_some();
         if !more_pages {
             // Forget old sightings. Those blobs have usually been repaired, and any others wait once more.
-            let forget_before = now.saturating_sub(self.config.settle * 16);
+            let forget_before = self.replicator.zones.now().saturating_sub(self.config.settle * 16);
             self.first_seen.retain(|_, seen| *seen >= forget_before);
+        } else if made == 0 && self.member_count > 1 {
+            self.context.sleep(OTHERS_PAUSE).await;
         }
         self.from = page.next;
         Ok(more_reports || rebuilding || more_pages || made > 0)
+    }
+
+    /// Repairs this gateway's share of the blobs, those with the fewest copies first. Returns the number of new copies.
+    async fn repair_share(
+        &mut self,
+        mut blobs: Vec<Arc<Blob>>,
+        session: &Arc<WriterSession>,
+        incarnations: &Incarnations,
+    ) -> PortResult<u64> {
+        let (now, available) = (self.replicator.zones.now(), self.available(incarnations));
+        blobs.retain(|blob| self.is_settled(blob.id, now));
+        if blobs.is_empty() {
+            return Ok(0);
+        }
+        let members = self.context.members().await?;
+        self.member_count = members.count();
+        blobs.retain(|blob| members.owns(blob.id));
+        blobs.sort_by_cached_key(|blob| blob.content.chunks.iter().map(|chunk| chunk.present(incarnations).len()).min());
+        let job = &*self;
+        let repairs =
+            stream::iter(blobs).map(|blob| async move { job.repair_blob(&blob, session, incarnations, available).await });
+        Ok(repairs.buffer_unordered(self.config.blobs_at_once.max(1)).fold(0, |sum, made| async move { sum + made }).await)
+    }
+
+    fn measure_rate(&mut self) {
+        let (now, (since, before)) = (self.replicator.zones.now(), self.rate_window);
+        let elapsed = now.saturating_sub(since);
+        if elapsed >= RATE_WINDOW {
+            let bytes = self.context.status().counts[BYTES_REPAIRED];
+            self.context.set(REPAIR_BYTES_PER_SECOND, (bytes - before) * self.member_count / elapsed.as_secs());
+            self.rate_window = (now, bytes);
+        }
     }
 
     /// The zones that can accept copies: online, healthy, and in the incarnation that the catalog knows.

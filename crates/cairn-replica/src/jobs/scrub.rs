@@ -1,13 +1,14 @@
 //! Periodically reads all data, to find silent corruption while the other copies are still good (B1).
 //!
-//! The scrub scans all blobs and verifies each chunk's stored frames in each zone, at a rate that leaves capacity for clients. It
-//! reports corrupt copies to the repair job. Copies in an unavailable zone are checked soon after the zone returns, without
-//! waiting for the next scan.
+//! The scrub scans all blobs and verifies each chunk's stored frames in each zone, at the rate that keeps its period. It reports
+//! corrupt copies to the repair job. Copies in an unavailable zone are checked soon after the zone returns, without waiting for
+//! the next scan.
 //!
-//! A scan can take weeks, so its position is saved in the catalog and it resumes after a restart or on another gateway. The list
-//! of skipped copies is not saved, and those copies then wait for the next scan. An offline zone must not hold up the scan of the
-//! other two.
+//! All gateways share a scan through its [`plan`] in the catalog. Each claims about a minute of work at a time, in its own zone
+//! and in the zones that have no gateway. A scan therefore survives restarts. The list of skipped copies is not saved, and those
+//! copies then wait for the next scan. An offline zone must not hold up the scan of the other two.
 
+mod plan;
 mod skipped;
 #[cfg(test)]
 mod tests;
@@ -15,21 +16,30 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_types::frame::ChunkShape;
+use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BlobId, SessionId, ZoneIndex};
 use futures::future::BoxFuture;
+use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
 
-use crate::catalog_port::{Blob, PortResult, ScrubBookmark, ZoneSet};
+use crate::catalog_port::{Blob, PortResult, ZoneSet};
 use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
+use crate::rate_limit::RateLimiter;
 use crate::replicator::Replicator;
 use crate::runner::{Context, Counter, Job, Registration, Round};
+pub use plan::RATE_MIN;
+use plan::{BOOKMARK_NOTE, Claim, PLAN_NOTE, Plan, Scan};
 use skipped::{BlobRange, Skipped};
 
 /// Limits and timing of the scrub.
 #[derive(Debug, Clone)]
 pub struct ScrubConfig {
-    /// The rate limit in stored bytes, for all zones together.
-    pub bytes_per_second: u64,
+    /// The time in which every copy should be read once, including the pause.
+    pub period: Duration,
+    /// A fixed rate in stored bytes, for all zones and gateways together. By default the rate follows from the period.
+    pub bytes_per_second: Option<u64>,
     /// Blobs per page.
     pub page: usize,
     /// The delay between scans.
@@ -38,7 +48,7 @@ pub struct ScrubConfig {
 
 impl Default for ScrubConfig {
     fn default() -> Self {
-        Self { bytes_per_second: 16 * 1024 * 1024, page: 64, pause: Duration::from_secs(24 * 3_600) }
+        Self { period: Duration::from_hours(30 * 24), bytes_per_second: None, page: 256, pause: Duration::from_hours(24) }
     }
 }
 
@@ -54,62 +64,74 @@ pub const COPIES_CORRUPT: Counter = Counter("copies_corrupt");
 pub const COPIES_SKIPPED: Counter = Counter("copies_skipped");
 /// Stored bytes that were read.
 pub const BYTES_SCRUBBED: Counter = Counter("bytes_scrubbed");
+/// The configured period.
+pub const SCRUB_PERIOD_SECONDS: Counter = Counter("scrub_period_seconds");
+/// The expected time from the start of one scan to the start of the next.
+pub const SCRUB_ESTIMATE_SECONDS: Counter = Counter("scrub_estimate_seconds");
 
 /// How long the first scan waits for zones that are still opening.
 const OPENING_MAX: Duration = Duration::from_secs(60);
 /// The polling interval during that wait.
 const OPENING_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The interval of checks for the lease, and for the return of a zone whose copies were skipped.
+/// The interval of checks for other gateways' claims, and for the return of a zone whose copies were skipped.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// The interval at which the position is saved.
-const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+/// The work of one claim, which a crash repeats.
+const CLAIM_SECONDS: u64 = 60;
+/// The most blobs in a claim, whose records are held in memory.
+const CLAIM_BLOBS_MAX: usize = 4_096;
+/// How long the size of the zones is cached.
+const SIZE_AGE_MAX: Duration = Duration::from_secs(60);
+/// The rate that one read at a time is expected to reach, even with small chunks.
+const RATE_PER_READ: u64 = 8 << 20;
+/// The most concurrent reads. Each holds one chunk in memory.
+const READS_MAX: usize = 32;
 
-/// A running scan.
-#[derive(Clone, Copy)]
-struct Scan {
-    /// See [`ScrubBookmark::last_session`].
-    last_session: SessionId,
-    /// The last blob that was checked.
-    after: Option<BlobId>,
-    /// The position that is saved in the catalog.
-    saved: Option<ScrubBookmark>,
-    saved_at: Duration,
-}
-
-/// The scrub job, which resumes from the saved position.
+/// The scrub job, which continues the saved scan.
 pub fn job(replicator: &Arc<Replicator>, config: ScrubConfig) -> Registration {
-    let (replicator, rate) = (Arc::clone(replicator), config.bytes_per_second);
+    let (replicator, rate) = (Arc::clone(replicator), config.rate(0));
     let registration = Registration::new("scrub", POLL_INTERVAL, move |context| Scrub {
         context,
         replicator: Arc::clone(&replicator),
         config: config.clone(),
-        has_started: false,
+        has_waited: false,
+        has_scanned: false,
         next_scan: None,
-        scan: None,
+        done: None,
+        stored_bytes: None,
+        rate,
+        limiter: Mutex::new(RateLimiter::new(rate, rate)),
         skipped: Skipped::default(),
     });
-    registration.lease("scrub").rate_limit(rate, rate).progress(BLOBS_CHECKED).pausable()
+    registration.lease("scrub").progress(BLOBS_CHECKED).pausable()
 }
 
 struct Scrub {
     context: Arc<Context>,
     replicator: Arc<Replicator>,
     config: ScrubConfig,
-    has_started: bool,
+    /// Whether the job has waited for the zones to open.
+    has_waited: bool,
+    /// Whether it has taken part in a scan.
+    has_scanned: bool,
     /// When the next scan starts, if the job is between scans.
     next_scan: Option<Duration>,
-    /// `None` between scans and while another gateway holds the lease.
-    scan: Option<Scan>,
+    /// A claim that this gateway has scrubbed, and that is still in the plan.
+    done: Option<Claim>,
+    /// The stored bytes of all zones, and when they were counted.
+    stored_bytes: Option<(u64, Duration)>,
+    /// This gateway's bytes per second.
+    rate: u64,
+    limiter: Mutex<RateLimiter>,
     skipped: Skipped,
 }
 
 impl Job for Scrub {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
-            if !self.has_started && self.context.unless_stopped(self.wait_for_zones()).await.is_none() {
+            if !self.has_waited && self.context.unless_stopped(self.wait_for_zones()).await.is_none() {
                 return Ok(false);
             }
-            self.has_started = true;
+            self.has_waited = true;
             if self.scrub_skipped().await? {
                 return Ok(true);
             }
@@ -117,13 +139,9 @@ impl Job for Scrub {
             if self.next_scan.is_some() {
                 return Ok(false);
             }
-            if !self.context.has_lease().await? {
-                self.scan = None;
-                return Ok(false);
-            }
-            let continues = self.scrub_page().await?;
-            self.next_scan = (!continues).then(|| self.replicator.zones.now() + self.config.pause);
-            Ok(continues)
+            // The lease only selects the gateway whose status administrators see.
+            self.context.has_lease().await?;
+            Ok(self.scrub_next_claim().await?)
         })
     }
 
@@ -157,7 +175,7 @@ impl Scrub {
         let page = self.replicator.catalog.blobs(range.after, self.config.page).await?;
         let mut before = range.after;
         for blob in page.blobs.iter().take_while(|blob| blob.id <= range.last) {
-            self.scrub_blob(blob, before, [zone].into_iter().collect()).await;
+            self.scrub_blobs(std::slice::from_ref(blob), before, ZoneSet::EMPTY.with(zone)).await;
             if self.context.should_stop() {
                 return Ok(true);
             }
@@ -173,99 +191,166 @@ impl Scrub {
         Ok(true)
     }
 
-    /// Scrubs one page. Returns whether the scan continues.
-    async fn scrub_page(&mut self) -> PortResult<bool> {
+    /// In one commit, gives up the last claim and takes the next. Then scrubs it. Returns whether more work is ready.
+    async fn scrub_next_claim(&mut self) -> PortResult<bool> {
+        let catalog = Arc::clone(&self.replicator.catalog);
+        let Some(session) = self.replicator.session().map(|session| session.id()) else { return Ok(false) };
         self.replicator.refresh_incarnations().await?;
-        let Scan { last_session, after, .. } = self.scan().await?;
-        let page = self.replicator.catalog.blobs(after, self.config.page).await?;
-        let mut before = after;
-        for blob in page.blobs.iter().take_while(|blob| blob.id.session <= last_session) {
-            self.scrub_blob(blob, before, ZoneIndex::ALL.into_iter().collect()).await;
-            if self.context.should_stop() {
-                return Ok(true);
+        let stored_bytes = self.stored_bytes().await;
+        let ((revision, text), now) = futures::try_join!(catalog.note(PLAN_NOTE), catalog.time())?;
+        let saved: Plan = serde_json::from_slice(&text).unwrap_or_default();
+        self.context.set(SCRUB_PERIOD_SECONDS, self.config.period.as_secs());
+        self.context.set(SCRUB_ESTIMATE_SECONDS, saved.estimate(now, &self.config, stored_bytes).as_secs());
+        let mut plan = saved.clone();
+        if plan.scan.is_none() {
+            // The only gateway of a store scans after each start, because its disks may have been changed.
+            let delay = plan.delay(now, self.config.pause);
+            if !delay.is_zero() && (self.has_scanned || catalog.is_shared()) {
+                self.next_scan = Some(self.replicator.zones.now() + delay);
+                return Ok(false);
             }
+            let scan = plan.scan.insert(Scan::new(now, catalog.newest_session().await?, stored_bytes));
+            if revision == 0 {
+                scan.resume(&catalog.note(BOOKMARK_NOTE).await?.1);
+            }
+        }
+        let Some(scan) = &mut plan.scan else { return Ok(false) };
+        // Another gateway may have taken the claim meanwhile, because this one has rotated its session.
+        scan.claims.retain(|claim| self.done.is_none_or(|done| (done.zones(), done.range) != (claim.zones(), claim.range)));
+        let members = self.context.members().await?;
+        let share = |zone| self.config.rate(stored_bytes) / members.count_in(zone);
+        self.rate = members.own_zones().iter().map(share).sum::<u64>() / ZONE_COUNT as u64;
+        self.limiter.lock().set_rate(self.rate);
+        let claimed = self.claim(scan, session, members.own_zones()).await?;
+        let has_more = scan.next(members.own_zones()).is_some();
+        let is_finished = plan.finish(now);
+        if plan != saved && !catalog.save_note(PLAN_NOTE, revision, serde_json::to_vec(&plan).unwrap_or_default().into()).await? {
+            return Ok(true);
+        }
+        (self.done, self.has_scanned) = (None, true);
+        self.context.advance(SCRUB_SCANS, is_finished.into());
+        let Some((claim, blobs)) = claimed else { return Ok(has_more) };
+        self.scrub_blobs(&blobs, claim.range.after, claim.zones()).await;
+        if !self.context.should_stop() {
+            self.context.advance(BLOBS_CHECKED, blobs.len() as u64);
+            self.done = Some(claim);
+        }
+        Ok(true)
+    }
+
+    /// The last known size of all zones. A zone that does not respond is as large as the others.
+    async fn stored_bytes(&mut self) -> u64 {
+        let zones = &self.replicator.zones;
+        if self.stored_bytes.is_none_or(|(_, at)| zones.now() >= at + SIZE_AGE_MAX) {
+            let counted = zones.largest_size().await.map(|bytes| bytes.saturating_mul(ZONE_COUNT as u64));
+            self.stored_bytes = counted.or(self.stored_bytes.map(|(bytes, _)| bytes)).map(|bytes| (bytes, zones.now()));
+        }
+        self.stored_bytes.map_or(0, |(bytes, _)| bytes)
+    }
+
+    /// Takes a claim that no gateway is working on, or else a new one. Returns it with its blobs.
+    async fn claim(&self, scan: &mut Scan, session: SessionId, zones: ZoneSet) -> PortResult<Option<(Claim, Vec<Arc<Blob>>)>> {
+        let catalog = &self.replicator.catalog;
+        let others: Vec<SessionId> = if catalog.is_shared() && !scan.claims.is_empty() {
+            catalog.sessions().await?.open_ids().collect()
+        } else {
+            Vec::new()
+        };
+        let is_left = |claim: &&mut Claim| {
+            (claim.session == session || !others.contains(&claim.session)) && claim.zones().intersects(zones)
+        };
+        if let Some(claim) = scan.claims.iter_mut().find(is_left) {
+            claim.session = session;
+            let (blobs, _) = self.blobs_while(claim.range.after, |blob| blob.id <= claim.range.last).await?;
+            return Ok(Some((*claim, blobs)));
+        }
+        let Some((zones, after)) = scan.next(zones) else { return Ok(None) };
+        let (mut bytes, mut count, mut is_last) = (0, 0, false);
+        let fits = |blob: &Blob| {
+            is_last = blob.id.session > scan.last_session;
+            let fits = !is_last && count < CLAIM_BLOBS_MAX && bytes <= self.rate.saturating_mul(CLAIM_SECONDS);
+            if fits {
+                (bytes, count) = (bytes + blob.content.length() * zones.len() as u64, count + 1);
+            }
+            fits
+        };
+        let (blobs, is_end) = self.blobs_while(after, fits).await?;
+        let claim = scan.claim(session, (zones, after), blobs.last().map(|blob| blob.id), is_end || is_last, bytes);
+        Ok(claim.map(|claim| (claim, blobs)))
+    }
+
+    /// The blobs after a position, up to the first that is not `wanted`. Also returns whether there is no such blob.
+    async fn blobs_while(
+        &self,
+        mut after: Option<BlobId>,
+        mut wanted: impl FnMut(&Blob) -> bool,
+    ) -> PortResult<(Vec<Arc<Blob>>, bool)> {
+        let mut blobs = Vec::new();
+        loop {
+            let page = self.replicator.catalog.blobs(after, self.config.page).await?;
+            for blob in page.blobs {
+                if !wanted(&blob) {
+                    return Ok((blobs, false));
+                }
+                blobs.push(blob);
+            }
+            if page.next.is_none() {
+                return Ok((blobs, true));
+            }
+            after = page.next;
+        }
+    }
+
+    /// Scrubs the copies of consecutive blobs in these zones. `before` is the blob that precedes them.
+    async fn scrub_blobs(&mut self, blobs: &[Arc<Blob>], mut before: Option<BlobId>, among: ZoneSet) {
+        let mut copies = Vec::new();
+        for (index, blob) in blobs.iter().enumerate() {
+            copies.extend(
+                blob.numbered_chunks().flat_map(|(ordinal, _)| among.iter().map(move |zone| (index, before, ordinal, zone))),
+            );
             before = Some(blob.id);
-            if !self.passed(blob.id).await {
-                return Ok(true);
-            }
         }
-        if page.next.is_some() && page.blobs.last().is_some_and(|blob| blob.id.session <= last_session) {
-            return Ok(true);
+        let job = &*self;
+        let scrub = |(index, before, ordinal, zone): (usize, Option<BlobId>, u32, ZoneIndex)| async move {
+            (!job.scrub_copy(&blobs[index], ordinal, zone).await).then_some((zone, before, blobs[index].id))
+        };
+        let reads = usize::try_from(self.rate / RATE_PER_READ).unwrap_or(READS_MAX).clamp(1, READS_MAX);
+        let skipped: Vec<_> = stream::iter(copies).map(scrub).buffer_unordered(reads).collect().await;
+        for (zone, before, blob) in skipped.into_iter().flatten() {
+            self.skipped.skip(zone, before, blob);
         }
-        let from = self.scan.take().and_then(|scan| scan.saved);
-        if !self.replicator.catalog.move_scrub_bookmark(from, None).await? {
-            return Ok(true);
-        }
-        self.context.advance(SCRUB_SCANS, 1);
-        Ok(false)
     }
 
-    /// Advances the scan past this blob. Returns whether this gateway still owns the scan.
-    async fn passed(&mut self, blob: BlobId) -> bool {
-        self.context.advance(BLOBS_CHECKED, 1);
-        self.scan = self.scan.map(|scan| Scan { after: Some(blob), ..scan });
-        let now = self.replicator.zones.now();
-        let Some(scan) = self.scan.filter(|scan| now >= scan.saved_at + SAVE_INTERVAL) else { return true };
-        let saved = Some(ScrubBookmark { after: blob, last_session: scan.last_session });
-        self.scan = match self.replicator.catalog.move_scrub_bookmark(scan.saved, saved).await {
-            Ok(is_moved) => is_moved.then_some(Scan { saved, saved_at: now, ..scan }),
+    /// Scrubs a chunk's copy in one zone. Returns `false` if it should be read again when the zone is back.
+    async fn scrub_copy(&self, blob: &Blob, ordinal: u32, zone: ZoneIndex) -> bool {
+        let zones = &self.replicator.zones;
+        let Some(chunk) = blob.chunk(ordinal).filter(|_| !self.context.should_stop()) else { return true };
+        let Some(replica) = chunk.replica(zone, &self.replicator.incarnations()) else { return true };
+        let bytes = blob.shape(chunk).map_or(0, ChunkShape::stored_length);
+        let delay = self.limiter.lock().take(zones.now(), bytes);
+        self.context.sleep(delay).await;
+        if self.context.should_stop() {
+            return true;
+        }
+        match copy::read_stored(zones, zone, replica, blob, ordinal, chunk).await {
+            Ok(_) => {
+                self.context.advance(COPIES_GOOD, 1);
+                self.context.add(BYTES_SCRUBBED, bytes);
+            }
+            Err(CopyError::Corrupt(_)) => {
+                let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
+                let report = CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
+                // The record may be minutes old. The repair job also checks again.
+                if self.replicator.report_corruption_unless_moved(report).await {
+                    self.context.advance(COPIES_CORRUPT, 1);
+                }
+            }
             Err(error) => {
-                self.context.record_error(format_args!("cannot save the position: {error}"));
-                Some(Scan { saved_at: now, ..scan })
-            }
-        };
-        self.scan.is_some()
-    }
-
-    /// The current scan. Without one, it resumes the saved scan or starts a new one.
-    async fn scan(&mut self) -> PortResult<Scan> {
-        if let Some(scan) = self.scan {
-            return Ok(scan);
-        }
-        let saved = self.replicator.catalog.scrub_bookmark().await?;
-        let last_session = match saved {
-            Some(bookmark) => bookmark.last_session,
-            None => self.replicator.catalog.newest_session().await?,
-        };
-        let after = saved.map(|bookmark| bookmark.after);
-        Ok(*self.scan.insert(Scan { last_session, after, saved, saved_at: self.replicator.zones.now() }))
-    }
-
-    /// Scrubs a blob's copies in these zones. `before` is the preceding blob.
-    async fn scrub_blob(&mut self, blob: &Blob, before: Option<BlobId>, among: ZoneSet) {
-        let incarnations = self.replicator.incarnations();
-        for (ordinal, chunk) in blob.numbered_chunks() {
-            for zone in among.iter() {
-                let Some(replica) = chunk.replica(zone, &incarnations) else {
-                    continue;
-                };
-                let bytes = blob.shape(chunk).map_or(0, cairn_types::frame::ChunkShape::stored_length);
-                self.context.throttle(bytes).await;
-                if self.context.should_stop() {
-                    return;
-                }
-                match copy::read_stored(&self.replicator.zones, zone, replica, blob, ordinal, chunk).await {
-                    Ok(_) => {
-                        self.context.advance(COPIES_GOOD, 1);
-                        self.context.add(BYTES_SCRUBBED, bytes);
-                    }
-                    Err(CopyError::Corrupt(_)) => {
-                        let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
-                        let report = CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
-                        // The page may be minutes old. The repair job also checks again.
-                        if self.replicator.report_corruption_unless_moved(report).await {
-                            self.context.advance(COPIES_CORRUPT, 1);
-                        }
-                    }
-                    Err(error) => {
-                        self.context.advance(COPIES_SKIPPED, 1);
-                        // An unreadable record is not the zone's fault, so a retry would not help.
-                        if matches!(error, CopyError::Unavailable(_)) {
-                            self.skipped.skip(zone, before, blob.id);
-                        }
-                    }
-                }
+                self.context.advance(COPIES_SKIPPED, 1);
+                // An unreadable record is not the zone's fault, so a retry would not help.
+                return !matches!(error, CopyError::Unavailable(_));
             }
         }
+        true
     }
 }

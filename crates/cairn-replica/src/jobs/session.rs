@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_types::{SessionId, ZoneIndex};
+use cairn_zone::VolumeTask;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -57,8 +58,8 @@ struct State {
     must_close_earlier_sessions: bool,
     current: Option<HeldSession>,
     replaced: Vec<HeldSession>,
-    /// The quarantined volumes, and when each was first seen.
-    quarantined_volumes: BTreeMap<(ZoneIndex, u32), Instant>,
+    /// The quarantined volumes with their tasks, and when each was first seen. A new task waits for new sessions too.
+    quarantined_volumes: BTreeMap<(ZoneIndex, u32, VolumeTask), Instant>,
 }
 
 /// Opens, renews and rotates the session of one gateway.
@@ -175,9 +176,9 @@ impl SessionSupervisor {
         let mut state = self.state.lock();
         let State { current, quarantined_volumes, .. } = &mut *state;
         let zones = &self.replicator.zones;
-        let quarantined = ZoneIndex::ALL
-            .into_iter()
-            .flat_map(|zone| zones.quarantined_volumes(zone).into_iter().map(move |volume| (zone, volume)));
+        let quarantined = ZoneIndex::ALL.into_iter().flat_map(|zone| {
+            zones.quarantined_volumes(zone).into_iter().map(move |volume| (zone, volume, zones.volume_task(zone, volume)))
+        });
         *quarantined_volumes =
             quarantined.map(|volume| (volume, quarantined_volumes.get(&volume).copied().unwrap_or_else(Instant::now))).collect();
         let Some(kept) = current else { return true };

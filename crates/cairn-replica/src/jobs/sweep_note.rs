@@ -6,11 +6,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::SaveNote;
 use cairn_types::Incarnation;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog_port::{BlobCatalog, PerZone, PortResult, with_timeout};
+use crate::catalog_port::{BlobCatalog, PerZone, PortResult};
 use crate::jobs::sweep_plan::SweepHistory;
 
 /// Format 1: [`Progress`] in JSON. Any other text means that nothing has been swept.
@@ -53,8 +52,7 @@ pub struct SweepNote {
 impl SweepNote {
     /// Returns the saved progress, unless this collector has already read it or saved it itself.
     pub async fn load_if_changed(&mut self, port: &BlobCatalog) -> PortResult<Option<Progress>> {
-        let note = with_timeout(port.deadline, port.catalog.note(NOTE.to_owned())).await?;
-        let found = note.map(|note| (note.revision, note.text)).unwrap_or_default();
+        let found = port.note(NOTE).await?;
         let progress = (self.known.as_ref() != Some(&found)).then(|| serde_json::from_slice(&found.1).unwrap_or_default());
         self.known = Some(found);
         Ok(progress)
@@ -64,8 +62,7 @@ impl SweepNote {
     pub async fn save(&mut self, port: &BlobCatalog, progress: &Progress) -> PortResult<()> {
         let text = Bytes::from(serde_json::to_vec(progress).unwrap_or_default());
         let Some(known) = self.known.as_mut().filter(|(_, saved)| *saved != text) else { return Ok(()) };
-        let request = SaveNote { name: NOTE.to_owned(), revision: known.0, text: text.clone() };
-        if with_timeout(port.deadline, port.catalog.save_note(request)).await? {
+        if port.save_note(NOTE, known.0, text.clone()).await? {
             *known = (known.0 + 1, text);
         }
         Ok(())

@@ -11,8 +11,9 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::lease::{Lease, LeaseName, Leaseholder};
+use super::members::{Members, Membership};
 use super::status::{Counter, Counts, JobState, JobStatus};
-use crate::catalog_port::PortResult;
+use crate::catalog_port::{PortError, PortResult};
 use crate::rate_limit::RateLimiter;
 
 /// An error that repeats is logged once in this interval.
@@ -39,6 +40,7 @@ pub struct Context {
     pub(super) settings: Settings,
     pub(super) zone: Option<ZoneIndex>,
     lease: Option<Lease>,
+    membership: Membership,
     leaseholder: Arc<OnceLock<Leaseholder>>,
     pub(super) control: Mutex<Control>,
     control_changed: Notify,
@@ -69,14 +71,20 @@ struct Activity {
 impl Context {
     pub(super) fn new(settings: Settings, zone: Option<ZoneIndex>, leaseholder: Arc<OnceLock<Leaseholder>>) -> Self {
         let lease = settings.lease.map(|name| Lease::new(name, zone));
-        let (control, activity) = (Mutex::default(), Mutex::default());
-        Self { settings, zone, lease, leaseholder, control, control_changed: Notify::new(), activity }
+        let (membership, control, activity) = Default::default();
+        Self { settings, zone, lease, membership, leaseholder, control, control_changed: Notify::new(), activity }
     }
 
     /// Whether this gateway runs the job for all gateways. Acquires or confirms the lease if necessary.
     pub async fn has_lease(&self) -> PortResult<bool> {
         let (Some(lease), Some(holder)) = (&self.lease, self.leaseholder.get()) else { return Ok(false) };
         lease.hold(holder).await
+    }
+
+    /// The gateways that share the job's work. This gateway becomes one of them.
+    pub async fn members(&self) -> PortResult<Members> {
+        let holder = self.leaseholder.get().ok_or_else(|| PortError("the store is not open".to_owned()))?;
+        self.membership.members(self.settings.name, holder).await
     }
 
     /// Leaves the job to the other gateways.

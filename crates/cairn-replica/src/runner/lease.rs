@@ -18,7 +18,7 @@ use crate::catalog_port::{BlobCatalog, PortResult};
 use crate::writer_session::WriterSession;
 
 /// The interval between lease checks, whether or not the lease is held.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a remote gateway leaves a zone's job to local gateways.
 const LOCAL_PRIORITY: Duration = Duration::from_secs(30);

@@ -90,6 +90,7 @@ impl SimCatalog {
 
     pub fn with_limits(seed: u64, limits: Limits) -> Arc<Self> {
         let state = Arc::new(InMemoryCatalog::in_memory(limits, Arc::new(SimClock::new())));
+        immediately(state.raise_format(cairn_types::StoreFormat::CURRENT));
         let tenant = immediately(state.create_tenant(CreateTenant { name: "default".parse().unwrap(), uid: None })).id;
         let owner = AccountId([1; 32]);
         immediately(state.create_account(CreateAccount { id: owner, tenant, name: String::new() }));
@@ -121,6 +122,7 @@ impl SimCatalog {
             lease_silence_max: SESSION_TIMEOUT,
             // A timeout would cancel a delayed request, which a real network may still deliver after its session has closed (B4).
             deadline: Duration::from_hours(1),
+            volume_finder: Some(|locator| Some(super::zone::volume_of(super::zone::parse(locator).1))),
         })
     }
 
@@ -228,6 +230,21 @@ impl SimCatalog {
 
     pub fn sessions(&self) -> SessionView {
         immediately(self.state.sessions())
+    }
+
+    /// The last indexed blob, and the keys of the index by volume.
+    pub fn volume_index(&self) -> (Option<BlobId>, std::collections::BTreeSet<bytes::Bytes>) {
+        let (mut keys, mut from) = (std::collections::BTreeSet::new(), bytes::Bytes::new());
+        loop {
+            let name = cairn_catalog::VOLUME_INDEX_NOTE.to_owned();
+            let request = cairn_catalog::ListNoteEntries { name, prefix: bytes::Bytes::new(), from, limit: u32::MAX };
+            let found = immediately(self.state.note_entries(request));
+            keys.extend(found.page.entries.iter().map(|(key, _)| key.clone()));
+            match keys.last().filter(|_| found.page.is_truncated) {
+                Some(last) => from = [last, &[0][..]].concat().into(),
+                None => return (crate::volume_index::Progress::of(&found).indexed, keys),
+            }
+        }
     }
 
     pub fn has_leases(&self) -> bool {

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::Limits;
-use cairn_catalog::prelude::*;
 use cairn_testkit::catalog_conformance::replica;
 use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, ZoneIndex};
 
 use super::catalog::SimCatalog;
-use crate::catalog_port::{AddLocators, AddOutcome, BlobCatalog, BlobContent, ChunkRecord, Layout, ScrubBookmark, ZoneSet};
+use crate::catalog_port::{AddLocators, AddOutcome, BlobCatalog, BlobContent, ChunkRecord, Layout, ZoneSet};
 
 fn open() -> (Arc<SimCatalog>, BlobCatalog) {
     let catalog = SimCatalog::with_limits(0, Limits { garbage_grace: Duration::from_secs(60), ..Limits::default() });
@@ -19,6 +18,7 @@ fn open() -> (Arc<SimCatalog>, BlobCatalog) {
         session_silence_max: Duration::from_secs(30),
         lease_silence_max: Duration::from_secs(10),
         deadline: Duration::from_secs(10),
+        volume_finder: None,
     };
     (catalog, port)
 }
@@ -153,18 +153,4 @@ async fn rebuilding_continues_until_every_cursor_is_gone() {
     }
     assert!((4..=5).contains(&rounds), "{rounds}");
     assert_eq!(port.incomplete(ZoneSet::ALL, None, 100).await.unwrap().blobs.len(), 10);
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_bookmark_of_the_scrub_is_kept_in_the_catalog() {
-    let (catalog, port) = open();
-    assert_eq!(port.scrub_bookmark().await.unwrap(), None);
-    let bookmark = ScrubBookmark { after: BlobId { session: SessionId(7), counter: 12 }, last_session: SessionId(9) };
-    for (before, after, text) in [(None, Some(bookmark), "7 12 9"), (Some(bookmark), None, "")] {
-        assert!(port.move_scrub_bookmark(before, after).await.unwrap());
-        let late = Some(ScrubBookmark { last_session: SessionId(8), ..bookmark });
-        assert!(!port.move_scrub_bookmark(before, late).await.unwrap(), "a stale gateway cannot move the bookmark");
-        assert_eq!(port.scrub_bookmark().await.unwrap(), after);
-        assert_eq!(catalog.state.note("scrub-1".to_owned()).await.unwrap().unwrap().text, text);
-    }
 }

@@ -12,6 +12,7 @@ use cairn_types::{BlobId, Locator, ZoneIndex};
 use super::catalog::SimCatalog;
 use super::zone::{SimZone, parse, volume_of};
 use crate::catalog_port::Blob;
+use crate::volume_index::key;
 
 /// Whether an object must exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,6 +150,9 @@ pub(super) fn check(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &mut Led
             ledger.problem(format!("blob {id:?} lacks a copy and is not in the index"));
         }
     }
+    for id in unindexed_blobs(catalog) {
+        ledger.problem(format!("blob {id:?} has a copy that the index by volume lacks"));
+    }
     let referenced: BTreeSet<BlobId> = catalog.objects().into_values().flatten().collect();
     for id in referenced {
         let Some(row) = blobs.get(&id) else {
@@ -208,4 +212,17 @@ pub(super) fn check_quiet(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &m
             ledger.problem(format!("object {object} was acknowledged and is missing"));
         }
     }
+}
+
+/// The live blobs behind the cursor of the index by volume that have a current copy without an entry (B8).
+pub(super) fn unindexed_blobs(catalog: &SimCatalog) -> Vec<BlobId> {
+    let ((indexed, keys), incarnations) = (catalog.volume_index(), catalog.zones().incarnations());
+    let is_indexed = |id: BlobId, row: &BlobRecord| {
+        let copies =
+            row.content.chunks.iter().flat_map(|chunk| ZoneIndex::ALL.map(|zone| (zone, chunk.replica(zone, &incarnations))));
+        let mut copies = copies.filter_map(|(zone, replica)| Some((zone, replica?)));
+        copies.all(|(zone, replica)| keys.contains(&key(id, zone, replica.incarnation, volume_of(parse(&replica.locator).1))))
+    };
+    let blobs = catalog.blobs().into_iter().filter(|(id, row)| Some(*id) <= indexed && row.pending_deletion.is_none());
+    blobs.filter(|(id, row)| !is_indexed(*id, row)).map(|(id, _)| id).collect()
 }

@@ -85,7 +85,7 @@ async fn a_scrub_with_an_old_page_reports_no_corruption() {
         fixture.put(object, 1_900).await.unwrap();
     }
     // At this rate, all four blobs of the page are moved and their old copies deleted before the scrub reaches the second.
-    let config = ScrubConfig { bytes_per_second: 100, page: 8, pause: Duration::from_secs(3) };
+    let config = ScrubConfig { bytes_per_second: Some(100), page: 8, pause: Duration::from_secs(3), ..ScrubConfig::default() };
     let scrub = Arc::new(fixture.job(scrub::job, config));
     let scan = {
         let scrub = Arc::clone(&scrub);

@@ -491,7 +491,7 @@ async fn scrub_waits_for_zones_that_are_being_opened() {
 async fn scrub_finishes_despite_restarts() {
     let fixture = Fixture::filled(30, 7_000).await;
     let scrub_for = async |minutes: u64| {
-        let config = ScrubConfig { bytes_per_second: 1_050, ..ScrubConfig::default() };
+        let config = ScrubConfig { bytes_per_second: Some(1_050), ..ScrubConfig::default() };
         let scrub = fixture.job(scrub::job, config);
         let (_stop, stopped) = tokio::sync::watch::channel(false);
         let _ = tokio::time::timeout(Duration::from_secs(60 * minutes), scrub.run(stopped)).await;

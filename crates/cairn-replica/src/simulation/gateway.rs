@@ -17,6 +17,7 @@ use crate::data_path::placement::PlacementConfig;
 use crate::jobs::collector::{self, CollectorConfig};
 use crate::jobs::compact::{self, CompactionConfig};
 use crate::jobs::deletion::{self, DeletionConfig};
+use crate::jobs::indexer::{self, IndexerConfig};
 use crate::jobs::quarantine::{self, QuarantineConfig};
 use crate::jobs::repair::{self, RepairConfig};
 use crate::jobs::scrub::{self, ScrubConfig};
@@ -67,9 +68,6 @@ impl Zone for FarZone {
     }
     fn quarantined_volumes(&self) -> BTreeSet<u32> {
         self.0.quarantined_volumes()
-    }
-    fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
-        self.0.quarantined_volume_of(locator)
     }
     fn release_quarantine(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
         Box::pin(self.1.through(self.0.release_quarantine(volume)))
@@ -127,7 +125,14 @@ impl Gateway {
         };
         jobs.start(Arc::new(SessionSupervisor::new(Arc::clone(&replicator), session)).job());
         jobs.start(repair::job(&replicator, RepairConfig { settle: millis(300), idle_pause: millis(400), ..Default::default() }));
-        jobs.start(scrub::job(&replicator, ScrubConfig { bytes_per_second: 400_000, page: 8, pause: seconds(3) }));
+        jobs.start(scrub::job(
+            &replicator,
+            ScrubConfig { bytes_per_second: Some(400_000), page: 8, pause: seconds(3), ..Default::default() },
+        ));
+        jobs.start(indexer::job(
+            &replicator,
+            IndexerConfig { page: 5, page_pause: millis(50), idle_pause: seconds(1), prune_after: seconds(10) },
+        ));
         let collector = CollectorConfig {
             // Shorter than the write deadline. That may delay collection but must not lose data.
             session_check_interval: millis(700),

@@ -18,7 +18,7 @@ use crate::runner::{Context, Manual};
 use crate::zones::Zones;
 
 /// Starts another gateway on the same catalog and zones, local to the zone `near`.
-async fn another(fixture: &Fixture, near: ZoneIndex) -> Arc<Replicator> {
+pub(super) async fn another(fixture: &Fixture, near: ZoneIndex) -> Arc<Replicator> {
     let zones = fixture.zones.clone().map(|zone| Arc::new(zone) as Arc<dyn Zone>);
     let mut preference = ZoneIndex::ALL;
     preference.sort_unstable_by_key(|zone| *zone != near);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
-use cairn_zone::{Capabilities, Found, Page, Placed, Usage, Zone, ZoneError};
+use cairn_zone::{Capabilities, Found, Page, Placed, Usage, VolumeTask, Zone, ZoneError};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
@@ -56,6 +56,8 @@ pub(super) struct ZoneState {
     sparse_below: u64,
     /// The quarantined volumes, which were rolled back.
     pub quarantined_volumes: BTreeSet<u32>,
+    /// The quarantined volumes that were declared lost or are being drained.
+    pub tasks: BTreeMap<u32, VolumeTask>,
     /// The acknowledged copies that they lost.
     pub lost_copies: BTreeSet<u64>,
     /// Volumes whose servers are offline while the zone is online.
@@ -89,6 +91,15 @@ enum Fault {
 }
 
 impl ZoneState {
+    /// Declares a volume lost. Returns the number of its chunks.
+    pub fn lose(&mut self, volume: u32) -> usize {
+        let before = self.chunks.len();
+        self.chunks.retain(|serial, _| volume_of(*serial) != volume);
+        self.quarantined_volumes.insert(volume);
+        self.tasks.insert(volume, VolumeTask::Replace);
+        before - self.chunks.len()
+    }
+
     /// The next serial number outside the quarantined volumes.
     fn serial(&mut self) -> Option<u64> {
         let serial =
@@ -130,6 +141,7 @@ impl SimZone {
                 next: 1,
                 sparse_below: 0,
                 quarantined_volumes: BTreeSet::new(),
+                tasks: BTreeMap::new(),
                 lost_copies: BTreeSet::new(),
                 offline_volumes: BTreeSet::new(),
                 has_unreadable_file: false,
@@ -378,12 +390,15 @@ impl Zone for SimZone {
         if state.health == Health::Offline { BTreeSet::new() } else { state.quarantined_volumes.clone() }
     }
 
-    fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
-        let (incarnation, serial) = parse(locator);
-        let state = self.state.lock();
-        let volume = Some(volume_of(serial))
-            .filter(|volume| incarnation == state.incarnation && state.quarantined_volumes.contains(volume));
-        volume.filter(|_| state.health != Health::Offline)
+    fn volume_task(&self, volume: u32) -> VolumeTask {
+        self.state.lock().tasks.get(&volume).copied().unwrap_or(VolumeTask::Verify)
+    }
+
+    fn retire_volume(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+        Box::pin(self.perform(move |state| {
+            state.lose(volume);
+            Ok(())
+        }))
     }
 
     fn release_quarantine(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {

@@ -1,11 +1,13 @@
 //! Tracks a zone's quarantined volumes, and decides what a scan reads and which volumes it clears. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_types::{Backoff, BlobId, Incarnation, SessionId};
 
 use crate::catalog_port::SessionView;
+use crate::volume_index::Candidates;
 
 /// The result of scanning a volume, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,10 +43,20 @@ struct VolumeState {
     pause: Duration,
 }
 
+/// What a scan reads and does.
+#[derive(Debug)]
+pub(super) struct Scope {
+    pub(super) candidates: Candidates,
+    /// The volumes whose copies are moved. A drain that starts during the scan needs another scan.
+    pub(super) drained: BTreeSet<u32>,
+}
+
 #[derive(Debug)]
 struct Scan {
     /// The last blob that was checked.
     after: Option<BlobId>,
+    /// `None` until the scan has read the index.
+    scope: Option<Arc<Scope>>,
     /// When the current blob first failed to be read.
     failing_since: Option<Duration>,
     /// For each volume: whether all its writers' sessions were closed when the scan began, and the result so far.
@@ -101,12 +113,27 @@ impl Tracker {
         });
         let volumes: BTreeMap<u32, (bool, ScanResult)> = due.take(limits.volumes_max.max(1)).collect();
         if !volumes.is_empty() {
-            self.scan = Some(Scan { after: None, failing_since: None, volumes });
+            self.scan = Some(Scan { after: None, scope: None, failing_since: None, volumes });
         }
     }
 
     pub(super) fn is_scanning(&self) -> bool {
         self.scan.is_some()
+    }
+
+    /// The volumes of the scan.
+    pub(super) fn volumes(&self) -> Vec<u32> {
+        self.scan.iter().flat_map(|scan| scan.volumes.keys().copied()).collect()
+    }
+
+    pub(super) fn scope(&self) -> Option<Arc<Scope>> {
+        self.scan.as_ref()?.scope.clone()
+    }
+
+    pub(super) fn set_scope(&mut self, scope: Arc<Scope>) {
+        if let Some(scan) = &mut self.scan {
+            scan.scope = Some(scope);
+        }
     }
 
     /// The last blob that the scan has checked.

@@ -14,7 +14,7 @@ use crate::catalog_port::ZoneSet;
 const PAUSE_MIN: Duration = Duration::from_secs(60);
 
 /// The blobs in `(after, last]`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct BlobRange {
     /// `None` means from the first blob.
     pub(super) after: Option<BlobId>,

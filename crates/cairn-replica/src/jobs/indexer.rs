@@ -1,0 +1,164 @@
+//! Builds the [index of blobs by volume](crate::volume_index) after the PUTs, and removes its obsolete entries (B8).
+//!
+//! The job never passes an open session, so no blob can appear behind it. A copy that is registered later gets its entry in the
+//! commit that registers it. An entry is obsolete once its group has no blob left, because a closed session adds none.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_catalog::{SaveNote, SaveNoteEntries, VOLUME_INDEX_NOTE};
+use cairn_types::{BlobId, SessionId, ZoneIndex};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use crate::catalog_port::{BlobCatalog, PortResult, SessionView};
+use crate::replicator::Replicator;
+use crate::runner::{Context, Counter, Job, Registration, Round};
+use crate::volume_index::{Progress, decode_key, group_of, predecessor};
+
+/// Limits and timing of the index job.
+#[derive(Debug, Clone)]
+pub struct IndexerConfig {
+    /// Blobs or entries per page.
+    pub page: usize,
+    /// The delay between pages.
+    pub page_pause: Duration,
+    /// The polling interval when all closed sessions are indexed.
+    pub idle_pause: Duration,
+    /// The time between two searches for obsolete entries.
+    pub prune_after: Duration,
+}
+
+impl Default for IndexerConfig {
+    fn default() -> Self {
+        Self {
+            page: 512,
+            page_pause: Duration::from_millis(50),
+            idle_pause: Duration::from_secs(30),
+            prune_after: Duration::from_secs(7 * 24 * 3_600),
+        }
+    }
+}
+
+/// Blobs that were indexed.
+pub const BLOBS_INDEXED: Counter = Counter("blobs_indexed");
+/// Obsolete entries that were removed.
+pub const INDEX_ENTRIES_REMOVED: Counter = Counter("index_entries_removed");
+
+/// A page ends once it has this many entries, which keeps its commit small.
+const ENTRIES_MAX: usize = 10_000;
+/// The delay after a page of the search for obsolete entries, which costs a query for each entry.
+const PRUNE_PAUSE: Duration = Duration::from_secs(2);
+/// How many of those queries run at once.
+const QUERIES_AT_ONCE: usize = 4;
+
+/// The job that maintains the index. It is needed only if the zones have volumes.
+pub fn job(replicator: &Arc<Replicator>, config: IndexerConfig) -> Registration {
+    let (catalog, page_pause) = (Arc::clone(&replicator.catalog), config.page_pause);
+    let registration = Registration::new("volume-index", config.idle_pause, move |context| Indexer {
+        context,
+        catalog: Arc::clone(&catalog),
+        config: config.clone(),
+    });
+    registration.lease("volume-index").busy_delay(page_pause).progress(BLOBS_INDEXED).pausable()
+}
+
+struct Indexer {
+    context: Arc<Context>,
+    catalog: Arc<BlobCatalog>,
+    config: IndexerConfig,
+}
+
+/// The changes of one commit, and the work that they count as.
+type Step = (Vec<(Bytes, Option<Bytes>)>, (Counter, u64));
+
+impl Job for Indexer {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async { Ok(self.context.has_lease().await? && self.step().await?) })
+    }
+}
+
+impl Indexer {
+    /// Commits one page. Returns whether there was one.
+    async fn step(&self) -> PortResult<bool> {
+        let catalog = &self.catalog;
+        // Taken before everything else, so that its generation covers all reads (P5) and its closed sessions add no blob (S2).
+        let view = catalog.close_dead_sessions().await?;
+        let found = catalog.volume_index(&[], &[], 0).await?;
+        if !found.is_supported || view.newest == SessionId(0) {
+            return Ok(false);
+        }
+        let mut progress = Progress::of(&found);
+        let step = match self.index_page(&mut progress, &view).await? {
+            Some(step) => Some(step),
+            None => self.prune_page(&mut progress).await?,
+        };
+        let Some((changes, (counter, amount))) = step else { return Ok(false) };
+        let (revision, text) = (found.note.map_or(0, |note| note.revision), serde_json::to_vec(&progress).unwrap_or_default());
+        let note = SaveNote { name: VOLUME_INDEX_NOTE.to_owned(), revision, text: text.into() };
+        if catalog
+            .call(catalog.catalog.save_note_entries(SaveNoteEntries { note, generation: Some(view.generation), changes }))
+            .await?
+        {
+            self.context.add(counter, amount);
+            self.context.record_progress();
+        }
+        Ok(true)
+    }
+
+    async fn index_page(&self, progress: &mut Progress, view: &SessionView) -> PortResult<Option<Step>> {
+        let first_open = view.open_ids().next().unwrap_or(SessionId(view.newest.0 + 1));
+        let last = predecessor(BlobId { session: first_open, counter: 0 });
+        if progress.indexed >= last {
+            return Ok(None);
+        }
+        let page = self.catalog.blobs(progress.indexed, self.config.page).await?;
+        let (mut keys, mut count) = (BTreeSet::new(), 0);
+        for blob in page.blobs.iter().take_while(|blob| Some(blob.id) <= last) {
+            if keys.len() >= ENTRIES_MAX {
+                break;
+            }
+            let copies = blob.content.chunks.iter().flat_map(|chunk| ZoneIndex::ALL.into_iter().zip(&chunk.replicas));
+            keys.extend(copies.filter_map(|(zone, replica)| self.catalog.index_key(blob.id, zone, replica.as_ref()?)));
+            (progress.indexed, count) = (Some(blob.id), count + 1);
+        }
+        if page.blobs.get(count).map_or(page.next.is_none(), |next| Some(next.id) > last) {
+            progress.indexed = last;
+        }
+        Ok(Some((keys.into_iter().map(|key| (key, Some(Bytes::new()))).collect(), (BLOBS_INDEXED, count as u64))))
+    }
+
+    async fn prune_page(&self, progress: &mut Progress) -> PortResult<Option<Step>> {
+        let (catalog, now) = (&self.catalog, self.catalog.time().await?);
+        let Some(pruned) = progress.pruned_at() else {
+            progress.pruned = Some(now.0);
+            return Ok(Some((Vec::new(), (INDEX_ENTRIES_REMOVED, 0))));
+        };
+        if now.since(pruned) < self.config.prune_after {
+            return Ok(None);
+        }
+        self.context.sleep(PRUNE_PAUSE).await;
+        let limit = u32::try_from(self.config.page).unwrap_or(u32::MAX);
+        let (page, incarnations) =
+            (catalog.volume_index(&[], &progress.prune_from, limit).await?.page, catalog.incarnations().await?);
+        let next = page.entries.last().filter(|_| page.is_truncated).map(|(last, _)| [last, &[0][..]].concat());
+        progress.pruned = Some(if next.is_some() { pruned.0 } else { now.0 });
+        progress.prune_from = next.unwrap_or_default();
+        let indexed = progress.indexed;
+        let if_obsolete = move |(key, _): (Bytes, Bytes)| async move {
+            let Some((zone, incarnation, group)) = decode_key(&key) else { return PortResult::Ok(None) };
+            let is_retired = incarnations.get(zone.get()).is_some_and(|current| incarnation < *current);
+            let is_empty = async || {
+                let next = catalog.blobs(predecessor(group), 1).await?;
+                PortResult::Ok(next.blobs.first().is_none_or(|blob| group_of(blob.id) != group))
+            };
+            // A later group may belong to an open session.
+            Ok((is_retired || (Some(group) <= indexed && is_empty().await?)).then_some((key, None)))
+        };
+        let checked: Vec<_> = stream::iter(page.entries).map(if_obsolete).buffered(QUERIES_AT_ONCE).try_collect().await?;
+        let changes: Vec<_> = checked.into_iter().flatten().collect();
+        let count = changes.len() as u64;
+        Ok(Some((changes, (INDEX_ENTRIES_REMOVED, count))))
+    }
+}

@@ -1,0 +1,129 @@
+//! Removes the references to volumes that were declared lost or are being drained.
+//!
+//! A copy in a lost volume is removed from its record, so that all gateways share its repair. A copy in a drained volume is
+//! written to another volume of the zone (B4). The old copy is not deleted, because its server is about to be turned off.
+
+use std::sync::Arc;
+
+use cairn_types::ZoneIndex;
+use cairn_zone::VolumeTask;
+use futures::{StreamExt as _, stream};
+
+use super::tracker::{ScanResult, Scope, Tracker};
+use super::{BYTES_DRAINED, FoundCopy, LOST_COPIES_CLEARED, QUARANTINED_COPIES_UNREAD, Quarantine};
+use crate::catalog_port::{ClearLocators, MoveLocator, PortError, PortResult, Replica};
+use crate::data_path::copy::{self, CopyError};
+use crate::jobs::corruption_queue::CorruptionReport;
+use crate::writer_session::WriterSession;
+
+/// The number of concurrent moves. Each holds one chunk in memory.
+const MOVES_AT_ONCE: usize = 8;
+/// The most moves or removals in one commit.
+const CHANGES_MAX: usize = 64;
+
+impl FoundCopy {
+    fn replica(&self, zone: ZoneIndex) -> Option<&Replica> {
+        self.blob.chunk(self.ordinal)?.replicas.get(zone.get())?.as_ref()
+    }
+}
+
+impl Quarantine {
+    /// Handles the copies that need not be verified in place, and returns the others in order.
+    pub(super) async fn evacuate(
+        &self,
+        tracker: &mut Tracker,
+        scope: &Scope,
+        found: Vec<FoundCopy>,
+    ) -> PortResult<Vec<FoundCopy>> {
+        let (drained, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|copy| scope.drained.contains(&copy.volume));
+        for some in drained.chunks(CHANGES_MAX) {
+            self.move_copies(tracker, some).await?;
+        }
+        let closed = ZoneIndex::ALL.map(|zone| self.replicator.zones.quarantined_volumes(zone));
+        let is_sound = |copy: &FoundCopy, zone: ZoneIndex| {
+            let replica =
+                copy.replica(zone).filter(|replica| Some(replica.incarnation) == self.replicator.zones.incarnation(zone));
+            replica
+                .and_then(|replica| self.replicator.catalog.volume_of(replica))
+                .is_some_and(|volume| !closed[zone.get()].contains(&volume))
+        };
+        // With fewer than two other copies, repair must read one before the record forgets where this one was.
+        let (lost, mut rest): (Vec<_>, Vec<_>) = others.into_iter().partition(|copy| {
+            self.replicator.zones.volume_task(self.zone, copy.volume) == VolumeTask::Replace
+                && ZoneIndex::ALL.into_iter().all(|zone| zone == self.zone || is_sound(copy, zone))
+        });
+        for some in lost.chunks(CHANGES_MAX) {
+            let clearance = |copy: &FoundCopy| {
+                let replicas = copy.replica(self.zone).map(|replica| (copy.ordinal, replica.clone())).into_iter().collect();
+                ClearLocators { blob: copy.blob.id, zone: self.zone, replicas }
+            };
+            let mut cleared = self.replicator.catalog.clear_locators(some.iter().map(clearance).collect()).await?.into_iter();
+            let before = rest.len();
+            rest.extend(some.iter().filter(|_| cleared.next() != Some(true)).cloned());
+            self.context.advance(LOST_COPIES_CLEARED, (some.len() - (rest.len() - before)) as u64);
+        }
+        rest.sort_by_key(|copy| (copy.blob.id, copy.ordinal));
+        Ok(rest)
+    }
+
+    /// Moves copies in one commit. A copy that cannot be moved keeps its volume in use until another scan.
+    async fn move_copies(&self, tracker: &mut Tracker, copies: &[FoundCopy]) -> PortResult<()> {
+        let session = self.replicator.session().filter(|session| session.is_open());
+        let session = &session.ok_or_else(|| PortError("the gateway has no session".to_owned()))?;
+        let wanted: Vec<FoundCopy> = copies.iter().filter(|copy| tracker.reads(copy.volume)).cloned().collect();
+        let write = |copy: FoundCopy| async move { (copy.volume, self.write_elsewhere(session, &copy).await) };
+        let (mut moves, mut bytes) = (Vec::new(), 0);
+        for (volume, written) in stream::iter(wanted).map(write).buffer_unordered(MOVES_AT_ONCE).collect::<Vec<_>>().await {
+            match written {
+                Ok((moved, length)) => {
+                    moves.push(moved);
+                    bytes += length;
+                }
+                Err(result) => {
+                    self.context.add(QUARANTINED_COPIES_UNREAD, (result == ScanResult::Unread).into());
+                    tracker.found(volume, result);
+                }
+            }
+        }
+        if moves.is_empty() {
+            return Ok(());
+        }
+        // After an unknown outcome the page is read again, and the garbage collector removes the unused copies.
+        let results = self.replicator.catalog.move_locators(session.id(), moves.clone()).await?;
+        for (MoveLocator { zone, to, chunk, .. }, _) in moves.into_iter().zip(results).filter(|(_, is_moved)| !is_moved) {
+            self.replicator.queue_delete(zone, to, chunk);
+        }
+        // A closed session has moved nothing, although the old copies are still referenced.
+        if !self.replicator.catalog.heartbeat(session.id()).await? {
+            return Err(PortError("the gateway's session was closed".to_owned()));
+        }
+        self.context.advance(BYTES_DRAINED, bytes);
+        Ok(())
+    }
+
+    /// Reads and verifies a copy (B1), and writes it to another volume. Returns the move and its stored bytes.
+    async fn write_elsewhere(&self, session: &Arc<WriterSession>, copy: &FoundCopy) -> Result<(MoveLocator, u64), ScanResult> {
+        let (zones, zone, id) = (&self.replicator.zones, self.zone, copy.blob.chunk_id(copy.ordinal));
+        let shape = copy.blob.chunk(copy.ordinal).and_then(|chunk| copy.blob.shape(chunk).ok());
+        let (from, shape) = copy.replica(zone).cloned().zip(shape).ok_or(ScanResult::Unread)?;
+        self.context.throttle(shape.stored_length()).await;
+        if self.context.should_stop() {
+            return Err(ScanResult::Unread);
+        }
+        let pieces = match copy::read_shaped(zones, zone, &from, id, shape).await {
+            Ok(pieces) => pieces,
+            Err(CopyError::Corrupt(_)) => {
+                let report = CorruptionReport { id, zone, incarnation: from.incarnation, locator: from.locator };
+                self.replicator.report_corruption_unless_moved(report).await;
+                return Err(ScanResult::Corrupt);
+            }
+            Err(_) => return Err(ScanResult::Unread),
+        };
+        let placed = zones.write(zone, session.id(), id, pieces).await.map_err(|error| {
+            self.context.record_error(format_args!("cannot move a chunk off a volume server: {error}"));
+            ScanResult::Unread
+        })?;
+        let to = Replica { incarnation: placed.incarnation, locator: placed.locator };
+        Ok((MoveLocator { chunk: id, zone, from, to }, shape.stored_length()))
+    }
+}

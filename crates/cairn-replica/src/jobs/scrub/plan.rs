@@ -1,0 +1,146 @@
+//! The state of the scrub that all gateways share, and the rate that keeps its period (ADR 41). No I/O.
+
+use std::time::Duration;
+
+use cairn_types::ids::ZONE_COUNT;
+use cairn_types::{BlobId, CatalogTime, SessionId, ZoneIndex};
+use serde::{Deserialize, Serialize};
+
+use super::ScrubConfig;
+use super::skipped::BlobRange;
+use crate::catalog_port::ZoneSet;
+
+/// The note with the [`Plan`], as JSON. Any other text means that a new scan starts.
+pub(super) const PLAN_NOTE: &str = "scrub-2";
+/// The note in which 0.2.0 saves its position: a blob's session and counter, and the scan's last session, in decimal.
+pub(super) const BOOKMARK_NOTE: &str = "scrub-1";
+/// The rate of a small store, in bytes per second.
+pub const RATE_MIN: u64 = 16 << 20;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Plan {
+    pub scan: Option<Scan>,
+    /// When the last scan ended, in catalog time.
+    pub finished_ms: Option<u64>,
+    /// How long it took.
+    pub duration: Duration,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Scan {
+    started_ms: u64,
+    /// The newest session when the scan started. Blobs of later sessions are left to the next scan, because clients may write
+    /// faster than the scrub reads.
+    pub last_session: SessionId,
+    cursors: [Cursor; ZONE_COUNT],
+    /// The ranges behind the cursors that are not scrubbed yet.
+    pub claims: Vec<Claim>,
+    /// The stored bytes of all zones when the scan started, and those of the claims so far.
+    bytes: (u64, u64),
+}
+
+/// How far a zone's copies have been claimed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Cursor {
+    After(Option<BlobId>),
+    End,
+}
+
+/// The copies that one gateway is scrubbing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Claim {
+    /// The gateway's session. Once it is closed, another gateway takes the claim.
+    pub session: SessionId,
+    zones: u8,
+    pub range: BlobRange,
+}
+
+impl Claim {
+    pub fn zones(&self) -> ZoneSet {
+        ZoneSet::from_bits(self.zones).unwrap_or(ZoneSet::ALL)
+    }
+}
+
+impl Scan {
+    pub fn new(now: CatalogTime, last_session: SessionId, stored_bytes: u64) -> Self {
+        Self {
+            started_ms: now.0,
+            last_session,
+            cursors: [Cursor::After(None); ZONE_COUNT],
+            claims: Vec::new(),
+            bytes: (stored_bytes, 0),
+        }
+    }
+
+    /// Continues the scan that 0.2.0 has saved in this text, if there is one.
+    pub fn resume(&mut self, bookmark: &[u8]) -> Option<()> {
+        let mut numbers = std::str::from_utf8(bookmark).ok()?.split(' ').map_while(|number| number.parse().ok());
+        let after = BlobId { session: SessionId(numbers.next()?), counter: numbers.next()? };
+        self.last_session = SessionId(numbers.next()?);
+        self.cursors = [Cursor::After(Some(after)); ZONE_COUNT];
+        Some(())
+    }
+
+    /// Those of the zones whose cursors are furthest behind, and that position. `None` if all their copies are claimed.
+    pub fn next(&self, among: ZoneSet) -> Option<(ZoneSet, Option<BlobId>)> {
+        let cursor = among.iter().map(|zone| self.cursors[zone.get()]).min()?;
+        let Cursor::After(after) = cursor else { return None };
+        Some((among.iter().filter(|zone| self.cursors[zone.get()] == cursor).collect(), after))
+    }
+
+    /// Claims the result of [`Scan::next`] up to `last`. Returns `None` if there is no such blob.
+    pub fn claim(
+        &mut self,
+        session: SessionId,
+        (zones, after): (ZoneSet, Option<BlobId>),
+        last: Option<BlobId>,
+        is_end: bool,
+        bytes: u64,
+    ) -> Option<Claim> {
+        for zone in zones.iter() {
+            self.cursors[zone.get()] = if is_end { Cursor::End } else { Cursor::After(last.or(after)) };
+        }
+        self.bytes.1 += bytes;
+        let claim = Claim { session, zones: zones.bits(), range: BlobRange { after, last: last? } };
+        self.claims.push(claim);
+        Some(claim)
+    }
+
+    fn elapsed(&self, now: CatalogTime) -> Duration {
+        now.since(CatalogTime(self.started_ms))
+    }
+}
+
+impl Plan {
+    /// Ends the scan if all its copies are scrubbed, and returns whether it did.
+    pub fn finish(&mut self, now: CatalogTime) -> bool {
+        let is_done = |scan: &mut Scan| scan.claims.is_empty() && scan.next(ZoneIndex::ALL.into_iter().collect()).is_none();
+        let Some(scan) = self.scan.take_if(is_done) else { return false };
+        (self.finished_ms, self.duration) = (Some(now.0), scan.elapsed(now));
+        true
+    }
+
+    /// The time until the next scan is due.
+    pub fn delay(&self, now: CatalogTime, pause: Duration) -> Duration {
+        self.finished_ms.map_or(Duration::ZERO, |finished| pause.saturating_sub(now.since(CatalogTime(finished))))
+    }
+
+    /// The expected time from the start of one scan to the start of the next.
+    pub fn estimate(&self, now: CatalogTime, config: &ScrubConfig, stored_bytes: u64) -> Duration {
+        // The first minutes of a scan say little about its pace.
+        let running = self.scan.as_ref().filter(|scan| scan.elapsed(now) >= config.period / 20);
+        let observed = running.map_or(self.duration.as_secs(), |scan| {
+            let (total, done) = (u128::from(scan.bytes.0), u128::from(scan.bytes.1).max(1));
+            u64::try_from(u128::from(scan.elapsed(now).as_secs()) * total.max(done) / done).unwrap_or(u64::MAX)
+        });
+        Duration::from_secs(observed.max(stored_bytes / config.rate(stored_bytes))).saturating_add(config.pause)
+    }
+}
+
+impl ScrubConfig {
+    /// The bytes per second for all gateways together. A derived rate leaves a fifth of the scan's time for outages and growth.
+    pub(super) fn rate(&self, stored_bytes: u64) -> u64 {
+        let seconds = self.period.saturating_sub(self.pause).max(self.period / 2).as_secs() * 4 / 5;
+        self.bytes_per_second.unwrap_or((stored_bytes / seconds.max(1)).max(RATE_MIN)).max(1)
+    }
+}
