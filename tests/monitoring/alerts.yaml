@@ -37,6 +37,14 @@ tests:
         values: 0+0x59 1+0x9 0+0x49 1+0x120
       - series: 'cairn_import_failing_buckets{job="cairn"}'
         values: 0+0x59 1+0x9 0+0x49 1+0x120
+      - series: 'cairn_scrub_period_seconds{job="cairn"}'
+        values: 2592000+0x240
+      - series: 'cairn_scrub_estimated_period_seconds{job="cairn"}'
+        values: 2000000+0x119 3000000+0x120
+      - series: 'cairn_zone_draining_volumes{job="cairn", zone="a"}'
+        values: 64+0x240
+      - series: 'cairn_drain_moved_bytes_total{job="cairn"}'
+        values: 0+1000x99 99000+0x140
       - series: 'cairn_lifecycle_lag_seconds{job="cairn"}'
         values: 600+0x119 90000+0x120
       - series: 'cairn_job_paused{job="cairn", name="scrub"}'
@@ -84,6 +92,8 @@ tests:
           - {labels: '{alertname="CairnCatalogNeedsReview"}', value: 1}
           - {labels: '{alertname="CairnStandbyReadsDisabled"}', value: 1}
           - {labels: '{alertname="CairnLifecycleLag"}', value: 1}
+          - {labels: '{alertname="CairnScrubTooSlow"}', value: 1}
+          - {labels: '{alertname="CairnDrainStuck"}', value: 1}
           - {labels: '{alertname="CairnImportFailing"}', value: 1}
           - {labels: '{alertname="CairnJobPaused"}', value: 1}
           - {labels: '{alertname="CairnJobStalled"}', value: 1}

@@ -76,6 +76,18 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations: {summary: "A bucket's lifecycle rules have not been fully applied for a day."}
+      - alert: CairnScrubTooSlow
+        expr: max by (namespace, job) (cairn_scrub_estimated_period_seconds{job="cairn"} > cairn_scrub_period_seconds{job="cairn"})
+        for: 1h
+        labels: {severity: warning}
+        annotations: {summary: "The scrub cannot read all data within its period."}
+      - alert: CairnDrainStuck
+        expr: |
+          max by (namespace, job, zone) (cairn_zone_draining_volumes{job="cairn"}) > 0
+            and on (namespace, job) sum by (namespace, job) (increase(cairn_drain_moved_bytes_total{job="cairn"}[1h])) == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations: {summary: "The drain of a volume server makes no progress."}
       - alert: CairnImportFailing
         expr: max by (namespace, job) (cairn_import_failing_buckets{job="cairn"}) > 0
         for: 15m

@@ -12,6 +12,7 @@
 mod audit;
 mod buckets;
 mod console;
+mod drains;
 mod encryption;
 mod explain;
 mod identity_imports;
@@ -36,6 +37,7 @@ pub use buckets::{
     Versioning,
 };
 pub use console::ConsoleLink;
+pub use drains::*;
 pub use encryption::{EncryptionStatus, KmsKey, MasterKey, MasterKeyState, NewKmsKey, SetEncryption};
 pub use explain::AccessExplanation;
 pub use identity_imports::{IdentityImport, IdentityOutcome, IdentitySource, ImportedIdentity, NewIdentityImport};
@@ -215,6 +217,9 @@ pub struct Zone {
     /// Set while the zone is online and the chunks that it lost are being copied back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuild: Option<Rebuild>,
+    /// The SeaweedFS volume servers that are being drained, or have been.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drains: Vec<Drain>,
 }
 
 /// The progress of a zone's rebuild, estimated from the sizes of the zones.
@@ -320,6 +325,12 @@ pub struct Repair {
     pub damage_waiting: u64,
     /// Corrupt copies that were removed from their blob's record.
     pub damage_cleared: u64,
+    /// The bytes that are left to copy, estimated from the sizes of the zones. Absent while no blob lacks a copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_left: Option<u64>,
+    /// How long that takes at the recent rate of all gateways. Absent while this gateway copies nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seconds_left: Option<u64>,
 }
 
 impl Repair {

@@ -87,6 +87,28 @@ pub fn bytes(value: u64) -> String {
     format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
 }
 
+/// Formats a duration in whole minutes, hours or days.
+pub fn span(seconds: u64) -> String {
+    match seconds {
+        ..7200 => count(((seconds + 30) / 60).max(1), "minute", "minutes"),
+        7200..259_200 => count((seconds + 1800) / 3600, "hour", "hours"),
+        _ => count(seconds.saturating_add(43_200) / 86_400, "day", "days"),
+    }
+}
+
+/// Describes the progress of a drain in one sentence.
+pub fn drain(drain: &cairn_admin_api::Drain) -> String {
+    if drain.done {
+        return format!("{} is drained and can be turned off.", drain.server);
+    }
+    format!(
+        "{} is being drained: {} left, {}.",
+        drain.server,
+        count(drain.volumes_left, "volume", "volumes"),
+        bytes(drain.bytes_left)
+    )
+}
+
 /// Formats a table cell: `3, 1.0 KiB`, or `none`.
 pub fn count_and_size(items: u64, size: u64) -> String {
     if items == 0 { "none".to_owned() } else { format!("{}, {}", number(items), bytes(size)) }
@@ -119,6 +141,9 @@ pub fn store_status(status: &StoreStatus) -> String {
         for notice in &zone.notices {
             let _ = writeln!(text, "{}: {notice}.", zone.name);
         }
+        for progress in &zone.drains {
+            let _ = writeln!(text, "{}: {}", zone.name, drain(progress));
+        }
     }
     for Zone { name, path, kept_aside, .. } in &status.zones {
         let (diverged, retired): (Vec<&str>, Vec<&str>) =
@@ -149,11 +174,6 @@ pub fn store_status(status: &StoreStatus) -> String {
 /// Explains a difference of more than five minutes between catalog time and the gateway's clock.
 pub fn catalog_time_notice(status: &StoreStatus) -> Option<String> {
     let lag = status.catalog_time_lag_seconds.filter(|lag| lag.unsigned_abs() > 300)?;
-    let span = |seconds: u64| match seconds {
-        ..7200 => count((seconds + 30) / 60, "minute", "minutes"),
-        7200..259_200 => count((seconds + 1800) / 3600, "hour", "hours"),
-        _ => count((seconds + 43_200) / 86_400, "day", "days"),
-    };
     let (difference, catching_up) = (span(lag.unsigned_abs()), span(lag.unsigned_abs().saturating_mul(24)));
     Some(if lag > 0 {
         format!(
@@ -235,6 +255,9 @@ fn repair(repair: &Repair, all_online: bool) -> String {
         let _ = writeln!(text, "Repair: nothing to repair{where_}{copied}.");
     } else {
         let _ = writeln!(text, "Repair: all chunks have three copies, but some copies may be corrupt{copied}.");
+    }
+    if let Some((left, seconds)) = repair.bytes_left.filter(|left| *left > 0).zip(repair.seconds_left) {
+        let _ = writeln!(text, "Repair: {} left, about {}.", bytes(left), span(seconds));
     }
     if repair.damage_waiting > 0 {
         let waiting = count(repair.damage_waiting, "corrupt copy is", "corrupt copies are");

@@ -18,6 +18,7 @@ use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::ZoneSet;
 use cairn_types::{StoreId, ZoneIndex};
 use cairn_zone::Zone as _;
+use cairn_zone::seaweedfs::Drain;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
@@ -170,6 +171,15 @@ impl Backend {
             Mode::Directories(_) => 0,
             Mode::Clusters { states, .. } => states[zone.get()].unsupported_servers(),
         }
+    }
+
+    /// The zone's volume servers that are being drained.
+    pub fn drains(&self, zone: ZoneIndex) -> Vec<api::Drain> {
+        let Mode::Clusters { states, .. } = &self.form else { return Vec::new() };
+        let drains = states[zone.get()].zone().map(|zone| zone.drains()).unwrap_or_default();
+        let convert =
+            |Drain { server, volumes_left, bytes_left }| api::Drain { server, volumes_left, bytes_left, done: volumes_left == 0 };
+        drains.into_iter().map(convert).collect()
     }
 
     /// Problems with a zone's SeaweedFS volumes, one sentence each.

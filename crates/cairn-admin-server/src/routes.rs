@@ -7,8 +7,8 @@ mod public;
 
 use cairn_admin_api::FailureCode::{Exists, InUse, NotFound, Retained, TooManyBuckets};
 use cairn_admin_api::{
-    AdoptTenant, Empty, ExpireKey, GiveUpVolumes, NewAccount, NewAudit, NewBucket, NewKey, NewMigration, NewRole, NewTenant,
-    ObjectLock, Quota, ReplaceZone, RestoreBucket, RestoredCatalog, ReviewedCatalog, SetVersioning, TenantQuota,
+    AdoptTenant, DrainServer, Empty, ExpireKey, GiveUpVolumes, NewAccount, NewAudit, NewBucket, NewKey, NewMigration, NewRole,
+    NewTenant, ObjectLock, Quota, ReplaceZone, RestoreBucket, RestoredCatalog, ReviewedCatalog, SetVersioning, TenantQuota,
 };
 
 use crate::call::{Call, WithBody};
@@ -61,6 +61,14 @@ fn zone_routes(routes: Routes) -> Routes {
             "give up volumes",
             async |call: Call<ZonePath, NoParameters, GiveUpVolumes>| {
                 clusters::decommission(&call.admin, call.admin.open()?, &call.path.name, call.body).await
+            },
+        )
+        .post(
+            "/v1/zones/{name}/drain",
+            operation("drainServer", "Move all chunks off a SeaweedFS volume server, or cancel that.").fails(&[NotFound]),
+            "drain a volume server",
+            async |call: Call<ZonePath, NoParameters, DrainServer>| {
+                clusters::drain(&call.admin, call.admin.open()?, &call.path.name, call.body).await
             },
         )
         .get(

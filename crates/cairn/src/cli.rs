@@ -14,6 +14,7 @@ use cairn_config::value::{boolean, choice, count_in, duration, duration_in, form
 use cairn_config::value::{listen_address, rate_in, size, size_in};
 use cairn_replica::compact::CompactionConfig;
 use cairn_replica::jobs::deletion::DeletionConfig;
+use cairn_replica::repair::RepairConfig;
 use cairn_replica::scrub::ScrubConfig;
 use cairn_s3::observe::{AccessLogConfig, AccessLogFilter, AccessLogFormat};
 use cairn_types::ZoneName;
@@ -255,21 +256,32 @@ pub struct ServeOptions {
     #[arg(default_value_t = CompactionConfig::default().moves_per_second, value_parser = count_in(1..=1_000_000_u64))]
     #[arg(value_name = "COUNT", help_heading = BACKGROUND, hide_short_help = true)]
     pub garbage_moves_per_second: u64,
-    /// Bytes per second that the scrub reads from all zones together, per catalog database; 1MiB to 64GiB
-    #[arg(id = "scrub.rate", long = "scrub-rate", env = "CAIRN_SCRUB_RATE", value_name = "SIZE")]
-    #[arg(default_value = format_size(ScrubConfig::default().bytes_per_second), value_parser = rate_in(MIB..=64 * GIB))]
+    /// Bytes per second that each gateway copies to restore missing copies or to drain a server, per catalog database; 1MiB to
+    /// 64GiB
+    #[arg(id = "repair.rate", long = "repair-rate", env = "CAIRN_REPAIR_RATE", value_name = "SIZE")]
+    #[arg(default_value = format_size(RepairConfig::default().bytes_per_second), value_parser = rate_in(MIB..=64 * GIB))]
     #[arg(help_heading = BACKGROUND, hide_short_help = true)]
-    pub scrub_rate: u64,
+    pub repair_rate: u64,
+    /// Time in which the scrub reads every chunk once. Its rate follows from this, and is at least 16MiB per second; 1m to 3650d
+    #[arg(id = "scrub.period", long = "scrub-period", env = "CAIRN_SCRUB_PERIOD", value_name = "DURATION")]
+    #[arg(default_value = format_duration(ScrubConfig::default().period))]
+    #[arg(value_parser = duration_in(Duration::from_secs(60)..=days(3650)), help_heading = BACKGROUND, hide_short_help = true)]
+    pub scrub_period: Duration,
+    /// Fixed bytes per second that the scrub reads from all zones together, per catalog database; 1MiB to 64GiB. By default the
+    /// rate follows from the period
+    #[arg(id = "scrub.rate", long = "scrub-rate", env = "CAIRN_SCRUB_RATE", value_name = "SIZE")]
+    #[arg(value_parser = rate_in(MIB..=64 * GIB), help_heading = BACKGROUND, hide_short_help = true)]
+    pub scrub_rate: Option<u64>,
     /// Bytes per second that the scrub reads from each zone's catalog files; 1MiB to 4000MiB. Embedded mode only
     #[arg(id = "scrub.catalog_rate", long = "scrub-catalog-rate", env = "CAIRN_SCRUB_CATALOG_RATE", value_name = "SIZE")]
     #[arg(default_value = format_size(LsmTreeOptions::default().scrub_bytes_per_second.into()))]
     #[arg(value_parser = rate_in(MIB..=4000 * MIB), help_heading = BACKGROUND, hide_short_help = true)]
     pub scrub_catalog_rate: u64,
-    /// Time between the end of one scrub pass and the start of the next, for chunks and for the catalog; 1s to 365d
+    /// Time between the end of one scrub pass and the start of the next, for chunks and for the catalog; 1s to 365d. By default
+    /// a tenth of the period, and at most 1d
     #[arg(id = "scrub.interval", long = "scrub-interval", env = "CAIRN_SCRUB_INTERVAL", value_name = "DURATION")]
-    #[arg(default_value = format_duration(ScrubConfig::default().pause))]
     #[arg(value_parser = duration_in(Duration::from_secs(1)..=days(365)), help_heading = BACKGROUND, hide_short_help = true)]
-    pub scrub_interval: Duration,
+    pub scrub_interval: Option<Duration>,
 
     #[command(flatten)]
     pub limits: LimitOptions,
@@ -315,6 +327,11 @@ const REQUIREMENTS: [(&str, &str); 13] = [
 ];
 
 impl ServeOptions {
+    /// The time between two scrub passes.
+    pub fn scrub_pause(&self) -> Duration {
+        self.scrub_interval.unwrap_or(ScrubConfig::default().pause.min(self.scrub_period / 10))
+    }
+
     /// Validates the options that depend on each other, whichever source set them.
     pub fn check(&self) -> Result<(), String> {
         self.sources.require(&REQUIREMENTS)?;

@@ -54,7 +54,7 @@ impl Foundation {
             scans_max: options.listings_max,
             ..ReadSettings::default()
         };
-        let (scrub_interval, usual) = (options.scrub_interval, LsmTreeOptions::default());
+        let (scrub_interval, usual) = (options.scrub_pause(), LsmTreeOptions::default());
         let rows = LsmTreeOptions {
             cache_bytes: options.catalog_cache_size,
             scrub_after: usual.scrub_after.min(scrub_interval),
@@ -183,6 +183,8 @@ pub(crate) fn clustered_store_config(primary_wait: Duration) -> StoreConfig {
     config.session.silence_max = primary_wait;
     config.session_silence_max = SILENCE_MIN.max(primary_wait + SILENCE_MARGIN);
     config.replicator.chunk_cache_memory = memory::for_chunks(memory::usable());
+    // Each copy waits for several round trips between datacentres.
+    config.repair.blobs_at_once = 16;
     config
 }
 

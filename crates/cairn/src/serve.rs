@@ -245,7 +245,8 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     config.deletion.deletes_per_second = options.garbage_deletes_per_second;
     config.compaction.moves_per_second = options.garbage_moves_per_second;
     config.scrub.bytes_per_second = options.scrub_rate;
-    config.scrub.pause = options.scrub_interval;
+    (config.scrub.period, config.scrub.pause) = (options.scrub_period, options.scrub_pause());
+    (config.repair.bytes_per_second, config.quarantine.bytes_per_second) = (options.repair_rate, options.repair_rate);
     config.lifecycle = lifecycle_config(options);
     config.trash.keep_for = options.trash_retention;
     config.trash.check_interval = options.trash_retention.clamp(TRASH_PURGE_INTERVAL_MIN, config.trash.check_interval);

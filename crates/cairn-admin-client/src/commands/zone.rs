@@ -4,7 +4,7 @@ mod wait;
 
 use std::time::Duration;
 
-use cairn_admin_api::{Empty, GiveUpVolumes, ReplaceZone, StoreStatus, ZoneReplacement};
+use cairn_admin_api::{DrainServer, Empty, GiveUpVolumes, ReplaceZone, StoreStatus, ZoneReplacement};
 use clap::Subcommand;
 
 use crate::output::Output;
@@ -40,6 +40,18 @@ pub enum ZoneCommand {
         #[arg(required = true, value_name = "VOLUME")]
         volumes: Vec<u32>,
     },
+    /// Move all chunks off a SeaweedFS volume server, so that it can be turned off
+    ///
+    /// Every chunk keeps three copies meanwhile. `cairn admin zone status` shows the progress.
+    Drain {
+        /// The zone's name
+        name: String,
+        /// The server's HTTP host and port, as its master lists them
+        server: String,
+        /// Let the server take writes again
+        #[arg(long)]
+        cancel: bool,
+    },
 }
 
 fn parse_timeout(text: &str) -> Result<Duration, cairn_config::value::InvalidValue> {
@@ -56,6 +68,7 @@ pub async fn run(client: &Client, output: Output, command: ZoneCommand) -> Clien
         ZoneCommand::Wait { timeout } => wait::run(client, output, timeout).await,
         ZoneCommand::Replace { name, confirm } => replace(client, output, &name, confirm).await,
         ZoneCommand::GiveUpVolume { name, volumes } => decommission(client, output, &name, volumes).await,
+        ZoneCommand::Drain { name, server, cancel } => drain(client, output, &name, DrainServer { server, cancel }).await,
     }
 }
 
@@ -88,5 +101,17 @@ async fn decommission(client: &Client, output: Output, name: &str, volumes: Vec<
     let done: Empty = client.post(&path, &GiveUpVolumes { volumes }).await?;
     output.result(&done, || {
         format!("The volumes of {name} are marked as lost, and Cairn is restoring their chunks. See `cairn admin zone status`.\n")
+    })
+}
+
+async fn drain(client: &Client, output: Output, name: &str, request: DrainServer) -> ClientResult<()> {
+    let done: Empty = client.post(&format!("/v1/zones/{}/drain", encode(name)), &request).await?;
+    let DrainServer { server, cancel } = request;
+    output.result(&done, || {
+        if cancel {
+            format!("Cancelled the drain of {server}. It takes writes again, except in the volumes that were already drained.\n")
+        } else {
+            format!("Draining {server}. Keep it running until `cairn admin zone status` says that it can be turned off.\n")
+        }
     })
 }

@@ -15,6 +15,7 @@ pub fn voting(name: &str, count: u64, bytes: u64) -> Zone {
         takes_reads: true,
         is_full: false,
         rebuild: None,
+        drains: Vec::new(),
     }
 }
 

@@ -7,12 +7,13 @@ use std::time::Duration;
 use cairn_catalog::{Generations, RetireIncarnation};
 use cairn_engines::clustered::{ClusterState, Phase, take_over};
 use cairn_types::{Incarnation, ZoneIndex};
+use cairn_zone::ZoneError;
 
 use crate::error::{ApiError, ApiResult};
 use crate::{Admin, Database, Mode};
 use cairn_admin_api::{
-    self as api, CatalogStatus, Empty, FailureCode, GiveUpVolumes, ReplaceZone, RestoredCatalog, ReviewedCatalog, ZonePhase,
-    ZoneReplacement,
+    self as api, CatalogStatus, DrainServer, Empty, FailureCode, GiveUpVolumes, ReplaceZone, RestoredCatalog, ReviewedCatalog,
+    ZonePhase, ZoneReplacement,
 };
 
 /// `GET /v1/catalog`, for all databases. An unavailable additional database is reported in its `problem` field.
@@ -228,4 +229,21 @@ pub async fn decommission(admin: &Admin, open: &Database, name: &str, request: G
         }
     }
     Ok(Empty {})
+}
+
+/// `POST /v1/zones/{name}/drain`, for all databases. A request that fails part of the way can be repeated.
+pub async fn drain(admin: &Admin, open: &Database, name: &str, request: DrainServer) -> ApiResult<Empty> {
+    let server = request.server.trim().trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/');
+    let mut is_changed = false;
+    for database in open.databases() {
+        let (_, state) = find(admin, database, name)?;
+        let zone = state.zone().ok_or_else(|| ApiError::unavailable(format!("the cluster of zone {name} is not open")))?;
+        let changed =
+            if request.cancel { zone.cancel_drain(server).await } else { zone.start_drain(server).await.map(|()| true) };
+        is_changed |= changed.map_err(|error| match error {
+            ZoneError::Refused(why) => ApiError::invalid(why),
+            other => ApiError::unavailable(other.to_string()),
+        })?;
+    }
+    if is_changed { Ok(Empty {}) } else { Err(ApiError::not_found(format!("{server} is not being drained in zone {name}"))) }
 }

@@ -41,7 +41,23 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
         let percent = copied_bytes.saturating_mul(100).checked_div(total_bytes).unwrap_or(0).min(99);
         zone.rebuild = Some(api::Rebuild { copied_bytes, total_bytes, percent });
     }
+    if status.repair.incomplete_blobs > 0 {
+        let bytes_left: u64 = status.zones.iter().filter_map(|zone| Some(total_bytes - zone.chunks?.bytes)).sum();
+        let rate: u64 = open.databases().map(|database| database.store.jobs().counts()[repair::REPAIR_BYTES_PER_SECOND]).sum();
+        (status.repair.bytes_left, status.repair.seconds_left) = (Some(bytes_left), bytes_left.checked_div(rate));
+    }
     Ok(status)
+}
+
+/// A drain is done only if every database reports that.
+fn merge_drains(all: &mut Vec<api::Drain>, mut others: Vec<api::Drain>) {
+    for drain in all.iter_mut() {
+        let other = others.iter().position(|other| other.server == drain.server).map(|index| others.remove(index));
+        drain.done &= other.as_ref().is_some_and(|other| other.done);
+        drain.volumes_left += other.as_ref().map_or(0, |other| other.volumes_left);
+        drain.bytes_left += other.map_or(0, |other| other.bytes_left);
+    }
+    all.extend(others.into_iter().map(|other| api::Drain { done: false, ..other }));
 }
 
 fn largest_size(zones: &[api::Zone]) -> u64 {
@@ -67,6 +83,7 @@ fn merge(all: &mut api::StoreStatus, number: usize, additional: api::StoreStatus
         zone.takes_reads &= other.takes_reads;
         zone.is_full |= other.is_full;
         zone.rebuild = zone.rebuild.or(other.rebuild);
+        merge_drains(&mut zone.drains, other.drains);
     }
     let lags = all.catalog_time_lag_seconds.into_iter().chain(additional.catalog_time_lag_seconds);
     all.catalog_time_lag_seconds = lags.max_by_key(|lag| lag.unsigned_abs());
@@ -113,6 +130,7 @@ async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> ap
             takes_reads: is_open && health.reads_pass,
             is_full: is_open && (health.is_full || full.contains(index)),
             rebuild: None,
+            drains: open.below.drains(index),
         });
     }
     let (backlog, catalog_time_lag_seconds) = tokio::join!(backlog(open), catalog_time_lag(open));
@@ -194,6 +212,8 @@ fn repair(store: &Store, backlog: Option<Backlog>) -> api::Repair {
         damage_waiting: store.status().corruption_reports,
         damage_found: store.counters().damage_found.load(Ordering::Relaxed),
         damage_cleared: counts[repair::CORRUPT_COPIES_CLEARED],
+        bytes_left: None,
+        seconds_left: None,
     }
 }
 

@@ -85,6 +85,7 @@ fn only_requests_reject_unknown_fields() {
             "Grant",
             "ReplaceZone",
             "GiveUpVolumes",
+            "DrainServer",
             "ReviewedCatalog",
             "RestoredCatalog",
             "PreviewLifecycle",

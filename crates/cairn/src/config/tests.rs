@@ -95,7 +95,7 @@ fn a_flag_overrides_a_variable_which_overrides_the_file() {
 fn every_source_accepts_units_and_common_spellings() {
     let by_flags = "--max-object-size 10GiB --scrub-interval 7d --http2 NO --listen localhost:9 --log-format JSON --domain a,b";
     let options = serve(by_flags, &[], "").unwrap();
-    assert_eq!((options.max_object_size, options.scrub_interval.as_secs(), options.limits.http2), (10 << 30, 604_800, false));
+    assert_eq!((options.max_object_size, options.scrub_pause().as_secs(), options.limits.http2), (10 << 30, 604_800, false));
     assert_eq!((options.listen.to_string().as_str(), options.monitoring.log_format), ("127.0.0.1:9", LogFormat::Json));
     let variables = [
         ("CAIRN_MAX_OBJECT_SIZE", "10 Gi"),

@@ -232,6 +232,7 @@ fn zones(text: &mut Exposition, open: &Database, status: &api::StoreStatus, stor
     each(&ZONE_TAKES_WRITES, &|zone| Some(zone.takes_writes.into()));
     each(&ZONE_TAKES_READS, &|zone| Some(zone.takes_reads.into()));
     each(&ZONE_REBUILDING, &|zone| Some((zone.rebuild.is_some() || matches!(zone.phase, ZonePhase::Rebuilding { .. })).into()));
+    each(&ZONE_DRAINING, &|zone| Some(zone.drains.iter().map(|drain| drain.volumes_left).sum()));
     each(&ZONE_CHUNKS, &|zone| zone.chunks.map(|chunks| chunks.count));
     each(&ZONE_STORED, &|zone| zone.chunks.map(|chunks| chunks.bytes));
     each(&ZONE_FREE, &|zone| zone.chunks.and_then(|chunks| chunks.free_bytes));
@@ -319,6 +320,9 @@ fn repair(text: &mut Exposition, repair: &api::Repair) {
         text.single(&REPAIR_REBUILDING, u8::from(repair.rebuilding));
         text.single(&REPAIR_INCOMPLETE, repair.incomplete_blobs);
     }
+    if let Some(seconds) = repair.seconds_left {
+        text.single(&REPAIR_SECONDS_LEFT, seconds);
+    }
     text.family(&REPAIR_COPIES).sample(&["made"], repair.copies_made).sample(&["failed"], repair.copies_failed);
     text.single(&REPAIR_BYTES, repair.copied_bytes);
     text.single(&WITHOUT_COPY, repair.chunks_without_copy);
@@ -369,7 +373,10 @@ fn jobs(text: &mut Exposition, open: &Database) {
         .sample(&["skipped"], counts[lifecycle::SKIPPED]);
     text.single(&LIFECYCLE_BYTES, counts[lifecycle::DELETED_BYTES]);
     text.single(&LIFECYCLE_FAILURES, counts[lifecycle::FAILURES]);
+    text.single(&DRAIN_BYTES, counts[cairn_store::jobs::quarantine::BYTES_DRAINED]);
     text.single(&SCRUB_BYTES, counts[scrub::BYTES_SCRUBBED]);
+    text.single(&SCRUB_PERIOD, highest(scrub::SCRUB_PERIOD_SECONDS));
+    text.single(&SCRUB_ESTIMATE, highest(scrub::SCRUB_ESTIMATE_SECONDS));
     let scans = open.databases().map(|database| database.store.jobs().counts()[scrub::SCRUB_SCANS]);
     text.single(&SCRUB_SCANS, scans.min().unwrap_or(0));
     text.single(&ORPHANS_DELETED, counts[collector::ORPHANS_DELETED]);

@@ -65,6 +65,7 @@ families! {
     ZONE_TAKES_READS = "cairn_zone_takes_reads" Gauge ["zone"] "1 if the gateway sends reads to the zone normally.";
     ZONE_REBUILDING = "cairn_zone_rebuilding" Gauge ["zone"]
         "1 while the zone's catalog or chunks are being rebuilt from the other zones.";
+    ZONE_DRAINING = "cairn_zone_draining_volumes" Gauge ["zone"] "Volumes still in use on servers that are being drained.";
     ZONE_CHUNKS = "cairn_zone_chunks" Gauge ["zone"] "Live chunks in the zone; absent while its chunk store is offline.";
     ZONE_STORED = "cairn_zone_stored_bytes" Gauge ["zone"] "Stored bytes of the zone's live chunks.";
     ZONE_FREE = "cairn_zone_free_bytes" Gauge ["zone"] "Free space in the zone.";
@@ -101,6 +102,8 @@ families! {
     REPAIR_REBUILDING = "cairn_repair_rebuilding" Gauge [] "1 while blobs are scanned for the copies that a zone has lost.";
     REPAIR_INCOMPLETE = "cairn_repair_incomplete_blobs" Gauge []
         "Under-replicated blobs (fewer than three copies), counted up to 1,000.";
+    REPAIR_SECONDS_LEFT = "cairn_repair_remaining_seconds" Gauge []
+        "Estimated time until all chunks have three copies; absent while this gateway copies nothing.";
     REPAIR_COPIES = "cairn_repair_copies_total" Counter ["result"] "Copy attempts by repair, by result: made or failed.";
     REPAIR_BYTES = "cairn_repair_copied_bytes_total" Counter [] "Stored bytes copied by repair.";
     WITHOUT_COPY = "cairn_chunks_without_copy" Gauge [] "Chunks with no valid copy. Any value above 0 needs an administrator.";
@@ -143,7 +146,10 @@ families! {
         "Size of the versions that lifecycle rules deleted permanently.";
     LIFECYCLE_FAILURES = "cairn_lifecycle_failures_total" Counter []
         "Lifecycle scans and commits that failed. They are retried.";
+    DRAIN_BYTES = "cairn_drain_moved_bytes_total" Counter [] "Stored bytes moved off volume servers that are being drained.";
     SCRUB_BYTES = "cairn_scrub_read_bytes_total" Counter [] "Stored bytes read by the scrub.";
+    SCRUB_PERIOD = "cairn_scrub_period_seconds" Gauge [] "The time in which the scrub should read every chunk once.";
+    SCRUB_ESTIMATE = "cairn_scrub_estimated_period_seconds" Gauge [] "The time that the scrub needs for that at its pace.";
     SCRUB_SCANS = "cairn_scrub_walks_total" Counter [] "Completed scrub passes.";
     ORPHANS_DELETED = "cairn_orphans_deleted_total" Counter [] "Orphaned copies, which no object references, that were deleted.";
 

@@ -33,7 +33,8 @@ async fn poll(client: &Client, mut display: Progress, timeout: Option<Duration>)
             Ok(status) if !status.is_fully_replicated() => {
                 responded = Instant::now();
                 let (message, percent) = remaining(status);
-                display.show(&message, percent);
+                let time_left = status.repair.seconds_left.map(|seconds| format!(" About {} left.", render::span(seconds)));
+                display.show(&(message + &time_left.unwrap_or_default()), percent);
             }
             Err(Failure { code: FailureCode::Unavailable | FailureCode::OutcomeUnknown, .. })
                 if timeout.is_some() || responded.elapsed() < UNAVAILABLE_MAX =>
