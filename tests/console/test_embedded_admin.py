@@ -97,6 +97,9 @@ class Administration(BrowserTest):
         self.save("Restore")
         self.assertEqual(200, owner.send("/buckets/results").status)
 
+        self.follow("Imports")
+        self.check_page("imports")
+
         self.follow("Audit")
         self.click("Start audit")
         self.save("Start")

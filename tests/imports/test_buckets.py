@@ -34,7 +34,9 @@ def listing(s3: Any, operation: str, bucket: str, size: int = 1000, **options: s
     entries = []
     for page in s3.get_paginator(operation).paginate(Bucket=bucket, PaginationConfig={"PageSize": size}, **options):
         for kind in ["Contents", "Versions", "DeleteMarkers", "CommonPrefixes"]:
-            entries += [(item.get("Key") or item["Prefix"], kind, item.get("VersionId"), item.get("Size")) for item in page.get(kind, [])]
+            entries += [
+                (item.get("Key") or item["Prefix"], kind, item.get("VersionId"), item.get("Size")) for item in page.get(kind, [])
+            ]
     return sorted(entries, key=lambda entry: entry[:2])
 
 
@@ -47,7 +49,9 @@ def contents(s3: Any, bucket: str) -> list[Any]:
             return entry
         found = s3.get_object(Bucket=bucket, Key=key, VersionId=version, ChecksumMode="ENABLED")
         tags = s3.get_object_tagging(Bucket=bucket, Key=key, VersionId=version)["TagSet"] if found.get("TagCount") else []
-        headers = {name: found[name] for name in HEADERS if found.get(name) not in (None, "STANDARD", "OFF", "binary/octet-stream")}
+        headers = {
+            name: found[name] for name in HEADERS if found.get(name) not in (None, "STANDARD", "OFF", "binary/octet-stream")
+        }
         return entry, hashlib.md5(found["Body"].read()).hexdigest(), headers, sorted(map(str, tags))
 
     with ThreadPoolExecutor(4) as pool:
@@ -70,7 +74,9 @@ class Buckets(Importing):
         old.put_object(Bucket="all", Key="gone/key", Body=b"old", ContentType="text/plain")
         old.delete_object(Bucket="all", Key="gone/key")
         headers = {"ContentType": "a/b", "CacheControl": "max-age=5", "Metadata": {"color": "red"}, "Tagging": "a=1&b=2"}
-        old.put_object(Bucket="all", Key="rich", Body=b"rich", ChecksumAlgorithm="CRC32", StorageClass="REDUCED_REDUNDANCY", **headers)
+        old.put_object(
+            Bucket="all", Key="rich", Body=b"rich", ChecksumAlgorithm="CRC32", StorageClass="REDUCED_REDUNDANCY", **headers
+        )
         self.until = (datetime.now(UTC) + timedelta(days=2)).replace(microsecond=0)
         lock = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": self.until, "ChecksumAlgorithm": "CRC32"}
         self.locked = old.put_object(Bucket="all", Key="locked", Body=b"locked", ContentType="a/b", **lock)["VersionId"]
