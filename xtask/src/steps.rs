@@ -170,6 +170,25 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "volume-benchmark",
+        what: "prints a gateway's idle work and PUT latency with 20,000 SeaweedFS volumes beside those with 200",
+        when: When::Long,
+        needs: e2e::own_servers::TOOLS,
+        load: Load::Exclusive,
+        run: e2e::own_servers::volume_benchmark,
+        ..SUITE
+    },
+    Step {
+        name: "large-repairs",
+        what: "a volume server is drained, another is lost, and three gateways rebuild a zone",
+        when: When::Long,
+        needs: e2e::own_servers::TOOLS,
+        load: Load::Light,
+        minutes_max: 20,
+        run: e2e::own_servers::large_repairs,
+        ..SUITE
+    },
+    Step {
         name: "cargo-install",
         what: "cargo installs the last commit from a git URL, and that binary passes the README's tour",
         when: When::Long,

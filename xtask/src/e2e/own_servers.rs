@@ -39,6 +39,16 @@ pub fn import_benchmark(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, "tests/imports", "benchmark.py", IMPORT_TOOLS)
 }
 
+/// Drains a volume server, repairs lost volumes, and rebuilds a zone on three gateways.
+pub fn large_repairs(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    run(context, "tests/scale", "test*.py", &[])
+}
+
+/// Measures a zone with 20,000 volumes beside one with 200.
+pub fn volume_benchmark(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    run(context, "tests/scale", "benchmark.py", &[])
+}
+
 fn directory(context: &Context<'_>) -> PathBuf {
     context.workspace.target().join("e2e").join(context.name)
 }
