@@ -1,5 +1,6 @@
 """S3 and admin API clients for the gateway that xtask names in the environment."""
 
+import contextlib
 import functools
 import http.client
 import json
@@ -44,7 +45,9 @@ def admin_request(method: str, path: str, body: Any = None) -> tuple[int, Any]:
     with socket.socket(socket.AF_UNIX) as connection.sock:
         connection.sock.settimeout(60)
         connection.sock.connect(os.environ["CAIRN_TEST_ADMIN_SOCKET"])
-        connection.request(method, path, None if body is None else json.dumps(body))
+        # The gateway may reject a request and close the connection before the body is sent.
+        with contextlib.suppress(BrokenPipeError):
+            connection.request(method, path, None if body is None else json.dumps(body))
         response = connection.getresponse()
         return response.status, json.load(response)
 

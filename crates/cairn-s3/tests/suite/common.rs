@@ -89,9 +89,12 @@ impl Fixture {
         let mut server = Server::new(service.clone());
         if IS_HTTP2 {
             server = server.with_handshake(Arc::new(PlainHttp2));
-            http2::enable_for(address);
         }
-        let server = tokio::spawn(server.run(listener, stopped));
+        let registration = IS_HTTP2.then(|| http2::enable_for(address));
+        let server = tokio::spawn(async move {
+            server.run(listener, stopped).await;
+            drop(registration);
+        });
         let client = S3Client {
             address,
             host: address.to_string(),

@@ -142,9 +142,7 @@ async fn a_policy_can_require_tls_1_3() {
         for (version, status) in [(TlsVersion::V1_2, 403), (TlsVersion::V1_3, 200)] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let client = S3Client { address: listener.local_addr().unwrap(), ..fixture.client_of(ROOT) };
-            if protocol == Protocol::Http2 {
-                http2::enable_for(client.address);
-            }
+            let _registration = (protocol == Protocol::Http2).then(|| http2::enable_for(client.address));
             let server = Server::new(fixture.service.clone()).with_handshake(Arc::new(Negotiated(protocol, version)));
             tokio::spawn(server.run(listener, fixture.stop.subscribe()));
             assert_eq!(client.send(&object("GET", "k")).await.unwrap().status, status, "{protocol:?} {version:?}");

@@ -2,7 +2,6 @@
 //!
 //! A test registers an address as HTTP/2 once. All HTTP/1.1 bytes sent there are then translated.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 
@@ -16,11 +15,25 @@ use tokio::net::TcpStream;
 
 use super::wire::TestResponse;
 
-static HTTP2_ADDRESSES: Mutex<BTreeSet<SocketAddr>> = Mutex::new(BTreeSet::new());
+static HTTP2_ADDRESSES: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
 
-/// Uses cleartext HTTP/2 for this address from now on.
-pub fn enable_for(address: SocketAddr) {
-    HTTP2_ADDRESSES.lock().insert(address);
+/// Keeps an address registered. The registration must end with its server, because a later server may get the same port.
+#[must_use]
+pub struct Registration(SocketAddr);
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let mut addresses = HTTP2_ADDRESSES.lock();
+        if let Some(position) = addresses.iter().position(|address| *address == self.0) {
+            addresses.swap_remove(position);
+        }
+    }
+}
+
+/// Uses cleartext HTTP/2 for this address.
+pub fn enable_for(address: SocketAddr) -> Registration {
+    HTTP2_ADDRESSES.lock().push(address);
+    Registration(address)
 }
 
 /// Whether this address uses HTTP/2.
