@@ -117,6 +117,7 @@ logged_inputs! {
     import = "/import",
     ignore_etags = "/ignoreEtags",
     force = "/force",
+    cancel = "/cancel",
 }
 
 impl Entry {
