@@ -179,8 +179,8 @@ impl Import {
         steps.commit(newest_unreadable.filter(|_| settles && has_versions)).await
     }
 
-    /// Removes local versions until the rest is the start of `source`, apart from unreadable ones. Returns that rest, and the index
-    /// of the first version to append.
+    /// Removes local versions until the rest is the start of `source`, apart from unreadable ones. Returns that rest, and the
+    /// index of the first version to append.
     async fn remove_outdated<'a>(
         &self,
         steps: &mut Steps<'_>,

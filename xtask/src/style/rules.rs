@@ -37,8 +37,8 @@ pub fn untested(sources: &Sources) -> Vec<String> {
         return vec![format!("{RULES} has no rules")];
     }
     let waiting: BTreeSet<&str> = text_of(sources, WAITING).lines().filter_map(|line| Some(line.split_once(':')?.0)).collect();
-    let in_tests: BTreeSet<&str> =
-        sources.rust().flat_map(|file| test_text(file).lines()).flat_map(cited).filter(|rule| rules.contains(*rule)).collect();
+    let code = sources.all().filter(|file| file.is("rs") || file.is("py"));
+    let in_tests: BTreeSet<&str> = code.flat_map(|file| test_text(file).lines()).flat_map(cited).collect();
     let untested = rules
         .iter()
         .filter(|rule| !in_tests.contains(**rule) && !waiting.contains(**rule))
@@ -62,7 +62,8 @@ fn text_of<'sources>(sources: &'sources Sources, path: &str) -> &'sources str {
 fn test_text(file: &SourceFile) -> &str {
     if file.path.starts_with("xtask/src/style") {
         ""
-    } else if is_unit_test(&file.path) || file.path.contains("/tests/") || file.path.contains("cairn-testkit/") {
+    } else if is_unit_test(&file.path) || ["tests/", "simulation/", "cairn-testkit/"].iter().any(|part| file.path.contains(part))
+    {
         &file.text
     } else {
         file.text.find("#[cfg(test)]").map_or("", |start| &file.text[start..])

@@ -23,7 +23,8 @@ pub enum RemoteCommand {
         #[allow(rustdoc::bare_urls, reason = "this is help text")]
         #[arg(long, value_name = "URL")]
         s3: String,
-        /// A file with the access key: an AWS credentials file, lines like AWS_ACCESS_KEY_ID=..., or MinIO's JSON. "-" is standard input
+        /// A file with the access key: an AWS credentials file, lines like AWS_ACCESS_KEY_ID=..., or MinIO's JSON. "-" is
+        /// standard input
         #[arg(long, value_name = "FILE")]
         credentials: Option<PathBuf>,
         /// The region in signatures [default: us-east-1]

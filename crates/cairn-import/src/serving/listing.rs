@@ -214,7 +214,8 @@ impl Import {
             .iter()
             .map(|record| marks.phase != ImportPhase::Switched || record.as_ref().is_some_and(|record| record.is_settled));
         let is_settled: HashMap<&str, bool> = keys.iter().map(ObjectKey::as_str).zip(is_local).collect();
-        // Only a listing that is newer than a mark shows that key's state. A key that appears only here is newer than this request.
+        // Only a listing that is newer than a mark shows that key's state. A key that appears only here is newer than this
+        // request.
         let second = self.local(listing, after.as_ref()).await?;
 
         let local_end = |page: &VersionPage| page.entries.last().filter(|_| page.is_truncated).map(|last| name(last).to_owned());

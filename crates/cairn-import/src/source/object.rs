@@ -52,8 +52,9 @@ impl Source {
         }
     }
 
-    /// Like [`Source::current`], for a key that the source has not listed. SeaweedFS answers for `a/b` when it is asked for `a//b`
-    /// or `a\b`, which would bypass a policy, and with an empty object for a directory. Only a listing decides about such keys.
+    /// Like [`Source::current`], for a key that the source has not listed. SeaweedFS answers for `a/b` when it is asked for
+    /// `a//b` or `a\b`, which would bypass a policy, and with an empty object for a directory. Only a listing decides about such
+    /// keys.
     pub async fn current_if_plain(&self, key: &str) -> ImportResult<Option<HeaderMap>> {
         let is_special = |part: &str| matches!(part, "" | "." | ".." | ".uploads") || part.ends_with(VERSIONS_SUFFIX);
         if key.split('/').any(is_special) || key.contains(|character: char| character == '\\' || character.is_control()) {
@@ -202,8 +203,8 @@ pub fn content_range(headers: &HeaderMap) -> Option<(Range<u64>, u64)> {
     Some((first.parse().ok()?..last.parse::<u64>().ok()?.checked_add(1)?, length.parse().ok()?))
 }
 
-/// Translates an ACL. The source's accounts do not exist here, so only grants to everyone remain. Returns `None` for a private ACL,
-/// and whether a grant was left out.
+/// Translates an ACL. The source's accounts do not exist here, so only grants to everyone remain. Returns `None` for a private
+/// ACL, and whether a grant was left out.
 pub fn public_grants(document: &Element, owner: cairn_types::AccountId) -> (Option<AclRecord>, bool) {
     let source_owner = document.child("Owner").and_then(|owner| owner.child_text("ID")).unwrap_or_default();
     let (mut acl, mut is_narrowed) = (AclRecord::private(owner), false);

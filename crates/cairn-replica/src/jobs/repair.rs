@@ -6,8 +6,8 @@
 //!
 //! All gateways share the list, and blobs with one copy come first. The holder of the lease advances the rebuild cursors.
 //!
-//! This job removes a copy from its record only just after another copy of the chunk has been read and verified in full. A zone that
-//! wrongly reports every chunk as missing therefore causes extra work but no data loss.
+//! This job removes a copy from its record only just after another copy of the chunk has been read and verified in full. A zone
+//! that wrongly reports every chunk as missing therefore causes extra work but no data loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -184,7 +184,7 @@ mod tests {
     fn lists_are_read_and_bounded() {
         let request = parse_delete(
             b"<Delete><Quiet>true</Quiet><Object><Key>a</Key></Object><Object><Key>b</Key><VersionId>null</VersionId></Object>\
-              <Object><Key>c</Key><VersionId>x</VersionId></Object></Delete>",
+              <Object><Key>c</Key><VersionId>x y</VersionId></Object></Delete>",
         )
         .unwrap();
         assert!(request.is_quiet);

@@ -103,7 +103,8 @@ pub async fn keep_foreign_ids(world: &World<'_>) {
     assert_eq!(ids_after(world, Some(marker)).await, [hexadecimal, VersionId::Null]);
 }
 
-/// I2: a commit fails if the phase or the key has changed since it was read. I5: locks wait for the switch. I1: the mark is final.
+/// I2: a commit fails if the phase or the key has changed since it was read. I5: locks wait for the switch. I1: the mark is
+/// final.
 pub async fn commit_only_on_the_state_that_was_read(world: &World<'_>) {
     enter(world, ImportPhase::Copying).await;
     configure(world, BucketSetting::ObjectLock(LockConfiguration::default())).await;

@@ -152,8 +152,8 @@ async fn a_thousand_slow_clients_do_not_block_a_thousand_others() {
 
 /// The gateway's limit on concurrent requests, and also on queued ones.
 const RUNNING: usize = 16;
-/// One address's share of that. The last slot is reserved for other addresses.
-const RUNNING_OF_ONE: usize = RUNNING - 1;
+/// The share of writes. The other slots are reserved for reads.
+const RUNNING_WRITES: usize = RUNNING * 3 / 4;
 /// Ten times the gateway's capacity.
 const BURST: usize = 10 * 2 * RUNNING;
 
@@ -179,15 +179,15 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
         S3Request::new("PUT", path("burst", &format!("key-{number}"))).body(seed::body(seed, number as u64, 20_000))
     };
 
-    // Unfinished bodies occupy every slot. All other requests get SlowDown, and the other listeners are unaffected.
+    // Unfinished bodies occupy every slot for writes. All other writes get SlowDown, and the other listeners are unaffected.
     let mut held = Vec::new();
-    for number in 0..RUNNING_OF_ONE {
+    for number in 0..RUNNING_WRITES {
         let bytes = service.root.signed(&put(number));
         let mut halves = Halves::open(service.root.address).await.unwrap();
         halves.writer.write_all(&bytes[..bytes.len() - 1]).await.unwrap();
         held.push((halves, bytes));
     }
-    eventually("all run", async || service.metric("cairn_s3_requests_running", &[]).await == RUNNING_OF_ONE as u64).await;
+    eventually("all run", async || service.metric("cairn_s3_requests_running", &[]).await == RUNNING_WRITES as u64).await;
     let mut responses = BTreeMap::<String, usize>::new();
     for response in burst(&service, put).await {
         assert_eq!((response.status, response.header("retry-after")), (503, Some("1")), "{}", response.text());
@@ -210,7 +210,7 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
         let responses = burst(&service, put).await;
         let succeeded = responses.iter().filter(|response| response.status == 200).count();
         // Whether queued requests are admitted in time depends on the disk.
-        assert!(succeeded >= RUNNING_OF_ONE, "{succeeded} of {BURST}");
+        assert!(succeeded >= RUNNING_WRITES, "{succeeded} of {BURST}");
         for response in responses.iter().filter(|response| response.status != 200) {
             assert_eq!((response.status, response.code().as_str(), response.header("retry-after")), (503, "SlowDown", Some("1")));
         }

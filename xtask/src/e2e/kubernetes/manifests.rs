@@ -122,7 +122,8 @@ impl Manifests {
     /// Renders the chart with these arguments of `helm template`.
     pub fn render(fixture: &Fixture, suite: &Suite<'_, '_>, arguments: &str) -> anyhow::Result<Self> {
         let script = format!(
-            "helm template check chart --namespace {NAMESPACE} {arguments} > rendered.yaml
+            "version=$(kubectl get --raw /version | grep gitVersion | cut -d '\"' -f 4)
+             helm template check chart --kube-version $version --namespace {NAMESPACE} {arguments} > rendered.yaml
              kubectl apply --server-side --force-conflicts --dry-run=server --validate=strict --warnings-as-errors --output json --filename rendered.yaml"
         );
         let list: Value = serde_json::from_str(&capture(&mut fixture.command(suite, &script))?)?;
