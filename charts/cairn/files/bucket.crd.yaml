@@ -162,6 +162,32 @@ spec:
                       minimum: 1.0
                       nullable: true
                       type: integer
+                    noncurrentTransition:
+                      description: >-
+                        Moves a version to another storage class, counted from when it was overwritten
+                        or deleted.
+                      nullable: true
+                      properties:
+                        days:
+                          description: The days until the change. They must be fewer than those until the expiration.
+                          format: int32
+                          maximum: 36500.0
+                          minimum: 0.0
+                          type: integer
+                        storageClass:
+                          description: The new class.
+                          enum:
+                          - STANDARD_IA
+                          - INTELLIGENT_TIERING
+                          - ONEZONE_IA
+                          - GLACIER_IR
+                          - GLACIER
+                          - DEEP_ARCHIVE
+                          type: string
+                      required:
+                      - days
+                      - storageClass
+                      type: object
                     prefix:
                       description: >-
                         The rule applies to the keys that start with this prefix. `""` is the whole
@@ -172,14 +198,42 @@ spec:
                       x-kubernetes-validations:
                       - message: "a prefix is the literal start of an object key: write img/, not /img/ or img/*"
                         rule: "!self.startsWith('/') && !self.contains('*')"
+                    transition:
+                      description: >-
+                        Moves an object to another storage class, counted from when it was written.
+                        Objects below 128 KiB keep their class.
+                      nullable: true
+                      properties:
+                        days:
+                          description: The days until the change. They must be fewer than those until the expiration.
+                          format: int32
+                          maximum: 36500.0
+                          minimum: 0.0
+                          type: integer
+                        storageClass:
+                          description: The new class.
+                          enum:
+                          - STANDARD_IA
+                          - INTELLIGENT_TIERING
+                          - ONEZONE_IA
+                          - GLACIER_IR
+                          - GLACIER
+                          - DEEP_ARCHIVE
+                          type: string
+                      required:
+                      - days
+                      - storageClass
+                      type: object
                   required:
                   - prefix
                   type: object
                   x-kubernetes-validations:
-                  - message: a rule needs expireDays, noncurrentExpireDays or abortUploadDays
+                  - message: >-
+                      a rule needs expireDays, noncurrentExpireDays, abortUploadDays, transition or
+                      noncurrentTransition
                     rule: >-
                       has(self.expireDays) || has(self.noncurrentExpireDays) ||
-                      has(self.abortUploadDays)
+                      has(self.abortUploadDays) || has(self.transition) || has(self.noncurrentTransition)
                   - message: keepNoncurrentVersions requires noncurrentExpireDays
                     rule: "!has(self.keepNoncurrentVersions) || has(self.noncurrentExpireDays)"
                 maxItems: 32

@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::fields::{
-    CorsMethod, CorsRule, Encryption, LifecycleRule, ObjectOwnership, Prefix, Public, ServiceAccount, Website,
+    CorsMethod, CorsRule, Encryption, LifecycleRule, ObjectOwnership, Prefix, Public, ServiceAccount, Transition, Website,
 };
 
 /// The default API group. Annotations and the finalizer always use this prefix.

@@ -115,6 +115,8 @@ actions! {
     GetObjectVersionTagging => "s3:GetObjectVersionTagging", Object, Read;
     GetObjectRetention => "s3:GetObjectRetention", Object, Read;
     GetObjectLegalHold => "s3:GetObjectLegalHold", Object, Read;
+    /// It changes nothing, because every object is readable at once.
+    RestoreObject => "s3:RestoreObject", Object, Read;
     ListMultipartUploadParts => "s3:ListMultipartUploadParts", Object, Read;
     PutObject => "s3:PutObject", Object, Write;
     AbortMultipartUpload => "s3:AbortMultipartUpload", Object, Write;

@@ -69,6 +69,7 @@ codes! {
         "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting";
     INVALID_BUCKET_ACL_WITH_BLOCK_PUBLIC_ACCESS = "InvalidBucketAclWithBlockPublicAccessError", BAD_REQUEST,
         "Bucket cannot have public ACLs set with BlockPublicAccess enabled";
+    INVALID_OBJECT_STATE = "InvalidObjectState", FORBIDDEN, "Restore is not allowed for the object's current storage class";
     INVALID_STORAGE_CLASS = "InvalidStorageClass", BAD_REQUEST, "The storage class you specified is not valid";
     MALFORMED_ACL = "MalformedACLError", BAD_REQUEST, "The XML you provided was not well-formed or did not validate against our published schema";
     INVALID_ARGUMENT = "InvalidArgument", BAD_REQUEST, "Invalid Argument";

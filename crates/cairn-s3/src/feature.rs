@@ -29,7 +29,6 @@ features! {
     ACCOUNT_NAMESPACES = "account regional namespaces", "Omit the header. Each tenant has its own bucket names.";
     ANNOTATIONS = "object annotations", "Use object tags or user metadata.";
     APPEND = "appending to objects", "Upload the whole object again, or extend a copy of it with UploadPartCopy.";
-    ARCHIVE = "archive storage classes", "Use STANDARD or GLACIER_IR. Every object is readable without a restore.";
     BUCKET_REPORTS = "storage analytics and request metrics", "Use the gateway's per-bucket Prometheus metrics.";
     DIRECTORY_BUCKETS = "directory buckets", "Use a general purpose bucket and the STANDARD storage class.";
     EVENT_HOLDS = "Object Lock event holds", "Use a legal hold or a retention period.";

@@ -13,11 +13,13 @@ use crate::{CatalogTime, Now, WallTime};
 pub const TRANSITION_BYTES_MIN: u64 = 128 << 10;
 
 /// The classes to which a rule can lead, in the order of AWS's transitions. A version never moves back in this list.
-pub const TRANSITION_CLASSES: [StorageClass; 4] = [
+pub const TRANSITION_CLASSES: [StorageClass; 6] = [
     StorageClass::StandardInfrequentAccess,
     StorageClass::IntelligentTiering,
     StorageClass::OneZoneInfrequentAccess,
     StorageClass::GlacierInstantRetrieval,
+    StorageClass::Glacier,
+    StorageClass::DeepArchive,
 ];
 
 /// The length of a day in lifecycle rules. Tests shorten it.
@@ -175,7 +177,7 @@ impl LifecycleRecord {
             };
             if let (Some(target), Some(present)) = (target, furthest)
                 && rank(target) > rank(present)
-                && (length >= TRANSITION_BYTES_MIN || rule.filter.has_size())
+                && (length >= TRANSITION_BYTES_MIN || rule.filter.has_size() || (self.minimum_size_varies && target.is_archive()))
             {
                 furthest = Some(target);
             }

@@ -106,8 +106,8 @@ pub struct ServiceAccount {
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("has(self.expireDays) || has(self.noncurrentExpireDays) || has(self.abortUploadDays)")
-        .message("a rule needs expireDays, noncurrentExpireDays or abortUploadDays"),
+    validation = Rule::new("has(self.expireDays) || has(self.noncurrentExpireDays) || has(self.abortUploadDays) || has(self.transition) || has(self.noncurrentTransition)")
+        .message("a rule needs expireDays, noncurrentExpireDays, abortUploadDays, transition or noncurrentTransition"),
     validation = Rule::new("!has(self.keepNoncurrentVersions) || has(self.noncurrentExpireDays)")
         .message("keepNoncurrentVersions requires noncurrentExpireDays")
 )]
@@ -131,6 +131,24 @@ pub struct LifecycleRule {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 36_500))]
     pub abort_upload_days: Option<i32>,
+    /// Moves an object to another storage class, counted from when it was written. Objects below 128 KiB keep their class.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transition: Option<Transition>,
+    /// Moves a version to another storage class, counted from when it was overwritten or deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub noncurrent_transition: Option<Transition>,
+}
+
+/// A change of the storage class. An administrator decides which classes are erasure-coded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Transition {
+    /// The days until the change. They must be fewer than those until the expiration.
+    #[schemars(range(min = 0, max = 36_500))]
+    pub days: i32,
+    /// The new class.
+    #[schemars(extend("enum" = ["STANDARD_IA", "INTELLIGENT_TIERING", "ONEZONE_IA", "GLACIER_IR", "GLACIER", "DEEP_ARCHIVE"]))]
+    pub storage_class: String,
 }
 
 /// The default encryption of new objects.

@@ -2,7 +2,7 @@
 
 use quick_xml::escape::escape;
 
-use crate::bucket::{BucketSpec, CorsRule, Encryption, LifecycleRule, Website};
+use crate::bucket::{BucketSpec, CorsRule, Encryption, LifecycleRule, Transition, Website};
 use crate::gateway::Field;
 
 /// Returns the document that the spec asks for, or `None` if the field is unset or its list is empty.
@@ -64,7 +64,12 @@ fn lifecycle_rule((index, rule): (usize, &LifecycleRule)) -> String {
         (days, _) => number("Days", days),
     };
     let kept = number("NewerNoncurrentVersions", rule.keep_noncurrent_versions);
+    let transition = |days, transition: Option<&Transition>| {
+        transition.map(|to| number(days, Some(to.days)) + &text("StorageClass", &to.storage_class)).unwrap_or_default()
+    };
     let actions = [
+        ("Transition", transition("Days", rule.transition.as_ref())),
+        ("NoncurrentVersionTransition", transition("NoncurrentDays", rule.noncurrent_transition.as_ref())),
         ("Expiration", expiration),
         ("NoncurrentVersionExpiration", number("NoncurrentDays", rule.noncurrent_expire_days) + &kept),
         ("AbortIncompleteMultipartUpload", number("DaysAfterInitiation", rule.abort_upload_days)),
@@ -143,6 +148,10 @@ mod tests {
                 "<Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>\
                  <NoncurrentVersionExpiration><NoncurrentDays>7</NoncurrentDays>\
                  <NewerNoncurrentVersions>2</NewerNoncurrentVersions></NoncurrentVersionExpiration>",
+            ),
+            (
+                json!({ "prefix": "", "transition": { "days": 0, "storageClass": "GLACIER" } }),
+                "<Transition><Days>0</Days><StorageClass>GLACIER</StorageClass></Transition>",
             ),
             (
                 json!({ "prefix": "", "abortUploadDays": 1 }),

@@ -46,6 +46,7 @@ mod post_object;
 mod precondition;
 mod put_object;
 mod resource_tags;
+mod restore_object;
 mod route;
 mod signed_headers;
 mod table;

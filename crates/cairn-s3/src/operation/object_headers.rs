@@ -68,6 +68,9 @@ pub(super) fn set_object(headers: &mut HeaderMap, head: &ObjectHead) {
     if head.storage_class != StorageClass::Standard {
         headers.insert("x-amz-storage-class", HeaderValue::from_static(head.storage_class.name()));
     }
+    if head.storage_class.is_archive() {
+        headers.insert("x-amz-restore", HeaderValue::from_static(super::restore_object::RESTORED));
+    }
     match &metadata.content_type {
         Some(value) => set(headers, CONTENT_TYPE, value.clone()),
         None => {

@@ -251,6 +251,7 @@ operations! {
             => object_lock::get_legal_hold(call, bucket).await;
         PutObjectLegalHold: PUT Object [Subresource("legal-hold")] PutObjectLegalHold
             => object_lock::put_legal_hold(call, bucket).await;
+        RestoreObject: POST Object [Parameter("restore")] RestoreObject => super::restore_object::run(call, bucket).await;
 
         CreateMultipartUpload: POST Object [Parameter("uploads")] PutObject => create_multipart_upload::run(call, bucket).await;
         UploadPart: PUT Object [UPLOAD] PutObject => upload_part::run(call, bucket).await;
@@ -334,7 +335,6 @@ stubs! {
     GetObjectTorrent: GET Object [Subresource("torrent")] unsupported(TORRENT);
     AppendObject: PUT Object [Parameter("append")] unsupported(APPEND);
     SelectObjectContent: POST Object [Parameter("select")] unsupported(SELECT);
-    RestoreObject: POST Object [Parameter("restore")] unsupported(ARCHIVE);
 }
 
 const fn route(method: Method, resource: Resource, conditions: &'static [Condition], operation: Operation) -> Route {

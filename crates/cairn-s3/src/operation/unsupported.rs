@@ -37,8 +37,6 @@ fn check_value(name: &str, value: &[u8]) -> S3Result<()> {
             other => S3Error::invalid_argument("x-amz-bucket-namespace", other, "The bucket namespace must be global."),
         },
         "x-amz-storage-class" => match &*value() {
-            // A client that asks for an archive class wants its lower price, which Cairn cannot offer.
-            "DEEP_ARCHIVE" | "GLACIER" | "SNOW" => S3Error::header_not_implemented(name, &feature::ARCHIVE),
             "EXPRESS_ONEZONE" => S3Error::header_not_implemented(name, &feature::DIRECTORY_BUCKETS),
             // Every object is readable at once and stored in three zones, which meets the promises of the other classes.
             class if StorageClass::ALL.iter().any(|known| known.name() == class) => return Ok(()),

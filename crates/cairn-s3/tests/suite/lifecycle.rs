@@ -155,7 +155,7 @@ async fn invalid_rule_gets_the_error_of_aws() {
     ] {
         assert_eq!(fixture.outcome(&put(&rules)).await, refused(400, code), "{rules}");
     }
-    for (class, status) in [("GLACIER", 501), ("DEEP_ARCHIVE", 501), ("WARM-TIER", 400)] {
+    for (class, status) in [("STANDARD", 400), ("WARM-TIER", 400)] {
         let response = fixture.send(&put(&all(&transition("<Days>1</Days>", class)))).await;
         assert!(response.status == status && response.text().contains(class), "{}", response.text());
     }

@@ -314,7 +314,7 @@ async fn unsupported_features_return_501_and_change_nothing() {
         ("x-amz-server-side-encryption", "aws:kms:dsse"),
         ("x-amz-server-side-encryption-unknown", "AES256"),
         ("x-amz-object-lock-event-hold", "ON"),
-        ("x-amz-storage-class", "GLACIER"),
+        ("x-amz-storage-class", "EXPRESS_ONEZONE"),
         ("x-amz-write-offset-bytes", "3"),
     ] {
         let response = fixture.send(&object("PUT", "k").body("new").header(name, value)).await;
@@ -324,7 +324,7 @@ async fn unsupported_features_return_501_and_change_nothing() {
         let presigned = fixture.client.presigned_request(&object("PUT", "k").query(name, value), 60);
         assert_eq!(fixture.client.send_raw(&presigned, false).await.unwrap().status, 501, "{name} in the query");
     }
-    for (method, subresource) in [("POST", "tagging"), ("POST", "retention"), ("POST", "restore"), ("GET", "torrent")] {
+    for (method, subresource) in [("POST", "tagging"), ("POST", "retention"), ("POST", "select"), ("GET", "torrent")] {
         let response = fixture.send(&object(method, "k").query(subresource, "").body("new")).await;
         assert_eq!((response.status, response.code()), refused(501, "NotImplemented"), "{method} ?{subresource}");
     }
@@ -415,4 +415,24 @@ async fn copies_refer_to_their_source() {
     assert_eq!(response.element("ChecksumSHA256"), Some(sum.clone()));
     let head = fixture.send(&object("HEAD", "e").header("x-amz-checksum-mode", "ENABLED")).await;
     assert_eq!(head.header("x-amz-checksum-sha256"), Some(sum.as_str()));
+}
+
+#[tokio::test]
+async fn archived_objects_are_readable_at_once_and_count_as_restored() {
+    let fixture = Fixture::start().await;
+    let restore = |key, days| {
+        object("POST", key).query("restore", "").body(format!("<RestoreRequest><Days>{days}</Days></RestoreRequest>"))
+    };
+    for class in ["GLACIER", "DEEP_ARCHIVE"] {
+        assert_eq!(fixture.send(&object("PUT", "cold").header("x-amz-storage-class", class).body("kept")).await.status, 200);
+        let got = fixture.get("cold").await;
+        assert_eq!((got.text().as_str(), got.header("x-amz-storage-class")), ("kept", Some(class)));
+        assert!(got.header("x-amz-restore").unwrap().starts_with("ongoing-request=\"false\", expiry-date="));
+        assert_eq!(fixture.send(&restore("cold", 1)).await.status, 200);
+    }
+    fixture.put("warm", "x").await;
+    assert_eq!(fixture.get("warm").await.header("x-amz-restore"), None);
+    for (key, days, code) in [("warm", 1, "InvalidObjectState"), ("none", 1, "NoSuchKey"), ("cold", 0, "MalformedXML")] {
+        assert_eq!(fixture.send(&restore(key, days)).await.code(), code);
+    }
 }

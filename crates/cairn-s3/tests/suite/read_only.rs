@@ -111,6 +111,7 @@ fn request_of(operation: OperationLabel, upload: &str) -> Option<(AccessKind, S3
         O::DeleteObjectTagging => (Write, to_object("DELETE", "tagging")),
         O::GetObjectRetention => (Read, to_object("GET", "retention")),
         O::PutObjectRetention => (Write, to_object("PUT", "retention").body(RETENTION)),
+        O::RestoreObject => (Read, S3Request::new("POST", "/locked/archived").query("restore", "")),
         O::GetObjectLegalHold => (Read, to_object("GET", "legal-hold")),
         O::PutObjectLegalHold => (Write, to_object("PUT", "legal-hold").body(HOLD)),
         O::CreateMultipartUpload => (Write, to_object("POST", "uploads")),
@@ -131,6 +132,8 @@ async fn read_only_key_cannot_write() {
     let make = S3Request::new("PUT", "/locked").header("x-amz-bucket-object-lock-enabled", "true");
     assert_eq!(fixture.send(&make).await.status, 200);
     assert_eq!(fixture.send(&S3Request::new("PUT", "/locked/k").body("kept")).await.status, 200);
+    let archived = S3Request::new("PUT", "/locked/archived").header("x-amz-storage-class", "GLACIER");
+    assert_eq!(fixture.send(&archived).await.status, 200);
     let begun = fixture.send(&S3Request::new("POST", "/locked/k").query("uploads", "")).await;
     let upload = begun.element("UploadId").expect("an upload");
     let own = fixture.bucket("locked").await;
@@ -185,6 +188,8 @@ async fn every_operation_is_denied_to_strangers_by_default() {
         let make = S3Request::new("PUT", "/locked").header("x-amz-bucket-object-lock-enabled", "true");
         assert_eq!(fixture.send(&make.header("x-amz-object-ownership", ownership)).await.status, 200);
         assert_eq!(fixture.send(&S3Request::new("PUT", "/locked/k").body("kept")).await.status, 200);
+        let archived = S3Request::new("PUT", "/locked/archived").header("x-amz-storage-class", "GLACIER");
+        assert_eq!(fixture.send(&archived).await.status, 200);
         let upload = fixture.send(&S3Request::new("POST", "/locked/k").query("uploads", "")).await.element("UploadId").unwrap();
         // The other tenant's keys claim the owner's account, and a grant on the bucket.
         let own = fixture.bucket("locked").await;
@@ -208,7 +213,7 @@ async fn every_operation_is_denied_to_strangers_by_default() {
         fixture.expect(&[(ANONYMOUS, form, 403)]).await;
         for operation in OperationLabel::ALL {
             let request = match operation {
-                OperationLabel::NotImplemented => Some(S3Request::new("POST", "/locked/k").query("restore", "")),
+                OperationLabel::NotImplemented => Some(S3Request::new("POST", "/locked/k").query("select", "")),
                 _ => request_of(operation, &upload).map(|(_, request)| request),
             };
             let Some(request) = request else { continue };

@@ -118,7 +118,7 @@ async fn only_default_configurations_may_be_set() {
         (grant(&"0".repeat(64), "FULL_CONTROL"), 400, "AccessControlListNotSupported"),
         (S3Request::new("PUT", "/open").header("x-amz-acl", "public-read"), 400, "InvalidBucketAclWithObjectOwnership"),
         (object("PUT", "k").header("x-amz-acl", "public-read"), 400, "AccessControlListNotSupported"),
-        (object("PUT", "k").header("x-amz-storage-class", "GLACIER"), 501, "NotImplemented"),
+        (object("PUT", "k").header("x-amz-storage-class", "EXPRESS_ONEZONE"), 501, "NotImplemented"),
         (object("PUT", "k").header("x-amz-storage-class", "COLD"), 400, "InvalidStorageClass"),
         (S3Request::new("PUT", "/open").header("x-amz-object-ownership", "Anybody"), 400, "InvalidArgument"),
         (abac("Enabled"), 501, "NotImplemented"),

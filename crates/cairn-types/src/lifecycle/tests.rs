@@ -108,8 +108,18 @@ fn a_lone_delete_marker_is_removed_at_once_or_by_age() {
 }
 
 #[test]
+fn small_objects_are_archived_only_if_the_minimum_size_varies() {
+    let transitions = vec![(Schedule::Days(1), StorageClass::Glacier)];
+    let mut rules = rules([LifecycleRule { transitions, ..expire("", Schedule::Days(365)) }]);
+    for expected in [None, Some(Action::Transition(StorageClass::Glacier))] {
+        rules.minimum_size_varies = expected.is_some();
+        assert_eq!(rules.action(b"k", &version(1, &[], StorageClass::Standard), Standing::Current, at(110 * DAY)), expected);
+    }
+}
+
+#[test]
 fn transitions_go_one_way_and_spare_small_objects() {
-    let [infrequent, _, _, instant] = TRANSITION_CLASSES;
+    let [infrequent, _, _, instant, ..] = TRANSITION_CLASSES;
     let transitions = vec![(Schedule::Days(90), instant), (Schedule::Days(30), infrequent)];
     let mut rules = rules([LifecycleRule { transitions, ..expire("", Schedule::Days(365)) }]);
     let action = |rules: &LifecycleRecord, length, class, day: u64| {

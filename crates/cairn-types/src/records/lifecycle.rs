@@ -13,8 +13,8 @@ use crate::time::{CatalogTime, Now};
 pub struct LifecycleRecord {
     /// The rules, in the client's order.
     pub rules: Vec<LifecycleRule>,
-    /// Whether the client chose `varies_by_storage_class` as the default minimum size of transitions. It is only reported back,
-    /// because it differs from `all_storage_classes_128K` only for classes that Cairn does not accept.
+    /// Whether the client chose `varies_by_storage_class` as the default minimum size of transitions. Versions of any size then
+    /// move to the archive classes.
     pub minimum_size_varies: bool,
 }
 

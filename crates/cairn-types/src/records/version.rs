@@ -67,7 +67,7 @@ pub enum Body {
     },
 }
 
-/// The S3 storage classes. A class is stored and returned, but does not affect how data is stored.
+/// The S3 storage classes. A class selects only the layout of its data ([`super::StorageClassRecord`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum StorageClass {
     /// `STANDARD`, which S3 does not show in headers.
@@ -112,6 +112,19 @@ impl StorageClass {
         Self::GlacierInstantRetrieval,
         Self::DeepArchive,
     ];
+
+    /// Finds a class as an administrator types it, in any letter case. The error lists the classes.
+    pub fn parse_typed(text: &str) -> Result<Self, String> {
+        let name = text.trim().to_ascii_uppercase().replace(['-', ' '], "_");
+        let unknown = || format!("there is no storage class {text:?}. Use one of {}", Self::ALL.map(Self::name).join(", "));
+        Self::ALL.into_iter().find(|class| class.name() == name).ok_or_else(unknown)
+    }
+
+    /// Whether AWS requires a restore before a read.
+    #[must_use]
+    pub fn is_archive(self) -> bool {
+        matches!(self, Self::Glacier | Self::DeepArchive)
+    }
 
     /// S3's name, as in `x-amz-storage-class`.
     #[must_use]

@@ -8,7 +8,6 @@ use cairn_types::records::{
 };
 
 use crate::error::{S3Error, S3Result, code};
-use crate::feature;
 use crate::operation::tagging::{OBJECT_TAGS_MAX, TAG_KEY_CHARACTERS_MAX, TAG_VALUE_CHARACTERS_MAX};
 use crate::text::date;
 use crate::xml::documents;
@@ -193,9 +192,6 @@ fn parse_noncurrent(action: &Element, days_min: i64, form: FilterForm) -> S3Resu
 
 fn parse_class(transition: &Element) -> S3Result<StorageClass> {
     let name = required(text(transition, "StorageClass"), transition, "StorageClass")?.trim();
-    if matches!(name, "GLACIER" | "DEEP_ARCHIVE") {
-        return Err(S3Error::not_implemented(format_args!("A transition to {name}"), &feature::ARCHIVE));
-    }
     TRANSITION_CLASSES.into_iter().find(|class| class.name() == name).ok_or_else(|| {
         let accepted = TRANSITION_CLASSES.map(StorageClass::name).join(", ");
         invalid(format_args!("a transition cannot lead to the storage class {name:.64}; use one of {accepted}"))
