@@ -229,6 +229,7 @@ impl<Machine: Backend> ChunkCatalog for BackendCatalog<Machine> {
         add_locators = AddLocators(request: AddLocatorsBatch) -> Vec<AddOutcome>;
         clear_locators = ClearLocators(request: ClearLocatorsBatch) -> Vec<bool>;
         move_locators = MoveLocators(request: MoveLocatorsBatch) -> Vec<bool>;
+        convert_blob = ConvertBlob(request: ConvertBlob) -> bool;
         confirm_deletions = ConfirmDeletions(request: ConfirmDeletions) -> ();
         reap = Reap(request: Reap) -> Reaped;
         retire_incarnation = RetireIncarnation(request: RetireIncarnation) -> ZoneView;

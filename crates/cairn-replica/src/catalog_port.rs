@@ -28,6 +28,8 @@ use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BlobId, CatalogTime, ChunkId, Incarnation, SessionId, ZoneIndex};
 use cairn_zone::VolumeFinder;
 
+use crate::jobs::corruption_queue::CorruptionReport;
+
 pub use cairn_catalog::{
     AddLocators, AddOutcome, ClearLocators, IncompletePosition, MoveLocator, PendingDeletionPosition, SessionView,
 };
@@ -80,23 +82,32 @@ impl Blob {
     /// The ID of the chunk with this ordinal.
     #[must_use]
     pub fn chunk_id(&self, ordinal: u32) -> ChunkId {
-        ChunkId { blob: self.id, ordinal }
+        ChunkId { blob: self.id.original(), ordinal }
+    }
+
+    /// A corruption report for one of its copies or shards.
+    pub(crate) fn report(&self, ordinal: u32, zone: ZoneIndex, replica: &Replica) -> CorruptionReport {
+        CorruptionReport { id: self.chunk_id(ordinal), zone, incarnation: replica.incarnation, locator: replica.locator.clone() }
     }
 
     /// The frame layout of a chunk.
     pub fn shape(&self, chunk: &ChunkRecord) -> Result<ChunkShape, FrameError> {
-        ChunkShape::new(FrameKind::from_number(self.content.frame_kind)?, u64::from(chunk.data_length))
+        self.shape_of(chunk.data_length.into())
     }
 
-    /// The chunks with their ordinals.
+    pub(crate) fn shape_of(&self, data_length: u64) -> Result<ChunkShape, FrameError> {
+        ChunkShape::new(FrameKind::from_number(self.content.frame_kind)?, data_length)
+    }
+
+    /// What the zones store, with its ordinals. To a zone, a shard is a chunk.
     pub fn numbered_chunks(&self) -> impl Iterator<Item = (u32, &ChunkRecord)> {
-        (0_u32..).zip(&self.content.chunks)
+        self.content.stored()
     }
 
-    /// The chunk with this ordinal.
+    /// The stored chunk or shard with this ordinal.
     #[must_use]
     pub fn chunk(&self, ordinal: u32) -> Option<&ChunkRecord> {
-        self.content.chunks.get(usize::try_from(ordinal).ok()?)
+        self.content.stored_at(ordinal)
     }
 }
 

@@ -11,6 +11,8 @@ pub mod probe;
 pub mod progress;
 pub mod read;
 pub mod read_plan;
+pub(crate) mod rewrite;
+pub(crate) mod shard_read;
 pub mod sizing;
 mod stragglers;
 pub(crate) mod whole_reads;

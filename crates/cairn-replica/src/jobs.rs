@@ -5,18 +5,21 @@
 //! | Keep the writer session open | [`session`] |
 //! | Find corrupt and missing copies | [`scrub`], [`quarantine`], [`audit`] |
 //! | Find the copies in a volume | [`indexer`] |
-//! | Restore three copies | [`repair`] |
+//! | Restore copies and shards | [`repair`] |
+//! | Change the layout | [`conversion`] |
 //! | Reclaim space | [`deletion`], [`collector`], [`compact`] |
 //! | Migrate to another store | [`transfer`] |
 
 pub mod audit;
 pub mod collector;
 pub mod compact;
+pub mod conversion;
 pub(crate) mod corruption_queue;
 pub mod deletion;
 pub mod indexer;
 pub mod quarantine;
 pub mod repair;
+mod salvage;
 pub mod scrub;
 pub mod session;
 mod sweep_note;

@@ -42,6 +42,8 @@ pub struct ReplicatorConfig {
     pub hedge: HedgeConfig,
     /// The zones in order of read preference, nearest first.
     pub preference: [ZoneIndex; ZONE_COUNT],
+    /// Whether the first of them is in this gateway's datacentre, and the others are not.
+    pub has_own_zone: bool,
     /// The maximum number of read attempts when no zone responds.
     pub read_rounds_max: u32,
     /// The initial backoff between read attempts. It doubles each time.
@@ -67,6 +69,7 @@ impl Default for ReplicatorConfig {
             placement: PlacementConfig::default(),
             hedge: HedgeConfig::default(),
             preference: ZoneIndex::ALL,
+            has_own_zone: false,
             read_rounds_max: 4,
             read_pause: Duration::from_millis(100),
             garbage_grace: Duration::from_secs(3_600),
@@ -135,6 +138,10 @@ pub(crate) enum DisabledRule {
     Unread,
     /// L7, S2: a quarantined volume is released while open sessions can still register copies that it lost.
     OpenWriters,
+    /// B9: a conversion commits without reading its new shards back.
+    ReadBack,
+    /// B12: orphans of live blobs are deleted after a restore.
+    Salvage,
 }
 
 /// The replica layer of one gateway.

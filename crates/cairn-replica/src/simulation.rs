@@ -21,6 +21,7 @@ mod catalog_rollback;
 mod checker;
 mod compaction;
 mod drivers;
+mod erasure;
 mod gateway;
 mod leases;
 mod link;
@@ -115,6 +116,19 @@ fn volumes_that_lose_data_are_repaired_before_release() {
         lost_copies += outcome.lost_copies;
     }
     assert!(lost_copies as u64 > 7 * seed_count(), "only {lost_copies} copies were lost: nothing was tested");
+}
+
+/// B9, B10, B11. Blobs change their layout all the time, in addition to all other faults.
+#[test]
+fn conversions_lose_nothing_and_leave_nothing() {
+    let mut converted = 0;
+    let count = seed_count().div_ceil(3);
+    for seed in 0..count {
+        let outcome = run(seed, Setup { converts: true, volumes_lose_data: seed % 3 == 0, ..Setup::default() });
+        assert!(outcome.problems.is_empty(), "seed {seed}: {:#?}", outcome.problems);
+        converted += outcome.erasure_coded;
+    }
+    assert!(converted as u64 > 3 * count, "only {converted} blobs were converted: nothing was tested");
 }
 
 #[test]

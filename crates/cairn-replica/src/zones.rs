@@ -449,6 +449,29 @@ impl Zones {
         result
     }
 
+    /// Like [`Zones::write`], to one disk. A failure says nothing about the zone's other disks, so clients keep writing there.
+    pub(crate) async fn write_on(
+        &self,
+        zone: ZoneIndex,
+        disk: &str,
+        session: SessionId,
+        id: ChunkId,
+        pieces: Vec<Bytes>,
+    ) -> Result<Placed, ZoneError> {
+        deadline(self.config.write_deadline, self.member(zone).zone.write_on(disk, session, id, pieces)).await
+    }
+
+    /// See [`Zone::disks`].
+    pub(crate) fn disks(&self, zone: ZoneIndex) -> Vec<String> {
+        self.member(zone).zone.disks()
+    }
+
+    /// See [`Zone::disk_of`].
+    pub(crate) fn disk_of(&self, zone: ZoneIndex, replica: &Replica) -> Option<String> {
+        let zone = &self.member(zone).zone;
+        zone.disk_of(&replica.locator).filter(|_| zone.incarnation() == Some(replica.incarnation))
+    }
+
     /// Like [`Zones::write`], for compaction. It may use reserved space, so its success does not show that a full zone accepts
     /// other writes.
     pub async fn rewrite(

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cairn_replica::collector::CollectorConfig;
 use cairn_replica::compact::CompactionConfig;
+use cairn_replica::jobs::conversion::ConversionConfig;
 use cairn_replica::jobs::deletion::DeletionConfig;
 use cairn_replica::jobs::quarantine::QuarantineConfig;
 use cairn_replica::repair::RepairConfig;
@@ -13,6 +14,7 @@ use cairn_replica::session::SessionConfig;
 use cairn_replica::zones::ZonesConfig;
 
 use crate::LifecycleConfig;
+use crate::storage_classes::ClassesConfig;
 
 /// The configuration of a store.
 #[derive(Debug, Clone)]
@@ -59,6 +61,10 @@ pub struct StoreConfig {
     pub scrub: ScrubConfig,
     /// The verification of quarantined volumes (L7).
     pub quarantine: QuarantineConfig,
+    /// The default layouts of the storage classes, and the scan that applies them.
+    pub classes: ClassesConfig,
+    /// The conversion of blobs between layouts (B9).
+    pub conversion: ConversionConfig,
     /// The release of abandoned parts.
     pub reaper: ReaperConfig,
     /// The trash for buckets that were deleted with their contents.
@@ -127,6 +133,8 @@ impl Default for StoreConfig {
             compaction: CompactionConfig::default(),
             scrub: ScrubConfig::default(),
             quarantine: QuarantineConfig::default(),
+            classes: ClassesConfig::default(),
+            conversion: ConversionConfig::default(),
             reaper: ReaperConfig::default(),
             trash: TrashConfig::default(),
             lifecycle: LifecycleConfig::default(),

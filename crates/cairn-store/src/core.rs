@@ -26,6 +26,7 @@ pub(crate) struct Core {
     pub(crate) random: Arc<dyn Random>,
     pub(crate) config: StoreConfig,
     pub(crate) stopping: AtomicBool,
+    pub(crate) classes: crate::storage_classes::Shared,
 }
 
 /// The deadline and backoff of one request's retries.

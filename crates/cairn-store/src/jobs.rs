@@ -11,7 +11,7 @@ use cairn_catalog::{CatalogResult, ChangeStoreSetting, ListStoreSettings, SaveNo
 use cairn_replica::SessionSupervisor;
 use cairn_replica::catalog_port::with_timeout;
 use cairn_replica::data_path::probe;
-pub use cairn_replica::jobs::{collector, compact, deletion, indexer, quarantine, repair, scrub};
+pub use cairn_replica::jobs::{collector, compact, conversion, deletion, indexer, quarantine, repair, scrub};
 pub use cairn_replica::rate_limit::RateLimiter;
 use cairn_replica::runner::Runner;
 pub use cairn_replica::runner::{Context, Counter, Counts, Job, JobState, JobStatus, Registration, Round, catch_panic};
@@ -98,6 +98,8 @@ impl Jobs {
             if replicator.has_volumes() {
                 jobs.start(indexer::job(replicator, indexer::IndexerConfig::default()));
             }
+            jobs.start(conversion::job(replicator, config.conversion.clone()));
+            jobs.start(crate::storage_classes::job(core));
             jobs.start(reaper::job(core));
             jobs.start(trash::job(core));
             jobs.start(crate::objects::lifecycle::job(core));

@@ -7,6 +7,7 @@
 //! - `identity`: tenants, accounts and keys ([`administration`]), the settings cache (R3), and the encryption of secrets (K1,
 //!   [`secrets`], [`key_shares`]).
 //! - [`encryption`]: server-side encryption of objects, and the keys for it.
+//! - [`storage_classes`]: the layout of each storage class, and the scan that applies it.
 //! - [`sharding`]: several catalog databases behind one [`api::ObjectStore`].
 //! - [`migration`]: copies a store to another deployment.
 //! - [`jobs`]: starts, lists and pauses the background jobs.
@@ -23,6 +24,7 @@ pub mod jobs;
 pub mod migration;
 mod objects;
 pub mod sharding;
+pub mod storage_classes;
 mod store;
 mod upgrade;
 

@@ -541,12 +541,7 @@ impl StoreMigration {
             (None, None) => Compared::Same,
             (None, Some(_)) => Compared::Changed(ImportedRow::Blob { id, record: None }),
             (Some(source_row), Some(target_row))
-                if target_row.pending_deletion.is_none()
-                    && target_row
-                        .content
-                        .chunks
-                        .iter()
-                        .all(|chunk| chunk.present(&incarnations).len() >= target_row.content.layout.write_quorum()) =>
+                if target_row.pending_deletion.is_none() && target_row.content.least_margin(&incarnations) > Some(0) =>
             {
                 if source_row.references == target_row.references {
                     Compared::Same
@@ -576,19 +571,17 @@ impl StoreMigration {
             let session = &session;
             async move {
                 let blob = Blob::new((id, record.clone()));
-                let locators = transfer(&self.from.core.replicator, &self.to.core.replicator, session, &blob).await;
-                (id, record, locators)
+                let content = transfer(&self.from.core.replicator, &self.to.core.replicator, session, &blob).await;
+                (id, record, content)
             }
         });
         let mut copied = copied.buffer_unordered(BLOB_CONCURRENCY);
         let mut failed = None;
-        while let Some((id, mut record, locators)) = copied.next().await {
-            match locators {
-                Ok(locators) => {
-                    let bytes = record.content.length();
-                    for (chunk, replicas) in record.content.chunks.iter_mut().zip(locators) {
-                        chunk.replicas = replicas;
-                    }
+        while let Some((id, mut record, content)) = copied.next().await {
+            match content {
+                Ok(content) => {
+                    let bytes = content.length();
+                    record.content = content;
                     self.import_under(&session, vec![ImportedRow::Blob { id, record: Some(record) }]).await?;
                     let mut report = self.report.lock();
                     report.rows_changed += 1;
@@ -683,7 +676,7 @@ impl PendingRows {
     fn push(&mut self, row: ImportedRow) {
         self.size_bytes += match &row {
             ImportedRow::Plain { key, value, .. } => key.len() + value.as_ref().map_or(0, Bytes::len),
-            ImportedRow::Blob { record, .. } => record.as_ref().map_or(32, |record| 64 + record.content.chunks.len() * 128),
+            ImportedRow::Blob { record, .. } => record.as_ref().map_or(32, |record| 64 + record.content.replicas().count() * 48),
             ImportedRow::Usage { .. } | ImportedRow::Numbers(_) => 64,
         };
         self.rows.push(row);

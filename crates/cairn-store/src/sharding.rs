@@ -72,6 +72,9 @@ impl ShardedStore {
     /// Takes the shards in the order of their database numbers.
     #[must_use]
     pub fn new(first: Shard, additional: Vec<Shard>) -> Arc<Self> {
+        for shard in &additional {
+            shard.store.core.classes.use_settings_of(&first.store.core.catalog);
+        }
         Arc::new(Self { first, additional })
     }
 

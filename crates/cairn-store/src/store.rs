@@ -99,7 +99,14 @@ impl Store {
             sessions.close_earlier_sessions_first();
         }
         let settings = SettingsCache::new(config.settings.clone(), keys);
-        let core = Arc::new(Core { catalog, replicator, random, config, stopping: AtomicBool::new(false) });
+        let core = Arc::new(Core {
+            catalog,
+            replicator,
+            random,
+            config,
+            stopping: AtomicBool::new(false),
+            classes: crate::storage_classes::Shared::default(),
+        });
         Arc::new(Self {
             jobs: Jobs::new(&core, &sessions),
             core,

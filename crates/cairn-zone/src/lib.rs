@@ -131,6 +131,29 @@ pub trait Zone: Send + Sync + 'static {
         self.write(session, id, pieces)
     }
 
+    /// The names of the independent disks that accept writes. An engine that cannot choose among disks has one. Does no I/O.
+    fn disks(&self) -> Vec<String> {
+        vec![String::new()]
+    }
+
+    /// The disk whose loss would destroy this copy. `None` if that is unknown, or if the engine replicates it. Does no I/O.
+    fn disk_of(&self, locator: &Locator) -> Option<String> {
+        let _ = locator;
+        Some(String::new())
+    }
+
+    /// Like [`Zone::write`], to one of [`Zone::disks`].
+    fn write_on<'a>(
+        &'a self,
+        disk: &'a str,
+        session: SessionId,
+        id: ChunkId,
+        pieces: Vec<Bytes>,
+    ) -> BoxFuture<'a, Result<Placed, ZoneError>> {
+        let _ = disk;
+        self.write(session, id, pieces)
+    }
+
     /// Reads `length` stored bytes at `offset`. Returns [`ZoneError::Refused`] if the range exceeds the chunk. Checks that the
     /// locator refers to this chunk, but leaves frame verification to the replica layer (B1).
     fn read<'a>(

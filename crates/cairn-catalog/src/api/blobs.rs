@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::records::{BlobRecord, Replica, ZoneRecord, ZoneSet};
+use cairn_types::records::{BlobContent, BlobRecord, Layout, Replica, ZoneRecord, ZoneSet};
 use cairn_types::{BlobId, CatalogTime, ChunkId, Incarnation, SessionId, ZoneIndex};
 
 use crate::CatalogFuture;
@@ -24,14 +24,19 @@ pub trait ChunkCatalog {
     fn add_locators(&self, request: AddLocatorsBatch) -> CatalogFuture<'_, Vec<AddOutcome>>;
 
     /// Removes the locators of corrupt copies, which makes their blobs under-replicated, and returns for each request whether it
-    /// changed anything. A locator that the blob no longer has is skipped. A request that would remove a chunk's last copy is
-    /// ignored.
+    /// changed anything. A locator that the blob no longer has is skipped. A request that would leave a chunk without a
+    /// copy, or with fewer than five shards, is ignored (B11).
     fn clear_locators(&self, request: ClearLocatorsBatch) -> CatalogFuture<'_, Vec<bool>>;
 
     /// Atomically replaces locators within a zone (B4), and returns for each whether the blob now has the new locator. A
     /// replacement needs a blob that is not pending deletion and has the old locator, and both locators must be of the current
     /// incarnation.
     fn move_locators(&self, request: MoveLocatorsBatch) -> CatalogFuture<'_, Vec<bool>>;
+
+    /// Replaces a blob's layout or some of its shards, and queues the replaced locators for deletion (B9, B10). Returns `false` if
+    /// the blob has changed, if the new content lacks a locator of a current incarnation, or if the locators that an earlier
+    /// conversion replaced in the same layout are still pending deletion.
+    fn convert_blob(&self, request: ConvertBlob) -> CatalogFuture<'_, bool>;
 
     /// For each copy, whether a blob references it by exactly this locator and incarnation. Blobs pending deletion count (S2).
     fn are_referenced(&self, copies: Vec<ChunkLocation>) -> CatalogFuture<'_, Vec<bool>>;
@@ -136,6 +141,23 @@ pub struct MoveLocatorsBatch {
     pub index_keys: Vec<Bytes>,
 }
 
+/// See [`crate::ChunkCatalog::convert_blob`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConvertBlob {
+    /// The session under which the new copies or shards were written (B4).
+    pub session: SessionId,
+    /// The blob.
+    pub id: BlobId,
+    /// Its reference count when the layout was chosen.
+    pub references: u64,
+    /// Its content when it was read.
+    pub from: BlobContent,
+    /// Its new content.
+    pub to: BlobContent,
+    /// The keys to add to the entries of [`crate::VOLUME_INDEX_NOTE`] (B8).
+    pub index_keys: Vec<Bytes>,
+}
+
 /// The location of one copy of a chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkLocation {
@@ -145,6 +167,14 @@ pub struct ChunkLocation {
     pub zone: ZoneIndex,
     /// The locator and incarnation within the zone.
     pub replica: Replica,
+}
+
+impl ChunkLocation {
+    /// The records that can reference the copy: its blob's, and that of the blob's replaced locators (B10).
+    #[must_use]
+    pub fn records(&self) -> [BlobId; 2] {
+        [self.chunk.blob, self.chunk.blob.superseded(Layout::of_stored(self.chunk.ordinal).0)]
+    }
 }
 
 /// A page of blobs.

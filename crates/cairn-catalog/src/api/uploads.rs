@@ -229,6 +229,8 @@ pub struct ManifestPage {
     pub parts: Vec<ManifestPart>,
     /// The blobs that the parts reference, each once, sorted by id.
     pub blobs: Vec<(BlobId, BlobRecord)>,
+    /// The number of versions that share the manifest.
+    pub references: u64,
     /// Whether more parts follow.
     pub is_truncated: bool,
 }

@@ -68,7 +68,7 @@ pub(super) fn affects_commits(setting: &BucketSetting) -> bool {
 
 /// Whether the fast path may commit this new blob.
 pub(super) fn allows_blob(content: &BlobContent) -> bool {
-    matches!(content, BlobContent { layout: Layout::ThreeCopies, frame_kind: _, encryption_key: _, chunks: _ })
+    matches!(content, BlobContent { layout: Layout::ThreeCopies, frame_kind: _, encryption_key: _, chunks: _, shards: _ })
 }
 
 /// The SQL functions copy exactly these columns of a version, and maintain exactly these counters.

@@ -236,6 +236,11 @@ impl Locks {
                 self.session(*session);
                 self.shared(Scope::Zones, &[]);
             }
+            Command::ConvertBlob(request) => {
+                self.session(request.session);
+                self.shared(Scope::Zones, &[]);
+                self.exclusive(Scope::NewBlob, &request.id.superseded(request.from.layout).encode());
+            }
             Command::ClearLocators(_) | Command::ConfirmDeletions(_) => self.shared(Scope::Zones, &[]),
             Command::Reap(_) => {
                 self.shared(Scope::Reaping, &[]);

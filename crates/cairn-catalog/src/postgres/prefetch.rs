@@ -217,6 +217,13 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
             all.zones();
             all.blobs(batch.moves.iter().map(|moved| moved.chunk.blob));
         }
+        Command::ConvertBlob(request) => {
+            all.meta(tables::META_FORMAT);
+            all.meta(tables::META_UNREVIEWED_LOSS);
+            all.session(request.session);
+            all.zones();
+            all.blobs([request.id, request.id.superseded(request.from.layout)]);
+        }
         Command::ClearLocators(batch) => {
             all.zones();
             all.blobs(batch.clearances.iter().map(|clearance| clearance.blob));
@@ -368,7 +375,7 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
         }
         Query::AreReferenced(locations) => {
             all.meta(tables::META_UNREVIEWED_LOSS);
-            all.blobs(locations.iter().map(|location| location.chunk.blob));
+            all.blobs(locations.iter().flat_map(crate::ChunkLocation::records));
         }
         Query::BlobsPendingDeletion(_) => all.meta(tables::META_UNREVIEWED_LOSS),
         Query::Sessions(()) => all.sessions(),

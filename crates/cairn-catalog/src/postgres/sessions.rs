@@ -42,6 +42,7 @@ pub(super) fn of(command: &Command) -> Option<SessionId> {
         Command::CopyPart(request) => request.session,
         Command::AddLocators(batch) => batch.session,
         Command::MoveLocators(batch) => batch.session,
+        Command::ConvertBlob(request) => request.session,
         Command::ImportRows(request) => request.session,
         Command::HeartbeatSession(session) | Command::CloseSession(session) => *session,
         Command::TakeLease(request) => request.session,

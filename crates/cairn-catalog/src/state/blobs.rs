@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::records::{BlobRecord, Extent, InlineId, PendingDeletion, Replica, ZoneRecord, ZoneSet};
+use cairn_types::records::{BlobRecord, Extent, InlineId, Layout, PendingDeletion, ZoneRecord, ZoneSet};
 use cairn_types::{BlobId, Incarnation, SessionId, ZoneIndex};
 
 use super::reader::{StateReader, record};
@@ -180,6 +180,9 @@ pub(crate) fn new_record(
     if content.chunks.iter().any(|chunk| chunk.data_length == 0) {
         return refuse("has an empty chunk");
     }
+    if content.layout != Layout::ThreeCopies {
+        return refuse("is not replicated");
+    }
     let quorum = content.layout.write_quorum();
     if content.chunks.iter().any(|chunk| chunk.present(incarnations).len() < quorum) && holds(Rule::B3) {
         return Err(CatalogError::QuorumLost(id));
@@ -192,7 +195,7 @@ pub(crate) fn new_record(
 /// Drops the locators of retired incarnations (B2) and records which zones are missing.
 fn drop_retired_locators(blob: &mut BlobRecord, incarnations: &[Incarnation; ZONE_COUNT]) {
     for (zone, incarnation) in ZoneIndex::ALL.into_iter().zip(incarnations) {
-        for chunk in &mut blob.content.chunks {
+        for chunk in blob.content.chunks.iter_mut().chain(&mut blob.content.shards) {
             if let Some(replica) = chunk.replicas.get_mut(zone.get()) {
                 replica.take_if(|replica| replica.incarnation != *incarnation);
             }
@@ -232,7 +235,8 @@ pub(super) fn share(transaction: &mut Transaction<'_>, extents: Vec<Extent>) -> 
         if before.pending_deletion.is_some() {
             return Err(CatalogError::Corrupt(format!("blob {id:?} is referenced but pending deletion")));
         }
-        chunks += before.content.chunks.len();
+        // Nine shards make a record as large as three chunks do.
+        chunks += before.content.chunks.len().max(before.content.shards.len() / ZONE_COUNT);
         if chunks > transaction.limits().content_chunks_max {
             return Err(CatalogError::SourceTooScattered);
         }
@@ -377,7 +381,7 @@ fn with_locators(before: &BlobRecord, addition: AddLocators, incarnations: &[Inc
     let current = incarnations.get(addition.zone.get()).filter(|incarnation| incarnation.0 != 0)?;
     let mut after = before.clone();
     for (ordinal, copy) in addition.replicas {
-        let slot = after.content.chunks.get_mut(usize::try_from(ordinal).ok()?)?.replicas.get_mut(addition.zone.get())?;
+        let slot = after.content.slot_mut(ordinal, addition.zone)?;
         if copy.incarnation != *current {
             return None;
         }
@@ -416,7 +420,7 @@ pub(super) fn clear_locators(transaction: &mut Transaction<'_>, batch: ClearLoca
         .collect()
 }
 
-/// The record without these locators; `None` if a chunk would lose its last copy, since a corrupt copy is better than none.
+/// The record without these locators; `None` if a chunk would be left with too few. A corrupt one is better than none (B11).
 fn without_locators(
     before: &BlobRecord,
     clearance: &ClearLocators,
@@ -424,13 +428,9 @@ fn without_locators(
 ) -> Option<BlobRecord> {
     let mut after = before.clone();
     for (ordinal, copy) in &clearance.replicas {
-        let chunk = after.content.chunks.get_mut(usize::try_from(*ordinal).ok()?)?;
-        let slot = chunk.replicas.get_mut(clearance.zone.get())?;
-        if slot.as_ref() == Some(copy) {
-            *slot = None;
-            if chunk.present(incarnations).is_empty() {
-                return None;
-            }
+        let is_cleared = after.content.slot_mut(*ordinal, clearance.zone)?.take_if(|held| held == copy).is_some();
+        if is_cleared && holds(Rule::B11) {
+            after.content.margin(Layout::of_stored(*ordinal).1, incarnations)?;
         }
     }
     Some(after)
@@ -473,8 +473,7 @@ fn with_moved(before: &BlobRecord, moved: MoveLocator, incarnations: &[Incarnati
         return None;
     }
     let mut after = before.clone();
-    let chunk = after.content.chunks.get_mut(usize::try_from(moved.chunk.ordinal).ok()?)?;
-    let slot = chunk.replicas.get_mut(moved.zone.get())?.as_mut()?;
+    let slot = after.content.slot_mut(moved.chunk.ordinal, moved.zone)?.as_mut()?;
     if *slot != moved.to {
         // A different locator may come from a repair, so it is the copy that was verified last.
         if *slot != moved.from {
@@ -504,8 +503,10 @@ pub(super) fn confirm_deletions(transaction: &mut Transaction<'_>, request: Conf
 
 /// Whether the chunk's blob references exactly this locator (S2).
 pub(super) fn references(reader: &(impl StateReader + ?Sized), copy: &crate::ChunkLocation) -> CatalogResult<bool> {
-    let stored: Option<Replica> = blob(reader, copy.chunk.blob)?
-        .and_then(|blob| blob.content.chunks.into_iter().nth(copy.chunk.ordinal as usize))
-        .and_then(|chunk| chunk.replicas.into_iter().nth(copy.zone.get()).flatten());
-    Ok(stored.as_ref() == Some(&copy.replica))
+    for id in copy.records() {
+        if blob(reader, id)?.is_some_and(|blob| blob.content.replica(copy.chunk.ordinal, copy.zone) == Some(&copy.replica)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

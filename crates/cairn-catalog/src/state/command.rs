@@ -9,7 +9,7 @@ use super::reader::StateReader;
 use super::tables::{META_EPOCH, META_TIME};
 use super::transaction::{Transaction, meta};
 use super::{blobs, directory, listing, migration, notes, queries, sessions, store_settings, upgrade, uploads, versions, zones};
-use super::{imports, lifecycle};
+use super::{conversion, imports, lifecycle};
 use crate::{
     AccessKeyName, AddLocatorsBatch, AddOutcome, AdoptTenant, AdvanceRebuild, AssignedNumbers, BlobPage, CatalogError,
     CatalogResult, ChangeVersion, Changed, ChunkLocation, ClearLocatorsBatch, CloseSilentSessions, CompleteUpload,
@@ -24,8 +24,8 @@ use crate::{
 };
 use crate::{ApplyLifecycle, LifecycleApplied, LifecycleBuckets, LifecycleScan, ScanLifecycle};
 use crate::{ChangeStoreSetting, ListStoreSettings, StoreSettingName};
+use crate::{ConvertBlob, ListNoteEntries, NoteEntries, SaveNoteEntries};
 use crate::{ImportKey, ImportedKeys, ListImportedKeys, SaveImport};
-use crate::{ListNoteEntries, NoteEntries, SaveNoteEntries};
 
 /// Declares an enum of requests and the enum of their results.
 macro_rules! operations {
@@ -82,6 +82,7 @@ operations! {
     AddLocators(AddLocatorsBatch) -> Vec<AddOutcome>;
     ClearLocators(ClearLocatorsBatch) -> Vec<bool>;
     MoveLocators(MoveLocatorsBatch) -> Vec<bool>;
+    ConvertBlob(ConvertBlob) -> bool;
     ConfirmDeletions(ConfirmDeletions) -> ();
     Reap(Reap) -> Reaped;
     OpenSession(OpenSession) -> SessionId;
@@ -200,6 +201,7 @@ fn change(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome
         Command::AddLocators(batch) => Outcome::AddLocators(blobs::add_locators(transaction, batch)?),
         Command::ClearLocators(batch) => Outcome::ClearLocators(blobs::clear_locators(transaction, batch)?),
         Command::MoveLocators(batch) => Outcome::MoveLocators(blobs::move_locators(transaction, batch)?),
+        Command::ConvertBlob(request) => Outcome::ConvertBlob(conversion::convert(transaction, request)?),
         Command::ConfirmDeletions(request) => {
             blobs::confirm_deletions(transaction, request)?;
             Outcome::ConfirmDeletions(())

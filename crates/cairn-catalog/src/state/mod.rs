@@ -13,6 +13,7 @@ pub(crate) mod blobs;
 mod bucket_config;
 mod command;
 mod conditions;
+mod conversion;
 mod directory;
 pub(crate) mod imports;
 mod keys;

@@ -153,7 +153,7 @@ pub(super) fn manifest_parts(
         parts.push(ManifestPart { span, etag: part.etag, checksum: part.checksum, content, salt: part.salt });
     }
     let blobs = referenced_blobs(reader, parts.iter().flat_map(|part| &part.content.extents))?;
-    Ok(ManifestPage { parts, blobs, is_truncated: spans.next().is_some() })
+    Ok(ManifestPage { parts, blobs, references: manifest.references, is_truncated: spans.next().is_some() })
 }
 
 /// See [`crate::UploadCatalog::list_parts`].

@@ -1,7 +1,7 @@
 //! The store format, and the check that keeps newer records out of an older store (U1).
 
 use cairn_types::StoreFormat;
-use cairn_types::records::{KeyDetails, Kind, VersionChange};
+use cairn_types::records::{KeyDetails, Kind, OfStore, Registered, StorageClassRecord, VersionChange};
 
 use super::Command;
 use super::reader::StateReader;
@@ -49,6 +49,7 @@ pub(crate) fn newest_kind(command: &Command) -> Option<Kind> {
         }
         Command::ChangeStoreSetting(request) => request.change.value.as_ref().map(|_| request.change.kind),
         Command::SaveNoteEntries(_) => Some(super::notes::ENTRIES),
+        Command::ConvertBlob(_) => Some(<StorageClassRecord as Registered<OfStore>>::KIND),
         _ => None,
     };
     kind.filter(|kind| kind.since > StoreFormat::V1)

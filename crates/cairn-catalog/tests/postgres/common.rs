@@ -18,7 +18,7 @@ use cairn_catalog::{
 use cairn_disk::{Clock, Environment, SystemClock};
 use cairn_testkit::catalog_conformance::{Subject, attributes, etag, key, replica};
 use cairn_testkit::catalog_invariants;
-use cairn_types::records::{BlobContent, ChunkRecord, Layout, ObjectOwnership, UploadAttributes, Versioning};
+use cairn_types::records::{BlobContent, ChunkRecord, ObjectOwnership, UploadAttributes, Versioning};
 use cairn_types::{AccountId, BlobId, BucketId, Incarnation, SessionId, VersionId, ZoneIndex};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -178,7 +178,7 @@ pub fn blob(session: SessionId) -> NewBlob {
     let id = BlobId { session, counter: NEXT.fetch_add(1, Ordering::SeqCst) };
     let replicas = [0, 1, 2].map(|zone| Some(replica(1, &format!("{id:?}@{zone}"))));
     let chunks = vec![ChunkRecord { data_length: 1 << 20, replicas }];
-    NewBlob { id, content: BlobContent { layout: Layout::ThreeCopies, frame_kind: 1, encryption_key: None, chunks } }
+    NewBlob { id, content: BlobContent::replicated(cairn_types::frame::FrameKind::Crc32c, chunks) }
 }
 
 pub fn put_blob(bucket: BucketId, session: SessionId, name: &str) -> PutVersion {

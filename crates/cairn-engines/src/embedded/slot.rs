@@ -74,6 +74,24 @@ impl Zone for ZoneSlot {
         Box::pin(async move { self.get()?.rewrite(session, id, pieces).await })
     }
 
+    fn disks(&self) -> Vec<String> {
+        self.get().map(|zone| zone.disks()).unwrap_or_default()
+    }
+
+    fn disk_of(&self, locator: &Locator) -> Option<String> {
+        self.get().ok()?.disk_of(locator)
+    }
+
+    fn write_on<'a>(
+        &'a self,
+        disk: &'a str,
+        session: SessionId,
+        id: ChunkId,
+        pieces: Vec<Bytes>,
+    ) -> BoxFuture<'a, Result<Placed, ZoneError>> {
+        Box::pin(async move { self.get()?.write_on(disk, session, id, pieces).await })
+    }
+
     fn read<'a>(
         &'a self,
         locator: &'a Locator,

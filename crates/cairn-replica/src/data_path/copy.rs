@@ -1,7 +1,7 @@
 //! Reads and verifies a whole chunk from one zone, in its stored form (B1). Background jobs use this to copy and check chunks.
 
 use bytes::Bytes;
-use cairn_types::frame::{ChunkShape, FRAME_DATA_LENGTH};
+use cairn_types::frame::{ChunkShape, FRAME_DATA_LENGTH, Span};
 use cairn_types::{ChunkId, ZoneIndex};
 use cairn_zone::ZoneError;
 
@@ -60,14 +60,26 @@ pub(crate) async fn read_shaped(
     while start < shape.data_length() {
         let end = (start + STEP).min(shape.data_length());
         let span = shape.span(start..end).map_err(|error| CopyError::Record(error.to_string()))?;
-        let stored = match zones.read(zone, replica, id, span.stored.start, span.stored_length()).await {
-            Ok(stored) => stored,
-            Err(error) if indicates_bad_copy(&error) => return Err(CopyError::Corrupt(error.to_string())),
-            Err(error) => return Err(CopyError::Unavailable(error.to_string())),
-        };
-        shape.verify_pieces(id, &span, &stored).map_err(|error| CopyError::Corrupt(error.to_string()))?;
-        pieces.extend(stored);
+        pieces.extend(read_span(zones, zone, replica, id, shape, &span).await?.0);
         start = end;
     }
     Ok(pieces)
+}
+
+/// Reads and verifies some frames in one request. Returns their stored form, and the span's data.
+pub(crate) async fn read_span(
+    zones: &Zones,
+    zone: ZoneIndex,
+    replica: &Replica,
+    id: ChunkId,
+    shape: ChunkShape,
+    span: &Span,
+) -> Result<(Vec<Bytes>, Vec<Bytes>), CopyError> {
+    let stored = match zones.read(zone, replica, id, span.stored.start, span.stored_length()).await {
+        Ok(stored) => stored,
+        Err(error) if indicates_bad_copy(&error) => return Err(CopyError::Corrupt(error.to_string())),
+        Err(error) => return Err(CopyError::Unavailable(error.to_string())),
+    };
+    let data = shape.verify_pieces(id, span, &stored).map_err(|error| CopyError::Corrupt(error.to_string()))?;
+    Ok((stored, data))
 }

@@ -196,6 +196,7 @@ impl BlobProgress {
             layout: self.layout,
             frame_kind: self.kind.number(),
             encryption_key: None,
+            shards: Vec::new(),
             chunks: self
                 .chunks
                 .iter()

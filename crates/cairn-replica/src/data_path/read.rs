@@ -3,6 +3,8 @@
 //! A corrupt or missing copy is reported and skipped, and the client gets the bytes from another zone. A read that has run for
 //! more than half the garbage grace period checks before each piece that its version still exists (S4).
 //!
+//! An erasure-coded chunk is read by [`shard_read`](super::shard_read).
+//!
 //! Frequently read frames come from the [`chunk_cache`](super::chunk_cache), which bypasses the zones and their circuit breakers.
 //!
 //! A reader holds the current piece and one piece of read-ahead. Pieces get smaller as the number of readers grows
@@ -24,10 +26,11 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::catalog_port::{Blob, ChunkRecord, PortResult, Replica};
+use crate::catalog_port::{Blob, ChunkRecord, Layout, PortResult, Replica};
 use crate::data_path::budget::MemoryPermit;
 use crate::data_path::copy::indicates_bad_copy;
 use crate::data_path::read_plan::{self, Candidate, ReadAttempt, ReadStep};
+use crate::data_path::shard_read::ShardRead;
 use crate::data_path::sizing;
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::{Counters, Replicator};
@@ -95,6 +98,7 @@ struct Fetched {
 struct Piece {
     ordinal: u32,
     data: Range<u64>,
+    /// Whether it is a whole copy, which is read from one zone without hedging.
     is_whole: bool,
 }
 
@@ -215,15 +219,23 @@ impl BlobReader {
             return None;
         }
         let (ordinal, start) = self.next;
-        let chunk_length = u64::from(self.request.blob.chunk(ordinal)?.data_length);
+        let chunk_length = u64::from(self.request.blob.content.chunks.get(ordinal as usize)?.data_length);
         let replicator = &self.guard.0;
         let readers = replicator.readers.load(Ordering::Relaxed);
         let most = sizing::read_data_length(replicator.config.read_memory, readers, self.fetched, self.unfetched);
         let furthest = (start + self.unfetched).min(chunk_length.max(start));
         let mut permit = None;
         let covers_chunk = start == 0 && furthest == chunk_length;
-        if covers_chunk && most < chunk_length && replicator.zones.prefer_whole_reads() && !replicator.whole_reads.is_paused() {
-            permit = replicator.whole_reads.budget.try_acquire(chunk_length as usize);
+        let is_coded = self.request.blob.content.layout == Layout::ErasureCoded;
+        let prefers_whole = || {
+            (replicator.zones.prefer_whole_reads() && !replicator.whole_reads.is_paused())
+                || (is_coded
+                    && ShardRead { replicator, blob: &self.request.blob, chunk: ordinal, is_urgent: true }.needs_decoding())
+        };
+        if covers_chunk && most < chunk_length && prefers_whole() {
+            // Decoding up to two of five shards needs memory beside the five that are read.
+            let memory = if is_coded { chunk_length * 7 / 5 } else { chunk_length };
+            permit = replicator.whole_reads.budget.try_acquire(memory as usize);
             if permit.is_none() && self.permit.is_some() {
                 return None;
             }
@@ -235,7 +247,7 @@ impl BlobReader {
         self.next = if end >= chunk_length { (ordinal + 1, 0) } else { (ordinal, end) };
         self.unfetched -= length;
         self.fetched += length;
-        Some((Piece { ordinal, data: start..end, is_whole: permit.is_some() }, permit))
+        Some((Piece { ordinal, data: start..end, is_whole: permit.is_some() && !is_coded }, permit))
     }
 }
 
@@ -262,7 +274,7 @@ async fn fetch(
         fetch_from_zones(&replicator, &request, &piece, &fresh_record).await?
     };
     Counters::add(&replicator.counters.bytes_from_zones, fetched.slices.iter().map(Bytes::len).sum());
-    if let (Some(cache), Some(chunk)) = (&replicator.chunk_cache, request.blob.chunk(piece.ordinal)) {
+    if let (Some(cache), Some(chunk)) = (&replicator.chunk_cache, request.blob.content.chunks.get(piece.ordinal as usize)) {
         cache.offer(request.blob.chunk_id(piece.ordinal), chunk.data_length.into(), &piece.data, &fetched.slices);
     }
     slices.extend(fetched.slices);
@@ -274,7 +286,7 @@ async fn fetch_whole(replicator: &Arc<Replicator>, blob: &Blob, piece: &Piece) -
     let (chunk, id) = (blob.chunk(piece.ordinal)?, blob.chunk_id(piece.ordinal));
     let shape = blob.shape(chunk).ok()?;
     // Ranking can start a circuit breaker's probe, which must stay small.
-    let zone = *rank(replicator, chunk, id, &shape.span(0..1).ok()?).first()?;
+    let zone = *rank(replicator, copies_of(chunk, id), &shape.span(0..1).ok()?).first()?;
     let (replica, span) = (chunk.replicas.get(zone.get())?.as_ref()?, shape.span(piece.data.clone()).ok()?);
     let stored = replicator.zones.read(zone, replica, id, span.stored.start, span.stored_length()).await.ok()?;
     shape.verify_pieces(id, &span, &stored).ok()
@@ -315,15 +327,20 @@ async fn fetch_from_zones(
             }
             recheck(replicator, request).await?;
         }
-        let mut gone = Vec::new();
-        let mut fetched = fetch_round(replicator, &blob, piece, &mut gone).await;
-        let reports: Vec<CorruptionReport> = gone.into_iter().filter_map(|zone| report_of(&blob, piece.ordinal, zone)).collect();
+        let mut reports = Vec::new();
+        let mut fetched = if blob.content.layout == Layout::ErasureCoded {
+            let read = ShardRead { replicator, blob: &blob, chunk: piece.ordinal, is_urgent: true };
+            read.data(piece.data.clone(), &mut reports).await
+        } else {
+            fetch_round(replicator, &blob, piece, &mut reports).await
+        };
         if !reports.is_empty() && fetched.is_err() {
-            // The copies may have been moved, so reload the record now and retry without backoff. A copy counts as corrupt or
+            // The copies may have been moved or converted, so reload the record now and retry without backoff. A copy counts as corrupt or
             // lost only if the record still references it after it was found missing.
             match replicator.catalog.blob(blob.id).await {
                 Ok(Some(fresh)) => {
-                    has_moved = fresh.chunk(piece.ordinal) != blob.chunk(piece.ordinal);
+                    let slots = blob.content.layout.slots(piece.ordinal);
+                    has_moved = slots.iter().any(|(ordinal, _)| fresh.chunk(*ordinal) != blob.chunk(*ordinal));
                     replicator.report_if_referenced(Some(&fresh), reports);
                     blob = fresh;
                     fetched = fetched.map_err(|error| if has_moved { not_lost(error) } else { error });
@@ -374,12 +391,12 @@ async fn recheck(replicator: &Replicator, request: &ReadRequest) -> Result<(), R
 
 type PendingReads<'a> = FuturesUnordered<BoxFuture<'a, (ZoneIndex, Result<Vec<Bytes>, ZoneError>)>>;
 
-/// Reads from each zone at most once. Zones that do not have the referenced copy are added to `gone`.
+/// Reads from each zone at most once. Referenced copies that their zones do not have are added to `gone`.
 async fn fetch_round(
     replicator: &Arc<Replicator>,
     blob: &Blob,
     piece: &Piece,
-    gone: &mut Vec<ZoneIndex>,
+    gone: &mut Vec<CorruptionReport>,
 ) -> Result<Vec<Bytes>, ReadError> {
     let zones = &replicator.zones;
     let record = |error: cairn_types::frame::FrameError| ReadError::Record(error.to_string());
@@ -387,7 +404,7 @@ async fn fetch_round(
     let shape: ChunkShape = blob.shape(chunk).map_err(record)?;
     let span: Span = shape.span(piece.data.clone()).map_err(record)?;
     let id = blob.chunk_id(piece.ordinal);
-    let ranked = rank(replicator, chunk, id, &span);
+    let ranked = rank(replicator, copies_of(chunk, id), &span);
     let mut attempt = ReadAttempt::new(ranked);
     let mut reads: PendingReads<'_> = FuturesUnordered::new();
     let config = &replicator.config.hedge;
@@ -453,7 +470,7 @@ async fn fetch_round(
                 failed.push(zone);
                 all_corrupt &= is_corrupt;
                 if is_gone {
-                    gone.push(zone);
+                    gone.extend(report_of(blob, piece.ordinal, zone));
                 } else if is_corrupt && let Some(report) = report_of(blob, piece.ordinal, zone) {
                     replicator.report_corruption(report);
                 }
@@ -464,11 +481,14 @@ async fn fetch_round(
 
 /// The zones that have a copy, best first. Copies of retired incarnations count as absent (B2). A zone that is due for a probe
 /// gets a background read, which the client does not wait for.
-fn rank(replicator: &Arc<Replicator>, chunk: &ChunkRecord, id: ChunkId, span: &Span) -> Vec<ZoneIndex> {
+pub(super) fn rank<'a>(
+    replicator: &Arc<Replicator>,
+    copies: impl Iterator<Item = (ZoneIndex, &'a Replica, ChunkId)>,
+    span: &Span,
+) -> Vec<ZoneIndex> {
     let known = replicator.incarnations();
     let mut candidates = Vec::new();
-    for (zone, replica) in ZoneIndex::ALL.into_iter().zip(&chunk.replicas) {
-        let Some(replica) = replica else { continue };
+    for (zone, replica, id) in copies {
         if known.get(zone.get()).is_some_and(|known| *known > replica.incarnation) {
             continue;
         }
@@ -486,6 +506,10 @@ fn rank(replicator: &Arc<Replicator>, chunk: &ChunkRecord, id: ChunkId, span: &S
     read_plan::rank(&replicator.config.preference, &candidates, number)
 }
 
+fn copies_of(chunk: &ChunkRecord, id: ChunkId) -> impl Iterator<Item = (ZoneIndex, &Replica, ChunkId)> {
+    ZoneIndex::ALL.into_iter().zip(&chunk.replicas).filter_map(move |(zone, replica)| Some((zone, replica.as_ref()?, id)))
+}
+
 fn probe(replicator: &Arc<Replicator>, zone: ZoneIndex, replica: Replica, id: ChunkId, span: Span) {
     let zones = Arc::clone(&replicator.zones);
     replicator.tasks.spawn(async move {
@@ -496,9 +520,7 @@ fn probe(replicator: &Arc<Replicator>, zone: ZoneIndex, replica: Replica, id: Ch
 
 /// A corruption report for the copy that the record references in this zone.
 fn report_of(blob: &Blob, ordinal: u32, zone: ZoneIndex) -> Option<CorruptionReport> {
-    let replica = blob.chunk(ordinal)?.replicas.get(zone.get())?.as_ref()?;
-    let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
-    Some(CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator })
+    Some(blob.report(ordinal, zone, blob.content.replica(ordinal, zone)?))
 }
 
 /// The bytes that a reader without B1 would return.

@@ -13,15 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BlobId, ChunkId, SessionId, ZoneIndex};
 use cairn_zone::{Found, ZoneError};
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 
-use crate::catalog_port::{Blob, PerZone, PortResult, Replica, SessionView, with_timeout};
+use crate::catalog_port::{Blob, Layout, PerZone, PortResult, Replica, SessionView, with_timeout};
 use crate::data_path::copy::{self, CopyError};
-use crate::jobs::corruption_queue::CorruptionReport;
 use crate::rate_limit::RateLimiter;
 use crate::replicator::Replicator;
 
@@ -154,6 +152,12 @@ enum CopyState {
     Unread,
 }
 
+/// The results of checking each copy or shard of a chunk, with its zone and its stored bytes.
+struct Checked {
+    layout: Layout,
+    slots: Vec<(ZoneIndex, CopyState, u64)>,
+}
+
 /// A copy that was unreferenced when it was listed.
 struct Unreferenced {
     zone: ZoneIndex,
@@ -168,7 +172,7 @@ pub struct Audit {
     limiter: Mutex<RateLimiter>,
     findings: Mutex<AuditFindings>,
     /// Chunks that failed the first check in some zone, with its results.
-    anomalies: Mutex<BTreeMap<ChunkId, PerZone<CopyState>>>,
+    anomalies: Mutex<BTreeMap<ChunkId, Checked>>,
     unreferenced: Mutex<Vec<Unreferenced>>,
     lost: Mutex<BTreeMap<ChunkId, Loss>>,
 }
@@ -235,8 +239,7 @@ impl Audit {
             self.with_retries(|| self.replicator.refresh_incarnations()).await?;
             let mut page = self.with_retries(|| self.replicator.catalog.blobs(after, self.config.page)).await?;
             page.blobs.retain(|blob| blob.id.session <= last_session);
-            let chunks =
-                page.blobs.iter().flat_map(|blob| (0_u32..).take(blob.content.chunks.len()).map(move |ordinal| (blob, ordinal)));
+            let chunks = page.blobs.iter().flat_map(|blob| blob.content.ordinals().map(move |ordinal| (blob, ordinal)));
             let checks = stream::iter(chunks).for_each_concurrent(self.config.at_once, |(blob, ordinal)| async move {
                 self.findings.lock().chunks += 1;
                 self.first_check(blob, ordinal).await;
@@ -251,38 +254,34 @@ impl Audit {
     }
 
     async fn first_check(&self, blob: &Blob, ordinal: u32) {
-        let checks = self.check(blob, ordinal).await;
-        let first = checks.map(|(check, _)| check);
-        let id = blob.chunk_id(ordinal);
-        if first != [CopyState::Good; ZONE_COUNT] {
+        let (id, first) = (blob.chunk_id(ordinal), self.check(blob, ordinal).await);
+        if first.slots.iter().any(|(_, state, _)| *state != CopyState::Good) {
             let mut anomalies = self.anomalies.lock();
             if anomalies.len() < self.config.anomalies_max {
                 anomalies.insert(id, first);
                 return;
             }
         }
-        self.count(id, first, &checks);
+        self.count(id, &first, &first);
     }
 
-    /// Checks a chunk in each zone. Returns the result and the stored bytes for each.
-    async fn check(&self, blob: &Blob, ordinal: u32) -> PerZone<(CopyState, u64)> {
-        let mut checks = [(CopyState::Absent, 0); ZONE_COUNT];
-        let Some(chunk) = blob.chunk(ordinal) else { return checks };
-        let incarnations = self.replicator.incarnations();
-        let bytes = blob.shape(chunk).map_or(0, cairn_types::frame::ChunkShape::stored_length);
-        for (zone, check) in ZoneIndex::ALL.into_iter().zip(&mut checks) {
+    /// Checks each copy or shard of a chunk.
+    async fn check(&self, blob: &Blob, chunk: u32) -> Checked {
+        let (layout, incarnations) = (blob.content.layout, self.replicator.incarnations());
+        let mut slots: Vec<_> = layout.slots(chunk).into_iter().map(|(_, zone)| (zone, CopyState::Absent, 0)).collect();
+        for ((ordinal, zone), (_, state, stored_bytes)) in layout.slots(chunk).into_iter().zip(&mut slots) {
+            let Some(chunk) = blob.chunk(ordinal) else { continue };
             let Some(replica) = chunk.replica(zone, &incarnations) else { continue };
+            let bytes = blob.shape(chunk).map_or(0, cairn_types::frame::ChunkShape::stored_length);
             let pause = self.limiter.lock().take(self.replicator.zones.now(), bytes);
             tokio::time::sleep(pause).await;
             let read = copy::read_stored(&self.replicator.zones, zone, replica, blob, ordinal, chunk).await;
-            *check = match read {
+            (*state, *stored_bytes) = match read {
                 Ok(_) => (CopyState::Good, bytes),
                 Err(CopyError::Unavailable(_)) => (CopyState::Unread, 0),
                 Err(CopyError::Record(_)) => (CopyState::Corrupt, 0),
                 Err(CopyError::Corrupt(_)) => {
-                    let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
-                    let report = CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
-                    if self.replicator.report_corruption_unless_moved(report).await {
+                    if self.replicator.report_corruption_unless_moved(blob.report(ordinal, zone, replica)).await {
                         (CopyState::Corrupt, 0)
                     } else {
                         // It was moved, repaired or deleted. The recheck decides.
@@ -291,28 +290,29 @@ impl Audit {
                 }
             };
         }
-        checks
+        Checked { layout, slots }
     }
 
     /// Adds a chunk's final results to the findings. `first` holds the results of its first check.
-    fn count(&self, id: ChunkId, first: PerZone<CopyState>, checks: &PerZone<(CopyState, u64)>) {
+    fn count(&self, id: ChunkId, first: &Checked, checks: &Checked) {
         let mut findings = self.findings.lock();
-        for (zone, (first, (check, bytes))) in ZoneIndex::ALL.into_iter().zip(first.into_iter().zip(checks)) {
+        let is_coded = checks.layout == Layout::ErasureCoded;
+        for (index, &(zone, check, bytes)) in checks.slots.iter().enumerate() {
             let Some(of_zone) = findings.zones.get_mut(zone.get()) else { continue };
             let words = match check {
                 CopyState::Good => {
                     of_zone.good += 1;
                     of_zone.good_bytes += bytes;
-                    of_zone.replaced += u64::from(first == CopyState::Corrupt);
+                    of_zone.replaced += u64::from(first.slots.get(index) == Some(&(zone, CopyState::Corrupt, 0)));
                     continue;
                 }
                 CopyState::Absent => {
                     of_zone.absent += 1;
-                    "has no copy in this zone"
+                    if is_coded { "lacks a shard in this zone" } else { "has no copy in this zone" }
                 }
                 CopyState::Corrupt => {
                     of_zone.damaged += 1;
-                    "is corrupt in this zone"
+                    if is_coded { "has a corrupt shard in this zone" } else { "is corrupt in this zone" }
                 }
                 CopyState::Unread => {
                     of_zone.unread += 1;
@@ -321,11 +321,12 @@ impl Audit {
             };
             findings.report(Some(zone), format!("chunk {} {words}", chunk_name(id)));
         }
-        if checks.iter().all(|(check, _)| *check != CopyState::Good) {
+        let count = |state| checks.slots.iter().filter(|slot| slot.1 == state).count();
+        if count(CopyState::Good) < checks.layout.needed() {
             findings.without_copy += 1;
             let mut lost = self.lost.lock();
             if lost.len() < self.config.anomalies_max {
-                let is_unreachable = checks.iter().any(|(check, _)| *check == CopyState::Unread);
+                let is_unreachable = count(CopyState::Good) + count(CopyState::Unread) >= checks.layout.needed();
                 lost.insert(id, if is_unreachable { Loss::Unreachable } else { Loss::Corrupt });
             }
             findings.report(None, format!("chunk {} has NO GOOD COPY in any reachable zone", chunk_name(id)));
@@ -415,7 +416,7 @@ impl Audit {
             match blob.filter(|blob| !blob.pending_deletion) {
                 Some(blob) => {
                     let checks = self.check(&blob, id.ordinal).await;
-                    self.count(id, first, &checks);
+                    self.count(id, &first, &checks);
                 }
                 // The blob was deleted in the meantime.
                 None => self.findings.lock().chunks -= 1,

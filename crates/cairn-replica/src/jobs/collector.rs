@@ -6,7 +6,7 @@
 //!    has passed.
 //! 2. List a page of a zone whose incarnation is the catalog's current one, both before and after the listing.
 //! 3. Ask the catalog which copies are referenced by their exact locator, among those *whose session is closed in that view*.
-//! 4. Delete the others, by locator and chunk ID (B7).
+//! 4. Delete the others, by locator and chunk ID (B7). After a catalog restore, [`super::salvage`] keeps some of them (B12).
 //!
 //! A catalog that has lost acknowledged commits (P5) has a new *generation*. Views and sweeps of earlier generations are dropped.
 //! The collector reads the generation after the references, so it never deletes based on a response that is newer than its view.
@@ -26,6 +26,7 @@ use cairn_types::{CatalogTime, ChunkId, Incarnation, Locator, SessionId, ZoneInd
 use cairn_zone::{Found, ZoneError};
 
 use crate::catalog_port::{PerZone, PortResult, Replica, with_timeout};
+use crate::jobs::salvage::Salvage;
 use crate::jobs::sweep_note::{Position, Progress, SweepNote, ZoneProgress};
 use crate::jobs::sweep_plan::{Scope, SweepHistory, ViewHistory};
 use crate::replicator::{DisabledRule, Replicator};
@@ -72,6 +73,9 @@ pub const COPIES_LOOKED_UP: Counter = Counter("copies_looked_up");
 pub const ORPHANS_DELETED: Counter = Counter("orphans_deleted");
 /// Failed deletes, which are retried.
 pub const ORPHAN_DELETES_FAILED: Counter = Counter("orphan_deletes_failed");
+
+/// Chunks that were written again from orphans after a catalog restore (B12).
+pub const CHUNKS_RECOVERED: Counter = Counter("chunks_recovered");
 
 /// In a shared catalog, the delay after an incremental sweep for each thousand copies that it listed. A sweep lists about an hour
 /// of all gateways' writes, so one sweep for each closed session would list every copy once per gateway.
@@ -132,6 +136,7 @@ pub fn job(replicator: &Arc<Replicator>, config: CollectorConfig) -> Registratio
         generation: 0,
         zones: PerZone::default(),
         note: SweepNote::default(),
+        salvage: Salvage::default(),
         next_check: Duration::ZERO,
     });
     registration.lease("collect").busy_delay(page_pause).progress(ORPHANS_DELETED).pausable()
@@ -146,6 +151,7 @@ struct Collector {
     generation: u64,
     zones: PerZone<ZoneState>,
     note: SweepNote,
+    salvage: Salvage,
     /// When the sessions are checked even though a sweep is running.
     next_check: Duration,
 }
@@ -315,11 +321,21 @@ impl Collector {
         if candidates.is_empty() {
             return Ok(PageGarbage::AllGone);
         }
+        let count = candidates.len();
+        if self.generation > 0 && !self.replicator.disables(DisabledRule::Salvage) {
+            let recovered = self.salvage.keep_needed(&self.replicator, (zone, incarnation), &mut candidates).await?;
+            self.context.add(CHUNKS_RECOVERED, recovered);
+        }
         // Generations only increase. If this one matches after the query, it also matched during the query.
         if self.replicator.catalog.generation().await? != self.generation {
             return Ok(PageGarbage::OfAnotherGeneration);
         }
-        Ok(if self.delete(zone, incarnation, candidates).await { PageGarbage::AllGone } else { PageGarbage::SomeStay })
+        let are_all_garbage = candidates.len() == count;
+        Ok(if self.delete(zone, incarnation, candidates).await && are_all_garbage {
+            PageGarbage::AllGone
+        } else {
+            PageGarbage::SomeStay
+        })
     }
 
     fn covers(&self, scope: &Scope, found: &Found) -> bool {

@@ -46,6 +46,9 @@ pub const DELETION_OVERDUE_SECONDS: Counter = Counter("deletion_overdue_seconds"
 /// Each second's allowance is split into this many deletes, because a client's read may have to wait for a whole delete.
 const BATCHES_PER_SECOND: u64 = 8;
 
+/// About the most locators in the records that one commit confirms.
+const CONFIRMED_LOCATORS_MAX: usize = 32_768;
+
 /// The state at the time when a page was listed.
 #[derive(Clone, Copy)]
 struct Listed {
@@ -125,10 +128,17 @@ impl Deletion {
         let blobs: Vec<&Blob> = page.blobs.iter().filter(|blob| blob.pending_deletion).map(Arc::as_ref).collect();
         let listed = Listed { generation, at: self.replicator.zones.now(), overdue };
         let gone = self.delete(incarnation, &blobs, listed).await;
-        let confirmed: Vec<BlobId> = blobs.iter().zip(gone).filter_map(|(blob, gone)| gone.then_some(blob.id)).collect();
-        let count = confirmed.len() as u64;
-        if count > 0 {
-            catalog.confirm_deleted(self.zone, confirmed).await?;
+        let confirmed: Vec<&Blob> = blobs.iter().zip(gone).filter_map(|(blob, gone)| gone.then_some(*blob)).collect();
+        let (count, mut size) = (confirmed.len() as u64, 0);
+        // A confirmation rewrites the blob's record, and a commit has a size limit.
+        let ends_commit = |blob: &&Blob| {
+            size += blob.content.replicas().count();
+            size >= CONFIRMED_LOCATORS_MAX && std::mem::take(&mut size) > 0
+        };
+        let commits: Vec<Vec<BlobId>> =
+            confirmed.split_inclusive(ends_commit).map(|some| some.iter().map(|blob| blob.id).collect()).collect();
+        for some in commits {
+            catalog.confirm_deleted(self.zone, some).await?;
         }
         self.context.advance(BLOBS_DELETED, count);
         // Other zones' confirmations move blobs behind the cursor, so an empty later page does not mean that the queue is empty.

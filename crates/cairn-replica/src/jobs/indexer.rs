@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::{SaveNote, SaveNoteEntries, VOLUME_INDEX_NOTE};
-use cairn_types::{BlobId, SessionId, ZoneIndex};
+use cairn_types::{BlobId, SessionId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::catalog_port::{BlobCatalog, PortResult, SessionView};
@@ -119,8 +119,7 @@ impl Indexer {
             if keys.len() >= ENTRIES_MAX {
                 break;
             }
-            let copies = blob.content.chunks.iter().flat_map(|chunk| ZoneIndex::ALL.into_iter().zip(&chunk.replicas));
-            keys.extend(copies.filter_map(|(zone, replica)| self.catalog.index_key(blob.id, zone, replica.as_ref()?)));
+            keys.extend(blob.content.replicas().filter_map(|(_, zone, replica)| self.catalog.index_key(blob.id, zone, replica)));
             (progress.indexed, count) = (Some(blob.id), count + 1);
         }
         if page.blobs.get(count).map_or(page.next.is_none(), |next| Some(next.id) > last) {

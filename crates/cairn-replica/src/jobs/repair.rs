@@ -1,10 +1,10 @@
-//! Restores blobs to three copies and replaces corrupt copies.
+//! Restores missing copies and shards, and replaces corrupt ones. A shard is decoded from five others (B11).
 //!
 //! The index of incomplete blobs is the only work list. A blob enters it when it is committed with a missing copy, when a corrupt
 //! copy is removed from its record, or when the rebuild cursor of a zone that lost its data passes it (B2). Every copied byte is
 //! verified (B1). Every new copy is registered under this gateway's session or deleted again (B4).
 //!
-//! All gateways share the list, and blobs with one copy come first. The holder of the lease advances the rebuild cursors.
+//! All gateways share the list, and the blobs that are nearest to loss come first. The holder of the lease advances the rebuild cursors.
 //!
 //! This job removes a copy from its record only just after another copy of the chunk has been read and verified in full. A zone
 //! that wrongly reports every chunk as missing therefore causes extra work but no data loss.
@@ -19,9 +19,11 @@ use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 
 use crate::catalog_port::{
-    AddLocators, AddOutcome, Blob, ChunkRecord, ClearLocators, Incarnations, IncompletePosition, PortResult, Replica, ZoneSet,
+    AddLocators, AddOutcome, Blob, ClearLocators, Incarnations, IncompletePosition, Layout, PortResult, Replica, ZoneSet,
 };
 use crate::data_path::copy::{self, CopyError};
+use crate::data_path::rewrite::{Spread, frame};
+use crate::data_path::shard_read::ShardRead;
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::Replicator;
 use crate::runner::{Context, Counter, Job, Registration, Round};
@@ -140,12 +142,6 @@ struct Repair {
     lost_checked: (Duration, Option<CorruptionReport>),
 }
 
-/// The available zones that lack a copy of the chunk.
-#[must_use]
-pub fn zones_to_fill(chunk: &ChunkRecord, incarnations: &Incarnations, available: ZoneSet) -> Vec<ZoneIndex> {
-    chunk.missing(incarnations).iter().filter(|zone| available.contains(*zone)).collect()
-}
-
 impl Job for Repair {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
@@ -209,7 +205,7 @@ impl Repair {
         let members = self.context.members().await?;
         self.member_count = members.count();
         blobs.retain(|blob| members.owns(blob.id));
-        blobs.sort_by_cached_key(|blob| blob.content.chunks.iter().map(|chunk| chunk.present(incarnations).len()).min());
+        blobs.sort_by_cached_key(|blob| blob.content.least_margin(incarnations));
         let job = &*self;
         let repairs =
             stream::iter(blobs).map(|blob| async move { job.repair_blob(&blob, session, incarnations, available).await });
@@ -257,20 +253,25 @@ impl Repair {
     ) -> u64 {
         let mut made: BTreeMap<ZoneIndex, Vec<(u32, Replica, u64)>> = BTreeMap::new();
         let mut referenced = 0;
-        for (ordinal, chunk) in blob.numbered_chunks() {
+        let mut chunks: Vec<u32> = blob.content.ordinals().collect();
+        chunks.sort_by_cached_key(|chunk| blob.content.margin(*chunk, incarnations));
+        for chunk in chunks {
             if self.context.should_stop() {
                 break;
             }
-            let targets = zones_to_fill(chunk, incarnations, available);
+            let mut targets = blob.content.vacant(chunk, incarnations);
+            targets.retain(|(_, zone)| available.contains(*zone));
             if targets.is_empty() {
                 continue;
             }
-            let Some((_, pieces)) = self.good_copy(blob, ordinal, chunk, incarnations, ZoneSet::EMPTY).await else {
+            let Some(restored) = self.restore(blob, &targets, incarnations, ZoneSet::EMPTY).await else {
                 self.context.add(REPAIRS_FAILED, targets.len() as u64);
                 continue;
             };
-            for zone in targets {
-                if let Some((replica, bytes)) = self.write_copy(session, blob.chunk_id(ordinal), zone, &pieces).await {
+            let mut disks = BTreeMap::new();
+            for ((ordinal, zone), pieces) in targets.into_iter().zip(restored) {
+                let used = disks.entry(zone).or_insert_with(|| self.replicator.disks_beside(&blob.content, ordinal, zone));
+                if let Some((replica, bytes)) = self.write_copy(session, blob.chunk_id(ordinal), zone, pieces, used).await {
                     made.entry(zone).or_default().push((ordinal, replica, bytes));
                 }
             }
@@ -286,32 +287,54 @@ impl Repair {
         referenced
     }
 
-    /// Reads a verified copy of a chunk from any zone that has one (B1), and reports corrupt copies.
+    /// The stored form for each of these slots of one chunk, from verified copies or shards (B1). It reads no copy in the zones
+    /// `except`. Returns `None` if too few are readable.
+    async fn restore(
+        &self,
+        blob: &Blob,
+        slots: &[(u32, ZoneIndex)],
+        incarnations: &Incarnations,
+        except: ZoneSet,
+    ) -> Option<Vec<Vec<Bytes>>> {
+        let first = slots.first()?.0;
+        let (stored, (layout, chunk)) = (blob.chunk(first)?, Layout::of_stored(first));
+        let shape = blob.shape(stored).ok()?;
+        self.context.throttle(shape.stored_length() * layout.needed() as u64).await;
+        let mut faults = Vec::new();
+        let restored = if layout == Layout::ThreeCopies {
+            let pieces = self.good_copy(blob, chunk, stored.present(incarnations).difference(except), &mut faults).await;
+            pieces.map(|pieces| vec![pieces; slots.len()])
+        } else {
+            let all = layout.slots(chunk);
+            let wanted: Vec<usize> = slots.iter().filter_map(|slot| all.iter().position(|other| other == slot)).collect();
+            let read = ShardRead { replicator: &self.replicator, blob, chunk, is_urgent: false };
+            let shards = read.whole_shards(&wanted, &mut faults).await.ok();
+            shards.map(|shards| slots.iter().zip(shards).map(|(slot, data)| frame(blob.chunk_id(slot.0), shape, data)).collect())
+        };
+        for report in faults {
+            // Otherwise the copies of a chunk that is corrupt in all zones would trigger each other's checks forever.
+            if except.is_empty() || !self.replicator.corruption.lock().knows(&report) {
+                self.replicator.report_corruption_unless_moved(report).await;
+            }
+        }
+        restored
+    }
+
+    /// Reads a verified copy of a chunk from one of these zones (B1). Corrupt copies are added to `faults`.
     async fn good_copy(
         &self,
         blob: &Blob,
         ordinal: u32,
-        chunk: &ChunkRecord,
-        incarnations: &Incarnations,
-        except: ZoneSet,
-    ) -> Option<(ZoneIndex, Vec<Bytes>)> {
-        self.context.throttle(blob.shape(chunk).ok()?.stored_length()).await;
-        let mut sources: Vec<ZoneIndex> = chunk.present(incarnations).difference(except).iter().collect();
+        among: ZoneSet,
+        faults: &mut Vec<CorruptionReport>,
+    ) -> Option<Vec<Bytes>> {
+        let mut sources: Vec<ZoneIndex> = among.iter().collect();
         sources.sort_by_key(|zone| !self.replicator.zones.serves_reads(*zone));
         for zone in sources {
-            let Some(replica) = chunk.replica(zone, incarnations) else {
-                continue;
-            };
+            let (chunk, replica) = (blob.chunk(ordinal)?, blob.content.replica(ordinal, zone)?);
             match copy::read_stored(&self.replicator.zones, zone, replica, blob, ordinal, chunk).await {
-                Ok(pieces) => return Some((zone, pieces)),
-                Err(CopyError::Corrupt(_)) => {
-                    let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
-                    let report = CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
-                    // Otherwise the copies of a chunk that is corrupt in all zones would trigger each other's checks forever.
-                    if except.is_empty() || !self.replicator.corruption.lock().knows(&report) {
-                        self.replicator.report_corruption_unless_moved(report).await;
-                    }
-                }
+                Ok(pieces) => return Some(pieces),
+                Err(CopyError::Corrupt(_)) => faults.push(blob.report(ordinal, zone, replica)),
                 Err(error) => tracing::debug!(?zone, %error, "cannot read a copy for repair"),
             }
         }
@@ -324,11 +347,12 @@ impl Repair {
         session: &WriterSession,
         id: ChunkId,
         zone: ZoneIndex,
-        pieces: &[Bytes],
+        pieces: Vec<Bytes>,
+        used_disks: &mut Vec<String>,
     ) -> Option<(Replica, u64)> {
         let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
-        match self.replicator.zones.write(zone, session.id(), id, pieces.to_vec()).await {
-            Ok(placed) => Some((Replica { incarnation: placed.incarnation, locator: placed.locator }, bytes)),
+        match self.replicator.write_stored((zone, session.id(), id), pieces, used_disks, Spread::Preferred).await {
+            Ok(replica) => Some((replica, bytes)),
             Err(error) => {
                 tracing::debug!(%zone, %error, "cannot write a repaired copy");
                 self.context.add(REPAIRS_FAILED, 1);
@@ -427,7 +451,8 @@ impl Repair {
             }
         }
         if lost.len() != count_before {
-            let chunks: BTreeSet<ChunkId> = lost.iter().map(|report| report.id).collect();
+            let chunks: BTreeSet<_> =
+                lost.iter().map(|report| (report.id.blob, Layout::of_stored(report.id.ordinal).1)).collect();
             self.context.set(CHUNKS_WITHOUT_COPY, chunks.len() as u64);
         }
     }
@@ -440,7 +465,7 @@ impl Repair {
         let Some(chunk) = blob.chunk(report.id.ordinal) else {
             return Ok(CheckResult::Settled);
         };
-        let replica = report.replica();
+        let (replica, slot) = (report.replica(), [(report.id.ordinal, report.zone)]);
         if blob.pending_deletion {
             return Ok(CheckResult::Settled);
         }
@@ -448,8 +473,7 @@ impl Repair {
             // The copy is no longer referenced, perhaps because its disk was replaced. If it was the last one, the chunk is still
             // lost.
             let was_lost = self.lost.lock().contains(report);
-            let is_lost =
-                was_lost && self.good_copy(&blob, report.id.ordinal, chunk, &incarnations, ZoneSet::EMPTY).await.is_none();
+            let is_lost = was_lost && self.restore(&blob, &slot, &incarnations, ZoneSet::EMPTY).await.is_none();
             return Ok(if is_lost { CheckResult::Lost } else { CheckResult::Settled });
         }
         // Read it again, because a bit may have flipped in transit.
@@ -464,7 +488,7 @@ impl Repair {
             Err(CopyError::Unavailable(_) | CopyError::Record(_)) => return Ok(CheckResult::Unknown),
         }
         let itself: ZoneSet = [report.zone].into_iter().collect();
-        let Some((_, pieces)) = self.good_copy(&blob, report.id.ordinal, chunk, &incarnations, itself).await else {
+        let Some(pieces) = self.restore(&blob, &slot, &incarnations, itself).await.and_then(|mut all| all.pop()) else {
             return Ok(CheckResult::Lost);
         };
         let clearance = ClearLocators { blob: blob.id, zone: report.zone, replicas: vec![(report.id.ordinal, replica.clone())] };
@@ -475,7 +499,8 @@ impl Repair {
         }
         self.context.advance(CORRUPT_COPIES_CLEARED, 1);
         self.replicator.queue_delete(report.zone, replica, report.id);
-        if let Some((replica, bytes)) = self.write_copy(session, report.id, report.zone, &pieces).await {
+        let used = &mut self.replicator.disks_beside(&blob.content, report.id.ordinal, report.zone);
+        if let Some((replica, bytes)) = self.write_copy(session, report.id, report.zone, pieces, used).await {
             self.register_copies(session, blob.id, report.zone, vec![(report.id.ordinal, replica, bytes)]).await;
         }
         Ok(CheckResult::Settled)

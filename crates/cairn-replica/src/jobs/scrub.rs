@@ -270,7 +270,7 @@ impl Scrub {
             is_last = blob.id.session > scan.last_session;
             let fits = !is_last && count < CLAIM_BLOBS_MAX && bytes <= self.rate.saturating_mul(CLAIM_SECONDS);
             if fits {
-                (bytes, count) = (bytes + blob.content.length() * zones.len() as u64, count + 1);
+                (bytes, count) = (bytes + stored_bytes_in(blob, zones), count + 1);
             }
             fits
         };
@@ -353,4 +353,11 @@ impl Scrub {
         }
         true
     }
+}
+
+/// The data bytes of a blob's copies or shards in some zones.
+fn stored_bytes_in(blob: &Blob, zones: ZoneSet) -> u64 {
+    let length: u64 = blob.numbered_chunks().map(|(_, stored)| u64::from(stored.data_length)).sum();
+    let zones_per_piece = if blob.content.shards.is_empty() { 1 } else { ZONE_COUNT as u64 };
+    length * zones.len() as u64 / zones_per_piece
 }

@@ -1,14 +1,16 @@
 //! Copies blobs from one store's zones to another's, one chunk at a time and with the same IDs.
 //!
 //! As in repair, each chunk is read and verified in full just before it is copied (B1). It is written under the session that will
-//! register it (S2, B4).
+//! register it (S2, B4). A blob stays erasure-coded unless its shards would have to share disks only in the target.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_types::{ChunkId, ZoneIndex};
 use futures::future::join_all;
 
-use crate::catalog_port::{Blob, ChunkRecord, PerZone, Replica};
-use crate::data_path::copy;
+use crate::catalog_port::{Blob, BlobContent, Layout, Replica};
+use crate::data_path::rewrite::{DISKS_NEEDED, Spread, frame};
 use crate::replicator::Replicator;
 use crate::writer_session::WriterSession;
 
@@ -26,46 +28,49 @@ pub enum TransferError {
         /// The error of one of the other zones.
         why: String,
     },
+    /// A shard could not be written.
+    #[error("an erasure-coded chunk needs all three zones of the target store: {0}")]
+    Shard(String),
 }
 
-/// Copies all chunks of a blob and returns their locators in the target store. The caller can retry after an error.
+/// Copies all chunks of a blob and returns its content in the target store. The caller can retry after an error.
 pub async fn transfer(
-    from: &Replicator,
+    from: &Arc<Replicator>,
     to: &Replicator,
     session: &WriterSession,
     blob: &Blob,
-) -> Result<Vec<PerZone<Option<Replica>>>, TransferError> {
-    let mut replicas = Vec::with_capacity(blob.content.chunks.len());
-    for (ordinal, chunk) in blob.numbered_chunks() {
-        let pieces = good_copy(from, blob, ordinal, chunk).await?;
-        replicas.push(write(to, session, blob, ordinal, pieces).await?);
-    }
-    Ok(replicas)
-}
-
-async fn good_copy(from: &Replicator, blob: &Blob, ordinal: u32, chunk: &ChunkRecord) -> Result<Vec<Bytes>, TransferError> {
-    let incarnations = from.incarnations();
-    for zone in from.config.preference {
-        let Some(replica) = chunk.replica(zone, &incarnations) else { continue };
-        match copy::read_stored(&from.zones, zone, replica, blob, ordinal, chunk).await {
-            Ok(pieces) => return Ok(pieces),
-            Err(error) => tracing::debug!(%zone, %error, "cannot read a copy; trying the next zone"),
+) -> Result<BlobContent, TransferError> {
+    let has_disks = |store: &Replicator| store.disk_counts().iter().all(|count| *count >= DISKS_NEEDED);
+    let layout =
+        if has_disks(to) || !from.crowded_shards(&blob.content).is_empty() { blob.content.layout } else { Layout::ThreeCopies };
+    let mut target = Blob { content: blob.content.unplaced(layout), ..*blob };
+    for chunk in blob.content.ordinals() {
+        let data =
+            from.read_chunk(blob, chunk, &mut Vec::new()).await.map_err(|_| TransferError::NoCopy(blob.chunk_id(chunk)))?;
+        match layout {
+            Layout::ThreeCopies => write_copies(to, session, &mut target, chunk, data).await?,
+            Layout::ErasureCoded => {
+                to.fill(session.id(), &mut target, (chunk, data), Spread::Preferred).await.map_err(TransferError::Shard)?;
+            }
         }
     }
-    Err(TransferError::NoCopy(blob.chunk_id(ordinal)))
+    Ok(target.content)
 }
 
-async fn write(
+async fn write_copies(
     to: &Replicator,
     session: &WriterSession,
-    blob: &Blob,
+    blob: &mut Blob,
     ordinal: u32,
-    pieces: Vec<Bytes>,
-) -> Result<PerZone<Option<Replica>>, TransferError> {
+    data: Vec<Bytes>,
+) -> Result<(), TransferError> {
+    let id = blob.chunk_id(ordinal);
+    let shape = blob.chunk(ordinal).and_then(|chunk| blob.shape(chunk).ok()).ok_or(TransferError::NoCopy(id))?;
+    let pieces = frame(id, shape, data);
     let writes = ZoneIndex::ALL.map(|zone| {
         let pieces = pieces.clone();
         async move {
-            let placed = to.zones.write(zone, session.id(), blob.chunk_id(ordinal), pieces).await;
+            let placed = to.zones.write(zone, session.id(), id, pieces).await;
             let placed = placed.map_err(|error| format!("{zone}: {error}"))?;
             if !to.counts(zone, placed.incarnation).await {
                 return Err(format!("{zone}: its incarnation has changed"));
@@ -73,17 +78,15 @@ async fn write(
             Ok(Replica { incarnation: placed.incarnation, locator: placed.locator })
         }
     });
-    let mut replicas = [const { None }; cairn_types::ids::ZONE_COUNT];
-    let mut why = String::new();
-    for (position, written) in replicas.iter_mut().zip(join_all(writes).await) {
-        match written {
-            Ok(replica) => *position = Some(replica),
-            Err(words) => why = words,
+    let (mut taken, mut why) = (0, String::new());
+    for (zone, written) in ZoneIndex::ALL.into_iter().zip(join_all(writes).await) {
+        match (written, blob.content.slot_mut(ordinal, zone)) {
+            (Ok(replica), Some(slot)) => (*slot, taken) = (Some(replica), taken + 1),
+            (written, _) => why = written.err().unwrap_or_default(),
         }
     }
-    let taken = replicas.iter().flatten().count();
     if taken < blob.content.layout.write_quorum() {
         return Err(TransferError::TooFewZones { taken, why });
     }
-    Ok(replicas)
+    Ok(())
 }

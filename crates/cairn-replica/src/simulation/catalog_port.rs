@@ -8,7 +8,7 @@ use cairn_testkit::catalog_conformance::replica;
 use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, ZoneIndex};
 
 use super::catalog::SimCatalog;
-use crate::catalog_port::{AddLocators, AddOutcome, BlobCatalog, BlobContent, ChunkRecord, Layout, ZoneSet};
+use crate::catalog_port::{AddLocators, AddOutcome, BlobCatalog, BlobContent, ChunkRecord, ZoneSet};
 
 fn open() -> (Arc<SimCatalog>, BlobCatalog) {
     let catalog = SimCatalog::with_limits(0, Limits { garbage_grace: Duration::from_secs(60), ..Limits::default() });
@@ -28,7 +28,7 @@ async fn put(catalog: &SimCatalog, session: SessionId, number: u64, zones: &[u8]
     let id = BlobId { session, counter: number };
     let replicas = [0, 1, 2].map(|zone| zones.contains(&zone).then(|| replica(1, &format!("{number}@{zone}"))));
     let chunks = vec![ChunkRecord { data_length: 10, replicas }];
-    let content = BlobContent { layout: Layout::ThreeCopies, frame_kind: 1, encryption_key: None, chunks };
+    let content = BlobContent::replicated(cairn_types::frame::FrameKind::Crc32c, chunks);
     catalog.commit(session, number, &[(id, content)], |_| {}).await.unwrap();
     id
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_testkit::catalog_invariants::violations;
-use cairn_types::records::BlobRecord;
+use cairn_types::records::{BlobRecord, ChunkRecord};
 use cairn_types::{BlobId, Locator, ZoneIndex};
 
 use super::catalog::SimCatalog;
@@ -86,22 +86,17 @@ fn is_lost_in_quarantine(zone: &SimZone, locator: &Locator) -> bool {
     state.lost_copies.contains(&serial) && state.quarantined_volumes.contains(&volume_of(serial))
 }
 
-/// The lowest number of good copies of any of the blob's chunks, ignoring the zone `except`.
+/// The lowest number of good copies of any of the blob's chunks, ignoring the zone `except`. Five shards count as one copy, and
+/// all nine as three.
 fn least_copies(zones: &[SimZone; 3], row: &BlobRecord, except: Option<ZoneIndex>) -> usize {
-    row.content
-        .chunks
-        .iter()
-        .map(|chunk| {
-            ZoneIndex::ALL
-                .into_iter()
-                .filter(|zone| Some(*zone) != except)
-                .filter(|zone| {
-                    chunk.replicas[zone.get()].as_ref().is_some_and(|replica| is_intact(&zones[zone.get()], &replica.locator))
-                })
-                .count()
-        })
-        .min()
-        .unwrap_or(3)
+    let good = |stored: &ChunkRecord| {
+        let others = ZoneIndex::ALL.into_iter().filter(|zone| Some(*zone) != except);
+        others
+            .filter(|zone| stored.replicas[zone.get()].as_ref().is_some_and(|at| is_intact(&zones[zone.get()], &at.locator)))
+            .count()
+    };
+    let of_shards = row.content.shards.chunks(9).map(|shards| shards.iter().map(good).sum::<usize>().saturating_sub(3) / 2);
+    of_shards.min().or_else(|| row.content.chunks.iter().map(good).min()).unwrap_or(3)
 }
 
 /// Whether a fault may destroy all copies in this zone. Cairn promises to survive the loss of only one zone at a time.
@@ -159,7 +154,7 @@ pub(super) fn check(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &mut Led
             ledger.problem(format!("blob {id:?} is referenced and has no record"));
             continue;
         };
-        for (ordinal, chunk) in row.content.chunks.iter().enumerate() {
+        for (ordinal, chunk) in row.content.stored() {
             for (zone, replica) in ZoneIndex::ALL.into_iter().zip(&chunk.replicas) {
                 let Some(replica) = replica else { continue };
                 let zone = &zones[zone.get()];
@@ -190,7 +185,7 @@ pub(super) fn check_quiet(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &m
         if least_copies(zones, row, None) < 3 {
             ledger.problem(format!("blob {id:?} was not brought back to three zones"));
         }
-        for chunk in &row.content.chunks {
+        for (_, chunk) in row.content.stored() {
             for (replica, referenced) in chunk.replicas.iter().zip(&mut referenced) {
                 referenced.extend(replica.as_ref().map(|replica| parse(&replica.locator).1));
             }
@@ -219,7 +214,7 @@ pub(super) fn unindexed_blobs(catalog: &SimCatalog) -> Vec<BlobId> {
     let ((indexed, keys), incarnations) = (catalog.volume_index(), catalog.zones().incarnations());
     let is_indexed = |id: BlobId, row: &BlobRecord| {
         let copies =
-            row.content.chunks.iter().flat_map(|chunk| ZoneIndex::ALL.map(|zone| (zone, chunk.replica(zone, &incarnations))));
+            row.content.stored().flat_map(|(_, chunk)| ZoneIndex::ALL.map(|zone| (zone, chunk.replica(zone, &incarnations))));
         let mut copies = copies.filter_map(|(zone, replica)| Some((zone, replica?)));
         copies.all(|(zone, replica)| keys.contains(&key(id, zone, replica.incarnation, volume_of(parse(&replica.locator).1))))
     };

@@ -16,6 +16,7 @@ use super::zone::SimZone;
 use crate::data_path::placement::PlacementConfig;
 use crate::jobs::collector::{self, CollectorConfig};
 use crate::jobs::compact::{self, CompactionConfig};
+use crate::jobs::conversion::{self, ConversionConfig};
 use crate::jobs::deletion::{self, DeletionConfig};
 use crate::jobs::indexer::{self, IndexerConfig};
 use crate::jobs::quarantine::{self, QuarantineConfig};
@@ -37,6 +38,8 @@ pub(super) struct Setup {
     pub copies_are_unchecked: bool,
     /// Also rolls volumes back and runs the quarantine worker. It is a separate option so that the other runs keep their seeds.
     pub volumes_lose_data: bool,
+    /// Also converts random blobs between the layouts.
+    pub converts: bool,
 }
 
 struct FarZone(SimZone, Link);
@@ -50,6 +53,21 @@ impl Zone for FarZone {
     }
     fn write(&self, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> BoxFuture<'_, Result<Placed, ZoneError>> {
         Box::pin(self.1.through(self.0.write(session, id, pieces)))
+    }
+    fn disks(&self) -> Vec<String> {
+        self.0.disks()
+    }
+    fn disk_of(&self, locator: &Locator) -> Option<String> {
+        self.0.disk_of(locator)
+    }
+    fn write_on<'a>(
+        &'a self,
+        disk: &'a str,
+        session: SessionId,
+        id: ChunkId,
+        pieces: Vec<Bytes>,
+    ) -> BoxFuture<'a, Result<Placed, ZoneError>> {
+        Box::pin(self.1.through(self.0.write_on(disk, session, id, pieces)))
     }
     fn read<'a>(&'a self, at: &'a Locator, id: ChunkId, offset: u64, length: usize) -> BoxFuture<'a, Result<Bytes, ZoneError>> {
         Box::pin(self.1.through(self.0.read(at, id, offset, length)))
@@ -145,6 +163,9 @@ impl Gateway {
         let compaction =
             CompactionConfig { page: 5, moves_max: 3, linger: millis(800), idle_pause: millis(600), ..Default::default() };
         jobs.start(compact::job(&replicator, compaction));
+        if setup.converts {
+            jobs.start(conversion::job(&replicator, ConversionConfig { idle_pause: millis(200), ..Default::default() }));
+        }
         if setup.volumes_lose_data {
             let quarantine = QuarantineConfig {
                 bytes_per_second: 400_000,

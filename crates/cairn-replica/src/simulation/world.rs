@@ -16,7 +16,9 @@ use super::checker::{self, Expected, Ledger, body};
 use super::gateway::{Gateway, Setup};
 use super::link::Link;
 use super::zone::{Health, SimZone, VOLUMES};
+use crate::catalog_port::Layout;
 use crate::data_path::read::{ReadError, ReadRequest, Recheck};
+use crate::jobs::conversion::{Spread, Task};
 use crate::replicator::Replicator;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -31,6 +33,7 @@ pub(super) struct Outcome {
     pub zones_lost: u64,
     pub lost_copies: usize,
     pub crashes: u64,
+    pub erasure_coded: usize,
 }
 
 pub(super) struct World {
@@ -93,6 +96,9 @@ impl World {
             tokio::time::sleep(STEP).await;
             world.act();
             world.fault();
+            if world.setup.converts {
+                world.queue_conversion();
+            }
             world.steps += 1;
             if !world.steps.is_multiple_of(6) {
                 continue;
@@ -130,6 +136,7 @@ impl World {
             zones_lost: self.zones_lost,
             lost_copies: self.lost_copies,
             crashes: self.crashes,
+            erasure_coded: self.catalog.blobs().values().filter(|blob| blob.content.layout == Layout::ErasureCoded).count(),
         };
         for gateway in &self.gateways {
             gateway.crash();
@@ -198,6 +205,22 @@ impl World {
         }
     }
 
+    /// Asks for a random layout of a random blob.
+    fn queue_conversion(&mut self) {
+        let (client, gateway) = self.client();
+        let blobs = self.catalog.blobs();
+        let Some((&id, blob)) = blobs.iter().nth(self.random.random_range(0..blobs.len() + 1)) else { return };
+        let layout = if self.random.random_bool(0.7) { Layout::ErasureCoded } else { Layout::ThreeCopies };
+        let tasks = [(id, Task { layout, spread: Spread::Preferred, references: blob.references })];
+        self.gateways[gateway].tasks.spawn(async move { drop(client.replicator.queue_conversions(b"", &tasks).await) });
+    }
+
+    /// Whether the catalog knows of every loss of a zone.
+    fn are_incarnations_known(&self) -> bool {
+        let is_known = |(zone, known): (&SimZone, Incarnation)| zone.state.lock().incarnation == known.0;
+        self.zones.iter().zip(self.catalog.zones().incarnations()).all(is_known)
+    }
+
     /// Injects a random fault, or none.
     fn fault(&mut self) {
         let zone = ZoneIndex::ALL[self.random.random_range(0..3)];
@@ -214,6 +237,8 @@ impl World {
                 self.zones[zone.get()].set_health(health);
             }
             8..26 => self.zones[zone.get()].set_health(Health::Healthy),
+            // A conversion could commit shards in two lost zones.
+            26..30 if self.setup.converts && !self.are_incarnations_known() => {}
             26..30 if self.has_no_quarantine() && checker::may_lose(&self.zones, &self.catalog, zone) => {
                 let incarnation = self.zones[zone.get()].lose_data();
                 self.zones_lost += 1;
@@ -268,10 +293,7 @@ impl World {
 
     /// Rolls one of a zone's volumes back, if Cairn promises to survive that.
     fn roll_back(&mut self, zone: ZoneIndex) {
-        let incarnations = self.catalog.zones().incarnations();
-        let is_known = |(zone, known): (&SimZone, Incarnation)| zone.state.lock().incarnation == known.0;
-        let incarnations_are_known = self.zones.iter().zip(incarnations).all(is_known);
-        if incarnations_are_known && self.has_no_quarantine() && checker::may_lose(&self.zones, &self.catalog, zone) {
+        if self.are_incarnations_known() && self.has_no_quarantine() && checker::may_lose(&self.zones, &self.catalog, zone) {
             let newest = self.zones[zone.get()].state.lock().chunks.keys().next_back().copied().unwrap_or(0);
             let before = newest.saturating_sub(self.random.random_range(0..200));
             self.lost_copies += self.zones[zone.get()].roll_back(self.random.random_range(0..VOLUMES), before);

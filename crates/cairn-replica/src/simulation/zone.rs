@@ -45,6 +45,7 @@ impl Stored {
     }
 }
 
+#[allow(clippy::struct_excessive_bools, reason = "each is an independent fault")]
 pub(super) struct ZoneState {
     pub incarnation: u64,
     pub health: Health,
@@ -69,6 +70,8 @@ pub(super) struct ZoneState {
     /// The number of delete requests, whatever their size.
     pub deletes: u64,
     pub prefers_whole_reads: bool,
+    /// Whether it acknowledges writes and stores other bytes.
+    pub corrupts_writes: bool,
     /// The usage that the zone reports.
     pub usage: Usage,
 }
@@ -100,10 +103,10 @@ impl ZoneState {
         before - self.chunks.len()
     }
 
-    /// The next serial number outside the quarantined volumes.
-    fn serial(&mut self) -> Option<u64> {
-        let serial =
-            (self.next..).take(VOLUMES as usize).find(|serial| !self.quarantined_volumes.contains(&volume_of(*serial)))?;
+    /// The next serial number outside the quarantined volumes, and in this volume if one is given.
+    fn serial(&mut self, wanted: Option<u32>) -> Option<u64> {
+        let fits = |volume| !self.quarantined_volumes.contains(&volume) && wanted.is_none_or(|wanted| wanted == volume);
+        let serial = (self.next..).take(VOLUMES as usize).find(|serial| fits(volume_of(*serial)))?;
         self.next = serial + 1;
         Some(serial)
     }
@@ -149,6 +152,7 @@ impl SimZone {
                 operations: 0,
                 deletes: 0,
                 prefers_whole_reads: false,
+                corrupts_writes: false,
                 usage: Usage { free_bytes: Some(1 << 40), ..Usage::default() },
             })),
             health_changed: Arc::default(),
@@ -270,6 +274,27 @@ impl Zone for SimZone {
     }
 
     fn write(&self, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> BoxFuture<'_, Result<Placed, ZoneError>> {
+        self.write_on("any", session, id, pieces)
+    }
+
+    /// Each volume has its own disk.
+    fn disks(&self) -> Vec<String> {
+        let state = self.state.lock();
+        (0..VOLUMES).filter(|volume| !state.quarantined_volumes.contains(volume)).map(|volume| volume.to_string()).collect()
+    }
+
+    fn disk_of(&self, locator: &Locator) -> Option<String> {
+        Some(volume_of(parse(locator).1).to_string())
+    }
+
+    fn write_on<'a>(
+        &'a self,
+        disk: &'a str,
+        session: SessionId,
+        id: ChunkId,
+        pieces: Vec<Bytes>,
+    ) -> BoxFuture<'a, Result<Placed, ZoneError>> {
+        let volume = disk.parse().ok();
         Box::pin(async move {
             let bytes: Bytes = pieces.concat().into();
             assert!(bytes.len() <= self.chunk_bytes_max);
@@ -277,8 +302,12 @@ impl Zone for SimZone {
                 if state.health == Health::Full {
                     return Err(ZoneError::Full("full".into()));
                 }
-                let serial = state.serial().ok_or_else(|| ZoneError::Offline("all volumes are quarantined".into()))?;
-                state.chunks.insert(serial, Stored { session, id, bytes, corrupt: false });
+                let serial = state.serial(volume).ok_or_else(|| ZoneError::Offline("all volumes are quarantined".into()))?;
+                let mut stored = Stored { session, id, bytes, corrupt: false };
+                if state.corrupts_writes {
+                    stored.flip_bit(0);
+                }
+                state.chunks.insert(serial, stored);
                 Ok(Placed { locator: locator(state.incarnation, serial), incarnation: Incarnation(state.incarnation) })
             })
             .await

@@ -1,7 +1,7 @@
 //! Tests the check of extents against their blobs.
 
 use bytes::Bytes;
-use cairn_types::records::{BlobContent, ChunkRecord, InlineId, Layout, PendingDeletion, ZoneSet};
+use cairn_types::records::{BlobContent, ChunkRecord, InlineId, PendingDeletion, ZoneSet};
 use cairn_types::{CatalogTime, SessionId};
 
 use super::*;
@@ -10,7 +10,7 @@ const ID: BlobId = BlobId { session: SessionId(3), counter: 1 };
 
 fn blob(data_length: u32) -> BlobRecord {
     let chunks = vec![ChunkRecord { data_length, replicas: [const { None }; 3] }];
-    let content = BlobContent { layout: Layout::ThreeCopies, frame_kind: 1, encryption_key: None, chunks };
+    let content = BlobContent::replicated(cairn_types::frame::FrameKind::Crc32c, chunks);
     BlobRecord { references: 1, pending_deletion: None, indexed_missing: ZoneSet::EMPTY, content }
 }
 

@@ -33,7 +33,7 @@ use cairn_catalog::{
     WriteCondition, Written, ZoneView,
 };
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::records::{BlobContent, ChunkRecord, Extent, Layout, ObjectOwnership, Replica, StorageClass, Versioning};
+use cairn_types::records::{BlobContent, ChunkRecord, Extent, ObjectOwnership, Replica, StorageClass, Versioning};
 use cairn_types::{
     AccountId, BlobId, BucketId, ETag, Incarnation, Locator, ObjectKey, ObjectMetadata, SessionId, TenantId, VersionId, ZoneIndex,
 };
@@ -303,7 +303,7 @@ impl<'a> World<'a> {
             }
             chunks.push(ChunkRecord { data_length: *length, replicas });
         }
-        let content = BlobContent { layout: Layout::ThreeCopies, frame_kind: 1, encryption_key: None, chunks };
+        let content = BlobContent::replicated(cairn_types::frame::FrameKind::Crc32c, chunks);
         NewBlob { id, content }
     }
 

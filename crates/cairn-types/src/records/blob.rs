@@ -1,6 +1,7 @@
 //! Blobs: their chunks, reference counts and replica locations (rules B2 to B5).
 
-use crate::codec::{Field, Problem, fields, numbered, record, take_byte, transparent};
+use super::layout::BlobContent;
+use crate::codec::{Field, Problem, fields, record, take_byte, transparent};
 use crate::ids::{BlobId, Incarnation, Locator, SessionId, ZONE_COUNT, ZoneIndex};
 use crate::time::CatalogTime;
 use bytes::Bytes;
@@ -102,26 +103,6 @@ impl Field for ZoneSet {
     }
 }
 
-/// How a blob's bytes are spread over the zones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
-pub enum Layout {
-    /// Every zone has every chunk; a write needs two of them (B3).
-    ThreeCopies,
-}
-
-impl Layout {
-    /// How many zones must confirm a chunk before a commit may reference it (B3).
-    #[must_use]
-    pub fn write_quorum(self) -> usize {
-        match self {
-            Self::ThreeCopies => 2,
-        }
-    }
-}
-
-numbered!(Layout, "a layout" { 1 => ThreeCopies });
-
 /// One zone's copy of one chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replica {
@@ -131,40 +112,13 @@ pub struct Replica {
     pub locator: Locator,
 }
 
-/// One chunk of a blob.
+/// One chunk of a blob, or one shard of a chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChunkRecord {
     /// Its data length. Together with the blob's frame kind, this determines its stored length ([`crate::frame::ChunkShape`]).
     pub data_length: u32,
     /// Its copy in each zone.
     pub replicas: [Option<Replica>; ZONE_COUNT],
-}
-
-/// The contents of a blob. Only the replica locations can change.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BlobContent {
-    /// Its layout, which determines its write quorum.
-    pub layout: Layout,
-    /// How its frames are protected: [`crate::frame::FrameKind::number`].
-    pub frame_kind: u8,
-    /// The key that encrypts its data, if any.
-    pub encryption_key: Option<Bytes>,
-    /// Its chunks in the order of their ordinals.
-    pub chunks: Vec<ChunkRecord>,
-}
-
-impl BlobContent {
-    /// Bytes of data in all chunks together.
-    #[must_use]
-    pub fn length(&self) -> u64 {
-        self.chunks.iter().map(|chunk| u64::from(chunk.data_length)).sum()
-    }
-
-    /// The zones that lack at least one chunk, given their current incarnations: the inverse of the mask in B2.
-    #[must_use]
-    pub fn missing(&self, incarnations: &[Incarnation; ZONE_COUNT]) -> ZoneSet {
-        self.chunks.iter().fold(ZoneSet::EMPTY, |missing, chunk| ZoneSet(missing.0 | chunk.missing(incarnations).0))
-    }
 }
 
 impl ChunkRecord {
@@ -293,7 +247,6 @@ impl Field for [Option<Replica>; ZONE_COUNT] {
 
 fields!(Replica { incarnation, locator });
 fields!(ChunkRecord { data_length, replicas });
-fields!(BlobContent { layout, frame_kind, encryption_key, chunks });
 fields!(PendingDeletion { due, remaining });
 fields!(BlobRecord { references, pending_deletion, indexed_missing, content });
 fields!(RebuildCursor { next, since });

@@ -14,7 +14,7 @@ use super::access::{AclRecord, OwnershipRecord, PolicyRecord, PublicPrefixesReco
 use super::{BucketTagsRecord, CorsRecord, UploadHeadersRecord};
 use super::{DomainRecord, PublicBlockRecord, WebsiteRecord};
 use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord, StoreEncryptionRecord};
-use super::{ImportRecord, LifecycleRecord, PausedJobRecord, RemoteRecord};
+use super::{ImportRecord, LifecycleRecord, PausedJobRecord, RemoteRecord, StorageClassRecord};
 use crate::StoreFormat;
 use crate::codec::{DecodeError, Field, Problem, Record};
 
@@ -59,6 +59,7 @@ register! { OfStore;
     2 => DomainRecord, "a custom domain", V2;
     3 => PausedJobRecord, "pausing a job", V3;
     4 => RemoteRecord, "a remote", V3;
+    5 => StorageClassRecord, "erasure coding", V3;
     20 => KeyRecord, "server-side encryption", V2;
     21 => StoreEncryptionRecord, "server-side encryption", V2;
     22 => MasterKeyRecord, "managing the master key", V2;

@@ -9,9 +9,11 @@ mod encryption;
 mod import;
 mod jobs;
 mod kinds;
+mod layout;
 mod lifecycle;
 mod lock;
 mod public_names;
+mod storage_class;
 mod upload;
 mod version;
 mod website;
@@ -21,8 +23,7 @@ pub use access::{
 };
 pub use access_key::{AccessKeyRecord, KeyDetails, KeyScopeRecord, RoleRecord};
 pub use blob::{
-    BlobContent, BlobRecord, ChunkRecord, Layout, LeaseRecord, PendingDeletion, RebuildCursor, Replica, SessionRecord,
-    ZoneRecord, ZoneSet,
+    BlobRecord, ChunkRecord, LeaseRecord, PendingDeletion, RebuildCursor, Replica, SessionRecord, ZoneRecord, ZoneSet,
 };
 pub use bucket_settings::{BucketTagsRecord, CorsMethod, CorsRecord, CorsRule, Tags};
 pub use directory::{
@@ -42,6 +43,7 @@ pub use kinds::{
     AttributeChange, BucketConfig, BucketConfigChange, ExtendedAttributes, Kind, KindChange, KindMap, OfBucket, OfStore,
     OfVersion, Registered,
 };
+pub use layout::{BlobContent, Layout};
 pub use lifecycle::{
     FilterForm, KeyScan, LifecycleCounts, LifecycleCursor, LifecycleFilter, LifecyclePass, LifecycleProgress, LifecycleRecord,
     LifecycleRule, NoncurrentSchedule, Schedule,
@@ -51,6 +53,7 @@ pub use lock::{
     VersionChange,
 };
 pub use public_names::{DomainRecord, PublicBlockRecord};
+pub use storage_class::StorageClassRecord;
 pub use upload::{
     AbandonedRecord, CompletedRecord, ManifestRecord, PartRecord, PartRun, PartSpan, UploadAttributes, UploadRecord,
 };

@@ -75,6 +75,7 @@ fn blob() -> BlobRecord {
             layout: Layout::ThreeCopies,
             frame_kind: 1,
             encryption_key: None,
+            shards: Vec::new(),
             chunks: vec![
                 ChunkRecord { data_length: 8_388_000, replicas: [replica(1, "here"), None, replica(200, "there")] },
                 ChunkRecord { data_length: 1, replicas: [replica(1, ""), replica(3, "x"), replica(200, "y")] },

@@ -17,7 +17,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::masters::{AssignError, Masters, Server};
+use super::masters::{AssignError, Masters, Node, Server};
 use super::settings::Settings;
 
 /// Backoff after a master assigned only avoided volumes.
@@ -30,6 +30,9 @@ const BOOKINGS_PER_VOLUME_MIN: u64 = 128;
 const TURN_BYTES: u64 = 2 << 20;
 /// How many assigned volumes stay verified between probes. A master grows at most seven at once.
 const RECENT_MAX: usize = 8;
+
+/// How long after their expiry assignments count as idle.
+const IDLE_AFTER: Duration = Duration::from_secs(60);
 
 /// A volume to write to.
 #[derive(Debug, Clone)]
@@ -139,7 +142,9 @@ impl State {
 
 /// The current assignments of one zone.
 pub struct Assignments {
-    masters: Arc<Masters>,
+    pub masters: Arc<Masters>,
+    /// If set, all volumes are on this server.
+    node: Option<Node>,
     settings: Settings,
     state: Mutex<State>,
     request: Arc<tokio::sync::Mutex<()>>,
@@ -148,7 +153,17 @@ pub struct Assignments {
 impl Assignments {
     /// Starts without assignments.
     pub fn new(masters: Arc<Masters>, settings: Settings) -> Self {
-        Self { masters, settings, state: Mutex::default(), request: Arc::default() }
+        Self { masters, node: None, settings, state: Mutex::default(), request: Arc::default() }
+    }
+
+    /// Uses one volume at a time, on this server.
+    pub fn on(self, node: Node) -> Self {
+        Self { node: Some(node), settings: Settings { volumes_in_use: 1, ..self.settings }, ..self }
+    }
+
+    /// Whether an assignment was renewed within about a minute.
+    pub fn is_in_use(&self) -> bool {
+        self.state.lock().ready.iter().any(|ready| ready.until.elapsed() < IDLE_AFTER)
     }
 
     /// Returns a volume for one write of about `bytes`.
@@ -215,7 +230,7 @@ impl Assignments {
     async fn renew(&self, bytes: u64) -> Result<(), AssignError> {
         let count = self.settings.volumes_in_use.max(1) as u64;
         let booked_bytes = self.state.lock().next_booking(bytes, count, self.masters.volume_bytes_max());
-        let results = join_all((0..count).map(|_| self.masters.assign(booked_bytes))).await;
+        let results = join_all((0..count).map(|_| self.masters.assign(booked_bytes, self.node.as_ref()))).await;
         let mut failed = None;
         let mut responses = Vec::new();
         for response in results {

@@ -19,7 +19,7 @@ use super::format::{self, Fid};
 use super::grpc::{CallError, GrpcClient};
 use super::http_client::{HttpClient, HttpError, HttpRequest, HttpResponse, Pieces};
 use super::index::Scans;
-use super::masters::{Masters, Server};
+use super::masters::{Masters, Node, Server};
 use super::record::{ClusterRecord, ClusterRecordStore, RecordCache};
 use super::schedule::Schedule;
 use super::settings::{Cluster, Settings, SigningKeys};
@@ -72,6 +72,8 @@ pub struct Core {
     pub kinds_in_use: KindsInUse,
     pub volumes: Volumes,
     pub assignments: Arc<Assignments>,
+    /// The assignments for writes to a chosen server.
+    pub assignments_by_node: Mutex<HashMap<Node, Arc<Assignments>>>,
     pub scans: Scans,
     /// Which volumes the probes check. Locking it serializes the probes.
     pub schedule: tokio::sync::Mutex<Schedule>,
@@ -110,6 +112,7 @@ impl Core {
         Self {
             http: HttpClient::new(cluster, &settings, failures.clone()),
             volumes: Volumes::new(masters.clone(), record_cache.clone(), settings.clone()),
+            assignments_by_node: Mutex::default(),
             assignments: Arc::new(Assignments::new(masters, settings.clone())),
             versions: Versions::new(cluster.skip_index_sync),
             unsupported: UnsupportedServers::default(),

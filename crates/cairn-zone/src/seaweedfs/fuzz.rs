@@ -50,7 +50,8 @@ pub fn volume_list() -> Vec<u8> {
     let volume = VolumeInformation { id: 1, size: 2, collection: "c".to_owned(), ..VolumeInformation::default() };
     let disk = DiskInfo { volume_infos: vec![volume], ..DiskInfo::default() };
     let node = DataNodeInfo { id: "a:80".to_owned(), disk_infos: [(String::new(), disk)].into(), ..DataNodeInfo::default() };
-    let center = DataCenterInfo { rack_infos: vec![RackInfo { data_node_infos: vec![node] }] };
+    let center =
+        DataCenterInfo { id: String::new(), rack_infos: vec![RackInfo { id: String::new(), data_node_infos: vec![node] }] };
     let topology_info = Some(TopologyInfo { data_center_infos: vec![center] });
     let message = VolumeListResponse { topology_info, volume_size_limit_mb: 1 }.encode_to_vec();
     [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat()

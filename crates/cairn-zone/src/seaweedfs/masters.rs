@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use super::grpc::{CallError, GrpcClient};
 use super::settings::{Cluster, Settings};
 use super::wire::{
@@ -54,6 +56,16 @@ impl Server {
     fn of(location: &Location) -> Option<Self> {
         Self::new(&location.url, location.grpc_port)
     }
+}
+
+/// A volume server as an assignment names it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Node {
+    /// Its HTTP host and port.
+    pub http: String,
+    data_center: String,
+    rack: String,
+    id: String,
 }
 
 /// The message for a volume whose online `servers` are fewer than its required `copies`.
@@ -137,6 +149,8 @@ pub struct Masters {
     pub volume_count: AtomicU32,
     /// The volume size limit in the latest listing.
     volume_bytes_max: AtomicU64,
+    /// The servers that had room for the collection in the latest listing.
+    nodes: Mutex<Vec<Node>>,
     grpc: Arc<GrpcClient>,
     timeout: Duration,
     assign_timeout: Duration,
@@ -168,7 +182,7 @@ impl Masters {
             data_center: cluster.data_center.clone(),
             writable_volume_count: settings.volume_growth_count,
             disk_type: cluster.disk_type.clone(),
-            expected_data_size: 0,
+            ..AssignRequest::default()
         };
         Self {
             addresses: cluster.masters.clone(),
@@ -176,6 +190,7 @@ impl Masters {
             server_count: AtomicUsize::new(0),
             volume_count: AtomicU32::new(0),
             volume_bytes_max: AtomicU64::new(0),
+            nodes: Mutex::default(),
             grpc,
             timeout: settings.master_timeout,
             assign_timeout: settings.assign_timeout,
@@ -202,7 +217,7 @@ impl Masters {
     }
 
     /// Books `bytes` in a writable volume. Returns the volume and its servers, the one to write to first.
-    pub async fn assign(&self, bytes: u64) -> Result<(u32, Vec<Server>), AssignError> {
+    pub async fn assign(&self, bytes: u64, node: Option<&Node>) -> Result<(u32, Vec<Server>), AssignError> {
         let full = || AssignError::Full("no volume takes writes and there are no free volumes left".to_owned());
         let found_full = async {
             tokio::time::sleep(ASSIGN_SLOW_AFTER + self.listing_time()).await;
@@ -210,7 +225,7 @@ impl Masters {
         };
         let result = tokio::select! {
             biased;
-            result = self.call_assign(bytes) => result,
+            result = self.call_assign(bytes, node) => result,
             true = found_full => Err(full()),
         };
         match result {
@@ -234,8 +249,12 @@ impl Masters {
         AssignRequest { expected_data_size: bytes, writable_volume_count, ..self.assign.clone() }
     }
 
-    async fn call_assign(&self, bytes: u64) -> Result<(u32, Vec<Server>), AssignError> {
-        let request = self.assign_request(bytes);
+    async fn call_assign(&self, bytes: u64, node: Option<&Node>) -> Result<(u32, Vec<Server>), AssignError> {
+        let mut request = self.assign_request(bytes);
+        if let Some(Node { data_center, rack, id, .. }) = node.cloned() {
+            // The master grows a volume on a server only if it also knows the server's rack.
+            request = AssignRequest { data_center, rack, data_node: id, writable_volume_count: 1, ..request };
+        }
         let response = match self.call(&request, self.assign_timeout).await {
             Ok(response) if response.error.is_empty() => response,
             Ok(response) => return Err(refused(response.error)),
@@ -249,7 +268,9 @@ impl Masters {
         let volume = response.fid.split_once(',').and_then(|(volume, _)| volume.parse().ok());
         let servers: Option<Vec<Server>> = response.location.iter().chain(&response.replicas).map(Server::of).collect();
         match (volume, servers) {
-            (Some(volume), Some(servers)) if !servers.is_empty() => Ok((volume, servers)),
+            (Some(volume), Some(servers)) if servers.iter().any(|server| node.is_none_or(|node| node.http == server.http)) => {
+                Ok((volume, servers))
+            }
             _ => Err(AssignError::Later(format!("invalid assignment: {response:?}"))),
         }
     }
@@ -313,10 +334,16 @@ impl Masters {
     }
 
     fn record(&self, response: VolumeListResponse) -> Listing {
+        *self.nodes.lock() = nodes_with_room(&response, &self.assign);
         let listing = listing(response, &self.assign.collection);
         self.server_count.store(listing.servers.len(), Ordering::Relaxed);
         self.volume_bytes_max.store(listing.volume_bytes_max, Ordering::Relaxed);
         listing
+    }
+
+    /// The servers that had room in the latest listing, in a stable order.
+    pub fn nodes_with_room(&self) -> Vec<Node> {
+        self.nodes.lock().clone()
     }
 
     /// The volume size limit, or 0 before the first listing.
@@ -366,6 +393,28 @@ pub(super) fn listing(response: VolumeListResponse, collection: &str) -> Listing
         listing.servers.push(server);
     }
     listing
+}
+
+/// The servers that have a free slot or a writable volume for such assignments.
+fn nodes_with_room(response: &VolumeListResponse, assign: &AssignRequest) -> Vec<Node> {
+    let is_writable = |found: &VolumeInformation| {
+        found.collection == assign.collection && !found.read_only && found.size >> 20 < response.volume_size_limit_mb
+    };
+    // The default type has two names.
+    let is_type = |name: &str| name.trim_start_matches("hdd") == assign.disk_type.trim_start_matches("hdd");
+    let centers = response.topology_info.iter().flat_map(|topology| &topology.data_center_infos);
+    let mut nodes = Vec::new();
+    for center in centers.filter(|center| assign.data_center.is_empty() || center.id == assign.data_center) {
+        for (rack, node) in center.rack_infos.iter().flat_map(|rack| rack.data_node_infos.iter().map(move |node| (rack, node))) {
+            let mut disks = node.disk_infos.iter().filter(|(name, _)| is_type(name));
+            let has_room = disks.any(|(_, disk)| disk.free_volume_count > 0 || disk.volume_infos.iter().any(is_writable));
+            if let Some(Server { http, .. }) = server_of(node).filter(|_| has_room) {
+                nodes.push(Node { http, data_center: center.id.clone(), rack: rack.id.clone(), id: node.id.clone() });
+            }
+        }
+    }
+    nodes.sort();
+    nodes
 }
 
 fn server_of(node: &DataNodeInfo) -> Option<Server> {

@@ -16,6 +16,7 @@ mod assignments;
 mod connect;
 mod core;
 mod delete;
+mod disks;
 mod drain;
 pub mod format;
 pub mod fuzz;
@@ -183,7 +184,25 @@ impl Zone for SeaweedZone {
     }
 
     fn write(&self, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> BoxFuture<'_, Result<Placed, ZoneError>> {
-        self.core.write(session, id, pieces).boxed()
+        self.core.write(&self.core.assignments, session, id, pieces).boxed()
+    }
+
+    fn disks(&self) -> Vec<String> {
+        self.core.disks()
+    }
+
+    fn disk_of(&self, locator: &Locator) -> Option<String> {
+        self.core.disk_of(locator)
+    }
+
+    fn write_on<'a>(
+        &'a self,
+        disk: &'a str,
+        session: SessionId,
+        id: ChunkId,
+        pieces: Vec<Bytes>,
+    ) -> BoxFuture<'a, Result<Placed, ZoneError>> {
+        async move { self.core.write(&self.core.assignments_on(disk)?, session, id, pieces).await }.boxed()
     }
 
     fn read<'a>(

@@ -161,7 +161,7 @@ impl Core {
     /// The volumes that this process writes to, and the announced ones. Only the sealing gateway checks those at every probe.
     fn in_use(&self, now: Instant, is_sealer: bool) -> Vec<u32> {
         let mut volumes = self.record_cache.watched((!is_sealer).then_some(now));
-        volumes.extend(self.assignments.recent().iter().map(|assigned| assigned.volume));
+        volumes.extend(self.recent_assignments().iter().map(|assigned| assigned.volume));
         volumes
     }
 
@@ -296,7 +296,7 @@ impl Core {
             let applied = verified.iter().filter(|(volume, found)| apply_result(record, *volume, found));
             applied.map(|(volume, _)| *volume).collect::<BTreeSet<u32>>()
         };
-        let assigned: Vec<u32> = self.assignments.recent().iter().map(|assigned| assigned.volume).collect();
+        let assigned: Vec<u32> = self.recent_assignments().iter().map(|assigned| assigned.volume).collect();
         let deleted_from = std::mem::take(&mut *self.trust.deleted_from.lock()).into_iter().take(self.settings.volumes_per_probe);
         let changing: Vec<u32> = assigned.iter().copied().chain(deleted_from).collect();
         let applied = self.record_cache.update_and_announce(&changing, apply).await?;

@@ -53,7 +53,7 @@ impl Core {
     pub async fn renew_verifications(&self) {
         loop {
             tokio::time::sleep(RENEWAL_INTERVAL).await;
-            let recent = self.assignments.recent();
+            let recent = self.recent_assignments();
             let healthy = recent.iter().filter(|assigned| self.trusted(assigned, Duration::MAX).is_some());
             // A failed verification disables writes to its volume and requests a probe.
             join_all(healthy.map(|assigned| self.verify_if_older(assigned, self.settings.trust_age_max / 2))).await;
@@ -80,7 +80,7 @@ impl Core {
             Some(known) => known.clone(),
             None => self.adopt(volume, &assigned.servers).await?,
         };
-        let assigned_too: Vec<u32> = self.assignments.recent().iter().map(|assigned| assigned.volume).collect();
+        let assigned_too: Vec<u32> = self.recent_assignments().iter().map(|assigned| assigned.volume).collect();
         let (found, announced) = futures::join!(
             self.verify_volume(volume, &assigned.servers, &known),
             self.record_cache.announce(volume, &assigned_too)

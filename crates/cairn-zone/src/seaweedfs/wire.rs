@@ -57,6 +57,10 @@ pub struct AssignRequest {
     pub collection: String,
     #[prost(string, tag = "5")]
     pub data_center: String,
+    #[prost(string, tag = "6")]
+    pub rack: String,
+    #[prost(string, tag = "7")]
+    pub data_node: String,
     /// How many volumes to create when there are too few; 0 means the master's default.
     #[prost(uint32, tag = "9")]
     pub writable_volume_count: u32,
@@ -144,12 +148,16 @@ pub struct TopologyInfo {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct DataCenterInfo {
+    #[prost(string, tag = "1")]
+    pub id: String,
     #[prost(message, repeated, tag = "2")]
     pub rack_infos: Vec<RackInfo>,
 }
 
 #[derive(Clone, PartialEq, Message)]
 pub struct RackInfo {
+    #[prost(string, tag = "1")]
+    pub id: String,
     #[prost(message, repeated, tag = "2")]
     pub data_node_infos: Vec<DataNodeInfo>,
 }

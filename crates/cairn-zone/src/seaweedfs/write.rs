@@ -9,7 +9,7 @@ use cairn_types::{ChunkId, SessionId};
 use http::{StatusCode, header};
 use tokio::time::Instant;
 
-use super::assignments::Assigned;
+use super::assignments::{Assigned, Assignments};
 use super::core::Core;
 use super::format::{ChunkHeader, Fid, NeedleAddress};
 use super::http_client::Pieces;
@@ -42,8 +42,14 @@ fn retry(why: impl Into<String>, backoff: Duration) -> Failed {
 }
 
 impl Core {
-    /// Stores a chunk.
-    pub async fn write(self: &Arc<Self>, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> Result<Placed, ZoneError> {
+    /// Stores a chunk in a volume of these assignments.
+    pub async fn write(
+        self: &Arc<Self>,
+        assignments: &Arc<Assignments>,
+        session: SessionId,
+        id: ChunkId,
+        pieces: Vec<Bytes>,
+    ) -> Result<Placed, ZoneError> {
         let length: usize = pieces.iter().map(Bytes::len).sum();
         let longest = self.settings.chunk_bytes_max;
         let length = match u32::try_from(length) {
@@ -56,7 +62,7 @@ impl Core {
         let deadline = Instant::now() + self.settings.write_timeout;
         let mut full = 0;
         loop {
-            let (why, backoff) = match tokio::time::timeout_at(deadline, self.attempt(session, &data, crc)).await {
+            let (why, backoff) = match tokio::time::timeout_at(deadline, self.attempt(assignments, session, &data, crc)).await {
                 Ok(Ok(fid)) => {
                     let locator = NeedleAddress { incarnation: self.incarnation, fid, length, id }.encode();
                     return Ok(Placed { locator, incarnation: self.incarnation });
@@ -79,7 +85,13 @@ impl Core {
         }
     }
 
-    async fn attempt(self: &Arc<Self>, session: SessionId, data: &[Bytes], crc: u32) -> Result<Fid, Failed> {
+    async fn attempt(
+        self: &Arc<Self>,
+        assignments: &Arc<Assignments>,
+        session: SessionId,
+        data: &[Bytes],
+        crc: u32,
+    ) -> Result<Fid, Failed> {
         let bytes: usize = data.iter().map(Bytes::len).sum();
         // Do not even request a volume from an unverified cluster, because it would create some.
         if let Err(error) = self.may_write_anywhere() {
@@ -89,7 +101,7 @@ impl Core {
                 retry(error.to_string(), BACKOFF)
             });
         }
-        let assigned = self.assignments.take(bytes as u64).await.map_err(|error| match error {
+        let assigned = assignments.take(bytes as u64).await.map_err(|error| match error {
             AssignError::Full(why) => Failed::Retry { why, backoff: BACKOFF, full: true },
             AssignError::Later(why) | AssignError::NoMaster(why) => retry(why, BACKOFF),
         })?;
@@ -98,15 +110,15 @@ impl Core {
             // Another probe may clear this before the deadline.
             Err(ZoneError::Refused(why)) => return Err(retry(why, BACKOFF)),
             Err(error) => {
-                self.assignments.avoid_volume(assigned.volume);
+                assignments.avoid_volume(assigned.volume);
                 return Err(retry(error.to_string(), BACKOFF));
             }
         };
         // Never reuse a file ID. After a failed sync, SeaweedFS may compare a retry with the first attempt's unsynced bytes,
         // report it as unchanged, and so acknowledge data that is not on disk.
         let leftover = UnacknowledgedNeedle { core: self, fid: self.new_fid(assigned.volume, session) };
-        self.put(leftover.fid, &assigned, data, crc).await?;
-        self.recheck_after_failure(leftover.fid, &assigned, &failures).await?;
+        self.put(assignments, leftover.fid, &assigned, data, crc).await?;
+        self.recheck_after_failure(assignments, leftover.fid, &assigned, &failures).await?;
         // The announcement may have expired if this process was paused.
         self.record_cache.announce(assigned.volume, &[]).await.map_err(|error| retry(error.to_string(), BACKOFF))?;
         Ok(leftover.keep())
@@ -114,7 +126,13 @@ impl Core {
 
     /// Verifies that a synced needle still exists if one of its servers failed during the write. The server may have restarted
     /// without the needle and then completed the sync.
-    async fn recheck_after_failure(&self, fid: Fid, assigned: &Assigned, failures: &FailureCounts) -> Result<(), Failed> {
+    async fn recheck_after_failure(
+        &self,
+        assignments: &Assignments,
+        fid: Fid,
+        assigned: &Assigned,
+        failures: &FailureCounts,
+    ) -> Result<(), Failed> {
         // Record it first, so that every later verification of this volume checks for it.
         self.trust.confirmed(fid);
         if self.failures(&assigned.servers) == *failures {
@@ -124,7 +142,7 @@ impl Core {
             let checked = self.check(fid.volume, server, fid, None).await;
             if checked != Checked::There {
                 self.trust.forget(&[fid]);
-                self.assignments.avoid_volume(fid.volume);
+                assignments.avoid_volume(fid.volume);
                 return Err(retry(format!("{} failed while {fid} was being written: {checked:?}", server.http), Duration::ZERO));
             }
         }
@@ -132,7 +150,14 @@ impl Core {
     }
 
     /// Writes one needle and returns once it is durable on all of its volume's servers.
-    async fn put(self: &Arc<Self>, fid: Fid, assigned: &Assigned, data: &[Bytes], crc: u32) -> Result<(), Failed> {
+    async fn put(
+        self: &Arc<Self>,
+        assignments: &Assignments,
+        fid: Fid,
+        assigned: &Assigned,
+        data: &[Bytes],
+        crc: u32,
+    ) -> Result<(), Failed> {
         let Some(server) = assigned.servers.first() else {
             return Err(retry(format!("volume {} has no server", fid.volume), BACKOFF));
         };
@@ -144,7 +169,7 @@ impl Core {
         let response = self.send(server, request).await;
         drop(permit);
         let response = response.map_err(|error| {
-            self.assignments.avoid_server(server);
+            assignments.avoid_server(server);
             retry(error.to_string(), Duration::ZERO)
         })?;
         match response.status {
@@ -157,7 +182,7 @@ impl Core {
             _ => {
                 let error = response.error();
                 if !error.contains("mismatching cookie") {
-                    self.assignments.avoid_volume(fid.volume);
+                    assignments.avoid_volume(fid.volume);
                 }
                 let overloaded = matches!(response.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
                 return Err(retry(format!("{}: {error}", server.http), if overloaded { BACKOFF } else { Duration::ZERO }));
@@ -166,7 +191,7 @@ impl Core {
         // The ETag is the checksum of the stored bytes. It differs if they were truncated, compressed or corrupted.
         let stored = response.header(header::ETAG).map(|tag| tag.trim_matches('"'));
         if stored != Some(format!("{crc:08x}").as_str()) {
-            self.assignments.avoid_volume(fid.volume);
+            assignments.avoid_volume(fid.volume);
             return Err(retry(format!("{} stored different bytes than were sent (checksum {stored:?})", server.http), BACKOFF));
         }
         let is_synced = self.versions.record(&server.http, response.header(header::SERVER));
@@ -176,7 +201,7 @@ impl Core {
         }
         match self.settings.index_sync {
             IndexSync::BeforeConfirming => self.sync(fid.volume, &assigned.servers).await.map_err(|error| {
-                self.assignments.avoid_volume(fid.volume);
+                assignments.avoid_volume(fid.volume);
                 retry(format!("the index of volume {} was not synced: {error}", fid.volume), Duration::ZERO)
             })?,
             IndexSync::Within(span) => self.sync_within(span, fid.volume, &assigned.servers),

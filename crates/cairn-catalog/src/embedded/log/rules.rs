@@ -28,6 +28,12 @@ pub enum Rule {
     B3,
     /// Locators are added and moved only under an open session.
     B4,
+    /// A conversion needs an unchanged blob, and its whole new form.
+    B9,
+    /// The old form of a converted blob is pending deletion.
+    B10,
+    /// A locator is removed only while its chunk stays readable.
+    B11,
     /// A version is committed only under an open session.
     S2,
     /// The commit that applies a lifecycle action decides again.

@@ -23,6 +23,7 @@ fn session_of(command: &Command) -> Option<SessionId> {
         Command::HeartbeatSession(session) | Command::CloseSession(session) => Some(*session),
         Command::TakeLease(request) => Some(request.session),
         Command::ImportRows(request) => Some(request.session),
+        Command::ConvertBlob(request) => Some(request.session),
         Command::ImportKey(request) => Some(request.session),
         // Releases a lease, and commits nothing on behalf of the session.
         Command::ReleaseLease(_)

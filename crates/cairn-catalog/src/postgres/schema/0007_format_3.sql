@@ -116,10 +116,11 @@ BEGIN
     FOR id, change IN
         SELECT substring(named FROM at FOR 16), sign * count(*) FROM generate_series(1, length(named), 16) at GROUP BY 1 ORDER BY 1
     LOOP
-        -- `content` starts with format 1, three fields that are zero because they have columns, and the layout of three copies.
+        -- `content` starts with format 1, three fields that are zero because they have columns, and a known layout.
         UPDATE blobs b SET refs = b.refs + change, due_ms = CASE WHEN b.refs = -change THEN due END,
             remaining = CASE WHEN b.refs = -change THEN 7 END, missing = CASE WHEN b.refs = -change THEN 0 ELSE b.missing END
-            WHERE b.key = id AND b.due_ms IS NULL AND b.refs >= -change AND substring(b.content FOR 5) = '\x0100000001';
+            WHERE b.key = id AND b.due_ms IS NULL AND b.refs >= -change
+                AND substring(b.content FOR 5) IN ('\x0100000001', '\x0100000002');
         IF NOT FOUND THEN PERFORM other_case('a blob is missing, unreferenced or of an unknown layout'); END IF;
     END LOOP;
 END $$;

@@ -11,8 +11,9 @@ use futures::{StreamExt as _, stream};
 
 use super::tracker::{ScanResult, Scope, Tracker};
 use super::{BYTES_DRAINED, FoundCopy, LOST_COPIES_CLEARED, QUARANTINED_COPIES_UNREAD, Quarantine};
-use crate::catalog_port::{ClearLocators, MoveLocator, PortError, PortResult, Replica};
+use crate::catalog_port::{Blob, ClearLocators, Layout, MoveLocator, PortError, PortResult, Replica};
 use crate::data_path::copy::{self, CopyError};
+use crate::data_path::rewrite::Spread;
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::writer_session::WriterSession;
 
@@ -40,17 +41,19 @@ impl Quarantine {
             self.move_copies(tracker, some).await?;
         }
         let closed = ZoneIndex::ALL.map(|zone| self.replicator.zones.quarantined_volumes(zone));
-        let is_sound = |copy: &FoundCopy, zone: ZoneIndex| {
-            let replica =
-                copy.replica(zone).filter(|replica| Some(replica.incarnation) == self.replicator.zones.incarnation(zone));
+        let is_sound = |blob: &Blob, (ordinal, zone): (u32, ZoneIndex)| {
+            let replica = blob.content.replica(ordinal, zone);
             replica
+                .filter(|replica| Some(replica.incarnation) == self.replicator.zones.incarnation(zone))
                 .and_then(|replica| self.replicator.catalog.volume_of(replica))
                 .is_some_and(|volume| !closed[zone.get()].contains(&volume))
         };
-        // With fewer than two other copies, repair must read one before the record forgets where this one was.
+        // Unless the others survive one more loss, repair must read them before the record forgets where this one was.
         let (lost, mut rest): (Vec<_>, Vec<_>) = others.into_iter().partition(|copy| {
+            let (layout, chunk) = Layout::of_stored(copy.ordinal);
+            let others = layout.slots(chunk).into_iter().filter(|slot| *slot != (copy.ordinal, self.zone));
             self.replicator.zones.volume_task(self.zone, copy.volume) == VolumeTask::Replace
-                && ZoneIndex::ALL.into_iter().all(|zone| zone == self.zone || is_sound(copy, zone))
+                && others.filter(|slot| is_sound(&copy.blob, *slot)).count() > layout.needed()
         });
         for some in lost.chunks(CHANGES_MAX) {
             let clearance = |copy: &FoundCopy| {
@@ -119,11 +122,12 @@ impl Quarantine {
             }
             Err(_) => return Err(ScanResult::Unread),
         };
-        let placed = zones.write(zone, session.id(), id, pieces).await.map_err(|error| {
-            self.context.record_error(format_args!("cannot move a chunk off a volume server: {error}"));
-            ScanResult::Unread
-        })?;
-        let to = Replica { incarnation: placed.incarnation, locator: placed.locator };
+        let used = &mut self.replicator.disks_beside(&copy.blob.content, copy.ordinal, zone);
+        let to =
+            self.replicator.write_stored((zone, session.id(), id), pieces, used, Spread::Preferred).await.map_err(|error| {
+                self.context.record_error(format_args!("cannot move a chunk off a volume server: {error}"));
+                ScanResult::Unread
+            })?;
         Ok((MoveLocator { chunk: id, zone, from, to }, shape.stored_length()))
     }
 }

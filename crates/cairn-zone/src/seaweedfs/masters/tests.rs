@@ -49,8 +49,8 @@ fn a_topology_becomes_the_volumes_of_one_collection() {
     ];
     let shards = EcShardInformation { id: 9, collection: "ours".to_owned() };
     nodes[1].disk_infos.values_mut().for_each(|disk| disk.ec_shard_infos.push(shards.clone()));
-    let racks = vec![RackInfo { data_node_infos: nodes }];
-    let topology = TopologyInfo { data_center_infos: vec![DataCenterInfo { rack_infos: racks }] };
+    let racks = vec![RackInfo { id: String::new(), data_node_infos: nodes }];
+    let topology = TopologyInfo { data_center_infos: vec![DataCenterInfo { id: String::new(), rack_infos: racks }] };
     let listing = listing(VolumeListResponse { topology_info: Some(topology), volume_size_limit_mb: 1 }, "ours");
     assert_eq!(listing.volumes.keys().copied().collect::<Vec<_>>(), [1, 2, 9]);
     let first = &listing.volumes[&1];

@@ -693,7 +693,7 @@ fn listing(state: &State, collection: &str) -> VolumeListResponse {
         address: String::new(),
     };
     let nodes = if state.without_servers.load(Ordering::SeqCst) { Vec::new() } else { vec![node] };
-    let center = DataCenterInfo { rack_infos: vec![RackInfo { data_node_infos: nodes }] };
+    let center = DataCenterInfo { id: String::new(), rack_infos: vec![RackInfo { id: String::new(), data_node_infos: nodes }] };
     VolumeListResponse { topology_info: Some(TopologyInfo { data_center_infos: vec![center] }), volume_size_limit_mb: 1 }
 }
 

@@ -1,0 +1,204 @@
+//! Writes stored data again, in either layout (ADR 42). Conversion, repair, migration and recovery use this.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_erasure::{DATA_SHARDS, SHARDS};
+use cairn_types::frame::{ChunkEncoder, ChunkShape};
+use cairn_types::ids::ZONE_COUNT;
+use cairn_types::{BlobId, ChunkId, SessionId, ZoneIndex};
+use cairn_zone::{Placed, ZoneError};
+use futures::future::join_all;
+
+use super::copy::{self, CopyError};
+use super::read::ReadError;
+use super::shard_read::{ShardRead, complete};
+use crate::catalog_port::{Blob, BlobContent, Layout, Replica};
+use crate::jobs::corruption_queue::CorruptionReport;
+use crate::replicator::{DisabledRule, Replicator};
+
+/// The disks that a zone needs, so that no two shards of a chunk share one.
+pub const DISKS_NEEDED: usize = SHARDS / ZONE_COUNT;
+/// How long a gateway prefers the same disks. Each change of a disk costs a volume's assignment and verification.
+const DISK_TURN: Duration = Duration::from_secs(30);
+/// The most disks that one write tries.
+const DISK_ATTEMPTS_MAX: usize = 3;
+
+/// Whether a shard may go to a disk that holds another shard of its chunk. A free disk is always preferred.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Spread {
+    /// The write fails instead.
+    Required,
+    /// It may.
+    Preferred,
+}
+
+/// Frames data for a zone.
+pub(crate) fn frame(id: ChunkId, shape: ChunkShape, data: Vec<Bytes>) -> Vec<Bytes> {
+    let mut encoder = ChunkEncoder::new(id, shape.kind(), shape.data_length() as usize);
+    for mut piece in data {
+        encoder.push(&mut piece);
+    }
+    encoder.finish().map(|chunk| chunk.pieces).unwrap_or_default()
+}
+
+/// Encodes a chunk, and proves that its parity gives the data back (B9).
+fn encode(data: &[Bytes], shard_length: usize) -> Option<Vec<Vec<Bytes>>> {
+    let shards = complete(cairn_erasure::split(data, shard_length), &(0..SHARDS).collect::<Vec<_>>(), shard_length)?;
+    let lost: Vec<usize> = (0..SHARDS - DATA_SHARDS).collect();
+    let rest = std::array::from_fn(|index| (!lost.contains(&index)).then(|| shards[index].clone()));
+    let is_equal = |(decoded, pieces): (&Bytes, &Vec<Bytes>)| {
+        pieces.iter().try_fold(&decoded[..], |rest, piece| rest.strip_prefix(&piece[..])).is_some()
+    };
+    cairn_erasure::compute(&rest, &lost, shard_length)?.iter().zip(&shards).all(is_equal).then_some(shards)
+}
+
+impl Replicator {
+    /// The number of independent disks that accept writes in each zone.
+    #[must_use]
+    pub fn disk_counts(&self) -> [usize; ZONE_COUNT] {
+        ZoneIndex::ALL.map(|zone| self.zones.disks(zone).len())
+    }
+
+    /// The shards that share a disk with an earlier shard of their chunk.
+    #[must_use]
+    pub fn crowded_shards(&self, content: &BlobContent) -> Vec<(u32, ZoneIndex)> {
+        let mut crowded = Vec::new();
+        for chunk in content.ordinals().filter(|_| content.layout == Layout::ErasureCoded) {
+            let mut used = Vec::new();
+            for (ordinal, zone) in content.layout.slots(chunk) {
+                let Some(disk) = content.replica(ordinal, zone).and_then(|shard| self.zones.disk_of(zone, shard)) else {
+                    continue;
+                };
+                if used.contains(&(zone, disk.clone())) {
+                    crowded.push((ordinal, zone));
+                }
+                used.push((zone, disk));
+            }
+        }
+        crowded
+    }
+
+    /// The disks of a zone that hold other shards of the same chunk.
+    pub(crate) fn disks_beside(&self, content: &BlobContent, ordinal: u32, zone: ZoneIndex) -> Vec<String> {
+        let (layout, chunk) = Layout::of_stored(ordinal);
+        let others = layout.slots(chunk).into_iter().filter(|other| other.0 != ordinal && other.1 == zone);
+        others.filter_map(|(other, _)| self.zones.disk_of(zone, content.replica(other, zone)?)).collect()
+    }
+
+    /// Writes a copy to any disk, or a shard to one that is not `used` yet. It adds that disk to `used`.
+    pub(crate) async fn write_stored(
+        &self,
+        (zone, session, id): (ZoneIndex, SessionId, ChunkId),
+        pieces: Vec<Bytes>,
+        used: &mut Vec<String>,
+        spread: Spread,
+    ) -> Result<Replica, ZoneError> {
+        let replica = |placed: Placed| Replica { incarnation: placed.incarnation, locator: placed.locator };
+        if Layout::of_stored(id.ordinal).0 == Layout::ErasureCoded {
+            let mut disks = self.zones.disks(zone);
+            let turn = (session.0 + self.zones.now().as_secs() / DISK_TURN.as_secs()).wrapping_mul(DISKS_NEEDED as u64);
+            let first = turn.checked_rem(disks.len() as u64).unwrap_or(0) as usize;
+            disks.rotate_left(first);
+            disks.retain(|disk| !used.contains(disk));
+            let mut error = ZoneError::Refused(format!("it has fewer than {DISKS_NEEDED} volume servers with free space"));
+            for disk in disks.into_iter().take(DISK_ATTEMPTS_MAX) {
+                match self.zones.write_on(zone, &disk, session, id, pieces.clone()).await {
+                    Ok(placed) => {
+                        used.push(disk);
+                        return Ok(replica(placed));
+                    }
+                    Err(failed) => error = failed,
+                }
+            }
+            if spread == Spread::Required {
+                return Err(error);
+            }
+        }
+        self.zones.write(zone, session, id, pieces).await.map(replica)
+    }
+
+    /// Reads and verifies a chunk's data in either layout (B1). Missing and corrupt copies or shards are added to `faults`.
+    pub(crate) async fn read_chunk(
+        self: &Arc<Self>,
+        blob: &Blob,
+        chunk: u32,
+        faults: &mut Vec<CorruptionReport>,
+    ) -> Result<Vec<Bytes>, ReadError> {
+        let record = blob.content.chunks.get(chunk as usize).ok_or(ReadError::Lost(chunk))?;
+        if blob.content.layout == Layout::ErasureCoded {
+            return ShardRead { replicator: self, blob, chunk, is_urgent: false }
+                .data(0..record.data_length.into(), faults)
+                .await;
+        }
+        let shape = blob.shape(record).map_err(|error| ReadError::Record(error.to_string()))?;
+        let (incarnations, mut error) = (self.incarnations(), ReadError::Lost(chunk));
+        let mut zones = self.config.preference;
+        zones.sort_by_key(|zone| !self.zones.serves_reads(*zone));
+        for (zone, replica) in zones.into_iter().filter_map(|zone| Some((zone, record.replica(zone, &incarnations)?))) {
+            match copy::read_span(&self.zones, zone, replica, blob.chunk_id(chunk), shape, &shape.whole()).await {
+                Ok((_, data)) => return Ok(data),
+                Err(CopyError::Corrupt(_)) => faults.push(blob.report(chunk, zone, replica)),
+                Err(_) => error = ReadError::Unavailable,
+            }
+        }
+        Err(error)
+    }
+
+    /// Writes each copy or shard of a chunk that `target` lacks, reads it back, and adds it to `target` (B9). After an error,
+    /// `target` has those that were written.
+    pub(crate) async fn fill(
+        &self,
+        session: SessionId,
+        target: &mut Blob,
+        (chunk, data): (u32, Vec<Bytes>),
+        spread: Spread,
+    ) -> Result<(), String> {
+        let slots = target.content.layout.slots(chunk);
+        let first = slots.first().and_then(|(ordinal, _)| target.chunk(*ordinal)).ok_or("the blob has no such chunk")?;
+        let shape = target.shape(first).map_err(|error| error.to_string())?;
+        let contents = match target.content.layout {
+            Layout::ThreeCopies => vec![data; ZONE_COUNT],
+            Layout::ErasureCoded => {
+                encode(&data, shape.data_length() as usize).ok_or("the parity does not give the data back")?
+            }
+        };
+        let (blob, slots, contents) = (&*target, &slots, &contents);
+        let write_zone = |zone: ZoneIndex| async move {
+            let (mut written, mut used) = (Vec::new(), None);
+            for (&(ordinal, _), data) in slots.iter().zip(contents).filter(|(slot, _)| slot.1 == zone) {
+                if blob.content.replica(ordinal, zone).is_some() {
+                    continue;
+                }
+                let (id, used) =
+                    (blob.chunk_id(ordinal), used.get_or_insert_with(|| self.disks_beside(&blob.content, ordinal, zone)));
+                let replica = match self.write_stored((zone, session, id), frame(id, shape, data.clone()), used, spread).await {
+                    Ok(replica) => replica,
+                    Err(error) => return (written, Err(format!("cannot write to zone {zone}: {error}"))),
+                };
+                written.push((ordinal, zone, replica.clone()));
+                if !self.disables(DisabledRule::ReadBack)
+                    && let Err(error) = copy::read_span(&self.zones, zone, &replica, id, shape, &shape.whole()).await
+                {
+                    return (written, Err(format!("cannot read back from zone {zone}: {error}")));
+                }
+            }
+            (written, Ok(()))
+        };
+        let (written, results): (Vec<_>, Vec<_>) = join_all(ZoneIndex::ALL.map(write_zone)).await.into_iter().unzip();
+        for (ordinal, zone, replica) in written.into_iter().flatten() {
+            if let Some(slot) = target.content.slot_mut(ordinal, zone) {
+                *slot = Some(replica);
+            }
+        }
+        results.into_iter().collect()
+    }
+
+    /// Deletes copies and shards that no commit will reference.
+    pub(crate) fn discard(&self, blob: BlobId, unused: &BlobContent) {
+        for (ordinal, zone, replica) in unused.replicas() {
+            self.queue_delete(zone, replica.clone(), ChunkId { blob, ordinal });
+        }
+    }
+}

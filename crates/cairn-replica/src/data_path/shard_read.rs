@@ -1,0 +1,212 @@
+//! Reads an erasure-coded chunk (ADR 42). Every frame is verified before it is returned or decoded (B1).
+//!
+//! A range is read from the data shard that holds it. If that shard is slow, missing or corrupt, the same range of five other
+//! shards is decoded. A whole chunk is read from any five shards.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_erasure::{BLOCK, DATA_SHARDS, SHARDS};
+use cairn_types::ZoneIndex;
+use cairn_types::frame::{FrameError, Span};
+use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+
+use super::copy::{CopyError, read_span};
+use super::read::{ReadError, rank};
+use super::read_plan;
+use crate::catalog_port::{Blob, Layout, Replica};
+use crate::jobs::corruption_queue::CorruptionReport;
+use crate::replicator::{Counters, Replicator};
+
+/// A shard that the blob's record references.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    index: usize,
+    ordinal: u32,
+    zone: ZoneIndex,
+    replica: &'a Replica,
+}
+
+/// A read of one chunk of an erasure-coded blob.
+#[derive(Clone, Copy)]
+pub(crate) struct ShardRead<'a> {
+    pub replicator: &'a Arc<Replicator>,
+    pub blob: &'a Blob,
+    pub chunk: u32,
+    /// Whether a client waits for it. Other reads send no hedged reads.
+    pub is_urgent: bool,
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
+fn unreadable(error: FrameError) -> ReadError {
+    ReadError::Record(error.to_string())
+}
+
+/// The bytes of `pieces` in this range.
+fn slice(pieces: Vec<Bytes>, range: &Range<u64>) -> impl Iterator<Item = Bytes> + use<> {
+    let (mut skip, mut left) = (range.start as usize, (range.end - range.start) as usize);
+    pieces.into_iter().filter_map(move |mut piece| {
+        skip -= piece.split_to(skip.min(piece.len())).len();
+        piece.truncate(left);
+        left -= piece.len();
+        (!piece.is_empty()).then_some(piece)
+    })
+}
+
+impl<'a> ShardRead<'a> {
+    fn lengths(self) -> Result<(u64, u64), ReadError> {
+        let length = self.blob.content.chunks.get(self.chunk as usize).ok_or(ReadError::Lost(self.chunk))?.data_length;
+        Ok((length.into(), cairn_erasure::shard_length(length).into()))
+    }
+
+    /// Whether reading the chunk in parts would decode some of them, and so read shards twice.
+    pub fn needs_decoding(self) -> bool {
+        let sources = self.sources();
+        let is_direct = |index| sources.iter().any(|source| source.index == index && self.is_healthy(source));
+        !(0..DATA_SHARDS).all(is_direct) || self.replicator.config.has_own_zone
+    }
+
+    /// Reads a range of the chunk's data. Missing and corrupt shards are added to `faults`.
+    pub async fn data(self, range: Range<u64>, faults: &mut Vec<CorruptionReport>) -> Result<Vec<Bytes>, ReadError> {
+        let (length, shard_length) = self.lengths()?;
+        if range == (0..length) {
+            let shards = self.shards(&[0, 1, 2, 3, 4], 0..shard_length, faults).await?;
+            return Ok(slice(shards.concat(), &range).collect());
+        }
+        let read_part = |index: u64| {
+            let first = index * shard_length;
+            let within = range.start.saturating_sub(first)..(range.end - first).min(shard_length);
+            let start = within.start - within.start % BLOCK as u64;
+            async move {
+                let mut faults = Vec::new();
+                let read = self.shards(&[index as usize], start..within.end.next_multiple_of(BLOCK as u64), &mut faults).await;
+                (read.map(|shards| slice(shards.concat(), &(within.start - start..within.end - start))), faults)
+            }
+        };
+        let parts = join_all((range.start / shard_length..range.end.div_ceil(shard_length)).map(read_part)).await;
+        let (parts, found): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
+        faults.extend(found.concat());
+        Ok(parts.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
+    }
+
+    /// Reads or decodes whole shards.
+    pub async fn whole_shards(self, wanted: &[usize], faults: &mut Vec<CorruptionReport>) -> Result<Vec<Vec<Bytes>>, ReadError> {
+        self.shards(wanted, 0..self.lengths()?.1, faults).await
+    }
+
+    /// Shards of retired incarnations count as absent (B2).
+    fn sources(self) -> Vec<Source<'a>> {
+        let known = self.replicator.incarnations();
+        let source = |(index, (ordinal, zone)): (usize, (u32, ZoneIndex))| {
+            let replica = self.blob.content.replica(ordinal, zone).filter(|replica| replica.incarnation >= known[zone.get()])?;
+            Some(Source { index, ordinal, zone, replica })
+        };
+        Layout::ErasureCoded.slots(self.chunk).into_iter().enumerate().filter_map(source).collect()
+    }
+
+    fn is_healthy(self, source: &Source<'_>) -> bool {
+        self.replicator.zones.serves_reads(source.zone)
+    }
+
+    /// The shards in the order in which they are tried. Decoding is cheaper than reading from another datacentre.
+    fn order(self, wanted: &[usize], probe: &Span) -> Vec<Source<'a>> {
+        let mut sources = self.sources();
+        let first_in = |zone| sources.iter().find(|source| source.zone == zone);
+        let copies = ZoneIndex::ALL.into_iter().filter_map(first_in);
+        let zones =
+            rank(self.replicator, copies.map(|source| (source.zone, source.replica, self.blob.chunk_id(source.ordinal))), probe);
+        let config = &self.replicator.config;
+        let own = zones.first().filter(|zone| config.has_own_zone && wanted.len() > 1 && **zone == config.preference[0]);
+        sources.sort_by_cached_key(|source| {
+            let position = zones.iter().position(|zone| *zone == source.zone);
+            (!self.is_healthy(source), Some(&source.zone) != own, !wanted.contains(&source.index), position)
+        });
+        sources
+    }
+
+    /// Reads or decodes the same range of the `wanted` shards. The range is aligned to [`BLOCK`].
+    async fn shards(
+        self,
+        wanted: &[usize],
+        range: Range<u64>,
+        faults: &mut Vec<CorruptionReport>,
+    ) -> Result<Vec<Vec<Bytes>>, ReadError> {
+        let (zones, config) = (&self.replicator.zones, &self.replicator.config.hedge);
+        let shape = self.blob.shape_of(self.lengths()?.1).map_err(unreadable)?;
+        let span = &shape.span(range.clone()).map_err(unreadable)?;
+        let order = self.order(wanted, &shape.span(0..1).map_err(unreadable)?);
+        let is_direct = matches!((wanted, order.first()), ([only], Some(first)) if first.index == *only);
+        let mut target = if is_direct { 1 } else { DATA_SHARDS };
+        let mut known: [Option<Vec<Bytes>>; SHARDS] = Default::default();
+        let (mut unsent, mut reads) = (order, FuturesUnordered::new());
+        // A read is overdue once other shards have been requested in its place.
+        let (mut pending, mut overdue): (Vec<Source<'_>>, Vec<Source<'_>>) = Default::default();
+        let (mut unavailable, mut last_sent, mut may_hedge) = (0, zones.now(), self.is_urgent);
+        if self.is_urgent {
+            self.replicator.earn_hedge();
+        }
+        loop {
+            let count = known.iter().flatten().count();
+            if count >= DATA_SHARDS || wanted.iter().all(|index| known[*index].is_some()) {
+                break;
+            }
+            // A zone that is slow with one shard is probably slow with the others.
+            unsent.sort_by_key(|source| (!self.is_healthy(source), overdue.iter().any(|late| late.zone == source.zone)));
+            for source in unsent.drain(..target.saturating_sub(count + pending.len()).min(unsent.len())) {
+                let id = self.blob.chunk_id(source.ordinal);
+                reads.push(async move { (source, read_span(zones, source.zone, source.replica, id, shape, span).await) });
+                pending.push(source);
+                last_sent = zones.now();
+            }
+            let delay = unsent.first().filter(|_| may_hedge).map_or(config.failover_after, |next| {
+                let latency = |zone| zones.with_read_latency(zone, span.stored_length(), Clone::clone);
+                let delay = |source: &Source<'_>| read_plan::hedge_after(config, &latency(source.zone), &latency(next.zone));
+                pending.iter().map(delay).max().unwrap_or_default()
+            });
+            let response = match unsent.first() {
+                Some(_) => tokio::time::timeout_at(zones.instant(last_sent + delay), reads.next()).await,
+                None => Ok(reads.next().await),
+            };
+            let (source, result) = match response {
+                Ok(Some(response)) => response,
+                Ok(None) if count + unavailable < DATA_SHARDS => return Err(ReadError::Lost(self.chunk)),
+                Ok(None) => return Err(ReadError::Unavailable),
+                Err(_) if may_hedge && !self.replicator.spend_hedge() => {
+                    may_hedge = false;
+                    continue;
+                }
+                Err(_) => {
+                    Counters::add(&self.replicator.counters.reads_hedged, usize::from(may_hedge));
+                    overdue.append(&mut pending);
+                    target = DATA_SHARDS;
+                    continue;
+                }
+            };
+            pending.retain(|other| other.index != source.index);
+            overdue.retain(|other| other.index != source.index);
+            match result {
+                Ok((_, data)) => known[source.index] = Some(data),
+                Err(CopyError::Corrupt(_)) => faults.push(self.blob.report(source.ordinal, source.zone, source.replica)),
+                Err(_) => unavailable += 1,
+            }
+            target = DATA_SHARDS;
+        }
+        for zone in ZoneIndex::ALL.into_iter().filter(|zone| overdue.iter().any(|source| source.zone == *zone)) {
+            zones.overtaken(zone);
+        }
+        complete(known, wanted, (range.end - range.start) as usize).ok_or(ReadError::Lost(self.chunk))
+    }
+}
+
+/// Returns the `wanted` shards, and computes those that are not known.
+pub(super) fn complete(mut known: [Option<Vec<Bytes>>; SHARDS], wanted: &[usize], length: usize) -> Option<Vec<Vec<Bytes>>> {
+    let absent: Vec<usize> = wanted.iter().copied().filter(|index| known[*index].is_none()).collect();
+    if !absent.is_empty() {
+        for (index, shard) in absent.iter().zip(cairn_erasure::compute(&known, &absent, length)?) {
+            known[*index] = Some(vec![shard]);
+        }
+    }
+    wanted.iter().map(|index| known[*index].take()).collect()
+}

@@ -1,0 +1,249 @@
+//! Converts blobs between three copies and erasure coding, and spreads shards that share a disk (B9, ADR 42).
+//!
+//! The work is a queue in the entries of a catalog note, which the store's scan of versions fills. The queue is only a hint: a
+//! task that fails is dropped, and the next scan adds it again. All gateways share the queue.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes};
+use cairn_catalog::{ConvertBlob, ListNoteEntries, NoteEntries, SaveNote, SaveNoteEntries};
+use cairn_types::{BlobId, SessionId, ZoneIndex};
+use futures::{StreamExt as _, stream};
+
+use crate::catalog_port::{Blob, BlobCatalog, Layout, PortError, PortResult};
+pub use crate::data_path::rewrite::{DISKS_NEEDED, Spread};
+use crate::replicator::Replicator;
+use crate::runner::{Context, Counter, Job, Registration, Round};
+
+/// The note whose entries are the tasks, by blob ID. Its text identifies the current settings of the storage classes.
+const QUEUE_NOTE: &str = "conversions";
+/// How often a change of the queue is tried, when other gateways change it at the same time.
+const ATTEMPTS_MAX: usize = 32;
+
+/// Limits and timing of conversion.
+#[derive(Debug, Clone)]
+pub struct ConversionConfig {
+    /// One gateway's rate limit in data bytes.
+    pub bytes_per_second: u64,
+    /// The number of blobs that are converted concurrently. Each holds about three times a chunk in memory.
+    pub blobs_at_once: usize,
+    /// Tasks per page.
+    pub page: u32,
+    /// The polling interval when the queue is empty.
+    pub idle_pause: Duration,
+}
+
+impl Default for ConversionConfig {
+    fn default() -> Self {
+        Self { bytes_per_second: 64 << 20, blobs_at_once: 4, page: 128, idle_pause: Duration::from_secs(5) }
+    }
+}
+
+/// Blobs that were converted or spread.
+pub const BLOBS_CONVERTED: Counter = Counter("blobs_converted");
+/// Their data bytes.
+pub const BYTES_CONVERTED: Counter = Counter("bytes_converted");
+/// Conversions that failed, or whose blob changed meanwhile.
+pub const CONVERSIONS_FAILED: Counter = Counter("conversions_failed");
+
+/// What should happen to a blob.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Task {
+    /// The wanted layout. A blob that has it already gets its shards spread.
+    pub layout: Layout,
+    /// The placement of new shards.
+    pub spread: Spread,
+    /// The reference count that the scan saw. A blob with another count may be shared with another class.
+    pub references: u64,
+}
+
+impl Task {
+    /// An entry is the two choices, the count in 8 bytes, and the settings under which the task was made.
+    fn encode(self, settings: &[u8]) -> Bytes {
+        let choices = [u8::from(self.layout == Layout::ErasureCoded), u8::from(self.spread == Spread::Required)];
+        [&choices[..], &self.references.to_be_bytes(), settings].concat().into()
+    }
+
+    fn decode(mut entry: &[u8], settings: &[u8]) -> Option<Self> {
+        let layout = if entry.try_get_u8().ok()? == 1 { Layout::ErasureCoded } else { Layout::ThreeCopies };
+        let spread = if entry.try_get_u8().ok()? == 1 { Spread::Required } else { Spread::Preferred };
+        let references = entry.try_get_u64().ok()?;
+        (entry == settings).then_some(Self { layout, spread, references })
+    }
+}
+
+impl Replicator {
+    /// Adds tasks to the queue. `settings` identifies the settings of the storage classes, and cancels the tasks of other settings.
+    pub async fn queue_conversions(&self, settings: &[u8], tasks: &[(BlobId, Task)]) -> PortResult<()> {
+        let entries = tasks.iter().map(|(blob, task)| (Bytes::copy_from_slice(&blob.encode()), Some(task.encode(settings))));
+        self.catalog.change_queue(Some(settings), entries.collect()).await
+    }
+}
+
+impl BlobCatalog {
+    async fn queue(&self, from: Bytes, limit: u32) -> PortResult<NoteEntries> {
+        self.call(self.catalog.note_entries(ListNoteEntries { name: QUEUE_NOTE.to_owned(), prefix: Bytes::new(), from, limit }))
+            .await
+    }
+
+    async fn change_queue(&self, settings: Option<&[u8]>, changes: Vec<(Bytes, Option<Bytes>)>) -> PortResult<()> {
+        for _ in 0..ATTEMPTS_MAX {
+            let (revision, old) = self.note(QUEUE_NOTE).await?;
+            let text = settings.map_or_else(|| old.clone(), Bytes::copy_from_slice);
+            if changes.is_empty() && text == old {
+                return Ok(());
+            }
+            let note = SaveNote { name: QUEUE_NOTE.to_owned(), revision, text };
+            let request = SaveNoteEntries { note, generation: None, changes: changes.clone() };
+            if self.call(self.catalog.save_note_entries(request)).await? {
+                return Ok(());
+            }
+        }
+        Err(PortError("other gateways keep changing the queue of conversions".to_owned()))
+    }
+}
+
+/// The conversion job.
+pub fn job(replicator: &Arc<Replicator>, config: ConversionConfig) -> Registration {
+    let (replicator, rate) = (Arc::clone(replicator), config.bytes_per_second);
+    let registration = Registration::new("conversion", config.idle_pause, move |context| Conversion {
+        context,
+        replicator: Arc::clone(&replicator),
+        config: config.clone(),
+        from: Bytes::new(),
+    });
+    registration.lease("conversion").rate_limit(rate, rate).progress(BLOBS_CONVERTED).pausable()
+}
+
+struct Conversion {
+    context: Arc<Context>,
+    replicator: Arc<Replicator>,
+    config: ConversionConfig,
+    /// The cursor in the queue.
+    from: Bytes,
+}
+
+impl Job for Conversion {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async { Ok(self.convert_page().await?) })
+    }
+}
+
+impl Conversion {
+    /// Runs this gateway's share of one page of tasks. Returns whether more work is ready.
+    async fn convert_page(&mut self) -> PortResult<bool> {
+        let (catalog, zones) = (&self.replicator.catalog, &self.replicator.zones);
+        let NoteEntries { note, page, .. } = catalog.queue(std::mem::take(&mut self.from), self.config.page).await?;
+        let Some(note) = note.filter(|_| !page.entries.is_empty()) else { return Ok(false) };
+        // The commits would be refused, and nothing would collect what was written for them (P5).
+        let is_unreviewed = catalog.sessions().await?.newest == SessionId(0);
+        if is_unreviewed || !ZoneIndex::ALL.into_iter().all(|zone| zones.takes_writes(zone)) {
+            return Ok(false);
+        }
+        // The lease only selects the gateway whose status administrators see.
+        self.context.has_lease().await?;
+        self.replicator.refresh_incarnations().await?;
+        let members = self.context.members().await?;
+        let next = page.entries.last().filter(|_| page.is_truncated).map(|(last, _)| Bytes::from([last, &[0][..]].concat()));
+        let own = page.entries.into_iter().filter_map(|(key, entry)| {
+            let blob = BlobId::decode(key.as_ref().try_into().ok()?);
+            members.owns(blob).then(|| (key, blob, Task::decode(&entry, &note.text)))
+        });
+        let job = &*self;
+        let run = |(key, blob, task): (Bytes, BlobId, Option<Task>)| async move {
+            if let Some(task) = task
+                && let Err(error) = job.convert(blob, task).await
+            {
+                job.context.add(CONVERSIONS_FAILED, 1);
+                job.context.record_error(format_args!("cannot convert blob {blob:?}: {error}"));
+            }
+            (!job.context.should_stop()).then_some((key, None))
+        };
+        let own: Vec<_> = own.collect();
+        let done: Vec<_> = stream::iter(own).map(run).buffer_unordered(self.config.blobs_at_once.max(1)).collect().await;
+        let done: Vec<_> = done.into_iter().flatten().collect();
+        let has_more = next.is_some() || !done.is_empty();
+        self.replicator.catalog.change_queue(None, done).await?;
+        self.from = next.unwrap_or_default();
+        Ok(has_more)
+    }
+
+    async fn convert(&self, id: BlobId, task: Task) -> Result<(), String> {
+        let (replicator, catalog) = (&self.replicator, &self.replicator.catalog);
+        if self.context.should_stop() {
+            return Ok(());
+        }
+        let Some(source) = catalog.blob(id).await.map_err(|error| error.to_string())? else { return Ok(()) };
+        let Some(mut target) = self.plan(&source, task) else { return Ok(()) };
+        if catalog.blob(id.superseded(source.content.layout)).await.map_err(|error| error.to_string())?.is_some() {
+            return Ok(());
+        }
+        if task.spread == Spread::Required && replicator.disk_counts().iter().any(|count| *count < DISKS_NEEDED) {
+            return Err(format!("a zone has fewer than {DISKS_NEEDED} volume servers with free space"));
+        }
+        // Holding the session keeps the garbage collector away from what is written (S1).
+        let session = replicator.session().filter(|session| session.is_open()).ok_or("the gateway has no session")?;
+        let written = self.write(session.id(), &source, &mut target, task.spread).await;
+        let new = target.content.without(&source.content);
+        if written != Ok(true) {
+            replicator.discard(id, &new);
+            return written.map(drop);
+        }
+        let index_keys = new.replicas().filter_map(|(_, zone, replica)| catalog.index_key(id, zone, replica));
+        let request = ConvertBlob {
+            session: session.id(),
+            id,
+            references: task.references,
+            from: source.content.clone(),
+            to: target.content,
+            index_keys: index_keys.collect::<std::collections::BTreeSet<_>>().into_iter().collect(),
+        };
+        // After an error the record may reference the new form, so only the garbage collector may delete it.
+        if catalog.call(catalog.catalog.convert_blob(request)).await.map_err(|error| error.to_string())? {
+            self.context.advance(BLOBS_CONVERTED, 1);
+            self.context.add(BYTES_CONVERTED, source.content.length());
+        } else {
+            replicator.discard(id, &new);
+            self.context.add(CONVERSIONS_FAILED, 1);
+        }
+        Ok(())
+    }
+
+    /// The blob as it should be, without the locators that must be written. `None` if there is nothing to do.
+    fn plan(&self, source: &Blob, task: Task) -> Option<Blob> {
+        if source.pending_deletion {
+            return None;
+        }
+        if source.content.layout != task.layout {
+            return Some(Blob { content: source.content.unplaced(task.layout), ..*source });
+        }
+        let (mut target, disks) = (source.clone(), self.replicator.disk_counts());
+        for (ordinal, zone) in self.replicator.crowded_shards(&source.content) {
+            target.content.slot_mut(ordinal, zone)?.take_if(|_| disks[zone.get()] >= DISKS_NEEDED);
+        }
+        (target != *source).then_some(target)
+    }
+
+    /// Writes everything that `target` lacks. Returns `false` if the job was stopped.
+    async fn write(&self, session: SessionId, source: &Blob, target: &mut Blob, spread: Spread) -> Result<bool, String> {
+        let incarnations = self.replicator.incarnations();
+        for (chunk, record) in (0..).zip(&source.content.chunks) {
+            if target.content.vacant(chunk, &incarnations).is_empty() {
+                continue;
+            }
+            self.context.throttle(record.data_length.into()).await;
+            if self.context.should_stop() {
+                return Ok(false);
+            }
+            let mut faults = Vec::new();
+            let read = self.replicator.read_chunk(source, chunk, &mut faults).await;
+            for report in faults {
+                self.replicator.report_corruption_unless_moved(report).await;
+            }
+            self.replicator.fill(session, target, (chunk, read.map_err(|error| error.to_string())?), spread).await?;
+            self.context.record_progress();
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,182 @@
+//! The layout of each storage class, and the bytes that each class stores (ADR 42).
+//!
+//! A layout is a store setting. The job in [`scan`] compares every version's blobs with it, and the replica layer converts them.
+
+mod scan;
+mod tally;
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use cairn_catalog::{Catalog, ChangeStoreSetting, ListStoreSettings, SettingCondition};
+use cairn_replica::catalog_port::{PortError, PortResult, with_timeout};
+pub use cairn_replica::jobs::conversion::DISKS_NEEDED;
+use cairn_types::CatalogTime;
+use cairn_types::codec::Record as _;
+use cairn_types::ids::ZONE_COUNT;
+use cairn_types::records::{KindChange, Layout, OfStore, Registered, StorageClass, StorageClassRecord};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::api::{StoreError, StoreResult};
+use crate::core::Core;
+use crate::store::Store;
+pub(crate) use scan::job;
+
+/// The number of storage classes.
+const CLASSES: usize = StorageClass::ALL.len();
+
+/// The default layouts, and the limits of the scan.
+#[derive(Debug, Clone)]
+pub struct ClassesConfig {
+    /// The layouts of the classes that no administrator has set.
+    pub defaults: Layouts,
+    /// Smaller blobs stay replicated, because nine small shards cost more I/O than they save space.
+    pub blob_bytes_min: u64,
+    /// Versions per page.
+    pub page: u32,
+    /// The shortest pause between two scans.
+    pub pause_min: Duration,
+    /// How often the settings are read.
+    pub check_interval: Duration,
+}
+
+impl Default for ClassesConfig {
+    fn default() -> Self {
+        let (pause_min, check_interval) = (Duration::from_secs(20), Duration::from_secs(5));
+        Self { defaults: Layouts::default(), blob_bytes_min: 1 << 20, page: 500, pause_min, check_interval }
+    }
+}
+
+/// The layouts of all classes. Each field has one bit for each class.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Layouts {
+    erasure_coded: u8,
+    shared_disks: u8,
+}
+
+impl Layouts {
+    /// The layout of a class.
+    #[must_use]
+    pub fn get(self, class: StorageClass) -> StorageClassRecord {
+        let has = |bits: u8| bits >> class as u8 & 1 == 1;
+        let layout = if has(self.erasure_coded) { Layout::ErasureCoded } else { Layout::ThreeCopies };
+        StorageClassRecord { layout, accepts_shared_disks: has(self.shared_disks) }
+    }
+
+    /// Changes the layout of a class.
+    pub fn set(&mut self, class: StorageClass, record: StorageClassRecord) {
+        let with = |bits: u8, is_set: bool| bits & !(1 << class as u8) | u8::from(is_set) << class as u8;
+        self.erasure_coded = with(self.erasure_coded, record.layout == Layout::ErasureCoded);
+        self.shared_disks = with(self.shared_disks, record.accepts_shared_disks);
+    }
+}
+
+/// What one class stores. The versions that share a blob share its physical bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClassUsage {
+    /// Current and noncurrent versions.
+    pub versions: u64,
+    /// Their size.
+    pub logical_bytes: u64,
+    /// The size of their copies and shards.
+    pub physical_bytes: u64,
+    /// The data that is erasure-coded.
+    pub erasure_coded_bytes: u64,
+    /// The data that waits for conversion.
+    pub waiting_bytes: u64,
+    /// The erasure-coded data that has two shards of a chunk on one disk.
+    pub shared_disk_bytes: u64,
+}
+
+/// The result of a finished scan of one catalog database.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClassReport {
+    /// The layouts that the scan applied.
+    pub layouts: Layouts,
+    /// When it began, in catalog time.
+    began: u64,
+    /// When it ended, in catalog time.
+    ended: u64,
+    /// The usage in the order of [`StorageClass::ALL`].
+    pub usage: [ClassUsage; CLASSES],
+}
+
+impl ClassReport {
+    /// The time since the scan began.
+    #[must_use]
+    pub fn age(&self, now: CatalogTime) -> Duration {
+        now.since(CatalogTime(self.began))
+    }
+}
+
+/// What a store shares with its scan.
+#[derive(Default)]
+pub(crate) struct Shared {
+    /// The first database, which holds the settings of all.
+    first: OnceLock<Arc<dyn Catalog>>,
+    /// The layouts and the report as the job last read them.
+    seen: Mutex<(Layouts, Option<ClassReport>)>,
+}
+
+impl Shared {
+    pub(crate) fn use_settings_of(&self, first: &Arc<dyn Catalog>) {
+        self.first.get_or_init(|| Arc::clone(first));
+    }
+}
+
+impl Core {
+    /// The layouts, and whether any class has a setting.
+    async fn layouts(&self) -> PortResult<(Layouts, bool)> {
+        let first = if self.config.database == 0 { Some(&self.catalog) } else { self.classes.first.get() };
+        let first = first.ok_or_else(|| PortError("the first catalog database is not open".to_owned()))?;
+        let kind = <StorageClassRecord as Registered<OfStore>>::KIND.number;
+        let request = ListStoreSettings { kind, prefix: String::new(), after: None, limit: CLASSES as u32 };
+        let page = with_timeout(self.config.catalog_deadline, first.list_store_settings(request)).await?;
+        let mut layouts = self.config.classes.defaults;
+        for class in StorageClass::ALL {
+            if let Some((_, value)) = page.entries.iter().find(|(name, _)| name == class.name()) {
+                layouts.set(class, StorageClassRecord::decode(value).map_err(|error| PortError(error.to_string()))?);
+            }
+        }
+        Ok((layouts, !page.entries.is_empty()))
+    }
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
+fn unavailable(error: PortError) -> StoreError {
+    StoreError::Unavailable(error.0)
+}
+
+impl Store {
+    /// The current layouts.
+    pub async fn class_layouts(&self) -> StoreResult<Layouts> {
+        Ok(self.core.layouts().await.map_err(unavailable)?.0)
+    }
+
+    /// Sets the layout of a class. Call it on the first database's store.
+    pub async fn set_class_layout(&self, class: StorageClass, record: StorageClassRecord) -> StoreResult<()> {
+        let (name, change) = (class.name().to_owned(), KindChange::put(&record));
+        let request = ChangeStoreSetting { name, change, condition: SettingCondition::None };
+        self.core.change(|catalog| catalog.change_store_setting(request.clone())).await
+    }
+
+    /// The result of this database's last scan, and its age. `None` until the first scan has finished.
+    pub async fn class_report(&self) -> StoreResult<Option<(ClassReport, Duration)>> {
+        let Some(report) = scan::load(&self.core).await.map_err(unavailable)?.1.finished else { return Ok(None) };
+        let age = report.age(self.core.query(|catalog| catalog.time()).await?);
+        Ok(Some((report, age)))
+    }
+
+    /// The layouts and the report of a few seconds ago. Does no I/O.
+    #[must_use]
+    pub fn recent_class_report(&self) -> (Layouts, Option<ClassReport>) {
+        self.core.classes.seen.lock().clone()
+    }
+
+    /// The number of independent disks that accept writes in each zone.
+    #[must_use]
+    pub fn disk_counts(&self) -> [usize; ZONE_COUNT] {
+        self.core.replicator.disk_counts()
+    }
+}

@@ -1,0 +1,237 @@
+//! The job that reads every version of a database with its blobs, and queues the blobs that need conversion.
+//!
+//! The scan is not a snapshot. A version that moves during it can be counted twice or not at all, and its blob can get the wrong
+//! layout until the next scan. Either layout is safe for any blob.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_catalog::state::tables::{CURRENT, NONCURRENT};
+use cairn_catalog::{CatalogError, CatalogFuture, CatalogResult, ListRows, ManifestParts, ManifestPosition, SaveNote};
+use cairn_replica::catalog_port::{PortResult, with_timeout};
+use cairn_replica::runner::{Context, Counter, Job, JobError, Registration, Round};
+use cairn_types::codec::Record as _;
+use cairn_types::records::{BlobRecord, Body, Extent, ManifestId, StorageClass, VersionRow};
+use cairn_types::{BlobId, CatalogTime, StoreFormat};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::tally::{Reference, Tally};
+use super::{CLASSES, ClassReport, ClassUsage, DISKS_NEEDED, Layouts};
+use crate::core::Core;
+
+/// The note with the [`Progress`], as JSON. Any other text means that no scan has begun.
+const NOTE: &str = "storage-classes";
+/// Versions that were examined.
+const VERSIONS_EXAMINED: Counter = Counter("versions_examined");
+/// The delay between pages, which leaves catalog capacity for clients.
+const PAGE_PAUSE: Duration = Duration::from_millis(10);
+/// How often a running scan saves its position.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause after a scan is this multiple of its duration, up to [`PAUSE_MAX`].
+const PAUSE_FACTOR: u32 = 9;
+const PAUSE_MAX: Duration = Duration::from_hours(12);
+/// The most blobs or parts in one query, and the most queries at once.
+const BATCH: usize = 64;
+const QUERIES_AT_ONCE: usize = 4;
+/// The most tasks in one commit.
+const TASKS_MAX: usize = 2_000;
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(super) struct Progress {
+    running: Option<Position>,
+    pub finished: Option<ClassReport>,
+}
+
+/// A running scan. It reads the current versions first.
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Position {
+    layouts: Layouts,
+    began: u64,
+    is_noncurrent: bool,
+    after: Option<Vec<u8>>,
+    usage: [ClassUsage; CLASSES],
+}
+
+/// The note's revision, and its progress.
+pub(super) async fn load(core: &Core) -> PortResult<(u64, Progress)> {
+    let note = with_timeout(core.config.catalog_deadline, core.catalog.note(NOTE.to_owned())).await?;
+    Ok(note.map(|note| (note.revision, serde_json::from_slice(&note.text).unwrap_or_default())).unwrap_or_default())
+}
+
+pub(crate) fn job(core: &Arc<Core>) -> Registration {
+    let (core, interval) = (Arc::clone(core), core.config.classes.check_interval);
+    let create = move |context| Scan { context, core: Arc::clone(&core), running: None };
+    let job = Registration::new("storage-classes", interval, create).lease("storage-classes");
+    job.busy_delay(PAGE_PAUSE).progress(VERSIONS_EXAMINED).pausable().cancellable()
+}
+
+struct Scan {
+    context: Arc<Context>,
+    core: Arc<Core>,
+    running: Option<Running>,
+}
+
+/// A scan in memory. After an error it is dropped, and the scan resumes from the note.
+struct Running {
+    /// The revision of the note that it continues.
+    revision: u64,
+    saved: Instant,
+    position: Position,
+    tally: Mutex<Tally>,
+}
+
+impl Job for Scan {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(self.step())
+    }
+}
+
+impl Scan {
+    async fn query<T>(&self, query: CatalogFuture<'_, T>) -> CatalogResult<T> {
+        with_timeout(self.core.config.catalog_deadline, query).await
+    }
+
+    /// Examines one page of versions, if a scan is due. Returns whether more remain.
+    async fn step(&mut self) -> Result<bool, JobError> {
+        let (core, running) = (Arc::clone(&self.core), self.running.take());
+        let ((layouts, has_setting), (revision, mut progress)) = futures::try_join!(core.layouts(), load(&core))?;
+        *core.classes.seen.lock() = (layouts, progress.finished.clone());
+        let is_in_use = has_setting || layouts != Layouts::default() || revision > 0;
+        if !is_in_use || !self.context.has_lease().await? {
+            return Ok(false);
+        }
+        let mut running = match running.filter(|running| (running.revision, running.position.layouts) == (revision, layouts)) {
+            Some(running) => running,
+            None => match self.begin(layouts, &progress).await? {
+                Some(position) => {
+                    let tally = Mutex::new(Tally::new(layouts, &position.usage));
+                    Running { revision, saved: Instant::now(), position, tally }
+                }
+                None => return Ok(false),
+            },
+        };
+        let is_finished = self.examine_page(&mut running).await?;
+        if is_finished || running.saved.elapsed() >= SAVE_INTERVAL {
+            let (usage, began) = (running.tally.lock().usage, running.position.began);
+            progress.running = (!is_finished).then(|| Position { usage, ..running.position.clone() });
+            if is_finished {
+                progress.finished = Some(ClassReport { layouts, began, ended: self.query(core.catalog.time()).await?.0, usage });
+            }
+            let text = serde_json::to_vec(&progress)?.into();
+            if !self.query(core.catalog.save_note(SaveNote { name: NOTE.to_owned(), revision, text })).await? {
+                return Ok(false);
+            }
+            (running.revision, running.saved) = (revision + 1, Instant::now());
+            core.classes.seen.lock().1 = progress.finished;
+        }
+        self.running = (!is_finished).then_some(running);
+        Ok(!is_finished)
+    }
+
+    /// Where to scan from. `None` if no scan is due.
+    async fn begin(&self, layouts: Layouts, progress: &Progress) -> Result<Option<Position>, JobError> {
+        if let Some(position) = progress.running.clone().filter(|position| position.layouts == layouts) {
+            return Ok(Some(position));
+        }
+        let now = self.query(self.core.catalog.time()).await?;
+        let is_recent = |last: &ClassReport| {
+            let pause = CatalogTime(last.ended).since(CatalogTime(last.began)) * PAUSE_FACTOR;
+            last.layouts == layouts
+                && now.since(CatalogTime(last.ended)) < pause.min(PAUSE_MAX).max(self.core.config.classes.pause_min)
+        };
+        if progress.running.is_none() && progress.finished.as_ref().is_some_and(is_recent) {
+            return Ok(None);
+        }
+        if self.query(self.core.catalog.format_status()).await?.format < StoreFormat::V3 {
+            return Err("erasure coding needs store format 3. Run `cairn admin upgrade finalize`".into());
+        }
+        // Cancels the tasks of other layouts at once.
+        self.core.replicator.queue_conversions(&[layouts.erasure_coded, layouts.shared_disks], &[]).await?;
+        Ok(Some(Position { layouts, began: now.0, ..Position::default() }))
+    }
+
+    /// Returns whether it was the last page.
+    async fn examine_page(&self, running: &mut Running) -> Result<bool, JobError> {
+        let (position, tally, config) = (&mut running.position, &running.tally, &self.core.config.classes);
+        let table = if position.is_noncurrent { NONCURRENT } else { CURRENT };
+        let request = ListRows { table, after: position.after.clone().map(Bytes::from), limit: config.page };
+        let page = self.query(self.core.catalog.rows(request)).await?;
+        let (mut extents, mut manifests) = (Vec::new(), Vec::new());
+        for (_, row) in &page.rows {
+            let VersionRow::Version(version) = VersionRow::decode(row)? else { continue };
+            let (class, length) = (version.summary.storage_class, version.summary.length);
+            tally.lock().add_version(class, length);
+            match version.details.body {
+                Body::Empty => {}
+                Body::Inline(id) => extents.push((class, Extent::Inline { id, length })),
+                Body::Extents(own) => extents.extend(own.into_iter().map(|extent| (class, extent))),
+                Body::Manifest { id, .. } => manifests.push((class, id)),
+            }
+        }
+        for some in extents.chunks(BATCH) {
+            let blob_of = |(_, extent): &(_, Extent)| if let Extent::Blob { id, .. } = extent { Some(*id) } else { None };
+            let ids: Vec<BlobId> = some.iter().filter_map(blob_of).collect::<BTreeSet<_>>().into_iter().collect();
+            let blobs = if ids.is_empty() { Vec::new() } else { self.query(self.core.catalog.blobs(ids)).await? };
+            self.count(tally, some, &blobs.into_iter().flatten().collect(), 1);
+        }
+        let examine = |(class, manifest)| self.examine_parts(tally, class, manifest);
+        stream::iter(manifests).map(examine).buffer_unordered(QUERIES_AT_ONCE).try_collect::<()>().await?;
+        let tasks: Vec<_> = std::mem::take(&mut tally.lock().tasks).into_iter().collect();
+        for some in tasks.chunks(TASKS_MAX) {
+            self.core
+                .replicator
+                .queue_conversions(&[position.layouts.erasure_coded, position.layouts.shared_disks], some)
+                .await?;
+        }
+        self.context.advance(VERSIONS_EXAMINED, page.rows.len() as u64);
+        position.after = page.rows.last().filter(|_| page.is_truncated).map(|(key, _)| key.to_vec());
+        Ok(!page.is_truncated && std::mem::replace(&mut position.is_noncurrent, true))
+    }
+
+    async fn examine_parts(&self, tally: &Mutex<Tally>, class: StorageClass, manifest: ManifestId) -> CatalogResult<()> {
+        for first in (0..).step_by(BATCH) {
+            let from = ManifestPosition::Ordinal(first);
+            let request = ManifestParts { manifest, from, limit: BATCH as u32, with_content: true };
+            let page = match self.query(self.core.catalog.manifest_parts(request)).await {
+                // The version was deleted meanwhile.
+                Err(CatalogError::NoSuchVersion) => break,
+                page => page?,
+            };
+            let extents: Vec<_> =
+                page.parts.into_iter().flat_map(|part| part.content.extents).map(|extent| (class, extent)).collect();
+            self.count(tally, &extents, &page.blobs.into_iter().collect(), page.references);
+            if !page.is_truncated {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn count(
+        &self,
+        tally: &Mutex<Tally>,
+        extents: &[(StorageClass, Extent)],
+        blobs: &BTreeMap<BlobId, BlobRecord>,
+        sharers: u64,
+    ) {
+        let (replicator, mut tally) = (&self.core.replicator, tally.lock());
+        let disks = replicator.disk_counts();
+        for (class, extent) in extents {
+            match *extent {
+                Extent::Inline { length, .. } => tally.add_inline(*class, length, sharers),
+                Extent::Blob { id, .. } => {
+                    let Some(blob) = blobs.get(&id).filter(|blob| blob.pending_deletion.is_none()) else { continue };
+                    let crowded = replicator.crowded_shards(&blob.content);
+                    let can_spread = crowded.iter().any(|(_, zone)| disks[zone.get()] >= DISKS_NEEDED);
+                    let reference = Reference { class: *class, id, blob, sharers, is_crowded: !crowded.is_empty(), can_spread };
+                    tally.add_reference(&reference, self.core.config.classes.blob_bytes_min);
+                }
+            }
+        }
+    }
+}
