@@ -152,6 +152,11 @@ gateway:
   # Whether a store that this release creates encrypts every new object. Losing the master key then loses the objects.
   # It has no effect on an existing store.
   encryptNewStore: true
+  erasureCoding:
+    # Storage classes whose large objects take 1.8 times their size, such as [GLACIER]. Each zone needs three volume servers.
+    classes: []
+    # Allows fewer. The loss of a zone and one more disk then loses these objects.
+    acceptSharedDisks: false
   # Address that all pods listen on. Use `[::]` in an IPv6-only cluster.
   listenAddress: 0.0.0.0
   # `CAIRN_*` variables from docs/reference/configuration.md. They override the chart's settings.

@@ -43,6 +43,12 @@ tests:
         values: 2000000+0x119 3000000+0x120
       - series: 'cairn_zone_draining_volumes{job="cairn", zone="a"}'
         values: 64+0x240
+      - series: 'cairn_unaccepted_shared_disk_bytes{job="cairn"}'
+        values: 0+0x119 5000000+0x120
+      - series: 'cairn_conversion_failures_total{job="cairn"}'
+        values: 0+0x119 1+1x120
+      - series: 'cairn_conversion_bytes_total{job="cairn"}'
+        values: 0+0x240
       - series: 'cairn_drain_moved_bytes_total{job="cairn"}'
         values: 0+1000x99 99000+0x140
       - series: 'cairn_lifecycle_lag_seconds{job="cairn"}'
@@ -94,6 +100,8 @@ tests:
           - {labels: '{alertname="CairnLifecycleLag"}', value: 1}
           - {labels: '{alertname="CairnScrubTooSlow"}', value: 1}
           - {labels: '{alertname="CairnDrainStuck"}', value: 1}
+          - {labels: '{alertname="CairnShardsShareDisks"}', value: 1}
+          - {labels: '{alertname="CairnConversionFailing"}', value: 1}
           - {labels: '{alertname="CairnImportFailing"}', value: 1}
           - {labels: '{alertname="CairnJobPaused"}', value: 1}
           - {labels: '{alertname="CairnJobStalled"}', value: 1}

@@ -88,6 +88,18 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations: {summary: "The drain of a volume server makes no progress."}
+      - alert: CairnShardsShareDisks
+        expr: max by (namespace, job) (cairn_unaccepted_shared_disk_bytes{job="cairn"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations: {summary: "Erasure-coded data would not survive the loss of a zone and one more disk."}
+      - alert: CairnConversionFailing
+        expr: |
+          sum by (namespace, job) (increase(cairn_conversion_failures_total{job="cairn"}[1h])) > 0
+            and sum by (namespace, job) (increase(cairn_conversion_bytes_total{job="cairn"}[1h])) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "Objects are not converted to the layout of their storage class."}
       - alert: CairnImportFailing
         expr: max by (namespace, job) (cairn_import_failing_buckets{job="cairn"}) > 0
         for: 15m

@@ -20,6 +20,10 @@
 {{- with $root.Values.s3.defaultObjectOwnership }}{{ $_ := set $variables "CAIRN_DEFAULT_OBJECT_OWNERSHIP" . }}{{ end -}}
 {{- /* Only the gateway knows whether the store is new: a first installation can reuse volumes or a database. */ -}}
 {{- if include "cairn.encryptsNewStore" $root }}{{ $_ := set $variables "CAIRN_ENCRYPT_NEW_STORE" "true" }}{{ end -}}
+{{- with dig "erasureCoding" "classes" list $root.Values.gateway }}
+  {{- $_ := set $variables "CAIRN_ERASURE_CODED_CLASS" (join "," .) }}
+  {{- $_ := set $variables "CAIRN_ACCEPT_SHARED_DISKS" (dig "erasureCoding" "acceptSharedDisks" false $root.Values.gateway | toString) }}
+{{- end -}}
 {{- with include "cairn.issuer" $root -}}
   {{- $identity := $root.Values.workloadIdentity -}}
   {{- $_ := set $variables "CAIRN_OIDC_ISSUER" . -}}

@@ -8,6 +8,12 @@
   {{- $names = append $names .name }}
 {{- end }}
 
+{{- if and (dig "erasureCoding" "classes" list .Values.gateway) (not (dig "erasureCoding" "acceptSharedDisks" false .Values.gateway)) }}
+  {{- if or (ne .Values.mode "clusters") (and (include "cairn.hasSeaweedfs" .) (lt (int .Values.clusters.seaweedfs.volumeServers) 3)) }}
+    {{- fail "gateway.erasureCoding.classes needs mode clusters and clusters.seaweedfs.volumeServers of 3 or more. With fewer disks, the loss of a zone and one more disk loses the objects. Set gateway.erasureCoding.acceptSharedDisks to accept that" }}
+  {{- end }}
+{{- end }}
+
 {{- if eq .Values.mode "clusters" }}
   {{- $weed := .Values.clusters.seaweedfs }}
   {{- if and .Values.operator.enabled (has "operator" $names) }}

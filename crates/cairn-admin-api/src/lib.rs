@@ -22,6 +22,7 @@ mod keys;
 mod lifecycle;
 mod public_access;
 pub mod socket;
+mod storage_classes;
 pub mod tokens;
 mod upgrade;
 
@@ -50,6 +51,7 @@ pub use lifecycle::{LifecycleCounts, LifecyclePass, LifecyclePreview, LifecycleS
 pub use public_access::{
     BucketConfigDocument, BucketUrls, Domain, NewDomain, PublicAccessBlock, PublicAccessBlocks, PublicPrefixes, SetBucketConfig,
 };
+pub use storage_classes::*;
 pub use upgrade::{DatabaseFormat, UpgradeStatus};
 
 /// The account that owns a tenant's keys and buckets unless another is specified.
@@ -161,6 +163,9 @@ pub struct StoreStatus {
     /// How far catalog time is behind this gateway's clock, in seconds. Negative if it is ahead, and absent if it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catalog_time_lag_seconds: Option<i64>,
+    /// Present if data is erasure-coded or waits for conversion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erasure_coding: Option<ErasureCoding>,
 }
 
 impl StoreStatus {

@@ -137,6 +137,9 @@ pub fn store_status(status: &StoreStatus) -> String {
     }
     let is_online = |zone: &Zone| zone.phase.is_online() && zone.chunks.is_some();
     text.push_str(&repair(&status.repair, status.zones.iter().all(is_online)));
+    if let Some(coding) = &status.erasure_coding {
+        let _ = writeln!(text, "{}", crate::commands::storage_class::protection(coding));
+    }
     for zone in &status.zones {
         for notice in &zone.notices {
             let _ = writeln!(text, "{}: {notice}.", zone.name);

@@ -117,7 +117,10 @@ logged_inputs! {
     import = "/import",
     ignore_etags = "/ignoreEtags",
     force = "/force",
+    server = "/server",
     cancel = "/cancel",
+    layout = "/layout",
+    accept_shared_disks = "/acceptSharedDisks",
 }
 
 impl Entry {

@@ -39,6 +39,7 @@ const BODIES: &[fn(&str)] = &[
     round_trip::<api::ExpireKey>,
     round_trip::<api::GiveUpVolumes>,
     round_trip::<api::DrainServer>,
+    round_trip::<api::SetStorageClass>,
     round_trip::<api::NewAccount>,
     round_trip::<api::NewAudit>,
     round_trip::<api::NewBucket>,

@@ -95,6 +95,14 @@ pub struct JobPath {
     pub name: String,
 }
 
+/// Selects a storage class.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ClassPath {
+    /// The class, in any letter case.
+    pub name: String,
+}
+
 /// Selects a custom domain.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -29,6 +29,7 @@ pub fn all() -> Routes {
         crate::console::routes,
         crate::handlers::jobs::routes,
         crate::handlers::imports::routes,
+        crate::handlers::storage_classes::routes,
     ]);
     groups.chain(public::GROUPS).fold(lifecycle_routes(Routes::default()), |routes, add| add(routes)).get(
         "/v1/openapi.json",

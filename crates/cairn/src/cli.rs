@@ -17,7 +17,9 @@ use cairn_replica::jobs::deletion::DeletionConfig;
 use cairn_replica::repair::RepairConfig;
 use cairn_replica::scrub::ScrubConfig;
 use cairn_s3::observe::{AccessLogConfig, AccessLogFilter, AccessLogFormat};
+use cairn_store::jobs::conversion::ConversionConfig;
 use cairn_types::ZoneName;
+use cairn_types::records::StorageClass;
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 
 use crate::admin::command::AdminOptions;
@@ -103,6 +105,19 @@ pub struct ServeOptions {
     #[arg(id = "encrypt_new_store", long = "encrypt-new-store", env = "CAIRN_ENCRYPT_NEW_STORE", value_name = "BOOL")]
     #[arg(default_value_t = false, action = ArgAction::Set, value_parser = boolean, help_heading = STORE, hide_short_help = true)]
     pub encrypt_new_store: bool,
+    /// Storage classes that are erasure-coded, such as GLACIER
+    ///
+    /// `cairn admin storage-class set` overrides this for a class. Conversion waits until each zone has three volume servers.
+    #[arg(id = "erasure_coding.classes", long = "erasure-coded-class", env = "CAIRN_ERASURE_CODED_CLASS", value_name = "CLASS")]
+    #[arg(value_delimiter = ',', value_parser = StorageClass::parse_typed, help_heading = STORE, hide_short_help = true)]
+    pub erasure_coded_classes: Vec<StorageClass>,
+    /// Erasure-code these classes even with fewer than three disks in a zone
+    ///
+    /// The loss of a zone and one more disk then loses their objects.
+    #[arg(id = "erasure_coding.accept_shared_disks", long = "accept-shared-disks", env = "CAIRN_ACCEPT_SHARED_DISKS")]
+    #[arg(value_name = "BOOL", default_value_t = false, action = ArgAction::Set, value_parser = boolean)]
+    #[arg(help_heading = STORE, hide_short_help = true)]
+    pub accept_shared_disks: bool,
     /// Serve a store that is marked as the source or the unfinished target of a migration
     ///
     /// The source lacks everything that was written to the target since. Use it on a target only if the source reports the
@@ -262,6 +277,11 @@ pub struct ServeOptions {
     #[arg(default_value = format_size(RepairConfig::default().bytes_per_second), value_parser = rate_in(MIB..=64 * GIB))]
     #[arg(help_heading = BACKGROUND, hide_short_help = true)]
     pub repair_rate: u64,
+    /// Bytes per second that each gateway converts between replication and erasure coding, per catalog database; 1MiB to 64GiB
+    #[arg(id = "erasure_coding.conversion_rate", long = "conversion-rate", env = "CAIRN_CONVERSION_RATE", value_name = "SIZE")]
+    #[arg(default_value = format_size(ConversionConfig::default().bytes_per_second), value_parser = rate_in(MIB..=64 * GIB))]
+    #[arg(help_heading = BACKGROUND, hide_short_help = true)]
+    pub conversion_rate: u64,
     /// Time in which the scrub reads every chunk once. Its rate follows from this, and is at least 16MiB per second; 1m to 3650d
     #[arg(id = "scrub.period", long = "scrub-period", env = "CAIRN_SCRUB_PERIOD", value_name = "DURATION")]
     #[arg(default_value = format_duration(ScrubConfig::default().period))]

@@ -18,6 +18,7 @@ use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::TenantName;
+use cairn_types::records::{Layout, StorageClassRecord};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -239,6 +240,7 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     let mut config = engines.store_config();
     let databases = 1 + engines.additional().len();
     config.replicator.preference = preference;
+    config.replicator.has_own_zone = options.own_zone.is_some();
     if let Some(bytes) = options.chunk_cache_size {
         config.replicator.chunk_cache_memory = usize::try_from(bytes).unwrap_or(usize::MAX);
     }
@@ -247,6 +249,11 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     config.scrub.bytes_per_second = options.scrub_rate;
     (config.scrub.period, config.scrub.pause) = (options.scrub_period, options.scrub_pause());
     (config.repair.bytes_per_second, config.quarantine.bytes_per_second) = (options.repair_rate, options.repair_rate);
+    config.conversion.bytes_per_second = options.conversion_rate;
+    for class in &options.erasure_coded_classes {
+        let record = StorageClassRecord { layout: Layout::ErasureCoded, accepts_shared_disks: options.accept_shared_disks };
+        config.classes.defaults.set(*class, record);
+    }
     config.lifecycle = lifecycle_config(options);
     config.trash.keep_for = options.trash_retention;
     config.trash.check_interval = options.trash_retention.clamp(TRASH_PURGE_INTERVAL_MIN, config.trash.check_interval);

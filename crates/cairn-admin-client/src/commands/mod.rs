@@ -18,6 +18,7 @@ pub mod migrate;
 pub mod public_access;
 pub mod remote;
 pub mod role;
+pub mod storage_class;
 pub mod tenant;
 pub mod upgrade;
 pub mod usage;

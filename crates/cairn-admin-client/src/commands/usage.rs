@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::output::Output;
 use crate::render::{bytes, count, count_and_size, number, row, table, unknown};
 use crate::{Client, ClientResult, encode};
-use cairn_admin_api::{Bucket, Tenant, TrashedBucket, Usage};
+use cairn_admin_api::{Bucket, FailureCode, StorageClass, Tenant, TrashedBucket, Usage};
 
 /// The usage of one tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -29,6 +29,8 @@ pub struct UsageReport {
     pub tenants: Vec<TenantUsage>,
     /// Buckets in the trash. They use space but are not included in the sums.
     pub trash: Vec<TrashedBucket>,
+    /// The storage classes that hold objects, if they have been counted. Empty for one tenant.
+    pub storage_classes: Vec<StorageClass>,
 }
 
 /// Prints the usage of one tenant, or of all.
@@ -40,6 +42,15 @@ pub async fn run(client: &Client, output: Output, tenant: Option<String>) -> Cli
 async fn fetch(client: &Client, tenant: Option<String>) -> ClientResult<UsageReport> {
     let mut trash: Vec<TrashedBucket> = client.list("/v1/trash").await?;
     trash.retain(|bucket| tenant.as_ref().is_none_or(|name| *name == bucket.tenant));
+    let mut storage_classes: Vec<StorageClass> = match tenant {
+        Some(_) => Vec::new(),
+        None => match client.list("/v1/storage-classes").await {
+            // An older gateway lacks the route, and an offline catalog database must not hide the other buckets.
+            Err(failure) if matches!(failure.code, FailureCode::UnknownPath | FailureCode::Unavailable) => Vec::new(),
+            classes => classes?,
+        },
+    };
+    storage_classes.retain(|class| class.usage.is_some_and(|usage| usage.versions > 0));
     let names = match tenant {
         Some(name) => vec![name],
         None => client.list::<Tenant>("/v1/tenants").await?.into_iter().map(|tenant| tenant.name).collect(),
@@ -49,7 +60,7 @@ async fn fetch(client: &Client, tenant: Option<String>) -> ClientResult<UsageRep
         let buckets: Vec<Bucket> = client.list(&format!("/v1/buckets?tenant={}", encode(&tenant))).await?;
         tenants.push(TenantUsage { usage: sum(buckets.iter().map(|bucket| &bucket.usage)), tenant, buckets });
     }
-    Ok(UsageReport { usage: sum(tenants.iter().map(|tenant| &tenant.usage)), tenants, trash })
+    Ok(UsageReport { usage: sum(tenants.iter().map(|tenant| &tenant.usage)), tenants, trash, storage_classes })
 }
 
 fn sum<'a>(all: impl Iterator<Item = &'a Usage>) -> Usage {
@@ -94,9 +105,13 @@ pub fn text(report: &UsageReport) -> String {
             count(buckets as u64, "bucket", "buckets")
         ),
     };
+    let classes = match report.storage_classes.as_slice() {
+        [] => String::new(),
+        classes => format!("\n{}", super::storage_class::classes(classes)),
+    };
     format!(
         "{}{unknown}\n{} in total, including noncurrent versions and incomplete uploads, before replication to \
-         three zones.\n{trash}",
+         three zones.\n{trash}{classes}",
         table(&rows),
         bytes(report.usage.total_bytes)
     )
@@ -128,7 +143,7 @@ mod tests {
             TenantUsage { tenant: "default".to_owned(), usage: both, buckets },
         ];
         assert_eq!(
-            text(&UsageReport { usage: both, tenants, trash: Vec::new() }),
+            text(&UsageReport { usage: both, tenants, trash: Vec::new(), storage_classes: Vec::new() }),
             "\
 TENANT   BUCKET       OBJECTS  SIZE     NONCURRENT  INCOMPLETE UPLOADS  TOTAL
 acme     (0 buckets)  0        0 B      none        none                0 B

@@ -18,6 +18,7 @@ pub mod private;
 pub mod public_access;
 pub mod roles;
 pub mod space;
+pub mod storage_classes;
 pub mod trash;
 pub mod upgrade;
 pub mod zones;

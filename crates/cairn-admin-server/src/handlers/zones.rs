@@ -35,6 +35,7 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
         let reason = (!additional.is_ready()).then(|| why_not_ready(admin, additional));
         merge(&mut status, number, status_of(admin, additional, reason).await);
     }
+    status.erasure_coding = super::storage_classes::erasure_coding(open);
     let total_bytes = largest_size(&status.zones);
     for zone in status.zones.iter_mut().filter(|zone| zone.rebuild.is_some()) {
         let copied_bytes = zone.chunks.map_or(0, |chunks| chunks.bytes);
@@ -144,7 +145,16 @@ async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> ap
     let repair = repair(&open.store, backlog);
     let reason = reason.or_else(|| space::shortage(admin, open, full));
     let store = open.below.store().to_string();
-    api::StoreStatus { store, ready: reason.is_none(), reason, notices: Vec::new(), zones, repair, catalog_time_lag_seconds }
+    api::StoreStatus {
+        store,
+        ready: reason.is_none(),
+        reason,
+        notices: Vec::new(),
+        zones,
+        repair,
+        catalog_time_lag_seconds,
+        erasure_coding: None,
+    }
 }
 
 /// How many seconds catalog time is behind the wall clock (T1).

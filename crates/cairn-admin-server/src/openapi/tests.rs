@@ -78,6 +78,7 @@ fn only_requests_reject_unknown_fields() {
             "SetEncryption",
             "NewIdentityImport",
             "NewRemote",
+            "SetStorageClass",
             "NewImport",
             "CancelImport",
             "SetBucketConfig",

@@ -1,6 +1,6 @@
 //! The buckets of a tenant with their usage and quotas, and the CSV export of all tenants.
 
-use cairn_admin_api::{Bucket, Key, Tenant, encode};
+use cairn_admin_api::{Bucket, Key, List, StorageClass, Tenant, encode};
 use http::header::CONTENT_DISPOSITION;
 
 use super::{Administrator, keys};
@@ -20,6 +20,11 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome {
         // The form needs the exact value, not a rounded one.
         row["quota_text"] = row["quota"]["bytes"].as_u64().map(cairn_config::value::format_size).into();
     }
+    // An offline catalog database must not hide the buckets of the others.
+    let mut classes: Vec<StorageClass> =
+        administrator.get::<List<_>>("/v1/storage-classes").await.map(|list| list.items).unwrap_or_default();
+    classes.retain(|class| class.usage.is_some_and(|usage| usage.versions > 0));
+    values["classes"] = serde_json::json!(classes);
     Ok(Reply::Page("admin/usage.html", values))
 }
 

@@ -9,7 +9,7 @@ use cairn_admin_api::{Failure, FailureCode};
 use cairn_admin_client::commands::{
     account, audit, bucket, catalog, encryption, explain, key, lifecycle, migrate, role, tenant, upgrade, usage, zone,
 };
-use cairn_admin_client::commands::{console, domain, import, job, public_access, remote};
+use cairn_admin_client::commands::{console, domain, import, job, public_access, remote, storage_class};
 use cairn_admin_client::endpoint::{Endpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult};
@@ -95,6 +95,9 @@ pub enum AdminCommand {
     /// Move buckets and users in from MinIO, SeaweedFS or another S3 service
     #[command(subcommand)]
     Import(import::ImportCommand),
+    /// List the storage classes, and choose erasure coding or replication for each
+    #[command(subcommand)]
+    StorageClass(storage_class::StorageClassCommand),
     /// List, pause and resume background jobs
     #[command(subcommand)]
     Job(job::JobCommand),
@@ -254,6 +257,7 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
         AdminCommand::Role(command) => role::run(&client, output, command).await,
         AdminCommand::Remote(command) => remote::run(&client, output, command).await,
         AdminCommand::Import(command) => import::run(&client, output, command).await,
+        AdminCommand::StorageClass(command) => storage_class::run(&client, output, command).await,
         AdminCommand::Job(command) => job::run(&client, output, command).await,
         AdminCommand::Lifecycle(command) => lifecycle::run(&client, output, command).await,
         AdminCommand::Access(command) => explain::run(&client, output, command).await,

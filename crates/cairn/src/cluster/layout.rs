@@ -5,14 +5,16 @@ use std::path::Path;
 
 use cairn_config::suggest::{did_you_mean, nearest};
 use cairn_config::value::{boolean, size_in};
+use cairn_store::storage_classes::DISKS_NEEDED;
 use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
+use cairn_types::records::StorageClass;
 use serde::Serialize;
 use toml::de::DeTable;
 
 use crate::config::values::{ParseError, Value, entries, error_at, scalar, string, strings, tables, unknown_key};
 
-const KEYS: [&str; 5] = ["hosts", "endpoints", "tls", "volume_size", "gateway_settings"];
+const KEYS: [&str; 7] = ["hosts", "endpoints", "tls", "volume_size", "erasure_coded", "accept_shared_disks", "gateway_settings"];
 const HOST_KEYS: [&str; 5] = ["name", "zone", "address", "disks", "database"];
 const HOSTS_MAX: usize = 300;
 /// The volume servers' ports start at 8080, and must stay below the S3 port.
@@ -32,6 +34,9 @@ pub struct Layout {
     pub endpoints: Vec<String>,
     pub tls: bool,
     pub volume_mib: u64,
+    /// The storage classes that are erasure-coded.
+    pub erasure_coded: Vec<&'static str>,
+    pub accept_shared_disks: bool,
     /// Lines for each gateway's configuration file.
     pub gateway_settings: String,
     #[serde(skip)]
@@ -69,6 +74,8 @@ impl Layout {
             endpoints: Vec::new(),
             tls: true,
             volume_mib: VOLUME_MIB_MAX,
+            erasure_coded: Vec::new(),
+            accept_shared_disks: false,
             gateway_settings: String::new(),
             tls_offset: 0,
             gateway_settings_lines: Vec::new(),
@@ -89,6 +96,12 @@ impl Layout {
                 "volume_size" => {
                     layout.volume_mib = size_in(64 * MIB..=VOLUME_MIB_MAX * MIB)(&single).map_err(|error| invalid(&error))? / MIB;
                 }
+                "erasure_coded" => {
+                    for class in strings(name, value)? {
+                        layout.erasure_coded.push(StorageClass::parse_typed(&class).map_err(|error| invalid(&error))?.name());
+                    }
+                }
+                "accept_shared_disks" => layout.accept_shared_disks = boolean(&single).map_err(|error| invalid(&error))?,
                 "gateway_settings" => {
                     string(name, value)?.clone_into(&mut layout.gateway_settings);
                     layout.gateway_settings_lines = line_offsets(text, value);
@@ -105,6 +118,17 @@ impl Layout {
         let lacks_disks = |first: &&Host| layout.hosts.iter().all(|host| host.zone != first.zone || host.disks.is_empty());
         if let Some(host) = layout.first_hosts().find(lacks_disks) {
             return error_at(host.offset, format!("no host in zone {} has a disk: add disks = [\"/mnt/disk1\"]", host.zone));
+        }
+        let disks_in =
+            |zone: &str| layout.hosts.iter().filter(|host| host.zone == zone).map(|host| host.disks.len()).sum::<usize>();
+        let needs_disks = !layout.erasure_coded.is_empty() && !layout.accept_shared_disks;
+        if let Some(host) = layout.first_hosts().find(|host| needs_disks && disks_in(&host.zone) < DISKS_NEEDED) {
+            let risk = "With fewer, the loss of a zone and one more disk loses the objects";
+            let advice = "Add disks, or write accept_shared_disks = true";
+            return error_at(
+                host.offset,
+                format!("erasure_coded needs {DISKS_NEEDED} disks in zone {}. {risk}. {advice}", host.zone),
+            );
         }
         Ok(layout)
     }

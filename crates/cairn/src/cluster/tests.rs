@@ -142,3 +142,14 @@ fn a_later_run_keeps_the_secrets_and_the_disks_and_says_what_to_restart() {
     fs::remove_dir_all(workstation.path("hosts")).unwrap();
     assert!(workstation.run(example(), false).unwrap_err().contains("state.json is missing"));
 }
+
+#[test]
+fn erasure_coding_needs_three_disks_in_each_zone_unless_that_is_waived() {
+    let workstation = Workstation::new();
+    let with = |lines: &str| workstation.run(format!("{lines}\n{}", example()), false);
+    assert!(with("erasure_coded = ['GLAZIER']").unwrap_err().contains("line 1: erasure_coded: there is no storage class"));
+    assert!(with("erasure_coded = ['glacier']").unwrap_err().contains("needs 3 disks in zone"));
+    with("erasure_coded = ['glacier', 'deep-archive']\naccept_shared_disks = true").unwrap();
+    let options = crate::config::of_file(&workstation.path("hosts/gland-1/etc/cairn.toml")).unwrap();
+    assert!(options.accept_shared_disks && options.erasure_coded_classes.iter().filter(|class| class.is_archive()).count() == 2);
+}

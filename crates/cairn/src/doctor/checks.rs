@@ -420,6 +420,7 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
     } else {
         findings.push(Finding::good("repair", "Nothing needs repair."));
     }
+    findings.extend(status.erasure_coding.as_ref().map(super::redundancy::erasure_coding));
     // An older gateway lacks this route, and a catalog that is unavailable is reported above.
     if status.reason.is_none()
         && let Ok(encryption) = Client::of_data(data).get("/v1/encryption").await

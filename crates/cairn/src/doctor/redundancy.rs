@@ -5,7 +5,7 @@ use cairn_console::WeakPoints;
 use cairn_disk::Environment;
 
 use super::checks;
-use super::finding::Level;
+use super::finding::{Finding, Level};
 use crate::foundation::Foundation;
 
 pub fn weak_points(environment: &Environment, foundation: &Foundation) -> WeakPoints {
@@ -30,6 +30,18 @@ pub fn weak_points(environment: &Environment, foundation: &Foundation) -> WeakPo
             })
         }
     }
+}
+
+/// Whether erasure-coded data survives the loss of a zone and one more disk.
+pub(super) fn erasure_coding(coding: &cairn_admin_api::ErasureCoding) -> Finding {
+    let found = cairn_admin_client::commands::storage_class::protection(coding);
+    if coding.shared_disk_bytes == 0 {
+        return Finding::good("erasureCoding", found);
+    }
+    let remedy = "Give each zone three volume servers with free space, and Cairn spreads the shards. Or replicate the class with \
+                  `cairn admin storage-class set`.";
+    let report = if coding.unaccepted_bytes > 0 { Finding::problem } else { Finding::warning };
+    report("erasureCoding", found, "While a zone is lost, one more failed disk loses data.", remedy)
 }
 
 async fn standbys((number, settings): (usize, PostgresSettings)) -> Option<String> {

@@ -13,6 +13,8 @@ use cairn_s3::S3Service;
 use cairn_s3::observe::BucketCounts;
 use cairn_store::StoreStatus;
 use cairn_store::jobs::{Counter, Counts, JobState, JobStatus, collector, compact, deletion, lifecycle, scrub};
+use cairn_store::storage_classes::ClassUsage;
+use cairn_types::records::StorageClass;
 use cairn_types::records::UsageRecord;
 use cairn_types::{BucketName, TenantId, ZoneIndex};
 use futures::StreamExt as _;
@@ -66,6 +68,7 @@ pub async fn collect(
             }
             repair(&mut text, &status.repair);
             jobs(&mut text, open);
+            storage_classes(&mut text, open, status.erasure_coding.unwrap_or_default());
             data_path(&mut text, open, &stores);
         }
     }
@@ -331,6 +334,22 @@ fn repair(text: &mut Exposition, repair: &api::Repair) {
     text.single(&DAMAGE_CLEARED, repair.damage_cleared);
 }
 
+fn storage_classes(text: &mut Exposition, open: &Database, coding: api::ErasureCoding) {
+    let reports: Vec<_> = open.databases().filter_map(|database| database.store.recent_class_report().1).collect();
+    let mut samples = text.family(&CLASS_BYTES);
+    for (index, class) in StorageClass::ALL.into_iter().enumerate().filter(|_| !reports.is_empty()) {
+        let mut sum = |kind, bytes: fn(&ClassUsage) -> u64| {
+            samples.sample(&[class.name(), kind], reports.iter().map(|report| bytes(&report.usage[index])).sum::<u64>());
+        };
+        sum("logical", |usage| usage.logical_bytes);
+        sum("physical", |usage| usage.physical_bytes);
+        sum("erasure_coded", |usage| usage.erasure_coded_bytes);
+        sum("waiting", |usage| usage.waiting_bytes);
+        sum("shared_disks", |usage| usage.shared_disk_bytes);
+    }
+    text.single(&SHARED_DISKS, coding.unaccepted_bytes);
+}
+
 fn jobs(text: &mut Exposition, open: &Database) {
     let mut jobs: Vec<JobStatus> = open.databases().flat_map(|database| database.store.jobs().statuses()).collect();
     jobs.sort_by(|first, second| first.name.cmp(&second.name));
@@ -374,6 +393,8 @@ fn jobs(text: &mut Exposition, open: &Database) {
     text.single(&LIFECYCLE_BYTES, counts[lifecycle::DELETED_BYTES]);
     text.single(&LIFECYCLE_FAILURES, counts[lifecycle::FAILURES]);
     text.single(&DRAIN_BYTES, counts[cairn_store::jobs::quarantine::BYTES_DRAINED]);
+    text.single(&CONVERSION_BYTES, counts[cairn_store::jobs::conversion::BYTES_CONVERTED]);
+    text.single(&CONVERSION_FAILURES, counts[cairn_store::jobs::conversion::CONVERSIONS_FAILED]);
     text.single(&SCRUB_BYTES, counts[scrub::BYTES_SCRUBBED]);
     text.single(&SCRUB_PERIOD, highest(scrub::SCRUB_PERIOD_SECONDS));
     text.single(&SCRUB_ESTIMATE, highest(scrub::SCRUB_ESTIMATE_SECONDS));

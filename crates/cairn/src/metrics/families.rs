@@ -110,6 +110,12 @@ families! {
     DAMAGE_FOUND = "cairn_damage_found_total" Counter [] "Corrupt copies detected, each counted once.";
     DAMAGE_WAITING = "cairn_damage_waiting" Gauge [] "Corrupt copies waiting for repair.";
     DAMAGE_CLEARED = "cairn_damage_cleared_total" Counter [] "Corrupt copies removed from the catalog's records.";
+    CLASS_BYTES = "cairn_storage_class_bytes" Gauge ["class", "kind"]
+        "Bytes of a storage class at the last scan, by kind: logical, physical, erasure_coded, waiting (for conversion) or shared_disks.";
+    SHARED_DISKS = "cairn_unaccepted_shared_disk_bytes" Gauge []
+        "Erasure-coded data with two shards of a chunk on one disk, in classes that do not accept that.";
+    CONVERSION_BYTES = "cairn_conversion_bytes_total" Counter [] "Data that this gateway has converted, or spread over more disks.";
+    CONVERSION_FAILURES = "cairn_conversion_failures_total" Counter [] "Conversions that failed. The next scan queues them again.";
     GARBAGE_DELETED = "cairn_garbage_deleted_total" Counter []
         "Copies of deleted or overwritten data that garbage collection has removed.";
     GARBAGE_OVERDUE = "cairn_garbage_overdue_seconds" Gauge []

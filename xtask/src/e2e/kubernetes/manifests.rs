@@ -62,6 +62,7 @@ const EXPECTED: &[(&str, &str, &str, &str)] = &[
 const REFUSED: &[(&str, &str)] = &[
     ("image.repository=", "image.repository"),
     ("replicas=3", "replicas"),
+    ("gateway.erasureCoding.classes={GLACIER}", "acceptSharedDisks"),
     ("clusters.masterKeySecret=", "clusters.masterKeySecret"),
     ("clusters.zones[3].name=bern", "three zones"),
     ("clusters.zones[1].name=geneva", "appears twice"),

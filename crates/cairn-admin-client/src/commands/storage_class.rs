@@ -1,0 +1,94 @@
+//! `cairn admin storage-class`.
+
+use cairn_admin_api::{ClassLayout, ErasureCoding, SetStorageClass, StorageClass, StorageClassChange};
+use clap::Subcommand;
+
+use crate::output::Output;
+use crate::render::{bytes, number, row, span, table_of};
+use crate::{Client, ClientResult, encode};
+
+/// The subcommands of `cairn admin storage-class`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum StorageClassCommand {
+    /// List the classes with their layouts, their logical and physical bytes, and what waits for conversion
+    List,
+    /// Set the layout of a class; existing objects are converted in the background
+    Set {
+        /// The class, such as GLACIER or STANDARD
+        class: String,
+        /// erasure-coded (1.8 bytes per byte) or replicated (3 bytes per byte)
+        #[arg(long, value_parser = layout)]
+        layout: ClassLayout,
+        /// Allow erasure coding with fewer than three disks in a zone; a zone plus one more disk then loses the data
+        #[arg(long)]
+        accept_shared_disks: bool,
+    },
+}
+
+fn layout(text: &str) -> Result<ClassLayout, &'static str> {
+    match text.trim().to_ascii_lowercase().replace(['_', ' '], "-").as_str() {
+        "erasure-coded" => Ok(ClassLayout::ErasureCoded),
+        "replicated" => Ok(ClassLayout::Replicated),
+        _ => Err("write erasure-coded or replicated"),
+    }
+}
+
+fn layout_name(layout: ClassLayout) -> &'static str {
+    if layout == ClassLayout::ErasureCoded { "erasure-coded" } else { "replicated" }
+}
+
+/// Runs the command.
+pub async fn run(client: &Client, output: Output, command: StorageClassCommand) -> ClientResult<()> {
+    let StorageClassCommand::Set { class, layout, accept_shared_disks } = command else {
+        return output.list(client.list("/v1/storage-classes").await?, classes);
+    };
+    let path = format!("/v1/storage-classes/{}", encode(&class));
+    let result: StorageClassChange = client.post(&path, &SetStorageClass { layout, accept_shared_disks }).await?;
+    output.result(&result, || {
+        let (name, layout) = (&result.name, layout_name(layout));
+        if !result.changed {
+            return format!("{name} was already {layout}.\n");
+        }
+        let warning = match result.zones_with_too_few_disks.join(", ") {
+            zones if zones.is_empty() => zones,
+            zones => format!("Shards share a disk in {zones}. The loss of a zone and one more disk loses this data.\n"),
+        };
+        format!("{name} is now {layout}. `cairn admin storage-class list` shows the progress of the conversion.\n{warning}")
+    })
+}
+
+/// A row for each class, and the age of the figures.
+pub fn classes(items: &[StorageClass]) -> String {
+    let header = ["CLASS", "LAYOUT", "VERSIONS", "LOGICAL", "PHYSICAL", "WAITING", "ON SHARED DISKS"];
+    let table = table_of(items, "", header, |class| {
+        let figures = class.usage.map(|usage| {
+            let sizes = [usage.logical_bytes, usage.physical_bytes, usage.waiting_bytes, usage.shared_disk_bytes].map(bytes);
+            [&[number(usage.versions)][..], &sizes].concat()
+        });
+        [row([&class.name, layout_name(class.layout)]), figures.unwrap_or_else(|| row(["-"; 5]))].concat()
+    });
+    let remark = match items.first().and_then(|class| class.usage) {
+        None => "Cairn counts the bytes of each class once a layout has been set. No count has finished yet.".to_owned(),
+        Some(usage) if !usage.current => "These figures are older than the layouts. A new count is running.".to_owned(),
+        Some(usage) if usage.age_seconds < 60 => "Counted within the last minute.".to_owned(),
+        Some(usage) => format!("Counted {} ago.", span(usage.age_seconds)),
+    };
+    format!("{table}\n{remark}\n")
+}
+
+/// Describes the protection that erasure-coded data has.
+pub fn protection(coding: &ErasureCoding) -> String {
+    let (all, shared) = (bytes(coding.bytes), bytes(coding.shared_disk_bytes));
+    let protection = if coding.shared_disk_bytes == 0 {
+        format!("{all} are erasure-coded, with each shard of a chunk on its own disk.")
+    } else {
+        format!(
+            "{all} are erasure-coded. {shared} have shards that share a disk, and do not survive the loss of a zone and that disk."
+        )
+    };
+    if coding.waiting_bytes == 0 {
+        protection
+    } else {
+        format!("{protection} {} wait for conversion.", bytes(coding.waiting_bytes))
+    }
+}

@@ -1,0 +1,98 @@
+//! Lists the storage classes and sets their layouts.
+
+use cairn_admin_api::FailureCode::NotFound;
+use cairn_admin_api::{self as api, ClassLayout, List, SetStorageClass, StorageClassChange};
+use cairn_store::storage_classes::DISKS_NEEDED;
+use cairn_types::records::{Layout, StorageClass, StorageClassRecord};
+
+use crate::call::Call;
+use crate::error::{ApiError, ApiResult};
+use crate::parameters::{ClassPath, NoParameters};
+use crate::router::{Routes, operation};
+use crate::{Admin, Database};
+
+/// Adds the routes.
+pub fn routes(routes: Routes) -> Routes {
+    routes
+        .get(
+            "/v1/storage-classes",
+            operation("getStorageClasses", "List the storage classes with their layouts and usage. The list has one page."),
+            async |call: Call| list(call.admin.open()?).await,
+        )
+        .post(
+            "/v1/storage-classes/{name}",
+            operation("setStorageClass", "Set the layout of a storage class, and convert its objects.").fails(&[NotFound]),
+            "set the layout of a storage class",
+            async |call: Call<ClassPath, NoParameters, SetStorageClass>| set(&call.admin, &call.path.name, call.body).await,
+        )
+}
+
+async fn list(open: &Database) -> ApiResult<List<api::StorageClass>> {
+    let layouts = open.store.class_layouts().await?;
+    let reports = futures::future::try_join_all(open.databases().map(|database| database.store.class_report())).await?;
+    // A sum without one database would look complete.
+    let reports: Option<Vec<_>> = reports.into_iter().collect();
+    let view = |(index, class): (usize, StorageClass)| {
+        let usage = reports.as_ref().map(|reports| {
+            reports.iter().fold(api::ClassUsage { current: true, ..api::ClassUsage::default() }, |sum, (report, age)| {
+                let usage = report.usage[index];
+                api::ClassUsage {
+                    versions: sum.versions + usage.versions,
+                    logical_bytes: sum.logical_bytes + usage.logical_bytes,
+                    physical_bytes: sum.physical_bytes + usage.physical_bytes,
+                    erasure_coded_bytes: sum.erasure_coded_bytes + usage.erasure_coded_bytes,
+                    waiting_bytes: sum.waiting_bytes + usage.waiting_bytes,
+                    shared_disk_bytes: sum.shared_disk_bytes + usage.shared_disk_bytes,
+                    age_seconds: sum.age_seconds.max(age.as_secs()),
+                    current: sum.current && report.layouts == layouts,
+                }
+            })
+        });
+        let StorageClassRecord { layout, accepts_shared_disks } = layouts.get(class);
+        let layout = if layout == Layout::ErasureCoded { ClassLayout::ErasureCoded } else { ClassLayout::Replicated };
+        api::StorageClass { name: class.name().to_owned(), layout, accepts_shared_disks, usage }
+    };
+    Ok(List { items: StorageClass::ALL.into_iter().enumerate().map(view).collect(), next: None })
+}
+
+async fn set(admin: &Admin, name: &str, request: SetStorageClass) -> ApiResult<StorageClassChange> {
+    let (class, store) = (StorageClass::parse_typed(name).map_err(ApiError::not_found)?, &admin.open()?.store);
+    let is_coded = request.layout == ClassLayout::ErasureCoded;
+    if request.accept_shared_disks && !is_coded {
+        return Err(ApiError::invalid("shared disks concern only erasure coding. Omit --accept-shared-disks"));
+    }
+    let zones = admin.zone_locations.iter().zip(store.disk_counts());
+    let small: Vec<_> =
+        zones.filter(|(_, disks)| is_coded && *disks < DISKS_NEEDED).map(|((name, _), disks)| (name, disks)).collect();
+    if !small.is_empty() && !request.accept_shared_disks {
+        let counts: Vec<String> = small.iter().map(|(name, disks)| format!("{name} has {disks}")).collect();
+        return Err(ApiError::invalid(format!(
+            "erasure coding needs {DISKS_NEEDED} independent disks with free space in each zone, but {}. Shards would share a \
+             disk, so the loss of a zone and one more disk would lose the data. Three copies survive that. Each SeaweedFS volume \
+             server counts as a disk. Add some, or repeat with --accept-shared-disks. Nothing was changed",
+            counts.join(", ")
+        )));
+    }
+    let layout = if is_coded { Layout::ErasureCoded } else { Layout::ThreeCopies };
+    let record = StorageClassRecord { layout, accepts_shared_disks: request.accept_shared_disks };
+    let changed = store.class_layouts().await?.get(class) != record;
+    store.set_class_layout(class, record).await?;
+    let zones_with_too_few_disks = small.into_iter().map(|(name, _)| name.to_string()).collect();
+    Ok(StorageClassChange { name: class.name().to_owned(), changed, zones_with_too_few_disks })
+}
+
+/// The sums over all databases, if any data is erasure-coded or waits for conversion. Does no I/O.
+pub fn erasure_coding(open: &Database) -> Option<api::ErasureCoding> {
+    let mut sum = api::ErasureCoding::default();
+    for (layouts, report) in open.databases().map(|database| database.store.recent_class_report()) {
+        for (class, usage) in StorageClass::ALL.into_iter().zip(report.into_iter().flat_map(|report| report.usage)) {
+            sum.bytes += usage.erasure_coded_bytes;
+            sum.shared_disk_bytes += usage.shared_disk_bytes;
+            let record = layouts.get(class);
+            let is_unaccepted = record.layout == Layout::ErasureCoded && !record.accepts_shared_disks;
+            sum.unaccepted_bytes += if is_unaccepted { usage.shared_disk_bytes } else { 0 };
+            sum.waiting_bytes += usage.waiting_bytes;
+        }
+    }
+    (sum != api::ErasureCoding::default()).then_some(sum)
+}
