@@ -34,17 +34,33 @@ def crc32c(data: bytes) -> int:
     return value ^ 0xFFFFFFFF
 
 
-def seal(connection: http.client.HTTPConnection, server: VolumeServer, collection: str, volume: int) -> bytes:
+def seal(
+    connection: http.client.HTTPConnection,
+    server: VolumeServer,
+    collection: str,
+    volume: int,
+) -> bytes:
     """Writes a volume's first seal, and returns its entry."""
     nonce = secrets.token_bytes(16)
-    data = b"CRNS\1\0\0\0" + bytes.fromhex(collection.split("-")[1]) + struct.pack(">QQI", 1, 1, volume) + nonce
+    data = (
+        b"CRNS\1\0\0\0"
+        + bytes.fromhex(collection.split("-")[1])
+        + struct.pack(">QQI", 1, 1, volume)
+        + nonce
+    )
     connection.request(
-        "PUT", f"/{volume},0500000006", data + struct.pack(">I", crc32c(data)), {"Content-Type": "application/x-cairn"}
+        "PUT",
+        f"/{volume},0500000006",
+        data + struct.pack(">I", crc32c(data)),
+        {"Content-Type": "application/x-cairn"},
     )
     response = connection.getresponse()
     assert response.status == 201 and response.read(), response.read()
     first = {"key": 5, "cookie": 6, "number": 1, "nonce": list(nonce)}
-    mark = {"revision": 0, "bytes": (server.directory / f"{collection}_{volume}.dat").stat().st_size}
+    mark = {
+        "revision": 0,
+        "bytes": (server.directory / f"{collection}_{volume}.dat").stat().st_size,
+    }
     known = {
         "birth": first,
         "seal": first,
@@ -60,26 +76,48 @@ def seal(connection: http.client.HTTPConnection, server: VolumeServer, collectio
 class Benchmark(Store):
     def record(self, entries: dict[int, bytes]) -> None:
         """Adds entries to the first zone's cluster record, as its next revision."""
-        row = bytes.fromhex(self.sql(f"SELECT encode(value, 'hex') FROM notes WHERE key = '\\x{NOTE.hex()}'"))
-        revision, head = int.from_bytes(row[:8]) + 1, json.loads(row[8:].splitlines()[0])
+        row = bytes.fromhex(
+            self.sql(
+                f"SELECT encode(value, 'hex') FROM notes WHERE key = '\\x{NOTE.hex()}'"
+            )
+        )
+        revision, head = (
+            int.from_bytes(row[:8]) + 1,
+            json.loads(row[8:].splitlines()[0]),
+        )
         rows = []
         for volume, entry in entries.items():
             key = struct.pack(">QI", revision, volume)
-            head["entries_hash"] = (head["entries_hash"] + int.from_bytes(hashlib.sha256(key + entry).digest()[:8])) % 2**64
+            head["entries_hash"] = (
+                head["entries_hash"]
+                + int.from_bytes(hashlib.sha256(key + entry).digest()[:8])
+            ) % 2**64
             rows.append(f"('\\x{NOTE.hex()}0000{key.hex()}', '\\x{entry.hex()}')")
         text = json.dumps(head).encode()
         note = revision.to_bytes(8) + text + b"\n%08x\n" % crc32c(text)
         self.sql(f"INSERT INTO note_entries VALUES {','.join(rows)}")
-        self.sql(f"UPDATE notes SET value = '\\x{note.hex()}' WHERE key = '\\x{NOTE.hex()}'")
+        self.sql(
+            f"UPDATE notes SET value = '\\x{note.hex()}' WHERE key = '\\x{NOTE.hex()}'"
+        )
 
     def cpu_milliseconds(self) -> float:
         tasks = Path(f"/proc/{self.gateways[0].process.pid}/task").iterdir()
-        return sum(int((task / "schedstat").read_text().split()[0]) for task in tasks) / 1e6
+        return (
+            sum(int((task / "schedstat").read_text().split()[0]) for task in tasks)
+            / 1e6
+        )
 
     def catalog_bytes(self) -> dict[str, int]:
         """The bytes so far of each open connection to PostgreSQL."""
-        lines = self.output(f"ss -HtiO dport = :{self.database.split('port=')[1].split()[0]}").splitlines()
-        return {line.split()[3]: sum(map(int, re.findall(r"bytes_(?:sent|received):(\d+)", line))) for line in lines}
+        lines = self.output(
+            f"ss -HtiO dport = :{self.database.split('port=')[1].split()[0]}"
+        ).splitlines()
+        return {
+            line.split()[3]: sum(
+                map(int, re.findall(r"bytes_(?:sent|received):(\d+)", line))
+            )
+            for line in lines
+        }
 
     def idle_work(self) -> list[float]:
         """The gateway's CPU time and catalog traffic per second. Connections come and go, so they are sampled."""
@@ -88,12 +126,17 @@ class Benchmark(Store):
         for _ in range(IDLE_SECONDS):
             time.sleep(1)
             after |= self.catalog_bytes()
-        return [(self.cpu_milliseconds() - cpu) / IDLE_SECONDS, (sum(after.values()) - sum(before.values())) / IDLE_SECONDS]
+        return [
+            (self.cpu_milliseconds() - cpu) / IDLE_SECONDS,
+            (sum(after.values()) - sum(before.values())) / IDLE_SECONDS,
+        ]
 
     def put_latencies(self, size: int) -> list[float]:
         body, times, end = secrets.token_bytes(size), [], time.monotonic() + 15
         while (started := time.monotonic()) < end:
-            self.gateways[0].s3.put_object(Bucket=BUCKET, Key=f"{size}-{len(times)}", Body=body)
+            self.gateways[0].s3.put_object(
+                Bucket=BUCKET, Key=f"{size}-{len(times)}", Body=body
+            )
             times.append((time.monotonic() - started) * 1000)
         return [statistics.median(times), statistics.quantiles(times, n=100)[-1]]
 
@@ -104,10 +147,17 @@ class Benchmark(Store):
         gateway.stop()
         for done in range(0, max(COUNTS), VOLUMES_PER_SERVER):
             share = count * min(VOLUMES_PER_SERVER, max(COUNTS) - done) // max(COUNTS)
-            servers.append(server := VolumeServer(self.clusters[0], f"{self.name}-{done}", 3 * share))
+            servers.append(
+                server := VolumeServer(
+                    self.clusters[0], f"{self.name}-{done}", 3 * share
+                )
+            )
             self.grow(server, collection, share)
             connection = http.client.HTTPConnection(server.address)
-            entries |= {volume: seal(connection, server, collection, volume) for volume in server.volumes()}
+            entries |= {
+                volume: seal(connection, server, collection, volume)
+                for volume in server.volumes()
+            }
         self.record(entries)
         time.sleep(6)
         started = time.monotonic()
@@ -117,9 +167,19 @@ class Benchmark(Store):
         time.sleep(40)
         eventually("the zone is healthy", lambda: not self.zone().get("notices"))
         idle = self.idle_work()
-        memory = int(Path(f"/proc/{gateway.process.pid}/status").read_text().split("VmRSS:")[1].split()[0]) / 1024
+        memory = (
+            int(
+                Path(f"/proc/{gateway.process.pid}/status")
+                .read_text()
+                .split("VmRSS:")[1]
+                .split()[0]
+            )
+            / 1024
+        )
         figures = [*idle, *self.put_latencies(256 << 10), startup, memory]
-        self.assertEqual((len(entries) >= count, self.zone().get("notices")), (True, None))
+        self.assertEqual(
+            (len(entries) >= count, self.zone().get("notices")), (True, None)
+        )
         gateway.stop()
         for process in [*servers, *self.clusters]:
             process.process.kill()
@@ -137,4 +197,7 @@ class Benchmark(Store):
         ]
         print(f"\n| | {COUNTS[0]:,} volumes | {COUNTS[1]:,} volumes | Ratio |")
         for name, one, other in zip(names, small, large, strict=True):
-            print(f"| {name} | {one:,.1f} | {other:,.1f} | {other / one:.2f} |", flush=True)
+            print(
+                f"| {name} | {one:,.1f} | {other:,.1f} | {other / one:.2f} |",
+                flush=True,
+            )

@@ -16,7 +16,7 @@ class VolumeServer:
     def __init__(self, cluster: Cluster, name: str, slots: int = 32) -> None:
         machine, self.directory = cluster.machine, cluster.machine.directory / name
         port, grpc = machine.ports.pop(), machine.ports.pop()
-        self.address = f"127.0.0.1:{port}"
+        self.address, self.grpc = f"127.0.0.1:{port}", f"127.0.0.1:{port}.{grpc}"
         self.directory.mkdir()
         options = [
             f"-port={port}",
@@ -25,17 +25,33 @@ class VolumeServer:
             f"-dir={self.directory}",
             f"-max={slots}",
         ]
-        command = [os.environ["CAIRN_TEST_WEED"], "-logtostderr", "volume", "-ip=127.0.0.1", "-preStopSeconds=0", *options]
+        command = [
+            os.environ["CAIRN_TEST_WEED"],
+            "-logtostderr",
+            "volume",
+            "-ip=127.0.0.1",
+            "-preStopSeconds=0",
+            *options,
+        ]
         self.process = machine.spawn(name, command)
         machine.addCleanup(self.process.kill)
-        eventually("the master knows the server", lambda: cluster.is_up() and self.address in str(master(cluster, "/dir/status")))
+        eventually(
+            "the master knows the server",
+            lambda: (
+                cluster.is_up() and self.address in str(master(cluster, "/dir/status"))
+            ),
+        )
 
     def volumes(self) -> list[int]:
-        return sorted(int(path.stem.rsplit("_", 1)[1]) for path in self.directory.glob("*.dat"))
+        return sorted(
+            int(path.stem.rsplit("_", 1)[1]) for path in self.directory.glob("*.dat")
+        )
 
 
 def master(cluster: Cluster, path: str) -> Any:
-    with urllib.request.urlopen(f"http://127.0.0.1:{cluster.ports[0]}{path}", timeout=600) as response:
+    with urllib.request.urlopen(
+        f"http://127.0.0.1:{cluster.ports[0]}{path}", timeout=600
+    ) as response:
         return json.load(response)
 
 
@@ -43,14 +59,21 @@ class Store(Machine):
     """A catalog, three clusters, and a gateway in each of the first zones."""
 
     def start_store(self, name: str = "store") -> None:
-        self.name, self.database = name, Postgres(self, f"{name}-postgres").create("cairn")
+        self.name, self.database = (
+            name,
+            Postgres(self, f"{name}-postgres").create("cairn"),
+        )
         self.clusters = [Cluster(self, f"{name}-{zone}") for zone in ZONES]
 
     def start_gateways(self, count: int = 1, **variables: str) -> list[Gateway]:
         self.gateways = []
         for zone in ZONES[:count]:
             self.environment |= variables | {"CAIRN_OWN_ZONE": zone}
-            self.gateways.append(Gateway.on(self, f"{self.name}-gateway-{zone}", self.database, self.clusters))
+            self.gateways.append(
+                Gateway.on(
+                    self, f"{self.name}-gateway-{zone}", self.database, self.clusters
+                )
+            )
             self.gateways[-1].wait_for("serving")
         if not self.gateways[0].s3.list_buckets()["Buckets"]:
             self.gateways[0].s3.create_bucket(Bucket=BUCKET)
@@ -61,8 +84,12 @@ class Store(Machine):
             list(pool.map(self.gateways[0].put, keys))
 
     def sql(self, query: str) -> str:
-        Path(self.directory / "query.sql").write_text(f"SET search_path = cairn, public;\n{query}")
-        return self.output(f"psql '{self.database}' -qAt -v ON_ERROR_STOP=1 -f query.sql").strip()
+        Path(self.directory / "query.sql").write_text(
+            f"SET search_path = cairn, public;\n{query}"
+        )
+        return self.output(
+            f"psql '{self.database}' -qAt -v ON_ERROR_STOP=1 -f query.sql"
+        ).strip()
 
     def zone(self, index: int = 0) -> Any:
         return self.gateways[0].admin("zone status")["zones"][index]

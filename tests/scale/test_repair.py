@@ -8,13 +8,18 @@ from stores import Store, VolumeServer
 
 
 class Repair(Store):
-    def with_data_on_a_second_server(self, gateways: int = 1) -> tuple[VolumeServer, list[str]]:
+    def with_data_on_a_second_server(
+        self, gateways: int = 1
+    ) -> tuple[VolumeServer, list[str]]:
         self.start_store()
         server = VolumeServer(self.clusters[0], "second")
         self.start_gateways(gateways)
         self.grow(server, self.collection(), 3)
         keys: list[str] = []
-        while sum(path.stat().st_size for path in server.directory.glob("*.dat")) < 4 << 20:
+        while (
+            sum(path.stat().st_size for path in server.directory.glob("*.dat"))
+            < 4 << 20
+        ):
             keys += [f"key-{len(keys) + number}" for number in range(100)]
             self.fill(keys[-100:])
         return server, keys
@@ -29,10 +34,20 @@ class Repair(Store):
             (f"gland 127.0.0.1:{self.clusters[1].ports[2]}", "Add a server first"),
         ]:
             result = gateway.run(f"zone drain {command}")
-            self.assertEqual((result.returncode, message in result.stderr), (1, True), result.stderr)
+            self.assertEqual(
+                (result.returncode, message in result.stderr), (1, True), result.stderr
+            )
         for option in ["", "--cancel", "", ""]:
-            self.assertEqual(gateway.run(f"zone drain geneva http://{server.address}/ {option}").returncode, 0)
-        self.assertIn(f"geneva: {server.address} is being drained", gateway.run("zone status").stdout)
+            self.assertEqual(
+                gateway.run(
+                    f"zone drain geneva http://{server.address}/ {option}"
+                ).returncode,
+                0,
+            )
+        self.assertIn(
+            f"geneva: {server.address} is being drained",
+            gateway.run("zone status").stdout,
+        )
 
         def is_done() -> bool:
             keys.append(f"key-{len(keys)}")
@@ -40,7 +55,9 @@ class Repair(Store):
             return bool(self.zone()["drains"][0]["done"])
 
         eventually("the server is drained", is_done, 360)
-        self.assertIn("is drained and can be turned off", gateway.run("zone status").stdout)
+        self.assertIn(
+            "is drained and can be turned off", gateway.run("zone status").stdout
+        )
         server.process.kill()
         shutil.rmtree(server.directory)
         time.sleep(12)
@@ -52,14 +69,25 @@ class Repair(Store):
         self.gateways[0].stop()
         gateway = self.start_gateways()[0]
         eventually(
-            "the blobs are indexed", lambda: int(self.sql("SELECT count(*) FROM note_entries WHERE key LIKE 'volumes-1%'"))
+            "the blobs are indexed",
+            lambda: int(
+                self.sql(
+                    "SELECT count(*) FROM note_entries WHERE key LIKE 'volumes-1%'"
+                )
+            ),
         )
         volumes = server.volumes()
         server.process.kill()
-        eventually("volumes are missing", lambda: "on no reachable server" in str(self.zone().get("notices")))
+        eventually(
+            "volumes are missing",
+            lambda: "on no reachable server" in str(self.zone().get("notices")),
+        )
         for volume in volumes:
             gateway.run(f"zone give-up-volume geneva {volume}")
-        eventually("copies were made", lambda: gateway.admin("zone status")["repair"]["copiesMade"] > 0)
+        eventually(
+            "copies were made",
+            lambda: gateway.admin("zone status")["repair"]["copiesMade"] > 0,
+        )
         self.assertEqual(gateway.run("zone wait --timeout 60s").returncode, 0)
         gateway.assert_intact(*keys)
 
@@ -69,18 +97,32 @@ class Repair(Store):
         keys = [f"key-{number}" for number in range(1500)]
         self.fill(keys)
         self.assertEqual(gateways[0].run("zone wait --timeout 60s").returncode, 0)
-        before = [gateway.admin("zone status")["repair"]["copiesMade"] for gateway in gateways]
+        before = [
+            gateway.admin("zone status")["repair"]["copiesMade"] for gateway in gateways
+        ]
         lost: Cluster = self.clusters[2]
         lost.stop()
         shutil.rmtree(lost.volumes)
         lost.volumes.mkdir()
         lost.start()
-        eventually("the zone is replaced", lambda: gateways[0].run("zone replace lucerne --confirm").returncode == 0)
+        eventually(
+            "the zone is replaced",
+            lambda: gateways[0].run("zone replace lucerne --confirm").returncode == 0,
+        )
         started = time.monotonic()
-        eventually("the time left is shown", lambda: " left, about 1 minute" in gateways[0].run("zone status").stdout)
+        eventually(
+            "the time left is shown",
+            lambda: " left, about 1 minute" in gateways[0].run("zone status").stdout,
+        )
         self.assertEqual(gateways[0].run("zone wait --timeout 150s").returncode, 0)
-        made = [gateway.admin("zone status")["repair"]["copiesMade"] - old for gateway, old in zip(gateways, before, strict=True)]
-        print(f"copies by gateway: {made}, in {time.monotonic() - started:.0f} s", flush=True)
+        made = [
+            gateway.admin("zone status")["repair"]["copiesMade"] - old
+            for gateway, old in zip(gateways, before, strict=True)
+        ]
+        print(
+            f"copies by gateway: {made}, in {time.monotonic() - started:.0f} s",
+            flush=True,
+        )
         self.assertEqual(sum(made), len(keys))
         self.assertGreater(min(made), len(keys) / 5)
         gateways[0].assert_intact(*keys[::50])

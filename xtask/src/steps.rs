@@ -170,6 +170,15 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "erasure-benchmark",
+        what: "prints the rate of erasure-coded reads beside MinIO's, and of conversion beside PUTs",
+        when: When::Long,
+        needs: e2e::own_servers::IMPORT_TOOLS,
+        load: Load::Exclusive,
+        run: e2e::own_servers::erasure_benchmark,
+        ..SUITE
+    },
+    Step {
         name: "volume-benchmark",
         what: "prints a gateway's idle work and PUT latency with 20,000 SeaweedFS volumes beside those with 200",
         when: When::Long,
@@ -333,6 +342,15 @@ pub const STEPS: &[Step] = &[
         load: Load::Light,
         minutes_max: 15,
         run: |context| trials::run(context, "drills"),
+        ..SUITE
+    },
+    Step {
+        name: "erasure-coding",
+        what: "objects are converted, and survive a zone and a corrupt shard; --long adds 1 GiB, SeaweedFS and a catalog restore",
+        needs: e2e::own_servers::TOOLS,
+        load: Load::Light,
+        minutes_max: 30,
+        run: e2e::own_servers::erasure_coding,
         ..SUITE
     },
     Step {

@@ -49,6 +49,17 @@ pub fn volume_benchmark(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, "tests/scale", "benchmark.py", &[])
 }
 
+/// Converts objects to erasure coding, and loses zones and disks.
+pub fn erasure_coding(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    run(context, "tests/scale", "erasure_coding.py", &[])
+}
+
+/// Measures erasure-coded reads beside MinIO's, and conversion beside PUTs.
+pub fn erasure_benchmark(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    context.run(&mut context.workspace.cargo(&["build", "--locked", "--release", "--package", "cairn-load"]))?;
+    run(context, "tests/scale", "erasure_benchmark.py", &[])
+}
+
 fn directory(context: &Context<'_>) -> PathBuf {
     context.workspace.target().join("e2e").join(context.name)
 }
@@ -71,6 +82,8 @@ fn run(context: &mut Context<'_>, tests: &str, pattern: &str, on_path: &[&Tool])
         .env("CAIRN_TEST_BINARY", context.cairn())
         .env("CAIRN_TEST_PORTS", ports.join(" "))
         .env("CAIRN_TEST_WEED", SEAWEEDFS.program(&tools))
+        .env("CAIRN_TEST_LOAD", workspace.target().join("release/cairn-load"))
+        .env("CAIRN_TEST_MINIO", MINIO.program(&tools))
         .env("CAIRN_TEST_DELTA_PYTHON", DATA_LAKE.program(&tools))
         .env("CAIRN_TEST_POSTGRES_PROGRAMS", POSTGRESQL.program(&tools).with_file_name(""))
         .envs(context.long.then_some(("CAIRN_LONG", "1")));

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use super::grpc::{CallError, GrpcClient};
 use super::settings::{Cluster, Settings};
 use super::wire::{
-    AssignRequest, Call, CollectionDeleteRequest, DataNodeInfo, Location, LookupVolumeRequest, VolumeInformation,
-    VolumeListRequest, VolumeListResponse,
+    AssignRequest, Call, CollectionDeleteRequest, DataNodeInfo, Location, LookupVolumeRequest, VolumeGrowRequest,
+    VolumeInformation, VolumeListRequest, VolumeListResponse,
 };
 
 /// The gRPC status `UNAVAILABLE`. A new leader returns it until it has loaded its topology.
@@ -228,16 +228,29 @@ impl Masters {
             result = self.call_assign(bytes, node) => result,
             true = found_full => Err(full()),
         };
-        match result {
+        match (result, node) {
+            // A master grows no volume by itself while other servers have writable ones.
+            (Err(AssignError::Later(message)), Some(node)) if message.contains("No writable volumes") => {
+                self.grow(node).await.map_err(|error| refused(error.to_string()))?;
+                self.call_assign(bytes, Some(node)).await
+            }
             // The master mentions the lack of slots only while no other growth request is pending.
-            Err(AssignError::Later(message))
+            (Err(AssignError::Later(message)), None)
                 if message.contains("No writable volumes")
                     && self.list().await.is_ok_and(|listing| listing.is_out_of_slots()) =>
             {
                 Err(full())
             }
-            result => result,
+            (result, _) => result,
         }
+    }
+
+    async fn grow(&self, node: &Node) -> Result<(), CallError> {
+        let (Node { data_center, rack, id: data_node, .. }, AssignRequest { replication, collection, disk_type, .. }) =
+            (node.clone(), self.assign.clone());
+        let request =
+            VolumeGrowRequest { writable_volume_count: 1, replication, collection, data_center, rack, data_node, disk_type };
+        self.call(&request, self.assign_timeout).await.map(drop)
     }
 
     fn assign_request(&self, bytes: u64) -> AssignRequest {
@@ -252,7 +265,6 @@ impl Masters {
     async fn call_assign(&self, bytes: u64, node: Option<&Node>) -> Result<(u32, Vec<Server>), AssignError> {
         let mut request = self.assign_request(bytes);
         if let Some(Node { data_center, rack, id, .. }) = node.cloned() {
-            // The master grows a volume on a server only if it also knows the server's rack.
             request = AssignRequest { data_center, rack, data_node: id, writable_volume_count: 1, ..request };
         }
         let response = match self.call(&request, self.assign_timeout).await {

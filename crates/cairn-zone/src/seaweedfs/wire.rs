@@ -24,6 +24,7 @@ macro_rules! calls {
 
 calls! {
     AssignRequest => AssignResponse, "/master_pb.Seaweed/Assign";
+    VolumeGrowRequest => Empty, "/master_pb.Seaweed/VolumeGrow";
     LookupVolumeRequest => LookupVolumeResponse, "/master_pb.Seaweed/LookupVolume";
     VolumeListRequest => VolumeListResponse, "/master_pb.Seaweed/VolumeList";
     CollectionDeleteRequest => Empty, "/master_pb.Seaweed/CollectionDelete";
@@ -117,6 +118,25 @@ pub struct VolumeIdLocation {
 pub struct VolumeListRequest {
     #[prost(string, tag = "1")]
     pub collection: String,
+}
+
+/// Creates volumes on one server.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct VolumeGrowRequest {
+    #[prost(uint32, tag = "1")]
+    pub writable_volume_count: u32,
+    #[prost(string, tag = "2")]
+    pub replication: String,
+    #[prost(string, tag = "3")]
+    pub collection: String,
+    #[prost(string, tag = "5")]
+    pub data_center: String,
+    #[prost(string, tag = "6")]
+    pub rack: String,
+    #[prost(string, tag = "7")]
+    pub data_node: String,
+    #[prost(string, tag = "9")]
+    pub disk_type: String,
 }
 
 /// Deletes a collection's volumes on all online servers.

@@ -1,0 +1,120 @@
+"""Measures reads and conversion of erasure-coded objects in embedded mode, beside MinIO. It prints figures and asserts none."""
+
+import json
+import os
+import statistics
+import time
+from pathlib import Path
+
+from erasure_coding import Coded
+from servers import KEY, SECRET, eventually
+
+OBJECTS, BYTES, ROUNDS = 160, 10 << 20, 5
+
+
+class Benchmark(Coded):
+    def rate(self, address: str, operation: str) -> float:
+        options = f"--endpoint {address} --bucket objects --objects {OBJECTS} --bytes {BYTES} --connections 16"
+        started = time.monotonic()
+        result = self.output(
+            f"{os.environ['CAIRN_TEST_LOAD']} {options} {operation}",
+            AWS_ACCESS_KEY_ID=KEY,
+            AWS_SECRET_ACCESS_KEY=SECRET,
+        )
+        self.assertFalse(json.loads(result or "{}").get("errors"), result)
+        return OBJECTS * BYTES / (time.monotonic() - started) / (1 << 20)
+
+    def uncached(self, address: str, directory: str) -> float:
+        os.sync()
+        for path in Path(self.directory / directory).rglob("*"):
+            if path.is_file():
+                with path.open("rb") as file:
+                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        return self.rate(address, "get-each")
+
+    def start_minio(self) -> str:
+        """Nine directories with four parity shards, which is the same code."""
+        address = f"127.0.0.1:{self.ports.pop()}"
+        variables = {
+            "MINIO_UPDATE": "off",
+            "MINIO_BROWSER": "off",
+            "MINIO_CI_CD": "on",
+            "MINIO_STORAGE_CLASS_STANDARD": "EC:4",
+        }
+        command = [
+            os.environ["CAIRN_TEST_MINIO"],
+            "server",
+            "--address",
+            address,
+            "minio/{1...9}",
+        ]
+        self.spawn(
+            "minio",
+            command,
+            MINIO_ROOT_USER=KEY,
+            MINIO_ROOT_PASSWORD=SECRET,
+            **variables,
+        )
+        eventually(
+            "MinIO runs",
+            lambda: (
+                self.shell(f"curl -sf http://{address}/minio/health/cluster").returncode
+                == 0
+            ),
+        )
+        return address
+
+    def test_reads_and_conversion(self) -> None:
+        self.environment["CAIRN_CONVERSION_RATE"] = "64GiB"
+        gateway, minio = self.start_embedded(), self.start_minio()
+        cairn = gateway.s3.meta.endpoint_url.removeprefix("http://")
+        for address in (minio, cairn):
+            self.rate(address, "create-bucket")
+            os.sync()
+            put = self.rate(address, "put")
+        replicated = statistics.median(
+            self.uncached(cairn, "embedded") for _ in range(ROUNDS)
+        )
+
+        def converted() -> int:
+            return int(
+                next(
+                    job
+                    for job in gateway.admin("job list")["items"]
+                    if job["name"] == "conversion"
+                )["counts"].get("blobs_converted", 0)
+            )
+
+        gateway.run("job pause deletion")
+        gateway.run(
+            "storage-class set STANDARD --layout erasure-coded --accept-shared-disks"
+        )
+        eventually("the conversion has begun", converted)
+        first, started = converted(), time.monotonic()
+        eventually("all is converted", lambda: converted() == OBJECTS)
+        conversion = (
+            (OBJECTS - first) * BYTES / (time.monotonic() - started) / (1 << 20)
+        )
+        print(
+            f"PUT {put:.0f} MiB/s, conversion {conversion:.0f} MiB/s, ratio {conversion / put:.2f}",
+            flush=True,
+        )
+
+        for state in ("all zones", "a zone lost"):
+            rates = [
+                (self.uncached(cairn, "embedded"), self.uncached(minio, "minio"))
+                for _ in range(ROUNDS)
+            ]
+            own, peer = (
+                statistics.median(column) for column in zip(*rates, strict=True)
+            )
+            ratio = statistics.median(own / peer for own, peer in rates)
+            print(
+                f"GET with {state}: {own:.0f} MiB/s, healthy MinIO {peer:.0f}, ratio {ratio:.2f}; replicated {replicated:.0f}",
+                flush=True,
+            )
+            if state == "all zones":
+                self.output("mv embedded/geneva lost")
+                eventually(
+                    "the zone is offline", lambda: gateway.phases()[0] != "voting"
+                )

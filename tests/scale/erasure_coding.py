@@ -1,0 +1,420 @@
+"""Erasure coding on real directories, SeaweedFS and PostgreSQL: conversion, losses, repair, migration and a catalog restore."""
+
+import io
+import os
+import random
+import shutil
+import unittest
+from pathlib import Path
+
+from boto3.s3.transfer import TransferConfig
+
+from servers import BUCKET, ZONES, Gateway, Postgres, eventually
+from stores import Store, VolumeServer, master
+
+MIB = 1 << 20
+LONG = "CAIRN_LONG" in os.environ
+SIZE = 1024 * MIB if LONG else 48 * MIB
+FAST = {
+    "CAIRN_CONVERSION_RATE": "1GiB",
+    "CAIRN_REPAIR_RATE": "1GiB",
+    "CAIRN_LIFECYCLE_DAY": "1s",
+}
+
+
+def data(key, size):
+    return random.Random(key).randbytes(size)
+
+
+def occupied(*directories):
+    return sum(
+        path.stat().st_blocks * 512
+        for directory in directories
+        for path in Path(directory).rglob("*")
+        if path.is_file()
+    )
+
+
+class Coded(Store):
+    def upload(self, gateway, key, size, **arguments):
+        """The AWS tools upload more than 8 MiB in parts."""
+        self.objects[key] = (key, size)
+        gateway.s3.upload_fileobj(
+            io.BytesIO(data(key, size)), BUCKET, key, arguments, Config=TransferConfig()
+        )
+
+    def fill_with(self, gateway, total, **arguments):
+        self.objects = {}
+        for number in range(total // (24 * MIB)):
+            self.upload(gateway, f"parts-{number}", 18 * MIB + number, **arguments)
+            self.upload(gateway, f"whole-{number}", 6 * MIB - number, **arguments)
+        if total % (24 * MIB):
+            self.upload(gateway, "rest", total % (24 * MIB), **arguments)
+
+    def assert_readable(self, gateway):
+        for key, source in self.objects.items():
+            expected = data(*source)
+            self.assertTrue(
+                gateway.s3.get_object(Bucket=BUCKET, Key=key)["Body"].read()
+                == expected,
+                key,
+            )
+            start = len(expected) // 3
+            part = gateway.s3.get_object(
+                Bucket=BUCKET, Key=key, Range=f"bytes={start}-{start + 99}"
+            )["Body"].read()
+            self.assertEqual(part, expected[start : start + 100])
+
+    def assert_whole(self, gateway):
+        self.assertEqual(gateway.run("zone wait --timeout 170s").returncode, 0)
+        audit = gateway.admin("audit --settle-seconds 1")
+        self.assertEqual(
+            [
+                zone["absent"] + zone["damaged"] + zone["unread"]
+                for zone in audit["zones"]
+            ],
+            [0, 0, 0],
+            audit,
+        )
+        self.assert_readable(gateway)
+
+    def usage(self, gateway, name):
+        return next(
+            each["usage"] or {}
+            for each in gateway.admin("storage-class list")["items"]
+            if each["name"] == name
+        )
+
+    def wait_until_coded(self, gateway, name, size):
+        def is_done():
+            usage = self.usage(gateway, name)
+            return usage.get("current") and (
+                usage["erasureCodedBytes"],
+                usage["waitingBytes"],
+            ) == (size, 0)
+
+        eventually(f"{size} bytes of {name} are erasure-coded", is_done, 240)
+
+    def wait_for_deletion(self, gateway, limit):
+        def stored():
+            return sum(
+                zone["chunks"]["bytes"]
+                for zone in gateway.admin("zone status")["zones"]
+            )
+
+        eventually("the old copies are deleted", lambda: stored() <= limit, 180)
+        return stored()
+
+    def start_embedded(self):
+        self.environment = FAST | self.environment
+        gateway = Gateway(self, "embedded", "cairn serve --data embedded")
+        gateway.wait_for("voting")
+        return gateway
+
+    def start_with_three_servers(self):
+        self.start_store()
+        self.servers = [
+            [VolumeServer(cluster, f"{cluster.name}-{number}") for number in (2, 3)]
+            for cluster in self.clusters
+        ]
+        return self.start_gateways(**FAST)[0]
+
+
+class Embedded(Coded):
+    def test_a_zone_and_a_shard_are_lost_and_repaired(self):
+        gateway = self.start_embedded()
+        gateway.s3.create_bucket(Bucket=BUCKET)
+        self.fill_with(
+            gateway, SIZE, StorageClass="GLACIER", ServerSideEncryption="AES256"
+        )
+        for command, message in [
+            (
+                "GLACIER --layout erasure-coded",
+                "--accept-shared-disks. Nothing was changed",
+            ),
+            ("GLAZIER --layout replicated", "Use one of STANDARD"),
+            ("GLACIER --layout ec", "write erasure-coded or replicated"),
+        ]:
+            result = gateway.run(f"storage-class set {command}")
+            self.assertTrue(
+                result.returncode and message in result.stderr, result.stderr
+            )
+        result = gateway.run(
+            "storage-class set glacier --layout erasure-coded --accept-shared-disks"
+        )
+        self.assertIn(
+            "Shards share a disk in geneva, gland, lucerne",
+            result.stdout,
+            result.stderr,
+        )
+        eventually(
+            "all is converted",
+            lambda: self.usage(gateway, "GLACIER").get("erasureCodedBytes", 0) >= SIZE,
+            240,
+        )
+        stored = self.wait_for_deletion(gateway, 1.81 * SIZE)
+        zones = [self.directory / "embedded" / zone for zone in ZONES]
+        if LONG:
+            segments = [zone / "segments" for zone in zones]
+            eventually(
+                "the space is free", lambda: occupied(*segments) <= 1.9 * SIZE, 300
+            )
+            print(
+                f"embedded: {stored / SIZE:.3f} stored, {occupied(*segments) / SIZE:.3f} in segment files",
+                flush=True,
+            )
+        self.assertIn(
+            "do not survive the loss of a zone and that disk",
+            gateway.run("zone status").stdout,
+        )
+        self.assertRegex(gateway.run("usage").stdout, r"GLACIER +erasure-coded")
+        self.assertIn(
+            "WARNING  ",
+            self.shell("cairn doctor --data embedded | grep erasure-coded").stdout,
+        )
+
+        for lost in range(3 if LONG else 1):
+            gateway.stop()
+            shutil.rmtree(zones[lost])
+            zones[lost].mkdir()
+            segment = max(
+                (zones[(lost + 1) % 3] / "segments").iterdir(),
+                key=lambda path: path.stat().st_blocks,
+            )
+            with segment.open("r+b") as file:
+                file.seek(
+                    os.lseek(file.fileno(), segment.stat().st_size // 2, os.SEEK_DATA)
+                    + 100_000
+                )
+                file.write(b"corrupt")
+            gateway = self.start_embedded()
+            self.assert_readable(gateway)
+            self.assert_whole(gateway)
+            self.assertGreater(gateway.admin("zone status")["repair"]["damageFound"], 0)
+
+    def test_classes_follow_transitions_and_copies(self):
+        self.environment |= {
+            "CAIRN_ERASURE_CODED_CLASS": "deep_archive",
+            "CAIRN_ACCEPT_SHARED_DISKS": "true",
+        }
+        gateway, self.objects = self.start_embedded(), {}
+        s3 = gateway.s3
+        s3.create_bucket(Bucket=BUCKET, ObjectLockEnabledForBucket=True)
+        for key, size in [
+            ("logs/old", 2 * MIB),
+            ("logs/small", 200_000),
+            ("parts", 11 * MIB),
+            ("hot", 3 * MIB),
+        ]:
+            self.upload(
+                gateway,
+                key,
+                size,
+                StorageClass="DEEP_ARCHIVE" if key == "parts" else "STANDARD",
+            )
+        s3.put_object_legal_hold(Bucket=BUCKET, Key="parts", LegalHold={"Status": "ON"})
+
+        def copy(source, key, name):
+            s3.copy_object(
+                Bucket=BUCKET,
+                Key=key,
+                CopySource=f"{BUCKET}/{source}",
+                StorageClass=name,
+            )
+            self.objects[key] = self.objects[source]
+
+        copy("parts", "parts-copy", "DEEP_ARCHIVE")
+        copy("hot", "hot-copy", "DEEP_ARCHIVE")
+        rule = {
+            "Status": "Enabled",
+            "Filter": {"Prefix": "logs/"},
+            "Transitions": [{"Days": 1, "StorageClass": "DEEP_ARCHIVE"}],
+        }
+        s3.put_bucket_lifecycle_configuration(
+            Bucket=BUCKET, LifecycleConfiguration={"Rules": [rule]}
+        )
+        self.wait_until_coded(gateway, "DEEP_ARCHIVE", 13 * MIB)
+        s3.restore_object(Bucket=BUCKET, Key="logs/old", RestoreRequest={"Days": 1})
+        self.assert_readable(gateway)
+        copy("parts", "parts-standard", "STANDARD")
+        self.wait_until_coded(gateway, "DEEP_ARCHIVE", 2 * MIB)
+        self.assertEqual(
+            gateway.run(
+                "storage-class set DEEP_ARCHIVE --layout replicated"
+            ).returncode,
+            0,
+        )
+        self.wait_until_coded(gateway, "DEEP_ARCHIVE", 0)
+        self.assert_whole(gateway)
+
+
+@unittest.skipUnless(LONG, "--long")
+class Clustered(Coded):
+    def test_a_zone_and_a_volume_server_are_lost_and_repaired(self):
+        gateway = self.start_with_three_servers()
+        self.fill_with(gateway, SIZE)
+        self.assertEqual(
+            gateway.run("storage-class set STANDARD --layout erasure-coded").returncode,
+            0,
+        )
+        self.wait_until_coded(gateway, "STANDARD", SIZE)
+        self.assertEqual(self.usage(gateway, "STANDARD")["sharedDiskBytes"], 0)
+        eventually(
+            "the old copies are deleted",
+            lambda: self.sql("SELECT count(*) FROM blobs WHERE refs = 0") == "0",
+        )
+        directories = [each.volumes for each in self.clusters] + [
+            each.directory for zone in self.servers for each in zone
+        ]
+
+        def is_vacuumed():
+            for cluster in self.clusters:
+                master(cluster, "/vol/vacuum?garbageThreshold=0.01")
+            return occupied(*directories) <= 1.9 * SIZE
+
+        eventually("SeaweedFS has freed the space", is_vacuumed, 240)
+        print(f"clustered: {occupied(*directories) / SIZE:.3f} on disk", flush=True)
+
+        lost, server = self.clusters[2], self.servers[0][0]
+        lost.stop()
+        volumes = server.volumes()
+        for each in [server, *self.servers[2]]:
+            each.process.kill()
+            shutil.rmtree(each.directory)
+        self.assert_readable(gateway)
+        eventually(
+            "volumes are missing",
+            lambda: "on no reachable server" in str(self.zone().get("notices")),
+        )
+        for volume in volumes:
+            gateway.run(f"zone give-up-volume geneva {volume}")
+        shutil.rmtree(lost.volumes)
+        lost.volumes.mkdir()
+        lost.start()
+        for number in (4, 5):
+            VolumeServer(lost, f"lucerne-{number}")
+        eventually(
+            "the zone is replaced",
+            lambda: gateway.run("zone replace lucerne --confirm").returncode == 0,
+            600,
+        )
+        eventually(
+            "all is repaired",
+            lambda: gateway.run("zone wait --timeout 10s").returncode == 0,
+            400,
+        )
+        self.assert_whole(gateway)
+
+        eventually(
+            "shared disks are reported",
+            lambda: self.usage(gateway, "STANDARD")["sharedDiskBytes"] == SIZE,
+        )
+        self.assertIn(
+            "PROBLEM  ",
+            self.shell(
+                f"cairn doctor --config {gateway.name}.toml | grep erasure-coded"
+            ).stdout,
+        )
+        VolumeServer(self.clusters[0], "geneva-4")
+        eventually(
+            "the shards are spread",
+            lambda: self.usage(gateway, "STANDARD")["sharedDiskBytes"] == 0,
+            240,
+        )
+        self.assert_whole(gateway)
+
+    def test_a_migration_keeps_the_layout_and_spreads_the_shards(self):
+        self.start_with_three_servers().s3.delete_bucket(Bucket=BUCKET)
+        self.gateways[0].stop()
+        database = Postgres(self, "target").create("cairn")
+        target = (
+            (self.directory / f"{self.gateways[0].name}.toml")
+            .read_text()
+            .replace(self.database, database)
+        )
+        (self.directory / "target.toml").write_text(
+            target.replace(self.gateways[0].name, "target")
+        )
+        source = self.start_embedded()
+        source.s3.create_bucket(Bucket=BUCKET)
+        self.fill_with(source, 24 * MIB)
+        source.run(
+            "storage-class set STANDARD --layout erasure-coded --accept-shared-disks"
+        )
+        self.wait_until_coded(source, "STANDARD", 24 * MIB)
+        self.output(
+            "cairn admin --data embedded migrate start --to target.toml; cairn admin --data embedded migrate finish"
+        )
+        source.stop()
+        gateway = Gateway(self, "target", "cairn serve --config target.toml")
+        gateway.wait_for("serving")
+        self.wait_until_coded(gateway, "STANDARD", 24 * MIB)
+        self.assertEqual(self.usage(gateway, "STANDARD")["sharedDiskBytes"], 0)
+        self.assertIn("0 blobs converted", gateway.run("job list").stdout)
+        self.assert_whole(gateway)
+
+    def test_a_moved_volume_is_noticed_and_its_shards_are_spread(self):
+        gateway = self.start_with_three_servers()
+        self.fill_with(gateway, 24 * MIB)
+        gateway.run("storage-class set STANDARD --layout erasure-coded")
+        self.wait_until_coded(gateway, "STANDARD", 24 * MIB)
+        gateway.run("job pause conversion")
+        source, target = self.servers[0]
+        moves = [
+            f"volume.move -source {source.grpc} -target {target.grpc} -volumeId {volume}"
+            for volume in source.volumes()
+        ]
+        script = "\\n".join(["lock", *moves, "unlock"])
+        self.output(
+            f"printf '{script}\\n' | {os.environ['CAIRN_TEST_WEED']} shell -master={self.clusters[0].address}"
+        )
+        eventually(
+            "shared disks are reported",
+            lambda: "that share a disk" in gateway.run("zone status").stdout,
+        )
+        gateway.run("job resume conversion")
+        eventually(
+            "the shards are spread",
+            lambda: "on its own disk" in gateway.run("zone status").stdout,
+        )
+        self.assert_whole(gateway)
+
+    def test_objects_that_were_converted_after_a_backup_are_recovered(self):
+        gateway = self.start_with_three_servers()
+        self.fill_with(gateway, 24 * MIB)
+        self.assert_whole(gateway)
+        self.output(f"pg_dump '{self.database}' > backup.sql")
+        gateway.run("storage-class set STANDARD --layout erasure-coded")
+        self.wait_until_coded(gateway, "STANDARD", 24 * MIB)
+        eventually(
+            "the old copies are deleted",
+            lambda: self.sql("SELECT count(*) FROM blobs WHERE refs = 0") == "0",
+        )
+        gateway.stop()
+        database = Postgres(self, "restored").create("cairn")
+        self.output(f"psql '{database}' -q -f backup.sql")
+        gateway = Gateway.on(self, "restored-gateway", database, self.clusters)
+        eventually(
+            "the clusters are taken over",
+            lambda: gateway.run("catalog restored").returncode == 0,
+        )
+        self.assertEqual(
+            gateway.admin("audit --settle-seconds 1")["chunksWithoutCopy"], 9
+        )
+        generation = (
+            gateway.run("catalog status")
+            .stdout.split("catalog reviewed ")[1]
+            .split("`")[0]
+            .split()[0]
+        )
+        self.assertEqual(gateway.run(f"catalog reviewed {generation}").returncode, 0)
+
+        def recovered():
+            return next(
+                job["counts"].get("chunks_recovered")
+                for job in gateway.admin("job list")["items"]
+                if job["name"] == "orphans"
+            )
+
+        eventually("the chunks are recovered", lambda: recovered() == 9, 420)
+        self.assert_whole(gateway)
