@@ -8,7 +8,6 @@ import unittest
 from pathlib import Path
 
 from boto3.s3.transfer import TransferConfig
-
 from servers import BUCKET, ZONES, Gateway, Postgres, eventually
 from stores import Store, VolumeServer, master
 
