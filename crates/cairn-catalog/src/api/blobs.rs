@@ -33,8 +33,8 @@ pub trait ChunkCatalog {
     /// incarnation.
     fn move_locators(&self, request: MoveLocatorsBatch) -> CatalogFuture<'_, Vec<bool>>;
 
-    /// Replaces a blob's layout or some of its shards, and queues the replaced locators for deletion (B9, B10). Returns `false` if
-    /// the blob has changed, if the new content lacks a locator of a current incarnation, or if the locators that an earlier
+    /// Replaces a blob's layout or some of its shards, and queues the replaced locators for deletion (B9, B10). Returns `false`
+    /// if the blob has changed, if the new content lacks a locator of a current incarnation, or if the locators that an earlier
     /// conversion replaced in the same layout are still pending deletion.
     fn convert_blob(&self, request: ConvertBlob) -> CatalogFuture<'_, bool>;
 

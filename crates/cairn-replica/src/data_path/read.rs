@@ -335,8 +335,8 @@ async fn fetch_from_zones(
             fetch_round(replicator, &blob, piece, &mut reports).await
         };
         if !reports.is_empty() && fetched.is_err() {
-            // The copies may have been moved or converted, so reload the record now and retry without backoff. A copy counts as corrupt or
-            // lost only if the record still references it after it was found missing.
+            // The copies may have been moved or converted, so reload the record now and retry without backoff. A copy counts as
+            // corrupt or lost only if the record still references it after it was found missing.
             match replicator.catalog.blob(blob.id).await {
                 Ok(Some(fresh)) => {
                     let slots = blob.content.layout.slots(piece.ordinal);

@@ -74,7 +74,8 @@ impl Task {
 }
 
 impl Replicator {
-    /// Adds tasks to the queue. `settings` identifies the settings of the storage classes, and cancels the tasks of other settings.
+    /// Adds tasks to the queue. `settings` identifies the settings of the storage classes, and cancels the tasks of other
+    /// settings.
     pub async fn queue_conversions(&self, settings: &[u8], tasks: &[(BlobId, Task)]) -> PortResult<()> {
         let entries = tasks.iter().map(|(blob, task)| (Bytes::copy_from_slice(&blob.encode()), Some(task.encode(settings))));
         self.catalog.change_queue(Some(settings), entries.collect()).await

@@ -4,7 +4,8 @@
 //! copy is removed from its record, or when the rebuild cursor of a zone that lost its data passes it (B2). Every copied byte is
 //! verified (B1). Every new copy is registered under this gateway's session or deleted again (B4).
 //!
-//! All gateways share the list, and the blobs that are nearest to loss come first. The holder of the lease advances the rebuild cursors.
+//! All gateways share the list, and the blobs that are nearest to loss come first. The holder of the lease advances the rebuild
+//! cursors.
 //!
 //! This job removes a copy from its record only just after another copy of the chunk has been read and verified in full. A zone
 //! that wrongly reports every chunk as missing therefore causes extra work but no data loss.
