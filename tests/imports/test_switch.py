@@ -84,6 +84,8 @@ class Switch(Importing):
         self.admin("import wait old")
         for key in keys * 2:
             history.write(source.s3, key, deletes=random.random() < 0.2)
+        # No client touches this key, and the limit below keeps the job from finishing it.
+        source.s3.put_object(Bucket="data", Key="last", Body=bytes(20_000))
         # The job now settles about ten keys per second, and competes with the clients for them.
         self.admin("import start old --bandwidth 60B/s")
         self.admin("import switch old")

@@ -3,9 +3,11 @@
 import io
 import os
 import random
+import re
 import shutil
 import unittest
 from pathlib import Path
+from typing import Any
 
 from boto3.s3.transfer import TransferConfig
 from servers import BUCKET, ZONES, Gateway, Postgres, eventually
@@ -21,11 +23,24 @@ FAST = {
 }
 
 
-def data(key, size):
+def data(key: str, size: int) -> bytes:
     return random.Random(key).randbytes(size)
 
 
-def occupied(*directories):
+def corrupt_a_shard(zone: Path, content: bytes) -> None:
+    """Corrupts a data shard of an unencrypted object. The zone may also still have the bytes of the deleted copy."""
+    places: dict[bytes, list[tuple[Path, int]]] = {content[at : at + 32]: [] for at in range(1000, len(content), 200_000)}
+    for segment in (zone / "segments").iterdir():
+        stored = segment.read_bytes()
+        for needle, found in places.items():
+            found += [(segment, match.start()) for match in re.finditer(re.escape(needle), stored)]
+    for segment, at in max(places.values(), key=len):
+        with segment.open("r+b") as file:
+            file.seek(at)
+            file.write(b"corrupt")
+
+
+def occupied(*directories: Any) -> int:
     return sum(
         path.stat().st_blocks * 512
         for directory in directories
@@ -35,14 +50,14 @@ def occupied(*directories):
 
 
 class Coded(Store):
-    def upload(self, gateway, key, size, **arguments):
+    def upload(self, gateway: Gateway, key: str, size: int, **arguments: Any) -> None:
         """The AWS tools upload more than 8 MiB in parts."""
         self.objects[key] = (key, size)
         gateway.s3.upload_fileobj(
             io.BytesIO(data(key, size)), BUCKET, key, arguments, Config=TransferConfig()
         )
 
-    def fill_with(self, gateway, total, **arguments):
+    def fill_with(self, gateway: Gateway, total: int, **arguments: Any) -> Any:
         self.objects = {}
         for number in range(total // (24 * MIB)):
             self.upload(gateway, f"parts-{number}", 18 * MIB + number, **arguments)
@@ -50,7 +65,7 @@ class Coded(Store):
         if total % (24 * MIB):
             self.upload(gateway, "rest", total % (24 * MIB), **arguments)
 
-    def assert_readable(self, gateway):
+    def assert_readable(self, gateway: Gateway) -> None:
         for key, source in self.objects.items():
             expected = data(*source)
             self.assertTrue(
@@ -64,7 +79,7 @@ class Coded(Store):
             )["Body"].read()
             self.assertEqual(part, expected[start : start + 100])
 
-    def assert_whole(self, gateway):
+    def assert_whole(self, gateway: Gateway) -> None:
         self.assertEqual(gateway.run("zone wait --timeout 170s").returncode, 0)
         audit = gateway.admin("audit --settle-seconds 1")
         self.assertEqual(
@@ -77,15 +92,15 @@ class Coded(Store):
         )
         self.assert_readable(gateway)
 
-    def usage(self, gateway, name):
+    def usage(self, gateway: Gateway, name: str) -> Any:
         return next(
             each["usage"] or {}
             for each in gateway.admin("storage-class list")["items"]
             if each["name"] == name
         )
 
-    def wait_until_coded(self, gateway, name, size):
-        def is_done():
+    def wait_until_coded(self, gateway: Gateway, name: str, size: int) -> None:
+        def is_done() -> bool:
             usage = self.usage(gateway, name)
             return usage.get("current") and (
                 usage["erasureCodedBytes"],
@@ -94,8 +109,8 @@ class Coded(Store):
 
         eventually(f"{size} bytes of {name} are erasure-coded", is_done, 240)
 
-    def wait_for_deletion(self, gateway, limit):
-        def stored():
+    def wait_for_deletion(self, gateway: Gateway, limit: float) -> None:
+        def stored() -> int:
             return sum(
                 zone["chunks"]["bytes"]
                 for zone in gateway.admin("zone status")["zones"]
@@ -104,13 +119,13 @@ class Coded(Store):
         eventually("the old copies are deleted", lambda: stored() <= limit, 180)
         return stored()
 
-    def start_embedded(self):
+    def start_embedded(self) -> Gateway:
         self.environment = FAST | self.environment
         gateway = Gateway(self, "embedded", "cairn serve --data embedded")
         gateway.wait_for("voting")
         return gateway
 
-    def start_with_three_servers(self):
+    def start_with_three_servers(self) -> Gateway:
         self.start_store()
         self.servers = [
             [VolumeServer(cluster, f"{cluster.name}-{number}") for number in (2, 3)]
@@ -120,12 +135,14 @@ class Coded(Store):
 
 
 class Embedded(Coded):
-    def test_a_zone_and_a_shard_are_lost_and_repaired(self):
+    def test_a_zone_and_a_shard_are_lost_and_repaired(self) -> None:
         gateway = self.start_embedded()
         gateway.s3.create_bucket(Bucket=BUCKET)
         self.fill_with(
             gateway, SIZE, StorageClass="GLACIER", ServerSideEncryption="AES256"
         )
+        self.upload(gateway, "plain", 5 * MIB, StorageClass="GLACIER")
+        size = SIZE + 5 * MIB
         for command, message in [
             (
                 "GLACIER --layout erasure-coded",
@@ -148,18 +165,18 @@ class Embedded(Coded):
         )
         eventually(
             "all is converted",
-            lambda: self.usage(gateway, "GLACIER").get("erasureCodedBytes", 0) >= SIZE,
+            lambda: self.usage(gateway, "GLACIER").get("erasureCodedBytes", 0) >= size,
             240,
         )
-        stored = self.wait_for_deletion(gateway, 1.81 * SIZE)
+        stored = self.wait_for_deletion(gateway, 1.81 * size)
         zones = [self.directory / "embedded" / zone for zone in ZONES]
         if LONG:
             segments = [zone / "segments" for zone in zones]
             eventually(
-                "the space is free", lambda: occupied(*segments) <= 1.9 * SIZE, 300
+                "the space is free", lambda: occupied(*segments) <= 1.9 * size, 300
             )
             print(
-                f"embedded: {stored / SIZE:.3f} stored, {occupied(*segments) / SIZE:.3f} in segment files",
+                f"embedded: {stored / size:.3f} stored, {occupied(*segments) / size:.3f} in segment files",
                 flush=True,
             )
         self.assertIn(
@@ -176,22 +193,13 @@ class Embedded(Coded):
             gateway.stop()
             shutil.rmtree(zones[lost])
             zones[lost].mkdir()
-            segment = max(
-                (zones[(lost + 1) % 3] / "segments").iterdir(),
-                key=lambda path: path.stat().st_blocks,
-            )
-            with segment.open("r+b") as file:
-                file.seek(
-                    os.lseek(file.fileno(), segment.stat().st_size // 2, os.SEEK_DATA)
-                    + 100_000
-                )
-                file.write(b"corrupt")
+            corrupt_a_shard(zones[(lost + 1) % 3], data("plain", 5 * MIB))
             gateway = self.start_embedded()
             self.assert_readable(gateway)
             self.assert_whole(gateway)
             self.assertGreater(gateway.admin("zone status")["repair"]["damageFound"], 0)
 
-    def test_classes_follow_transitions_and_copies(self):
+    def test_classes_follow_transitions_and_copies(self) -> None:
         self.environment |= {
             "CAIRN_ERASURE_CODED_CLASS": "deep_archive",
             "CAIRN_ACCEPT_SHARED_DISKS": "true",
@@ -213,7 +221,7 @@ class Embedded(Coded):
             )
         s3.put_object_legal_hold(Bucket=BUCKET, Key="parts", LegalHold={"Status": "ON"})
 
-        def copy(source, key, name):
+        def copy(source: str, key: str, name: str) -> None:
             s3.copy_object(
                 Bucket=BUCKET,
                 Key=key,
@@ -249,7 +257,7 @@ class Embedded(Coded):
 
 @unittest.skipUnless(LONG, "--long")
 class Clustered(Coded):
-    def test_a_zone_and_a_volume_server_are_lost_and_repaired(self):
+    def test_a_zone_and_a_volume_server_are_lost_and_repaired(self) -> None:
         gateway = self.start_with_three_servers()
         self.fill_with(gateway, SIZE)
         self.assertEqual(
@@ -266,7 +274,7 @@ class Clustered(Coded):
             each.directory for zone in self.servers for each in zone
         ]
 
-        def is_vacuumed():
+        def is_vacuumed() -> bool:
             for cluster in self.clusters:
                 master(cluster, "/vol/vacuum?garbageThreshold=0.01")
             return occupied(*directories) <= 1.9 * SIZE
@@ -322,7 +330,7 @@ class Clustered(Coded):
         )
         self.assert_whole(gateway)
 
-    def test_a_migration_keeps_the_layout_and_spreads_the_shards(self):
+    def test_a_migration_keeps_the_layout_and_spreads_the_shards(self) -> None:
         self.start_with_three_servers().s3.delete_bucket(Bucket=BUCKET)
         self.gateways[0].stop()
         database = Postgres(self, "target").create("cairn")
@@ -352,7 +360,7 @@ class Clustered(Coded):
         self.assertIn("0 blobs converted", gateway.run("job list").stdout)
         self.assert_whole(gateway)
 
-    def test_a_moved_volume_is_noticed_and_its_shards_are_spread(self):
+    def test_a_moved_volume_is_noticed_and_its_shards_are_spread(self) -> None:
         gateway = self.start_with_three_servers()
         self.fill_with(gateway, 24 * MIB)
         gateway.run("storage-class set STANDARD --layout erasure-coded")
@@ -378,7 +386,7 @@ class Clustered(Coded):
         )
         self.assert_whole(gateway)
 
-    def test_objects_that_were_converted_after_a_backup_are_recovered(self):
+    def test_objects_that_were_converted_after_a_backup_are_recovered(self) -> None:
         gateway = self.start_with_three_servers()
         self.fill_with(gateway, 24 * MIB)
         self.assert_whole(gateway)
@@ -408,7 +416,7 @@ class Clustered(Coded):
         )
         self.assertEqual(gateway.run(f"catalog reviewed {generation}").returncode, 0)
 
-        def recovered():
+        def recovered() -> Any:
             return next(
                 job["counts"].get("chunks_recovered")
                 for job in gateway.admin("job list")["items"]

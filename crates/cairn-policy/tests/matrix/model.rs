@@ -51,12 +51,14 @@ impl Case {
     /// Whether the action concerns an existing version, as opposed to its name in the bucket.
     fn is_about_version(&self) -> bool {
         self.is_about_object()
-            && ["GetObject", "Acl", "Tagging", "Retention", "LegalHold"].iter().any(|word| self.name().contains(word))
+            && ["GetObject", "RestoreObject", "Acl", "Tagging", "Retention", "LegalHold"]
+                .iter()
+                .any(|word| self.name().contains(word))
             && !self.name().starts_with("Bypass")
     }
 
     fn is_read(&self) -> bool {
-        self.name().starts_with("Get") || self.name().starts_with("List")
+        ["Get", "List", "Restore"].iter().any(|verb| self.name().starts_with(verb))
     }
 
     fn acls_enabled(&self) -> bool {
@@ -78,7 +80,8 @@ impl Case {
             (_, true) => self.list_prefix.is_some_and(|listed| listed.starts_with(prefix)),
             _ => self.is_read(),
         });
-        let keeps_data = self.is_read() || ["PutObject", "AbortMultipartUpload", "PutObjectRetention"].contains(&self.name());
+        let keeps_data = self.is_read()
+            || ["PutObject", "ReplicateObject", "AbortMultipartUpload", "PutObjectRetention"].contains(&self.name());
         let policy_allows = |policy: &[Statement]| {
             let says = |is_deny| policy.iter().any(|statement| statement.is_deny == is_deny && self.matches(statement));
             policy.is_empty() || says(false) && !says(true)

@@ -108,6 +108,8 @@ async fn corruption_is_repaired_and_one_audit_runs_at_a_time() {
 async fn a_lost_chunk_is_reported_and_fails_the_command() {
     let service = filled().await;
     // With all three copies corrupt, repair has no source.
+    // The scrub could have one zone repaired from the next before that is corrupted too.
+    service.text("job pause scrub");
     for zone in ZONES {
         corrupt(&service.data.join(zone), 1);
     }
@@ -147,6 +149,8 @@ async fn every_version_that_needs_a_lost_chunk_is_named() {
     let version = completed.header("x-amz-version-id").unwrap();
     send(S3Request::new("PUT", &key).body(body(8))).await;
     service.text("zone wait");
+    // The scrub could have one zone repaired from the next before that is corrupted too.
+    service.text("job pause scrub");
     for zone in ZONES {
         corrupt(&service.data.join(zone), 0);
         corrupt(&service.data.join(zone), 7);
@@ -183,6 +187,8 @@ async fn data_without_a_valid_copy_gets_an_error_status() {
         create_bucket(&service.root, "films").await;
         assert_eq!(status(&service.root, &S3Request::new("PUT", path("films", "lost")).body(body(1))).await, 200);
         service.text("zone wait");
+        // The scrub could have one zone repaired from the next before that is corrupted too.
+        service.text("job pause scrub");
         for zone in ZONES {
             flip_bits(&service.data.join(zone));
         }

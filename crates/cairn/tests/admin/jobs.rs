@@ -25,7 +25,7 @@ fn a_pause_survives_a_crash_and_mistakes_change_nothing() {
     for (name, instances) in [("heartbeat", 1), ("repair", 1), ("lifecycle", 1), ("key-shares", 1), ("chunk-store", 3)] {
         assert_eq!(states(&service, name).len(), instances, "{name}");
     }
-    service.assert_fails("job pause scrubb", 1, &["there is no job \"scrubb\"", "scrub, trash"]);
+    service.assert_fails("job pause scrubb", 1, &["there is no job \"scrubb\"", "scrub, storage-classes"]);
     service.assert_fails("job pause heartbeat", 1, &["always runs"]);
     assert!(service.text("job resume compaction").contains("was not paused"));
     assert!(service.text("job pause Compaction").contains("Paused the job compaction"));
