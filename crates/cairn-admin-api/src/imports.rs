@@ -1,44 +1,7 @@
-//! Remotes, and imports of buckets from them.
+//! Imports of buckets from remotes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-use crate::Credentials;
-
-/// Defines a remote: an outside service.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct NewRemote {
-    /// The remote's name.
-    pub name: String,
-    /// The URL of its S3 API, without a path.
-    pub s3: String,
-    /// The region in signatures. Defaults to `us-east-1`.
-    pub region: Option<String>,
-    /// The CA certificates that verify it, in PEM. Defaults to the gateway's system store.
-    pub ca: Option<String>,
-    /// Its access key. The secret is stored encrypted.
-    pub credentials: Credentials,
-    /// Whether to replace a remote of the same name.
-    #[serde(default)]
-    pub replace: bool,
-}
-
-/// A remote, without its secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Remote {
-    /// The remote's name.
-    pub name: String,
-    /// The URL of its S3 API.
-    pub s3: String,
-    /// The region in signatures.
-    pub region: String,
-    /// Its access key ID.
-    pub access_key_id: String,
-    /// Whether it has CA certificates of its own.
-    pub has_ca: bool,
-}
 
 /// The buckets of a remote.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -2,7 +2,7 @@
 //!
 //! The API is the same on the Unix socket and over the network (K2). Within a version, responses may gain fields and requests may
 //! gain optional fields; nothing else changes. A request with an unknown field is rejected, so a restriction is never silently
-//! ignored. A secret appears only in a request that imports keys or adds a remote, and in the response that creates a key.
+//! ignored. A secret appears only in a request that imports keys or adds a remote, and in the response that creates a key or a webhook's secret.
 //!
 //! Lists take `limit` (1 to 1,000, default 1,000) and `after` (the previous page's `next`). A page can be empty and still have a
 //! `next`. An error has a 4xx or 5xx status and a [`Failure`] body.
@@ -11,6 +11,7 @@
 
 mod audit;
 mod buckets;
+mod changes;
 mod console;
 mod drains;
 mod encryption;
@@ -21,6 +22,7 @@ mod jobs;
 mod keys;
 mod lifecycle;
 mod public_access;
+mod remotes;
 pub mod socket;
 mod storage_classes;
 pub mod tokens;
@@ -37,20 +39,20 @@ pub use buckets::{
     Bucket, DefaultRetention, NewBucket, ObjectLock, Quota, RestoreBucket, RetentionMode, SetVersioning, TrashedBucket, Usage,
     Versioning,
 };
+pub use changes::{Queue, ReplicationFailure, Rewind, RewindBucket};
 pub use console::ConsoleLink;
 pub use drains::*;
 pub use encryption::{EncryptionStatus, KmsKey, MasterKey, MasterKeyState, NewKmsKey, SetEncryption};
 pub use explain::AccessExplanation;
 pub use identity_imports::{IdentityImport, IdentityOutcome, IdentitySource, ImportedIdentity, NewIdentityImport};
-pub use imports::{
-    CancelImport, Import, ImportPass, ImportPhase, ImportPlan, ImportedKey, NewImport, NewRemote, Remote, RemoteBuckets,
-};
+pub use imports::{CancelImport, Import, ImportPass, ImportPhase, ImportPlan, ImportedKey, NewImport, RemoteBuckets};
 pub use jobs::{Job, JobChange, JobState};
 pub use keys::{KeyScope, NewRole, Role, role_arn};
 pub use lifecycle::{LifecycleCounts, LifecyclePass, LifecyclePreview, LifecycleStatus, PreviewLifecycle};
 pub use public_access::{
     BucketConfigDocument, BucketUrls, Domain, NewDomain, PublicAccessBlock, PublicAccessBlocks, PublicPrefixes, SetBucketConfig,
 };
+pub use remotes::{AddedRemote, KafkaTopic, NewRemote, Remote, RemoteGrant};
 pub use storage_classes::*;
 pub use upgrade::{DatabaseFormat, UpgradeStatus};
 

@@ -85,6 +85,7 @@ impl From<StoreError> for ApiError {
                 format!("The change may or may not have taken effect ({why}). Check before you retry."),
             ),
             StoreError::UpgradeRequired(_) => Self::new(FailureCode::InUse, error.to_string()),
+            StoreError::Destination(why) => Self::invalid(format!("{why}. Nothing was changed.")),
             StoreError::BucketState(why) => Self::invalid(format!("{why}. Nothing was changed.")),
             other => Self::new(FailureCode::Internal, other.to_string()),
         }

@@ -60,7 +60,7 @@ pub struct Database {
     /// The store as S3 clients see it, across all databases.
     pub front: Arc<dyn ObjectStore>,
     /// The remotes and imports of all databases.
-    pub imports: Arc<cairn_import::Imports>,
+    pub imports: Arc<cairn_remote::Imports>,
     /// Where clients reach the S3 API. Only the first database's value is used.
     pub endpoints: Endpoints,
     /// The Object Ownership of new buckets. Only the first database's value is used.

@@ -28,6 +28,8 @@ pub fn all() -> Routes {
         crate::handlers::identity_imports::routes,
         crate::console::routes,
         crate::handlers::jobs::routes,
+        crate::handlers::remotes::routes,
+        crate::handlers::changes::routes,
         crate::handlers::imports::routes,
         crate::handlers::storage_classes::routes,
     ]);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_types::records::{BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, UsageRecord};
+use cairn_types::records::{BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, QueueRecord, UsageRecord, VersionRow};
 use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use tokio::time::Instant;
@@ -181,6 +181,7 @@ impl<Machine: Backend> ObjectCatalog for BackendCatalog<Machine> {
         version_exists = VersionExists(version: SourceVersion) -> bool;
         list_objects = ListObjects(request: ListObjects) -> ObjectPage;
         list_versions = ListVersions(request: ListVersions) -> VersionPage;
+        scan_versions = ScanVersions(request: ScanVersions) -> Page<(ObjectKey, VersionRow)>;
     }
 }
 
@@ -221,6 +222,17 @@ impl<Machine: Backend> ImportCatalog for BackendCatalog<Machine> {
         imported_keys = ImportedKeys(bucket: BucketId, keys: Vec<ObjectKey>) -> ImportedKeys;
         list_imported_keys = ListImportedKeys(request: ListImportedKeys) -> Page<(ObjectKey, ImportedKeyRecord)>;
         imports = Imports(request: ListAfter<BucketId>) -> Page<(BucketId, ImportProgress)>;
+    }
+}
+
+impl<Machine: Backend> ChangeCatalog for BackendCatalog<Machine> {
+    commands! {
+        update_queue = UpdateQueue(request: UpdateQueue) -> ();
+    }
+    queries! {
+        queues = Queues(request: ListAfter<u64>) -> Page<(u64, QueueRecord)>;
+        waiting_queues = WaitingQueues(after: u64) -> Page<u64>;
+        changes = Changes(request: ListChanges) -> QueuePage;
     }
 }
 

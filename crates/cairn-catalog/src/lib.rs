@@ -41,8 +41,8 @@ pub use memory::{InMemoryCatalog, MemoryMachine};
 /// The catalog's traits. Code that calls a concrete catalog type imports them; `dyn Catalog` does not need them.
 pub mod prelude {
     pub use crate::{
-        Catalog, ChunkCatalog, DirectoryCatalog, ImportCatalog, LifecycleCatalog, MaintenanceCatalog, ObjectCatalog,
-        SessionCatalog, UploadCatalog,
+        Catalog, ChangeCatalog, ChunkCatalog, DirectoryCatalog, ImportCatalog, LifecycleCatalog, MaintenanceCatalog,
+        ObjectCatalog, SessionCatalog, UploadCatalog,
     };
 }
 
@@ -71,6 +71,7 @@ pub trait Catalog:
     + DirectoryCatalog
     + LifecycleCatalog
     + ImportCatalog
+    + ChangeCatalog
     + MaintenanceCatalog
     + Send
     + Sync

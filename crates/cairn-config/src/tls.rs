@@ -51,6 +51,7 @@ pub fn client_config(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> Res
         // One bad certificate in the system's store must not disable the others.
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     }
+    select_provider();
     let builder = ClientConfig::builder().with_root_certificates(roots);
     let Some((certificate_file, key_file)) = identity else { return Ok(builder.with_no_client_auth()) };
     let chain = certificates(Role::Certificate, certificate_file)?;
@@ -65,6 +66,12 @@ pub fn client_config(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> Res
     })
 }
 
+/// Makes AWS-LC the cryptography of rustls in this process. Call it before any builder of rustls, which otherwise panics,
+/// because the Kafka client links a second provider.
+pub fn select_provider() {
+    let _ = tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default();
+}
+
 /// Returns a configuration that trusts the CAs in a PEM text, or the system's if there is none. The error is the cause.
 pub fn trusting(pem: Option<&str>) -> Result<ClientConfig, String> {
     let Some(pem) = pem else { return client_config(None, None).map_err(|error| error.to_string()) };
@@ -72,6 +79,7 @@ pub fn trusting(pem: Option<&str>) -> Result<ClientConfig, String> {
     for certificate in parse_certificates(pem)? {
         roots.add(certificate).map_err(|error| error.to_string())?;
     }
+    select_provider();
     Ok(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
 }
 

@@ -103,17 +103,29 @@ pub fn lifetime(text: &str, now: Duration) -> Result<Duration, InvalidValue> {
         let span: Span = Some(text).filter(|text| !text.ends_with('M'))?.to_ascii_lowercase().parse().ok()?;
         Some(now.to_zoned(TimeZone::UTC).checked_add(span).ok()?.timestamp())
     };
-    let at = || {
-        // A zone name in brackets would be ignored, because there is no time zone database.
-        let text = Some(text).filter(|text| !text.contains('['))?.to_ascii_uppercase();
-        let text = text.trim_end_matches("UTC").trim_end().replace('/', "-").replace(" +", "+").replace(" -", "-");
-        text.parse().ok().or_else(|| TimeZone::UTC.to_timestamp(text.parse::<civil::DateTime>().ok()?).ok())
-    };
-    let ends = after().or_else(at).ok_or_else(|| {
+    let ends = after().or_else(|| timestamp(text)).ok_or_else(|| {
         expected("a duration such as 12h, 90d or 1y, or a date in UTC such as 2027-01-31 or \"2027-01-31 18:00\"")
     })?;
     let lifetime = Duration::try_from(ends.duration_since(now)).ok().filter(|lifetime| !lifetime.is_zero());
     lifetime.ok_or_else(|| expected(format_args!("a time in the future; it is now {}", now.strftime("%Y-%m-%d %H:%M UTC"))))
+}
+
+/// Parses a time in the past, in the forms of [`lifetime`]. A duration, with or without `ago`, counts back from `now`. Both
+/// `now` and the result count from 1970.
+pub fn past_time(text: &str, now: Duration) -> Result<Duration, InvalidValue> {
+    let text = text.trim();
+    let ago = duration(text.trim_end_matches("ago").trim_start_matches('-')).ok().and_then(|ago| now.checked_sub(ago));
+    let time = ago.or_else(|| timestamp(text)?.as_duration().try_into().ok()).ok_or_else(|| {
+        expected("a time such as \"2027-01-31 18:00\" (UTC) or 2027-01-31T19:00+01:00, or a duration such as \"2h ago\"")
+    })?;
+    Some(time).filter(|time| *time <= now).ok_or_else(|| expected("a time in the past; a time without an offset is in UTC"))
+}
+
+fn timestamp(text: &str) -> Option<Timestamp> {
+    // A zone name in brackets would be ignored, because there is no time zone database.
+    let text = Some(text).filter(|text| !text.contains('['))?.to_ascii_uppercase();
+    let text = text.trim_end_matches("UTC").trim_end().replace('/', "-").replace(" +", "+").replace(" -", "-");
+    text.parse().ok().or_else(|| TimeZone::UTC.to_timestamp(text.parse::<civil::DateTime>().ok()?).ok())
 }
 
 /// Formats a duration in the largest unit that divides it, down to milliseconds. [`duration`] parses the result.

@@ -14,7 +14,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::fields::{
-    CorsMethod, CorsRule, Encryption, LifecycleRule, ObjectOwnership, Prefix, Public, ServiceAccount, Transition, Website,
+    CorsMethod, CorsRule, Encryption, LifecycleRule, Notification, ObjectOwnership, Prefix, Public, Replication, ServiceAccount,
+    Transition, Website,
 };
 
 /// The default API group. Annotations and the finalizer always use this prefix.
@@ -133,6 +134,8 @@ impl Resource for Bucket {
         .message("locking requires versioning: omit versioning or set it to true"),
     validation = Rule::new("(has(oldSelf.locking) && oldSelf.locking) == (has(self.locking) && self.locking)")
         .message("locking cannot be changed after the bucket is created"),
+    validation = Rule::new("!has(self.replication) || !has(self.versioning) || self.versioning")
+        .message("replication requires versioning: omit versioning or set it to true"),
     // The operator needs a key to probe the bucket, and to recognize a bucket that an earlier resource left behind.
     validation = Rule::new("!has(self.defaultUser) || self.defaultUser || (has(self.users) && size(self.users) > 0)")
         .message("defaultUser: false requires at least one entry in users")
@@ -186,6 +189,13 @@ pub struct BucketSpec {
     /// Encrypts new objects by default. `{}` selects SSE-S3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<Encryption>,
+    /// Sends events about the bucket's objects to webhooks or Kafka topics that an administrator has defined.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    pub notifications: Vec<Notification>,
+    /// Keeps a copy in a bucket of another S3 service. It enables versioning.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<Replication>,
 }
 
 impl BucketSpec {
@@ -198,7 +208,7 @@ impl BucketSpec {
     /// Whether versioning must be enabled or suspended. `None` leaves it as it is.
     #[must_use]
     pub fn wanted_versioning(&self) -> Option<bool> {
-        self.versioning.or(self.locking.filter(|is_locked| *is_locked))
+        self.versioning.or(self.locking.filter(|is_locked| *is_locked)).or(self.replication.as_ref().map(|_| true))
     }
 }
 

@@ -147,9 +147,12 @@ impl Target<'_> {
         if is_current {
             return Ok(());
         }
-        if field == Field::Lifecycle && record.bucket.spec.wanted_versioning() == Some(true) && found.versioning != Some(true) {
+        if matches!(field, Field::Lifecycle | Field::Replication)
+            && record.bucket.spec.wanted_versioning() == Some(true)
+            && found.versioning != Some(true)
+        {
             // Without versioning, an expiration is permanent.
-            let message = "spec.lifecycle is applied after versioning is enabled".to_owned();
+            let message = format!("spec.{} is applied after versioning is enabled", field.name());
             return Err(Failure::Pending { reason: "VersioningPending", message });
         }
         if !record.applied.contains_key(field.name()) {
@@ -182,9 +185,10 @@ impl Target<'_> {
         Ok(())
     }
 
-    /// Removes what a deleted resource applied. Its default encryption stays, because the bucket may still receive writes.
+    /// Removes what a deleted resource applied. Its default encryption and its replication stay, because the bucket may still
+    /// receive writes.
     pub async fn release(&self, applied: &Applied) -> Result<(), GatewayError> {
-        for field in Field::ALL.into_iter().filter(|field| *field != Field::Encryption) {
+        for field in Field::ALL.into_iter().filter(|field| !matches!(field, Field::Encryption | Field::Replication)) {
             self.remove(field, applied).await?;
         }
         Ok(())

@@ -88,12 +88,24 @@ pub enum Field {
     Cors,
     /// The default encryption.
     Encryption,
+    /// The event notifications.
+    Notifications,
+    /// The replication to another S3 service.
+    Replication,
 }
 
 impl Field {
     /// All fields, the most urgent to remove first.
-    pub const ALL: [Self; 6] =
-        [Self::Public, Self::Lifecycle, Self::ObjectOwnership, Self::Website, Self::Cors, Self::Encryption];
+    pub const ALL: [Self; 8] = [
+        Self::Public,
+        Self::Lifecycle,
+        Self::ObjectOwnership,
+        Self::Website,
+        Self::Cors,
+        Self::Encryption,
+        Self::Notifications,
+        Self::Replication,
+    ];
 
     /// Returns the field's name in the spec and in `status.applied`.
     #[must_use]
@@ -105,6 +117,8 @@ impl Field {
             Self::Website => "website",
             Self::Cors => "cors",
             Self::Encryption => "encryption",
+            Self::Notifications => "notifications",
+            Self::Replication => "replication",
         }
     }
 }

@@ -130,6 +130,8 @@ actions! {
     DeleteObjectVersionTagging => "s3:DeleteObjectVersionTagging", Object, Write;
     PutObjectRetention => "s3:PutObjectRetention", Object, Write;
     PutObjectLegalHold => "s3:PutObjectLegalHold", Object, Write;
+    /// Marks a new version as a replica. The request needs `s3:PutObject` too.
+    ReplicateObject => "s3:ReplicateObject", Object, Write;
     BypassGovernanceRetention => "s3:BypassGovernanceRetention", Object, Administer;
 }
 
@@ -166,6 +168,7 @@ impl Action {
             && !matches!(
                 self,
                 Self::PutObject
+                    | Self::ReplicateObject
                     | Self::DeleteObject
                     | Self::DeleteObjectVersion
                     | Self::AbortMultipartUpload

@@ -126,7 +126,7 @@ fn scope_denial(key: &KeyFacts<'_>, input: &Input<'_>) -> Option<Reason> {
     }
     let is_harmless = match action {
         // Without a bypass, retention can only be extended.
-        Action::PutObject | Action::AbortMultipartUpload | Action::PutObjectRetention => true,
+        Action::PutObject | Action::ReplicateObject | Action::AbortMultipartUpload | Action::PutObjectRetention => true,
         Action::DeleteObject => {
             input.request.key.zip(key.scope.deletable_prefix.as_deref()).is_some_and(|(key, prefix)| key.starts_with(prefix))
         }

@@ -241,6 +241,12 @@ pub trait Context {
 
     /// The tags that the request sets on an object.
     fn request_tags(&self) -> Cow<'_, [(String, String)]>;
+
+    /// Whether the request's key stands for every key that starts with it. A statement whose resources may include only some of
+    /// them then applies if it is a Deny, and not if it is an Allow.
+    fn key_is_prefix(&self) -> bool {
+        false
+    }
 }
 
 /// A [`Context`] of plain values, for decisions that have no HTTP request.

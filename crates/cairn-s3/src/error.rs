@@ -394,6 +394,7 @@ impl From<StoreError> for S3Error {
             StoreError::OutOfSpace => &code::STORAGE_FULL,
             StoreError::QuotaExceeded => &code::QUOTA_EXCEEDED,
             StoreError::BucketState(why) => return Self::with_message(&code::INVALID_BUCKET_STATE, *why),
+            StoreError::Destination(why) => return Self::with_message(&code::INVALID_ARGUMENT, format!("{why}.")),
             StoreError::UpgradeRequired(_) => return Self::with_message(&NOT_IMPLEMENTED, format!("{error}.")),
             StoreError::ObjectLock(refusal) => return lock_error(*refusal),
             StoreError::Key(refusal) => return key_error(refusal),

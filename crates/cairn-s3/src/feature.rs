@@ -37,16 +37,16 @@ features! {
     LOGGING = "server access logging", "Use the gateway's access log.";
     MFA_DELETE = "MFA delete", "Protect object versions with Object Lock.";
     MINIO_ADMIN = "MinIO's admin API", "Use `cairn admin`.";
-    NOTIFICATIONS = "event notifications", "Poll with ListObjectsV2, or follow the gateway's access log.";
     OTHER_CONDITIONS = "other preconditions on this operation",
         "Use either If-Match with an ETag, or If-None-Match: * for a write. AbortMultipartUpload takes no precondition.";
     OTHER_CONTROL = "other S3 Control operations", "Configure each bucket with the S3 API.";
+    OTHER_DESTINATIONS = "other event destinations", "Send events to a webhook or to Kafka with a QueueConfiguration.";
     OTHER_ENCRYPTION = "other encryption options",
         "Use AES256, aws:kms or a customer-provided key. To change an object's key, copy the object onto itself.";
+    OTHER_REPLICATION = "other replication options", "Omit the option, and give all rules the same destination bucket.";
     PART_READS = "reading the parts of an upload", "Complete the upload, and use GetObject with partNumber.";
     PREFIX_EXCLUSION = "MinIO's versioning exclusions", "Keep unversioned objects in a separate bucket.";
     RENAME = "renaming objects", "Use CopyObject and DeleteObject. A copy within a bucket moves no data.";
-    REPLICATION = "bucket replication", "Every object is already stored in three zones. Use `rclone sync` for a further copy.";
     REQUESTER_PAYS = "Requester Pays", "Keep the payer set to BucketOwner.";
     SELECT = "S3 Select", "Use a query engine that reads byte ranges, such as DuckDB.";
     SIGNATURE_V4A = "Signature Version 4A", "Configure the client to sign with AWS4-HMAC-SHA256.";

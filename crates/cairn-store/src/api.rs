@@ -47,7 +47,7 @@ pub use cairn_catalog::{
 };
 pub use cairn_types::WriteCondition;
 pub use cairn_types::records::{
-    Access, BucketConfig, BucketConfigChange, BucketTagsRecord, CorsMethod, CorsRecord, CorsRule, DefaultRetention, Grant,
+    Access, BucketConfig, BucketConfigChange, BucketTagsRecord, CorsMethod, CorsRecord, CorsRule, DefaultRetention, Event, Grant,
     GrantScope, Kind, LegalHold, LockConfiguration, LockRefusal, ObjectLock, ObjectOwnership, PublicAccessBlock, Quota,
     Retention, RetentionMode, RetentionPeriod, StorageClass, Tags, UploadAttributes, VersionChange, Versioning,
 };

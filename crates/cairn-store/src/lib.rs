@@ -32,4 +32,5 @@ pub use config::StoreConfig;
 pub use identity::{administration, key_shares, secrets};
 pub use objects::import::StagedBody;
 pub use objects::lifecycle::{LifecycleConfig, LifecycleStatus};
+pub use objects::rewind::Rewind;
 pub use store::{Store, StoreParts, StoreStatus};

@@ -28,6 +28,8 @@ pub enum WriteCondition {
     /// Versioning is enabled, or the key has neither a current version nor a noncurrent `null` version, which a write would
     /// destroy. Fails with `OverwriteForbidden`.
     NoOverwrite,
+    /// The key's newest version or delete marker has this sequence number, and versioning is enabled.
+    Newest(u64),
     /// Each of these holds. The first false one decides the error.
     All(Vec<WriteCondition>),
 }

@@ -234,6 +234,15 @@ fn furthest_due<T: Copy>(transitions: &[(T, StorageClass)], is_due: impl Fn(T) -
 }
 
 impl VersionRow {
+    /// The sequence number, which orders the rows of a key.
+    #[must_use]
+    pub fn position(&self) -> u64 {
+        match self {
+            Self::Version(version) => version.summary.sequence,
+            Self::Marker(marker) => marker.sequence,
+        }
+    }
+
     /// When it was created.
     #[must_use]
     pub fn created(&self) -> Now {

@@ -106,7 +106,15 @@ async fn put_objects(environment: &Environment, engines: &Engines, command: &Com
                 lock: None,
             };
             let (content, condition) = (NewContent::Inline(Bytes::new()), WriteCondition::None);
-            let put = catalog.put_version(PutVersion { session, bucket, key, content, attributes, condition });
+            let put = catalog.put_version(PutVersion {
+                event: cairn_types::records::Event::Put,
+                session,
+                bucket,
+                key,
+                content,
+                attributes,
+                condition,
+            });
             put.await.map_err(to_message)?;
             Ok::<_, String>(())
         })

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_admin_server::{Backend, Database};
 use cairn_disk::Environment;
-use cairn_import::Imports;
+use cairn_remote::{Imports, Remotes};
 use cairn_replica::runner::{Context, Job, Registration, Round};
 use cairn_store::api::ObjectStore;
 use cairn_store::secrets::KeyRing;
@@ -64,8 +64,13 @@ impl Databases {
 
     fn new(environment: &Environment, first: &Arc<Store>, additional: Vec<Arc<Store>>, router: Arc<dyn ObjectStore>) -> Self {
         let stores = std::iter::once(first).chain(&additional).cloned().collect();
-        let imports = Imports::start(router, stores, environment.clock.clone());
+        let imports = Imports::start(Remotes::new(router, stores, environment.clock.clone()));
         Self { first: first.clone(), additional, front: imports.serving(), imports }
+    }
+
+    /// Starts sending notifications and replicating buckets. Events name `region`.
+    pub fn start_delivery(&self, region: &str) {
+        self.imports.remotes().start_delivery(region);
     }
 
     /// The stores of the additional catalog databases.

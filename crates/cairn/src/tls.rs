@@ -283,6 +283,7 @@ impl Contents {
         let validity = chain.first().and_then(|first| certificate::validity(first));
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|error| unusable(&files.key, &format!("it contains no unencrypted PEM private key ({error})")))?;
+        cairn_config::tls::select_provider();
         let builder = match purpose {
             Purpose::S3 { .. } => ServerConfig::builder(),
             Purpose::Administration => ServerConfig::builder_with_protocol_versions(&[&version::TLS13]),

@@ -11,7 +11,7 @@ const LAYERS: &[&[&str]] = &[
     &["cairn-replica"],
     &["cairn-store"],
     &["cairn-s3", "cairn-engines"],
-    &["cairn-import"],
+    &["cairn-remote"],
     &["cairn-operator", "cairn-admin-server"],
     &["cairn-console"],
     &["cairn"],

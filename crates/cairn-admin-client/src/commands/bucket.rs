@@ -37,6 +37,11 @@ pub enum BucketCommand {
         #[arg(long = "as", value_name = "NAME")]
         new_name: Option<String>,
     },
+    /// Return a versioned bucket to how it was at an earlier time
+    ///
+    /// It only adds versions and delete markers, copies no data, and can be undone by another rewind. A version that was deleted
+    /// by its ID cannot come back.
+    Rewind(super::rewind::RewindArguments),
     /// Set a bucket's quota; an omitted limit is removed
     ///
     /// Data above a new limit is kept.
@@ -73,6 +78,7 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
             }
             outcome => output.result(&outcome?, || format!("Deleted the empty bucket {}.\n", bucket.name)),
         },
+        BucketCommand::Rewind(arguments) => super::rewind::run(client, output, arguments).await,
         BucketCommand::Trash => output.list(client.list("/v1/trash").await?, trash),
         BucketCommand::Restore { name, new_name } => {
             let items: Vec<TrashedBucket> = client.list("/v1/trash").await?;

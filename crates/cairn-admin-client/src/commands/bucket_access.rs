@@ -23,6 +23,11 @@ pub struct BucketArguments {
 }
 
 impl BucketArguments {
+    /// The arguments as they are typed.
+    pub(super) fn words(&self) -> String {
+        self.tenant.as_ref().map_or_else(|| self.name.clone(), |tenant| format!("{} --tenant {tenant}", self.name))
+    }
+
     pub(super) fn path(&self, rest: &str) -> String {
         format!("/v1/buckets/{}{rest}?{}", encode(&self.name), filters(&[("tenant", self.tenant.clone())]))
     }
@@ -33,7 +38,7 @@ impl BucketArguments {
 pub struct ConfigArguments {
     #[command(flatten)]
     bucket: BucketArguments,
-    /// The kind of configuration: cors, encryption, lifecycle, ownership or website
+    /// The kind of configuration: cors, encryption, lifecycle, notification, ownership, replication or website
     kind: String,
 }
 

@@ -1,42 +1,137 @@
 //! `cairn admin remote`.
 
+use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use cairn_admin_api::{Credentials, Empty, Failure, NewRemote, Remote, Secret};
-use clap::Subcommand;
+use cairn_admin_api::{AddedRemote, Credentials, Empty, Failure, KafkaTopic, NewRemote, Remote, RemoteGrant, Secret};
+use clap::{ArgGroup, Args, Subcommand};
 
 use crate::output::Output;
 use crate::render::{row, table_of};
 use crate::{Client, ClientResult, encode};
 
+/// The arguments of `cairn admin remote add`.
+#[derive(Debug, Clone, Args)]
+#[command(group(ArgGroup::new("kind").required(true)))]
+#[allow(rustdoc::bare_urls, reason = "this is help text")]
+pub struct AddArguments {
+    /// The remote's name
+    name: String,
+    /// The URL of an S3 API, such as https://minio.example:9000
+    #[arg(long, value_name = "URL", group = "kind", help_heading = "S3")]
+    s3: Option<String>,
+    /// A file with the access key: an AWS credentials file, lines like AWS_ACCESS_KEY_ID=..., or MinIO's JSON. "-" is
+    /// standard input [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["webhook", "kafka"], help_heading = "S3")]
+    credentials: Option<PathBuf>,
+    /// The region in signatures [default: us-east-1]
+    #[arg(long, conflicts_with_all = ["webhook", "kafka"], help_heading = "S3")]
+    region: Option<String>,
+    /// Let a tenant replicate to this bucket of the remote; a final * stands for any text. Repeat it for more
+    #[arg(long, value_name = "[TENANT=]BUCKET", conflicts_with_all = ["webhook", "kafka"], help_heading = "S3")]
+    allow: Vec<String>,
+    /// The URL that receives events
+    #[arg(long, value_name = "URL", group = "kind", help_heading = "Webhook")]
+    webhook: Option<String>,
+    /// The most events in one request [default: 1]
+    #[arg(long, value_name = "N", conflicts_with_all = ["s3", "kafka"], help_heading = "Webhook")]
+    events_per_request: Option<u32>,
+    /// The bootstrap servers, such as kafka-1.example:9092,kafka-2.example:9092
+    #[arg(long, value_name = "BROKERS", group = "kind", help_heading = "Kafka")]
+    kafka: Option<String>,
+    /// The topic, which must exist [default: the remote's name]
+    #[arg(long, conflicts_with_all = ["s3", "webhook"], help_heading = "Kafka")]
+    topic: Option<String>,
+    /// Connect with TLS; --remote-ca implies it
+    #[arg(long, conflicts_with_all = ["s3", "webhook"], help_heading = "Kafka")]
+    tls: bool,
+    /// Authenticate with PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512
+    #[arg(long, value_name = "MECHANISM", conflicts_with_all = ["s3", "webhook"], help_heading = "Kafka")]
+    sasl: Option<String>,
+    /// The user for --sasl
+    #[arg(long, conflicts_with_all = ["s3", "webhook"], help_heading = "Kafka")]
+    username: Option<String>,
+    /// A file with the password for --sasl, or with a webhook's signing secret. "-" is standard input
+    #[arg(long, value_name = "FILE", conflicts_with = "s3")]
+    secret_file: Option<PathBuf>,
+    /// Let this tenant send events to the remote; * is every tenant. Repeat it for more [default: the default tenant]
+    #[arg(long, conflicts_with = "s3")]
+    tenant: Vec<String>,
+    /// The most changes that wait for the remote in each catalog database [default: 1000000]
+    #[arg(long, value_name = "N")]
+    backlog_limit: Option<u64>,
+    /// The CA certificates that verify the remote, in PEM [default: those of the gateway's system]
+    #[arg(long, value_name = "FILE")]
+    remote_ca: Option<PathBuf>,
+    /// Replace the whole definition of the remote of this name, for example to change its key
+    #[arg(long)]
+    replace: bool,
+}
+
+impl AddArguments {
+    fn request(self) -> ClientResult<NewRemote> {
+        let Self { name, s3, region, webhook, events_per_request, tls, sasl, username, backlog_limit, replace, .. } = self;
+        let ca = self.remote_ca.map(|file| cairn_config::file::read_pem(&file).map(|pem| pem.to_string())).transpose();
+        let buckets = self.allow.into_iter().map(|text| match text.split_once('=') {
+            Some((tenant, bucket)) => RemoteGrant { tenant: Some(tenant.to_owned()), bucket: Some(bucket.to_owned()) },
+            None => RemoteGrant { tenant: None, bucket: Some(text) },
+        });
+        let tenants = self.tenant.into_iter().map(|tenant| RemoteGrant { tenant: Some(tenant), bucket: None });
+        let mut allow: Vec<_> = buckets.chain(tenants).collect();
+        if allow.is_empty() && s3.is_none() {
+            allow.push(RemoteGrant { tenant: None, bucket: None });
+        }
+        let topic = self.topic.unwrap_or_else(|| name.clone());
+        Ok(NewRemote {
+            ca: ca.map_err(Failure::invalid)?,
+            credentials: s3.is_some().then(|| read_credentials(self.credentials.as_deref())).transpose()?,
+            kafka: self.kafka.map(|brokers| KafkaTopic { brokers, topic, tls, sasl, username }),
+            secret: self.secret_file.as_deref().map(super::read_document).transpose()?.map(Secret),
+            name,
+            s3,
+            region,
+            webhook,
+            events_per_request,
+            allow,
+            backlog_limit,
+            replace,
+        })
+    }
+}
+
+fn allowed(remote: &Remote) -> String {
+    let grants = remote.allow.iter().map(|grant| grant.tenant.iter().chain(&grant.bucket).cloned().collect::<Vec<_>>().join("="));
+    grants.reduce(|all, grant| format!("{all}, {grant}")).unwrap_or_else(|| "-".to_owned())
+}
+
+fn added(AddedRemote { remote, secret, problem }: &AddedRemote) -> String {
+    let (name, arn, allowed) = (&remote.name, &remote.arn, allowed(remote));
+    let mut text = match remote.kind.as_str() {
+        "s3" if remote.allow.is_empty() => format!("Added the remote {name}. Next: cairn admin import plan {name}\n"),
+        "s3" => {
+            format!("Added the remote {name}.\nRole for replication: {arn}\nTenants and their destination buckets: {allowed}\n")
+        }
+        _ => format!("Added the remote {name}.\nARN for notifications: {arn}\nTenants that may use it: {allowed}\n"),
+    };
+    if let Some(Secret(secret)) = secret {
+        let _ = writeln!(text, "Signing secret, shown only now: {secret}");
+    }
+    if let Some(problem) = problem {
+        let _ = writeln!(
+            text,
+            "\nWarning: the test event was not accepted, because {problem}. Events will wait until it accepts them."
+        );
+    }
+    text
+}
+
 /// The subcommands of `cairn admin remote`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum RemoteCommand {
-    /// Define an outside service, such as the source of an import
+    /// Define an outside service: an S3 service for imports and replication, or a webhook or Kafka topic for events
     ///
-    /// The access key comes from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from --credentials. The gateway checks it, and
-    /// stores the secret encrypted.
-    Add {
-        /// The remote's name
-        name: String,
-        /// The URL of its S3 API, such as https://minio.example:9000
-        #[allow(rustdoc::bare_urls, reason = "this is help text")]
-        #[arg(long, value_name = "URL")]
-        s3: String,
-        /// A file with the access key: an AWS credentials file, lines like AWS_ACCESS_KEY_ID=..., or MinIO's JSON. "-" is
-        /// standard input
-        #[arg(long, value_name = "FILE")]
-        credentials: Option<PathBuf>,
-        /// The region in signatures [default: us-east-1]
-        #[arg(long)]
-        region: Option<String>,
-        /// The CA certificates that verify the remote, in PEM [default: those of the gateway's system]
-        #[arg(long, value_name = "FILE")]
-        remote_ca: Option<PathBuf>,
-        /// Replace the remote of this name, for example to change its key
-        #[arg(long)]
-        replace: bool,
-    },
+    /// The gateway connects to it first, and stores its secret encrypted.
+    Add(Box<AddArguments>),
     /// List the remotes, without their secrets
     List,
     /// Remove a remote, and the records of its complete imports; their buckets stay
@@ -49,15 +144,20 @@ pub enum RemoteCommand {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: RemoteCommand) -> ClientResult<()> {
     match command {
-        RemoteCommand::Add { name, s3, credentials, region, remote_ca, replace } => {
-            let ca = remote_ca.map(|file| cairn_config::file::read_pem(&file).map(|pem| pem.to_string())).transpose();
-            let (ca, credentials) = (ca.map_err(Failure::invalid)?, read_credentials(credentials.as_deref())?);
-            let added: Remote = client.post("/v1/remotes", &NewRemote { name, s3, region, ca, credentials, replace }).await?;
-            output.result(&added, || format!("Added the remote {0}. Next: cairn admin import plan {0}\n", added.name))
+        RemoteCommand::Add(arguments) => {
+            let remote: AddedRemote = client.post("/v1/remotes", &arguments.request()?).await?;
+            output.result(&remote, || added(&remote))
         }
         RemoteCommand::List => output.list(client.list("/v1/remotes").await?, |remotes: &[Remote]| {
-            table_of(remotes, "No remotes.\n", ["NAME", "URL", "REGION", "ACCESS KEY"], |remote| {
-                row([&remote.name, &remote.s3, &remote.region, &remote.access_key_id])
+            table_of(remotes, "No remotes.\n", ["NAME", "KIND", "ADDRESS", "USER", "ARN", "ALLOWS"], |remote| {
+                row([
+                    &remote.name,
+                    &remote.kind,
+                    &remote.address,
+                    remote.user.as_deref().unwrap_or("-"),
+                    &remote.arn,
+                    &allowed(remote),
+                ])
             })
         }),
         RemoteCommand::Remove { name } => {
@@ -101,7 +201,7 @@ fn select(pairs: &[(String, String)]) -> Result<Credentials, &'static str> {
     let ids = values(&["accesskeyid", "accesskey", "miniorootuser"]);
     let secrets = values(&["secretaccesskey", "secretkey", "miniorootpassword"]);
     match (ids.as_slice(), secrets.as_slice()) {
-        _ if !values(&["sessiontoken"]).is_empty() => Err("has temporary credentials, which would expire during an import"),
+        _ if !values(&["sessiontoken"]).is_empty() => Err("has temporary credentials, which would expire"),
         ([id], [secret]) => Ok(Credentials { access_key_id: id.clone(), secret_access_key: Secret(secret.clone()) }),
         ([], _) | (_, []) => Err("has no access key ID with a secret access key"),
         _ => Err("has several access keys; keep only the remote's"),

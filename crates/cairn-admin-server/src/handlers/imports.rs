@@ -1,8 +1,8 @@
-//! Remotes and imports. `cairn-import` does the work.
+//! Imports. `cairn-remote` does the work.
 
 use cairn_admin_api::FailureCode::{InUse, NotFound};
-use cairn_admin_api::{CancelImport, Empty, FailureCode, Import, NewImport, NewRemote, RemoteBuckets};
-use cairn_import::{Destination, ImportError, StartOptions};
+use cairn_admin_api::{CancelImport, FailureCode, Import, NewImport};
+use cairn_remote::{Destination, ImportError, StartOptions};
 use cairn_store::api::StoreError;
 use cairn_types::BucketId;
 use schemars::JsonSchema;
@@ -10,19 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use super::buckets::{check_names_are_known, parse_new_name};
 use super::directory::{default_account, find_tenant};
+use super::remotes::RemotePath;
 use crate::Database;
 use crate::call::{Call, WithBody};
 use crate::error::{ApiError, ApiResult};
 use crate::parameters::{NoParameters, Page};
 use crate::router::{Routes, operation};
-
-/// Selects a remote.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct RemotePath {
-    /// The remote's name.
-    name: String,
-}
 
 /// Selects an import.
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -49,30 +42,6 @@ struct PlanPage {
 /// Adds the routes.
 pub fn routes(routes: Routes) -> Routes {
     routes
-        .get("/v1/remotes", operation("listRemotes", "List the remotes."), async |call: Call<NoParameters, Page>| {
-            Ok(call.admin.open()?.imports.remotes(call.query.after, call.query.limit.0).await?)
-        })
-        .post(
-            "/v1/remotes",
-            operation("addRemote", "Define a remote. The gateway first checks that it accepts the credentials.").fails(&[InUse]),
-            "add a remote",
-            async |call: WithBody<NewRemote>| Ok(call.admin.open()?.imports.add_remote(call.body).await?),
-        )
-        .delete(
-            "/v1/remotes/{name}",
-            operation("removeRemote", "Remove a remote, and the records of its complete imports.").fails(&[NotFound, InUse]),
-            "remove a remote",
-            async |call: Call<RemotePath>| {
-                Ok(call.admin.open()?.imports.remove_remote(&call.path.name).await.map(|()| Empty {})?)
-            },
-        )
-        .get(
-            "/v1/remotes/{name}/buckets",
-            operation("getRemoteBuckets", "List the buckets of a remote.").fails(&[NotFound]),
-            async |call: Call<RemotePath>| {
-                Ok(RemoteBuckets { buckets: call.admin.open()?.imports.source_buckets(&call.path.name).await? })
-            },
-        )
         .get(
             "/v1/remotes/{name}/plan",
             operation("planImport", "Preview the import of one page of a remote's bucket.").fails(&[NotFound]),

@@ -3,6 +3,7 @@
 pub mod audit;
 pub mod bucket_config;
 pub mod buckets;
+pub mod changes;
 pub mod clusters;
 pub mod directory;
 pub mod domains;
@@ -16,6 +17,7 @@ pub mod lifecycle;
 pub mod migration;
 pub mod private;
 pub mod public_access;
+pub mod remotes;
 pub mod roles;
 pub mod space;
 pub mod storage_classes;

@@ -81,6 +81,19 @@ pub struct ListVersions {
     pub after: Option<VersionPosition>,
 }
 
+/// See [`crate::ObjectCatalog::scan_versions`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ScanVersions {
+    /// The bucket.
+    pub bucket: BucketId,
+    /// Lists only keys with this prefix.
+    pub prefix: String,
+    /// Resumes with this key's rows below this sequence number.
+    pub after: Option<(ObjectKey, u64)>,
+    /// The maximum number of rows.
+    pub limit: u32,
+}
+
 /// The position after which a listing of versions resumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VersionPosition {

@@ -1,6 +1,7 @@
 //! The traits that make up [`crate::Catalog`], each beside its request and response types.
 
 mod blobs;
+mod changes;
 mod directory;
 mod imports;
 mod lifecycle;
@@ -13,6 +14,7 @@ mod store_settings;
 mod uploads;
 
 pub use blobs::*;
+pub use changes::*;
 pub use directory::*;
 pub use imports::*;
 pub use lifecycle::*;

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use cairn_types::records::{
-    BlobContent, BlobRecord, ExtendedAttributes, Extent, ManifestId, ObjectLock, PartSpan, StorageClass, Tags, VersionChange,
-    VersionRecord, Versioning,
+    BlobContent, BlobRecord, Event, ExtendedAttributes, Extent, ManifestId, ObjectLock, PartSpan, StorageClass, Tags,
+    VersionChange, VersionRecord, VersionRow, Versioning,
 };
 use cairn_types::{BlobId, BucketId, Checksum, ETag, ObjectKey, ObjectMetadata, SessionId, VersionId, WallTime};
 
-use crate::{CatalogFuture, CatalogResult, ListObjects, ListVersions, ObjectPage, VersionPage};
+use crate::{CatalogFuture, CatalogResult, ListObjects, ListVersions, ObjectPage, Page, ScanVersions, VersionPage};
 
 pub use cairn_types::WriteCondition;
 
@@ -43,6 +43,9 @@ pub trait ObjectCatalog {
 
     /// Lists all versions and delete markers: keys in byte order, the newest version of each key first.
     fn list_versions(&self, request: ListVersions) -> CatalogFuture<'_, VersionPage>;
+
+    /// Like `list_versions`, with the whole rows.
+    fn scan_versions(&self, request: ScanVersions) -> CatalogFuture<'_, Page<(ObjectKey, VersionRow)>>;
 }
 
 /// The data of a version or part.
@@ -112,6 +115,8 @@ pub struct VersionAttributes {
 /// See [`crate::ObjectCatalog::put_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutVersion {
+    /// How the version is announced.
+    pub event: Event,
     /// The writer session (S2).
     pub session: SessionId,
     /// The bucket.

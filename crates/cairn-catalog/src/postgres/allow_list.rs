@@ -10,14 +10,14 @@
 use cairn_types::records::{
     AclRecord, BlobContent, BucketRecord, BucketTagsRecord, CorsRecord, EncryptionRecord, ImportRecord, Layout, LifecycleRecord,
     LockConfiguration, ObjectEncryptionRecord, OfBucket, OfVersion, OwnershipRecord, PolicyRecord, PublicPrefixesRecord, Quota,
-    Registered, UploadHeadersRecord, UsageRecord, WebsiteRecord,
+    Registered, ReplicaRecord, UploadHeadersRecord, UsageRecord, WebsiteRecord,
 };
 
 use super::columns::VersionColumns;
 use crate::BucketSetting;
-use crate::state::{imports, tables};
+use crate::state::{imports, subscribers, tables};
 
-/// The kinds of bucket configuration that have no effect on a client's commit.
+/// The kinds of bucket configuration that have no effect on a client's commit, or whose effect `log_change` has.
 pub(super) const BUCKET_KINDS: &[u8] = &[
     <BucketTagsRecord as Registered<OfBucket>>::KIND.number,
     <CorsRecord as Registered<OfBucket>>::KIND.number,
@@ -29,6 +29,8 @@ pub(super) const BUCKET_KINDS: &[u8] = &[
     <LifecycleRecord as Registered<OfBucket>>::KIND.number,
     <EncryptionRecord as Registered<OfBucket>>::KIND.number,
     <ImportRecord as Registered<OfBucket>>::KIND.number,
+    subscribers::NOTIFICATIONS,
+    subscribers::REPLICATION,
 ];
 
 /// The extended attributes that a commit only stores.
@@ -36,6 +38,7 @@ pub(super) const VERSION_KINDS: &[u8] = &[
     <AclRecord as Registered<OfVersion>>::KIND.number,
     <ObjectEncryptionRecord as Registered<OfVersion>>::KIND.number,
     <UploadHeadersRecord as Registered<OfVersion>>::KIND.number,
+    <ReplicaRecord as Registered<OfVersion>>::KIND.number,
 ];
 
 /// Whether the fast path may write to this bucket. The column `is_judged` stores the opposite.
@@ -59,7 +62,10 @@ pub(super) fn allows_bucket(bucket: &BucketRecord) -> bool {
 /// Whether a change of this setting must wait for the bucket's running commits, which have read the previous value.
 pub(super) fn affects_commits(setting: &BucketSetting) -> bool {
     match setting {
-        BucketSetting::Config(change) => change.kind.number == imports::KIND || !BUCKET_KINDS.contains(&change.kind.number),
+        BucketSetting::Config(change) => {
+            [imports::KIND, subscribers::NOTIFICATIONS, subscribers::REPLICATION].contains(&change.kind.number)
+                || !BUCKET_KINDS.contains(&change.kind.number)
+        }
         BucketSetting::ObjectLock(_) => true,
         // Writes in flight may exceed a quota (ADR 19).
         BucketSetting::Quota(_) | BucketSetting::PublicAccessBlock(_) | BucketSetting::ObjectOwnership(_) => false,
@@ -104,4 +110,4 @@ const _: fn(VersionColumns, UsageRecord) = |version, usage| {
     } = usage;
 };
 
-const _: () = assert!(tables::ALL.len() == 39, "make the fast path decline the commands that use the new table, then count it");
+const _: () = assert!(tables::ALL.len() == 42, "make the fast path decline the commands that use the new table, then count it");

@@ -4,7 +4,7 @@
 //! the [`allow_list`]. A declined command has changed nothing, and the state machine runs it.
 
 use cairn_types::codec::Record;
-use cairn_types::records::{AbandonedRecord, Extent, ManifestId, Versioning, encrypted_length};
+use cairn_types::records::{AbandonedRecord, Event, Extent, ManifestId, Versioning, encrypted_length};
 use cairn_types::{BucketId, ETag, ObjectKey, SessionId, StoreFormat, VersionId, WallTime};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -57,6 +57,8 @@ struct Call {
     upload_key: Vec<u8>,
     new_attributes: Option<Vec<u8>>,
     is_encrypted: bool,
+    /// The change that `log_change` adds after the function: the key, and for a new version its event and ETag.
+    change: Option<(ObjectKey, Option<(Event, ETag)>)>,
 }
 
 /// The data of a new version or part.
@@ -124,18 +126,33 @@ impl FastPath<'_> {
         call: Call,
         number: i64,
     ) -> Result<Option<Row>, Failure> {
-        let Call { function, parameters, bucket_key, target, source, upload_key, new_attributes, is_encrypted } = call;
+        let Call { function, parameters, bucket_key, target, source, upload_key, new_attributes, is_encrypted, change } = call;
         let (ids, are_shared) = Locks::of(command, self.lock_seed).arguments();
         let format = i64::from(newest_kind(command).map_or(StoreFormat::V1, |kind| kind.since).0);
         let mut all = parameters![connection.lane, number, usage_stripe(connection.lane)];
         all.extend(parameters![ids, are_shared, allow_list::BUCKET_KINDS, allow_list::VERSION_KINDS, format]);
-        all.extend(parameters![bucket_key, target.0, target.1, source.0, source.1, upload_key, new_attributes, is_encrypted]);
+        all.extend(parameters![
+            bucket_key.clone(),
+            target.0,
+            target.1,
+            source.0,
+            source.1,
+            upload_key,
+            new_attributes,
+            is_encrypted
+        ]);
         let checked = all.len();
         all.extend(parameters);
         let placeholders = |from, to| (from..=to).map(|index: usize| format!("${index}")).collect::<Vec<_>>().join(", ");
         let (check, rest) = (placeholders(4, checked), placeholders(checked + 1, all.len()));
         // As an argument, the check runs first. It takes the locks and returns an empty list of them.
-        let text = format!("SELECT * FROM {function}($1, $2, $3, check_fast_path({check}), '{{}}', {rest})");
+        let mut text = format!("SELECT r.* FROM {function}($1, $2, $3, check_fast_path({check}), '{{}}', {rest}) r");
+        if let Some((key, version)) = change {
+            let (event, etag) = version.map(|(event, etag)| (event as i32, etag)).unzip();
+            all.extend(parameters![bucket_key, key.as_bytes().to_vec(), event, [encode(&key), encode(&etag)].concat()]);
+            let rest = placeholders(all.len() - 3, all.len());
+            text = format!("{text}, LATERAL log_change(r.status, r.sequence, r.wall_ms, r.kept, r.length, {rest})");
+        }
         let statement = connection.statement(&text).await?;
         let all: Vec<&(dyn tokio_postgres::types::ToSql + Sync)> = all.iter().map(|parameter| &**parameter as _).collect();
         connection.has_warned();
@@ -150,14 +167,14 @@ impl FastPath<'_> {
     /// Translates a command. This and the following methods return `None` to decline it. Their patterns must name every field.
     fn call(&self, command: &Command) -> Option<Call> {
         match command {
-            Command::PutVersion(PutVersion { session, bucket, key, content, attributes, condition }) => {
+            Command::PutVersion(PutVersion { event, session, bucket, key, content, attributes, condition }) => {
                 let call = Call { is_encrypted: content.encryption().is_some(), ..self.key_call(*bucket, key, condition)? };
-                self.version_call(call, *session, attributes, self.content(*session, content)?, None)
+                self.version_call(call, *session, (*event, attributes), self.content(*session, content)?, None)
             }
             Command::CopyVersion(CopyVersion { session, source, bucket, key, attributes, condition }) => {
                 let is_encrypted = is_encrypted(&attributes.metadata).ok()?;
                 let call = Call { is_encrypted, ..self.key_call(*bucket, key, condition)? };
-                self.version_call(call, *session, attributes, Content::default(), Some(source))
+                self.version_call(call, *session, (Event::Copy, attributes), Content::default(), Some(source))
             }
             // Only the deletion of a named version can bypass a retention.
             Command::DeleteVersion(DeleteVersion {
@@ -186,7 +203,7 @@ impl FastPath<'_> {
         let (row, others) = (current_key(bucket, key.as_bytes()).to_vec(), rows_of_key(bucket, key.as_bytes()).to_vec());
         let (bucket_key, target) = (bucket_key(bucket).to_vec(), (row.clone(), others.clone()));
         let parameters = parameters![bucket_key.clone(), row, others, condition, etags, grace_ms, blobs_max, abandoned];
-        Some(Call { parameters, bucket_key, target, ..Call::default() })
+        Some(Call { parameters, bucket_key, target, change: Some((key.clone(), None)), ..Call::default() })
     }
 
     /// Completes a call of `put_version`, with new content or with the source of a copy.
@@ -194,7 +211,7 @@ impl FastPath<'_> {
         &self,
         mut call: Call,
         session: SessionId,
-        version: &VersionAttributes,
+        (event, version): (Event, &VersionAttributes),
         content: Content,
         source: Option<&SourceVersion>,
     ) -> Option<Call> {
@@ -217,7 +234,8 @@ impl FastPath<'_> {
         call.parameters.extend(parameters![encode(etag), checksum, enum_number(storage_class), attributes.clone()]);
         call.parameters.extend(parameters![kind, inline, incarnations, blobs.0, blobs.1, blobs.2, extents, signed(length)]);
         call.parameters.extend(from);
-        Some(Call { function: "put_version", new_attributes: Some(attributes), ..call })
+        let change = call.change.map(|(key, _)| (key, Some((event, *etag))));
+        Some(Call { function: "put_version", new_attributes: Some(attributes), change, ..call })
     }
 
     fn part_call(&self, request: &PutPart) -> Option<Call> {

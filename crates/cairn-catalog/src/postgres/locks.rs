@@ -49,6 +49,8 @@ enum Scope {
     Lifecycle = 20,
     /// An import's progress.
     Import = 21,
+    /// The records of a bucket's queues.
+    Queues = 22,
 }
 
 /// A set of locks, in acquisition order.
@@ -232,6 +234,7 @@ impl Locks {
             Command::SaveImport(SaveImport { bucket, .. }) | Command::ForgetImport(bucket) => {
                 self.exclusive(Scope::Import, &bucket.0.to_be_bytes());
             }
+            Command::UpdateQueue(request) => self.exclusive(Scope::Queues, &request.bucket.0.to_be_bytes()),
             Command::AddLocators(AddLocatorsBatch { session, .. }) | Command::MoveLocators(MoveLocatorsBatch { session, .. }) => {
                 self.session(*session);
                 self.shared(Scope::Zones, &[]);
@@ -296,6 +299,7 @@ impl Locks {
                 self.exclusive(Scope::Directory, &[]);
                 // Once a change of the rules is acknowledged, no commit applies the old ones (E1).
                 self.exclusive(Scope::Lifecycle, &request.bucket.0.to_be_bytes());
+                self.exclusive(Scope::Queues, &request.bucket.0.to_be_bytes());
                 // Every later commit applies the new setting, even if its request started earlier.
                 if allow_list::affects_commits(&request.setting) {
                     self.exclusive(Scope::Bucket, &request.bucket.0.to_be_bytes());
@@ -308,6 +312,7 @@ impl Locks {
             Command::DeleteBucket(request) => {
                 self.exclusive(Scope::Directory, &[]);
                 self.exclusive(Scope::Bucket, &request.bucket.0.to_be_bytes());
+                self.exclusive(Scope::Queues, &request.bucket.0.to_be_bytes());
                 // Releasing parts changes the bucket's usage while the bucket exists.
                 self.exclusive(Scope::Reaping, &[]);
             }

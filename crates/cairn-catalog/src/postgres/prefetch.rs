@@ -13,7 +13,7 @@ use crate::state::migration::ROWS_MAX;
 use crate::state::queries::index_spans;
 use crate::state::reader::Table;
 use crate::state::uploads::read_upload_id;
-use crate::state::{Command, Query, derived_sequence, imports, lifecycle, notes, tables};
+use crate::state::{Command, Query, changes, derived_sequence, imports, lifecycle, notes, subscribers, tables};
 use crate::{
     ApplyLifecycle, ImportKey, ImportedContent, ImportedRow, LifecycleTarget, Limits, MIGRATION_NOTE, NewContent, SourceVersion,
     UploadName,
@@ -44,10 +44,11 @@ impl Prefetch {
         }
     }
 
-    /// Adds a bucket's record and usage, which every write to it reads.
+    /// Adds a bucket's record, usage and subscribers, which every write to it reads.
     fn bucket(&mut self, bucket: BucketId) {
         self.point(tables::BUCKETS, tables::bucket_key(bucket));
         self.point(tables::USAGE, tables::bucket_key(bucket));
+        self.point(tables::SUBSCRIBERS, tables::bucket_key(bucket));
     }
 
     fn note(&mut self, name: &str) {
@@ -294,6 +295,7 @@ fn lifecycle_actions(all: &mut Prefetch, request: &ApplyLifecycle) {
     all.zones();
     all.point(tables::LIFECYCLE, tables::bucket_key(bucket));
     all.point(tables::BUCKET_CONFIG, tables::bucket_config_key(bucket, lifecycle::KIND));
+    all.point(tables::BUCKET_CONFIG, tables::bucket_config_key(bucket, subscribers::REPLICATION));
     for target in &request.scan.targets {
         match target {
             LifecycleTarget::Version { key, sequence, successor, .. } => {
@@ -363,6 +365,20 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
         Query::Imports(request) if request.after.is_none() => {
             all.with_prefix(tables::IMPORTS, &[], i64::from(request.limit.max(1)) + 1);
         }
+        Query::Queues(request) if request.after.is_none() => {
+            all.with_prefix(tables::QUEUES, &[], i64::from(request.limit.max(1)) + 1);
+        }
+        Query::WaitingQueues(after) => {
+            let from = tables::number_value(after.saturating_add(1)).to_vec();
+            all.ranges.push(MissingRange { span: Span { table: tables::CHANGES, from: from.clone(), to: None }, from, limit: 1 });
+        }
+        Query::Changes(request) => {
+            all.point(tables::QUEUES, tables::number_value(request.queue));
+            let from = changes::change_key(request.queue, request.after.saturating_add(1)).to_vec();
+            let span =
+                Span { table: tables::CHANGES, from: from.clone(), to: tables::prefix_end(&tables::number_value(request.queue)) };
+            all.ranges.push(MissingRange { span, from, limit: request.limit.clamp(1, limits.page_length_max).into() });
+        }
         Query::Blobs(ids) => all.blobs(ids.iter().copied()),
         Query::IncompleteBlobs(request) => {
             let from = request.from.map(tables::incomplete_key);
@@ -401,7 +417,10 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
         Query::Account(account) => all.point(tables::ACCOUNTS, tables::account_key(*account)),
         Query::Bucket(bucket) => all.point(tables::BUCKETS, tables::bucket_key(*bucket)),
         Query::Format(()) => all.meta(tables::META_FORMAT),
-        Query::Usage(bucket) => all.bucket(*bucket),
+        Query::Usage(bucket) => {
+            all.point(tables::BUCKETS, tables::bucket_key(*bucket));
+            all.point(tables::USAGE, tables::bucket_key(*bucket));
+        }
         Query::Rows(request) => {
             let from = request.after.as_ref().map_or_else(Vec::new, |after| [after.as_ref(), &[0]].concat());
             let span = Span { table: request.table, from: from.clone(), to: None };

@@ -26,6 +26,8 @@ pub(super) fn access_for(query: &Query) -> Access {
         Query::LifecycleBuckets(_)
         | Query::ScanLifecycle(_)
         | Query::Imports(_)
+        | Query::WaitingQueues(_)
+        | Query::Changes(_)
         | Query::BlobPage(_)
         | Query::IncompleteBlobs(_)
         | Query::AreReferenced(_)

@@ -10,7 +10,7 @@ use cairn_types::{BucketId, StoreFormat};
 use super::reader::{StateReader, Table, rows_with_prefix};
 use super::tables::{BUCKET_CONFIG, BUCKET_CORS, BUCKET_TAGS, bucket_config_key, bucket_key, read_bucket_config_key};
 use super::transaction::Transaction;
-use super::{imports, lifecycle, upgrade};
+use super::{imports, lifecycle, subscribers, upgrade};
 use crate::{BUCKET_CONFIG_LENGTH_MAX, CatalogError, CatalogResult};
 
 /// Kind numbers and their tables in format 1.
@@ -37,7 +37,7 @@ pub(super) fn write(transaction: &mut Transaction<'_>, bucket: BucketId, change:
     if !change.precondition_holds(|| read(&*transaction, bucket))? {
         return Err(CatalogError::PreconditionFailed);
     }
-    let BucketConfigChange { kind, value, .. } = change;
+    let BucketConfigChange { kind, mut value, .. } = change;
     if let Some(length) = value.as_ref().map(bytes::Bytes::len).filter(|length| *length > BUCKET_CONFIG_LENGTH_MAX) {
         let name = kind.name;
         return Err(CatalogError::Refused(format!("{name} has {length} bytes; the limit is {BUCKET_CONFIG_LENGTH_MAX}")));
@@ -47,6 +47,11 @@ pub(super) fn write(transaction: &mut Transaction<'_>, bucket: BucketId, change:
     }
     if let Some(import) = value.as_ref().filter(|_| kind.number == imports::KIND) {
         imports::record_changes(transaction, bucket, import)?;
+    }
+    match kind.number {
+        subscribers::NOTIFICATIONS => subscribers::notifications_change(transaction, bucket, value.as_ref())?,
+        subscribers::REPLICATION => value = subscribers::replication_changes(transaction, bucket, value.as_ref())?,
+        _ => {}
     }
     let mut row = (BUCKET_CONFIG, bucket_config_key(bucket, kind.number));
     if let Some((_, table)) = FORMAT_1_TABLES.into_iter().find(|(number, _)| *number == kind.number) {
@@ -64,6 +69,7 @@ pub(super) fn write(transaction: &mut Transaction<'_>, bucket: BucketId, change:
 }
 
 pub(super) fn delete_all(transaction: &mut Transaction<'_>, bucket: BucketId) -> CatalogResult<()> {
+    subscribers::close_all(transaction, bucket)?;
     let rows: Vec<_> = rows_with_prefix(transaction, BUCKET_CONFIG, &bucket_key(bucket)).collect::<CatalogResult<_>>()?;
     for (key, _) in rows {
         if read_bucket_config_key(&key)?.1 == lifecycle::KIND {

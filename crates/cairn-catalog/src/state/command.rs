@@ -1,7 +1,7 @@
 //! Commands and queries as values, and their dispatch.
 
 use bytes::Bytes;
-use cairn_types::records::{BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, UsageRecord};
+use cairn_types::records::{BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, QueueRecord, UsageRecord, VersionRow};
 use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId};
 
 use super::quota::QuotaCheck;
@@ -9,7 +9,7 @@ use super::reader::StateReader;
 use super::tables::{META_EPOCH, META_TIME};
 use super::transaction::{Transaction, meta};
 use super::{blobs, directory, listing, migration, notes, queries, sessions, store_settings, upgrade, uploads, versions, zones};
-use super::{conversion, imports, lifecycle};
+use super::{changes, conversion, imports, lifecycle};
 use crate::{
     AccessKeyName, AddLocatorsBatch, AddOutcome, AdoptTenant, AdvanceRebuild, AssignedNumbers, BlobPage, CatalogError,
     CatalogResult, ChangeVersion, Changed, ChunkLocation, ClearLocatorsBatch, CloseSilentSessions, CompleteUpload,
@@ -26,6 +26,7 @@ use crate::{ApplyLifecycle, LifecycleApplied, LifecycleBuckets, LifecycleScan, S
 use crate::{ChangeStoreSetting, ListStoreSettings, StoreSettingName};
 use crate::{ConvertBlob, ListNoteEntries, NoteEntries, SaveNoteEntries};
 use crate::{ImportKey, ImportedKeys, ListImportedKeys, SaveImport};
+use crate::{ListChanges, QueuePage, ScanVersions, UpdateQueue};
 
 /// Declares an enum of requests and the enum of their results.
 macro_rules! operations {
@@ -79,6 +80,7 @@ operations! {
     ImportKey(ImportKey) -> Option<ImportedKeyRecord>;
     SaveImport(SaveImport) -> ();
     ForgetImport(BucketId) -> bool;
+    UpdateQueue(UpdateQueue) -> ();
     AddLocators(AddLocatorsBatch) -> Vec<AddOutcome>;
     ClearLocators(ClearLocatorsBatch) -> Vec<bool>;
     MoveLocators(MoveLocatorsBatch) -> Vec<bool>;
@@ -125,6 +127,7 @@ operations! {
     VersionExists(SourceVersion) -> bool;
     ListObjects(ListObjects) -> ObjectPage;
     ListVersions(ListVersions) -> VersionPage;
+    ScanVersions(ScanVersions) -> Page<(ObjectKey, VersionRow)>;
     Upload(UploadName) -> FoundUpload;
     ListParts(ListParts) -> Page<FoundUploadPart>;
     UploadForCompletion(UploadName) -> UploadState;
@@ -135,6 +138,9 @@ operations! {
     ImportedKeys((BucketId, Vec<ObjectKey>)) -> ImportedKeys;
     ListImportedKeys(ListImportedKeys) -> Page<(ObjectKey, ImportedKeyRecord)>;
     Imports(ListAfter<BucketId>) -> Page<(BucketId, ImportProgress)>;
+    Queues(ListAfter<u64>) -> Page<(u64, QueueRecord)>;
+    WaitingQueues(u64) -> Page<u64>;
+    Changes(ListChanges) -> QueuePage;
     Blobs(Vec<BlobId>) -> Vec<Option<FoundBlob>>;
     BlobPage(ListBlobs) -> BlobPage<BlobId>;
     IncompleteBlobs(ListIncomplete) -> BlobPage<IncompletePosition>;
@@ -198,6 +204,10 @@ fn change(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome
             Outcome::SaveImport(())
         }
         Command::ForgetImport(bucket) => Outcome::ForgetImport(imports::forget(transaction, bucket)?),
+        Command::UpdateQueue(request) => {
+            changes::update(transaction, request)?;
+            Outcome::UpdateQueue(())
+        }
         Command::AddLocators(batch) => Outcome::AddLocators(blobs::add_locators(transaction, batch)?),
         Command::ClearLocators(batch) => Outcome::ClearLocators(blobs::clear_locators(transaction, batch)?),
         Command::MoveLocators(batch) => Outcome::MoveLocators(blobs::move_locators(transaction, batch)?),
@@ -288,6 +298,10 @@ pub fn run_query(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, qu
         Query::ImportedKeys((bucket, keys)) => QueryResult::ImportedKeys(imports::find(reader, bucket, &keys)?),
         Query::ListImportedKeys(request) => QueryResult::ListImportedKeys(imports::list_keys(reader, page, &request)?),
         Query::Imports(request) => QueryResult::Imports(imports::list(reader, &request)?),
+        Query::ScanVersions(request) => QueryResult::ScanVersions(listing::scan(reader, page, &request)?),
+        Query::Queues(request) => QueryResult::Queues(changes::queues(reader, &request)?),
+        Query::WaitingQueues(after) => QueryResult::WaitingQueues(changes::waiting(reader, after)?),
+        Query::Changes(request) => QueryResult::Changes(changes::list(reader, page, request)?),
         Query::Blobs(ids) => QueryResult::Blobs(queries::blobs(reader, &ids)?),
         Query::BlobPage(request) => QueryResult::BlobPage(queries::blob_page(reader, page, &request)?),
         Query::IncompleteBlobs(request) => QueryResult::IncompleteBlobs(queries::incomplete(reader, page, &request)?),

@@ -40,6 +40,13 @@ impl Subject<'_> {
             }
             WriteCondition::NoOverwrite if self.would_overwrite(reader)? => return Err(CatalogError::OverwriteForbidden),
             WriteCondition::NoOverwrite => return Ok(()),
+            WriteCondition::Newest(sequence) => {
+                let newest = match self.current {
+                    Some(stored) => Some(stored.version.summary.sequence),
+                    None => newest_noncurrent(reader, self.bucket, self.key)?.map(|(sequence, _)| sequence),
+                };
+                self.versioning == Versioning::Enabled && newest == Some(*sequence)
+            }
             WriteCondition::All(conditions) => return conditions.iter().try_for_each(|condition| self.check(reader, condition)),
         };
         if holds { Ok(()) } else { Err(CatalogError::PreconditionFailed) }

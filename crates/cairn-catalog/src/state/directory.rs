@@ -536,6 +536,11 @@ pub(super) fn set_versioning(transaction: &mut Transaction<'_>, request: SetVers
     if record.lock.is_some() && request.versioning != Versioning::Enabled {
         return Err(CatalogError::BucketState(LOCK_KEEPS_VERSIONS));
     }
+    if super::subscribers::replication(transaction, request.bucket)?.is_some() {
+        return Err(CatalogError::BucketState(
+            "The bucket has a replication configuration. Delete it before you suspend versioning",
+        ));
+    }
     record.versioning = request.versioning;
     record.revision += 1;
     transaction.put_record(BUCKETS, bucket_key(request.bucket), &record);

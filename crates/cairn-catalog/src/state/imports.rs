@@ -210,7 +210,7 @@ pub(super) fn list(reader: &dyn StateReader, request: &ListAfter<BucketId>) -> C
     page(rows, request.limit, |key| read_number(key).map(BucketId))
 }
 
-fn page<Key, Value: Record>(
+pub(super) fn page<Key, Value: Record>(
     mut rows: super::reader::RowIterator<'_>,
     limit: u32,
     read_key: impl Fn(&[u8]) -> CatalogResult<Key>,

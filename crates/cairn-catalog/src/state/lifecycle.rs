@@ -8,10 +8,12 @@ use bytes::Bytes;
 use cairn_types::codec::Record;
 use cairn_types::lifecycle::{Action, Moment, Standing};
 use cairn_types::records::{
-    LifecycleCounts, LifecyclePass, LifecycleProgress, LifecycleRecord, OfBucket, Registered, VersionRow, Versioning,
+    Candidate, Event, LifecycleCounts, LifecyclePass, LifecycleProgress, LifecycleRecord, OfBucket, Registered,
+    ReplicationRecord, ReplicationStatus, VersionRow, Versioning,
 };
 use cairn_types::{BucketId, CatalogTime, Now, ObjectKey, UploadId, VersionId};
 
+use super::changes::{self, Subject};
 use super::directory::bucket_record;
 use super::reader::{StateReader, queue_with_prefix, record};
 use super::sessions::has_unreviewed_loss;
@@ -20,8 +22,8 @@ use super::tables::{
     rows_of_key,
 };
 use super::transaction::Transaction;
-use super::versions::{Stored, add_delete_marker, current, null_pointer, remove_current, remove_noncurrent};
-use super::{WRITES_SOFT_MAX, uploads};
+use super::versions::{Stored, add_delete_marker, current, null_pointer, remove_current, remove_noncurrent, row_id};
+use super::{WRITES_SOFT_MAX, subscribers, uploads};
 use crate::embedded::log::rules::{Rule, holds};
 use crate::{
     ApplyLifecycle, CatalogError, CatalogResult, LifecycleApplied, LifecycleBucket, LifecycleBuckets, LifecycleScan,
@@ -98,7 +100,8 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
     let rules = record(transaction, BUCKET_CONFIG, &bucket_config_key(bucket, KIND))?.ok_or(CatalogError::PreconditionFailed)?;
     let now = transaction.now();
     let counts = LifecycleCounts { examined: scanned.examined, locked: scanned.locked, ..LifecycleCounts::default() };
-    let mut batch = Batch { bucket, versioning: settings.versioning, rules, moment: Moment { now, day }, counts };
+    let replication = subscribers::replication(transaction, bucket)?;
+    let mut batch = Batch { bucket, versioning: settings.versioning, rules, replication, moment: Moment { now, day }, counts };
 
     // Noncurrent rows come first. Their successor may be a current version that this batch removes.
     targets.sort_by_key(|target| !matches!(target, LifecycleTarget::Version { successor: Some(_), .. }));
@@ -165,6 +168,7 @@ struct Batch {
     bucket: BucketId,
     versioning: Versioning,
     rules: LifecycleRecord,
+    replication: Option<ReplicationRecord>,
     moment: Moment,
     counts: LifecycleCounts,
 }
@@ -202,10 +206,16 @@ impl Batch {
         };
         let Some((row, standing)) = found else { return Ok(false) };
         let is_due = self.rules.action(key, &row, standing, self.moment) == Some(action) || !holds(Rule::E1);
-        if !is_due || is_locked(&row, action, self.versioning, self.moment.now) {
+        if !is_due
+            || is_locked(&row, action, self.versioning, self.moment.now)
+            || self.awaits_replication(transaction, key, &row)?
+        {
             return Ok(false);
         }
         count(&mut self.counts, &row, action, self.versioning);
+        if action == Action::Remove || (action == Action::Expire && self.versioning == Versioning::Unversioned) {
+            changes::log(transaction, bucket, key, Event::Expire, Subject::Removed(row_id(&row)))?;
+        }
         match (action, row) {
             (Action::Remove, row) => remove_noncurrent(transaction, bucket, key, row, false)?,
             (Action::Expire, VersionRow::Version(version)) if self.versioning == Versioning::Unversioned => {
@@ -215,10 +225,11 @@ impl Batch {
                 // A `null` marker would replace a noncurrent `null` version, which no rule has selected (E3).
                 let has_older_null = null_pointer(transaction, bucket, key)?.is_some();
                 let versioning = if has_older_null { Versioning::Enabled } else { self.versioning };
-                add_delete_marker(transaction, bucket, key, versioning, current)?;
+                add_delete_marker(transaction, bucket, key, versioning, current, Event::ExpireMarker)?;
             }
             (Action::Transition(class), VersionRow::Version(mut version)) => {
                 version.summary.storage_class = class;
+                changes::log(transaction, bucket, key, Event::Transition, Subject::Changed(&version.summary))?;
                 let (table, row_key) = match standing {
                     Standing::Current => (CURRENT, current_key(bucket, key)),
                     Standing::Noncurrent { .. } => (NONCURRENT, noncurrent_key(bucket, key, sequence)),
@@ -228,6 +239,19 @@ impl Batch {
             (_, VersionRow::Marker(_)) => return Err(CatalogError::Refused("a delete marker can only be removed".to_owned())),
         }
         Ok(true)
+    }
+
+    /// Whether the destination of the bucket's replication may still lack this version or delete marker (N4).
+    fn awaits_replication(&self, reader: &Transaction<'_>, key: &[u8], row: &VersionRow) -> CatalogResult<bool> {
+        let Some(rules) = &self.replication else { return Ok(false) };
+        Ok(match row {
+            VersionRow::Version(version) => {
+                Candidate::of(key, version).status(Some(rules)).is_some_and(ReplicationStatus::is_outstanding)
+            }
+            VersionRow::Marker(marker) => {
+                rules.covers_marker(key, marker.sequence) && !changes::has_delivered(reader, rules.queue, marker.sequence)?
+            }
+        })
     }
 
     /// The delete marker with this sequence number, if it is the key's only row. Removing any other current marker would make an

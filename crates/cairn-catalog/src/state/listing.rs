@@ -251,6 +251,25 @@ pub(super) fn versions(
     })
 }
 
+/// See [`crate::ObjectCatalog::scan_versions`].
+pub(super) fn scan(
+    reader: &dyn StateReader,
+    limit_max: u32,
+    request: &crate::ScanVersions,
+) -> CatalogResult<crate::Page<(cairn_types::ObjectKey, VersionRow)>> {
+    let scope = ListScope { bucket: request.bucket, prefix: request.prefix.clone(), delimiter: None, limit: 0 };
+    let rows: Keyed<'_, _> = match request.after.as_ref().filter(|(key, _)| key.as_str() >= scope.prefix.as_str()) {
+        None => both_tables(reader, &scope, scope.prefix.as_bytes()),
+        Some((key, _)) if !key.as_str().starts_with(&scope.prefix) => Box::new(std::iter::empty()),
+        Some((key, sequence)) => {
+            let older = older_rows(reader, scope.bucket, key.as_bytes(), *sequence)?;
+            Box::new(older.chain(both_tables(reader, &scope, &next_key(key.as_bytes()))))
+        }
+    };
+    let rows = rows.map(|row| row.map(|(key, found)| (Bytes::from(key), found.row)));
+    super::imports::page(Box::new(rows), request.limit.min(limit_max), object_key)
+}
+
 /// The sequence of the key's `null` version, in either table.
 fn null_sequence(reader: &(impl StateReader + ?Sized), bucket: BucketId, key: &[u8]) -> CatalogResult<Option<u64>> {
     if let Some(row) = reader.get(CURRENT, &current_key(bucket, key))?

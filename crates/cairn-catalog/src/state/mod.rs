@@ -11,6 +11,7 @@
 
 pub(crate) mod blobs;
 mod bucket_config;
+pub(crate) mod changes;
 mod command;
 mod conditions;
 mod conversion;
@@ -27,6 +28,7 @@ pub mod reader;
 mod row;
 mod sessions;
 mod store_settings;
+pub(crate) mod subscribers;
 pub mod tables;
 mod transaction;
 pub(crate) mod upgrade;

@@ -139,6 +139,13 @@ tables! {
     /// A copy of the rows of [`IMPORTED_KEYS`] that an import's report lists.
     IMPORT_REPORTS = 38, Plain("import_reports"), Copied;
 
+    /// `bucket` → [`cairn_types::records::SubscribersRecord`], if the bucket has an open queue.
+    SUBSCRIBERS = 40, Plain("subscribers"), Copied;
+    /// `queue` → [`cairn_types::records::QueueRecord`].
+    QUEUES = 41, Plain("queues"), Copied;
+    /// `(queue, sequence)` → [`cairn_types::records::ChangeRecord`], until it is delivered.
+    CHANGES = 42, Plain("changes"), Copied;
+
     /// `session` → [`cairn_types::records::SessionRecord`], while the session is open.
     SESSIONS = 14, Sessions, Local;
     /// `zone` → [`cairn_types::records::ZoneRecord`].

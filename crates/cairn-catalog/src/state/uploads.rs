@@ -280,7 +280,7 @@ pub(super) fn complete(transaction: &mut Transaction<'_>, request: CompleteUploa
         // Validated when the upload started. A retention that has expired since is harmless.
         lock: upload.attributes.lock,
     };
-    let written = target.install(transaction, body, length, attributes)?;
+    let written = target.install(transaction, body, length, attributes, cairn_types::records::Event::CompleteUpload)?;
 
     let completed = CompletedRecord {
         bucket,

@@ -13,13 +13,15 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use cairn_types::codec::Record;
 use cairn_types::records::{
-    AbandonedRecord, Body, BucketRecord, Extent, LegalHold, ManifestId, ManifestRecord, MarkerRecord, ObjectLock, UsageRecord,
-    VersionChange, VersionDetails, VersionRecord, VersionRow, VersionSummary, Versioning,
+    AbandonedRecord, AclRecord, Body, BucketRecord, Event, Extent, LegalHold, ManifestId, ManifestRecord, MarkerRecord,
+    ObjectLock, OfVersion, Registered, UsageRecord, VersionChange, VersionDetails, VersionRecord, VersionRow, VersionSummary,
+    Versioning,
 };
 use cairn_types::{BucketId, CatalogTime, Now, ObjectKey, StoreFormat, VersionId, WallTime};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::blobs::{Content, check_encryption, commit_content, is_encrypted, release, share};
+use super::changes::{self, log};
 use super::conditions::Subject;
 use super::directory::bucket_record;
 use super::reader::{StateReader, queue_with_prefix, record, rows_with_prefix};
@@ -164,7 +166,7 @@ pub(super) fn change_usage(
 }
 
 pub(super) fn put(transaction: &mut Transaction<'_>, request: PutVersion) -> CatalogResult<Written> {
-    let PutVersion { session, bucket, key, content, attributes, condition } = request;
+    let PutVersion { event, session, bucket, key, content, attributes, condition } = request;
     let settings = bucket_record(transaction, bucket)?;
     if holds(Rule::S2) {
         check_open(transaction, session)?;
@@ -173,7 +175,7 @@ pub(super) fn put(transaction: &mut Transaction<'_>, request: PutVersion) -> Cat
     let target = Target::prepare(transaction, bucket, settings, key, &condition)?;
     check_encryption(&attributes.metadata, content.encryption().is_some())?;
     let Content { extents, length } = commit_content(transaction, session, content)?;
-    target.install(transaction, body_of(extents), length, attributes)
+    target.install(transaction, body_of(extents), length, attributes, event)
 }
 
 pub(super) fn body_of(mut extents: Vec<Extent>) -> Body {
@@ -226,7 +228,7 @@ pub(super) fn copy(transaction: &mut Transaction<'_>, request: CopyVersion) -> C
         }
         body => body_of(share(transaction, extents_of(body, length))?),
     };
-    target.install(transaction, body, length, attributes)
+    target.install(transaction, body, length, attributes, Event::Copy)
 }
 
 /// Reads a manifest that must be referenced.
@@ -266,6 +268,7 @@ impl Target {
         body: Body,
         length: u64,
         attributes: VersionAttributes,
+        event: Event,
     ) -> CatalogResult<Written> {
         let Self { bucket, settings, key, current } = self;
         let sequence = transaction.next_sequence()?;
@@ -286,6 +289,7 @@ impl Target {
         let lock = ObjectLock::of_new(lock, settings.lock, if is_early_for_older { WallTime(now.catalog.0) } else { now.wall });
         let summary =
             VersionSummary { sequence, id, last_modified: now.wall, created: now.catalog, length, etag, checksum, storage_class };
+        log(transaction, bucket, key.as_bytes(), event, changes::Subject::Written(&summary))?;
         let version = VersionRecord { summary, details: VersionDetails { body, metadata, tags, lock: None } };
         insert_current(transaction, bucket, key.as_bytes(), version, lock)?;
         let versioning = settings.versioning;
@@ -493,6 +497,12 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeVersion) 
     if expected.is_some_and(|state| !state.matches(version.summary.sequence, &version.details.tags, &version.details.metadata)) {
         return Err(CatalogError::SourceChanged);
     }
+    let event = match &change {
+        VersionChange::Tags(tags) => Some(if tags.is_empty() { Event::DeleteTags } else { Event::PutTags }),
+        VersionChange::Retention { .. } => Some(Event::PutRetention),
+        VersionChange::LegalHold(_) => Some(Event::PutLegalHold),
+        VersionChange::Attribute(change) => (change.kind == <AclRecord as Registered<OfVersion>>::KIND).then_some(Event::PutAcl),
+    };
     match change {
         VersionChange::Tags(tags) => version.details.tags = tags,
         VersionChange::Attribute(change) => version.details.metadata.attributes.apply(change),
@@ -500,6 +510,9 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeVersion) 
             let lock = ObjectLock::changed(version.lock(), &change, settings.lock, version.written(), transaction.now())?;
             set_lock(transaction, bucket, &mut version, lock)?;
         }
+    }
+    if let Some(event) = event {
+        log(transaction, bucket, key, event, changes::Subject::Changed(&version.summary))?;
     }
     let id = version.summary.id;
     rewrite(transaction, bucket, key, version, is_current);
@@ -614,17 +627,21 @@ fn delete_target(
     }
     let current = current(transaction, bucket, key)?;
     Subject { bucket, versioning, key, current: current.as_ref(), version_id }.check(transaction, &condition)?;
-    match version_id {
-        Some(id) => delete_one(transaction, bucket, key, current, id, bypasses_governance, promotions),
+    let deleted = match version_id {
+        Some(id) => delete_one(transaction, bucket, key, current, id, bypasses_governance, promotions)?,
         None if versioning == Versioning::Unversioned => {
             let changed = current.is_some();
             if let Some(stored) = current {
                 remove_current(transaction, bucket, key, stored.version, false)?;
             }
-            Ok(Deleted { version_id: None, is_delete_marker: false, changed })
+            Deleted { version_id: None, is_delete_marker: false, changed }
         }
-        None => add_delete_marker(transaction, bucket, key, versioning, current),
+        None => return add_delete_marker(transaction, bucket, key, versioning, current, Event::DeleteMarker),
+    };
+    if deleted.changed {
+        log(transaction, bucket, key, Event::Delete, changes::Subject::Removed(version_id.unwrap_or(VersionId::Null)))?;
     }
+    Ok(deleted)
 }
 
 /// Permanently deletes versions and markers of one key.
@@ -683,6 +700,7 @@ pub(super) fn add_delete_marker(
     key: &[u8],
     versioning: Versioning,
     current: Option<Stored>,
+    event: Event,
 ) -> CatalogResult<Deleted> {
     let sequence = transaction.next_sequence()?;
     let id = if versioning == Versioning::Enabled {
@@ -696,5 +714,6 @@ pub(super) fn add_delete_marker(
     };
     let now = transaction.now();
     insert_marker(transaction, bucket, key, MarkerRecord { sequence, id, last_modified: now.wall, created: now.catalog })?;
+    log(transaction, bucket, key, event, changes::Subject::Marker(id, sequence))?;
     Ok(Deleted { version_id: Some(id), is_delete_marker: true, changed: true })
 }

@@ -151,6 +151,7 @@ impl Filled {
     fn put_command(&self, key: ObjectKey) -> Command {
         let (session, bucket, content) = (self.session, self.bucket, NewContent::Inline(Bytes::from_static(&[1; 4096])));
         Command::PutVersion(PutVersion {
+            event: cairn_types::records::Event::Put,
             session,
             bucket,
             key,

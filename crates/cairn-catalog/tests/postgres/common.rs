@@ -151,7 +151,15 @@ pub async fn open_session(catalog: &PostgresCatalog) -> SessionId {
 
 pub fn put(bucket: BucketId, session: SessionId, name: &str, number: u64, condition: WriteCondition) -> PutVersion {
     let content = NewContent::Inline(Bytes::from(format!("{name} {number}")));
-    PutVersion { session, bucket, key: key(name), content, attributes: attributes(number), condition }
+    PutVersion {
+        event: cairn_types::records::Event::Put,
+        session,
+        bucket,
+        key: key(name),
+        content,
+        attributes: attributes(number),
+        condition,
+    }
 }
 
 pub async fn names(catalog: &PostgresCatalog, bucket: BucketId) -> BTreeSet<String> {

@@ -7,15 +7,16 @@ use bytes::Bytes;
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::{Command, Outcome};
 use cairn_catalog::{
-    Backend, BucketSetting, CatalogError, CatalogResult, ConfigureBucket, CopyVersion, DeleteTarget, DeleteVersion, ListedPart,
-    NewContent, PutPart, PutVersion, RestoreBucket, SetVersioning, SourceVersion, UploadName, WriteCondition,
+    Backend, BucketSetting, CatalogError, CatalogResult, ConfigureBucket, CopyVersion, DeleteTarget, DeleteVersion, ListChanges,
+    ListedPart, NewContent, PutPart, PutVersion, RestoreBucket, SetVersioning, SourceVersion, UploadName, WriteCondition,
 };
 use cairn_testkit::catalog_conformance::upgrade::{Motto, put_motto};
 use cairn_testkit::catalog_conformance::uploads::completion;
 use cairn_testkit::catalog_conformance::{World, etag};
 use cairn_types::records::{
-    DefaultRetention, EncryptionMode, KindChange, LegalHold, LifecycleRecord, LockConfiguration, ObjectEncryptionRecord,
-    ObjectLock, Quota, RetentionMode, RetentionPeriod, StorageClass, Versioning, encrypted_length,
+    DefaultRetention, EncryptionMode, KindChange, LegalHold, LifecycleRecord, LockConfiguration, NotificationRecord,
+    NotificationRule, ObjectEncryptionRecord, ObjectLock, Quota, RetentionMode, RetentionPeriod, StorageClass, Versioning,
+    encrypted_length,
 };
 use cairn_types::{BucketId, SessionId, StoreFormat};
 use rand::seq::IndexedRandom;
@@ -314,4 +315,42 @@ async fn declines_exactly_what_it_does_not_know() {
         assert!(matches!(result, Err(CatalogError::Corrupt(_))), "{toggle}: {result:?}");
         twins.observer.batch_execute(&toggle).await.unwrap();
     }
+}
+
+/// N1: both paths add the same changes, in every versioning state.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
+async fn adds_the_changes_that_a_subscriber_selects() {
+    let twins = Twins::new().await;
+    let [world, ..] = twins.populate().await;
+    twins.raise_format().await;
+    let bucket = world.bucket;
+    let rule = |remote: &str, event: &str, prefix: &str, suffix: &str| NotificationRule {
+        id: String::new(),
+        element: 0,
+        arn: String::new(),
+        remote: remote.to_owned(),
+        events: vec![format!("s3:{event}")],
+        prefix: Some(prefix.to_owned()),
+        suffix: Some(suffix.to_owned()),
+    };
+    let rules = vec![
+        rule("first", "ObjectCreated:*", "a/", ""),
+        rule("first", "ObjectCreated:Put", "", ".jpg"),
+        rule("second", "ObjectRemoved:*", "", "/é.jpg"),
+    ];
+    twins.is_accepted(configure(bucket, BucketSetting::Config(KindChange::put(&NotificationRecord { rules })))).await;
+    for versioning in [Versioning::Unversioned, Versioning::Enabled, Versioning::Suspended] {
+        twins.is_accepted(Command::SetVersioning(SetVersioning { bucket, versioning })).await;
+        for name in ["a/é.jpg", "b/é.jpg", "a/", "g"] {
+            let put = world.put_request(name, 1, NewContent::Inline(vec![1; 300].into()));
+            assert!(twins.is_accepted(Command::PutVersion(put)).await);
+            assert!(twins.is_accepted(Command::DeleteVersion(DeleteVersion { bucket, target: target(name, None) })).await);
+        }
+    }
+    let mut lengths = Vec::new();
+    for queue in world.catalog.waiting_queues(0).await.unwrap().entries {
+        lengths.push(world.catalog.changes(ListChanges { queue, after: 0, limit: 100 }).await.unwrap().changes.len());
+    }
+    assert_eq!(lengths, [9, 6]);
 }

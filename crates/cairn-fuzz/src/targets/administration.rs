@@ -15,7 +15,7 @@ const PARTS: &[Part] = &[
     Part { name: "configuration", run: fuzz::configuration, seeds: configuration_seeds, memory: Memory::AtMost(64 << 20) },
     Part { name: "option_value", run: fuzz::option_value, seeds: option_seeds, memory: Memory::PerByte(256) },
     Part { name: "certificate", run: fuzz::certificate, seeds: certificate_seeds, memory: Memory::PerByte(8) },
-    Part { name: "source_listing", run: cairn_import::fuzz_listing, seeds: listing_seeds, memory: Memory::PerByte(1024) },
+    Part { name: "source_listing", run: cairn_remote::fuzz_listing, seeds: listing_seeds, memory: Memory::PerByte(1024) },
 ];
 
 const HEX: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";

@@ -1,4 +1,4 @@
-//! The parts of a Bucket's spec that describe access, websites, lifecycle rules and encryption.
+//! The parts of a Bucket's spec that describe access, websites, lifecycle rules, encryption, events and replication.
 //!
 //! The API server enforces these limits. A prefix or an object key has at most 256 characters, so that it always fits S3's limit
 //! of 1,024 bytes.
@@ -159,4 +159,44 @@ pub struct Encryption {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 128), pattern(r"^[A-Za-z0-9._-]+$"))]
     pub kms_key: Option<String>,
+}
+
+/// Sends events to a remote.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Notification {
+    /// The name of a webhook or Kafka remote that the namespace's tenant may use (`cairn admin remote list`).
+    #[schemars(length(min = 1, max = 63), pattern(r"^[A-Za-z0-9._-]+$"))]
+    pub remote: String,
+    /// S3's names of the event types. Defaults to `s3:ObjectCreated:*` and `s3:ObjectRemoved:*`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    pub events: Vec<String>,
+    /// Only keys that start with this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<Prefix>,
+    /// Only keys that end with this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 256))]
+    pub suffix: Option<String>,
+}
+
+/// Replicates the bucket to a remote.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Replication {
+    /// The name of an S3 remote (`cairn admin remote list`).
+    #[schemars(length(min = 1, max = 63), pattern(r"^[A-Za-z0-9._-]+$"))]
+    pub remote: String,
+    /// A versioned bucket of the remote that the namespace's tenant may use.
+    #[schemars(length(min = 3, max = 63))]
+    pub bucket: String,
+    /// Only keys that start with this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<Prefix>,
+    /// Whether delete markers are replicated. Defaults to `true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delete_markers: Option<bool>,
+    /// Whether the versions that the bucket already has are replicated. Defaults to `true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub existing_objects: Option<bool>,
 }

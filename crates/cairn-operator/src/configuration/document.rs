@@ -2,7 +2,7 @@
 
 use quick_xml::escape::escape;
 
-use crate::bucket::{BucketSpec, CorsRule, Encryption, LifecycleRule, Transition, Website};
+use crate::bucket::{BucketSpec, CorsRule, Encryption, LifecycleRule, Notification, Replication, Transition, Website};
 use crate::gateway::Field;
 
 /// Returns the document that the spec asks for, or `None` if the field is unset or its list is empty.
@@ -21,6 +21,8 @@ pub fn wanted(field: Field, spec: &BucketSpec) -> Option<String> {
         }
         Field::Lifecycle => root("LifecycleConfiguration", spec.lifecycle.iter().enumerate().map(lifecycle_rule).collect()),
         Field::Encryption => spec.encryption.as_ref().map(encryption),
+        Field::Notifications => root("NotificationConfiguration", spec.notifications.iter().map(notification).collect()),
+        Field::Replication => spec.replication.as_ref().map(replication),
     }
 }
 
@@ -84,6 +86,31 @@ fn encryption(encryption: &Encryption) -> String {
         None => text("SSEAlgorithm", "AES256"),
     };
     element("ServerSideEncryptionConfiguration", &element("Rule", &element("ApplyServerSideEncryptionByDefault", &default)))
+}
+
+fn notification(rule: &Notification) -> String {
+    let defaults = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"].into_iter().filter(|_| rule.events.is_empty());
+    let events: String = rule.events.iter().map(String::as_str).chain(defaults).map(|name| text("Event", name)).collect();
+    let filters: String = [("prefix", rule.prefix.as_ref().map(|prefix| &prefix.0)), ("suffix", rule.suffix.as_ref())]
+        .into_iter()
+        .filter_map(|(name, value)| Some(element("FilterRule", &(text("Name", name) + &text("Value", value?)))))
+        .collect();
+    let queue = text("Queue", &format!("arn:aws:sqs:::{}", rule.remote));
+    element("QueueConfiguration", &[queue, events, element("Filter", &element("S3Key", &filters))].concat())
+}
+
+fn replication(replication: &Replication) -> String {
+    let option =
+        |name, value: Option<bool>| element(name, &text("Status", if value == Some(false) { "Disabled" } else { "Enabled" }));
+    let rule = [
+        text("ID", "spec.replication"),
+        text("Status", "Enabled"),
+        element("Filter", &text("Prefix", replication.prefix.as_ref().map_or("", |prefix| &prefix.0))),
+        option("DeleteMarkerReplication", replication.delete_markers),
+        option("ExistingObjectReplication", replication.existing_objects),
+        element("Destination", &text("Bucket", &replication.bucket)),
+    ];
+    element("ReplicationConfiguration", &(text("Role", &replication.remote) + &element("Rule", &rule.concat())))
 }
 
 #[cfg(test)]

@@ -79,6 +79,8 @@ fn configuration_path(tenant: &str, name: &BucketName, field: Field) -> String {
         Field::Website => "/config/website",
         Field::Cors => "/config/cors",
         Field::Encryption => "/config/encryption",
+        Field::Notifications => "/config/notification",
+        Field::Replication => "/config/replication",
     };
     bucket_path(tenant, name, rest)
 }

@@ -10,7 +10,7 @@ use crate::Action;
 /// Actions that AWS has and Cairn never checks. A policy may name them, with no effect.
 const UNCHECKED: &str = "
     s3:GetObjectAttributes s3:GetObjectVersionAttributes s3:GetObjectTorrent s3:GetObjectVersionTorrent s3:RestoreObject
-    s3:GetObjectVersionForReplication s3:ReplicateObject s3:ReplicateDelete s3:ReplicateTags s3:InitiateReplication
+    s3:GetObjectVersionForReplication s3:ReplicateDelete s3:ReplicateTags s3:InitiateReplication
     s3:PauseReplication s3:ObjectOwnerOverrideToBucketOwner s3:UpdateObjectEncryption s3:GetBucketAbac s3:PutBucketAbac
     s3:CreateBucketMetadataTableConfiguration
     s3:DeleteBucketMetadataTableConfiguration s3:GetBucketMetadataTableConfiguration

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use super::key::Key;
 use super::message::quote;
 use super::text::{Budget, Text};
-use super::truth::Uncomputable;
+use super::truth::{Truth, Uncomputable};
 use super::{Input, spelling};
 
 /// The limit on the variables and `?` wildcards of one policy.
@@ -133,6 +133,18 @@ impl Pattern {
             return Ok(false);
         }
         self.any_substitution(input, text.budget, |segments| matches(segments, text))
+    }
+
+    /// `True` if the pattern matches every text that starts with `prefix`, and `False` if it certainly matches none.
+    pub fn matches_all_under(&self, prefix: &Text<'_>, input: &Input<'_>) -> Truth {
+        let ends_with_wildcard = self.segments.len() > 1 && self.segments.last().is_some_and(Vec::is_empty);
+        match self.segments[0].first() {
+            _ if ends_with_wildcard && self.matches(prefix, input) == Ok(true) => Truth::True,
+            Some(Piece::Text(start)) if !start.starts_with(prefix.value) && !prefix.value.starts_with(start.as_ref()) => {
+                Truth::False
+            }
+            _ => Truth::Unknown,
+        }
     }
 
     /// Compares a pattern that has no wildcards.

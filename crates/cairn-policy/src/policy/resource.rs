@@ -72,12 +72,19 @@ impl Resource {
             _ => return matches!(self, Self::Everything).into(),
         };
         let is_bucket = |name: &Option<String>| name.as_ref().is_none_or(|name| name == bucket);
+        let matches = |pattern: &Pattern, text| {
+            if request.context.key_is_prefix() {
+                pattern.matches_all_under(text, input)
+            } else {
+                pattern.matches(text, input).into()
+            }
+        };
         match self {
             Self::Everything => Truth::True,
             Self::Bucket(name) => (!is_object && is_bucket(name)).into(),
-            Self::Objects(name, pattern) if is_object && is_bucket(name) => pattern.matches(key, input).into(),
+            Self::Objects(name, pattern) if is_object && is_bucket(name) => matches(pattern, key),
             Self::Objects(..) => Truth::False,
-            Self::Path(pattern) => pattern.matches(path, input).into(),
+            Self::Path(pattern) => matches(pattern, path),
         }
     }
 }

@@ -159,7 +159,17 @@ impl SimCatalog {
         let content = NewContent::Blobs(blobs.iter().cloned().map(|(id, content)| NewBlob { id, content }).collect());
         let (bucket, attributes, condition) = (self.bucket, attributes(object), WriteCondition::None);
         self.round_trip(async {
-            self.state.put_version(PutVersion { session, bucket, key: key(object), content, attributes, condition }).await?;
+            self.state
+                .put_version(PutVersion {
+                    event: cairn_types::records::Event::Put,
+                    session,
+                    bucket,
+                    key: key(object),
+                    content,
+                    attributes,
+                    condition,
+                })
+                .await?;
             check(&self.find(object).await?.blobs);
             Ok(())
         })

@@ -107,6 +107,7 @@ fn acls_disabled() -> S3Error {
 /// Returns the headers, owner and ACL of the version that the request creates. A copy never inherits its source's ACL.
 pub(super) async fn new_metadata(call: &Call<'_>, bucket: &Bucket) -> S3Result<ObjectMetadata> {
     let mut metadata = metadata::parse(call.headers, call.limits().user_metadata_bytes_max)?;
+    super::bucket_replication::mark_replica(call, bucket, &mut metadata)?;
     let facts = call.bucket_facts(bucket);
     if !facts.acls_enabled()? {
         // Nothing is stored, so this also works before an upgrade is finalized.

@@ -32,6 +32,8 @@ pub(super) struct Values {
     pub(super) version_id: Option<String>,
     /// The location constraint of `CreateBucket`.
     pub(super) location: Option<String>,
+    /// See [`Context::key_is_prefix`].
+    pub(super) key_is_prefix: bool,
 }
 
 /// How a POST Object form was signed.
@@ -186,6 +188,10 @@ impl Context for RequestContext<'_> {
                 Some(matches!(operation, PutObject | PostObject | CopyObject | CompleteMultipartUpload).to_string().into())
             }
         }
+    }
+
+    fn key_is_prefix(&self) -> bool {
+        self.values.is_some_and(|values| values.key_is_prefix)
     }
 
     fn request_tags(&self) -> Cow<'_, [(String, String)]> {

@@ -141,7 +141,7 @@ async fn rewrite(
     // A failure is retried only if it cannot come from the client's own condition.
     let is_retried = is_in_place && condition == WriteCondition::None;
     let condition = if is_in_place { condition.and(WriteCondition::Matches(vec![head.etag])) } else { condition };
-    let request = PutObject { bucket, key, metadata, tags, condition, lock, storage_class };
+    let request = PutObject { event: cairn_store::api::Event::Copy, bucket, key, metadata, tags, condition, lock, storage_class };
     encryption.put_object(call.store(), request, &mut *body).await.map_err(|error| match body.cause(error) {
         StoreError::PreconditionFailed | StoreError::NoSuchKey if is_retried => StoreError::SourceChanged,
         other => other,

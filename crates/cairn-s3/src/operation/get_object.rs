@@ -91,6 +91,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, wants: Wants) -> S3Res
     object_headers::set_object(headers, &head);
     encryption.set_headers(headers);
     remove_forbidden_headers(call, bucket, &head, headers);
+    super::bucket_replication::set_status(headers, bucket, call.key()?, &head);
     // A version ID may name a noncurrent version, whose expiration depends on its successor.
     if version_id.is_none() {
         super::lifecycle::set_expiration(headers, bucket, call.key()?, &head);

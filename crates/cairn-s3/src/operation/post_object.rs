@@ -224,6 +224,7 @@ async fn upload(
     }
     WidenWindows::request_for(call.parts);
     let request = PutObject {
+        event: cairn_store::api::Event::Post,
         bucket: bucket.id,
         key: key.clone(),
         metadata: acl::new_metadata(&call, &bucket).await?,

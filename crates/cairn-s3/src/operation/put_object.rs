@@ -1,6 +1,6 @@
 //! `PutObject`.
 
-use cairn_store::api::{Bucket, PutObject};
+use cairn_store::api::{Bucket, Event, PutObject};
 use cairn_types::ChecksumAlgorithm;
 use http::StatusCode;
 
@@ -16,6 +16,7 @@ pub(super) const DEFAULT_CHECKSUM: ChecksumAlgorithm = ChecksumAlgorithm::Crc64N
 
 pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let request = PutObject {
+        event: Event::Put,
         bucket: bucket.id,
         key: call.key()?.clone(),
         metadata: acl::new_metadata(call, bucket).await?,

@@ -8,12 +8,11 @@ use std::sync::{Arc, OnceLock};
 use cairn_store::api::Bucket;
 use http::Method;
 
-use super::bucket_website;
 use super::get_object::Wants;
 use super::list_objects::Version;
 use super::route::Condition::{Header, Parameter, ParameterIs, Subresource};
 use super::route::{Condition, Resource, Route};
-use super::unconfigured::Unconfigured::{self, Absent, AlreadyRemoved, Empty, EmptyList, NoSuchId, SetDefault};
+use super::unconfigured::Unconfigured::{self, Absent, Empty, EmptyList, NoSuchId, SetDefault};
 use super::unconfigured::{self, FixedSetting};
 use super::{
     Call, abort_multipart_upload, acl, bucket_access, bucket_cors, bucket_encryption, bucket_policy, bucket_versioning,
@@ -21,6 +20,7 @@ use super::{
     get_bucket_location, get_object, get_object_attributes, head_bucket, list_buckets, list_multipart_uploads,
     list_object_versions, list_objects, list_parts, object_lock, post_object, put_object, tagging, upload_part, upload_part_copy,
 };
+use super::{bucket_notification, bucket_replication, bucket_website};
 use crate::auth::authorizer::Action;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature::{self, Feature};
@@ -168,6 +168,18 @@ operations! {
         PutBucketCors: PUT Bucket [Subresource("cors")] PutBucketCors => bucket_cors::put(call, bucket).await;
         DeleteBucketCors: DELETE Bucket [Subresource("cors")] PutBucketCors => bucket_cors::delete(call, bucket).await;
 
+        GetBucketNotificationConfiguration: GET Bucket [Subresource("notification")] GetBucketNotification
+            => bucket_notification::get(bucket);
+        PutBucketNotificationConfiguration: PUT Bucket [Subresource("notification")] PutBucketNotification
+            => bucket_notification::put(call, bucket).await;
+
+        GetBucketReplication: GET Bucket [Subresource("replication")] GetReplicationConfiguration
+            => bucket_replication::get(call, bucket);
+        PutBucketReplication: PUT Bucket [Subresource("replication")] PutReplicationConfiguration
+            => bucket_replication::put(call, bucket).await;
+        DeleteBucketReplication: DELETE Bucket [Subresource("replication")] PutReplicationConfiguration
+            => bucket_replication::delete(call, bucket).await;
+
         GetBucketLifecycleConfiguration: GET Bucket [Subresource("lifecycle")] GetLifecycleConfiguration
             => super::lifecycle::get(call, bucket);
         PutBucketLifecycleConfiguration: PUT Bucket [Subresource("lifecycle")] PutLifecycleConfiguration
@@ -314,13 +326,7 @@ stubs! {
     PutBucketMetricsConfiguration: PUT Bucket [Subresource("metrics")] unsupported(BUCKET_REPORTS);
     DeleteBucketMetricsConfiguration: DELETE Bucket [Subresource("metrics")] default(NoSuchId);
 
-    GetBucketNotificationConfiguration: GET Bucket [Subresource("notification")] default(Empty("NotificationConfiguration"));
-    PutBucketNotificationConfiguration: PUT Bucket [Subresource("notification")] default(SetDefault(FixedSetting::Notification));
-    ListenNotification: GET Bucket [Subresource("events")] unsupported(NOTIFICATIONS);
-
-    GetBucketReplication: GET Bucket [Subresource("replication")] default(Absent(&code::REPLICATION_CONFIGURATION_NOT_FOUND));
-    PutBucketReplication: PUT Bucket [Subresource("replication")] unsupported(REPLICATION);
-    DeleteBucketReplication: DELETE Bucket [Subresource("replication")] default(AlreadyRemoved);
+    ListenNotification: GET Bucket [Subresource("events")] unsupported(OTHER_DESTINATIONS);
 
     GetBucketRequestPayment: GET Bucket [Subresource("requestPayment")] default(Unconfigured::RequestPayment);
     PutBucketRequestPayment: PUT Bucket [Subresource("requestPayment")] default(SetDefault(FixedSetting::RequestPayment));
@@ -357,5 +363,7 @@ impl super::ConfigDocument {
         bucket_access::OWNERSHIP_DOCUMENT,
         bucket_website::DOCUMENT,
         bucket_encryption::DOCUMENT,
+        bucket_notification::DOCUMENT,
+        bucket_replication::DOCUMENT,
     ];
 }

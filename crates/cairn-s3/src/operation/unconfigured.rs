@@ -19,8 +19,6 @@ use crate::xml::writer::XmlWriter;
 pub enum Unconfigured {
     /// A read fails with this "not found" code.
     Absent(&'static Code),
-    /// A delete succeeds, because there is nothing to delete.
-    AlreadyRemoved,
     /// `GetBucketAbac`: disabled.
     Abac,
     /// `GetBucketRequestPayment`: the owner pays.
@@ -42,8 +40,6 @@ pub enum FixedSetting {
     Abac,
     /// `PutBucketLogging`: no target bucket.
     Logging,
-    /// `PutBucketNotificationConfiguration`: no destinations.
-    Notification,
     /// `PutBucketRequestPayment`: the owner pays.
     RequestPayment,
 }
@@ -52,7 +48,7 @@ impl Unconfigured {
     /// Whether the request is a write or a delete.
     #[must_use]
     pub fn is_change(self) -> bool {
-        matches!(self, Self::AlreadyRemoved | Self::NoSuchId | Self::SetDefault(_))
+        matches!(self, Self::NoSuchId | Self::SetDefault(_))
     }
 }
 
@@ -66,8 +62,6 @@ pub(super) fn specific_action(general: Action, query: &Query<'_>) -> Action {
         ("inventory", A::GetInventoryConfiguration, A::PutInventoryConfiguration),
         ("logging", A::GetBucketLogging, A::PutBucketLogging),
         ("metrics", A::GetMetricsConfiguration, A::PutMetricsConfiguration),
-        ("notification", A::GetBucketNotification, A::PutBucketNotification),
-        ("replication", A::GetReplicationConfiguration, A::PutReplicationConfiguration),
         ("requestPayment", A::GetBucketRequestPayment, A::PutBucketRequestPayment),
     ];
     let requested = || ACTIONS.iter().find(|(subresource, ..)| query.has(subresource));
@@ -82,7 +76,6 @@ pub(super) async fn run(call: &mut Call<'_>, what: Unconfigured) -> S3Result<S3R
     let mut writer = XmlWriter::new(512);
     match what {
         Unconfigured::Absent(code) => return Err(S3Error::new(code).field("BucketName", call.bucket_name)),
-        Unconfigured::AlreadyRemoved => return Ok(response::empty(StatusCode::NO_CONTENT)),
         Unconfigured::EmptyList(_) if call.query.has("id") => return Err(S3Error::new(&code::NO_SUCH_CONFIGURATION)),
         Unconfigured::NoSuchId => return Err(S3Error::new(&code::NO_SUCH_CONFIGURATION)),
         Unconfigured::SetDefault(what) => return set_default(call, what).await,
@@ -114,9 +107,6 @@ async fn set_default(call: &mut Call<'_>, what: FixedSetting) -> S3Result<S3Resp
     let (operation, feature, root_name) = match what {
         FixedSetting::Abac => ("PutBucketAbac", &feature::ABAC, "AbacStatus"),
         FixedSetting::Logging => ("PutBucketLogging", &feature::LOGGING, "BucketLoggingStatus"),
-        FixedSetting::Notification => {
-            ("PutBucketNotificationConfiguration", &feature::NOTIFICATIONS, "NotificationConfiguration")
-        }
         FixedSetting::RequestPayment => ("PutBucketRequestPayment", &feature::REQUESTER_PAYS, "RequestPaymentConfiguration"),
     };
     let root = reader::parse(&call.document(call.limits().xml_bytes_max).await?, root_name)?;
@@ -128,7 +118,7 @@ async fn set_default(call: &mut Call<'_>, what: FixedSetting) -> S3Result<S3Resp
         FixedSetting::Abac => is_off("Status", "Disabled", "Enabled")?,
         FixedSetting::RequestPayment => is_off("Payer", "BucketOwner", "Requester")?,
         // An empty document turns the feature off (AWS).
-        _ => root.children.is_empty(),
+        FixedSetting::Logging => root.children.is_empty(),
     };
     if is_default { Ok(response::empty(StatusCode::OK)) } else { Err(S3Error::not_implemented(operation, feature)) }
 }

@@ -128,3 +128,52 @@ const DELETED_OBJECT: &[Schema] = &[exact("Key"), word("VersionId"), word("ETag"
 
 /// The body of `DeleteObjects`.
 pub const DELETE: Schema = group("Delete", &[group("Object", DELETED_OBJECT).repeated(), word("Quiet")]);
+
+const EVENTS: Schema = word("Event").repeated().json("Events");
+const KEY_RULE: Schema = group("FilterRule", &[word("Name"), exact("Value")]).repeated().json("FilterRules");
+const KEY_FILTER: Schema = group("Filter", &[group("S3Key", &[KEY_RULE]).json("Key").restriction()]).restriction();
+
+/// The body of `PutBucketNotificationConfiguration`.
+pub const NOTIFICATION: Schema = group(
+    "NotificationConfiguration",
+    &[
+        group("QueueConfiguration", &[exact("Id"), word("Queue").json("QueueArn"), EVENTS, KEY_FILTER])
+            .repeated()
+            .json("QueueConfigurations"),
+        group("TopicConfiguration", &[exact("Id"), word("Topic").json("TopicArn"), EVENTS, KEY_FILTER])
+            .repeated()
+            .json("TopicConfigurations"),
+        group("CloudFunctionConfiguration", &[exact("Id"), word("CloudFunction").json("LambdaFunctionArn"), EVENTS, KEY_FILTER])
+            .repeated()
+            .json("LambdaFunctionConfigurations"),
+        unchecked("EventBridgeConfiguration"),
+    ],
+);
+
+const STATUS: &[Schema] = &[word("Status")];
+const DESTINATION: &[Schema] = &[
+    word("Bucket"),
+    word("StorageClass"),
+    group("EncryptionConfiguration", &[word("ReplicaKmsKeyID").restriction()]),
+    unchecked("Account"),
+    unchecked("AccessControlTranslation"),
+    unchecked("ReplicationTime"),
+    unchecked("Metrics"),
+];
+const PREFIX_AND_TAGS: Schema = group("And", &[PREFIX, TAG.restriction().repeated().json("Tags")]).restriction();
+const REPLICATION_RULE: &[Schema] = &[
+    exact("ID"),
+    word("Priority"),
+    word("Status"),
+    group("Filter", &[PREFIX, TAG.restriction(), PREFIX_AND_TAGS]).restriction(),
+    PREFIX,
+    group("DeleteMarkerReplication", STATUS),
+    group("DeleteReplication", STATUS),
+    group("ExistingObjectReplication", STATUS),
+    group("SourceSelectionCriteria", &[group("SseKmsEncryptedObjects", STATUS), group("ReplicaModifications", STATUS)]),
+    group("Destination", DESTINATION),
+];
+
+/// The body of `PutBucketReplication`.
+pub const REPLICATION: Schema =
+    group("ReplicationConfiguration", &[word("Role"), group("Rule", REPLICATION_RULE).repeated().json("Rules")]);

@@ -73,6 +73,9 @@ pub enum StoreError {
     /// The bucket's settings forbid the operation. The text is for the client.
     #[error("{0}")]
     BucketState(&'static str),
+    /// The destination of a notification or replication configuration cannot be used (N6). The text is for the client.
+    #[error("{0}")]
+    Destination(String),
     /// The request uses a feature that the store's format does not allow yet (U1).
     #[error("{} needs store format {}: an administrator must run `cairn admin upgrade finalize` first", .0.name, .0.since)]
     UpgradeRequired(Kind),

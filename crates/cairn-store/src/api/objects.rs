@@ -1,12 +1,14 @@
 //! The request and response types of objects.
 
 use cairn_catalog::{FoundPart, FoundVersion, Page, SourceVersion};
-use cairn_types::records::{ObjectLock, StorageClass, Tags, VersionRecord, Versioning};
+use cairn_types::records::{Event, ObjectLock, StorageClass, Tags, VersionRecord, Versioning};
 use cairn_types::{BucketId, Checksum, ETag, ObjectKey, ObjectMetadata, VersionId, WallTime, WriteCondition};
 
 /// See [`super::ObjectStore::put_object`].
 #[derive(Debug, Clone)]
 pub struct PutObject {
+    /// How the version is announced.
+    pub event: Event,
     /// The bucket.
     pub bucket: BucketId,
     /// The object key.

@@ -1,10 +1,12 @@
 //! Implements [`ObjectStore`] for [`Store`]. Each operation is one catalog commit or query.
 
+mod changes;
 mod decrypt;
 pub(crate) mod import;
 pub(crate) mod lifecycle;
 mod read;
 pub(crate) mod reaper;
+pub(crate) mod rewind;
 pub(crate) mod trash;
 mod write;
 
@@ -13,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_catalog as catalog;
 use cairn_catalog::{BucketPart, CatalogError, FoundVersion, VersionAttributes};
-use cairn_types::records::Body;
+use cairn_types::records::{Body, Event};
 use cairn_types::{AccountId, BucketId, ObjectKey, TenantId, UploadId};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -45,11 +47,12 @@ impl Store {
     async fn put(&self, request: PutObject, body: &mut dyn ObjectBody) -> StoreResult<Written> {
         let (stored, digests) = self.core.take_body(body).await?;
         let encryption = body.encryption();
-        let PutObject { bucket, key, metadata, tags, condition, lock, storage_class } = request;
+        let PutObject { event, bucket, key, metadata, tags, condition, lock, storage_class } = request;
         let attributes =
             VersionAttributes { etag: digests.etag, checksum: digests.checksum, metadata, tags, storage_class, lock };
         let written = self.core.commit_body(stored, |catalog, session, content| {
             catalog.put_version(catalog::PutVersion {
+                event,
                 session,
                 bucket,
                 key: key.clone(),
@@ -120,6 +123,7 @@ impl Store {
                 let stored = self.copy_bytes(from, &source, 0..summary.summary.length).await?;
                 let written = self.core.commit_body(stored, |catalog, session, content| {
                     catalog.put_version(catalog::PutVersion {
+                        event: Event::Copy,
                         session,
                         bucket,
                         key: key.clone(),

@@ -310,6 +310,7 @@ impl<'a> World<'a> {
     /// A request to write this content to the world's bucket.
     pub fn put_request(&self, name: &str, number: u64, content: NewContent) -> PutVersion {
         PutVersion {
+            event: cairn_types::records::Event::Put,
             session: self.session,
             bucket: self.bucket,
             key: key(name),

@@ -1,44 +1,7 @@
-//! Remotes, and the state of imports from them (ADR 40).
+//! The state of imports from another S3 service (ADR 40).
 
-use bytes::Bytes;
-
-use super::ObjectEncryptionRecord;
 use crate::WallTime;
 use crate::codec::{fields, numbered, record};
-
-/// An outside service that an administrator has defined. The setting's name is the remote's name.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RemoteRecord {
-    /// What kind of service it is, and where.
-    pub service: RemoteService,
-    /// The CA certificates that verify it, in PEM. Without them, the gateway's system store does.
-    pub ca: Option<String>,
-    /// The secret that authenticates Cairn to it.
-    pub secret: SealedSecret,
-}
-
-/// The protocol and the address of a remote.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RemoteService {
-    /// An S3 endpoint, addressed in path style.
-    S3 {
-        /// The scheme, host and port.
-        url: String,
-        /// The region in signatures.
-        region: String,
-        /// The access key whose secret the remote holds.
-        access_key_id: String,
-    },
-}
-
-/// A secret that is encrypted like an object under SSE-S3.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SealedSecret {
-    /// Its own data key, wrapped by the store key.
-    pub key: ObjectEncryptionRecord,
-    /// The encrypted secret.
-    pub ciphertext: Bytes,
-}
 
 /// The phase of an import. It only advances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -177,10 +140,7 @@ pub struct ImportProgress {
     pub error: Option<(String, bool)>,
 }
 
-numbered!(RemoteService, "a remote's service" { 1 => S3 { url, region, access_key_id } });
 numbered!(ImportPhase, "an import's phase" { 1 => Copying, 2 => Switched, 3 => Complete, 4 => Closed, 5 => Cancelled });
-fields!(SealedSecret { key, ciphertext });
-fields!(RemoteRecord { service, ca, secret });
 fields!(ImportRecord {
     remote,
     source_bucket,
@@ -198,7 +158,6 @@ fields!(ImportCounts { versions, bytes, imported, unverified, unreadable, failed
 fields!(ImportPass { phase, request, position, counts });
 fields!(ImportSurvey { position, is_finished, versions, bytes });
 fields!(ImportProgress { requested, survey, running, finished, error });
-record!(RemoteRecord, "remote");
 record!(ImportRecord, "import");
 record!(ImportedKeyRecord, "imported key");
 record!(ImportProgress, "import progress");

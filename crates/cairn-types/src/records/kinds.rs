@@ -15,6 +15,7 @@ use super::{BucketTagsRecord, CorsRecord, UploadHeadersRecord};
 use super::{DomainRecord, PublicBlockRecord, WebsiteRecord};
 use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord, StoreEncryptionRecord};
 use super::{ImportRecord, LifecycleRecord, PausedJobRecord, RemoteRecord, StorageClassRecord};
+use super::{NotificationRecord, ReplicaRecord, ReplicationRecord};
 use crate::StoreFormat;
 use crate::codec::{DecodeError, Field, Problem, Record};
 
@@ -46,12 +47,15 @@ register! { OfBucket;
     8 => LifecycleRecord, "a lifecycle configuration", V2;
     9 => EncryptionRecord, "default encryption", V2;
     10 => ImportRecord, "an import", V3;
+    11 => NotificationRecord, "a notification configuration", V3;
+    12 => ReplicationRecord, "a replication configuration", V3;
 }
 
 register! { OfVersion;
     1 => AclRecord, "an object ACL", V2;
     3 => ObjectEncryptionRecord, "server-side encryption", V2;
     4 => UploadHeadersRecord, "a multipart upload under a policy", V2;
+    5 => ReplicaRecord, "replication", V3;
 }
 
 register! { OfStore;

@@ -4,6 +4,7 @@ mod access;
 mod access_key;
 mod blob;
 mod bucket_settings;
+mod changes;
 mod directory;
 mod encryption;
 mod import;
@@ -13,6 +14,8 @@ mod layout;
 mod lifecycle;
 mod lock;
 mod public_names;
+mod remote;
+mod replication;
 mod storage_class;
 mod upload;
 mod version;
@@ -26,6 +29,10 @@ pub use blob::{
     BlobRecord, ChunkRecord, LeaseRecord, PendingDeletion, RebuildCursor, Replica, SessionRecord, ZoneRecord, ZoneSet,
 };
 pub use bucket_settings::{BucketTagsRecord, CorsMethod, CorsRecord, CorsRule, Tags};
+pub use changes::{
+    ChangeRecord, ChangedVersion, Event, NotificationRecord, NotificationRule, Purpose, QueueRecord, QueueState,
+    SubscribersRecord, Subscription,
+};
 pub use directory::{
     Access, AccountRecord, BucketRecord, Grant, GrantScope, InvalidTenantName, ObjectOwnership, PublicAccessBlock, Quota,
     TenantName, TenantRecord, Trashed, UsageRecord, Versioning,
@@ -34,10 +41,7 @@ pub use encryption::{
     DefaultEncryption, ENCRYPTED_FRAME_DATA_LENGTH, ENCRYPTED_FRAME_TAG_LENGTH, EncryptionMode, EncryptionRecord, KeyRecord,
     KeyVersion, MasterKeyRecord, ObjectEncryptionRecord, Salt, StoreEncryptionRecord, encrypted_frame_count, encrypted_length,
 };
-pub use import::{
-    ImportCounts, ImportPass, ImportPhase, ImportProgress, ImportRecord, ImportSurvey, ImportedKeyRecord, RemoteRecord,
-    RemoteService, SealedSecret,
-};
+pub use import::{ImportCounts, ImportPass, ImportPhase, ImportProgress, ImportRecord, ImportSurvey, ImportedKeyRecord};
 pub use jobs::PausedJobRecord;
 pub use kinds::{
     AttributeChange, BucketConfig, BucketConfigChange, ExtendedAttributes, Kind, KindChange, KindMap, OfBucket, OfStore,
@@ -53,6 +57,8 @@ pub use lock::{
     VersionChange,
 };
 pub use public_names::{DomainRecord, PublicBlockRecord};
+pub use remote::{RemoteGrant, RemoteRecord, RemoteService, SealedSecret};
+pub use replication::{Candidate, ReplicaRecord, ReplicationRecord, ReplicationRule, ReplicationStatus};
 pub use storage_class::StorageClassRecord;
 pub use upload::{
     AbandonedRecord, CompletedRecord, ManifestRecord, PartRecord, PartRun, PartSpan, UploadAttributes, UploadRecord,

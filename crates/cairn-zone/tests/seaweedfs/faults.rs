@@ -388,6 +388,7 @@ async fn masters_and_volume_servers_are_reached_over_tls() {
 
     let mut roots = RootCertStore::empty();
     roots.add(authority.der().clone()).expect("a root");
+    let _ = tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default();
     let trusting = || ClientConfig::builder().with_root_certificates(roots.clone());
     let (cert, key) = certificate(&issuer);
     let chain = vec![CertificateDer::from_pem_slice(cert.as_bytes()).expect("a certificate")];

@@ -9,7 +9,7 @@ use cairn_admin_api::{Failure, FailureCode};
 use cairn_admin_client::commands::{
     account, audit, bucket, catalog, encryption, explain, key, lifecycle, migrate, role, tenant, upgrade, usage, zone,
 };
-use cairn_admin_client::commands::{console, domain, import, job, public_access, remote, storage_class};
+use cairn_admin_client::commands::{changes, console, domain, import, job, public_access, remote, storage_class};
 use cairn_admin_client::endpoint::{Endpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult};
@@ -89,9 +89,15 @@ pub enum AdminCommand {
     /// List, publish, configure, delete and restore buckets (create buckets through S3)
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
-    /// Define outside services, such as the source of an import
+    /// Define outside services: S3 services, webhooks and Kafka topics
     #[command(subcommand)]
     Remote(remote::RemoteCommand),
+    /// Show the delivery of event notifications
+    #[command(subcommand)]
+    Notification(changes::NotificationCommand),
+    /// Show and check the replication of buckets to other S3 services
+    #[command(subcommand)]
+    Replication(changes::ReplicationCommand),
     /// Move buckets and users in from MinIO, SeaweedFS or another S3 service
     #[command(subcommand)]
     Import(import::ImportCommand),
@@ -256,6 +262,8 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
         AdminCommand::Key(command) => key::run(&client, output, command).await,
         AdminCommand::Role(command) => role::run(&client, output, command).await,
         AdminCommand::Remote(command) => remote::run(&client, output, command).await,
+        AdminCommand::Notification(command) => changes::notification(&client, output, command).await,
+        AdminCommand::Replication(command) => changes::replication(&client, output, command).await,
         AdminCommand::Import(command) => import::run(&client, output, command).await,
         AdminCommand::StorageClass(command) => storage_class::run(&client, output, command).await,
         AdminCommand::Job(command) => job::run(&client, output, command).await,

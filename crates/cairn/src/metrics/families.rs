@@ -132,6 +132,22 @@ families! {
         "Errors of the job, including panics.";
     JOB_PANICS = "cairn_job_panics_total" Counter ["name"]
         "Panics of the job. Each one restarts it.";
+    CHANGES_DELIVERED = "cairn_changes_delivered_total" Counter []
+        "Changes that were sent as events or applied to a replica.";
+    CHANGES_WAITING = "cairn_changes_waiting" Gauge []
+        "Changes in the queues that have been busy for more than a second.";
+    CHANGES_BACKLOG = "cairn_changes_backlog_percent" Gauge []
+        "The largest backlog of a remote, in percent of its limit.";
+    EVENTS_DROPPED = "cairn_events_dropped_total" Counter []
+        "Notifications that were dropped at a remote's backlog limit.";
+    EVENTS_LAG = "cairn_events_lag_seconds" Gauge []
+        "The age of the oldest notification that has not arrived.";
+    REPLICATION_LAG = "cairn_replication_lag_seconds" Gauge []
+        "The age of the oldest change that a destination bucket may lack.";
+    REPLICATION_BYTES = "cairn_replication_bytes_total" Counter []
+        "Bytes that were sent to destination buckets.";
+    REPLICATION_FAILURES = "cairn_replication_failures_total" Counter []
+        "Attempts that gave a version the replication status FAILED.";
     IMPORT_BYTES = "cairn_import_bytes_total" Counter []
         "Bytes that the import job has read from sources.";
     IMPORT_KEYS = "cairn_import_keys_total" Counter []

@@ -95,6 +95,7 @@ pub async fn connect(
 ) -> io::Result<TlsStream<TcpStream>> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
+    cairn_config::tls::select_provider();
     let builder = ClientConfig::builder().with_root_certificates(roots);
     let mut config = match client {
         None => builder.with_no_client_auth(),

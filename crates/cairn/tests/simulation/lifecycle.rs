@@ -164,8 +164,15 @@ impl Client {
                 let Some(session) = self.store.status().session else { return Ok(()) };
                 let content = NewContent::Inline(Bytes::from(vec![0; random.random_range(1..20)]));
                 let attributes = cairn_catalog::VersionAttributes { tags, ..attributes(1) };
-                let request =
-                    PutVersion { session, bucket, key: key(name), content, attributes, condition: WriteCondition::None };
+                let request = PutVersion {
+                    event: cairn_types::records::Event::Put,
+                    session,
+                    bucket,
+                    key: key(name),
+                    content,
+                    attributes,
+                    condition: WriteCondition::None,
+                };
                 catalog.put_version(request).await.map(drop)
             }
             40..55 => {

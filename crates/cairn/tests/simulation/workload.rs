@@ -491,6 +491,7 @@ impl Client {
         let mut body = self.body(&content);
         let bucket = self.front.bucket(object_name);
         let request = PutObject {
+            event: cairn_types::records::Event::Put,
             bucket,
             key: key(object_name),
             metadata: metadata(number),

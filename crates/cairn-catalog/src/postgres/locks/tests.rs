@@ -84,6 +84,7 @@ fn every_commit_of_a_session_locks_it() {
     let (content, condition, session) = (NewContent::Inline(Bytes::new()), WriteCondition::None, SESSION);
     let commands = [
         Command::PutVersion(PutVersion {
+            event: cairn_types::records::Event::Put,
             session,
             bucket,
             key: key.clone(),

@@ -124,3 +124,60 @@ BEGIN
         IF NOT FOUND THEN PERFORM other_case('a blob is missing, unreferenced or of an unknown layout'); END IF;
     END LOOP;
 END $$;
+
+-- The queues of changes for notifications and replication (ADR 43). Nearly every row of `changes` is deleted within a second, so
+-- a fixed number of dead rows starts a vacuum. Truncating the table would lock out commits.
+CREATE TABLE subscribers (key bytea PRIMARY KEY, value bytea NOT NULL);
+CREATE TABLE queues (key bytea PRIMARY KEY, value bytea NOT NULL);
+CREATE TABLE changes (key bytea PRIMARY KEY, value bytea NOT NULL)
+    WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 5000, vacuum_truncate = false);
+
+CREATE FUNCTION varint(value bigint, OUT bytes bytea) LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    bytes := '';
+    WHILE value >= 128 LOOP
+        bytes := bytes || set_byte('\x00', 0, (value & 127 | 128)::integer);
+        value := value >> 7;
+    END LOOP;
+    bytes := bytes || set_byte('\x00', 0, value::integer);
+END $$;
+
+-- Adds the change that put_version or delete_key has just made to each queue that subscribes to it (N1). The first five
+-- parameters are their result. `event` is NULL for a deletion, and `rest` is the end of the ChangeRecord: the key and the ETag.
+CREATE FUNCTION log_change(
+    status smallint, sequence bigint, wall_ms bigint, kept smallint, size bigint, bucket_key bytea, object_key bytea,
+    event integer, rest bytea
+) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    subscriptions bytea;
+    queue record;
+    events record;
+    prefix record;
+    suffix record;
+    at integer;
+BEGIN
+    SELECT s.value INTO subscriptions FROM subscribers s WHERE s.key = bucket_key;
+    IF NOT FOUND OR status <> 0 THEN RETURN; END IF;
+    IF get_byte(subscriptions, 0) <> 1 THEN PERFORM other_case('unknown format of the subscribers'); END IF;
+    event := coalesce(event, CASE WHEN kept = 0 THEN 4 ELSE 5 END);
+    IF sequence IS NULL THEN sequence := nextval('numbers'); END IF;
+    queue := read_varint(subscriptions, 1);
+    at := queue.at;
+    WHILE at < length(subscriptions) LOOP
+        queue := read_varint(subscriptions, at);
+        events := read_varint(subscriptions, queue.at);
+        prefix := read_varint(subscriptions, events.at);
+        suffix := read_varint(subscriptions, prefix.at + prefix.value::integer);
+        at := suffix.at + suffix.value;
+        IF events.value >> event & 1 = 1
+            AND substring(object_key FOR prefix.value::integer) = substring(subscriptions FROM prefix.at + 1 FOR prefix.value::integer)
+            AND substring(object_key FROM greatest(length(object_key) - suffix.value::integer, 0) + 1)
+                = substring(subscriptions FROM suffix.at + 1 FOR suffix.value::integer)
+        THEN
+            INSERT INTO changes (key, value) VALUES (
+                int8send(queue.value) || int8send(sequence),
+                set_byte(set_byte('\x010000', 1, event), 2, kept) || varint(wall_ms) || varint(coalesce(size, 0)) || rest
+            ) ON CONFLICT DO NOTHING;
+        END IF;
+    END LOOP;
+END $$;

@@ -177,6 +177,7 @@ impl Running {
 
     async fn try_put(&self, name: &str) -> StoreResult<Written> {
         let request = PutObject {
+            event: cairn_types::records::Event::Put,
             bucket: self.bucket,
             key: name.parse().unwrap(),
             metadata: ObjectMetadata::default(),

@@ -126,7 +126,7 @@ fn parse_rule(element: &Element) -> S3Result<LifecycleRule> {
     Ok(rule)
 }
 
-fn parse_filter(rule: &Element) -> S3Result<LifecycleFilter> {
+pub(in crate::operation) fn parse_filter(rule: &Element) -> S3Result<LifecycleFilter> {
     let (form, conditions) = match (rule.child("Prefix"), rule.child("Filter")) {
         (Some(_), None) => (FilterForm::Rule, rule),
         (None, Some(filter)) => {
@@ -291,7 +291,7 @@ pub fn write_lifecycle(record: &LifecycleRecord) -> XmlWriter {
     writer
 }
 
-fn write_filter(writer: &mut XmlWriter, filter: &LifecycleFilter) {
+pub(in crate::operation) fn write_filter(writer: &mut XmlWriter, filter: &LifecycleFilter) {
     let wrappers: &[&str] = match filter.form {
         FilterForm::Rule => &[],
         FilterForm::Filter => &["Filter"],

@@ -102,6 +102,7 @@ impl World {
 
     pub fn put_request(&self, name: &str) -> PutObject {
         PutObject {
+            event: cairn_types::records::Event::Put,
             bucket: self.bucket.id,
             key: key(name),
             metadata: ObjectMetadata::default(),

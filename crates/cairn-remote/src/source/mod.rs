@@ -1,4 +1,4 @@
-//! A read-only client of another S3 service. It sends only GET and HEAD requests.
+//! The client of another S3 service. An import sends only GET and HEAD requests with it.
 
 mod listing;
 mod object;
@@ -16,7 +16,6 @@ use cairn_disk::Clock;
 use cairn_http::{Body, Client, Limits, Origin, Server};
 use cairn_s3::text::percent;
 use cairn_s3::xml::reader::{self, Element};
-use cairn_types::records::RemoteService;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 
 pub use self::listing::{Entry, SourceVersion, fuzz_listing};
@@ -27,6 +26,9 @@ use crate::{ImportError, ImportResult};
 const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 const LIMITS: Limits =
     Limits { timeout: Duration::from_secs(60), connect_timeout: Some(Duration::from_secs(5)), response_bytes_max: 0 };
+/// A request whose body has more than this many bytes gets [`UPLOAD_TIMEOUT`].
+const SMALL_BODY_BYTES: usize = 1 << 20;
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);
 /// The delays before a failed request is repeated. The job's own backoff covers longer outages.
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
 /// A message from the source is cut to this many characters.
@@ -102,9 +104,15 @@ fn is_transient(status: StatusCode) -> bool {
 /// What the source responded. The outer error of a function that returns it means that there was no response.
 pub type Answer<T> = Result<T, Refusal>;
 
+/// Trusts a remote's CA certificates, or the system's.
+pub fn trusting(ca: Option<&str>) -> ImportResult<Arc<tokio_rustls::rustls::ClientConfig>> {
+    cairn_config::tls::trusting(ca).map(Arc::new).map_err(|cause| ImportError::Invalid(format!("the CA cannot be used: {cause}")))
+}
+
 /// An S3 endpoint with credentials.
 pub struct Service {
     client: Client,
+    uploads: Client,
     url: String,
     host: String,
     region: String,
@@ -113,8 +121,8 @@ pub struct Service {
 }
 
 impl Service {
-    pub fn new(service: &RemoteService, ca: Option<&str>, secret: &str, clock: Arc<dyn Clock>) -> ImportResult<Self> {
-        let RemoteService::S3 { url, region, access_key_id } = service;
+    /// `key` is the access key ID and its secret.
+    pub fn new(url: &str, region: &str, ca: Option<&str>, key: (&str, &str), clock: Arc<dyn Clock>) -> ImportResult<Self> {
         let invalid = |cause: &dyn std::fmt::Display| {
             ImportError::Invalid(format!("the URL must look like https://minio.example:9000, but {cause}"))
         };
@@ -123,14 +131,14 @@ impl Service {
         if uri.path() != "/" || uri.query().is_some() {
             return Err(invalid(&"it has a path. Name the bucket later, as REMOTE/BUCKET"));
         }
-        let tls = origin.is_https.then(|| cairn_config::tls::trusting(ca)).transpose();
-        let tls = tls.map_err(|cause| ImportError::Invalid(format!("the CA cannot be used: {cause}")))?;
+        let tls = origin.is_https.then(|| trusting(ca)).transpose()?;
         Ok(Self {
-            client: Client::new(Server::tcp(&origin, tls.map(Arc::new)), LIMITS),
-            url: url.clone(),
+            client: Client::new(Server::tcp(&origin, tls.clone()), LIMITS),
+            uploads: Client::new(Server::tcp(&origin, tls), Limits { timeout: UPLOAD_TIMEOUT, ..LIMITS }),
+            url: url.to_owned(),
             host: origin.authority.to_str().unwrap_or_default().to_owned(),
-            region: region.clone(),
-            credentials: Credentials::new(access_key_id, secret, None, None, "remote"),
+            region: region.to_owned(),
+            credentials: Credentials::new(key.0, key.1, None, None, "remote"),
             clock,
         })
     }
@@ -173,7 +181,7 @@ impl Service {
     async fn send(&self, method: &Method, target: &str, headers: &[(&str, &str)]) -> ImportResult<Answer<Response<Body>>> {
         let mut delays = RETRY_DELAYS.into_iter();
         loop {
-            let answer = self.send_once(method, target, headers).await;
+            let answer = self.send_once(method, target, headers, Bytes::new()).await;
             let may_pass = match &answer {
                 Ok(answer) => answer.as_ref().is_err_and(|refusal| is_transient(refusal.status)),
                 Err(error) => error.is_transient(),
@@ -185,10 +193,17 @@ impl Service {
         }
     }
 
-    async fn send_once(&self, method: &Method, target: &str, headers: &[(&str, &str)]) -> ImportResult<Answer<Response<Body>>> {
-        let request = self.signed(method, target, headers);
+    async fn send_once(
+        &self,
+        method: &Method,
+        target: &str,
+        headers: &[(&str, &str)],
+        body: Bytes,
+    ) -> ImportResult<Answer<Response<Body>>> {
+        let client = if body.len() > SMALL_BODY_BYTES { &self.uploads } else { &self.client };
+        let request = self.signed(method, target, headers, body);
         let request = request.map_err(|error| ImportError::Invalid(format!("cannot sign a request: {error}")))?;
-        let response = self.client.stream(request).await.map_err(|error| self.failure(&error))?;
+        let response = client.stream(request).await.map_err(|error| self.failure(&error))?;
         if response.status().is_success() {
             return Ok(Ok(response));
         }
@@ -210,6 +225,7 @@ impl Service {
         method: &Method,
         target: &str,
         headers: &[(&str, &str)],
+        body: Bytes,
     ) -> Result<Request<Bytes>, Box<dyn std::error::Error>> {
         let mut settings = SigningSettings::default();
         // S3 signs a key exactly as it is sent.
@@ -219,12 +235,13 @@ impl Service {
         let (identity, now) = (self.credentials.clone().into(), UNIX_EPOCH + self.clock.wall());
         let parameters = SigningParams::builder().identity(&identity).region(&self.region).name("s3").time(now);
         let headers = headers.iter().copied().chain([("host", self.host.as_str())]);
-        let signable =
-            SignableRequest::new(method.as_str(), format!("{}{target}", self.url), headers.clone(), SignableBody::Bytes(&[]))?;
+        // The signed Content-MD5 covers a body, so it needs no second digest.
+        let payload = if body.is_empty() { SignableBody::Bytes(&[]) } else { SignableBody::UnsignedPayload };
+        let signable = SignableRequest::new(method.as_str(), format!("{}{target}", self.url), headers.clone(), payload)?;
         let (instructions, _) = sign(signable, &parameters.settings(settings).build()?.into())?.into_parts();
         let builder =
             headers.fold(Request::builder().method(method).uri(target), |builder, (name, value)| builder.header(name, value));
-        let mut request = builder.body(Bytes::new())?;
+        let mut request = builder.body(body)?;
         instructions.apply_to_request_http1x(&mut request);
         Ok(request)
     }
@@ -250,9 +267,25 @@ impl Source {
         format!("/{bucket}{slash}{}{mark}{query}", percent::encode(key, true))
     }
 
+    /// Sends a request once, and reads the whole response. A request with a body must have `Content-MD5`.
+    pub async fn exchange(
+        &self,
+        method: &Method,
+        key: &str,
+        query: &[(&str, Option<&str>)],
+        headers: &[(&str, &str)],
+        body: Bytes,
+    ) -> ImportResult<Answer<(HeaderMap, Bytes)>> {
+        self.read(self.service.send_once(method, &self.target(key, query), headers, body).await?).await
+    }
+
     /// Reads a document of the bucket or of an object.
     pub async fn document(&self, key: &str, query: &[(&str, Option<&str>)]) -> ImportResult<Answer<(HeaderMap, Bytes)>> {
-        Ok(match self.service.send(&Method::GET, &self.target(key, query), &[]).await? {
+        self.read(self.service.send(&Method::GET, &self.target(key, query), &[]).await?).await
+    }
+
+    async fn read(&self, answer: Answer<Response<Body>>) -> ImportResult<Answer<(HeaderMap, Bytes)>> {
+        Ok(match answer {
             Ok(response) => {
                 let (head, body) = response.into_parts();
                 Ok((head.headers, self.service.read(body).await?))

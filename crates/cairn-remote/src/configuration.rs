@@ -162,7 +162,7 @@ impl Source {
         all.add("tagging", tags.unwrap_or_else(BucketConfigChange::delete::<BucketTagsRecord>));
 
         for kind in ConfigDocument::ALL {
-            if kind.name == "ownership" {
+            if ["ownership", "notification", "replication"].contains(&kind.name) {
                 continue;
             }
             let parse = |text: &str| Imported::read(&kind.schema, text).and_then(|imported| (kind.parse)(&imported));

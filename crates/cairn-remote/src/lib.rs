@@ -1,10 +1,12 @@
-//! Imports buckets from another S3 service while they are in use (ADR 40, rules I1 to I5).
+//! Remotes, and what uses them: imports (ADR 40, rules I1 to I5), and notifications and replication (ADR 43).
 //!
-//! - `remotes` stores the definitions of outside services, and `source` reads one.
+//! - `remotes` stores the definitions of outside services, and `source` is the client of an S3 service.
+//! - `changes` delivers notifications and replicates buckets. The remaining modules belong to imports.
 //! - `control` has the administrator's operations, `plan` their preview, and `configuration` translates a bucket's settings.
 //! - `key` makes one key equal to the source's, with `copy` for the data. The background `job` runs it for all keys.
 //! - `serving` answers S3 requests to a bucket during its import.
 
+mod changes;
 mod configuration;
 mod control;
 mod copy;
@@ -17,42 +19,36 @@ mod remotes;
 mod serving;
 mod source;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use cairn_disk::Clock;
 use cairn_store::Store;
-use cairn_store::api::{Bucket, ObjectStore, StoreError, StoreResult};
+use cairn_store::api::{Bucket, ObjectStore, StoreResult};
 use cairn_types::BucketId;
-use cairn_types::records::ImportRecord;
-use parking_lot::Mutex;
+use cairn_types::records::{ImportPhase, ImportRecord};
 use tokio::sync::Notify;
 
+pub use self::changes::{QueueStatus, counters as delivery, new_secret};
 pub use self::control::{Destination, StartOptions};
 pub use self::error::{ImportError, ImportResult};
 pub use self::job::counters;
+pub use self::remotes::{Definition, Remotes};
+use self::source::Source;
 pub use self::source::fuzz_listing;
-use self::source::{Service, Source};
 
-/// The remotes and imports of a store.
+/// The imports of a store.
 pub struct Imports {
     /// The store across all catalog databases, without the checks of `serving`.
     front: Arc<dyn ObjectStore>,
-    /// The store of each database, in the order of their numbers.
-    stores: Vec<Arc<Store>>,
-    clock: Arc<dyn Clock>,
-    /// The client of each remote, with the record that it was made from.
-    services: Mutex<HashMap<String, (Bytes, Arc<Service>)>>,
+    remotes: Arc<Remotes>,
     /// Wakes this gateway's job. The job of another gateway polls.
     work: Arc<Notify>,
 }
 
 impl Imports {
-    /// Starts the background job in the first of `stores`.
-    pub fn start(front: Arc<dyn ObjectStore>, stores: Vec<Arc<Store>>, clock: Arc<dyn Clock>) -> Arc<Self> {
-        let imports = Arc::new(Self { front, stores, clock, services: Mutex::default(), work: Arc::default() });
-        if let Some(first) = imports.stores.first() {
+    /// Starts the background job in the first catalog database.
+    pub fn start(remotes: Arc<Remotes>) -> Arc<Self> {
+        let imports = Arc::new(Self { front: remotes.front.clone(), remotes, work: Arc::default() });
+        if let Ok(first) = imports.store(0) {
             first.jobs().start(job::registration(&imports));
         }
         imports
@@ -64,8 +60,36 @@ impl Imports {
     }
 
     fn store(&self, database: usize) -> StoreResult<&Arc<Store>> {
-        let unknown = || StoreError::Unavailable(format!("this gateway was started without catalog database {database}"));
-        self.stores.get(database).ok_or_else(unknown)
+        self.remotes.store(database)
+    }
+
+    /// The remotes.
+    pub fn remotes(&self) -> &Arc<Remotes> {
+        &self.remotes
+    }
+
+    /// Removes a remote, and closes its complete imports. It fails while an import or a bucket needs the remote.
+    pub async fn remove_remote(&self, name: &str) -> ImportResult<()> {
+        self.remotes.stored(name).await?;
+        self.remotes.check_unused(name).await?;
+        let mut complete = Vec::new();
+        for (id, _) in self.all().await? {
+            match self.stored(id).await?.filter(|(_, record)| record.remote == name) {
+                Some((bucket, record)) if matches!(record.phase, ImportPhase::Copying | ImportPhase::Switched) => {
+                    let advice = "wait for it, or cancel it";
+                    return Err(ImportError::Conflict(format!(
+                        "the import of {} needs the remote {name}; {advice}",
+                        bucket.name
+                    )));
+                }
+                Some((_, record)) if record.phase == ImportPhase::Complete => complete.push(id),
+                _ => {}
+            }
+        }
+        for id in complete {
+            self.advance(id, ImportPhase::Complete, ImportPhase::Closed).await?;
+        }
+        self.remotes.delete(name).await
     }
 
     /// Reads an import's bucket and record from the catalog. `None` if the bucket is gone or was not imported.
@@ -76,7 +100,7 @@ impl Imports {
 
     /// Connects an import with its source.
     async fn open(&self, bucket: Arc<Bucket>, record: ImportRecord) -> ImportResult<Import> {
-        let source = Source::new(self.service(&record.remote).await?, &record.source_bucket);
+        let source = Source::new(self.remotes.service(&record.remote).await?, &record.source_bucket);
         let store = self.store(bucket.id.database())?.clone();
         Ok(Import { bucket, record, source, store, front: self.front.clone(), pacer: None })
     }

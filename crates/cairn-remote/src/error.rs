@@ -1,4 +1,4 @@
-//! The errors of imports.
+//! The errors of remotes, imports and deliveries.
 
 use cairn_store::api::StoreError;
 
@@ -8,13 +8,13 @@ pub type ImportResult<T> = Result<T, ImportError>;
 /// Why an operation failed. The messages are for administrators, and may name the remote's address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ImportError {
-    /// The source did not respond or reported a fault of its own. A retry may succeed.
+    /// The remote did not respond or reported a fault of its own. A retry may succeed.
     #[error("{0}")]
     Unavailable(String),
     /// The request, the remote's definition or the source's response is wrong.
     #[error("{0}")]
     Invalid(String),
-    /// The source has a version, but does not return its data.
+    /// One version cannot be transferred, although others can.
     #[error("{0}")]
     Unreadable(String),
     /// The remote or the import does not exist.

@@ -50,7 +50,7 @@ impl Imports {
     /// Every import that has records, in the order of the buckets' ids.
     pub(crate) async fn all(&self) -> ImportResult<Vec<(BucketId, ImportProgress)>> {
         let mut all = Vec::new();
-        for store in &self.stores {
+        for store in &self.remotes.stores {
             let mut after = None;
             loop {
                 let page = store.imports(after, PAGE).await?;
@@ -77,7 +77,7 @@ impl Imports {
     }
 
     pub(crate) async fn read_configuration(&self, to: &Destination) -> ImportResult<(Source, Configuration)> {
-        let source = Source::new(self.service(&to.remote).await?, to.name.as_str());
+        let source = Source::new(self.remotes.service(&to.remote).await?, to.name.as_str());
         let block = self.front.inherited_block(to.tenant).await?;
         let mut configuration = Box::pin(source.configuration(to.name.as_str(), to.owner, block)).await?;
         if let Some(DefaultEncryption::Kms(key)) = &configuration.default_encryption {
@@ -188,7 +188,7 @@ impl Imports {
         let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
         match record.phase {
             ImportPhase::Copying => {
-                let now = self.refresh(&bucket, &record).await?.unwrap_or(WallTime(self.clock.wall().as_millis() as u64));
+                let now = self.refresh(&bucket, &record).await?.unwrap_or(WallTime(self.remotes.clock.wall().as_millis() as u64));
                 // Every gateway must have the final configuration before it admits a client (R3).
                 if self.stored(id).await?.is_none_or(|(refreshed, _)| refreshed != bucket) {
                     self.front.wait_for_cache_expiry().await;

@@ -14,7 +14,7 @@ impl Imports {
     /// Counts the page after a marker. With `checks`, it also reads a byte of each version. The first page has the notes.
     pub async fn plan(&self, to: &Destination, after: Option<&str>, checks: bool) -> ImportResult<ImportPlan> {
         let mut plan = ImportPlan::default();
-        let source = Source::new(self.service(&to.remote).await?, to.name.as_str());
+        let source = Source::new(self.remotes.service(&to.remote).await?, to.name.as_str());
         if after.is_none() {
             plan.notes = self.read_configuration(to).await?.1.notes;
             match self.existing(to).await {

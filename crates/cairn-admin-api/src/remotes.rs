@@ -1,0 +1,100 @@
+//! Remotes: the outside services that an administrator defines.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{Credentials, Secret};
+
+/// Defines a remote. It has exactly one of `s3`, `webhook` and `kafka`.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NewRemote {
+    /// The remote's name.
+    pub name: String,
+    /// The URL of an S3 API, without a path.
+    pub s3: Option<String>,
+    /// For S3, the region in signatures. Defaults to `us-east-1`.
+    pub region: Option<String>,
+    /// For S3, the access key. The secret is stored encrypted.
+    pub credentials: Option<Credentials>,
+    /// The URL of a webhook.
+    pub webhook: Option<String>,
+    /// For a webhook, the most events in one request, from 1 to 500. Defaults to 1.
+    pub events_per_request: Option<u32>,
+    /// A Kafka topic.
+    pub kafka: Option<KafkaTopic>,
+    /// A webhook's signing secret, or the password for SASL. A webhook without one keeps its secret, or gets a new one.
+    pub secret: Option<Secret>,
+    /// The CA certificates that verify it, in PEM. Defaults to the gateway's system store.
+    pub ca: Option<String>,
+    /// Who may send changes to it.
+    #[serde(default)]
+    pub allow: Vec<RemoteGrant>,
+    /// The most changes that wait for it in each catalog database. Defaults to 1,000,000.
+    pub backlog_limit: Option<u64>,
+    /// Whether to replace a remote of the same name.
+    #[serde(default)]
+    pub replace: bool,
+}
+
+/// A Kafka topic, and how to reach it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct KafkaTopic {
+    /// The bootstrap servers, as `HOST:PORT` separated by commas.
+    pub brokers: String,
+    /// The topic, which must exist.
+    pub topic: String,
+    /// Whether connections use TLS.
+    #[serde(default)]
+    pub tls: bool,
+    /// The SASL mechanism: `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`.
+    pub sasl: Option<String>,
+    /// The user for SASL.
+    pub username: Option<String>,
+}
+
+/// Lets the buckets of a tenant use a remote.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RemoteGrant {
+    /// The tenant's name, or `*` for all tenants. Defaults to the default tenant.
+    pub tenant: Option<String>,
+    /// For S3, a destination bucket. A final `*` stands for any text.
+    pub bucket: Option<String>,
+}
+
+/// A remote, without its secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Remote {
+    /// The remote's name.
+    pub name: String,
+    /// `s3`, `webhook` or `kafka`.
+    pub kind: String,
+    /// The URL without its query, or the brokers and the topic.
+    pub address: String,
+    /// The access key ID, or the user for SASL.
+    pub user: Option<String>,
+    /// What a bucket's configuration names: the `Role` of replication, or the destination of notifications.
+    pub arn: String,
+    /// Who may send changes to it.
+    pub allow: Vec<RemoteGrant>,
+    /// The most changes that wait for it in each catalog database.
+    pub backlog_limit: u64,
+    /// Whether it has CA certificates of its own.
+    pub has_ca: bool,
+}
+
+/// A remote that was just defined.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AddedRemote {
+    /// The remote.
+    #[serde(flatten)]
+    pub remote: Remote,
+    /// A webhook's signing secret, if the gateway has generated one. It is not shown again.
+    pub secret: Option<Secret>,
+    /// Why the webhook did not accept the test event.
+    pub problem: Option<String>,
+}

@@ -1,0 +1,87 @@
+//! `cairn admin bucket rewind`.
+
+use std::fmt::Write as _;
+
+use cairn_admin_api::{Failure, Rewind, RewindBucket};
+use clap::Args;
+
+use super::bucket_access::BucketArguments;
+use crate::output::Output;
+use crate::progress::Progress;
+use crate::render::{count, number, row, table};
+use crate::{Client, ClientResult};
+
+/// The arguments of `cairn admin bucket rewind`.
+#[derive(Debug, Clone, Args)]
+pub struct RewindArguments {
+    #[command(flatten)]
+    bucket: BucketArguments,
+    /// The time to return to, such as "2027-01-31 18:00" (UTC), 2027-01-31T19:00+01:00 or "2h ago"
+    #[arg(long, value_name = "TIME")]
+    to: String,
+    /// Only keys that start with this
+    #[arg(long)]
+    prefix: Option<String>,
+    /// Change the bucket, or resume an interrupted rewind to the same time; without it, the command only counts
+    #[arg(long)]
+    apply: bool,
+}
+
+fn keys(rewind: &Rewind) -> u64 {
+    rewind.unchanged + rewind.restored + rewind.removed + rewind.skipped
+}
+
+pub(super) async fn run(client: &Client, output: Output, arguments: RewindArguments) -> ClientResult<()> {
+    let RewindArguments { bucket, to, prefix, apply } = arguments;
+    let mut request = RewindBucket { to, prefix: prefix.unwrap_or_default(), apply, after: None };
+    let prefix = Some(&request.prefix).filter(|prefix| !prefix.is_empty());
+    let option = prefix.map(|prefix| format!(" --prefix '{}'", prefix.replace('\'', r"'\''"))).unwrap_or_default();
+    let command = |to: &str| format!("cairn admin bucket rewind {} --to {to}{option} --apply", bucket.words());
+    let (mut total, mut progress) = (Rewind::default(), Progress::new(output));
+    while !total.finished {
+        let step: Rewind = client.post(&bucket.path("/rewind"), &request).await.map_err(|failure| {
+            let resume = format!("{}. To resume, run: {}", failure.message.trim_end_matches('.'), command(&total.to));
+            if apply && !total.to.is_empty() { Failure { message: resume, ..failure } } else { failure }
+        })?;
+        if apply && total.to.is_empty() && !step.finished {
+            output.remark(&format!("If this is interrupted, resume it with: {}", command(&step.to)));
+        }
+        (request.to, request.after) = (step.to.clone(), step.position.clone());
+        let before = if apply { Rewind::default() } else { total };
+        total = Rewind {
+            unchanged: before.unchanged + step.unchanged,
+            restored: before.restored + step.restored,
+            removed: before.removed + step.removed,
+            uncertain: before.uncertain + step.uncertain,
+            ..step
+        };
+        progress.show(&format!("Examined {}.", count(keys(&total), "key", "keys")), None);
+    }
+    drop(progress);
+    if keys(&total) == 0 && !request.prefix.is_empty() {
+        let advice = "A prefix is the literal start of a key: write img/, not /img/ or img/*";
+        return Err(Failure::invalid(format!("no key of {} starts with {:?}. {advice}", bucket.name, request.prefix)));
+    }
+    output.result(&total, || {
+        let rows = [
+            row(["ACTION", "KEYS"]),
+            row(["Restore the earlier version", &number(total.restored)]),
+            row(["Hide behind a delete marker", &number(total.removed)]),
+            row(["Leave as it is", &number(total.unchanged)]),
+            row(["Skip: written since the start", &number(total.skipped)]),
+        ];
+        let mut text = format!("Rewind of {} to {}:\n\n{}\n", bucket.name, total.to, table(&rows));
+        if total.may_be_incomplete {
+            text += "The result may be incomplete: a lifecycle rule may have expired versions of that time.\n";
+        }
+        if total.uncertain > 0 {
+            let _ = writeln!(text, "For {}, the version of that time may be gone.", count(total.uncertain, "key", "keys"));
+        }
+        let _ = match (total.restored + total.removed, apply) {
+            (0, _) => writeln!(text, "There is nothing to change."),
+            (_, false) => writeln!(text, "Nothing was changed. To apply it, run: {}", command(&total.to)),
+            (_, true) => writeln!(text, "To undo it, run: {}", command(&total.started)),
+        };
+        text
+    })
+}

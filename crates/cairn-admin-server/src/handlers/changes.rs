@@ -1,0 +1,137 @@
+//! The queues of notifications and replication, and the rewind of a bucket (ADR 43).
+
+use std::time::Duration;
+
+use cairn_admin_api::FailureCode::{InUse, NotFound};
+use cairn_admin_api::{Empty, List, Queue, ReplicationFailure, Rewind, RewindBucket};
+use cairn_remote::QueueStatus;
+use cairn_store::api::{Bucket, StoreError};
+use cairn_types::WallTime;
+use cairn_types::records::Purpose;
+
+use super::buckets::find_with_settings;
+use super::directory::{TenantNames, find_tenant, iso8601, wall_time};
+use crate::Database;
+use crate::call::Call;
+use crate::error::{ApiError, ApiResult};
+use crate::parameters::{BucketFilter, BucketPath, InTenant, NoParameters, Page};
+use crate::router::{Routes, operation};
+
+/// Adds the routes.
+pub fn routes(routes: Routes) -> Routes {
+    routes
+        .get(
+            "/v1/queues",
+            operation("listQueues", "List the buckets' queues of notifications and replication, with their lag."),
+            async |call: Call<NoParameters, Page>| {
+                queues(call.admin.open()?, call.query.after.as_deref(), call.query.limit.0).await
+            },
+        )
+        .post(
+            "/v1/buckets/{name}/replication/compare",
+            operation("compareReplica", "Request a comparison of a bucket with its replica, which sends what is missing.")
+                .fails(&[NotFound]),
+            "compare a bucket with its replica",
+            async |call: Call<BucketPath, InTenant>| {
+                let open = call.admin.open()?;
+                open.imports.remotes().compare(&find(open, call.query.tenant.as_deref(), &call.path.name).await?).await?;
+                Ok(Empty {})
+            },
+        )
+        .get(
+            "/v1/buckets/{name}/replication/failures",
+            operation("listReplicationFailures", "List the versions that could not be replicated. A page can be empty.")
+                .fails(&[NotFound]),
+            async |call: Call<BucketPath, BucketFilter>| {
+                let open = call.admin.open()?;
+                failures(open, &find(open, call.query.tenant.as_deref(), &call.path.name).await?, call.query.after.as_deref())
+                    .await
+            },
+        )
+        .post(
+            "/v1/buckets/{name}/rewind",
+            operation("rewindBucket", "Preview or apply one step of returning a bucket to an earlier time.")
+                .fails(&[NotFound, InUse]),
+            "rewind a bucket",
+            async |call: Call<BucketPath, InTenant, RewindBucket>| {
+                let open = call.admin.open()?;
+                Box::pin(rewind(open, &find(open, call.query.tenant.as_deref(), &call.path.name).await?, call.body)).await
+            },
+        )
+}
+
+async fn find(open: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
+    find_with_settings(open, &find_tenant(&open.store, tenant).await?, name).await
+}
+
+/// Parses a position that consists of two parts.
+fn position<A: std::str::FromStr, B: std::str::FromStr>(text: &str) -> ApiResult<(A, B)> {
+    let parsed = text.rsplit_once(':').and_then(|(first, second)| Some((first.parse().ok()?, second.parse().ok()?)));
+    parsed.ok_or_else(|| ApiError::invalid("`after` must be the `next` value of the previous response"))
+}
+
+async fn queues(open: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<Queue>> {
+    let (found, next) = open.imports.remotes().queues(after.map(position).transpose()?.unwrap_or_default(), limit).await?;
+    let (mut items, mut tenants) = (Vec::new(), TenantNames::default());
+    for QueueStatus { record, lag } in found {
+        items.push(Queue {
+            tenant: tenants.name(&open.store, record.tenant).await?,
+            bucket: record.bucket_name.to_string(),
+            remote: record.remote,
+            replicates: record.purpose == Purpose::Replication,
+            pending: record.state.backlog,
+            lag_seconds: lag.map(|lag| lag.as_secs()),
+            dropped: record.state.dropped,
+            failed: record.state.failed,
+            comparing: record.state.needs_comparison(),
+            error: record.state.error,
+        });
+    }
+    Ok(List { items, next: next.map(|(database, queue)| format!("{database}:{queue}")) })
+}
+
+async fn failures(open: &Database, bucket: &Bucket, after: Option<&str>) -> ApiResult<List<ReplicationFailure>> {
+    let page = open.imports.remotes().failures(bucket, after.map(position).transpose()?).await?;
+    let next = page.entries.last().filter(|_| page.is_truncated).map(|((key, sequence), _)| format!("{key}:{sequence}"));
+    let items = page.entries.into_iter().filter_map(|((key, _), failure)| {
+        failure.map(|(id, cause)| ReplicationFailure { key: key.to_string(), version_id: id.to_string(), cause })
+    });
+    Ok(List { items: items.collect(), next })
+}
+
+async fn rewind(open: &Database, bucket: &Bucket, request: RewindBucket) -> ApiResult<Rewind> {
+    let (RewindBucket { to, prefix, apply, after }, now) = (request, wall_time());
+    let to = cairn_config::value::past_time(&to, Duration::from_millis(now.0));
+    let to = WallTime(to.map_err(|error| ApiError::invalid(format!("the time is invalid: {error}")))?.as_millis() as u64);
+    if to.0 < bucket.created_ms && !bucket.is_imported() {
+        let (to, created) = (iso8601(to.0), iso8601(bucket.created_ms));
+        return Err(ApiError::invalid(format!(
+            "the bucket was created at {created}, so a rewind to {to} would hide every object"
+        )));
+    }
+    let store = &open.database_of(bucket.id).store;
+    let step = if apply {
+        store.rewind(bucket, to, &prefix, now).await
+    } else {
+        store.preview_rewind(bucket, (to, &prefix), after, now).await
+    };
+    let step = step.map_err(|error| match error {
+        StoreError::PreconditionFailed => ApiError::new(InUse, "another rewind of this bucket is running"),
+        StoreError::QuotaExceeded => {
+            ApiError::new(InUse, "the bucket's quota is exceeded; raise it with `cairn admin bucket set-quota`")
+        }
+        other => other.into(),
+    })?;
+    Ok(Rewind {
+        to: iso8601(step.to),
+        started: iso8601(step.started),
+        position: step.position,
+        finished: step.is_finished,
+        unchanged: step.unchanged,
+        restored: step.restored,
+        removed: step.removed,
+        skipped: step.skipped,
+        uncertain: step.uncertain,
+        may_be_incomplete: step.may_be_incomplete,
+    })
+}

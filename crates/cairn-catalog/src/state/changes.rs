@@ -1,0 +1,178 @@
+//! The rows of the change queues (ADR 43): commits add them, and the delivery job reads and deletes them.
+//!
+//! A queue that has work besides its changes has an empty row with the sequence number 0. So one table shows all work.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use cairn_types::codec::Record;
+use cairn_types::records::{
+    ChangeRecord, ChangedVersion, Event, Purpose, QueueRecord, SubscribersRecord, VersionSummary, Versioning,
+};
+use cairn_types::{BucketId, VersionId};
+
+use super::directory::bucket_record;
+use super::listing::object_key;
+use super::reader::{StateReader, record, skip_within};
+use super::tables::{CHANGES, Key, QUEUES, SUBSCRIBERS, bucket_key, number_value, read_number};
+use super::transaction::Transaction;
+use super::versions::version_id;
+use crate::{CatalogResult, Change, ListAfter, ListChanges, Page, QueuePage, QueueUpdate, UpdateQueue};
+
+/// The most queues that one query seeks. On PostgreSQL, each costs a round trip.
+const SEEKS_MAX: usize = 16;
+
+pub(crate) fn change_key(queue: u64, sequence: u64) -> Bytes {
+    Key::number(queue).then_number(sequence).bytes()
+}
+
+fn read_change_key(key: &[u8]) -> CatalogResult<(u64, u64)> {
+    let (queue, sequence) = key.split_at_checked(8).unwrap_or_default();
+    Ok((read_number(queue)?, read_number(sequence)?))
+}
+
+/// What a commit did to a key.
+#[derive(Clone, Copy)]
+pub(super) enum Subject<'a> {
+    /// It wrote this version.
+    Written(&'a VersionSummary),
+    /// It changed this version.
+    Changed(&'a VersionSummary),
+    /// It added a delete marker with this ID and sequence number.
+    Marker(VersionId, u64),
+    /// It removed this version or delete marker.
+    Removed(VersionId),
+}
+
+/// Adds a change to each queue that subscribes to it (N1). `log_change` in `postgres/schema` does the same for the fast path.
+pub(super) fn log(
+    transaction: &mut Transaction<'_>,
+    bucket: BucketId,
+    key: &[u8],
+    event: Event,
+    subject: Subject<'_>,
+) -> CatalogResult<()> {
+    let Some(SubscribersRecord { subscriptions }) = record(transaction, SUBSCRIBERS, &bucket_key(bucket))? else { return Ok(()) };
+    let queues: BTreeSet<u64> = subscriptions.iter().filter(|one| one.selects(event, key)).map(|one| one.queue).collect();
+    let settings = bucket_record(transaction, bucket)?;
+    if queues.is_empty() || settings.trashed.is_some() {
+        return Ok(());
+    }
+    let (id, sequence, object) = match subject {
+        Subject::Written(version) => (version.id, version.sequence, Some(version)),
+        Subject::Changed(version) => (version.id, transaction.next_sequence()?, Some(version)),
+        Subject::Marker(id, sequence) => (id, sequence, None),
+        Subject::Removed(id) => (id, transaction.next_sequence()?, None),
+    };
+    let version = match id {
+        _ if settings.versioning == Versioning::Unversioned => ChangedVersion::Unversioned,
+        VersionId::Null => ChangedVersion::Null,
+        id if id == version_id(bucket, key, sequence) => ChangedVersion::Derived,
+        id => ChangedVersion::Id(id),
+    };
+    let (length, etag) = (object.map_or(0, |version| version.length), object.map(|version| version.etag));
+    let row = ChangeRecord { event, version, time: transaction.now().wall, length, key: object_key(key)?, etag }.encode();
+    for queue in queues {
+        transaction.put(CHANGES, change_key(queue, sequence), row.clone());
+    }
+    Ok(())
+}
+
+/// Stores a queue's record, and whether it has work besides its changes.
+pub(super) fn save(transaction: &mut Transaction<'_>, id: u64, queue: &QueueRecord) {
+    transaction.put_record(QUEUES, number_value(id), queue);
+    if queue.is_closed || queue.state.needs_comparison() {
+        transaction.put(CHANGES, change_key(id, 0), Bytes::new());
+    } else {
+        transaction.delete(CHANGES, change_key(id, 0));
+    }
+}
+
+/// The changes of a queue after a sequence number.
+fn after(reader: &(impl StateReader + ?Sized), queue: u64, sequence: u64) -> impl Iterator<Item = CatalogResult<Change>> {
+    skip_within(reader, CHANGES, &number_value(queue), &change_key(queue, sequence.saturating_add(1))).map(|row| {
+        let (key, value) = row?;
+        Ok(Change { sequence: read_change_key(&key)?.1, record: ChangeRecord::decode(&value)? })
+    })
+}
+
+/// Whether a queue has delivered the change with this sequence number. The caller holds the lock of that change's key.
+pub(super) fn has_delivered(reader: &impl StateReader, queue: u64, sequence: u64) -> CatalogResult<bool> {
+    // The row comes first, because the commit that drops it also requests the comparison.
+    let is_queued = reader.get(CHANGES, &change_key(queue, sequence))?.is_some();
+    let found: Option<QueueRecord> = record(reader, QUEUES, &number_value(queue))?;
+    Ok(!is_queued && found.is_none_or(|queue| !queue.state.needs_comparison()))
+}
+
+/// See [`crate::ChangeCatalog::changes`].
+pub(super) fn list(reader: &dyn StateReader, limit_max: u32, request: ListChanges) -> CatalogResult<QueuePage> {
+    let changes = after(reader, request.queue, request.after).take(request.limit.min(limit_max) as usize);
+    Ok(QueuePage {
+        changes: changes.collect::<CatalogResult<_>>()?,
+        queue: record(reader, QUEUES, &number_value(request.queue))?,
+    })
+}
+
+/// See [`crate::ChangeCatalog::queues`].
+pub(super) fn queues(reader: &dyn StateReader, request: &ListAfter<u64>) -> CatalogResult<Page<(u64, QueueRecord)>> {
+    let after = request.after.map(number_value);
+    let rows = reader.range(QUEUES, after.as_deref().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+    super::imports::page(rows, request.limit, read_number)
+}
+
+/// See [`crate::ChangeCatalog::waiting_queues`].
+pub(super) fn waiting(reader: &dyn StateReader, mut after: u64) -> CatalogResult<Page<u64>> {
+    let mut entries = Vec::new();
+    while entries.len() < SEEKS_MAX
+        && let Some(row) = reader.skip_to(CHANGES, &number_value(after.saturating_add(1)), Bound::Unbounded).next()
+    {
+        after = read_change_key(&row?.0)?.0;
+        entries.push(after);
+    }
+    Ok(Page { is_truncated: entries.len() == SEEKS_MAX, entries })
+}
+
+/// See [`crate::ChangeCatalog::update_queue`].
+pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) -> CatalogResult<()> {
+    let UpdateQueue { bucket: _, queue: id, remove, update } = request;
+    for sequence in &remove {
+        transaction.delete(CHANGES, change_key(id, *sequence));
+    }
+    let Some(update) = update else { return Ok(()) };
+    let Some(mut queue) = record::<QueueRecord>(transaction, QUEUES, &number_value(id))? else { return Ok(()) };
+    let (state, is_replication, now) = (&mut queue.state, queue.purpose == Purpose::Replication, transaction.now().wall);
+    match update {
+        QueueUpdate::Dropped(since) => {
+            state.dropped += remove.len() as u64;
+            if is_replication {
+                state.request_comparison(since);
+            }
+        }
+        QueueUpdate::Report(backlog, error) => (state.backlog, state.error) = (backlog, error),
+        QueueUpdate::Failed => state.failed += 1,
+        QueueUpdate::Compare if is_replication => state.request_comparison(now),
+        QueueUpdate::Restored(generation) if is_replication && generation != state.generation => {
+            state.generation = generation;
+            state.request_comparison(now);
+        }
+        QueueUpdate::StartComparison => (state.comparing, state.failed) = (Some((state.requested, None)), 0),
+        QueueUpdate::Compared(request, position) if state.comparing.as_ref().is_some_and(|(running, _)| *running == request) => {
+            if position.is_none() {
+                state.compared = request;
+                state.behind_since = state.behind_since.filter(|_| state.requested > request);
+            }
+            state.comparing = position.map(|key| (request, Some(key)));
+        }
+        QueueUpdate::Delete if queue.is_closed => {
+            if after(transaction, id, 0).next().transpose()?.is_none() {
+                transaction.delete(QUEUES, number_value(id));
+                transaction.delete(CHANGES, change_key(id, 0));
+            }
+            return Ok(());
+        }
+        QueueUpdate::Compare | QueueUpdate::Restored(_) | QueueUpdate::Compared(..) | QueueUpdate::Delete => return Ok(()),
+    }
+    save(transaction, id, &queue);
+    Ok(())
+}

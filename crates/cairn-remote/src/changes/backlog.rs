@@ -1,0 +1,124 @@
+//! Counts the queues that stay busy, reports them, and drops the changes that exceed a remote's limit (N3).
+
+use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
+
+use cairn_catalog::QueueUpdate;
+use cairn_store::api::StoreSettings as _;
+use cairn_store::jobs::Context;
+use cairn_types::WallTime;
+use cairn_types::records::{Purpose, RemoteRecord};
+use parking_lot::Mutex;
+
+use super::counters;
+use super::worker::{PAGE, Worker};
+use crate::ImportResult;
+
+/// How often a busy queue is counted.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval grows by this much for each busy queue, which bounds the queries of all of them.
+const INTERVAL_PER_QUEUE: Duration = Duration::from_millis(20);
+
+struct Backlog {
+    remote: String,
+    limit: u64,
+    length: u64,
+    is_replication: bool,
+    /// The time of the oldest change that has not arrived.
+    oldest: Option<WallTime>,
+}
+
+/// The busy queues of one database.
+#[derive(Default)]
+pub struct Backlogs(Mutex<HashMap<u64, Backlog>>);
+
+impl Backlogs {
+    /// Sets the job's gauges.
+    pub fn publish(&self, context: &Context, now: WallTime) {
+        let all = self.0.lock();
+        let mut by_remote: HashMap<(&str, u64), u64> = HashMap::new();
+        for backlog in all.values() {
+            *by_remote.entry((&backlog.remote, backlog.limit)).or_default() += backlog.length;
+        }
+        context.set(counters::BACKLOG, by_remote.values().sum());
+        let percentages = by_remote.iter().map(|((_, limit), length)| length * 100 / limit.max(&1));
+        context.set(counters::BACKLOG_PERCENT, percentages.max().unwrap_or(0));
+        for (counter, is_replication) in [(counters::EVENT_AGE, false), (counters::REPLICATION_AGE, true)] {
+            let oldest =
+                all.values().filter(|backlog| backlog.is_replication == is_replication).filter_map(|one| one.oldest).min();
+            context.set(counter, oldest.map_or(0, |oldest| now.since(oldest).as_secs()));
+        }
+    }
+
+    /// Records a queue, and returns how many changes it must drop. Only the longest queue of a remote drops any.
+    fn excess(&self, queue: u64, backlog: Backlog) -> u64 {
+        let mut all = self.0.lock();
+        let others =
+            || all.iter().filter(|(id, other)| **id != queue && other.remote == backlog.remote).map(|(_, other)| other.length);
+        let excess = (backlog.length + others().sum::<u64>()).saturating_sub(backlog.limit);
+        let excess = if others().all(|length| length <= backlog.length) { excess } else { 0 };
+        all.insert(queue, backlog);
+        excess
+    }
+}
+
+/// Removes a queue from the backlogs when its worker ends.
+struct Registered<'a>(&'a Worker);
+
+impl Drop for Registered<'_> {
+    fn drop(&mut self) {
+        self.0.backlogs.0.lock().remove(&self.0.queue);
+    }
+}
+
+impl Worker {
+    /// Never returns. It runs beside the delivery, which a slow remote can hold up for long.
+    pub async fn watch_backlog(&self, error: &Mutex<Option<String>>) {
+        let (_registered, mut pages) = (Registered(self), VecDeque::new());
+        loop {
+            let busy = self.backlogs.0.lock().len() as u32;
+            tokio::time::sleep(INTERVAL + INTERVAL_PER_QUEUE * busy).await;
+            // The delivery reports the errors of the catalog.
+            while self.apply_limit(&mut pages, error).await.unwrap_or(false) {}
+        }
+    }
+
+    /// Counts the queue, and drops at most one page. Returns whether it dropped any.
+    ///
+    /// `pages` holds the first and last sequence number of each full page that was counted, so that each change is read once. A
+    /// page that was partly delivered no longer counts, so the count is never too high.
+    async fn apply_limit(&self, pages: &mut VecDeque<(u64, u64)>, error: &Mutex<Option<String>>) -> ImportResult<bool> {
+        let head = self.store.changes(self.queue, 0, PAGE).await?;
+        let Some(queue) = head.queue else { return Ok(false) };
+        let mut length = head.changes.len() as u64;
+        if let Some(last) = head.changes.get(PAGE as usize - 1) {
+            pages.retain(|(first, _)| *first > last.sequence);
+            length += loop {
+                let after = pages.back().map_or(last.sequence, |(_, last)| *last);
+                let changes = self.store.changes(self.queue, after, PAGE).await?.changes;
+                match (changes.first(), changes.get(PAGE as usize - 1)) {
+                    (Some(first), Some(last)) => pages.push_back((first.sequence, last.sequence)),
+                    _ => break pages.len() as u64 * u64::from(PAGE) + changes.len() as u64,
+                }
+            };
+        }
+        // A remote that does not exist will receive nothing.
+        let limit =
+            self.remotes.front.setting::<RemoteRecord>(&queue.remote).await?.map_or(u64::from(PAGE), |one| one.backlog_max);
+        let first = head.changes.first().map(|change| change.record.time);
+        let (oldest, is_replication) =
+            (first.into_iter().chain(queue.state.behind_since).min(), queue.purpose == Purpose::Replication);
+        let excess = self.backlogs.excess(self.queue, Backlog { remote: queue.remote, limit, length, is_replication, oldest });
+        if let Some(first) = first.filter(|_| excess > 0) {
+            let remove: Vec<u64> = head.changes.iter().take(excess as usize).map(|change| change.sequence).collect();
+            self.context.add(counters::DROPPED, if is_replication { 0 } else { remove.len() as u64 });
+            self.update(queue.bucket, remove, Some(QueueUpdate::Dropped(first))).await;
+            return Ok(true);
+        }
+        let error = error.lock().clone();
+        if (length, &error) != (queue.state.backlog, &queue.state.error) {
+            self.update(queue.bucket, Vec::new(), Some(QueueUpdate::Report(length, error))).await;
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,148 @@
+//! The `delivery` job of one catalog database. It finds the queues that have work, and runs a task for each.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use cairn_catalog::{QueueUpdate, UpdateQueue};
+use cairn_store::Store;
+use cairn_store::jobs::{Context, Job, Registration, Round};
+use cairn_types::WallTime;
+use cairn_types::records::Purpose;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use super::backlog::Backlogs;
+use super::worker::Worker;
+use crate::{ImportResult, Remotes};
+
+/// The job's counters.
+pub mod counters {
+    use cairn_store::jobs::Counter;
+
+    /// The changes that were sent as events, or applied to a replica.
+    pub const DELIVERED: Counter = Counter("changes_delivered");
+    /// The notifications that the backlog limit dropped.
+    pub const DROPPED: Counter = Counter("events_dropped");
+    /// The bytes sent to destination buckets.
+    pub const BYTES: Counter = Counter("bytes_replicated");
+    /// The versions that could not be replicated.
+    pub const FAILED: Counter = Counter("versions_not_replicated");
+    /// The changes in the queues that have been busy for more than a second.
+    pub const BACKLOG: Counter = Counter("changes_waiting");
+    /// The highest backlog of a remote, in percent of its limit.
+    pub const BACKLOG_PERCENT: Counter = Counter("percent_of_backlog_limit");
+    /// The age of the oldest notification.
+    pub const EVENT_AGE: Counter = Counter("seconds_of_event_lag");
+    /// The age of the oldest change that a destination bucket may lack.
+    pub const REPLICATION_AGE: Counter = Counter("seconds_of_replication_lag");
+}
+
+/// How often the job looks for changes. Half of it adds to the median latency of an event.
+const POLL_INTERVAL: Duration = Duration::from_millis(40);
+/// How often it checks that there is a queue at all, that it holds the lease, and that the catalog was not restored.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Remotes {
+    /// Starts the job in each database. `region` is the store's, which events name.
+    pub fn start_delivery(self: &Arc<Self>, region: &str) {
+        for (database, store) in self.stores.iter().enumerate() {
+            // The remotes own the store, which owns the job.
+            let (remotes, region) = (Arc::downgrade(self), Arc::<str>::from(region));
+            let create = move |context| Delivery {
+                remotes: remotes.clone(),
+                database,
+                region: region.clone(),
+                context,
+                backlogs: Arc::default(),
+                workers: HashMap::new(),
+                next_check: Instant::now(),
+                generation: None,
+            };
+            // It cannot be paused, because it enforces the backlog limit (N3).
+            let job = Registration::new("delivery", POLL_INTERVAL, create).lease("delivery").progress(counters::DELIVERED);
+            store.jobs().start(job.cancellable());
+        }
+    }
+
+    pub(super) fn now(&self) -> WallTime {
+        WallTime(self.clock.wall().as_millis() as u64)
+    }
+}
+
+/// A task that ends with its owner.
+struct Task(JoinHandle<()>);
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+struct Delivery {
+    remotes: Weak<Remotes>,
+    database: usize,
+    region: Arc<str>,
+    context: Arc<Context>,
+    backlogs: Arc<Backlogs>,
+    workers: HashMap<u64, Task>,
+    next_check: Instant,
+    /// The generation of the catalog for which every replication queue has had its comparison requested.
+    generation: Option<u64>,
+}
+
+impl Job for Delivery {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let Some(remotes) = self.remotes.upgrade() else { return Ok(false) };
+            let store = remotes.store(self.database)?.clone();
+            if Instant::now() >= self.next_check {
+                self.backlogs.publish(&self.context, remotes.now());
+                if store.queues(None, 1).await?.entries.is_empty() || !self.context.has_lease().await? {
+                    self.workers.clear();
+                    drop((remotes, store));
+                    tokio::time::sleep(CHECK_INTERVAL).await;
+                    return Ok(false);
+                }
+                self.compare_after_restore(&store).await?;
+                self.next_check = Instant::now() + CHECK_INTERVAL;
+            }
+            let mut after = 0;
+            loop {
+                let page = store.waiting_queues(after).await?;
+                self.workers.retain(|_, task| !task.0.is_finished());
+                for queue in page.entries {
+                    after = queue;
+                    self.workers.entry(queue).or_insert_with(|| {
+                        let (context, backlogs, region) = (self.context.clone(), self.backlogs.clone(), self.region.clone());
+                        let worker = Worker { remotes: remotes.clone(), store: store.clone(), context, backlogs, region, queue };
+                        Task(tokio::spawn(Box::pin(worker.run())))
+                    });
+                }
+                if !page.is_truncated {
+                    return Ok(false);
+                }
+            }
+        })
+    }
+}
+
+impl Delivery {
+    /// After a restore, the catalog may not know what the destinations hold (P5).
+    async fn compare_after_restore(&mut self, store: &Store) -> ImportResult<()> {
+        let generation = store.catalog_generations().await?.now.cast_unsigned();
+        let mut after = None;
+        while self.generation != Some(generation) {
+            let page = store.queues(after, 500).await?;
+            for (queue, record) in page.entries {
+                after = Some(queue);
+                if record.purpose == Purpose::Replication && record.state.generation != generation {
+                    let update = Some(QueueUpdate::Restored(generation));
+                    store.update_queue(UpdateQueue { bucket: record.bucket, queue, remove: Vec::new(), update }).await?;
+                }
+            }
+            self.generation = Some(generation).filter(|_| !page.is_truncated);
+        }
+        Ok(())
+    }
+}

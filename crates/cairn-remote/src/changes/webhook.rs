@@ -1,0 +1,86 @@
+//! Posts messages to a webhook, signed as the Standard Webhooks specification describes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_disk::{Clock, Random};
+use cairn_http::{Client, Limits, Origin, Server};
+use cairn_s3::text::base64;
+use cairn_types::WallTime;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use http::{Request, Uri};
+use sha2::Sha256;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::{ImportError, ImportResult};
+
+const SECRET_PREFIX: &str = "whsec_";
+const LIMITS: Limits =
+    Limits { timeout: Duration::from_secs(20), connect_timeout: Some(Duration::from_secs(5)), response_bytes_max: 0 };
+/// A longer response is not read to its end.
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+
+/// Generates a signing secret.
+pub fn new_secret(random: &dyn Random) -> String {
+    let mut key = [0; 32];
+    random.fill(&mut key);
+    format!("{SECRET_PREFIX}{}", base64::encode(&key))
+}
+
+pub struct Webhook {
+    client: Client,
+    /// The host and port. Messages omit the rest of the URL, which can hold a token.
+    host: String,
+    target: String,
+    key: Hmac<Sha256>,
+    clock: Arc<dyn Clock>,
+    pub events_per_request: usize,
+}
+
+impl Webhook {
+    pub fn new(url: &str, events_per_request: u32, ca: Option<&str>, secret: &str, clock: Arc<dyn Clock>) -> ImportResult<Self> {
+        let invalid = |cause: &dyn std::fmt::Display| {
+            ImportError::Invalid(format!("the URL must look like https://events.example/cairn, but {cause}"))
+        };
+        let uri: Uri = url.parse().map_err(|_| invalid(&"it is not a URL"))?;
+        let origin = Origin::of(&uri).map_err(|error| invalid(&error))?;
+        let key = base64::decode(secret.strip_prefix(SECRET_PREFIX).unwrap_or(secret).as_bytes());
+        let key = key.filter(|key| (24..=64).contains(&key.len())).and_then(|key| Hmac::new_from_slice(&key).ok());
+        let advice = "a signing secret is whsec_ and 24 to 64 bytes in Base64; omit it to get a new one";
+        Ok(Self {
+            key: key.ok_or_else(|| ImportError::Invalid(advice.to_owned()))?,
+            client: Client::new(Server::tcp(&origin, origin.is_https.then(|| crate::source::trusting(ca)).transpose()?), LIMITS),
+            host: origin.authority.to_str().unwrap_or_default().to_owned(),
+            target: uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path())),
+            clock,
+            events_per_request: events_per_request as usize,
+        })
+    }
+
+    /// Sends the message with which AWS tests a destination.
+    pub async fn test(&self) -> ImportResult<()> {
+        let time = super::events::iso8601(WallTime(self.clock.wall().as_millis() as u64));
+        self.send(serde_json::json!({ "Service": "Cairn", "Event": "s3:TestEvent", "Time": time }).to_string()).await
+    }
+
+    /// Succeeds if the receiver responds with a 2xx status.
+    pub async fn send(&self, message: String) -> ImportResult<()> {
+        // A message that is repeated has the same ID.
+        let (id, timestamp) = (format!("msg_{:032x}", xxh3_128(message.as_bytes())), self.clock.wall().as_secs());
+        let signature = self.key.clone().chain_update(format!("{id}.{timestamp}.")).chain_update(&message).finalize();
+        let request = Request::post(&self.target)
+            .header("content-type", "application/json")
+            .header("webhook-id", id)
+            .header("webhook-timestamp", timestamp)
+            .header("webhook-signature", format!("v1,{}", base64::encode(&signature.into_bytes())))
+            .body(Bytes::from(message))
+            .map_err(|error| ImportError::Invalid(format!("cannot build a request to the webhook: {error}")))?;
+        let failed =
+            |cause: &dyn std::fmt::Display| ImportError::Unavailable(format!("the webhook at {} failed: {cause}", self.host));
+        let (head, body) = self.client.stream(request).await.map_err(|error| failed(&error))?.into_parts();
+        // Only the status counts. Reading the body lets the client use the connection again.
+        let _ = tokio::time::timeout(LIMITS.timeout, body.collect(RESPONSE_BYTES_MAX)).await;
+        if head.status.is_success() { Ok(()) } else { Err(failed(&format_args!("it answered {}", head.status))) }
+    }
+}

@@ -1,0 +1,198 @@
+//! Remotes: named outside services, which only an administrator can define.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_disk::Clock;
+use cairn_store::Store;
+use cairn_store::api::{ObjectStore, Page, SettingCondition, StoreError, StoreResult, StoreSettings as _};
+use cairn_store::encryption::{DataKey, EncryptionMode, NewKey, WrappingKey};
+use cairn_types::codec::Record as _;
+use cairn_types::records::{OfStore, Registered, RemoteGrant, RemoteRecord, RemoteService};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::changes::{Kafka, Webhook};
+use crate::source::Service;
+use crate::{ImportError, ImportResult};
+
+const NAME_LENGTH_MAX: usize = 63;
+/// The most requests that one gateway sends to a remote at once. An upload counts once for every 4 MiB.
+pub(crate) const REQUESTS_AT_ONCE: u32 = 64;
+
+/// The remotes of a store.
+pub struct Remotes {
+    /// The store across all catalog databases, without the checks of `serving`.
+    pub(crate) front: Arc<dyn ObjectStore>,
+    /// The store of each database, in the order of their numbers.
+    pub(crate) stores: Vec<Arc<Store>>,
+    pub(crate) clock: Arc<dyn Clock>,
+    /// Each remote, with the encoded record that it was made from.
+    opened: Mutex<HashMap<String, (Bytes, Arc<Remote>)>>,
+}
+
+/// A remote with its client.
+pub(crate) struct Remote {
+    pub record: RemoteRecord,
+    pub client: Client,
+    /// Each remote has its own permits, so that one that hangs delays no other.
+    pub requests: Semaphore,
+}
+
+pub(crate) enum Client {
+    S3(Arc<Service>),
+    Webhook(Webhook),
+    Kafka(Kafka),
+}
+
+/// A remote as an administrator defines it.
+pub struct Definition {
+    /// See [`RemoteRecord::service`].
+    pub service: RemoteService,
+    /// See [`RemoteRecord::ca`].
+    pub ca: Option<String>,
+    /// The secret access key, the signing secret or the SASL password.
+    pub secret: String,
+    /// See [`RemoteRecord::grants`].
+    pub grants: Vec<RemoteGrant>,
+    /// See [`RemoteRecord::backlog_max`].
+    pub backlog_max: u64,
+}
+
+/// Binds a secret to its remote and its address, so that a changed row cannot send it elsewhere.
+fn context(name: &str, service: &RemoteService) -> String {
+    format!("remote\0{name}\0{}", service.address())
+}
+
+impl Remotes {
+    /// `front` routes requests to the `stores` of the catalog databases.
+    pub fn new(front: Arc<dyn ObjectStore>, stores: Vec<Arc<Store>>, clock: Arc<dyn Clock>) -> Arc<Self> {
+        Arc::new(Self { front, stores, clock, opened: Mutex::default() })
+    }
+
+    pub(crate) fn store(&self, database: usize) -> StoreResult<&Arc<Store>> {
+        let unknown = || StoreError::Unavailable(format!("this gateway was started without catalog database {database}"));
+        self.stores.get(database).ok_or_else(unknown)
+    }
+
+    /// Checks a remote and stores it. Also returns why a webhook rejected the test event: its receiver may still need the secret.
+    pub async fn add(&self, name: &str, definition: Definition, replaces: bool) -> ImportResult<(RemoteRecord, Option<String>)> {
+        let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        if !name.starts_with(|first: char| first.is_ascii_alphanumeric())
+            || name.len() > NAME_LENGTH_MAX
+            || !name.bytes().all(is_valid)
+        {
+            let rule = "letters, digits, '-', '_' and '.', and start with a letter or a digit";
+            return Err(ImportError::Invalid(format!("a remote's name must have at most {NAME_LENGTH_MAX} {rule}")));
+        }
+        let exists = || ImportError::Conflict(format!("the remote {name} exists; pass --replace to change it"));
+        let Definition { service, ca, secret, grants, backlog_max } = definition;
+        let old: Option<RemoteRecord> = self.front.setting(name).await?;
+        match &old {
+            Some(_) if !replaces => return Err(exists()),
+            Some(old) if matches!(old.service, RemoteService::S3 { .. }) != matches!(service, RemoteService::S3 { .. }) => {
+                return Err(ImportError::Conflict(format!("the remote {name} is of another kind; choose another name")));
+            }
+            _ => {}
+        }
+        let problem = match self.connect(&service, ca.as_deref(), &secret)? {
+            Client::S3(service) => service.check().await.map(|()| None)?,
+            Client::Kafka(kafka) => kafka.partitions().await.map(|_| None)?,
+            Client::Webhook(webhook) => webhook.test().await.err().map(|error| error.to_string()),
+        };
+        let key = NewKey::generate(EncryptionMode::Store, WrappingKey::Managed(self.front.key_service())).await?;
+        let secret = key.seal_secret(secret.as_bytes(), &context(name, &service))?;
+        let record = RemoteRecord { service, ca, secret, grants, backlog_max };
+        match self
+            .front
+            .put_setting(name, &record, if replaces { SettingCondition::None } else { SettingCondition::Absent })
+            .await
+        {
+            Err(StoreError::PreconditionFailed) => return Err(exists()),
+            stored => stored?,
+        }
+        if old.is_some_and(|old| old.service.address() != record.service.address()) {
+            // The new address may be another server, which lacks the replicas.
+            self.front.wait_for_cache_expiry().await;
+            self.compare_all(name).await?;
+        }
+        Ok((record, problem))
+    }
+
+    /// Lists the remotes by name.
+    pub async fn list(&self, after: Option<String>, limit: u32) -> ImportResult<Page<(String, RemoteRecord)>> {
+        Ok(self.store(0)?.list_settings::<RemoteRecord>("", after, limit).await?)
+    }
+
+    /// The signing secret of a webhook, if the remote exists and is one.
+    pub async fn webhook_secret(&self, name: &str) -> ImportResult<Option<String>> {
+        match self.front.setting::<RemoteRecord>(name).await? {
+            Some(record) if matches!(record.service, RemoteService::Webhook { .. }) => self.secret(name, &record).await.map(Some),
+            _ => Ok(None),
+        }
+    }
+
+    pub(crate) async fn delete(&self, name: &str) -> ImportResult<()> {
+        self.opened.lock().remove(name);
+        Ok(self.front.delete_setting::<RemoteRecord>(name, SettingCondition::None).await?)
+    }
+
+    pub(crate) async fn stored(&self, name: &str) -> ImportResult<Bytes> {
+        let kind = <RemoteRecord as Registered<OfStore>>::KIND;
+        let mut stored = self.front.store_setting(kind, name).await?;
+        if stored.is_none() {
+            // Another gateway may have added it within the lifetime of the cache.
+            self.front.wait_for_cache_expiry().await;
+            stored = self.front.store_setting(kind, name).await?;
+        }
+        stored.ok_or_else(|| ImportError::NotFound(format!("there is no remote {name:?}; see `cairn admin remote list`")))
+    }
+
+    async fn secret(&self, name: &str, record: &RemoteRecord) -> ImportResult<String> {
+        let secret = DataKey::open_secret(&record.secret, &context(name, &record.service), self.front.key_service()).await?;
+        Ok(String::from_utf8_lossy(&secret).into_owned())
+    }
+
+    fn connect(&self, service: &RemoteService, ca: Option<&str>, secret: &str) -> ImportResult<Client> {
+        let clock = self.clock.clone();
+        Ok(match service {
+            RemoteService::S3 { url, region, access_key_id } => {
+                Client::S3(Arc::new(Service::new(url, region, ca, (access_key_id, secret), clock)?))
+            }
+            RemoteService::Webhook { url, events_per_request } => {
+                Client::Webhook(Webhook::new(url, *events_per_request, ca, secret, clock)?)
+            }
+            RemoteService::Kafka { brokers, topic, uses_tls, sasl } => {
+                let tls = uses_tls.then(|| crate::source::trusting(ca)).transpose()?;
+                Client::Kafka(Kafka::new(brokers, topic, tls, sasl.as_ref(), secret)?)
+            }
+        })
+    }
+
+    /// A remote as it was defined at most a second ago (R3).
+    pub(crate) async fn open(&self, name: &str) -> ImportResult<Arc<Remote>> {
+        let stored = self.stored(name).await?;
+        if let Some((_, remote)) = self.opened.lock().get(name).filter(|(known, _)| *known == stored) {
+            return Ok(remote.clone());
+        }
+        let record = RemoteRecord::decode(&stored)?;
+        let client = self.connect(&record.service, record.ca.as_deref(), &self.secret(name, &record).await?)?;
+        let remote = Arc::new(Remote { record, client, requests: Semaphore::new(REQUESTS_AT_ONCE as usize) });
+        self.opened.lock().insert(name.to_owned(), (stored, remote.clone()));
+        Ok(remote)
+    }
+
+    /// The client of an S3 remote.
+    pub(crate) async fn service(&self, name: &str) -> ImportResult<Arc<Service>> {
+        match &self.open(name).await?.client {
+            Client::S3(service) => Ok(service.clone()),
+            _ => Err(ImportError::Invalid(format!("the remote {name} is not an S3 service"))),
+        }
+    }
+
+    /// The names of the buckets that a remote's credentials can list.
+    pub async fn buckets(&self, name: &str) -> ImportResult<Vec<String>> {
+        self.service(name).await?.buckets().await
+    }
+}

@@ -1,0 +1,72 @@
+//! The store's part of notifications and replication: access to the change queues and to whole versions (ADR 43).
+
+use cairn_catalog::{Generations, ListAfter, ListChanges, QueuePage, ScanVersions, UpdateQueue};
+use cairn_types::records::{QueueRecord, VersionRow};
+use cairn_types::{BucketId, ObjectKey};
+
+use crate::api::{Page, StoreResult};
+use crate::store::Store;
+
+/// The number of versions that one query of [`Store::fold_keys`] reads.
+const VERSIONS_AT_ONCE: u32 = 500;
+
+impl Store {
+    /// See [`cairn_catalog::ChangeCatalog::queues`].
+    pub async fn queues(&self, after: Option<u64>, limit: u32) -> StoreResult<Page<(u64, QueueRecord)>> {
+        self.core.query(|catalog| catalog.queues(ListAfter { after, limit })).await
+    }
+
+    /// See [`cairn_catalog::ChangeCatalog::waiting_queues`].
+    pub async fn waiting_queues(&self, after: u64) -> StoreResult<Page<u64>> {
+        self.core.query(|catalog| catalog.waiting_queues(after)).await
+    }
+
+    /// See [`cairn_catalog::ChangeCatalog::changes`].
+    pub async fn changes(&self, queue: u64, after: u64, limit: u32) -> StoreResult<QueuePage> {
+        self.core.query(|catalog| catalog.changes(ListChanges { queue, after, limit })).await
+    }
+
+    /// See [`cairn_catalog::ChangeCatalog::update_queue`].
+    pub async fn update_queue(&self, request: UpdateQueue) -> StoreResult<()> {
+        self.core.change(|catalog| catalog.update_queue(request.clone())).await
+    }
+
+    /// See [`cairn_catalog::MaintenanceCatalog::generations`].
+    pub async fn catalog_generations(&self) -> StoreResult<Generations> {
+        self.core.query(|catalog| catalog.generations()).await
+    }
+
+    /// See [`cairn_catalog::ObjectCatalog::scan_versions`].
+    pub async fn scan_versions(&self, request: ScanVersions) -> StoreResult<Page<(ObjectKey, VersionRow)>> {
+        self.core.query(|catalog| catalog.scan_versions(request.clone())).await
+    }
+
+    /// Folds all versions and delete markers of each of the next keys, newest first. A truncated page is never empty.
+    pub async fn fold_keys<T: Default>(
+        &self,
+        (bucket, prefix): (BucketId, &str),
+        after: Option<ObjectKey>,
+        fold: impl Fn(&mut T, &ObjectKey, VersionRow),
+    ) -> StoreResult<Page<(ObjectKey, T)>> {
+        let mut request =
+            ScanVersions { bucket, prefix: prefix.to_owned(), after: after.map(|key| (key, 0)), limit: VERSIONS_AT_ONCE };
+        let mut entries: Vec<(ObjectKey, T)> = Vec::new();
+        loop {
+            let page = self.scan_versions(request.clone()).await?;
+            request.after = page.entries.last().map(|(key, row)| (key.clone(), row.position()));
+            for (key, row) in page.entries {
+                if entries.last().is_none_or(|(last, _)| *last != key) {
+                    entries.push((key, T::default()));
+                }
+                if let Some((key, state)) = entries.last_mut() {
+                    fold(state, key, row);
+                }
+            }
+            if !page.is_truncated || entries.len() > 1 {
+                // The last key may continue on the next page.
+                entries.truncate(entries.len() - usize::from(page.is_truncated));
+                return Ok(Page { entries, is_truncated: page.is_truncated });
+            }
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! A bucket's replication rules, and the replication status that follows from them for a version (ADR 43).
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    EncryptionMode, Event, ExtendedAttributes, LifecycleFilter, ObjectEncryptionRecord, ObjectLock, Subscription, Tags,
+    VersionRecord,
+};
+use crate::codec::{Field, fields, numbered, record};
+
+/// A bucket's replication configuration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicationRecord {
+    /// The `Role`, as the client wrote it.
+    pub role: String,
+    /// The remote that the role names.
+    pub remote: String,
+    /// The destination bucket of all rules.
+    pub bucket: String,
+    /// The queue's ID, which the catalog assigns. It is also the sequence number at which replication to this destination began.
+    pub queue: u64,
+    /// The rules, in the client's order.
+    pub rules: Vec<ReplicationRule>,
+}
+
+/// One replication rule.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct ReplicationRule {
+    /// Unique within the bucket.
+    pub id: String,
+    /// Of the rules that cover a version, the one with the highest priority applies.
+    pub priority: Option<u32>,
+    /// A disabled rule is stored and has no effect.
+    pub is_enabled: bool,
+    /// The prefix and the tags.
+    pub filter: LifecycleFilter,
+    /// Whether delete markers are replicated.
+    pub delete_markers: bool,
+    /// `ExistingObjectReplication`, if the client sent it.
+    pub existing_objects: Option<bool>,
+    /// `SseKmsEncryptedObjects`, if the client sent it. Only `false` has an effect.
+    pub kms_objects: Option<bool>,
+    /// The storage class of the replicas.
+    pub storage_class: Option<String>,
+    /// The destination's KMS key for encrypted objects.
+    pub kms_key: Option<String>,
+}
+
+/// The extended attribute of a version that was replicated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReplicaRecord {
+    /// The version is itself a replica.
+    Received,
+    /// The last attempt to replicate it.
+    Sent {
+        /// The queue that made the attempt.
+        queue: u64,
+        /// The replica's version ID, if it was stored.
+        version_id: Option<String>,
+        /// The [`Candidate::digest`] of what was sent.
+        digest: u64,
+        /// Why the attempt failed.
+        failure: Option<String>,
+    },
+}
+
+/// The value of `x-amz-replication-status`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "named as in S3")]
+pub enum ReplicationStatus {
+    Pending,
+    Completed,
+    Failed,
+    Replica,
+}
+
+impl ReplicationStatus {
+    /// The header's text.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        ["PENDING", "COMPLETED", "FAILED", "REPLICA"][self as usize]
+    }
+
+    /// Whether the destination lacks the version, or its current tags or lock.
+    #[must_use]
+    pub fn is_outstanding(self) -> bool {
+        matches!(self, Self::Pending | Self::Failed)
+    }
+}
+
+/// The parts of a version that decide about its replication.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidate<'a> {
+    /// Its object key.
+    pub key: &'a [u8],
+    /// Its sequence number.
+    pub sequence: u64,
+    /// Its tags.
+    pub tags: &'a Tags,
+    /// Its Object Lock state.
+    pub lock: Option<ObjectLock>,
+    /// Its extended attributes.
+    pub attributes: &'a ExtendedAttributes,
+}
+
+impl<'a> Candidate<'a> {
+    /// Describes a stored version.
+    #[must_use]
+    pub fn of(key: &'a [u8], version: &'a VersionRecord) -> Self {
+        let (tags, attributes) = (&version.details.tags, &version.details.metadata.attributes);
+        Self { key, sequence: version.summary.sequence, tags, lock: version.lock(), attributes }
+    }
+
+    /// A digest of what can change after the version was written.
+    #[must_use]
+    pub fn digest(&self) -> u64 {
+        let mut bytes = Vec::new();
+        self.tags.write(&mut bytes);
+        self.lock.write(&mut bytes);
+        xxh3_64(&bytes)
+    }
+
+    /// The attribute. A corrupt one reads as absent, so that the version is sent again.
+    #[must_use]
+    pub fn replica(&self) -> Option<&'a ReplicaRecord> {
+        self.attributes.get().ok().flatten()
+    }
+
+    /// The version's status under these rules; `None` if it is no replica and no rule covers it.
+    #[must_use]
+    pub fn status(&self, rules: Option<&ReplicationRecord>) -> Option<ReplicationStatus> {
+        if self.replica() == Some(&ReplicaRecord::Received) {
+            return Some(ReplicationStatus::Replica);
+        }
+        let rules = rules.filter(|rules| rules.rule_for(self).is_some())?;
+        Some(match self.replica() {
+            Some(ReplicaRecord::Sent { queue, digest, failure, .. }) if (*queue, *digest) == (rules.queue, self.digest()) => {
+                if failure.is_some() {
+                    ReplicationStatus::Failed
+                } else {
+                    ReplicationStatus::Completed
+                }
+            }
+            _ => ReplicationStatus::Pending,
+        })
+    }
+}
+
+impl ReplicationRecord {
+    /// The rule with the highest priority that covers a version or delete marker.
+    fn covering(&self, key: &[u8], sequence: u64, tags: &[(String, String)]) -> Option<&ReplicationRule> {
+        let covers = |rule: &&ReplicationRule| {
+            rule.is_enabled
+                && (sequence > self.queue || rule.existing_objects == Some(true))
+                && key.starts_with(rule.filter.key_prefix())
+                && rule.filter.tags.iter().all(|tag| tags.contains(tag))
+        };
+        self.rules.iter().filter(covers).max_by_key(|rule| rule.priority)
+    }
+
+    /// The rule that applies to a version.
+    #[must_use]
+    pub fn rule_for(&self, version: &Candidate<'_>) -> Option<&ReplicationRule> {
+        let encryption = || version.attributes.get::<ObjectEncryptionRecord>().ok().flatten();
+        let uses_kms = || matches!(encryption(), Some(ObjectEncryptionRecord { mode: EncryptionMode::Kms { .. }, .. }));
+        self.covering(version.key, version.sequence, version.tags).filter(|rule| rule.kms_objects != Some(false) || !uses_kms())
+    }
+
+    /// Whether the delete marker with this sequence number is replicated.
+    #[must_use]
+    pub fn covers_marker(&self, key: &[u8], sequence: u64) -> bool {
+        self.covering(key, sequence, &[]).is_some_and(|rule| rule.delete_markers)
+    }
+
+    /// The ID of a version's replica at this destination.
+    #[must_use]
+    pub fn replica_id<'a>(&self, version: &Candidate<'a>) -> Option<&'a str> {
+        match version.replica()? {
+            ReplicaRecord::Sent { queue, version_id, .. } if *queue == self.queue => version_id.as_deref(),
+            _ => None,
+        }
+    }
+
+    /// The rules as a commit evaluates them. The job evaluates the tags.
+    pub fn subscriptions(&self) -> impl Iterator<Item = Subscription> {
+        use Event as E;
+        self.rules.iter().map(|rule| {
+            let versions =
+                [E::Put, E::Post, E::Copy, E::CompleteUpload, E::PutTags, E::DeleteTags, E::PutRetention, E::PutLegalHold];
+            let markers = [E::DeleteMarker, E::ExpireMarker].into_iter().filter(|_| rule.delete_markers);
+            let events = versions.into_iter().chain(markers).filter(|_| rule.is_enabled).fold(0, |set, event| set | event.bit());
+            let prefix = bytes::Bytes::copy_from_slice(rule.filter.key_prefix());
+            Subscription { queue: self.queue, events, prefix, suffix: bytes::Bytes::new() }
+        })
+    }
+}
+
+numbered!(ReplicaRecord, "a replication state" { 1 => Received, 2 => Sent { queue, version_id, digest, failure } });
+fields!(ReplicationRule {
+    id,
+    priority,
+    is_enabled,
+    filter,
+    delete_markers,
+    existing_objects,
+    kms_objects,
+    storage_class,
+    kms_key
+});
+fields!(ReplicationRecord { role, remote, bucket, queue, rules });
+record!(ReplicationRecord, "replication configuration");
+record!(ReplicaRecord, "replication state");
