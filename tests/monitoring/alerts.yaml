@@ -35,6 +35,14 @@ tests:
         values: 0+0x119 1+0x120
       - series: 'cairn_catalog_standby_reads_disabled{job="cairn"}'
         values: 0+0x59 1+0x9 0+0x49 1+0x120
+      - series: 'cairn_changes_backlog_percent{job="cairn"}'
+        values: 10+0x119 25+0x120
+      - series: 'cairn_events_dropped_total{job="cairn"}'
+        values: 0+0x119 1+1x120
+      - series: 'cairn_replication_lag_seconds{job="cairn"}'
+        values: 60+0x119 901+60x120
+      - series: 'cairn_replication_failures_total{job="cairn"}'
+        values: 0+0x119 1+1x120
       - series: 'cairn_import_failing_buckets{job="cairn"}'
         values: 0+0x59 1+0x9 0+0x49 1+0x120
       - series: 'cairn_scrub_period_seconds{job="cairn"}'
@@ -102,6 +110,10 @@ tests:
           - {labels: '{alertname="CairnDrainStuck"}', value: 1}
           - {labels: '{alertname="CairnShardsShareDisks"}', value: 1}
           - {labels: '{alertname="CairnConversionFailing"}', value: 1}
+          - {labels: '{alertname="CairnChangeBacklog"}', value: 1}
+          - {labels: '{alertname="CairnEventsDropped"}', value: 1}
+          - {labels: '{alertname="CairnReplicationLag"}', value: 1}
+          - {labels: '{alertname="CairnReplicationFailed"}', value: 1}
           - {labels: '{alertname="CairnImportFailing"}', value: 1}
           - {labels: '{alertname="CairnJobPaused"}', value: 1}
           - {labels: '{alertname="CairnJobStalled"}', value: 1}

@@ -100,6 +100,22 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "Objects are not converted to the layout of their storage class."}
+      - alert: CairnChangeBacklog
+        expr: max by (namespace, job) (cairn_changes_backlog_percent{job="cairn"}) >= 25 or max by (namespace, job) (cairn_events_lag_seconds{job="cairn"}) > 900
+        labels: {severity: warning}
+        annotations: {summary: "A remote does not accept changes, or accepts them too slowly."}
+      - alert: CairnEventsDropped
+        expr: sum by (namespace, job) (increase(cairn_events_dropped_total{job="cairn"}[1h])) > 0
+        labels: {severity: critical}
+        annotations: {summary: "Event notifications were dropped at a remote's backlog limit."}
+      - alert: CairnReplicationLag
+        expr: max by (namespace, job) (cairn_replication_lag_seconds{job="cairn"}) > 900
+        labels: {severity: warning}
+        annotations: {summary: "A bucket's replica lacks changes that are more than 15 minutes old."}
+      - alert: CairnReplicationFailed
+        expr: sum by (namespace, job) (increase(cairn_replication_failures_total{job="cairn"}[1h])) > 0
+        labels: {severity: warning}
+        annotations: {summary: "Object versions could not be replicated."}
       - alert: CairnImportFailing
         expr: max by (namespace, job) (cairn_import_failing_buckets{job="cairn"}) > 0
         for: 15m
