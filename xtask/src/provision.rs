@@ -119,6 +119,8 @@ pub const SDK_JAVA: Tool = Tool { name: "sdk-java", recipe: Recipe::Maven { proj
 /// The dependencies of the tests for the AWS SDK for JavaScript.
 pub const SDK_JAVASCRIPT: Tool = Tool { name: "sdk-javascript", recipe: Recipe::Npm { project: "tests/sdk/javascript" } };
 
+/// The Kafka broker and its tools.
+pub const KAFKA: Tool = Tool { name: "kafka", recipe: Recipe::Maven { project: "tests/changes/kafka" } };
 /// Maven and a JDK.
 pub const MAVEN: Tool =
     Tool { name: "maven", recipe: Recipe::Debian { packages: &["maven", "openjdk-17-jdk-headless"], program: "/usr/bin/mvn" } };

@@ -170,6 +170,24 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "change-benchmark",
+        what: "prints the rate of PUTs with a webhook beside that without one, and the latency of an event",
+        when: When::Long,
+        needs: &[&provision::BOTO3, &provision::POSTGRESQL, &provision::SEAWEEDFS, &provision::NGINX],
+        load: Load::Exclusive,
+        run: e2e::own_servers::change_benchmark,
+        ..SUITE
+    },
+    Step {
+        name: "change-faults",
+        what: "every change reaches a webhook, Kafka, MinIO and Cairn under kill -9, a failover and outages",
+        when: When::Long,
+        needs: e2e::own_servers::FAULT_TOOLS,
+        minutes_max: 20,
+        run: e2e::own_servers::change_faults,
+        ..SUITE
+    },
+    Step {
         name: "erasure-benchmark",
         what: "prints the rate of erasure-coded reads beside MinIO's, and of conversion beside PUTs",
         when: When::Long,
@@ -360,6 +378,15 @@ pub const STEPS: &[Step] = &[
         load: Load::Light,
         minutes_max: 20,
         run: e2e::own_servers::imports,
+        ..SUITE
+    },
+    Step {
+        name: "changes",
+        what: "notifications, replication with recovery, and rewinds; --long adds clustered mode and 100,000 objects",
+        needs: e2e::own_servers::CHANGE_TOOLS,
+        load: Load::Light,
+        minutes_max: 20,
+        run: e2e::own_servers::changes,
         ..SUITE
     },
     Step {

@@ -8,13 +8,17 @@ use super::{boto3, fresh_directory};
 use crate::history::Report;
 use crate::ports;
 use crate::process::{self, Streams};
-use crate::provision::{BOTO3, DATA_LAKE, MC, MINIO, POSTGRESQL, RCLONE, RESTIC, SEAWEEDFS, Tool};
+use crate::provision::{BOTO3, DATA_LAKE, KAFKA, MAVEN, MC, MINIO, NGINX, POSTGRESQL, RCLONE, RESTIC, SEAWEEDFS, Tool};
 use crate::steps::{Context, Counts};
 
 /// The tools of [`catalog_copies`].
 pub const TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS];
 /// The tools of [`imports`].
 pub const IMPORT_TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC, &RCLONE, &RESTIC, &DATA_LAKE];
+/// The tools of [`changes`].
+pub const CHANGE_TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC];
+/// The tools of [`change_faults`].
+pub const FAULT_TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MAVEN, &KAFKA];
 
 /// How many ports one test may use.
 const PORTS: usize = 64;
@@ -39,6 +43,25 @@ pub fn import_benchmark(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, "tests/imports", "benchmark.py", IMPORT_TOOLS)
 }
 
+/// Sends notifications, replicates buckets, and rewinds them.
+pub fn changes(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    if context.long {
+        build_load_generator(context)?;
+    }
+    run(context, "tests/changes", "test*.py", CHANGE_TOOLS)
+}
+
+/// Kills gateways, the PostgreSQL primary and the destinations of changes.
+pub fn change_faults(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    run(context, "tests/changes", "faults.py", CHANGE_TOOLS)
+}
+
+/// Measures PUTs with a subscriber beside those without one.
+pub fn change_benchmark(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    build_load_generator(context)?;
+    run(context, "tests/changes", "benchmark.py", &[])
+}
+
 /// Drains a volume server, repairs lost volumes, and rebuilds a zone on three gateways.
 pub fn large_repairs(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, "tests/scale", "test*.py", &[])
@@ -56,8 +79,12 @@ pub fn erasure_coding(context: &mut Context<'_>) -> anyhow::Result<Counts> {
 
 /// Measures erasure-coded reads beside MinIO's, and conversion beside PUTs.
 pub fn erasure_benchmark(context: &mut Context<'_>) -> anyhow::Result<Counts> {
-    context.run(&mut context.workspace.cargo(&["build", "--locked", "--release", "--package", "cairn-load"]))?;
+    build_load_generator(context)?;
     run(context, "tests/scale", "erasure_benchmark.py", &[])
+}
+
+fn build_load_generator(context: &mut Context<'_>) -> anyhow::Result<()> {
+    context.run(&mut context.workspace.cargo(&["build", "--locked", "--release", "--package", "cairn-load"])).map(drop)
 }
 
 fn directory(context: &Context<'_>) -> PathBuf {
@@ -76,13 +103,18 @@ fn run(context: &mut Context<'_>, tests: &str, pattern: &str, on_path: &[&Tool])
         .arg(workspace.root().join(tests))
         .env_clear()
         .env("PATH", std::env::join_paths(programs.chain(["/usr/bin".into(), "/bin".into()]))?)
-        .env("PYTHONPATH", workspace.root().join("tests/catalog_copies"))
+        .env(
+            "PYTHONPATH",
+            std::env::join_paths(["tests/catalog_copies", "tests/imports"].map(|path| workspace.root().join(path)))?,
+        )
         .env("HOME", &directory)
         .env("AWS_EC2_METADATA_DISABLED", "true")
         .env("CAIRN_TEST_BINARY", context.cairn())
         .env("CAIRN_TEST_PORTS", ports.join(" "))
         .env("CAIRN_TEST_WEED", SEAWEEDFS.program(&tools))
         .env("CAIRN_TEST_LOAD", workspace.target().join("release/cairn-load"))
+        .env("CAIRN_TEST_KAFKA", KAFKA.program(&tools))
+        .env("CAIRN_TEST_NGINX", NGINX.program(&tools))
         .env("CAIRN_TEST_MINIO", MINIO.program(&tools))
         .env("CAIRN_TEST_DELTA_PYTHON", DATA_LAKE.program(&tools))
         .env("CAIRN_TEST_POSTGRES_PROGRAMS", POSTGRESQL.program(&tools).with_file_name(""))

@@ -1,0 +1,127 @@
+"""Clients write while gateways, the PostgreSQL primary and the destinations are killed. No change may be missed (N1, N2)."""
+
+import itertools
+import random
+import signal
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+import sources
+from botocore.exceptions import BotoCoreError, ClientError
+from receivers import Changing, Kafka, contents, versioned
+from servers import AS_POSTGRES, POSTGRES_PROGRAMS, ZONES, Cluster, Gateway, eventually, zone_tables
+
+WRITERS = 4
+
+
+class Faults(Changing):
+    def write(self, bucket: str, writer: int) -> None:
+        """Each writer has its own keys, and records the version IDs that were acknowledged."""
+        s3, choices = sources.client(self.url), random.Random(writer)
+        for number in itertools.takewhile(lambda _: not self.stopping.is_set(), itertools.count()):
+            request = {"Bucket": bucket, "Key": f"{writer}-{choices.randrange(5)}"}
+            try:
+                if choices.random() < 0.2:
+                    response = s3.delete_object(**request)
+                else:
+                    # Some of these fail, and must not be announced.
+                    condition = {"IfNoneMatch": "*"} if choices.random() < 0.2 else {}
+                    response = s3.put_object(**request, Body=f"{number}".encode() * choices.choice([1, 20_000]), **condition)
+                self.acknowledged.add(response["VersionId"])
+            except (BotoCoreError, ClientError):
+                pass
+            time.sleep(0.1)
+
+    def survive(self, *faults: Callable[[], None]) -> None:
+        webhook, kafka, minio, cairn = self.webhook("hook"), Kafka(self), sources.minio(self), sources.cairn(self)
+        self.refused(f"remote add events {kafka.options.replace('cairn', 'nobody')}", "Kafka at")
+        self.refused(f"remote add evnets {kafka.options}", "no topic")
+        self.admin(f"remote add events {kafka.options}")
+        destinations = {"minio": minio, "cairn": cairn}
+        for name, destination in destinations.items():
+            versioned(self.s3, name)
+            versioned(destination.s3, "copy")
+            self.admin(f"remote add {name} --s3 {destination.url} --allow copy")
+            self.replicate(name, name, "copy")
+            self.notify(name, "hook", "events")
+
+        def outage() -> None:
+            webhook.status = 503
+            for server in [kafka, minio, cairn]:
+                server.stop()
+            faults[0]()
+            webhook.status = 204
+            for server in [kafka, minio, cairn]:
+                server.start()
+
+        self.stopping, self.acknowledged = threading.Event(), set()
+        self.addCleanup(self.stopping.set)
+        writers = [threading.Thread(target=self.write, args=pair) for pair in itertools.product(destinations, range(WRITERS))]
+        for writer in writers:
+            writer.start()
+        for fault in [lambda: None, *faults, outage, *faults[:1]]:
+            fault()
+            count = len(self.acknowledged)
+            eventually("writes continue", lambda count=count: len(self.acknowledged) > count + 150)
+        self.stopping.set()
+        for writer in writers:
+            writer.join()
+
+        eventually("the events have arrived", lambda: not any(queue["pending"] for queue in self.gateway.admin("notification status")["items"]))
+        committed: dict[tuple[str, str], set[str]] = {}
+        for name, destination in destinations.items():
+            self.admin(f"replication wait {name}")
+            self.assertEqual(contents(destination.s3, "copy"), contents(self.s3, name))
+            for page in self.s3.get_paginator("list_object_versions").paginate(Bucket=name):
+                for row in page.get("Versions", []) + page.get("DeleteMarkers", []):
+                    committed.setdefault((name, row["Key"]), set()).add(row["VersionId"])
+        self.assertLessEqual(self.acknowledged, set().union(*committed.values()))
+        for receiver in [webhook, kafka]:
+            self.assert_complete(receiver.records, committed)
+
+    def assert_complete(self, records: list[dict[str, Any]], committed: dict[tuple[str, str], set[str]]) -> None:
+        arrived: dict[tuple[str, str], dict[str, str]] = {}
+        for event in (record["s3"] for record in records):
+            of_key = arrived.setdefault((event["bucket"]["name"], event["object"]["key"]), {})
+            of_key.setdefault(event["object"]["versionId"], event["object"]["sequencer"])
+        self.assertEqual({key: set(versions) for key, versions in arrived.items()}, committed)
+        for versions in arrived.values():
+            self.assertEqual(list(versions.values()), sorted(versions.values()))
+        print(f"{sum(map(len, committed.values()))} changes arrived in order, as {len(records)} events", flush=True)
+
+    def restart(self, script: str) -> None:
+        self.gateway.process.kill()
+        self.gateway.process.wait()
+        self.ports.append(self.url.rsplit(":", 1)[1])
+        self.use(Gateway(self, "new", script))
+
+    def test_embedded(self) -> None:
+        self.embedded()
+        self.survive(*[lambda: self.restart("cairn serve --data new")] * 3)
+
+    def postgres(self, name: str, port: str, upstream: str | None) -> Any:
+        self.output(f"mkdir -m 700 {name}" + (f"; chown postgres {name}" if AS_POSTGRES else ""))
+        create = f"pg_basebackup -R -c fast -h 127.0.0.1 -p {upstream} -U postgres" if upstream else "initdb -A trust -U postgres -E UTF8"
+        self.output(f"{' '.join(AS_POSTGRES)} {create} --no-sync --pgdata={name}")
+        options = ["-D", name, "-h", "127.0.0.1", "-p", port, "-k", "", "-c", "synchronous_standby_names=ANY 1 (*)"]
+        process = self.spawn(name, [*AS_POSTGRES, str(POSTGRES_PROGRAMS / "postgres"), *options])
+        eventually("PostgreSQL runs", lambda: self.shell(f"pg_isready -h 127.0.0.1 -p {port}").returncode == 0)
+        return process
+
+    def test_clustered(self) -> None:
+        """The third server follows the second, and becomes its synchronous standby in the failover."""
+        clusters, ports = [Cluster(self, zone) for zone in ZONES], [self.ports.pop() for _ in range(3)]
+        primary, *_ = [self.postgres(f"postgres-{port}", port, upstream) for port, upstream in zip(ports, [None, *ports], strict=False)]
+        connection = f"host={','.join(['127.0.0.1'] * 3)} port={','.join(ports)} user=postgres dbname=postgres"
+        catalog = f'[postgresql]\nconnection = "{connection}"\nwatchdog = true\n'
+        (self.directory / "new.toml").write_text(f'data = "new"\nmaster_key_file = "{self.master_key}"\n{catalog}{zone_tables(clusters)}')
+        self.use(Gateway(self, "new", "cairn serve --config new.toml"))
+
+        def fail_over() -> None:
+            primary.send_signal(signal.SIGQUIT)
+            primary.wait()
+            self.output(f"psql -h 127.0.0.1 -p {ports[1]} -U postgres -c 'SELECT pg_promote()'")
+
+        self.survive(lambda: self.restart("cairn serve --config new.toml"), fail_over)

@@ -1,0 +1,136 @@
+"""The webhook and the Kafka broker that receive events, and the configurations that send changes to remotes."""
+
+import base64
+import hmac
+import http.server
+import json
+import os
+import threading
+import time
+from typing import Any
+
+from servers import Machine, eventually
+from sources import Importing
+
+
+class Webhook:
+    """Accepts the requests whose signature is valid, unless it is told to answer with another status."""
+
+    def __init__(self, machine: Machine) -> None:
+        self.secret, self.status = "", 204
+        self.records: list[dict[str, Any]] = []
+        webhook = self
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            protocol_version = "HTTP/1.1"
+
+            def do_POST(self) -> None:
+                body = self.rfile.read(int(self.headers["Content-Length"]))
+                signed = f"{self.headers['webhook-id']}.{self.headers['webhook-timestamp']}.".encode() + body
+                digest = hmac.digest(base64.b64decode(webhook.secret.removeprefix("whsec_")), signed, "sha256")
+                status = webhook.status if self.headers["webhook-signature"] == f"v1,{base64.b64encode(digest).decode()}" else 401
+                if status == 204:
+                    webhook.records += [record | {"arrived": time.monotonic()} for record in json.loads(body).get("Records", [])]
+                self.send_response_only(status)
+                self.send_header("Content-Length", "0")
+                self.end_headers()
+
+        class Server(http.server.ThreadingHTTPServer):
+            request_queue_size = 128
+
+        server = Server(("127.0.0.1", int(machine.ports.pop())), Handler)
+        server.handle_error = lambda *_: None
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        machine.addCleanup(server.server_close)
+        machine.addCleanup(server.shutdown)
+        self.url = f"http://127.0.0.1:{server.server_port}/events?token=private"
+
+
+class Kafka:
+    """One broker with the topic `events`. Cairn uses its listener with TLS and SCRAM, and the tools use a plain one."""
+
+    def __init__(self, machine: Machine) -> None:
+        self.machine, (self.secure, self.plain, controller) = machine, [f"127.0.0.1:{machine.ports.pop()}" for _ in range(3)]
+        self.java = f"java -Xmx512m -XX:TieredStopAtLevel=1 -cp '{os.environ['CAIRN_TEST_KAFKA']}/*'"
+        machine.output(
+            "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=kafka -days 2 -addext subjectAltName=IP:127.0.0.1"
+            " -addext basicConstraints=CA:false -keyout kafka.key -out kafka.crt; cat kafka.key kafka.crt > kafka.pem"
+            "; echo kafka-password > password"
+        )
+        settings = f"""process.roles=broker,controller
+node.id=1
+controller.quorum.voters=1@{controller}
+listeners=SASL_SSL://{self.secure},PLAINTEXT://{self.plain},CONTROLLER://{controller}
+controller.listener.names=CONTROLLER
+listener.security.protocol.map=SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
+log.dirs=kafka
+offsets.topic.replication.factor=1
+offsets.topic.num.partitions=1
+auto.create.topics.enable=false
+ssl.keystore.type=PEM
+ssl.keystore.location=kafka.pem
+sasl.enabled.mechanisms=SCRAM-SHA-512
+listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;
+"""
+        (machine.directory / "kafka.properties").write_text(settings)
+        user = "--add-scram 'SCRAM-SHA-512=[name=cairn,password=kafka-password]'"
+        machine.output(f"{self.java} kafka.tools.StorageTool format -t Y2Fpcm4tdGVzdHMtMDAwMQ -c kafka.properties {user}")
+        self.start()
+        self.tool("TopicCommand --create --topic events --partitions 3")
+        self.options = f"--kafka {self.secure} --remote-ca kafka.crt --sasl scram-sha-512 --username cairn --secret-file password"
+
+    def start(self) -> None:
+        self.process = self.machine.spawn("kafka", ["sh", "-c", f"exec {self.java} kafka.Kafka kafka.properties"])
+        self.machine.addCleanup(self.process.kill)
+
+    def stop(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def tool(self, command: str) -> str:
+        return self.machine.output(f"{self.java} org.apache.kafka.tools.{command} --bootstrap-server {self.plain}")
+
+    @property
+    def records(self) -> list[dict[str, Any]]:
+        lines = self.tool("consumer.ConsoleConsumer --topic events --from-beginning --timeout-ms 15000").splitlines()
+        return [json.loads(line)["Records"][0] for line in lines if line.startswith("{")]
+
+
+def replication(remote: str, bucket: str, **rule: Any) -> dict[str, Any]:
+    defaults = {"Status": "Enabled", "Priority": 1, "Filter": {"Prefix": ""}, "DeleteMarkerReplication": {"Status": "Enabled"}}
+    rules = [defaults | {"Destination": {"Bucket": f"arn:aws:s3:::{bucket}"}} | rule]
+    return {"Role": f"arn:aws:iam:::role/{remote}", "Rules": rules}
+
+
+def versioned(s3: Any, bucket: str, **options: Any) -> None:
+    s3.create_bucket(Bucket=bucket, **options)
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+
+
+def contents(s3: Any, bucket: str) -> dict[str, bytes]:
+    pages = s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
+    keys = [item["Key"] for page in pages for item in page.get("Contents", [])]
+    return {key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys}
+
+
+class Changing(Importing):
+    """A test with a gateway whose buckets send their changes to remotes."""
+
+    def webhook(self, name: str, options: str = "") -> Webhook:
+        webhook = Webhook(self)
+        webhook.secret = self.gateway.admin(f"remote add {name} --webhook '{webhook.url}' {options}")["secret"]
+        return webhook
+
+    def notify(self, bucket: str, *remotes: str, events: str = "ObjectCreated:* ObjectRemoved:*") -> None:
+        names = [f"s3:{name}" for name in events.split()]
+        rules = [{"QueueArn": f"arn:aws:sqs:::{remote}", "Events": names} for remote in remotes]
+        self.s3.put_bucket_notification_configuration(Bucket=bucket, NotificationConfiguration={"QueueConfigurations": rules})
+
+    def replicate(self, bucket: str, remote: str, destination: str, **rule: Any) -> None:
+        self.s3.put_bucket_replication(Bucket=bucket, ReplicationConfiguration=replication(remote, destination, **rule))
+
+    def queues(self, kind: str = "notification") -> dict[str, dict[str, Any]]:
+        return {queue["remote"]: queue for queue in self.gateway.admin(f"{kind} status")["items"]}
+
+    def drain(self, *remotes: str) -> None:
+        eventually("the events have arrived", lambda: not any(self.queues().get(name, {}).get("pending") for name in remotes))
