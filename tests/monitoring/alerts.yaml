@@ -124,6 +124,20 @@ tests:
           - {labels: '{alertname="CairnServerErrors"}', value: 1}
           - {labels: '{alertname="CairnDiskSlow"}', value: 1}
           - {labels: '{alertname="CairnFilesShort"}', value: 1}
+  - name: a backup that failed or is two days old raises an alert, and a store without backups does not
+    interval: 1h
+    input_series:
+      - {series: 'cairn_backup_last_success_timestamp_seconds{job="cairn", instance="old"}', values: 3600+0x50}
+      - {series: 'cairn_backup_last_success_timestamp_seconds{job="cairn", instance="none"}', values: 0+0x50}
+      - {series: 'cairn_backup_failed{job="cairn", instance="failed"}', values: 0 1 0+0x48}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="CairnBackupFailing", alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{instance="failed"}', value: 1}]
+      - {expr: 'ALERTS{alertname="CairnBackupFailing"}', eval_time: 48h, exp_samples: []}
+      - expr: count by (instance) (ALERTS{alertname="CairnBackupFailing", alertstate="firing"})
+        eval_time: 50h
+        exp_samples: [{labels: '{instance="old"}', value: 1}]
   - name: an early failover is at risk with one operator replica
     interval: 1m
     input_series:

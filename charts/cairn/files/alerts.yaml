@@ -142,6 +142,12 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "Catalog time and the clock differ by over an hour: a clock is wrong, or the store was stopped."}
+      - alert: CairnBackupFailing
+        expr: >-
+          cairn_backup_failed{job="cairn"} == 1
+          or time() - (cairn_backup_last_success_timestamp_seconds{job="cairn"} > 0) > 2 * 86400
+        labels: {severity: warning}
+        annotations: {summary: "The latest backup failed, or the last complete one is over two days old."}
       - alert: CairnCertificate
         expr: cairn_tls_stale{job="cairn"} == 1 or cairn_tls_not_after_seconds{job="cairn"} - time() < 7 * 86400
         for: 10m

@@ -2,7 +2,8 @@
 //!
 //! The API is the same on the Unix socket and over the network (K2). Within a version, responses may gain fields and requests may
 //! gain optional fields; nothing else changes. A request with an unknown field is rejected, so a restriction is never silently
-//! ignored. A secret appears only in a request that imports keys or adds a remote, and in the response that creates a key or a webhook's secret.
+//! ignored. A secret appears only in a request that imports keys or adds a remote, and in a response that creates or exports
+//! keys, or creates a webhook's secret.
 //!
 //! Lists take `limit` (1 to 1,000, default 1,000) and `after` (the previous page's `next`). A page can be empty and still have a
 //! `next`. An error has a 4xx or 5xx status and a [`Failure`] body.
@@ -10,6 +11,7 @@
 //! The doc comments of these types are published in the OpenAPI document, and their names are its schema names.
 
 mod audit;
+mod backup;
 mod buckets;
 mod changes;
 mod console;
@@ -35,6 +37,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use audit::{Audit, AuditState, AuditedObjects, AuditedZone, DamagedObject, NewAudit};
+pub use backup::{Backup, BackupContents, BackupState, ExportedMasterKey, ExportedMasterKeys, NewBackup};
 pub use buckets::{
     Bucket, DefaultRetention, NewBucket, ObjectLock, Quota, RestoreBucket, RetentionMode, SetVersioning, TrashedBucket, Usage,
     Versioning,
@@ -619,7 +622,7 @@ pub struct Grant {
     pub access: Access,
 }
 
-/// A secret access key. It is never logged.
+/// A secret access key or a master key. It is never logged.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Secret(pub String);
 

@@ -21,6 +21,7 @@ use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 
 use self::endpoint::Endpoint;
+pub use self::progress::{Progress, percent};
 pub use self::render::catalog_time_notice;
 pub use self::render::next::step as zone_advice;
 pub use self::render::{bytes, count, key_permissions, minute, number};

@@ -25,6 +25,7 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// Creates a display that shows nothing yet.
     pub fn new(output: Output) -> Self {
         // A new bar is also hidden if standard error is not a terminal that can redraw a line.
         let bar = if output == Output::Text { ProgressBar::new(100) } else { ProgressBar::hidden() };

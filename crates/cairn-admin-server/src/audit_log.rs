@@ -98,6 +98,8 @@ logged_inputs! {
     bytes_per_second = "/bytesPerSecond",
     settle_seconds = "/settleSeconds",
     configuration = "/configuration",
+    directory = "/directory",
+    hold_seconds = "/holdSeconds",
     kind = "/kind",
     document = "/document",
     prefixes = "/prefixes",

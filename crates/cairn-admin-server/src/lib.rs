@@ -41,6 +41,7 @@ use futures::future::BoxFuture;
 pub use self::backend::{Backend, Destination, DestinationEngines, LoadDestination, Mode};
 pub use self::endpoints::{Endpoints, PublicUrl};
 pub use self::error::{ApiError, ApiResult};
+pub use self::handlers::backup::{Backups, backup_contents};
 pub use self::handlers::directory::TenantNames;
 use self::handlers::migration;
 pub use self::handlers::zones::status as zone_status;
@@ -111,6 +112,8 @@ pub struct Admin {
     /// The most recent migration since the gateway started.
     migration: parking_lot::Mutex<Option<Arc<migration::Migration>>>,
     load_destination: LoadDestination,
+    /// The backups of an embedded store.
+    pub backups: Backups,
     /// The OpenID Connect issuers that roles may name.
     oidc_issuers: OnceLock<Vec<String>>,
     /// Set if the gateway serves the console.
@@ -129,6 +132,7 @@ impl Admin {
             stopping: AtomicBool::new(false),
             migration: parking_lot::Mutex::default(),
             load_destination,
+            backups: Backups::default(),
             oidc_issuers: OnceLock::new(),
             console: OnceLock::new(),
             changing: tokio::sync::Mutex::default(),

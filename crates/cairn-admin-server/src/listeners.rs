@@ -35,6 +35,7 @@ impl Listeners {
         network: Option<(network::Settings, TcpListener)>,
     ) -> Result<Self, String> {
         let stop = watch::Sender::new(false);
+        admin.backups.data.get_or_init(|| data.to_owned());
         let socket = socket::Listener::bind(data)
             .map_err(|error| format!("cannot create the admin socket {}: {error}", data.join(SOCKET_NAME).display()))?;
         let mut listeners = Self { health: None, network: None, admin: admin.clone(), running: Vec::new(), stop };
@@ -59,5 +60,6 @@ impl Listeners {
         if tokio::time::timeout(CHANGE_TIMEOUT, self.admin.changing.lock()).await.is_err() {
             tracing::warn!("shut down during an admin change; check whether it took effect");
         }
+        self.admin.backups.stop().await;
     }
 }

@@ -97,7 +97,7 @@ impl Operation {
         Self { failures, ..self }
     }
 
-    /// Rejects network callers, because the mutation reads files on the gateway's machine.
+    /// Rejects network callers, because the mutation uses files on the gateway's machine.
     pub fn socket_only(self) -> Self {
         Self { socket_only: true, ..self }
     }
@@ -181,7 +181,7 @@ fn mutate<P: Input, Q: Input, B: Input, H: Handler<Call<P, Q, B>>>(
 ) -> BoxFuture<'static, Reply<H::Body>> {
     let task = tokio::spawn(async move {
         if operation.socket_only && !matches!(call.caller, Caller::Local { .. }) {
-            let message = "this operation reads a file on the gateway's machine: run it there, through the admin socket";
+            let message = "this operation uses files on the gateway's machine: run it there, through the admin socket";
             return Err(ApiError::new(FailureCode::Forbidden, message));
         }
         let admin = call.admin.clone();

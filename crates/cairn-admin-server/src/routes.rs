@@ -25,6 +25,7 @@ pub fn all() -> Routes {
     let groups = [zone_routes, audit_routes, migration_routes, upgrade_routes, tenant_routes, key_routes, bucket_routes];
     let groups = groups.into_iter().chain([
         crate::handlers::encryption::routes as fn(Routes) -> Routes,
+        crate::handlers::backup::routes,
         crate::handlers::identity_imports::routes,
         crate::console::routes,
         crate::handlers::jobs::routes,

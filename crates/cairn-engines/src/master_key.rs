@@ -139,6 +139,15 @@ impl ShareSupervisor {
         Ok(id)
     }
 
+    /// Gives all three zones of a new store their shares of these keys, before a restore adds the records that need them (C4).
+    pub async fn install(&self, keys: &[MasterKey]) -> Result<(), ServeError> {
+        let directories = self.directories_when(ZONE_COUNT).await?;
+        for (generation, key) in (1..).zip(keys) {
+            self.issue(key, generation, &directories, ZONE_COUNT).await?;
+        }
+        Ok(())
+    }
+
     /// Removes an unused key from the store's ring, and its shares from all zones.
     pub async fn destroy_key(&self, store: &Store, id: MasterKeyId) -> Result<(), ServeError> {
         let mut keys = self.keys.lock().await;

@@ -24,6 +24,7 @@
 
 pub mod catalog_port;
 pub mod data_path;
+mod hold;
 pub mod jobs;
 pub mod rate_limit;
 pub mod replicator;
@@ -38,6 +39,7 @@ mod simulation;
 
 pub use data_path::read::{self, BlobReader, ReadError, ReadRequest};
 pub use data_path::write::{BlobWriter, FinishedWrite, WriteError};
+pub use hold::Hold;
 pub use jobs::corruption_queue::CorruptionReport;
 pub use jobs::session::SessionSupervisor;
 pub use jobs::{audit, collector, compact, repair, scrub, session, transfer};

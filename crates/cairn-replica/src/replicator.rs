@@ -1,7 +1,7 @@
 //! The state that the writers, readers and background jobs of one gateway share.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_types::ids::ZONE_COUNT;
@@ -165,6 +165,8 @@ pub struct Replicator {
     stragglers_queue: mpsc::Sender<Straggler>,
     deletes: PerZone<mpsc::Sender<(Replica, ChunkId)>>,
     pub(crate) corruption: Mutex<CorruptionQueue>,
+    /// The expiry of each [`crate::Hold`].
+    pub(crate) holds: Mutex<Vec<Weak<tokio::time::Instant>>>,
     /// The jobs that drain the queues.
     pub(crate) queues: Runner,
 }
@@ -208,6 +210,7 @@ impl Replicator {
             stragglers_queue,
             deletes,
             corruption,
+            holds: Mutex::default(),
             queues: Runner::default(),
         });
         (replicator, Queues { stragglers_queue: straggler_receiver, deletes: delete_receivers })

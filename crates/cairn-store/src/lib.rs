@@ -10,11 +10,13 @@
 //! - [`storage_classes`]: the layout of each storage class, and the scan that applies it.
 //! - [`sharding`]: several catalog databases behind one [`api::ObjectStore`].
 //! - [`migration`]: copies a store to another deployment.
+//! - [`backup`]: copies an embedded store to a directory, and restores it.
 //! - [`jobs`]: starts, lists and pauses the background jobs.
 //! - [`audit`]: checks everything that is stored.
 
 pub mod api;
 pub mod audit;
+pub mod backup;
 pub mod config;
 mod core;
 pub mod encryption;

@@ -36,8 +36,8 @@ use crate::store::Store;
 /// The page size for rows.
 const PAGE: u32 = 1000;
 /// The maximum rows and bytes in one commit to the target.
-const COMMIT_ROWS_MAX: usize = 500;
-const COMMIT_BYTES_MAX: usize = 1024 * 1024;
+pub(crate) const COMMIT_ROWS_MAX: usize = 500;
+pub(crate) const COMMIT_BYTES_MAX: usize = 1024 * 1024;
 /// The number of blobs that are copied concurrently. Each has one chunk in memory.
 const BLOB_CONCURRENCY: usize = 4;
 /// The interval between passes while clients write.
@@ -601,13 +601,18 @@ impl StoreMigration {
 /// A cutover whose session has had no heartbeat for this long counts as abandoned.
 const CUTOVER_SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The migration note's text in a store that is being restored from a backup.
+pub(crate) const NOTE_RESTORING: &str = "restoring";
+
 async fn note(catalog: &dyn Catalog, text: &str) -> Result<(), CatalogError> {
+    save_note(catalog, MIGRATION_NOTE, text).await
+}
+
+/// Replaces a note, whatever its revision.
+pub(crate) async fn save_note(catalog: &dyn Catalog, name: &str, text: &str) -> Result<(), CatalogError> {
     loop {
-        let revision = catalog.note(MIGRATION_NOTE.to_owned()).await?.map_or(0, |found| found.revision);
-        if catalog
-            .save_note(SaveNote { name: MIGRATION_NOTE.to_owned(), revision, text: Bytes::copy_from_slice(text.as_bytes()) })
-            .await?
-        {
+        let revision = catalog.note(name.to_owned()).await?.map_or(0, |found| found.revision);
+        if catalog.save_note(SaveNote { name: name.to_owned(), revision, text: Bytes::copy_from_slice(text.as_bytes()) }).await? {
             return Ok(());
         }
     }
@@ -624,6 +629,8 @@ pub enum MigrationState {
     Migrated,
     /// The store's cutover is in progress.
     Ending,
+    /// The store is the target of an unfinished restore from a backup.
+    Restoring,
 }
 
 /// Reads the migration state, which decides whether a store may be served.
@@ -645,6 +652,7 @@ pub async fn moved(catalog: &dyn Catalog) -> Result<MigrationState, CatalogError
             if is_alive { MigrationState::Ending } else { MigrationState::No }
         }
         None if text == NOTE_MIGRATED => MigrationState::Migrated,
+        None if text == NOTE_RESTORING => MigrationState::Restoring,
         None => MigrationState::Filling,
     })
 }
@@ -667,13 +675,13 @@ enum Compared {
 
 /// Rows that wait to be committed to the target.
 #[derive(Default)]
-struct PendingRows {
-    rows: Vec<ImportedRow>,
+pub(crate) struct PendingRows {
+    pub(crate) rows: Vec<ImportedRow>,
     size_bytes: usize,
 }
 
 impl PendingRows {
-    fn push(&mut self, row: ImportedRow) {
+    pub(crate) fn push(&mut self, row: ImportedRow) {
         self.size_bytes += match &row {
             ImportedRow::Plain { key, value, .. } => key.len() + value.as_ref().map_or(0, Bytes::len),
             ImportedRow::Blob { record, .. } => record.as_ref().map_or(32, |record| 64 + record.content.replicas().count() * 48),
@@ -682,7 +690,7 @@ impl PendingRows {
         self.rows.push(row);
     }
 
-    fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.rows.len() >= COMMIT_ROWS_MAX || self.size_bytes >= COMMIT_BYTES_MAX
     }
 }

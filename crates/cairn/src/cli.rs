@@ -23,6 +23,7 @@ use cairn_types::records::StorageClass;
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 
 use crate::admin::command::AdminOptions;
+use crate::backup::BackupOptions;
 use crate::cloudnativepg::CloudNativePgOptions;
 use crate::cluster::ClusterCommand;
 use crate::config::{DatabaseSettings, Sources, ZoneSettings};
@@ -59,6 +60,8 @@ pub enum Command {
     Serve(ServeOptions),
     /// Manage a running gateway: zones, access keys, tenants, accounts and buckets
     Admin(AdminOptions),
+    /// Back up an embedded store while it serves, verify a backup, or restore one
+    Backup(BackupOptions),
     /// Check a configuration, its storage and the gateway that runs on it, without changing anything
     Doctor(DoctorOptions),
     /// Set up a store on hosts in three datacentres

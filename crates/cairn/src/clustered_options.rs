@@ -72,7 +72,7 @@ fn secret(purpose: &str, file: &Path) -> Result<Zeroizing<String>, ServeError> {
 }
 
 /// Reads one key per line. Later lines that are not keys were always ignored, so they only cause a warning.
-fn master_keys(file: &Path) -> Result<KeyRing, ServeError> {
+pub(crate) fn master_keys(file: &Path) -> Result<KeyRing, ServeError> {
     let text = read_secret(file, Kind::OrPipe).map_err(|error| ServeError(format!("the master key {error}")))?;
     let mut lines = values(&text);
     let (_, first) = lines.next().ok_or_else(|| ServeError(format!("the master key {} is empty", file.display())))?;

@@ -4,6 +4,7 @@
 
 mod access_log;
 mod admin;
+mod backup;
 mod banner;
 mod cli;
 mod cloudnativepg;
@@ -61,6 +62,7 @@ pub fn run(commit: &str) -> ExitCode {
     let result = match cli.command {
         Command::Serve(options) => serve::run(options),
         Command::Admin(options) => return admin::command::run(options),
+        Command::Backup(options) => return backup::run(options),
         Command::Doctor(options) => return doctor::run(&options),
         Command::Cluster(command) => cluster::run(&command),
         Command::Operator(options) => operator::run(options),

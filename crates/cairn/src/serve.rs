@@ -203,6 +203,9 @@ async fn check_migration_state(catalog: &dyn Catalog, is_forced: bool) -> Result
     let message = match moved {
         // A migration that was cancelled in its final step may have left its marker behind.
         MigrationState::No | MigrationState::Ending => return migration::clear_migration_state(catalog).await.map_err(unknown),
+        MigrationState::Restoring => {
+            "this store is the target of an unfinished `cairn backup restore`. Empty its directories, and restore it again."
+        }
         _ if is_forced => return migration::clear_migration_state(catalog).await.map_err(unknown),
         MigrationState::Migrated => {
             "this store was migrated with `cairn admin migrate`. Start Cairn with the target's configuration. The old data is \

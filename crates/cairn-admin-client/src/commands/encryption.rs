@@ -30,6 +30,13 @@ pub enum MasterKeyCommand {
     /// An embedded store generates the key and needs all three zones. In clustered mode, first add the key as a new line to every
     /// gateway's master key file and restart them all. If a rotation is interrupted, run it again.
     Rotate,
+    /// Write the master keys of an embedded store to a new file, which `cairn backup restore` needs
+    ///
+    /// Run it on the gateway's machine, and again after each rotation. Keep the file apart from the store and its backups.
+    Export {
+        /// The file to create; only its owner can read it
+        file: std::path::PathBuf,
+    },
     /// Record that the current master key is backed up, which ends the warnings
     ConfirmBackup,
     /// Destroy a retired master key of an embedded store; this cannot be undone
@@ -87,6 +94,7 @@ pub async fn run(client: &Client, output: Output, command: EncryptionCommand) ->
 pub async fn run_master_key(client: &Client, output: Output, command: MasterKeyCommand) -> ClientResult<()> {
     let (status, done): (EncryptionStatus, _) = match command {
         MasterKeyCommand::Status => (client.get("/v1/encryption").await?, ""),
+        MasterKeyCommand::Export { file } => return super::backup::export_master_keys(client, output, &file).await,
         MasterKeyCommand::Rotate => (
             client.post("/v1/encryption/rotate-master-key", &Empty {}).await?,
             "Rotated the master key. Back up the new key and the catalog: earlier backups do not contain the new keys.\n\n",

@@ -2,6 +2,7 @@
 
 pub mod account;
 pub mod audit;
+pub mod backup;
 pub mod bucket;
 pub mod bucket_access;
 pub mod catalog;

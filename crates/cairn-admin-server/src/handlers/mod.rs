@@ -1,6 +1,7 @@
 //! The operations of the API, one module per resource.
 
 pub mod audit;
+pub mod backup;
 pub mod bucket_config;
 pub mod buckets;
 pub mod changes;

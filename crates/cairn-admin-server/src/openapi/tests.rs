@@ -68,6 +68,7 @@ fn only_requests_reject_unknown_fields() {
     for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
         let is_request = [
             "NewAudit",
+            "NewBackup",
             "NewMigration",
             "NewTenant",
             "NewAccount",

@@ -166,7 +166,7 @@ impl Job for Compaction {
         Box::pin(async {
             let more = self.delete_due().await;
             // Resolve an unknown outcome even if the lease has moved to another gateway.
-            let may_move = self.unknown.is_some() || self.context.has_lease().await?;
+            let may_move = self.unknown.is_some() || (self.context.has_lease().await? && !self.replicator.is_held());
             let moved = if may_move { self.move_page().await } else { Ok(false) };
             self.context.set(OLD_COPIES_WAITING, self.waiting.len() as u64);
             Ok(moved? || more)

@@ -123,6 +123,11 @@ impl Deletion {
         let catalog = Arc::clone(&self.replicator.catalog);
         let (generation, has_resumed) = (catalog.generation().await?, self.from.is_some());
         let DuePage { page, overdue } = catalog.deletions_due(self.zone, self.from.take(), self.config.page).await?;
+        // Checked after the listing. A later hold does not cover these blobs, because they are no longer live (S5).
+        if self.replicator.is_held() {
+            self.context.set(DELETION_OVERDUE_SECONDS, 0);
+            return Ok(false);
+        }
         self.from = page.next;
         self.context.set(DELETION_OVERDUE_SECONDS, overdue.as_secs());
         let blobs: Vec<&Blob> = page.blobs.iter().filter(|blob| blob.pending_deletion).map(Arc::as_ref).collect();

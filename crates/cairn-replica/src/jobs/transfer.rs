@@ -47,14 +47,35 @@ pub async fn transfer(
     for chunk in blob.content.ordinals() {
         let data =
             from.read_chunk(blob, chunk, &mut Vec::new()).await.map_err(|_| TransferError::NoCopy(blob.chunk_id(chunk)))?;
-        match layout {
-            Layout::ThreeCopies => write_copies(to, session, &mut target, chunk, data).await?,
-            Layout::ErasureCoded => {
-                to.fill(session.id(), &mut target, (chunk, data), Spread::Preferred).await.map_err(TransferError::Shard)?;
-            }
-        }
+        write_chunk(to, session, &mut target, chunk, data).await?;
     }
     Ok(target.content)
+}
+
+/// Reads and verifies a chunk (B1) by its blob's current record, which may be pending deletion. The caller can retry after an
+/// error, because repair or a conversion may have moved the chunk.
+pub async fn read_current(from: &Arc<Replicator>, id: ChunkId) -> Result<Vec<Bytes>, TransferError> {
+    let blob = from.catalog.blob(id.blob).await.ok().flatten().ok_or(TransferError::NoCopy(id))?;
+    let read = from.read_chunk(&blob, id.ordinal, &mut Vec::new()).await;
+    if read.is_err() {
+        // The copies may belong to incarnations that this gateway does not know yet.
+        let _ = from.refresh_incarnations().await;
+    }
+    read.map_err(|_| TransferError::NoCopy(id))
+}
+
+/// Writes a chunk in the blob's layout, and adds the locators to `blob`.
+pub async fn write_chunk(
+    to: &Replicator,
+    session: &WriterSession,
+    blob: &mut Blob,
+    chunk: u32,
+    data: Vec<Bytes>,
+) -> Result<(), TransferError> {
+    match blob.content.layout {
+        Layout::ThreeCopies => write_copies(to, session, blob, chunk, data).await,
+        Layout::ErasureCoded => to.fill(session.id(), blob, (chunk, data), Spread::Preferred).await.map_err(TransferError::Shard),
+    }
 }
 
 async fn write_copies(

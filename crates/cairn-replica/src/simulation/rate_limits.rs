@@ -1,4 +1,4 @@
-//! Tests of the rate limits of deletion and compaction (ADR 22).
+//! Tests of the rate limits of deletion and compaction (ADR 22), and of holds.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use super::catalog::GRACE;
 use super::drivers::Fixture;
 use crate::jobs::compact::{self, CompactionConfig};
 use crate::jobs::deletion::{self, CHUNKS_DELETED, DELETION_OVERDUE_SECONDS, DeletionConfig};
+use crate::jobs::transfer::read_current;
 use crate::runner::Manual;
 
 const GIB: u64 = 1 << 30;
@@ -109,4 +110,29 @@ async fn the_move_rate_rises_during_a_long_scan() {
     tokio::time::sleep(Duration::from_mins(7)).await;
     let moved = move_for(&fixture, 1, Duration::from_mins(8)).await;
     assert!(moved.iter().all(|moved| (530..=550).contains(moved)), "{moved:?}: one a second for seven minutes, then two");
+}
+
+// S5
+#[tokio::test(start_paused = true)]
+async fn a_hold_keeps_deleted_data_readable_until_it_is_dropped_or_expires() {
+    let time = Duration::from_secs(20);
+    for expires in [false, true] {
+        let fixture = Fixture::filled(4, 1_900).await;
+        let hold = fixture.replicator.hold(GRACE + 10 * time);
+        let chunk = fixture.blobs(0).await[0].chunk_id(0);
+        fixture.catalog.delete(0).await.unwrap();
+        tokio::time::sleep(GRACE).await;
+        assert_eq!(delete_for(&fixture, 100, time).await.by_zone(CHUNKS_DELETED), [0, 0, 0]);
+        assert_eq!(move_for(&fixture, 100, time).await, [0, 0, 0]);
+        assert_eq!(read_current(&fixture.replicator, chunk).await.unwrap().concat().len(), 1_900);
+        if expires {
+            tokio::time::sleep(10 * time).await;
+            assert!(hold.has_expired());
+        } else {
+            drop(hold);
+        }
+        assert_eq!(delete_for(&fixture, 100, time).await.by_zone(CHUNKS_DELETED), [1, 1, 1]);
+        assert_eq!(move_for(&fixture, 100, time).await, [3, 3, 3]);
+        assert!(read_current(&fixture.replicator, chunk).await.is_err());
+    }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_catalog::state::tables;
+use cairn_catalog::state::{Table, tables};
 use cairn_catalog::{Catalog, CatalogFuture, CatalogResult, ListAccessKeys, ListStoreSettings};
 use cairn_types::codec::Record;
-use cairn_types::records::{KeyRecord, MasterKeyRecord, OfStore, Registered, StoreEncryptionRecord};
+use cairn_types::records::{AccessKeyRecord, KeyRecord, MasterKeyRecord, OfStore, Registered, StoreEncryptionRecord};
 
 use super::managed_keys::{KEY_VERSIONS_MAX, STORE_KEY, rewrap, unusable};
 use crate::administration::{AdministrationError, AdministrationResult};
@@ -60,6 +60,20 @@ pub fn master_keys_in_use(catalog: &dyn Catalog) -> CatalogFuture<'_, BTreeMap<M
             next = scan.page(catalog).await?.add_to(&mut uses);
         }
         Ok(uses)
+    })
+}
+
+/// The master keys that a raw row needs.
+pub(crate) fn master_keys_of_row(table: Table, key: &[u8], value: &Bytes) -> CatalogResult<Vec<MasterKeyId>> {
+    let kind = if table == tables::STORE_SETTINGS { Some(tables::read_store_setting_key(key)?.0) } else { None };
+    Ok(if table == tables::ACCESS_KEYS {
+        master_key_of(&AccessKeyRecord::decode(value)?.sealed_secret).into_iter().collect()
+    } else if kind == Some(KEYS.number) {
+        KeyRecord::decode(value)?.versions.iter().filter_map(|version| master_key_of(&version.sealed)).collect()
+    } else if kind == Some(MASTER_KEY.number) {
+        vec![MasterKeyId(MasterKeyRecord::decode(value)?.current)]
+    } else {
+        Vec::new()
     })
 }
 
@@ -124,6 +138,12 @@ impl Store {
             next = self.core.query(|catalog| Box::pin(scan.page(catalog))).await?.add_to(&mut uses);
         }
         Ok(uses)
+    }
+
+    /// The master keys that this gateway holds, for an export. Never log them.
+    #[must_use]
+    pub fn key_ring(&self) -> Arc<KeyRing> {
+        self.settings.key_ring()
     }
 
     /// The state of the master keys, read from the catalog.

@@ -141,7 +141,12 @@ impl KeyRing {
 
     /// The ids of all keys, the current one first.
     pub fn ids(&self) -> impl Iterator<Item = MasterKeyId> {
-        std::iter::once(&self.current).chain(&self.former).map(MasterKey::id)
+        self.keys().map(MasterKey::id)
+    }
+
+    /// All keys, the current one first.
+    pub fn keys(&self) -> impl Iterator<Item = &MasterKey> {
+        std::iter::once(&self.current).chain(&self.former)
     }
 
     /// This ring with one more key, which is not current.

@@ -122,6 +122,7 @@ impl Resolver<'_> {
                 options.check().map_err(usage_error)?;
             }
             Command::Admin(options) => options.file_zones = file.zones,
+            Command::Backup(options) => options.file_zones = file.zones,
             Command::Operator(options) => {
                 self.sources.require(&[("client_cert", "client_key"), ("client_key", "client_cert")]).map_err(usage_error)?;
                 options.sources = self.sources.clone();
@@ -140,7 +141,7 @@ impl Resolver<'_> {
 
     /// Loads the configuration file, if the subcommand takes one and one is named.
     fn file(&mut self, first: &ArgMatches) -> Result<FileSettings, String> {
-        let Some((subcommand @ ("serve" | "doctor" | "admin"), matches)) = first.subcommand() else {
+        let Some((subcommand @ ("serve" | "doctor" | "admin" | "backup"), matches)) = first.subcommand() else {
             return Ok(FileSettings::default());
         };
         if let Some(file) = matches.get_one::<PathBuf>("config") {

@@ -64,6 +64,7 @@ pub async fn collect(
             zones(&mut text, open, &status, &stores);
             catalog(&mut text, open);
             review(&mut text, open).await;
+            backups(&mut text, admin, open).await;
             if let Some(lag) = status.catalog_time_lag_seconds {
                 text.single(&CATALOG_TIME_LAG, lag);
             }
@@ -311,6 +312,16 @@ async fn review(text: &mut Exposition, open: &Database) {
         let differs = open.databases().any(|database| database.below.differs_from_catalog());
         text.single(&CATALOG_NEEDS_REVIEW, u8::from(differs || all.iter().any(cairn_catalog::Generations::has_unreviewed_loss)));
     }
+}
+
+async fn backups(text: &mut Exposition, admin: &Admin, open: &Database) {
+    if open.below.log().is_none() {
+        return;
+    }
+    if let Ok(Ok(taken_ms)) = tokio::time::timeout(USAGE_TIMEOUT, cairn_store::backup::last_backup_ms(&*open.catalog)).await {
+        text.single(&BACKUP_TIME, taken_ms.unwrap_or(0) / 1000);
+    }
+    text.single(&BACKUP_FAILED, u8::from(admin.backups.latest().is_some_and(|latest| latest.state == api::BackupState::Failed)));
 }
 
 /// Sums a value over all catalog databases.

@@ -12,7 +12,7 @@ use crate::common::{ZONES, part_list};
 use crate::doctor::{doctor, levels};
 use crate::service::{Service, eventually, status, succeed};
 
-const SECRET: &str = "plaintext of an encrypted object";
+pub const SECRET: &str = "plaintext of an encrypted object";
 /// Empty, inline, at the inline limit, one frame, and several frames.
 const LENGTHS: [usize; 6] = [0, 64, 16_368, 16_384, 65_520, 300_000];
 /// The bytes of the customer's key, and their Base64.
@@ -44,7 +44,7 @@ fn request(method: &str, key: &str, headers: Headers) -> S3Request {
 }
 
 /// A new store that encrypts everything, with objects of every size class and a multipart object in every mode.
-async fn filled() -> Service {
+pub async fn filled() -> Service {
     let service = Service::start_with(&["--encrypt-new-store", "true"], &[]);
     service.text("kms create app");
     succeed(&service.root, request("PUT", "", &[])).await;
@@ -63,7 +63,7 @@ async fn filled() -> Service {
     service
 }
 
-async fn assert_intact(service: &Service) {
+pub async fn assert_intact(service: &Service) {
     for (mode, _, reading) in MODES {
         let objects = LENGTHS.map(|length| (length.to_string(), length)).into_iter().chain([("parts".to_owned(), 99_000)]);
         for (name, length) in objects {
@@ -73,7 +73,7 @@ async fn assert_intact(service: &Service) {
     }
 }
 
-fn contains(directory: &Path, text: &str) -> bool {
+pub fn contains(directory: &Path, text: &str) -> bool {
     let mut grep = Command::new("grep");
     !grep.env("LC_ALL", "C").args(["-r", "-l", "-a", "-F", "-D", "skip", text]).arg(directory).output().unwrap().stdout.is_empty()
 }

@@ -2,6 +2,7 @@
 
 mod audit;
 mod audit_log;
+mod backup;
 mod certificates;
 mod command_line;
 #[path = "../common/mod.rs"]

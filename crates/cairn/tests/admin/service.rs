@@ -52,7 +52,8 @@ impl Service {
         Self::try_start(tempfile::tempdir().unwrap(), arguments, variables).unwrap()
     }
 
-    fn try_start<A: AsRef<OsStr>>(
+    /// Starts a gateway on `data` in this directory. The error has the log of a failed start.
+    pub fn try_start<A: AsRef<OsStr>>(
         directory: tempfile::TempDir,
         arguments: &[A],
         variables: &[(&str, &str)],

@@ -1,0 +1,88 @@
+//! Backups of an embedded store, and the export of its master keys.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Secret;
+
+/// A request to back up an embedded store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NewBackup {
+    /// The absolute path of the backup directory, on the gateway's machine. Its parent must exist.
+    pub directory: String,
+    /// The longest time for which deletion and compaction wait for the backup; 1 second to 7 days. The default is 6 hours.
+    pub hold_seconds: Option<u64>,
+}
+
+/// Whether a backup is running, or its outcome.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum BackupState {
+    /// The gateway is copying.
+    Running,
+    /// The backup is complete and durable.
+    Done,
+    /// The run failed or was stopped. A previous backup in the directory is intact.
+    Failed,
+}
+
+/// One run of a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Backup {
+    /// Identifies the run.
+    pub id: String,
+    /// Whether it is running, or its outcome.
+    pub state: BackupState,
+    /// The backup directory.
+    pub directory: String,
+    /// What the backup holds. Absent until the catalog has been copied.
+    pub contents: Option<BackupContents>,
+    /// The number of blobs that this run has copied.
+    pub blobs_copied: u64,
+    /// The bytes of blobs that this run has copied.
+    pub bytes_copied: u64,
+    /// The bytes of the blobs that the directory already had.
+    pub bytes_reused: u64,
+    /// Why the run failed.
+    pub problem: Option<String>,
+}
+
+/// What a backup holds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupContents {
+    /// The ID of the store.
+    pub store: String,
+    /// The backup has every write that was acknowledged before this time (ISO 8601).
+    pub taken: String,
+    /// The number of catalog rows. They include the data of small objects.
+    pub rows: u64,
+    /// The number of blobs.
+    pub blobs: u64,
+    /// Their total size in bytes.
+    pub blob_bytes: u64,
+    /// The IDs of the master keys that a restore needs.
+    pub master_keys: Vec<String>,
+}
+
+/// A master key with its secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ExportedMasterKey {
+    /// The key's ID.
+    pub id: String,
+    /// The key, as 64 hexadecimal digits.
+    pub key: Secret,
+}
+
+/// The master keys of an embedded store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ExportedMasterKeys {
+    /// The ID of the store.
+    pub store: String,
+    /// The current key, then the others.
+    pub keys: Vec<ExportedMasterKey>,
+}

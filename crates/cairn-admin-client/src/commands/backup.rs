@@ -1,0 +1,140 @@
+//! The subcommands of `cairn backup` that need a running gateway, and `cairn admin master-key export`.
+
+use std::fmt::Write as _;
+use std::fs::{File, OpenOptions};
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use cairn_admin_api::{Backup, BackupContents, BackupState, Empty, ExportedMasterKeys, Failure, FailureCode, NewBackup};
+use cairn_config::value::duration_in;
+use clap::Subcommand;
+use zeroize::Zeroizing;
+
+use crate::output::Output;
+use crate::progress::{POLL_INTERVAL, Progress, percent};
+use crate::render::{bytes, count};
+use crate::{Client, ClientResult};
+
+const PATH: &str = "/v1/backup";
+
+/// The subcommands of `cairn backup` that the gateway performs.
+#[derive(Debug, Clone, Subcommand)]
+pub enum BackupCommand {
+    /// Back up the store while it serves; later runs copy only new data
+    ///
+    /// The gateway writes the files, so its user needs write access. The new backup replaces the directory's previous one when it
+    /// is complete. A restore also needs the file from `cairn admin master-key export`.
+    Create {
+        /// A new or empty directory, or one with a backup of this store
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        /// The longest time for which deletion and compaction wait for the backup; up to 7d [default: 6h]
+        #[arg(long, value_name = "DURATION", value_parser = duration_in(Duration::from_secs(1)..=Duration::from_hours(7 * 24)))]
+        hold: Option<Duration>,
+    },
+    /// Show the running or most recent backup; exits with 1 if it failed
+    Status,
+    /// Stop the running backup; the previous backup stays intact
+    Stop,
+}
+
+/// Runs the command.
+pub async fn run(client: &Client, output: Output, command: BackupCommand) -> ClientResult<()> {
+    let backup: Backup = match command {
+        BackupCommand::Create { directory, hold } => {
+            let path = std::path::absolute(&directory).unwrap_or(directory);
+            let directory = path.to_str().ok_or_else(|| Failure::invalid("the path is not valid UTF-8"))?.to_owned();
+            let started = client.post(PATH, &NewBackup { directory, hold_seconds: hold.map(|hold| hold.as_secs()) }).await?;
+            follow(client, output, started).await?
+        }
+        BackupCommand::Status => client.get(PATH).await?,
+        BackupCommand::Stop => {
+            let backup: Backup = client.delete(PATH).await?;
+            let text = match backup.state {
+                BackupState::Running => "The backup has not stopped yet. Check whether its disk responds.\n",
+                BackupState::Done => "The backup was complete before it could be stopped.\n",
+                BackupState::Failed => "Stopped the backup. The next run reuses what was copied.\n",
+            };
+            return output.result(&backup, || text.to_owned());
+        }
+    };
+    let Backup { directory, problem, contents, .. } = &backup;
+    if let Some(problem) = problem {
+        return Err(Failure::new(FailureCode::Other, format!("The backup failed: {problem}.")));
+    }
+    output.result(&backup, || match contents {
+        Some(contents) if backup.state == BackupState::Done => {
+            format!("The backup in {directory} is complete. {}\n{}", copied(&backup), describe(contents))
+        }
+        _ => format!("A backup to {directory} is running. {}\n", copied(&backup)),
+    })
+}
+
+/// Waits until this run has ended.
+async fn follow(client: &Client, output: Output, mut backup: Backup) -> ClientResult<Backup> {
+    let (mut progress, mut pause) = (Progress::new(output), Duration::from_millis(20));
+    while backup.state == BackupState::Running {
+        let total = backup.contents.as_ref().map_or(0, |contents| contents.blob_bytes);
+        let message = format!("{} Ctrl-C does not stop the backup.", copied(&backup));
+        progress.show(&message, percent(backup.bytes_copied + backup.bytes_reused, total));
+        tokio::time::sleep(pause).await;
+        pause = POLL_INTERVAL.min(pause * 2);
+        let reason = match client.get::<Backup>(PATH).await {
+            Ok(now) if now.id == backup.id => {
+                backup = now;
+                continue;
+            }
+            Ok(_) => "another backup has started".to_owned(),
+            Err(failure) => failure.message,
+        };
+        let message =
+            format!("The backup may be incomplete; `cairn backup verify` shows what the directory holds. Cause: {reason}");
+        return Err(Failure::new(FailureCode::OutcomeUnknown, message));
+    }
+    Ok(backup)
+}
+
+fn copied(backup: &Backup) -> String {
+    format!("Copied {} of blobs and reused {}.", bytes(backup.bytes_copied), bytes(backup.bytes_reused))
+}
+
+/// Describes what a backup holds.
+pub fn describe(contents: &BackupContents) -> String {
+    format!(
+        "Store:        {}\nTaken:        {}\nContents:     {}, {} ({})\nMaster keys:  {} (not in the backup)\n",
+        contents.store,
+        contents.taken,
+        count(contents.rows, "catalog row", "catalog rows"),
+        count(contents.blobs, "blob", "blobs"),
+        bytes(contents.blob_bytes),
+        contents.master_keys.join(", "),
+    )
+}
+
+/// Writes the master keys to a new file, in the format of `--master-key-file`.
+pub(super) async fn export_master_keys(client: &Client, output: Output, file: &Path) -> ClientResult<()> {
+    let exported: ExportedMasterKeys = client.post("/v1/encryption/export-master-keys", &Empty {}).await?;
+    let mut text = Zeroizing::new(format!("# The master keys of the Cairn store {}. Keep them secret.\n", exported.store));
+    for key in &exported.keys {
+        let _ = writeln!(text, "{} # {}", key.key.0, key.id);
+    }
+    let write = || {
+        // An existing file may hold the only copy of a key that older backups need.
+        let mut created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
+        created.write_all(text.as_bytes())?;
+        created.sync_all()?;
+        File::open(std::path::absolute(file)?.parent().unwrap_or(file))?.sync_all()
+    };
+    write().map_err(|error| Failure::invalid(format!("Cannot write {}: {error}. Name a new file.", file.display())))?;
+    let ids: Vec<&str> = exported.keys.iter().map(|key| key.id.as_str()).collect();
+    output.result(&serde_json::json!({ "file": file.to_string_lossy(), "masterKeys": ids }), || {
+        format!(
+            "Wrote {} to {}.\nKeep the file apart from the store and its backups. Then run `cairn admin master-key \
+             confirm-backup`.\n",
+            count(ids.len() as u64, "master key", "master keys"),
+            file.display()
+        )
+    })
+}

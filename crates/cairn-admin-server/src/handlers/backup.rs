@@ -1,0 +1,191 @@
+//! `/v1/backup`, and the export of the master keys that a restore needs ([`cairn_store::backup`]).
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use cairn_admin_api::FailureCode::{Exists, NotFound};
+use cairn_admin_api::{self as api, BackupState, Empty, ExportedMasterKey, ExportedMasterKeys, NewBackup, Secret};
+use cairn_catalog::CatalogError;
+use cairn_disk::Environment;
+use cairn_store::backup::{BackupRun, Manifest};
+use cairn_store::secrets::MasterKey;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::directory::iso8601;
+use crate::call::{Call, WithBody};
+use crate::error::{ApiError, ApiResult};
+use crate::router::{Routes, operation};
+use crate::{Admin, Database, Mode};
+
+const HOLD_DEFAULT: Duration = Duration::from_hours(6);
+const HOLD_MAX: Duration = Duration::from_hours(7 * 24);
+/// How long a request or a shutdown waits for a run to stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub fn routes(routes: Routes) -> Routes {
+    routes
+        .post(
+            "/v1/backup",
+            operation("startBackup", "Start a backup of an embedded store. Poll `GET /v1/backup`. Admin socket only.")
+                .fails(&[Exists])
+                .socket_only(),
+            "start a backup",
+            async |call: WithBody<NewBackup>| start(&call.admin, call.body),
+        )
+        .get(
+            "/v1/backup",
+            operation("getBackup", "Get the running or most recent backup.").fails(&[NotFound]),
+            async |call: Call| {
+                let none = || ApiError::not_found("no backup has run since the gateway started");
+                call.admin.backups.latest().ok_or_else(none)
+            },
+        )
+        .delete(
+            "/v1/backup",
+            operation("stopBackup", "Stop the running backup. The previous backup stays intact.").fails(&[NotFound]),
+            "stop a backup",
+            async |call: Call| call.admin.backups.stop().await.ok_or_else(|| ApiError::not_found("no backup is running")),
+        )
+        .post(
+            "/v1/encryption/export-master-keys",
+            operation("exportMasterKeys", "Get the secret master keys of an embedded store. Admin socket only.").socket_only(),
+            "export the master keys",
+            async |call: WithBody<Empty>| export(call.admin.open()?),
+        )
+}
+
+/// The backups of a gateway.
+#[derive(Default)]
+pub struct Backups {
+    /// The gateway's data directory.
+    pub(crate) data: OnceLock<PathBuf>,
+    latest: Mutex<Option<Started>>,
+}
+
+#[derive(Clone)]
+struct Started {
+    run: Arc<BackupRun>,
+    directory: String,
+    outcome: watch::Receiver<Option<Result<(), String>>>,
+}
+
+impl Backups {
+    /// The running or most recent backup since the gateway started.
+    pub fn latest(&self) -> Option<api::Backup> {
+        let Started { run, directory, outcome } = self.latest.lock().clone()?;
+        let has_exited = outcome.has_changed().is_err();
+        let (state, problem) = match outcome.borrow().clone() {
+            Some(Ok(())) => (BackupState::Done, None),
+            Some(Err(problem)) => (BackupState::Failed, Some(problem)),
+            None if has_exited => (BackupState::Failed, Some("its thread ended unexpectedly; see the gateway's log".to_owned())),
+            None => (BackupState::Running, None),
+        };
+        let progress = run.progress();
+        Some(api::Backup {
+            id: format!("{:016x}", run.id()),
+            state,
+            directory,
+            contents: progress.manifest.as_ref().map(backup_contents),
+            blobs_copied: progress.blobs_copied,
+            bytes_copied: progress.bytes_copied,
+            bytes_reused: progress.bytes_reused,
+            problem,
+        })
+    }
+
+    /// Stops the running backup, and waits a limited time for it. Returns `None` if none is running.
+    pub(crate) async fn stop(&self) -> Option<api::Backup> {
+        self.latest().filter(|latest| latest.state == BackupState::Running)?;
+        let Started { run, mut outcome, .. } = self.latest.lock().clone()?;
+        run.stop();
+        let _ = tokio::time::timeout(STOP_TIMEOUT, outcome.wait_for(Option::is_some)).await;
+        self.latest()
+    }
+}
+
+/// Describes a backup.
+pub fn backup_contents(manifest: &Manifest) -> api::BackupContents {
+    api::BackupContents {
+        store: manifest.store.to_string(),
+        taken: iso8601(manifest.taken_ms),
+        rows: manifest.rows,
+        blobs: manifest.blobs,
+        blob_bytes: manifest.blob_bytes,
+        master_keys: manifest.master_keys.clone(),
+    }
+}
+
+fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
+    let open = admin.open()?;
+    let Mode::Directories(log) = &open.below.form else {
+        return Err(ApiError::invalid(
+            "this store is clustered, and only an embedded store can be backed up this way. Back up PostgreSQL and the master key \
+             file instead (docs/operations/clustered-backup.md).",
+        ));
+    };
+    let (path, hold) = (PathBuf::from(&request.directory), request.hold_seconds.map_or(HOLD_DEFAULT, Duration::from_secs));
+    if !path.is_absolute() {
+        return Err(ApiError::invalid("the backup directory must be an absolute path, because the gateway writes to it"));
+    }
+    if hold.is_zero() || hold > HOLD_MAX {
+        return Err(ApiError::invalid("the hold must be from 1 second to 7 days"));
+    }
+    // Mutations run one at a time, so no other backup starts meanwhile.
+    if let Some(running) = admin.backups.latest().filter(|latest| latest.state == BackupState::Running) {
+        let message = format!("a backup to {} is already running; see `cairn backup status`", running.directory);
+        return Err(ApiError::new(Exists, message));
+    }
+    let zones = admin.zone_locations.iter().map(|(_, location)| PathBuf::from(location));
+    let own: Vec<PathBuf> = admin.backups.data.get().cloned().into_iter().chain(zones).collect();
+    let environment = Environment::real();
+    let run = Arc::new(BackupRun::new(environment.clone(), log.store(), path.clone()));
+    let (sender, outcome) = watch::channel(None);
+    *admin.backups.latest.lock() = Some(Started { run: run.clone(), directory: request.directory, outcome });
+    let (store, log) = (open.store.clone(), log.clone());
+    // The backup's disk may hang, so only this thread touches it.
+    let work = async move {
+        let snapshot =
+            || log.reader().map(|state| state.snapshot()).map_err(|error| CatalogError::Unavailable(error.to_string()));
+        let outcome = match check_location(&path, &own) {
+            Ok(()) => run.run(&store, snapshot, hold).await.map_err(|error| error.to_string()),
+            Err(problem) => Err(problem),
+        };
+        match &outcome {
+            Ok(()) => tracing::info!(directory = ?path, "backup finished"),
+            Err(error) => tracing::error!(directory = ?path, error, "backup failed"),
+        }
+        sender.send_replace(Some(outcome));
+    };
+    environment.executor.spawn_worker("backup", Box::pin(work));
+    admin.backups.latest().ok_or_else(|| ApiError::unavailable("the backup did not start"))
+}
+
+/// Rejects a path inside the store's own directories, also through a symbolic link. Such a backup would be lost with the store.
+fn check_location(path: &Path, own: &[PathBuf]) -> Result<(), String> {
+    let resolved = match path.canonicalize() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => path.parent().unwrap_or(path).canonicalize(),
+        resolved => resolved,
+    };
+    let resolved = resolved.map_err(|error| {
+        format!("{}: {error}. Its parent directory must exist, and the gateway must be able to write there", path.display())
+    })?;
+    match own.iter().find(|own| resolved.starts_with(own.canonicalize().as_ref().unwrap_or(own))) {
+        Some(own) => {
+            Err(format!("{} is inside the store's directory {}. Name one on another disk", path.display(), own.display()))
+        }
+        None => Ok(()),
+    }
+}
+
+fn export(open: &Database) -> ApiResult<ExportedMasterKeys> {
+    if open.below.key_shares.is_none() {
+        return Err(ApiError::invalid(
+            "the master keys of a clustered store are in its --master-key-file. Copy that file instead.",
+        ));
+    }
+    let exported = |key: &MasterKey| ExportedMasterKey { id: key.id().to_string(), key: Secret(hex::encode(key.expose())) };
+    Ok(ExportedMasterKeys { store: open.below.store().to_string(), keys: open.store.key_ring().keys().map(exported).collect() })
+}

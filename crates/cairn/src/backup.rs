@@ -1,0 +1,265 @@
+//! `cairn backup`. The gateway creates a backup. `verify` and `restore` work on the files, and need no gateway (ADR 44).
+
+use std::fmt::Display;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_admin_api::{BackupContents, Failure, FailureCode};
+use cairn_admin_client::commands::backup::{self as online, describe};
+use cairn_admin_client::output::Output;
+use cairn_admin_client::{Client, ClientResult, Progress, count, percent};
+use cairn_admin_server::backup_contents;
+use cairn_catalog::embedded::log::replicated::ZoneLocation;
+use cairn_disk::{Clock, Environment, RealDisk, SystemClock};
+use cairn_engines::embedded::{EngineSettings, Engines};
+use cairn_store::backup::{Backup, Damage};
+use cairn_store::secrets::{KeyRing, MasterKey};
+use cairn_store::{Store, StoreConfig, StoreParts};
+use cairn_types::ZoneName;
+use cairn_types::ids::ZONE_COUNT;
+use clap::{Args, Subcommand};
+use serde::Serialize;
+
+use crate::clustered_options::master_keys;
+use crate::config::ZoneSettings;
+use crate::data_directory::{DataDirectory, configured_locations, parse_zone};
+
+/// How long the restored store may take to close its session.
+const STOP_MAX: Duration = Duration::from_secs(10);
+
+/// The options of `cairn backup`.
+#[derive(Debug, Clone, Args)]
+pub struct BackupOptions {
+    /// The gateway's configuration file, which supplies the data directory and the zones
+    #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE", global = true)]
+    pub config: Option<PathBuf>,
+    /// The zones of that file.
+    #[arg(skip)]
+    pub file_zones: Vec<ZoneSettings>,
+    /// Data directory of the store to back up, or of the store to create
+    #[arg(long, env = "CAIRN_DATA", value_name = "DIR", default_value = "cairn-data", global = true)]
+    data: PathBuf,
+    /// Print the result as JSON
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(subcommand)]
+    command: BackupCommand,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+enum BackupCommand {
+    #[command(flatten)]
+    Online(online::BackupCommand),
+    /// Read a whole backup and verify its checksums, without changing it; exits with 1 if it is damaged
+    Verify {
+        /// The backup directory
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        /// Also check that this file has the master keys that a restore needs
+        #[arg(long, value_name = "FILE")]
+        master_key_file: Option<PathBuf>,
+    },
+    /// Build a new store from a backup; the data directory and the zones must be empty
+    Restore(RestoreOptions),
+}
+
+#[derive(Debug, Clone, Args)]
+struct RestoreOptions {
+    /// The backup directory
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// The file that `cairn admin master-key export` wrote
+    #[arg(long, value_name = "FILE")]
+    master_key_file: PathBuf,
+    /// A zone's directory, as given to `cairn serve`; set all three or none
+    #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone)]
+    zones: Vec<(ZoneName, PathBuf)>,
+    /// Continue if blob files are damaged; `cairn admin audit` then names the objects that are lost
+    #[arg(long)]
+    skip_damaged: bool,
+}
+
+/// The result of `verify` and `restore`.
+#[derive(Serialize)]
+struct Report {
+    #[serde(flatten)]
+    contents: BackupContents,
+    /// What is wrong with each damaged blob file.
+    damaged: Vec<String>,
+}
+
+impl Report {
+    fn print(output: Output, backup: &Backup, damage: &Damage, summary: &str) -> ClientResult<()> {
+        let damaged = damage.iter().map(ToString::to_string).collect();
+        let report = Self { contents: backup_contents(&backup.manifest), damaged };
+        output.result(&report, || {
+            let lines: Vec<&str> = report.damaged.iter().map(String::as_str).chain([summary]).collect();
+            format!("{}{}\n", describe(&report.contents), lines.join("\n"))
+        })
+    }
+}
+
+/// Runs a command.
+pub fn run(options: BackupOptions) -> ExitCode {
+    let output = if options.json { Output::Json } else { Output::Text };
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(failed);
+    match runtime.and_then(|runtime| runtime.block_on(dispatch(options, output))) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => output.failure(&failure),
+    }
+}
+
+fn failed(error: impl Display) -> Failure {
+    Failure::new(FailureCode::Other, error)
+}
+
+async fn dispatch(options: BackupOptions, output: Output) -> ClientResult<()> {
+    let BackupOptions { file_zones, data, command, .. } = options;
+    match command {
+        BackupCommand::Verify { directory, master_key_file } => verify(&directory, master_key_file.as_deref(), output).await,
+        _ if file_zones.iter().any(|zone| zone.cluster.is_some()) => Err(Failure::invalid(
+            "The configuration describes a clustered store, and this command is only for embedded stores. Back up and restore \
+             PostgreSQL instead (docs/operations/clustered-backup.md).",
+        )),
+        BackupCommand::Online(command) => online::run(&Client::of_data(&data), output, command).await,
+        BackupCommand::Restore(options) if !options.zones.is_empty() && !file_zones.is_empty() => {
+            Err(Failure::invalid("Zones are set both in the configuration file and with --zone. Use only one."))
+        }
+        BackupCommand::Restore(options) => restore(&data, &file_zones, &options, output).await,
+    }
+}
+
+async fn open(directory: &Path) -> ClientResult<Backup> {
+    Backup::open(Arc::new(RealDisk::new()), directory).await.map_err(failed)
+}
+
+fn select_keys(backup: &Backup, file: &Path) -> ClientResult<Vec<MasterKey>> {
+    backup.select_keys(&master_keys(file).map_err(Failure::invalid)?).map_err(Failure::invalid)
+}
+
+/// Returns a function that shows how many of the backup's bytes are done.
+fn progress(output: Output, backup: &Backup, message: &'static str) -> impl FnMut(u64) + use<> {
+    let (mut progress, total, mut shown) = (Progress::new(output), backup.manifest.blob_bytes, None);
+    move |done| {
+        if shown.replace(done) != Some(done) {
+            progress.show(message, percent(done, total));
+        }
+    }
+}
+
+async fn verify(directory: &Path, key_file: Option<&Path>, output: Output) -> ClientResult<()> {
+    let backup = open(directory).await?;
+    key_file.map(|file| select_keys(&backup, file)).transpose()?;
+    let damage = backup.verify(progress(output, &backup, "Verifying the backup.")).await.map_err(failed)?;
+    let summary = match (damage.is_empty(), key_file) {
+        (true, Some(_)) => "The backup is intact, and the master key file has its keys.",
+        (true, None) => "The backup is intact. Add --master-key-file to check the keys too.",
+        (false, _) => "The backup is DAMAGED.",
+    };
+    Report::print(output, &backup, &damage, summary)?;
+    if damage.is_empty() {
+        return Ok(());
+    }
+    Err(failed(format!(
+        "{} damaged. Delete the listed files and run `cairn backup create` again. If the store is lost, restore with \
+         --skip-damaged.",
+        count(damage.len() as u64, "blob file is", "blob files are")
+    )))
+}
+
+async fn restore(data: &Path, file_zones: &[ZoneSettings], options: &RestoreOptions, output: Output) -> ClientResult<()> {
+    let backup = open(&options.directory).await?;
+    let keys = select_keys(&backup, &options.master_key_file)?;
+    let data = std::path::absolute(data).map_err(failed)?;
+    let zones = configured_locations(&data, &options.zones, file_zones).map_err(Failure::invalid)?;
+    let directories: Vec<&Path> = zones.iter().map(|zone| zone.path.as_path()).chain([data.as_path()]).collect();
+    check_empty(&directories, &options.directory)?;
+    let locked = DataDirectory::open(&data, "--data").await.map_err(failed)?;
+    // A gateway may have created a store before the lock was taken.
+    check_empty(&directories, &options.directory)?;
+    let zones = configured_locations(&locked.path, &options.zones, file_zones).map_err(Failure::invalid)?;
+    let damage = fill(&backup, &zones, &keys, options.skip_damaged, output).await.map_err(|failure| {
+        failed(format!(
+            "The restore failed: {}. Empty {} and the zones' directories before you try again. `cairn backup verify` lists \
+             damaged files, and --skip-damaged restores the rest.",
+            failure.message,
+            data.display()
+        ))
+    })?;
+    let lost = if damage.is_empty() { "" } else { " WITHOUT the data of the files above" };
+    let summary = format!("Restored the store to {}{lost}. Start it, and run `cairn admin audit`.", data.display());
+    Report::print(output, &backup, &damage, &summary)
+}
+
+/// Checks that the store's directories are outside the backup, and hold nothing but each other.
+fn check_empty(directories: &[&Path], backup: &Path) -> ClientResult<()> {
+    let backup = backup.canonicalize().map_err(failed)?;
+    for directory in directories {
+        let refused = |reason: &str| Failure::invalid(format!("{} {reason}. Nothing was changed.", directory.display()));
+        if directory.ancestors().find_map(|path| path.canonicalize().ok()).is_some_and(|path| path.starts_with(&backup)) {
+            return Err(refused("is inside the backup. Name another directory"));
+        }
+        let entries = match std::fs::read_dir(directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            entries => entries.map_err(|error| refused(&format!("cannot be read: {error}")))?,
+        };
+        for entry in entries {
+            let path = entry.map_err(failed)?.path();
+            if !(path.ends_with("lost+found") || path.ends_with("lock") || directories.contains(&path.as_path())) {
+                return Err(refused("is not empty. Move its contents away, or name other directories with --data and --zone"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A clock that starts at a backup's catalog time. A new catalog starts at wall time, and the jump would end retention periods
+/// and empty the trash (T1).
+struct ResumedClock {
+    system: SystemClock,
+    start: Duration,
+}
+
+impl Clock for ResumedClock {
+    fn monotonic(&self) -> Duration {
+        self.system.monotonic()
+    }
+
+    fn wall(&self) -> Duration {
+        self.start + self.monotonic()
+    }
+}
+
+/// Creates a store in empty zones and fills it.
+async fn fill(
+    backup: &Backup,
+    zones: &[ZoneLocation; ZONE_COUNT],
+    keys: &[MasterKey],
+    skips_damage: bool,
+    output: Output,
+) -> ClientResult<Damage> {
+    let (first, others) = keys.split_first().ok_or_else(|| failed("the manifest names no master key"))?;
+    let clock = ResumedClock { system: SystemClock::new(), start: Duration::from_millis(backup.manifest.catalog_time_ms) };
+    let environment = Environment { clock: Arc::new(clock), ..Environment::real() };
+    let engines = Engines::open(&environment, zones, EngineSettings::default()).await.map_err(failed)?;
+    let filled = async {
+        Backup::begin_restore(&*engines.catalog).await.map_err(failed)?;
+        engines.key_shares.install(keys).await.map_err(failed)?;
+        let store = Store::start(StoreParts {
+            catalog: engines.catalog.clone(),
+            zones: engines.zones(),
+            random: environment.random.clone(),
+            keys: KeyRing::with_former(first.clone(), others.to_vec()),
+            config: StoreConfig { runs_jobs: false, gateway: "a restore".to_owned(), ..StoreConfig::default() },
+        });
+        let restored = backup.restore(&store, skips_damage, progress(output, backup, "Restoring the backup.")).await;
+        store.stop(STOP_MAX).await;
+        restored.map_err(failed)
+    };
+    let filled = filled.await;
+    engines.close().await;
+    filled
+}
