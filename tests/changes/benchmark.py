@@ -26,7 +26,9 @@ class Benchmark(Changing):
         port = self.ports.pop()
         server = f"server {{ listen 127.0.0.1:{port}; keepalive_requests 1000000; return 204; }}"
         paths = "".join(f"{kind}_temp_path .;" for kind in ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"])
-        (self.directory / "nginx.conf").write_text(f"daemon off; pid pid; events {{}} http {{ access_log off; {paths} {server} }}")
+        (self.directory / "nginx.conf").write_text(
+            f"daemon off; pid pid; events {{}} http {{ access_log off; {paths} {server} }}"
+        )
         self.spawn("nginx", [os.environ["CAIRN_TEST_NGINX"], "-p", str(self.directory), "-e", "stderr", "-c", "nginx.conf"])
         batches = {"single": 1, "batched": 100}
         self.s3.create_bucket(Bucket="plain")
@@ -40,7 +42,10 @@ class Benchmark(Changing):
         for name, events in batches.items():
             ratio = statistics.median(results[name][0] / results["plain"][0] for results in rounds)
             behind = statistics.median(results[name][1] for results in rounds)
-            print(f"{mode}, {events} per request: {ratio:.2f} of {plain:.0f} PUT/s; delivered {behind:.1f} s after the last", flush=True)
+            print(
+                f"{mode}, {events} per request: {ratio:.2f} of {plain:.0f} PUT/s; delivered {behind:.1f} s after the last",
+                flush=True,
+            )
 
         webhook, latencies = self.webhook("timed"), []
         self.notify("plain", "timed")

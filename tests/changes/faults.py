@@ -69,7 +69,10 @@ class Faults(Changing):
         for writer in writers:
             writer.join()
 
-        eventually("the events have arrived", lambda: not any(queue["pending"] for queue in self.gateway.admin("notification status")["items"]))
+        eventually(
+            "the events have arrived",
+            lambda: not any(queue["pending"] for queue in self.gateway.admin("notification status")["items"]),
+        )
         committed: dict[tuple[str, str], set[str]] = {}
         for name, destination in destinations.items():
             self.admin(f"replication wait {name}")
@@ -103,7 +106,11 @@ class Faults(Changing):
 
     def postgres(self, name: str, port: str, upstream: str | None) -> Any:
         self.output(f"mkdir -m 700 {name}" + (f"; chown postgres {name}" if AS_POSTGRES else ""))
-        create = f"pg_basebackup -R -c fast -h 127.0.0.1 -p {upstream} -U postgres" if upstream else "initdb -A trust -U postgres -E UTF8"
+        create = (
+            f"pg_basebackup -R -c fast -h 127.0.0.1 -p {upstream} -U postgres"
+            if upstream
+            else "initdb -A trust -U postgres -E UTF8"
+        )
         self.output(f"{' '.join(AS_POSTGRES)} {create} --no-sync --pgdata={name}")
         options = ["-D", name, "-h", "127.0.0.1", "-p", port, "-k", "", "-c", "synchronous_standby_names=ANY 1 (*)"]
         process = self.spawn(name, [*AS_POSTGRES, str(POSTGRES_PROGRAMS / "postgres"), *options])
@@ -113,10 +120,14 @@ class Faults(Changing):
     def test_clustered(self) -> None:
         """The third server follows the second, and becomes its synchronous standby in the failover."""
         clusters, ports = [Cluster(self, zone) for zone in ZONES], [self.ports.pop() for _ in range(3)]
-        primary, *_ = [self.postgres(f"postgres-{port}", port, upstream) for port, upstream in zip(ports, [None, *ports], strict=False)]
+        primary, *_ = [
+            self.postgres(f"postgres-{port}", port, upstream) for port, upstream in zip(ports, [None, *ports], strict=False)
+        ]
         connection = f"host={','.join(['127.0.0.1'] * 3)} port={','.join(ports)} user=postgres dbname=postgres"
         catalog = f'[postgresql]\nconnection = "{connection}"\nwatchdog = true\n'
-        (self.directory / "new.toml").write_text(f'data = "new"\nmaster_key_file = "{self.master_key}"\n{catalog}{zone_tables(clusters)}')
+        (self.directory / "new.toml").write_text(
+            f'data = "new"\nmaster_key_file = "{self.master_key}"\n{catalog}{zone_tables(clusters)}'
+        )
         self.use(Gateway(self, "new", "cairn serve --config new.toml"))
 
         def fail_over() -> None:

@@ -19,6 +19,12 @@ class Notifications(Changing):
         self.events_and_filters()
         self.mistakes()
         self.a_dead_destination()
+        self.gateway.stop()
+        self.environment["CAIRN_DELIVER_CHANGES"] = "false"
+        self.embedded()
+        self.s3.put_object(Bucket="busy", Key="held")
+        self.assertNotIn("delivery", self.admin("job list"))
+        self.assertEqual(self.queues()["live"]["pending"], 1)
 
     @unittest.skipUnless(LONG, "needs --long")
     def test_clustered(self) -> None:
@@ -42,7 +48,11 @@ class Notifications(Changing):
         s3.put_object_tagging(Bucket="data", Key="img/b.png", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
         s3.delete_object(Bucket="data", Key="img/b.png")
         s3.put_bucket_versioning(Bucket="data", VersioningConfiguration={"Status": "Enabled"})
-        upload = {"Bucket": "data", "Key": "c.jpg", "UploadId": s3.create_multipart_upload(Bucket="data", Key="c.jpg")["UploadId"]}
+        upload = {
+            "Bucket": "data",
+            "Key": "c.jpg",
+            "UploadId": s3.create_multipart_upload(Bucket="data", Key="c.jpg")["UploadId"],
+        }
         parts = [{"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"part")["ETag"]}]
         version = s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})["VersionId"]
         marker = s3.delete_object(Bucket="data", Key="c.jpg")["VersionId"]
@@ -58,7 +68,9 @@ class Notifications(Changing):
         expected += [("ObjectRemoved:Delete", "img/b.png"), ("ObjectCreated:CompleteMultipartUpload", "c.jpg")]
         expected += [("ObjectRemoved:DeleteMarkerCreated", "c.jpg"), *[("ObjectRemoved:Delete", "c.jpg")] * 2]
         self.assertEqual(summary(everything.records), [*expected, ("ObjectRemoved:Delete", image)])
-        versions = [record["s3"]["object"]["versionId"] for record in everything.records if record["s3"]["object"]["key"] == "c.jpg"]
+        versions = [
+            record["s3"]["object"]["versionId"] for record in everything.records if record["s3"]["object"]["key"] == "c.jpg"
+        ]
         self.assertEqual(versions, [version, marker, version, marker])
         first = images.records[0]["s3"]
         self.assertEqual((first["bucket"]["name"], first["object"]["size"]), ("data", 5))

@@ -33,7 +33,9 @@ class Replication(Changing):
 
         s3.put_object(Bucket="data", Key="old", Body=b"old")
         self.replicate("data", "far", "copy")
-        self.assertEqual(s3.get_bucket_replication(Bucket="data")["ReplicationConfiguration"], replication("far", "copy", ID="rule-1"))
+        self.assertEqual(
+            s3.get_bucket_replication(Bucket="data")["ReplicationConfiguration"], replication("far", "copy", ID="rule-1")
+        )
         until = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 3600))
         described = {"ContentType": "text/x-test", "CacheControl": "max-age=1", "Metadata": {"colour": "blue"}}
         first = s3.put_object(Bucket="data", Key="a b/é+", Body=b"first", Tagging="x=y", **described)["VersionId"]
@@ -52,14 +54,18 @@ class Replication(Changing):
 
         self.assertEqual({name: replica("a b/é+")[name] for name in described}, described)
         self.assertEqual(replica("large")["ETag"], s3.head_object(Bucket="data", Key="large")["ETag"])
-        self.assertEqual((replica("sealed")["ServerSideEncryption"], replica("empty")["ObjectLockMode"]), ("AES256", "GOVERNANCE"))
+        self.assertEqual(
+            (replica("sealed")["ServerSideEncryption"], replica("empty")["ObjectLockMode"]), ("AES256", "GOVERNANCE")
+        )
 
         s3.put_object_tagging(Bucket="data", Key="a b/é+", Tagging={"TagSet": TAGS})
         s3.put_object_legal_hold(Bucket="data", Key="sealed", LegalHold={"Status": "ON"})
         s3.put_object_retention(Bucket="data", Key="large", Retention={"Mode": "GOVERNANCE", "RetainUntilDate": until})
         self.admin("replication wait data")
         self.assertEqual(minio.s3.get_object_tagging(Bucket="copy", Key="a b/é+")["TagSet"], TAGS)
-        self.assertEqual((replica("sealed")["ObjectLockLegalHoldStatus"], replica("large")["ObjectLockMode"]), ("ON", "GOVERNANCE"))
+        self.assertEqual(
+            (replica("sealed")["ObjectLockLegalHoldStatus"], replica("large")["ObjectLockMode"]), ("ON", "GOVERNANCE")
+        )
 
         # N5: the deletion of a version does not follow. A comparison sends existing objects, and what the destination has lost.
         s3.delete_object(Bucket="data", Key="a b/é+", VersionId=first)
@@ -136,7 +142,9 @@ class Replication(Changing):
         count = len(other.s3.list_object_versions(Bucket="data")["Versions"])
         self.s3.put_object(Bucket="data", Key="key-1", Body=b"after the switch")
         self.s3.delete_object(Bucket="data", Key="key-2")
-        (self.directory / "rules.json").write_text(json.dumps(replication("far", "data", ExistingObjectReplication={"Status": "Enabled"})))
+        (self.directory / "rules.json").write_text(
+            json.dumps(replication("far", "data", ExistingObjectReplication={"Status": "Enabled"}))
+        )
         self.admin("bucket config set data replication rules.json")
         self.admin("replication wait data")
         self.assertEqual(contents(other.s3, "data"), contents(self.s3, "data"))
@@ -147,7 +155,9 @@ class Replication(Changing):
         deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::data/hr/*.pdf"}
         self.s3.put_bucket_policy(Bucket="data", Policy=json.dumps({"Version": "2012-10-17", "Statement": [deny]}))
         for prefix in ["", "h", "hr/2026/"]:
-            self.assertEqual(error_of(lambda prefix=prefix: self.replicate("data", "far", "data", Filter={"Prefix": prefix}))[0], 403)
+            self.assertEqual(
+                error_of(lambda prefix=prefix: self.replicate("data", "far", "data", Filter={"Prefix": prefix}))[0], 403
+            )
         self.replicate("data", "far", "data", Filter={"Prefix": "img/"})
         self.s3.delete_bucket_replication(Bucket="data")
         self.s3.delete_bucket_policy(Bucket="data")

@@ -57,10 +57,7 @@ class Benchmark(Coded):
         )
         eventually(
             "MinIO runs",
-            lambda: (
-                self.shell(f"curl -sf http://{address}/minio/health/cluster").returncode
-                == 0
-            ),
+            lambda: self.shell(f"curl -sf http://{address}/minio/health/cluster").returncode == 0,
         )
         return address
 
@@ -72,42 +69,29 @@ class Benchmark(Coded):
             self.rate(address, "create-bucket")
             os.sync()
             put = self.rate(address, "put")
-        replicated = statistics.median(
-            self.uncached(cairn, "embedded") for _ in range(ROUNDS)
-        )
+        replicated = statistics.median(self.uncached(cairn, "embedded") for _ in range(ROUNDS))
 
         def converted() -> int:
             return int(
-                next(
-                    job
-                    for job in gateway.admin("job list")["items"]
-                    if job["name"] == "conversion"
-                )["counts"].get("blobs_converted", 0)
+                next(job for job in gateway.admin("job list")["items"] if job["name"] == "conversion")["counts"].get(
+                    "blobs_converted", 0
+                )
             )
 
         gateway.run("job pause deletion")
-        gateway.run(
-            "storage-class set STANDARD --layout erasure-coded --accept-shared-disks"
-        )
+        gateway.run("storage-class set STANDARD --layout erasure-coded --accept-shared-disks")
         eventually("the conversion has begun", converted)
         first, started = converted(), time.monotonic()
         eventually("all is converted", lambda: converted() == OBJECTS)
-        conversion = (
-            (OBJECTS - first) * BYTES / (time.monotonic() - started) / (1 << 20)
-        )
+        conversion = (OBJECTS - first) * BYTES / (time.monotonic() - started) / (1 << 20)
         print(
             f"PUT {put:.0f} MiB/s, conversion {conversion:.0f} MiB/s, ratio {conversion / put:.2f}",
             flush=True,
         )
 
         for state in ("all zones", "a zone lost"):
-            rates = [
-                (self.uncached(cairn, "embedded"), self.uncached(minio, "minio"))
-                for _ in range(ROUNDS)
-            ]
-            own, peer = (
-                statistics.median(column) for column in zip(*rates, strict=True)
-            )
+            rates = [(self.uncached(cairn, "embedded"), self.uncached(minio, "minio")) for _ in range(ROUNDS)]
+            own, peer = (statistics.median(column) for column in zip(*rates, strict=True))
             ratio = statistics.median(own / peer for own, peer in rates)
             print(
                 f"GET with {state}: {own:.0f} MiB/s, healthy MinIO {peer:.0f}, ratio {ratio:.2f}; replicated {replicated:.0f}",
@@ -115,6 +99,4 @@ class Benchmark(Coded):
             )
             if state == "all zones":
                 self.output("mv embedded/geneva lost")
-                eventually(
-                    "the zone is offline", lambda: gateway.phases()[0] != "voting"
-                )
+                eventually("the zone is offline", lambda: gateway.phases()[0] != "voting")

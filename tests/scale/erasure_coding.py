@@ -41,21 +41,14 @@ def corrupt_a_shard(zone: Path, content: bytes) -> None:
 
 
 def occupied(*directories: Any) -> int:
-    return sum(
-        path.stat().st_blocks * 512
-        for directory in directories
-        for path in Path(directory).rglob("*")
-        if path.is_file()
-    )
+    return sum(path.stat().st_blocks * 512 for directory in directories for path in Path(directory).rglob("*") if path.is_file())
 
 
 class Coded(Store):
     def upload(self, gateway: Gateway, key: str, size: int, **arguments: Any) -> None:
         """The AWS tools upload more than 8 MiB in parts."""
         self.objects[key] = (key, size)
-        gateway.s3.upload_fileobj(
-            io.BytesIO(data(key, size)), BUCKET, key, arguments, Config=TransferConfig()
-        )
+        gateway.s3.upload_fileobj(io.BytesIO(data(key, size)), BUCKET, key, arguments, Config=TransferConfig())
 
     def fill_with(self, gateway: Gateway, total: int, **arguments: Any) -> Any:
         self.objects = {}
@@ -69,35 +62,25 @@ class Coded(Store):
         for key, source in self.objects.items():
             expected = data(*source)
             self.assertTrue(
-                gateway.s3.get_object(Bucket=BUCKET, Key=key)["Body"].read()
-                == expected,
+                gateway.s3.get_object(Bucket=BUCKET, Key=key)["Body"].read() == expected,
                 key,
             )
             start = len(expected) // 3
-            part = gateway.s3.get_object(
-                Bucket=BUCKET, Key=key, Range=f"bytes={start}-{start + 99}"
-            )["Body"].read()
+            part = gateway.s3.get_object(Bucket=BUCKET, Key=key, Range=f"bytes={start}-{start + 99}")["Body"].read()
             self.assertEqual(part, expected[start : start + 100])
 
     def assert_whole(self, gateway: Gateway) -> None:
         self.assertEqual(gateway.run("zone wait --timeout 170s").returncode, 0)
         audit = gateway.admin("audit --settle-seconds 1")
         self.assertEqual(
-            [
-                zone["absent"] + zone["damaged"] + zone["unread"]
-                for zone in audit["zones"]
-            ],
+            [zone["absent"] + zone["damaged"] + zone["unread"] for zone in audit["zones"]],
             [0, 0, 0],
             audit,
         )
         self.assert_readable(gateway)
 
     def usage(self, gateway: Gateway, name: str) -> Any:
-        return next(
-            each["usage"] or {}
-            for each in gateway.admin("storage-class list")["items"]
-            if each["name"] == name
-        )
+        return next(each["usage"] or {} for each in gateway.admin("storage-class list")["items"] if each["name"] == name)
 
     def wait_until_coded(self, gateway: Gateway, name: str, size: int) -> None:
         def is_done() -> bool:
@@ -111,10 +94,7 @@ class Coded(Store):
 
     def wait_for_deletion(self, gateway: Gateway, limit: float) -> None:
         def stored() -> int:
-            return sum(
-                zone["chunks"]["bytes"]
-                for zone in gateway.admin("zone status")["zones"]
-            )
+            return sum(zone["chunks"]["bytes"] for zone in gateway.admin("zone status")["zones"])
 
         eventually("the old copies are deleted", lambda: stored() <= limit, 180)
         return stored()
@@ -127,10 +107,7 @@ class Coded(Store):
 
     def start_with_three_servers(self) -> Gateway:
         self.start_store()
-        self.servers = [
-            [VolumeServer(cluster, f"{cluster.name}-{number}") for number in (2, 3)]
-            for cluster in self.clusters
-        ]
+        self.servers = [[VolumeServer(cluster, f"{cluster.name}-{number}") for number in (2, 3)] for cluster in self.clusters]
         return self.start_gateways(**FAST)[0]
 
 
@@ -138,9 +115,7 @@ class Embedded(Coded):
     def test_a_zone_and_a_shard_are_lost_and_repaired(self) -> None:
         gateway = self.start_embedded()
         gateway.s3.create_bucket(Bucket=BUCKET)
-        self.fill_with(
-            gateway, SIZE, StorageClass="GLACIER", ServerSideEncryption="AES256"
-        )
+        self.fill_with(gateway, SIZE, StorageClass="GLACIER", ServerSideEncryption="AES256")
         self.upload(gateway, "plain", 5 * MIB, StorageClass="GLACIER")
         size = SIZE + 5 * MIB
         for command, message in [
@@ -152,12 +127,8 @@ class Embedded(Coded):
             ("GLACIER --layout ec", "write erasure-coded or replicated"),
         ]:
             result = gateway.run(f"storage-class set {command}")
-            self.assertTrue(
-                result.returncode and message in result.stderr, result.stderr
-            )
-        result = gateway.run(
-            "storage-class set glacier --layout erasure-coded --accept-shared-disks"
-        )
+            self.assertTrue(result.returncode and message in result.stderr, result.stderr)
+        result = gateway.run("storage-class set glacier --layout erasure-coded --accept-shared-disks")
         self.assertIn(
             "Shards share a disk in geneva, gland, lucerne",
             result.stdout,
@@ -172,9 +143,7 @@ class Embedded(Coded):
         zones = [self.directory / "embedded" / zone for zone in ZONES]
         if LONG:
             segments = [zone / "segments" for zone in zones]
-            eventually(
-                "the space is free", lambda: occupied(*segments) <= 1.9 * size, 300
-            )
+            eventually("the space is free", lambda: occupied(*segments) <= 1.9 * size, 300)
             print(
                 f"embedded: {stored / size:.3f} stored, {occupied(*segments) / size:.3f} in segment files",
                 flush=True,
@@ -237,18 +206,14 @@ class Embedded(Coded):
             "Filter": {"Prefix": "logs/"},
             "Transitions": [{"Days": 1, "StorageClass": "DEEP_ARCHIVE"}],
         }
-        s3.put_bucket_lifecycle_configuration(
-            Bucket=BUCKET, LifecycleConfiguration={"Rules": [rule]}
-        )
+        s3.put_bucket_lifecycle_configuration(Bucket=BUCKET, LifecycleConfiguration={"Rules": [rule]})
         self.wait_until_coded(gateway, "DEEP_ARCHIVE", 13 * MIB)
         s3.restore_object(Bucket=BUCKET, Key="logs/old", RestoreRequest={"Days": 1})
         self.assert_readable(gateway)
         copy("parts", "parts-standard", "STANDARD")
         self.wait_until_coded(gateway, "DEEP_ARCHIVE", 2 * MIB)
         self.assertEqual(
-            gateway.run(
-                "storage-class set DEEP_ARCHIVE --layout replicated"
-            ).returncode,
+            gateway.run("storage-class set DEEP_ARCHIVE --layout replicated").returncode,
             0,
         )
         self.wait_until_coded(gateway, "DEEP_ARCHIVE", 0)
@@ -270,9 +235,7 @@ class Clustered(Coded):
             "the old copies are deleted",
             lambda: self.sql("SELECT count(*) FROM blobs WHERE refs = 0") == "0",
         )
-        directories = [each.volumes for each in self.clusters] + [
-            each.directory for zone in self.servers for each in zone
-        ]
+        directories = [each.volumes for each in self.clusters] + [each.directory for zone in self.servers for each in zone]
 
         def is_vacuumed() -> bool:
             for cluster in self.clusters:
@@ -318,9 +281,7 @@ class Clustered(Coded):
         )
         self.assertIn(
             "PROBLEM  ",
-            self.shell(
-                f"cairn doctor --config {gateway.name}.toml | grep erasure-coded"
-            ).stdout,
+            self.shell(f"cairn doctor --config {gateway.name}.toml | grep erasure-coded").stdout,
         )
         VolumeServer(self.clusters[0], "geneva-4")
         eventually(
@@ -334,24 +295,14 @@ class Clustered(Coded):
         self.start_with_three_servers().s3.delete_bucket(Bucket=BUCKET)
         self.gateways[0].stop()
         database = Postgres(self, "target").create("cairn")
-        target = (
-            (self.directory / f"{self.gateways[0].name}.toml")
-            .read_text()
-            .replace(self.database, database)
-        )
-        (self.directory / "target.toml").write_text(
-            target.replace(self.gateways[0].name, "target")
-        )
+        target = (self.directory / f"{self.gateways[0].name}.toml").read_text().replace(self.database, database)
+        (self.directory / "target.toml").write_text(target.replace(self.gateways[0].name, "target"))
         source = self.start_embedded()
         source.s3.create_bucket(Bucket=BUCKET)
         self.fill_with(source, 24 * MIB)
-        source.run(
-            "storage-class set STANDARD --layout erasure-coded --accept-shared-disks"
-        )
+        source.run("storage-class set STANDARD --layout erasure-coded --accept-shared-disks")
         self.wait_until_coded(source, "STANDARD", 24 * MIB)
-        self.output(
-            "cairn admin --data embedded migrate start --to target.toml; cairn admin --data embedded migrate finish"
-        )
+        self.output("cairn admin --data embedded migrate start --to target.toml; cairn admin --data embedded migrate finish")
         source.stop()
         gateway = Gateway(self, "target", "cairn serve --config target.toml")
         gateway.wait_for("serving")
@@ -367,14 +318,9 @@ class Clustered(Coded):
         self.wait_until_coded(gateway, "STANDARD", 24 * MIB)
         gateway.run("job pause conversion")
         source, target = self.servers[0]
-        moves = [
-            f"volume.move -source {source.grpc} -target {target.grpc} -volumeId {volume}"
-            for volume in source.volumes()
-        ]
+        moves = [f"volume.move -source {source.grpc} -target {target.grpc} -volumeId {volume}" for volume in source.volumes()]
         script = "\\n".join(["lock", *moves, "unlock"])
-        self.output(
-            f"printf '{script}\\n' | {os.environ['CAIRN_TEST_WEED']} shell -master={self.clusters[0].address}"
-        )
+        self.output(f"printf '{script}\\n' | {os.environ['CAIRN_TEST_WEED']} shell -master={self.clusters[0].address}")
         eventually(
             "shared disks are reported",
             lambda: "that share a disk" in gateway.run("zone status").stdout,
@@ -405,22 +351,13 @@ class Clustered(Coded):
             "the clusters are taken over",
             lambda: gateway.run("catalog restored").returncode == 0,
         )
-        self.assertEqual(
-            gateway.admin("audit --settle-seconds 1")["chunksWithoutCopy"], 9
-        )
-        generation = (
-            gateway.run("catalog status")
-            .stdout.split("catalog reviewed ")[1]
-            .split("`")[0]
-            .split()[0]
-        )
+        self.assertEqual(gateway.admin("audit --settle-seconds 1")["chunksWithoutCopy"], 9)
+        generation = gateway.run("catalog status").stdout.split("catalog reviewed ")[1].split("`")[0].split()[0]
         self.assertEqual(gateway.run(f"catalog reviewed {generation}").returncode, 0)
 
         def recovered() -> Any:
             return next(
-                job["counts"].get("chunks_recovered")
-                for job in gateway.admin("job list")["items"]
-                if job["name"] == "orphans"
+                job["counts"].get("chunks_recovered") for job in gateway.admin("job list")["items"] if job["name"] == "orphans"
             )
 
         eventually("the chunks are recovered", lambda: recovered() == 9, 420)

@@ -241,6 +241,48 @@ spec:
               locking:
                 description: "Enables Object Lock in compliance mode: no one can delete a version for 365 days. It cannot change after creation."
                 type: boolean
+              notifications:
+                description: >-
+                  Sends events about the bucket's objects to webhooks or Kafka topics that an
+                  administrator has defined.
+                items:
+                  description: Sends events to a remote.
+                  properties:
+                    events:
+                      description: >-
+                        S3's names of the event types. Defaults to `s3:ObjectCreated:*` and
+                        `s3:ObjectRemoved:*`.
+                      items:
+                        type: string
+                      maxItems: 16
+                      type: array
+                    prefix:
+                      description: Only keys that start with this.
+                      maxLength: 256
+                      nullable: true
+                      pattern: ^[^\x00-\x1f\x7f]*$
+                      type: string
+                      x-kubernetes-validations:
+                      - message: "a prefix is the literal start of an object key: write img/, not /img/ or img/*"
+                        rule: "!self.startsWith('/') && !self.contains('*')"
+                    remote:
+                      description: >-
+                        The name of a webhook or Kafka remote that the namespace's tenant may use
+                        (`cairn admin remote list`).
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[A-Za-z0-9._-]+$
+                      type: string
+                    suffix:
+                      description: Only keys that end with this.
+                      maxLength: 256
+                      nullable: true
+                      type: string
+                  required:
+                  - remote
+                  type: object
+                maxItems: 16
+                type: array
               objectOwnership:
                 description: "`ObjectWriter` and `BucketOwnerPreferred` enable ACLs, so that read-write keys can make objects public."
                 enum:
@@ -292,6 +334,43 @@ spec:
                       rule: >-
                         isQuantity(self) &&
                         self.matches('^[0-9.]+([kMGTPE]|[KMGTPE]i|[eE][+]?[0-9]+)?$')
+                type: object
+              replication:
+                description: Keeps a copy in a bucket of another S3 service. It enables versioning.
+                properties:
+                  bucket:
+                    description: A versioned bucket of the remote that the namespace's tenant may use.
+                    maxLength: 63
+                    minLength: 3
+                    type: string
+                  deleteMarkers:
+                    description: Whether delete markers are replicated. Defaults to `true`.
+                    nullable: true
+                    type: boolean
+                  existingObjects:
+                    description: >-
+                      Whether the versions that the bucket already has are replicated. Defaults to
+                      `true`.
+                    nullable: true
+                    type: boolean
+                  prefix:
+                    description: Only keys that start with this.
+                    maxLength: 256
+                    nullable: true
+                    pattern: ^[^\x00-\x1f\x7f]*$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "a prefix is the literal start of an object key: write img/, not /img/ or img/*"
+                      rule: "!self.startsWith('/') && !self.contains('*')"
+                  remote:
+                    description: The name of an S3 remote (`cairn admin remote list`).
+                    maxLength: 63
+                    minLength: 1
+                    pattern: ^[A-Za-z0-9._-]+$
+                    type: string
+                required:
+                - bucket
+                - remote
                 type: object
               serviceAccounts:
                 description: >-
@@ -391,6 +470,8 @@ spec:
               rule: "!has(self.locking) || !self.locking || !has(self.versioning) || self.versioning"
             - message: locking cannot be changed after the bucket is created
               rule: (has(oldSelf.locking) && oldSelf.locking) == (has(self.locking) && self.locking)
+            - message: "replication requires versioning: omit versioning or set it to true"
+              rule: "!has(self.replication) || !has(self.versioning) || self.versioning"
             - message: "defaultUser: false requires at least one entry in users"
               rule: "!has(self.defaultUser) || self.defaultUser || (has(self.users) && size(self.users) > 0)"
           status:

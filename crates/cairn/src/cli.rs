@@ -108,6 +108,13 @@ pub struct ServeOptions {
     #[arg(id = "encrypt_new_store", long = "encrypt-new-store", env = "CAIRN_ENCRYPT_NEW_STORE", value_name = "BOOL")]
     #[arg(default_value_t = false, action = ArgAction::Set, value_parser = boolean, help_heading = STORE, hide_short_help = true)]
     pub encrypt_new_store: bool,
+    /// Send notifications and replicate buckets
+    ///
+    /// Turn it off for a test copy of a store, which has the original's remotes. If no gateway delivers, changes wait without a
+    /// limit.
+    #[arg(id = "deliver_changes", long = "deliver-changes", env = "CAIRN_DELIVER_CHANGES", value_name = "BOOL")]
+    #[arg(default_value_t = true, action = ArgAction::Set, value_parser = boolean, help_heading = STORE, hide_short_help = true)]
+    pub deliver_changes: bool,
     /// Storage classes that are erasure-coded, such as GLACIER
     ///
     /// `cairn admin storage-class set` overrides this for a class. Conversion waits until each zone has three volume servers.

@@ -105,7 +105,9 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         let databases = Databases::start(&environment, &engines, &store, &keys, &config);
         store.propagate_format(databases.additional()).await.map_err(format_error)?;
         let lacks_key_backup = encryption::prepare(&store, &engines).await?;
-        databases.start_delivery(&options.region);
+        if options.deliver_changes {
+            databases.start_delivery(&options.region);
+        }
         Ok((databases, store, root, lacks_key_backup))
     };
     let (databases, store, root, lacks_key_backup) = match opening.await {

@@ -120,7 +120,12 @@ fn request_of(operation: OperationLabel, upload: &str) -> Option<(AccessKind, S3
         O::CompleteMultipartUpload => (Write, part("POST").body("<CompleteMultipartUpload/>")),
         O::AbortMultipartUpload => (Write, part("DELETE")),
         O::ListParts => (Read, part("GET")),
-        O::Unconfigured => (Write, to_bucket("DELETE", "replication")),
+        O::GetBucketNotificationConfiguration => (Read, to_bucket("GET", "notification")),
+        O::PutBucketNotificationConfiguration => (Write, to_bucket("PUT", "notification").body("<NotificationConfiguration/>")),
+        O::GetBucketReplication => (Read, to_bucket("GET", "replication")),
+        O::PutBucketReplication => (Write, to_bucket("PUT", "replication").body("<ReplicationConfiguration/>")),
+        O::DeleteBucketReplication => (Write, to_bucket("DELETE", "replication")),
+        O::Unconfigured => (Write, to_bucket("PUT", "logging").body("<BucketLoggingStatus/>")),
         // `forms` tests POST Object with a read-only key. The other labels are not operations.
         O::PostObject | O::NotImplemented | O::Sts | O::Preflight | O::Website | O::Unknown => return None,
     })

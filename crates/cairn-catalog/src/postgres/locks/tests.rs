@@ -61,6 +61,7 @@ fn session_of(command: &Command) -> Option<SessionId> {
         | Command::RaiseFormat(_)
         | Command::SaveImport(_)
         | Command::ForgetImport(_)
+        | Command::UpdateQueue(_)
         | Command::SaveNoteEntries(_)
         | Command::SaveNote(_) => None,
     }

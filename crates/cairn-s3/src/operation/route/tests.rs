@@ -41,7 +41,7 @@ fn compatibility_page_matches_the_operation_table() {
         "InvalidRequest",
     ];
     // These succeed only with the default configuration.
-    let in_part = ["PutBucketNotificationConfiguration", "PutBucketLogging", "PutBucketAbac", "PutBucketRequestPayment"];
+    let in_part = ["PutBucketLogging", "PutBucketAbac", "PutBucketRequestPayment"];
     for name in documented {
         assert!([&rejected[..], &errors, &in_part].concat().contains(&name), "the page says that {name} is rejected");
     }
@@ -113,7 +113,7 @@ fn every_operation_is_routed() {
         ("GET", "/b/k", O::GetObject),
         ("GET", "/b/k?unknown=1", O::GetObject),
         ("GET", "/b/k?cache-buster", O::GetObject),
-        ("GET", "/b?events=s3:ObjectCreated:*&prefix=", O::NotImplemented("ListenNotification", &feature::NOTIFICATIONS)),
+        ("GET", "/b?events=s3:ObjectCreated:*&prefix=", O::NotImplemented("ListenNotification", &feature::OTHER_DESTINATIONS)),
         ("HEAD", "/b/k", O::HeadObject),
         ("PUT", "/b/k", O::PutObject),
         ("DELETE", "/b/k?versionId=null", O::DeleteObject),
