@@ -25,6 +25,7 @@ mod erasure;
 mod gateway;
 mod leases;
 mod link;
+mod probes;
 mod quarantine;
 mod rate_limits;
 mod scale;

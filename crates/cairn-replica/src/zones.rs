@@ -369,6 +369,14 @@ impl Zones {
         member.zone.incarnation().is_some() && member.stats.lock().read.breaker.is_closed()
     }
 
+    /// Whether the zone is online, and its tripped breaker for reads has waited this long for a probe.
+    pub(crate) fn is_read_probe_overdue(&self, zone: ZoneIndex, by: Duration) -> bool {
+        let (member, earlier) = (self.member(zone), self.now().saturating_sub(by));
+        let is_online = member.zone.incarnation().is_some();
+        let breaker = &member.stats.lock().read.breaker;
+        is_online && !breaker.is_closed() && breaker.would_admit(earlier)
+    }
+
     /// Records that a hedged read overtook this zone. A zone that is overtaken repeatedly without any response is hung.
     pub fn overtaken(&self, zone: ZoneIndex) {
         let now = self.now();
