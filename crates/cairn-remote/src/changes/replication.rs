@@ -18,7 +18,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use super::counters;
 use super::destination::{Data, Destination};
 use super::events::not_allowed;
-use super::worker::{Delivered, Worker};
+use super::worker::{COMMIT_RETRY_DELAY, Delivered, Worker};
 use crate::source::text;
 use crate::{ImportError, ImportResult};
 
@@ -287,9 +287,15 @@ impl Replication<'_> {
         // Versioning stays enabled, so no other version can take this ID.
         let request =
             ChangeVersion { bucket: self.bucket.id, key: key.clone(), version_id: Some(head.version_id), change, expected: None };
-        match self.worker.store.change_object(request).await {
-            Err(error) if !is_gone(&error) => Err(error.into()),
-            _ => Ok(()),
+        loop {
+            match self.worker.store.change_object(request.clone()).await {
+                // A store that was migrated accepts no writes, and must not upload this version again and again.
+                Err(StoreError::Busy(_) | StoreError::Unavailable(_) | StoreError::OutcomeUnknown(_)) => {
+                    tokio::time::sleep(COMMIT_RETRY_DELAY).await;
+                }
+                Err(error) if !is_gone(&error) => return Err(error.into()),
+                _ => return Ok(()),
+            }
         }
     }
 }

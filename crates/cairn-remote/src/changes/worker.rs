@@ -16,6 +16,8 @@ use crate::{ImportError, ImportResult, Remotes};
 
 /// The most changes that one step reads.
 pub const PAGE: u32 = 500;
+/// The delay before the result of a delivery is committed again.
+pub const COMMIT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The delay after a step that failed.
 const BACKOFF: Backoff = Backoff { min: Duration::from_millis(200), max: Duration::from_secs(10) };
 
@@ -117,7 +119,7 @@ impl Worker {
         let request = UpdateQueue { bucket, queue: self.queue, remove, update };
         while let Err(error) = self.store.update_queue(request.clone()).await {
             tracing::debug!(queue = self.queue, %error, "cannot update a queue of changes; retrying");
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            tokio::time::sleep(COMMIT_RETRY_DELAY).await;
         }
     }
 }
