@@ -2,13 +2,15 @@
 
 import json
 import os
+import re
 import time
+import unittest
 from typing import Any
 
 import sources
 from receivers import Changing, contents, replication, versioned
-from servers import Gateway, eventually
-from sources import error_of
+from servers import ZONES, Cluster, Gateway, Postgres, eventually
+from sources import LONG, error_of
 
 TAGS = [{"Key": "a b", "Value": "c=d"}]
 
@@ -131,14 +133,66 @@ class Replication(Changing):
         self.assertEqual(len(s3.list_object_versions(Bucket="data", Prefix="once")["Versions"]), 1)
         other.s3.delete_bucket_replication(Bucket="data")
 
-        # The steps of docs/how-to/replication.md. They also set up the fall-back after a migration.
+        # The steps of docs/how-to/replication.md.
+        self.assertEqual(contents(other.s3, "data"), before | {"once": b"once"})
         self.gateway.stop()
         self.output("rm -r new")
         self.embedded()
+        self.move_in_and_replicate_back(other)
+
+    @unittest.skipUnless(LONG, "needs --long")
+    def test_the_old_store_stays_current_after_a_migration(self) -> None:
+        for start in [sources.minio, sources.seaweedfs]:
+            with self.subTest(start.__name__):
+                self.output("rm -rf new")
+                self.embedded()
+                old = start(self)
+                versioned(old.s3, "data")
+                for number in range(6):
+                    old.s3.put_object(Bucket="data", Key=f"key-{number % 3}", Body=str(number).encode())
+                self.move_in_and_replicate_back(old)
+                self.gateway.stop()
+
+    @unittest.skipUnless(LONG, "needs --long")
+    def test_every_database_replicates_and_compares_after_a_restore(self) -> None:
+        postgres, other, buckets = Postgres(self, "postgres"), sources.cairn(self), [f"data-{number}" for number in range(8)]
+        second = postgres.create("second")
+        shard = f'[[additional_databases]]\nconnection = "{second}"\n'
+        self.use(Gateway.on(self, "new", postgres.create("first"), [Cluster(self, zone) for zone in ZONES], shard))
+        self.admin(f"remote add far --s3 {other.url} --allow 'data-*'")
+        webhook = self.webhook("hook")
+        for bucket in buckets:
+            versioned(self.s3, bucket)
+            versioned(other.s3, bucket)
+            self.replicate(bucket, "far", bucket)
+            self.notify(bucket, "hook")
+            self.s3.put_object(Bucket=bucket, Key="sealed", Body=b"first", ServerSideEncryption="AES256")
+            self.admin(f"replication wait {bucket}")
+            self.assertEqual(contents(other.s3, bucket), {"sealed": b"first"})
+            # This stands for a write that the restore will lose.
+            other.s3.put_object(Bucket=bucket, Key="sealed", Body=b"lost")
+        self.assertIn(int(self.output(f"psql '{second}' -Atc 'SELECT count(*) FROM cairn.queues'")), range(2, 16))
+        eventually("every bucket has sent its event", lambda: len(webhook.records) == len(buckets))
+
+        for database in range(2):
+            self.admin(f"catalog restored --database {database}")
+
+        def errors() -> list[str]:
+            return [queue["error"] or "" for queue in self.gateway.admin("replication status")["items"]]
+
+        eventually("replication waits for the review (P5)", lambda: all("lost commits" in error for error in errors()))
+        self.assertEqual(contents(other.s3, buckets[0]), {"sealed": b"lost"})
+        for command in re.findall(r"cairn admin (catalog reviewed .*)", self.gateway.run("catalog status").stdout):
+            self.admin(command)
+        for bucket in buckets:
+            self.admin(f"replication wait {bucket}")
+            self.assertEqual(contents(other.s3, bucket), {"sealed": b"first"})
+
+    def move_in_and_replicate_back(self, other: sources.Source) -> None:
         self.admin(f"remote add far --s3 {other.url} --allow data")
         for command in ["start", "switch", "wait"]:
             self.admin(f"import {command} far/data")
-        self.assertEqual(contents(self.s3, "data"), before | {"once": b"once"})
+        self.assertEqual(contents(self.s3, "data"), contents(other.s3, "data"))
         count = len(other.s3.list_object_versions(Bucket="data")["Versions"])
         self.s3.put_object(Bucket="data", Key="key-1", Body=b"after the switch")
         self.s3.delete_object(Bucket="data", Key="key-2")

@@ -116,6 +116,16 @@ logged_inputs! {
     region = "/region",
     ca = "/ca",
     replace = "/replace",
+    webhook = "/webhook",
+    events_per_request = "/eventsPerRequest",
+    brokers = "/kafka/brokers",
+    topic = "/kafka/topic",
+    allow = "/allow",
+    backlog_limit = "/backlogLimit",
+    to = "/to",
+    key_prefix = "/prefix",
+    apply = "/apply",
+    after = "/after",
     import = "/import",
     ignore_etags = "/ignoreEtags",
     force = "/force",
@@ -158,6 +168,11 @@ impl Entry {
         // A URL with a password is rejected, but its request is logged too.
         if let Some(url) = inputs.get_mut("s3").filter(|url| url.as_str().is_some_and(|url| url.contains(['@', '?']))) {
             *url = "(invalid)".into();
+        }
+        // The path and the query of a webhook can hold a token.
+        if let Some(url) = inputs.get_mut("webhook").filter(|url| url.is_string()) {
+            let uri = url.as_str().and_then(|url| url.parse::<http::Uri>().ok());
+            *url = uri.as_ref().and_then(http::Uri::host).unwrap_or("(invalid)").into();
         }
         let mut action = action;
         if let Some(mut credentials) = inputs.remove("credentials") {
@@ -207,7 +222,9 @@ fn text(value: &Value) -> String {
     match value {
         Value::String(string) => string.clone(),
         Value::Array(items) => joined(items.iter().collect(), ","),
-        Value::Object(grant) => joined(["scope", "bucket", "access"].iter().filter_map(|name| grant.get(*name)).collect(), ":"),
+        Value::Object(grant) => {
+            joined(["scope", "tenant", "bucket", "access"].iter().filter_map(|name| grant.get(*name)).collect(), ":")
+        }
         other => other.to_string(),
     }
 }
@@ -236,7 +253,7 @@ mod tests {
             }
         }
         assert!(inputs.len() > 40, "{inputs:?}");
-        for input in inputs.into_iter().filter(|input| !["name", "id", "credentials", "export"].contains(input)) {
+        for input in inputs.into_iter().filter(|input| !["name", "id", "credentials", "export", "secret"].contains(input)) {
             assert!(POINTERS.iter().any(|pointer| pointer.split('/').nth(1) == Some(input)), "{input} is not logged");
         }
     }

@@ -161,6 +161,21 @@ mod tests {
                  <KMSMasterKeyID>archive</KMSMasterKeyID></ApplyServerSideEncryptionByDefault></Rule>\
                  </ServerSideEncryptionConfiguration>",
             ),
+            (
+                Field::Notifications,
+                json!([{ "remote": "hook", "suffix": "<" }]),
+                "<NotificationConfiguration><QueueConfiguration><Queue>arn:aws:sqs:::hook</Queue><Event>s3:ObjectCreated:*</Event>\
+                 <Event>s3:ObjectRemoved:*</Event><Filter><S3Key><FilterRule><Name>suffix</Name><Value>&lt;</Value></FilterRule>\
+                 </S3Key></Filter></QueueConfiguration></NotificationConfiguration>",
+            ),
+            (
+                Field::Replication,
+                json!({ "remote": "far", "bucket": "copy", "deleteMarkers": false }),
+                "<ReplicationConfiguration><Role>far</Role><Rule><ID>spec.replication</ID><Status>Enabled</Status>\
+                 <Filter><Prefix></Prefix></Filter><DeleteMarkerReplication><Status>Disabled</Status></DeleteMarkerReplication>\
+                 <ExistingObjectReplication><Status>Enabled</Status></ExistingObjectReplication>\
+                 <Destination><Bucket>copy</Bucket></Destination></Rule></ReplicationConfiguration>",
+            ),
         ] {
             assert_eq!(document(field, &value).as_deref(), Some(expected));
         }

@@ -130,8 +130,11 @@ fn no_delete_allows_only_reads_and_new_data() {
     (case.scope.no_delete, case.scope.deletable_prefix) = (true, Some("locks/".into()));
     let changes =
         |key| allowed_actions(&case, key).into_iter().filter(|action| action.access() > Access::Read).collect::<Vec<_>>();
-    assert_eq!(changes("k"), [PutObject, Action::AbortMultipartUpload, Action::PutObjectRetention]);
-    assert_eq!(changes("locks/1"), [PutObject, Action::AbortMultipartUpload, DeleteObject, Action::PutObjectRetention]);
+    assert_eq!(changes("k"), [PutObject, Action::AbortMultipartUpload, Action::PutObjectRetention, Action::ReplicateObject]);
+    assert_eq!(
+        changes("locks/1"),
+        [PutObject, Action::AbortMultipartUpload, DeleteObject, Action::PutObjectRetention, Action::ReplicateObject]
+    );
     for action in [Action::PutObjectTagging, PutObjectAcl, Action::PutObjectLegalHold] {
         assert!(case.decide_for(action, "k", Object::New).is_allowed(), "{action}");
     }

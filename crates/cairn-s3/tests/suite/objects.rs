@@ -328,7 +328,7 @@ async fn unsupported_features_return_501_and_change_nothing() {
         let response = fixture.send(&object(method, "k").query(subresource, "").body("new")).await;
         assert_eq!((response.status, response.code()), refused(501, "NotImplemented"), "{method} ?{subresource}");
     }
-    for (method, subresource) in [("PUT", "replication"), ("POST", "cors"), ("PUT", "inventory")] {
+    for (method, subresource) in [("PUT", "metrics"), ("POST", "cors"), ("PUT", "inventory")] {
         let response = fixture.send(&bucket(method).query(subresource, "").body("x")).await;
         assert_eq!((response.status, response.code()), refused(501, "NotImplemented"), "{method} ?{subresource}");
     }
