@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from boto3.s3.transfer import TransferConfig
-from servers import BUCKET, ZONES, Gateway, Postgres, eventually
+from servers import BUCKET, ZONES, Gateway, Postgres, eventually, zone_tables
 from stores import Store, VolumeServer, master
 
 MIB = 1 << 20
@@ -105,9 +105,12 @@ class Coded(Store):
         gateway.wait_for("voting")
         return gateway
 
-    def start_with_three_servers(self) -> Gateway:
+    def start_servers(self) -> None:
         self.start_store()
         self.servers = [[VolumeServer(cluster, f"{cluster.name}-{number}") for number in (2, 3)] for cluster in self.clusters]
+
+    def start_with_three_servers(self) -> Gateway:
+        self.start_servers()
         return self.start_gateways(**FAST)[0]
 
 
@@ -292,11 +295,10 @@ class Clustered(Coded):
         self.assert_whole(gateway)
 
     def test_a_migration_keeps_the_layout_and_spreads_the_shards(self) -> None:
-        self.start_with_three_servers().s3.delete_bucket(Bucket=BUCKET)
-        self.gateways[0].stop()
-        database = Postgres(self, "target").create("cairn")
-        target = (self.directory / f"{self.gateways[0].name}.toml").read_text().replace(self.database, database)
-        (self.directory / "target.toml").write_text(target.replace(self.gateways[0].name, "target"))
+        self.start_servers()
+        catalog = f'[postgresql]\nconnection = "{self.database}"\nreplication = "waived"\n'
+        target = f'data = "target"\nmaster_key_file = "{self.master_key}"\n{catalog}{zone_tables(self.clusters)}'
+        (self.directory / "target.toml").write_text(target)
         source = self.start_embedded()
         source.s3.create_bucket(Bucket=BUCKET)
         self.fill_with(source, 24 * MIB)
