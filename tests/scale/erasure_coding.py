@@ -6,6 +6,7 @@ import random
 import re
 import shutil
 import unittest
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -28,13 +29,14 @@ def data(key: str, size: int) -> bytes:
 
 
 def corrupt_a_shard(zone: Path, content: bytes) -> None:
-    """Corrupts a data shard of an unencrypted object. The zone may also still have the bytes of the deleted copy."""
+    """Corrupts a data shard of an unencrypted object. The zone may still have the deleted copy, or its edges."""
     places: dict[bytes, list[tuple[Path, int]]] = {content[at : at + 32]: [] for at in range(1000, len(content), 200_000)}
     for segment in (zone / "segments").iterdir():
         stored = segment.read_bytes()
         for needle, found in places.items():
             found += [(segment, match.start()) for match in re.finditer(re.escape(needle), stored)]
-    for segment, at in max(places.values(), key=len):
+    matches, _ = max(pairwise(places.values()), key=lambda neighbours: min(map(len, neighbours)))
+    for segment, at in matches:
         with segment.open("r+b") as file:
             file.seek(at)
             file.write(b"corrupt")
@@ -354,8 +356,8 @@ class Clustered(Coded):
             lambda: gateway.run("catalog restored").returncode == 0,
         )
         self.assertEqual(gateway.admin("audit --settle-seconds 1")["chunksWithoutCopy"], 9)
-        generation = gateway.run("catalog status").stdout.split("catalog reviewed ")[1].split("`")[0].split()[0]
-        self.assertEqual(gateway.run(f"catalog reviewed {generation}").returncode, 0)
+        review = gateway.run("catalog status").stdout.splitlines()[-1].strip().removeprefix("cairn admin ")
+        self.assertIn("needs no review", gateway.run(review).stdout)
 
         def recovered() -> Any:
             return next(
