@@ -25,10 +25,11 @@ async fn the_schema_has_the_properties_that_the_rules_need() {
     let cache = "SELECT seqcache, seqcycle FROM pg_sequence WHERE seqrelid = 'schema_of_rules.numbers'::regclass";
     let row = observer.query_one(cache, &[]).await.expect("the sequence");
     assert_eq!((row.get::<_, i64>(0), row.get::<_, bool>(1)), (1, false));
-    let functions =
-        "SELECT proname::text FROM pg_proc WHERE pronamespace = 'schema_of_rules'::regnamespace AND provolatile <> 'v'";
+    let functions = "SELECT proname::text FROM pg_proc WHERE pronamespace = 'schema_of_rules'::regnamespace AND provolatile <> 'v' \
+         ORDER BY 1";
     let stable: Vec<String> = observer.query(functions, &[]).await.expect("functions").iter().map(|row| row.get(0)).collect();
-    assert_eq!(stable, ["list_folders"], "these functions keep one snapshot across lock waits");
+    // `varint` reads no table.
+    assert_eq!(stable, ["list_folders", "varint"], "these functions keep one snapshot across lock waits");
     let columns = "SELECT table_name::text FROM information_schema.columns WHERE table_schema = 'schema_of_rules' AND column_name = 'key' \
                    AND data_type <> 'bytea'";
     assert!(observer.query(columns, &[]).await.expect("columns").is_empty());
