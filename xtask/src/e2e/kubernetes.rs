@@ -1,5 +1,6 @@
 //! The operator and the chart against a real Kubernetes API server and a real gateway, as a user of `kubectl` sees them.
 
+mod changes;
 mod chart;
 pub(super) mod cluster;
 mod configuration;

@@ -39,6 +39,7 @@ pub fn scenarios(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Re
     suite.check("a block keeps a bucket private, and the condition's command lifts it", |suite| block(fixture, suite))?;
     suite.check("a user with a prefix reaches only that prefix", |suite| prefix(fixture, suite))?;
     suite.check("lifecycle and encryption are applied and removed", |suite| archive(fixture, suite))?;
+    suite.check("notifications and replication are applied and removed", |suite| super::changes::scenario(fixture, suite))?;
     suite.check("retained, restored and adopted buckets are private and expire nothing", |suite| released(fixture, suite))?;
     suite.check("a recreated namespace does not inherit the public URL", |suite| recreated(fixture, suite))?;
     // These scenarios start their own operators, and the main one watches all namespaces.
@@ -95,7 +96,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Builds an `aws` command with the default user's key.
-    fn aws(self, suite: &Suite<'_, '_>, text: &str) -> anyhow::Result<std::process::Command> {
+    pub fn aws(self, suite: &Suite<'_, '_>, text: &str) -> anyhow::Result<std::process::Command> {
         let key = self.fixture.key(suite, self.name, &format!("{}-credentials", self.name))?;
         Ok(self.fixture.aws(suite, &key, text))
     }
@@ -111,7 +112,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Whether the gateway has a configuration of this kind.
-    fn has(self, suite: &mut Suite<'_, '_>, kind: &str) -> anyhow::Result<bool> {
+    pub fn has(self, suite: &mut Suite<'_, '_>, kind: &str) -> anyhow::Result<bool> {
         let found: Value = serde_json::from_str(&self.admin(suite, &format!("bucket config get {} {kind}", self.name))?)?;
         Ok(found["document"].is_string())
     }
