@@ -3,7 +3,8 @@
 
 start_store() {
     : > serve.log
-    cairn serve --data "$1" --listen 127.0.0.1:0 --console-listen off > serve.log 2>&1 &
+    # The gateway outlives the process group of this call.
+    setsid cairn serve --data "$1" --listen 127.0.0.1:0 --console-listen off > serve.log 2>&1 &
     echo $! > gateway.pid
     cairn admin --data "$1" zone wait --timeout 2m
     cairn admin --data "$1" audit
