@@ -302,7 +302,7 @@ impl Destination {
         });
         let (until, mode) = (text(&replica, LOCK_UNTIL).and_then(date::parse_iso8601).unwrap_or(0), text(&replica, LOCK_MODE));
         let is_compliance = mode == Some(RetentionMode::Compliance.name());
-        // Whoever shortens a retention here must not weaken the replica's.
+        // A shorter retention on the source must not shorten the retention of the replica.
         let retention = retention_of(head, now)
             .filter(|own| own.until.0 / 1000 > until / 1000 || (own.mode == RetentionMode::Compliance && !is_compliance))
             .map(|own| {
