@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_types::records::{BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, QueueRecord, UsageRecord, VersionRow};
+use cairn_types::records::{MeterRecord, SizeSample};
 use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use tokio::time::Instant;
@@ -236,6 +237,18 @@ impl<Machine: Backend> ChangeCatalog for BackendCatalog<Machine> {
     }
 }
 
+impl<Machine: Backend> MeterCatalog for BackendCatalog<Machine> {
+    commands! {
+        add_traffic = AddTraffic(request: AddTraffic) -> ();
+        add_sizes = AddSizes(samples: Vec<(MeteredBucket, SizeSample)>) -> ();
+        prune_meters = PruneMeters(request: ()) -> bool;
+        exchange_demand = ExchangeDemand(request: ExchangeDemand) -> Vec<Bytes>;
+    }
+    queries! {
+        meters = Meters(request: ListMeters) -> Page<(MeterKey, MeterRecord)>;
+    }
+}
+
 impl<Machine: Backend> ChunkCatalog for BackendCatalog<Machine> {
     commands! {
         add_locators = AddLocators(request: AddLocatorsBatch) -> Vec<AddOutcome>;
@@ -323,6 +336,7 @@ impl<Machine: Backend> DirectoryCatalog for BackendCatalog<Machine> {
         bucket_by_name = BucketByName(tenant: TenantId, name: BucketName) -> Option<FoundBucket>;
         list_buckets = ListBuckets(request: ListBuckets) -> Page<FoundBucket>;
         usage = Usage(bucket: BucketId) -> UsageRecord;
+        sizes = Sizes(buckets: Vec<BucketId>) -> Vec<u64>;
     }
 }
 

@@ -42,7 +42,7 @@ pub use memory::{InMemoryCatalog, MemoryMachine};
 pub mod prelude {
     pub use crate::{
         Catalog, ChangeCatalog, ChunkCatalog, DirectoryCatalog, ImportCatalog, LifecycleCatalog, MaintenanceCatalog,
-        ObjectCatalog, SessionCatalog, UploadCatalog,
+        MeterCatalog, ObjectCatalog, SessionCatalog, UploadCatalog,
     };
 }
 
@@ -72,6 +72,7 @@ pub trait Catalog:
     + LifecycleCatalog
     + ImportCatalog
     + ChangeCatalog
+    + MeterCatalog
     + MaintenanceCatalog
     + Send
     + Sync

@@ -8,6 +8,7 @@
 //!   [`secrets`], [`key_shares`]).
 //! - [`encryption`]: server-side encryption of objects, and the keys for it.
 //! - [`storage_classes`]: the layout of each storage class, and the scan that applies it.
+//! - [`metering`]: the usage history, rate limits and the quotas of tenants.
 //! - [`sharding`]: several catalog databases behind one [`api::ObjectStore`].
 //! - [`migration`]: copies a store to another deployment.
 //! - [`backup`]: copies an embedded store to a directory, and restores it.
@@ -23,6 +24,7 @@ pub mod encryption;
 mod error;
 mod identity;
 pub mod jobs;
+pub mod metering;
 pub mod migration;
 mod objects;
 pub mod sharding;

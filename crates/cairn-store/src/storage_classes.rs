@@ -2,6 +2,7 @@
 //!
 //! A layout is a store setting. The job in [`scan`] compares every version's blobs with it, and the replica layer converts them.
 
+mod buckets;
 mod scan;
 mod tally;
 
@@ -37,6 +38,8 @@ pub struct ClassesConfig {
     pub page: u32,
     /// The shortest pause between two scans.
     pub pause_min: Duration,
+    /// The same in a store without any layout, whose scans only count the classes of each bucket for the usage history.
+    pub count_pause_min: Duration,
     /// How often the settings are read.
     pub check_interval: Duration,
 }
@@ -44,7 +47,14 @@ pub struct ClassesConfig {
 impl Default for ClassesConfig {
     fn default() -> Self {
         let (pause_min, check_interval) = (Duration::from_secs(20), Duration::from_secs(5));
-        Self { defaults: Layouts::default(), blob_bytes_min: 1 << 20, page: 500, pause_min, check_interval }
+        Self {
+            defaults: Layouts::default(),
+            blob_bytes_min: 1 << 20,
+            page: 500,
+            pause_min,
+            count_pause_min: Duration::from_mins(10),
+            check_interval,
+        }
     }
 }
 

@@ -85,6 +85,9 @@ pub trait DirectoryCatalog {
     fn list_buckets(&self, request: ListBuckets) -> CatalogFuture<'_, Page<FoundBucket>>;
     /// Returns the number and size of a bucket's objects, versions and uploads.
     fn usage(&self, bucket: BucketId) -> CatalogFuture<'_, UsageRecord>;
+
+    /// Returns [`UsageRecord::total_bytes`] for each bucket; 0 for one that does not exist.
+    fn sizes(&self, buckets: Vec<BucketId>) -> CatalogFuture<'_, Vec<u64>>;
 }
 
 /// See [`crate::DirectoryCatalog::create_tenant`].

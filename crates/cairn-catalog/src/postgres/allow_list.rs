@@ -10,7 +10,7 @@
 use cairn_types::records::{
     AclRecord, BlobContent, BucketRecord, BucketTagsRecord, CorsRecord, EncryptionRecord, ImportRecord, Layout, LifecycleRecord,
     LockConfiguration, ObjectEncryptionRecord, OfBucket, OfVersion, OwnershipRecord, PolicyRecord, PublicPrefixesRecord, Quota,
-    Registered, ReplicaRecord, UploadHeadersRecord, UsageRecord, WebsiteRecord,
+    RateLimitRecord, Registered, ReplicaRecord, UploadHeadersRecord, UsageRecord, WebsiteRecord,
 };
 
 use super::columns::VersionColumns;
@@ -29,6 +29,7 @@ pub(super) const BUCKET_KINDS: &[u8] = &[
     <LifecycleRecord as Registered<OfBucket>>::KIND.number,
     <EncryptionRecord as Registered<OfBucket>>::KIND.number,
     <ImportRecord as Registered<OfBucket>>::KIND.number,
+    <RateLimitRecord as Registered<OfBucket>>::KIND.number,
     subscribers::NOTIFICATIONS,
     subscribers::REPLICATION,
 ];
@@ -110,4 +111,4 @@ const _: fn(VersionColumns, UsageRecord) = |version, usage| {
     } = usage;
 };
 
-const _: () = assert!(tables::ALL.len() == 42, "make the fast path decline the commands that use the new table, then count it");
+const _: () = assert!(tables::ALL.len() == 44, "make the fast path decline the commands that use the new table, then count it");

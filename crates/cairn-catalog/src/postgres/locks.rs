@@ -51,6 +51,10 @@ enum Scope {
     Import = 21,
     /// The records of a bucket's queues.
     Queues = 22,
+    /// The usage history.
+    Meters = 23,
+    /// The demand under rate limits. A gateway writes only its own row, so all share this lock.
+    Demands = 24,
 }
 
 /// A set of locks, in acquisition order.
@@ -235,6 +239,8 @@ impl Locks {
                 self.exclusive(Scope::Import, &bucket.0.to_be_bytes());
             }
             Command::UpdateQueue(request) => self.exclusive(Scope::Queues, &request.bucket.0.to_be_bytes()),
+            Command::AddTraffic(_) | Command::AddSizes(_) | Command::PruneMeters(()) => self.exclusive(Scope::Meters, &[]),
+            Command::ExchangeDemand(_) => self.shared(Scope::Demands, &[]),
             Command::AddLocators(AddLocatorsBatch { session, .. }) | Command::MoveLocators(MoveLocatorsBatch { session, .. }) => {
                 self.session(*session);
                 self.shared(Scope::Zones, &[]);

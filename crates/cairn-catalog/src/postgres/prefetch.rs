@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use cairn_types::records::ManifestId;
+use cairn_types::records::{Hour, ManifestId, Resolution};
 use cairn_types::{BlobId, BucketId, ObjectKey, SessionId, VersionId, ZoneIndex};
 
 use super::row_cache::{MissingRange, RANGE_ROWS_FIRST, Span};
@@ -13,10 +13,10 @@ use crate::state::migration::ROWS_MAX;
 use crate::state::queries::index_spans;
 use crate::state::reader::Table;
 use crate::state::uploads::read_upload_id;
-use crate::state::{Command, Query, changes, derived_sequence, imports, lifecycle, notes, subscribers, tables};
+use crate::state::{Command, Query, changes, derived_sequence, imports, lifecycle, metering, notes, subscribers, tables};
 use crate::{
-    ApplyLifecycle, ImportKey, ImportedContent, ImportedRow, LifecycleTarget, Limits, MIGRATION_NOTE, NewContent, SourceVersion,
-    UploadName,
+    ApplyLifecycle, ImportKey, ImportedContent, ImportedRow, LifecycleTarget, Limits, MIGRATION_NOTE, MeteredBucket, NewContent,
+    SourceVersion, UploadName,
 };
 
 /// Rows to fetch.
@@ -49,6 +49,14 @@ impl Prefetch {
         self.point(tables::BUCKETS, tables::bucket_key(bucket));
         self.point(tables::USAGE, tables::bucket_key(bucket));
         self.point(tables::SUBSCRIBERS, tables::bucket_key(bucket));
+    }
+
+    fn meters(&mut self, bucket: &MeteredBucket, hour: Hour) {
+        self.meta(tables::META_FORMAT);
+        self.point(tables::TENANTS, tables::tenant_key(bucket.tenant));
+        for resolution in [Resolution::Hours, Resolution::Days] {
+            self.point(tables::METERS, metering::meter_key(resolution, hour.day(), (bucket.tenant, bucket.id)));
+        }
     }
 
     fn note(&mut self, name: &str) {
@@ -257,6 +265,15 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
                 }
             }
         }
+        Command::AddTraffic(request) => {
+            all.point(tables::METERS, metering::writer_key(request));
+            request.buckets.iter().for_each(|(bucket, _)| all.meters(bucket, request.hour));
+        }
+        Command::AddSizes(samples) => samples.iter().for_each(|(bucket, sample)| all.meters(bucket, Hour::of(sample.time))),
+        Command::ExchangeDemand(_) => {
+            all.meta(tables::META_FORMAT);
+            all.with_prefix(tables::DEMANDS, &[], 2048);
+        }
         Command::SaveNote(request) => all.note(&request.name),
         Command::SaveNoteEntries(request) => {
             all.meta(tables::META_FORMAT);
@@ -420,6 +437,13 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
         Query::Usage(bucket) => {
             all.point(tables::BUCKETS, tables::bucket_key(*bucket));
             all.point(tables::USAGE, tables::bucket_key(*bucket));
+        }
+        Query::Sizes(buckets) => buckets.iter().for_each(|bucket| all.point(tables::USAGE, tables::bucket_key(*bucket))),
+        Query::Meters(request) => {
+            let (prefix, after) = metering::range_of(request);
+            let from = after.filter(|after| *after >= prefix).map_or(prefix.to_vec(), |after| [&after[..], &[0]].concat());
+            let span = Span { table: tables::METERS, from: from.clone(), to: tables::prefix_end(&prefix) };
+            all.ranges.push(MissingRange { span, from, limit: i64::from(request.limit.min(limits.page_length_max)) + 1 });
         }
         Query::Rows(request) => {
             let from = request.after.as_ref().map_or_else(Vec::new, |after| [after.as_ref(), &[0]].concat());

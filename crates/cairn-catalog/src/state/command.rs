@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use cairn_types::records::{BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, QueueRecord, UsageRecord, VersionRow};
+use cairn_types::records::{MeterRecord, SizeSample};
 use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId};
 
 use super::quota::QuotaCheck;
@@ -9,7 +10,7 @@ use super::reader::StateReader;
 use super::tables::{META_EPOCH, META_TIME};
 use super::transaction::{Transaction, meta};
 use super::{blobs, directory, listing, migration, notes, queries, sessions, store_settings, upgrade, uploads, versions, zones};
-use super::{changes, conversion, imports, lifecycle};
+use super::{changes, conversion, imports, lifecycle, metering};
 use crate::{
     AccessKeyName, AddLocatorsBatch, AddOutcome, AdoptTenant, AdvanceRebuild, AssignedNumbers, BlobPage, CatalogError,
     CatalogResult, ChangeVersion, Changed, ChunkLocation, ClearLocatorsBatch, CloseSilentSessions, CompleteUpload,
@@ -22,6 +23,7 @@ use crate::{
     RowPage, SaveNote, SessionView, SetVersioning, SourceVersion, TakeLease, UpdateAccessKey, UploadName, UploadPage,
     UploadState, VersionPage, Written, ZoneView,
 };
+use crate::{AddTraffic, ExchangeDemand, ListMeters, MeterKey, MeteredBucket};
 use crate::{ApplyLifecycle, LifecycleApplied, LifecycleBuckets, LifecycleScan, ScanLifecycle};
 use crate::{ChangeStoreSetting, ListStoreSettings, StoreSettingName};
 use crate::{ConvertBlob, ListNoteEntries, NoteEntries, SaveNoteEntries};
@@ -81,6 +83,10 @@ operations! {
     SaveImport(SaveImport) -> ();
     ForgetImport(BucketId) -> bool;
     UpdateQueue(UpdateQueue) -> ();
+    AddTraffic(AddTraffic) -> ();
+    AddSizes(Vec<(MeteredBucket, SizeSample)>) -> ();
+    PruneMeters(()) -> bool;
+    ExchangeDemand(ExchangeDemand) -> Vec<Bytes>;
     AddLocators(AddLocatorsBatch) -> Vec<AddOutcome>;
     ClearLocators(ClearLocatorsBatch) -> Vec<bool>;
     MoveLocators(MoveLocatorsBatch) -> Vec<bool>;
@@ -165,6 +171,8 @@ operations! {
     BucketByName((TenantId, BucketName)) -> Option<FoundBucket>;
     ListBuckets(ListBuckets) -> Page<FoundBucket>;
     Usage(BucketId) -> UsageRecord;
+    Sizes(Vec<BucketId>) -> Vec<u64>;
+    Meters(ListMeters) -> Page<(MeterKey, MeterRecord)>;
     Time(()) -> CatalogTime;
     Rows(ListRows) -> RowPage;
     AssignedNumbers(()) -> AssignedNumbers;
@@ -208,6 +216,10 @@ fn change(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome
             changes::update(transaction, request)?;
             Outcome::UpdateQueue(())
         }
+        Command::AddTraffic(request) => metering::add_traffic(transaction, &request).map(Outcome::AddTraffic)?,
+        Command::AddSizes(samples) => metering::add_sizes(transaction, &samples).map(Outcome::AddSizes)?,
+        Command::PruneMeters(()) => Outcome::PruneMeters(metering::prune(transaction)?),
+        Command::ExchangeDemand(request) => Outcome::ExchangeDemand(metering::exchange_demand(transaction, &request)?),
         Command::AddLocators(batch) => Outcome::AddLocators(blobs::add_locators(transaction, batch)?),
         Command::ClearLocators(batch) => Outcome::ClearLocators(blobs::clear_locators(transaction, batch)?),
         Command::MoveLocators(batch) => Outcome::MoveLocators(blobs::move_locators(transaction, batch)?),
@@ -333,6 +345,8 @@ pub fn run_query(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, qu
         Query::BucketByName((tenant, name)) => QueryResult::BucketByName(directory::bucket_by_name(reader, tenant, &name)?),
         Query::ListBuckets(request) => QueryResult::ListBuckets(directory::list_buckets(reader, &request)?),
         Query::Usage(bucket) => QueryResult::Usage(directory::usage(reader, bucket)?),
+        Query::Sizes(buckets) => QueryResult::Sizes(directory::sizes(reader, &buckets)?),
+        Query::Meters(request) => QueryResult::Meters(metering::list(reader, page, &request)?),
         Query::Format(()) => QueryResult::Format(upgrade::format(reader)?),
         Query::Time(()) => QueryResult::Time(time()?),
         Query::Rows(request) => QueryResult::Rows(migration::rows(reader, &request)?),

@@ -362,6 +362,10 @@ pub(super) fn usage(reader: &(impl StateReader + ?Sized), id: BucketId) -> Catal
     Ok(record(reader, USAGE, &bucket_key(id))?.unwrap_or_default())
 }
 
+pub(super) fn sizes(reader: &(impl StateReader + ?Sized), ids: &[BucketId]) -> CatalogResult<Vec<u64>> {
+    ids.iter().map(|id| Ok(record::<UsageRecord>(reader, USAGE, &bucket_key(*id))?.unwrap_or_default().total_bytes())).collect()
+}
+
 /// The messages of AWS, verbatim.
 const LOCK_NEEDS_VERSIONS: &str = "Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration";
 const LOCK_KEEPS_VERSIONS: &str =

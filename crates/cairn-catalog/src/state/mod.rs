@@ -20,6 +20,7 @@ pub(crate) mod imports;
 mod keys;
 pub(crate) mod lifecycle;
 pub(crate) mod listing;
+pub(crate) mod metering;
 pub(crate) mod migration;
 pub(crate) mod notes;
 pub(crate) mod queries;

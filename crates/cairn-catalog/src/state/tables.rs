@@ -146,6 +146,11 @@ tables! {
     /// `(queue, sequence)` → [`cairn_types::records::ChangeRecord`], until it is delivered.
     CHANGES = 42, Plain("changes"), Copied;
 
+    /// `(resolution, day, tenant, bucket)` → [`cairn_types::records::MeterRecord`], and `(2, day, writer)` → its last batch.
+    METERS = 43, Plain("meters"), Copied;
+    /// `writer` → a time, and the recent demand of that gateway under each rate limit.
+    DEMANDS = 44, Plain("demands"), Local;
+
     /// `session` → [`cairn_types::records::SessionRecord`], while the session is open.
     SESSIONS = 14, Sessions, Local;
     /// `zone` → [`cairn_types::records::ZoneRecord`].

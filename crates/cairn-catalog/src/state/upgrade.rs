@@ -49,6 +49,7 @@ pub(crate) fn newest_kind(command: &Command) -> Option<Kind> {
         }
         Command::ChangeStoreSetting(request) => request.change.value.as_ref().map(|_| request.change.kind),
         Command::SaveNoteEntries(_) => Some(super::notes::ENTRIES),
+        Command::AddTraffic(_) | Command::AddSizes(_) | Command::ExchangeDemand(_) => Some(super::metering::KIND),
         Command::ConvertBlob(_) => Some(<StorageClassRecord as Registered<OfStore>>::KIND),
         _ => None,
     };

@@ -1,4 +1,5 @@
-//! The job that reads every version of a database with its blobs, and queues the blobs that need conversion.
+//! The job that reads every version of a database with its blobs, and queues the blobs that need conversion. In a store
+//! without any layout, it reads no blobs and only counts the classes of each bucket.
 //!
 //! The scan is not a snapshot. A version that moves during it can be counted twice or not at all, and its blob can get the wrong
 //! layout until the next scan. Either layout is safe for any blob.
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::state::tables::{CURRENT, NONCURRENT};
+use cairn_catalog::state::tables::{CURRENT, NONCURRENT, read_number};
 use cairn_catalog::{CatalogError, CatalogFuture, CatalogResult, ListRows, ManifestParts, ManifestPosition, SaveNote};
 use cairn_replica::catalog_port::{PortResult, with_timeout};
 use cairn_replica::runner::{Context, Counter, Job, JobError, Registration, Round};
@@ -20,6 +21,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::buckets::BucketTally;
 use super::tally::{Reference, Tally};
 use super::{CLASSES, ClassReport, ClassUsage, DISKS_NEEDED, Layouts};
 use crate::core::Core;
@@ -45,6 +47,9 @@ const TASKS_MAX: usize = 2_000;
 pub(super) struct Progress {
     running: Option<Position>,
     pub finished: Option<ClassReport>,
+    /// When the last scan that only counted began and ended, in catalog time.
+    #[serde(default)]
+    counted: Option<(u64, u64)>,
 }
 
 /// A running scan. It reads the current versions first.
@@ -55,6 +60,16 @@ struct Position {
     is_noncurrent: bool,
     after: Option<Vec<u8>>,
     usage: [ClassUsage; CLASSES],
+    #[serde(default)]
+    only_counts: bool,
+    #[serde(default)]
+    buckets: BucketTally,
+}
+
+impl Position {
+    fn continues(&self, layouts: Layouts, only_counts: bool) -> bool {
+        (self.layouts, self.only_counts) == (layouts, only_counts)
+    }
 }
 
 /// The note's revision, and its progress.
@@ -101,13 +116,14 @@ impl Scan {
         let (core, running) = (Arc::clone(&self.core), self.running.take());
         let ((layouts, has_setting), (revision, mut progress)) = futures::try_join!(core.layouts(), load(&core))?;
         *core.classes.seen.lock() = (layouts, progress.finished.clone());
-        let is_in_use = has_setting || layouts != Layouts::default() || revision > 0;
-        if !is_in_use || !self.context.has_lease().await? {
+        let only_counts = !has_setting && layouts == Layouts::default() && progress.finished.is_none();
+        if !self.context.has_lease().await? {
             return Ok(false);
         }
-        let mut running = match running.filter(|running| (running.revision, running.position.layouts) == (revision, layouts)) {
+        let continues = |running: &Running| running.revision == revision && running.position.continues(layouts, only_counts);
+        let mut running = match running.filter(continues) {
             Some(running) => running,
-            None => match self.begin(layouts, &progress).await? {
+            None => match self.begin(layouts, only_counts, &progress).await? {
                 Some(position) => {
                     let tally = Mutex::new(Tally::new(layouts, &position.usage));
                     Running { revision, saved: Instant::now(), position, tally }
@@ -120,7 +136,9 @@ impl Scan {
             let (usage, began) = (running.tally.lock().usage, running.position.began);
             progress.running = (!is_finished).then(|| Position { usage, ..running.position.clone() });
             if is_finished {
-                progress.finished = Some(ClassReport { layouts, began, ended: self.query(core.catalog.time()).await?.0, usage });
+                let ended = self.query(core.catalog.time()).await?.0;
+                progress.counted = only_counts.then_some((began, ended));
+                progress.finished = (!only_counts).then_some(ClassReport { layouts, began, ended, usage });
             }
             let text = serde_json::to_vec(&progress)?.into();
             if !self.query(core.catalog.save_note(SaveNote { name: NOTE.to_owned(), revision, text })).await? {
@@ -134,20 +152,31 @@ impl Scan {
     }
 
     /// Where to scan from. `None` if no scan is due.
-    async fn begin(&self, layouts: Layouts, progress: &Progress) -> Result<Option<Position>, JobError> {
-        if let Some(position) = progress.running.clone().filter(|position| position.layouts == layouts) {
-            return Ok(Some(position));
+    async fn begin(&self, layouts: Layouts, only_counts: bool, progress: &Progress) -> Result<Option<Position>, JobError> {
+        if let Some(position) = progress.running.as_ref().filter(|position| position.continues(layouts, only_counts)) {
+            return Ok(Some(position.clone()));
         }
-        let now = self.query(self.core.catalog.time()).await?;
-        let is_recent = |last: &ClassReport| {
-            let pause = CatalogTime(last.ended).since(CatalogTime(last.began)) * PAUSE_FACTOR;
-            last.layouts == layouts
-                && now.since(CatalogTime(last.ended)) < pause.min(PAUSE_MAX).max(self.core.config.classes.pause_min)
+        let (now, config) = (self.query(self.core.catalog.time()).await?, &self.core.config.classes);
+        let (last, pause_min) = if only_counts {
+            (progress.counted, config.count_pause_min)
+        } else {
+            (
+                progress.finished.as_ref().filter(|last| last.layouts == layouts).map(|last| (last.began, last.ended)),
+                config.pause_min,
+            )
         };
-        if progress.running.is_none() && progress.finished.as_ref().is_some_and(is_recent) {
+        let is_recent = |(began, ended)| {
+            let pause = CatalogTime(ended).since(CatalogTime(began)) * PAUSE_FACTOR;
+            now.since(CatalogTime(ended)) < pause.min(PAUSE_MAX).max(pause_min)
+        };
+        if progress.running.is_none() && last.is_some_and(is_recent) {
             return Ok(None);
         }
-        if self.query(self.core.catalog.format_status()).await?.format < StoreFormat::V3 {
+        let is_finalized = self.query(self.core.catalog.format_status()).await?.format >= StoreFormat::V3;
+        if only_counts {
+            return Ok(is_finalized.then(|| Position { layouts, began: now.0, only_counts, ..Position::default() }));
+        }
+        if !is_finalized {
             return Err("erasure coding needs store format 3. Run `cairn admin upgrade finalize`".into());
         }
         // Cancels the tasks of other layouts at once.
@@ -162,11 +191,14 @@ impl Scan {
         let request = ListRows { table, after: position.after.clone().map(Bytes::from), limit: config.page };
         let page = self.query(self.core.catalog.rows(request)).await?;
         let (mut extents, mut manifests) = (Vec::new(), Vec::new());
-        for (_, row) in &page.rows {
+        let bucket_of = |key: &[u8]| read_number(key.get(..8).unwrap_or_default());
+        for (key, row) in &page.rows {
             let VersionRow::Version(version) = VersionRow::decode(row)? else { continue };
             let (class, length) = (version.summary.storage_class, version.summary.length);
             tally.lock().add_version(class, length);
+            position.buckets.add(bucket_of(key)?, class, length);
             match version.details.body {
+                _ if position.only_counts => {}
                 Body::Empty => {}
                 Body::Inline(id) => extents.push((class, Extent::Inline { id, length })),
                 Body::Extents(own) => extents.extend(own.into_iter().map(|extent| (class, extent))),
@@ -190,6 +222,7 @@ impl Scan {
         }
         self.context.advance(VERSIONS_EXAMINED, page.rows.len() as u64);
         position.after = page.rows.last().filter(|_| page.is_truncated).map(|(key, _)| key.to_vec());
+        position.buckets.save(&self.core, position.is_noncurrent, position.after.as_deref().map(bucket_of).transpose()?).await?;
         Ok(!page.is_truncated && std::mem::replace(&mut position.is_noncurrent, true))
     }
 

@@ -15,7 +15,7 @@ use super::{BucketTagsRecord, CorsRecord, UploadHeadersRecord};
 use super::{DomainRecord, PublicBlockRecord, WebsiteRecord};
 use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord, StoreEncryptionRecord};
 use super::{ImportRecord, LifecycleRecord, PausedJobRecord, RemoteRecord, StorageClassRecord};
-use super::{NotificationRecord, ReplicaRecord, ReplicationRecord};
+use super::{NotificationRecord, RateLimitRecord, ReplicaRecord, ReplicationRecord, TenantLimitsRecord};
 use crate::StoreFormat;
 use crate::codec::{DecodeError, Field, Problem, Record};
 
@@ -49,6 +49,7 @@ register! { OfBucket;
     10 => ImportRecord, "an import", V3;
     11 => NotificationRecord, "a notification configuration", V3;
     12 => ReplicationRecord, "a replication configuration", V3;
+    13 => RateLimitRecord, "a rate limit", V3;
 }
 
 register! { OfVersion;
@@ -64,6 +65,7 @@ register! { OfStore;
     3 => PausedJobRecord, "pausing a job", V3;
     4 => RemoteRecord, "a remote", V3;
     5 => StorageClassRecord, "erasure coding", V3;
+    6 => TenantLimitsRecord, "limiting a tenant's rate or size", V3;
     20 => KeyRecord, "server-side encryption", V2;
     21 => StoreEncryptionRecord, "server-side encryption", V2;
     22 => MasterKeyRecord, "managing the master key", V2;

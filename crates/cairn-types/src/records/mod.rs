@@ -13,6 +13,7 @@ mod kinds;
 mod layout;
 mod lifecycle;
 mod lock;
+mod metering;
 mod public_names;
 mod remote;
 mod replication;
@@ -56,6 +57,7 @@ pub use lock::{
     DefaultRetention, LegalHold, LockConfiguration, LockRefusal, ObjectLock, Retention, RetentionMode, RetentionPeriod,
     VersionChange,
 };
+pub use metering::{ByClass, Hour, Meter, MeterRecord, RateLimitRecord, Resolution, SizeSample, TenantLimitsRecord, Traffic};
 pub use public_names::{DomainRecord, PublicBlockRecord};
 pub use remote::{RemoteGrant, RemoteRecord, RemoteService, SealedSecret};
 pub use replication::{Candidate, ReplicaRecord, ReplicationRecord, ReplicationRule, ReplicationStatus};

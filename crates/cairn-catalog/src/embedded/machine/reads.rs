@@ -51,6 +51,7 @@ pub(super) fn is_point_read(query: &Query) -> bool {
         | Query::Time(()) => true,
         Query::ImportedKeys((_, keys)) => keys.len() <= POINTS_MAX,
         Query::Blobs(ids) => ids.len() <= POINTS_MAX,
+        Query::Sizes(buckets) => buckets.len() <= POINTS_MAX,
         Query::AreReferenced(chunks) => chunks.len() <= POINTS_MAX,
         Query::ManifestParts(request) => request.limit as usize <= POINTS_MAX,
         Query::ListObjects(_)
@@ -66,6 +67,7 @@ pub(super) fn is_point_read(query: &Query) -> bool {
         | Query::Queues(_)
         | Query::WaitingQueues(_)
         | Query::Changes(_)
+        | Query::Meters(_)
         | Query::BlobPage(_)
         | Query::IncompleteBlobs(_)
         | Query::BlobsPendingDeletion(_)

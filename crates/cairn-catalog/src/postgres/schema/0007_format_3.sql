@@ -181,3 +181,8 @@ BEGIN
         END IF;
     END LOOP;
 END $$;
+
+-- The usage history, and the demand under rate limits (ADR 45). Only the current day's rows change, so the size of the table must
+-- not delay its vacuum.
+CREATE TABLE meters (key bytea PRIMARY KEY, value bytea NOT NULL) WITH (autovacuum_vacuum_scale_factor = 0.01);
+CREATE TABLE demands (key bytea PRIMARY KEY, value bytea NOT NULL);

@@ -1,0 +1,158 @@
+//! The rows of the usage history (ADR 45).
+//!
+//! Each key of [`METERS`] starts with its section and its day, so one range holds everything that is too old.
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_types::codec::Record;
+use cairn_types::records::{ByClass, Hour, Kind, MeterRecord, Resolution, SizeSample};
+use cairn_types::{BucketId, CatalogTime, StoreFormat, TenantId, WallTime};
+
+use super::directory::{page, tenant};
+use super::reader::{StateReader, queue_with_prefix, record};
+use super::tables::{DEMANDS, Key, METERS, number_value, read_number};
+use super::transaction::Transaction;
+use crate::{AddTraffic, CatalogResult, ExchangeDemand, ListMeters, MeterKey, MeteredBucket, Page};
+
+/// What the history needs of the store's format (U1).
+pub(super) const KIND: Kind = Kind { number: 0, name: "usage metering", since: StoreFormat::V3 };
+/// The section with the last batch of each writer. The resolutions have the lower numbers.
+const WRITERS: u8 = 2;
+/// The most rows that one commit deletes.
+const PRUNED_MAX: usize = 2000;
+/// A gateway that has published no demand for this long has none.
+const DEMAND_AGE_MAX: Duration = Duration::from_secs(4);
+
+fn day_key(section: u8, day: u64) -> Key {
+    Key::of(&[section]).then(&(day as u32).to_be_bytes())
+}
+
+pub(crate) fn meter_key(resolution: Resolution, day: u64, (tenant, bucket): MeterKey) -> Bytes {
+    day_key(resolution as u8, day).then_number(tenant.0).then_number(bucket.0).bytes()
+}
+
+pub(crate) fn writer_key(request: &AddTraffic) -> Bytes {
+    day_key(WRITERS, request.hour.day()).then_number(request.writer).bytes()
+}
+
+/// Changes the hourly and the daily record of a bucket.
+fn update(
+    transaction: &mut Transaction<'_>,
+    bucket: &MeteredBucket,
+    hour: Hour,
+    change: impl FnOnce(&mut MeterRecord, &mut MeterRecord),
+) -> CatalogResult<()> {
+    let keys = [Resolution::Hours, Resolution::Days].map(|each| meter_key(each, hour.day(), (bucket.tenant, bucket.id)));
+    let mut records = [MeterRecord::default(), MeterRecord::default()];
+    for (key, found) in keys.iter().zip(&mut records) {
+        *found = record(transaction, METERS, key)?.unwrap_or_default();
+        bucket.name.as_str().clone_into(&mut found.bucket);
+        if found.tenant.is_empty() {
+            found.tenant = tenant(transaction, bucket.tenant)?.map(|tenant| tenant.record.name.to_string()).unwrap_or_default();
+        }
+    }
+    let [hours, day] = &mut records;
+    change(hours, day);
+    for (key, changed) in keys.into_iter().zip(&records) {
+        transaction.put_record(METERS, key, changed);
+    }
+    Ok(())
+}
+
+/// See [`crate::MeterCatalog::add_traffic`].
+pub(super) fn add_traffic(transaction: &mut Transaction<'_>, request: &AddTraffic) -> CatalogResult<()> {
+    let writer = writer_key(request);
+    if transaction.get(METERS, &writer)?.map(|last| read_number(&last)).transpose()? >= Some(request.batch) {
+        return Ok(());
+    }
+    transaction.put(METERS, writer, number_value(request.batch));
+    for (bucket, traffic) in &request.buckets {
+        update(transaction, bucket, request.hour, |hours, day| {
+            hours.period(request.hour.of_day()).traffic += *traffic;
+            day.period(0).traffic += *traffic;
+        })?;
+    }
+    Ok(())
+}
+
+/// See [`crate::MeterCatalog::add_sizes`].
+pub(super) fn add_sizes(transaction: &mut Transaction<'_>, samples: &[(MeteredBucket, SizeSample)]) -> CatalogResult<()> {
+    for (bucket, sample) in samples {
+        update(transaction, bucket, Hour::of(sample.time), |hours, day| add_size(hours, day, sample))?;
+    }
+    Ok(())
+}
+
+/// The previous sample of the hour was counted until the hour's end. This one replaces it for the time that remains.
+fn add_size(hours: &mut MeterRecord, day: &mut MeterRecord, sample: &SizeSample) {
+    let hour = Hour::of(sample.time);
+    let previous = match hours.sample {
+        Some(previous) if previous.time > sample.time => return,
+        Some(previous) if Hour::of(previous.time) == hour => previous.bytes,
+        _ => ByClass::default(),
+    };
+    hours.sample = Some(*sample);
+    let remaining = Hour::MILLISECONDS - (sample.time.0 - hour.start().0);
+    let until_the_end = |bytes: u64| (u128::from(bytes) * u128::from(remaining) / u128::from(Hour::MILLISECONDS)) as u64;
+    let totals = hours.period(hour.of_day()).byte_hours.0.iter_mut().zip(&mut day.period(0).byte_hours.0);
+    for ((of_hour, of_day), (old, new)) in totals.zip(previous.0.into_iter().zip(sample.bytes.0)) {
+        let before = *of_hour;
+        *of_hour = before.saturating_sub(until_the_end(old)).saturating_add(until_the_end(new));
+        *of_day = of_day.saturating_sub(before).saturating_add(*of_hour);
+    }
+}
+
+/// See [`crate::MeterCatalog::prune_meters`].
+pub(super) fn prune(transaction: &mut Transaction<'_>) -> CatalogResult<bool> {
+    let now = transaction.now();
+    let today = Hour::of(now.wall.min(WallTime(now.catalog.0))).day();
+    let sections = [(Resolution::Hours as u8, Resolution::Hours), (Resolution::Days as u8, Resolution::Days)];
+    let mut old = Vec::new();
+    for (section, resolution) in sections.into_iter().chain([(WRITERS, Resolution::Days)]) {
+        let end = day_key(section, today.saturating_sub(resolution.days_kept())).bytes();
+        let rows = queue_with_prefix(transaction, METERS, &[section]);
+        old.extend(rows.take_while(|row| row.as_ref().map_or(true, |(key, _)| *key < end)).take(PRUNED_MAX - old.len()));
+    }
+    let has_more = old.len() == PRUNED_MAX;
+    for row in old {
+        transaction.delete(METERS, row?.0);
+    }
+    Ok(has_more)
+}
+
+/// The key prefix of a listing, and the key after which it starts.
+pub(crate) fn range_of(request: &ListMeters) -> (Bytes, Option<Bytes>) {
+    let prefix = request.tenant.iter().fold(day_key(request.resolution as u8, request.day), |key, id| key.then_number(id.0));
+    (prefix.bytes(), request.after.map(|after| meter_key(request.resolution, request.day, after)))
+}
+
+/// See [`crate::MeterCatalog::meters`].
+pub(super) fn list(
+    reader: &dyn StateReader,
+    limit_max: u32,
+    request: &ListMeters,
+) -> CatalogResult<Page<(MeterKey, MeterRecord)>> {
+    let (prefix, after) = range_of(request);
+    page(reader, METERS, &prefix, after.as_deref(), request.limit.min(limit_max), |key, value| {
+        let (tenant, bucket) = key.get(5..).and_then(|ids| ids.split_at_checked(8)).unwrap_or_default();
+        Ok(Some(((TenantId(read_number(tenant)?), BucketId(read_number(bucket)?)), MeterRecord::decode(&value)?)))
+    })
+}
+
+/// See [`crate::MeterCatalog::exchange_demand`]. A row holds the time and then the demand.
+pub(super) fn exchange_demand(transaction: &mut Transaction<'_>, request: &ExchangeDemand) -> CatalogResult<Vec<Bytes>> {
+    let (own, now) = (number_value(request.writer), transaction.now().catalog);
+    let rows: Vec<_> = transaction.range(DEMANDS, Bound::Unbounded, Bound::Unbounded).collect::<CatalogResult<_>>()?;
+    let mut others = Vec::new();
+    for (key, value) in rows.into_iter().filter(|(key, _)| *key != own) {
+        if now.since(CatalogTime(read_number(value.get(..8).unwrap_or_default())?)) > DEMAND_AGE_MAX {
+            transaction.delete(DEMANDS, key);
+        } else {
+            others.push(value.slice(8..));
+        }
+    }
+    transaction.put(DEMANDS, own, [number_value(now.0), request.demand.clone()].concat().into());
+    Ok(others)
+}

@@ -1,0 +1,96 @@
+//! Counts what each bucket uses, and limits what each bucket and tenant may use (ADR 45).
+//!
+//! A request touches only this gateway's memory. Background jobs exchange the results with the first catalog database.
+//!
+//! - `traffic`: the counters of requests, and the job that saves them.
+//! - `sizes`: the job that samples the size of every bucket.
+//! - `history`: reads the saved usage.
+//! - `throttle`: the token buckets of the rate limits. `shares` divides each limit among the gateways.
+//! - `quota`: the quota for a tenant's size.
+
+mod history;
+mod quota;
+mod shares;
+mod sizes;
+mod throttle;
+mod traffic;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use cairn_disk::Clock;
+use cairn_types::records::TenantLimitsRecord;
+use cairn_types::{BucketId, StoreFormat, TenantId, WallTime};
+use parking_lot::Mutex;
+
+pub use self::history::{BucketHistory, HistoryQuery, Step, Used};
+pub use self::quota::Reservation;
+pub use self::sizes::BucketSize;
+pub use self::throttle::{Pacer, Throttle};
+pub use self::traffic::{BucketMeter, RequestKind, UNSAVED_SECONDS};
+use crate::api::{StoreResult, StoreSettings as _};
+use crate::store::Store;
+
+/// The meters and limiters of one gateway.
+pub struct Metering {
+    /// The store of the first catalog database, which has the history and the tenants' limits.
+    first: Arc<Store>,
+    additional: Vec<Arc<Store>>,
+    clock: Arc<dyn Clock>,
+    /// Identifies this process in the catalog.
+    writer: u64,
+    /// Whether the store is known to have format 3. A format never falls (U1).
+    is_finalized: AtomicBool,
+    meters: Mutex<BTreeMap<BucketId, Arc<BucketMeter>>>,
+    limiters: shares::Limiters,
+    tenant_sizes: Mutex<BTreeMap<TenantId, Arc<quota::TenantSize>>>,
+    /// The latest sample, while this gateway takes the samples.
+    sizes: Mutex<Arc<[BucketSize]>>,
+}
+
+impl Metering {
+    /// Starts the jobs on the first store. They end with that store, which the result must outlive to save the last counts.
+    #[must_use]
+    pub fn start(first: &Arc<Store>, additional: &[Arc<Store>], clock: Arc<dyn Clock>) -> Arc<Self> {
+        let mut writer = [0; 8];
+        first.core.random.fill(&mut writer);
+        let metering = Arc::new(Self {
+            first: Arc::clone(first),
+            additional: additional.to_vec(),
+            clock,
+            writer: u64::from_be_bytes(writer),
+            is_finalized: AtomicBool::new(false),
+            meters: Mutex::default(),
+            limiters: shares::Limiters::default(),
+            tenant_sizes: Mutex::default(),
+            sizes: Mutex::default(),
+        });
+        for job in [traffic::job, sizes::job, shares::job] {
+            first.jobs().start(job(Arc::downgrade(&metering)));
+        }
+        metering
+    }
+
+    /// A tenant's limits, within the staleness limit of rule R3.
+    pub async fn tenant_limits(&self, tenant: TenantId) -> StoreResult<TenantLimitsRecord> {
+        Ok(self.first.setting(&TenantLimitsRecord::name(tenant)).await?.unwrap_or_default())
+    }
+
+    /// Whether the store's format has a usage history (U1).
+    pub async fn is_supported(&self) -> StoreResult<bool> {
+        if !self.is_finalized.load(Ordering::Relaxed) && self.first.format_status().await?.format >= StoreFormat::V3 {
+            self.is_finalized.store(true, Ordering::Relaxed);
+        }
+        Ok(self.is_finalized.load(Ordering::Relaxed))
+    }
+
+    /// The store of each catalog database, in the order of their numbers.
+    fn stores(&self) -> impl Iterator<Item = &Arc<Store>> {
+        std::iter::once(&self.first).chain(&self.additional)
+    }
+
+    fn now(&self) -> WallTime {
+        WallTime::default().after(self.clock.wall())
+    }
+}

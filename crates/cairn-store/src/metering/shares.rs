@@ -1,0 +1,177 @@
+//! Divides each rate limit among the gateways, in proportion to their demand.
+//!
+//! A gateway with requests under a limit publishes its demand once per second, and reads that of the others in the same commit.
+//! While the catalog is unavailable, it keeps its shares.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use cairn_catalog::ExchangeDemand;
+use cairn_replica::catalog_port::with_timeout;
+use cairn_replica::runner::{Job, JobError, Registration, Round};
+use cairn_types::TenantId;
+use cairn_types::records::RateLimitRecord;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::Metering;
+use super::throttle::{Demand, Limiter, Shared, Throttle};
+use crate::api::{Bucket, StoreResult};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A new limiter starts the next exchange after this delay, which gives it a demand to publish.
+const FIRST_DELAY: Duration = Duration::from_millis(200);
+/// A limiter without demand for this long is dropped.
+const IDLE_MAX: Duration = Duration::from_secs(15);
+/// A gateway's demand counts up to this multiple of the limit, so that a flood on one leaves something for the others.
+const DEMAND_MAX: f64 = 8.0;
+
+/// What a limit applies to. Gateways exchange it as JSON, with the IDs of the tenant and the bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Subject {
+    Requests(u64, Option<u64>),
+    Bytes(u64, Option<u64>),
+}
+
+struct Entry {
+    limiter: Shared,
+    /// The recent demand per second, as a part of the limit.
+    demand: Demand,
+    measured: Instant,
+    used: Instant,
+}
+
+/// The limiters that this gateway has used recently.
+#[derive(Default)]
+pub(super) struct Limiters {
+    entries: Mutex<BTreeMap<Subject, Entry>>,
+    added: Notify,
+}
+
+impl Limiters {
+    #[allow(clippy::cast_precision_loss, reason = "limits are far below 2^53")]
+    fn get(&self, subject: Subject, limit: Option<u64>) -> Option<Shared> {
+        let limit = limit? as f64;
+        let new = || {
+            self.added.notify_one();
+            let (limiter, now) = (Arc::new(Mutex::new(Limiter::new(limit))), Instant::now());
+            Entry { limiter, demand: Demand::default(), measured: now, used: now }
+        };
+        let limiter = Arc::clone(&self.entries.lock().entry(subject).or_insert_with(new).limiter);
+        limiter.lock().limit = limit;
+        Some(limiter)
+    }
+
+    /// Returns the demand under each limit, and drops the idle limiters.
+    fn measure(&self) -> Vec<(Subject, Demand)> {
+        let (mut entries, now) = (self.entries.lock(), Instant::now());
+        entries.retain(|_, entry| now - entry.used < IDLE_MAX || Arc::strong_count(&entry.limiter) > 1);
+        let measure = |(subject, entry): (&Subject, &mut Entry)| {
+            let mut limiter = entry.limiter.lock();
+            let seconds = (now - std::mem::replace(&mut entry.measured, now)).max(FIRST_DELAY / 2).as_secs_f64();
+            for (demand, asked) in entry.demand.iter_mut().zip(std::mem::take(&mut limiter.asked)) {
+                // A demand falls fast, because the share of a gateway that its clients have left is wasted.
+                *demand = 0.125 * *demand + 0.875 * (asked / seconds / limiter.limit).min(DEMAND_MAX);
+                entry.used = if asked > 0.0 { now } else { entry.used };
+            }
+            (*subject, entry.demand)
+        };
+        entries.iter_mut().map(measure).collect()
+    }
+
+    fn divide(&self, others: impl Iterator<Item = (Subject, Demand)>) {
+        let mut totals: BTreeMap<Subject, Demand> = BTreeMap::new();
+        for (subject, [keys, anonymous]) in others {
+            let total = totals.entry(subject).or_default();
+            *total = [total[0] + keys, total[1] + anonymous];
+        }
+        for (subject, entry) in &*self.entries.lock() {
+            entry.limiter.lock().share = share(entry.demand, totals.get(subject).copied().unwrap_or_default());
+        }
+    }
+}
+
+/// A gateway's part of a limit. Keys come first, and the rest follows the whole demand. The parts of all gateways add up to 1.
+fn share([keys, anonymous]: Demand, others: Demand) -> f64 {
+    let all_keys = keys + others[0];
+    let all = all_keys + anonymous + others[1];
+    if all_keys >= 1.0 {
+        keys / all_keys
+    } else if all > 0.0 {
+        keys + (1.0 - all_keys) * (keys + anonymous) / all
+    } else {
+        1.0
+    }
+}
+
+impl Metering {
+    /// The rate limits of a request to a tenant, and to one of its buckets if it names one.
+    pub async fn throttle(&self, tenant: TenantId, bucket: Option<&Bucket>, is_anonymous: bool) -> StoreResult<Throttle> {
+        let of_bucket = bucket.map(|bucket| bucket.config.get::<RateLimitRecord>()).transpose()?.flatten();
+        let levels = [
+            (bucket.map(|bucket| bucket.id.0), of_bucket.copied().unwrap_or_default()),
+            (None, self.tenant_limits(tenant).await?.rate),
+        ];
+        Ok(Throttle {
+            requests: levels.map(|(bucket, limits)| self.limiters.get(Subject::Requests(tenant.0, bucket), limits.requests)),
+            bytes: levels.map(|(bucket, limits)| self.limiters.get(Subject::Bytes(tenant.0, bucket), limits.bytes)),
+            is_anonymous,
+        })
+    }
+}
+
+pub(super) fn job(metering: Weak<Metering>) -> Registration {
+    Registration::new("rate-limits", INTERVAL, move |_| Exchange(metering.clone())).cancellable()
+}
+
+struct Exchange(Weak<Metering>);
+
+impl Job for Exchange {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let Some(metering) = self.0.upgrade() else { return Ok(false) };
+            let (core, own) = (&metering.first.core, metering.limiters.measure());
+            if core.catalog.is_shared() && !own.is_empty() {
+                let request = ExchangeDemand { writer: metering.writer, demand: serde_json::to_vec(&own)?.into() };
+                let others = with_timeout(core.config.catalog_deadline, core.catalog.exchange_demand(request)).await?;
+                let decode = |demand: &bytes::Bytes| serde_json::from_slice::<Vec<_>>(demand).unwrap_or_default();
+                metering.limiters.divide(others.iter().flat_map(decode));
+            }
+            Ok::<_, JobError>(false)
+        })
+    }
+
+    fn wait_for_work(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            if let Some(metering) = self.0.upgrade() {
+                metering.limiters.added.notified().await;
+            }
+            tokio::time::sleep(FIRST_DELAY).await;
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// M3.
+    #[test]
+    fn shares_add_up_to_the_limit_and_cover_the_keys_first() {
+        for gateways in [
+            [[8.0, 0.0], [8.0, 0.0], [8.0, 0.0]],
+            [[8.0, 0.0], [0.1, 0.0], [0.0, 0.0]],
+            [[0.0, 8.0], [0.6, 0.0], [0.3, 8.0]],
+            [[0.01, 0.0], [0.0, 0.02], [0.0, 0.0]],
+        ] {
+            let total = |class: usize| gateways.iter().map(|demand: &Demand| demand[class]).sum::<f64>();
+            let shares = gateways.map(|own| share(own, [total(0) - own[0], total(1) - own[1]]));
+            assert!((shares.iter().sum::<f64>() - 1.0).abs() < 1e-9, "{shares:?}");
+            assert!(total(0) > 1.0 || shares.iter().zip(gateways).all(|(share, [keys, _])| *share >= keys), "{shares:?}");
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The job that samples the size of every bucket, and deletes old usage. One gateway runs it.
+//!
+//! A sample counts until the end of its hour. The job therefore writes each bucket once per hour, and again when its size changes.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use cairn_catalog::{ListMeters, METERED_BUCKETS_MAX, MeteredBucket};
+use cairn_replica::runner::{Context, Counter, Job, JobError, Registration, Round};
+use cairn_types::records::{ByClass, Hour, Resolution, SizeSample};
+use cairn_types::{BucketId, WallTime};
+
+use super::Metering;
+use crate::api::StoreResult;
+use crate::sharding::buckets_of;
+use crate::store::Store;
+
+const INTERVAL: Duration = Duration::from_secs(30);
+const SAMPLES: Counter = Counter("samples");
+
+/// The size of a bucket, with all versions and incomplete uploads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BucketSize {
+    /// The bucket.
+    pub bucket: MeteredBucket,
+    /// Its bytes in each storage class.
+    pub bytes: ByClass,
+    /// An estimate of their copies and shards.
+    pub physical_bytes: u64,
+}
+
+impl Metering {
+    /// The latest size of every bucket outside the trash. Empty unless this gateway takes the samples.
+    #[must_use]
+    pub fn bucket_sizes(&self) -> Arc<[BucketSize]> {
+        Arc::clone(&self.sizes.lock())
+    }
+}
+
+async fn read_sizes(store: &Store) -> StoreResult<Vec<BucketSize>> {
+    let mut buckets = buckets_of(store).await?;
+    // The first database also has the names of the other databases' buckets.
+    buckets.retain(|id, record| id.database() == store.core.config.database && record.trashed.is_none());
+    let (ids, classes): (Vec<_>, _) = (buckets.keys().copied().collect(), store.bucket_classes().await?);
+    let sizes = buckets.into_iter().zip(store.sizes(&ids).await?).map(|((id, record), total)| {
+        let (bytes, physical_bytes) = classes.divide(id, total);
+        BucketSize { bucket: MeteredBucket { tenant: record.tenant, id, name: record.name }, bytes, physical_bytes }
+    });
+    Ok(sizes.collect())
+}
+
+impl Store {
+    /// The size of each of these buckets of this database.
+    pub(super) async fn sizes(&self, buckets: &[BucketId]) -> StoreResult<Vec<u64>> {
+        let mut sizes = Vec::new();
+        for some in buckets.chunks(METERED_BUCKETS_MAX) {
+            sizes.extend(self.core.query(|catalog| catalog.sizes(some.to_vec())).await?);
+        }
+        Ok(sizes)
+    }
+}
+
+pub(super) fn job(metering: Weak<Metering>) -> Registration {
+    let create = move |context| Sampler { metering: metering.clone(), context, saved: None };
+    Registration::new("bucket-sizes", INTERVAL, create).lease("bucket-sizes").progress(SAMPLES).cancellable()
+}
+
+/// The latest sample of each bucket that is not empty.
+type Saved = BTreeMap<BucketId, (MeteredBucket, SizeSample)>;
+
+struct Sampler {
+    metering: Weak<Metering>,
+    context: Arc<Context>,
+    /// What the catalog has. It is read again after an error, and after another gateway has held the lease.
+    saved: Option<Saved>,
+}
+
+impl Job for Sampler {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(self.sample())
+    }
+}
+
+impl Sampler {
+    async fn sample(&mut self) -> Result<bool, JobError> {
+        let (Some(metering), saved) = (self.metering.upgrade(), self.saved.take()) else { return Ok(false) };
+        if !self.context.has_lease().await.inspect_err(|_| *metering.sizes.lock() = Arc::default())? {
+            *metering.sizes.lock() = Arc::default();
+            return Ok(false);
+        }
+        // The buckets of an offline database keep their last size.
+        let (mut sizes, mut offline) = (Vec::new(), Vec::new());
+        for (database, store) in metering.stores().enumerate() {
+            match read_sizes(store).await {
+                Ok(found) => sizes.extend(found),
+                Err(error) => {
+                    self.context.record_error(error);
+                    offline.push(database);
+                }
+            }
+        }
+        let (sizes, now): (Arc<[BucketSize]>, _) = (sizes.into(), metering.now());
+        *metering.sizes.lock() = Arc::clone(&sizes);
+        if !metering.is_supported().await? {
+            return Ok(false);
+        }
+        let core = &metering.first.core;
+        let mut saved = match saved {
+            Some(saved) => saved,
+            None => load(&metering.first, Hour::of(now)).await?,
+        };
+        for some in changes(&mut saved, &sizes, &offline, now).chunks(METERED_BUCKETS_MAX) {
+            core.change(|catalog| catalog.add_sizes(some.to_vec())).await?;
+        }
+        self.saved = Some(saved);
+        self.context.advance(SAMPLES, 1);
+        while core.change(|catalog| catalog.prune_meters(())).await? {}
+        Ok(false)
+    }
+}
+
+/// Reads the samples of this hour and of the one before it.
+async fn load(first: &Store, hour: Hour) -> StoreResult<Saved> {
+    let (mut saved, previous) = (Saved::new(), Hour(hour.0.saturating_sub(1)));
+    for day in previous.day()..=hour.day() {
+        let mut request = ListMeters { resolution: Resolution::Hours, day, tenant: None, after: None, limit: 2000 };
+        loop {
+            let page = first.core.query(|catalog| catalog.meters(request)).await?;
+            request.after = page.entries.last().map(|(key, _)| *key);
+            for ((tenant, id), record) in page.entries {
+                if let (Some(sample), Ok(name)) =
+                    (record.sample.filter(|sample| sample.time >= previous.start()), record.bucket.parse())
+                {
+                    saved.insert(id, (MeteredBucket { tenant, id, name }, sample));
+                }
+            }
+            if !page.is_truncated {
+                break;
+            }
+        }
+    }
+    Ok(saved)
+}
+
+/// Returns the samples that the catalog lacks, and adds them to `saved`.
+fn changes(saved: &mut Saved, sizes: &[BucketSize], offline: &[usize], now: WallTime) -> Vec<(MeteredBucket, SizeSample)> {
+    let mut samples = Vec::new();
+    saved.retain(|_, (_, sample)| sample.bytes != ByClass::default());
+    for (bucket, sample) in saved.values_mut().filter(|(_, sample)| Hour::of(sample.time) != Hour::of(now)) {
+        sample.time = Hour::of(now).start();
+        samples.push((bucket.clone(), *sample));
+    }
+    let known = saved.iter().filter(|(id, _)| !offline.contains(&id.database()));
+    let mut current: BTreeMap<_, _> = known.map(|(id, (bucket, _))| (*id, (bucket.clone(), ByClass::default()))).collect();
+    current.extend(sizes.iter().map(|size| (size.bucket.id, (size.bucket.clone(), size.bytes))));
+    for (id, (bucket, bytes)) in current {
+        if saved.get(&id).map(|(_, sample)| sample.bytes).unwrap_or_default() != bytes {
+            let changed = (bucket, SizeSample { time: now, bytes });
+            samples.push(changed.clone());
+            saved.insert(id, changed);
+        }
+    }
+    samples
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_types::TenantId;
+
+    use super::*;
+
+    #[test]
+    fn a_bucket_is_written_once_per_hour_and_when_it_changes() {
+        let bucket = MeteredBucket { tenant: TenantId(1), id: BucketId(2), name: "photos".parse().unwrap() };
+        let mut saved = Saved::new();
+        let mut sample = |minute: u64, size: Option<u64>, offline: &[usize]| {
+            let sized =
+                |size| BucketSize { bucket: bucket.clone(), bytes: ByClass([size, 0, 0, 0, 0, 0, 0, 0]), physical_bytes: 0 };
+            let samples = changes(&mut saved, size.map(sized).as_slice(), offline, WallTime(minute * 60_000));
+            samples.iter().map(|(_, sample)| (sample.time.0 / 60_000, sample.bytes.0[0])).collect::<Vec<_>>()
+        };
+        assert_eq!(sample(1, Some(0), &[]), []);
+        assert_eq!(sample(2, Some(5), &[]), [(2, 5)]);
+        assert_eq!(sample(3, Some(5), &[]), []);
+        assert_eq!(sample(61, Some(7), &[]), [(60, 5), (61, 7)]);
+        assert_eq!(sample(121, None, &[0]), [(120, 7)], "its database is offline");
+        assert_eq!(sample(122, None, &[]), [(122, 0)], "it was deleted");
+        assert_eq!(sample(181, None, &[]), []);
+    }
+}

@@ -1,0 +1,173 @@
+//! The token buckets that apply a rate limit on one gateway.
+//!
+//! A bucket holds one second of the whole limit, and refills at this gateway's share of it. Anonymous clients take tokens only from
+//! its upper half. They therefore get what the tenant's keys leave, and cannot use up what those need (M3).
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, Sleep};
+
+/// A body checks for tokens at least this often, because its share can rise while it waits.
+const WAIT_MAX: Duration = Duration::from_millis(100);
+const WAIT_MIN: Duration = Duration::from_millis(5);
+/// A waiting body counts as a demand for this part of the limit, so shares follow the number of waiting bodies.
+const DEMAND_OF_A_BODY: f64 = 1.0 / 16.0;
+
+/// Tokens that keys and anonymous clients have asked for, in this order.
+pub(super) type Demand = [f64; 2];
+
+/// The token bucket of one limit.
+#[derive(Debug)]
+pub(super) struct Limiter {
+    /// The limit over all gateways, per second.
+    pub limit: f64,
+    /// The part of it that this gateway has.
+    pub share: f64,
+    /// The demand since the shares were last divided.
+    pub asked: Demand,
+    /// Negative after a body has taken more than there was.
+    tokens: f64,
+    refilled: Instant,
+}
+
+impl Limiter {
+    pub fn new(limit: f64) -> Self {
+        Self { limit, share: 1.0, asked: Demand::default(), tokens: f64::INFINITY, refilled: Instant::now() }
+    }
+
+    /// How many tokens are missing before a client may take one.
+    fn shortfall(&mut self, is_anonymous: bool) -> f64 {
+        let (now, capacity) = (Instant::now(), self.limit.max(2.0));
+        self.tokens = capacity.min(self.tokens + (now - self.refilled).as_secs_f64() * self.limit * self.share);
+        self.refilled = now;
+        1.0 + if is_anonymous { capacity / 2.0 } else { 0.0 } - self.tokens
+    }
+}
+
+pub(super) type Shared = Arc<Mutex<Limiter>>;
+
+/// The rate limits that apply to one request: those of its bucket and of its tenant.
+#[derive(Debug, Clone, Default)]
+pub struct Throttle {
+    pub(super) requests: [Option<Shared>; 2],
+    pub(super) bytes: [Option<Shared>; 2],
+    pub(super) is_anonymous: bool,
+}
+
+impl Throttle {
+    /// Takes a token from each limit on requests. Returns `false`, and takes none, if one is exhausted.
+    #[must_use]
+    pub fn admit_request(&self) -> bool {
+        // Every request locks the bucket's limiter first.
+        let mut limiters = self.requests.each_ref().map(|limiter| limiter.as_ref().map(|limiter| limiter.lock()));
+        let is_admitted = limiters.iter_mut().flatten().all(|limiter| {
+            limiter.asked[usize::from(self.is_anonymous)] += 1.0;
+            limiter.shortfall(self.is_anonymous) <= 0.0
+        });
+        for limiter in limiters.iter_mut().flatten().filter(|_| is_admitted) {
+            limiter.tokens -= 1.0;
+        }
+        is_admitted
+    }
+
+    /// Returns a pacer for one body, if bytes are limited.
+    #[must_use]
+    pub fn pacer(&self) -> Option<Pacer> {
+        let pacer = || Pacer { limiters: self.bytes.clone(), is_anonymous: self.is_anonymous, sleep: None };
+        self.bytes.iter().any(Option::is_some).then(pacer)
+    }
+}
+
+/// Delays the pieces of one body.
+#[derive(Debug)]
+pub struct Pacer {
+    limiters: [Option<Shared>; 2],
+    is_anonymous: bool,
+    sleep: Option<Pin<Box<Sleep>>>,
+}
+
+impl Pacer {
+    /// Waits until the next piece may be moved.
+    pub fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        loop {
+            if let Some(sleep) = &mut self.sleep {
+                ready!(sleep.as_mut().poll(context));
+            }
+            self.sleep = self.delay().map(|delay| Box::pin(tokio::time::sleep(delay)));
+            if self.sleep.is_none() {
+                return Poll::Ready(());
+            }
+        }
+    }
+
+    fn delay(&self) -> Option<Duration> {
+        self.limiters.iter().flatten().find_map(|limiter| {
+            let mut limiter = limiter.lock();
+            let shortfall = Some(limiter.shortfall(self.is_anonymous)).filter(|tokens| *tokens > 0.0)?;
+            let delay = Duration::try_from_secs_f64(shortfall / (limiter.limit * limiter.share));
+            let delay = delay.unwrap_or(WAIT_MAX).clamp(WAIT_MIN, WAIT_MAX);
+            limiter.asked[usize::from(self.is_anonymous)] += delay.as_secs_f64() * limiter.limit * DEMAND_OF_A_BODY;
+            Some(delay)
+        })
+    }
+
+    /// Takes the tokens of a piece that was moved.
+    #[allow(clippy::cast_precision_loss, reason = "a piece is small")]
+    pub fn moved(&self, bytes: usize) {
+        for limiter in self.limiters.iter().flatten() {
+            let mut limiter = limiter.lock();
+            limiter.tokens -= bytes as f64;
+            limiter.asked[usize::from(self.is_anonymous)] += bytes as f64;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limiter(limit: f64) -> Option<Shared> {
+        Some(limit).filter(|limit| *limit > 0.0).map(|limit| Arc::new(Mutex::new(Limiter::new(limit))))
+    }
+
+    /// M3.
+    #[tokio::test(start_paused = true)]
+    async fn anonymous_requests_get_only_what_keys_leave() {
+        let of_keys = Throttle { requests: [None, limiter(100.0)], ..Throttle::default() };
+        let anonymous = Throttle { is_anonymous: true, ..of_keys.clone() };
+        let mut admitted = 0;
+        for tick in 0..1000 {
+            admitted += (0..50).filter(|_| anonymous.admit_request()).count();
+            assert!(tick % 10 >= 7 || of_keys.admit_request(), "a key was refused at {tick}");
+            tokio::time::advance(Duration::from_millis(10)).await;
+        }
+        // Ten seconds of the rest, and half of the initial burst.
+        assert!((345..=355).contains(&admitted), "{admitted}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_one_limit_refuses_spends_nothing_of_the_other() {
+        let (bucket, tenant) = (limiter(5.0), limiter(20.0));
+        let both = Throttle { requests: [bucket, tenant.clone()], ..Throttle::default() };
+        let other_bucket = Throttle { requests: [None, tenant], ..Throttle::default() };
+        assert_eq!((0..100).filter(|_| both.admit_request()).count(), 5);
+        assert_eq!((0..100).filter(|_| other_bucket.admit_request()).count(), 15);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn concurrent_bodies_share_the_rate() {
+        let (throttle, started) = (Throttle { bytes: [limiter(1e6), None], ..Throttle::default() }, Instant::now());
+        let send = async |mut pacer: Pacer| {
+            for _ in 0..25 {
+                std::future::poll_fn(|context| pacer.poll_ready(context)).await;
+                pacer.moved(50_000);
+            }
+        };
+        futures::future::join_all((0..8).map(|_| send(throttle.pacer().unwrap()))).await;
+        assert!((8.9..9.1).contains(&started.elapsed().as_secs_f64()), "{:?}", started.elapsed());
+    }
+}

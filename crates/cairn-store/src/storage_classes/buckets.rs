@@ -1,0 +1,130 @@
+//! The bytes that each bucket has outside `STANDARD`, as the last scan found them.
+//!
+//! They are the entries of a note: one for a bucket's current versions, and one for its noncurrent ones. A bucket whose versions are
+//! all in `STANDARD` has none.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use cairn_catalog::state::tables::{Key, read_number};
+use cairn_catalog::{CatalogResult, ListNoteEntries, SaveNote, SaveNoteEntries};
+use cairn_replica::catalog_port::with_timeout;
+use cairn_types::BucketId;
+use cairn_types::codec::Record as _;
+use cairn_types::records::{ByClass, StorageClass};
+use serde::{Deserialize, Serialize};
+
+use super::{CLASSES, ClassUsage};
+use crate::api::StoreResult;
+use crate::core::Core;
+use crate::error::store_error;
+use crate::store::Store;
+
+const NOTE: &str = "bucket-classes";
+const PAGE: u32 = 2000;
+
+/// The counts of a scan that are not saved yet. A table's rows are ordered by bucket, so only the last bucket can have more.
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(super) struct BucketTally {
+    /// The entries of the buckets up to this one are saved for the current table.
+    saved: Option<u64>,
+    counted: BTreeMap<u64, [u64; CLASSES]>,
+}
+
+impl BucketTally {
+    pub fn add(&mut self, bucket: u64, class: StorageClass, length: u64) {
+        if class != StorageClass::Standard {
+            self.counted.entry(bucket).or_default()[class as usize] += length;
+        }
+    }
+
+    /// Saves the entries of the buckets before `next`, or of all at the end of the table. Deletes the others in that range.
+    pub async fn save(&mut self, core: &Core, is_noncurrent: bool, next: Option<u64>) -> CatalogResult<()> {
+        let first = self.saved.map_or(0, |saved| saved + 1);
+        if next.is_some_and(|next| next <= first) {
+            return Ok(());
+        }
+        let key = |bucket| Key::of(&[u8::from(is_noncurrent)]).then_number(bucket).bytes();
+        let end = key(next.unwrap_or(u64::MAX));
+        let (Some(revision), stored) = read(core, key(first), &end).await? else { return Ok(()) };
+        let open = next.map(|next| self.counted.split_off(&next)).unwrap_or_default();
+        let mut changes: BTreeMap<Bytes, Option<Bytes>> = stored.keys().map(|key| (key.clone(), None)).collect();
+        let finished = std::mem::replace(&mut self.counted, open);
+        changes.extend(finished.into_iter().map(|(bucket, bytes)| (key(bucket), Some(ByClass(bytes).encode()))));
+        changes.retain(|key, value| stored.get(key) != value.as_ref());
+        self.saved = next.and_then(|next| next.checked_sub(1));
+        if !changes.is_empty() {
+            // A conflict means that another gateway scans too. Its entries are as good.
+            let note = SaveNote { name: NOTE.to_owned(), revision, text: Bytes::new() };
+            let request = SaveNoteEntries { note, generation: None, changes: changes.into_iter().collect() };
+            with_timeout(core.config.catalog_deadline, core.catalog.save_note_entries(request)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the note's revision if the store's format has entries, and the entries in a range.
+async fn read(core: &Core, mut from: Bytes, end: &[u8]) -> CatalogResult<(Option<u64>, BTreeMap<Bytes, Bytes>)> {
+    let mut entries = BTreeMap::new();
+    loop {
+        let request = ListNoteEntries { name: NOTE.to_owned(), prefix: Bytes::new(), from, limit: PAGE };
+        let found = with_timeout(core.config.catalog_deadline, core.catalog.note_entries(request)).await?;
+        let last = found.page.entries.last().map(|(key, _)| key.clone()).filter(|key| found.page.is_truncated && **key < *end);
+        entries.extend(found.page.entries.into_iter().filter(|(key, _)| **key < *end));
+        match last {
+            Some(last) => from = last,
+            None => return Ok((found.is_supported.then(|| found.note.map_or(0, |note| note.revision)), entries)),
+        }
+    }
+}
+
+/// Divides the current size of each bucket among the classes.
+pub(crate) struct BucketClasses {
+    scanned: BTreeMap<BucketId, ByClass>,
+    usage: [ClassUsage; CLASSES],
+}
+
+impl BucketClasses {
+    /// Returns the bytes of each class, and an estimate of their copies and shards. What the scan has not seen is in `STANDARD`.
+    pub(crate) fn divide(&self, bucket: BucketId, total: u64) -> (ByClass, u64) {
+        let part =
+            |bytes: u64, of: u64, whole: u64| (u128::from(bytes) * u128::from(of) / u128::from(whole.max(of).max(1))) as u64;
+        let scanned = self.scanned.get(&bucket).copied().unwrap_or_default().0;
+        // The bucket may have shrunk since the scan.
+        let mut bytes = scanned.map(|bytes| part(bytes, total, scanned.iter().sum()));
+        bytes[StorageClass::Standard as usize] = total - bytes.iter().sum::<u64>();
+        let coded = |(bytes, class): (&u64, &ClassUsage)| part(*bytes, class.erasure_coded_bytes, class.logical_bytes);
+        let coded: u64 = bytes.iter().zip(&self.usage).map(coded).sum();
+        // Three copies, or nine shards for five.
+        (ByClass(bytes), 3 * (total - coded) + coded * 9 / 5)
+    }
+}
+
+impl Store {
+    pub(crate) async fn bucket_classes(&self) -> StoreResult<BucketClasses> {
+        let mut scanned: BTreeMap<BucketId, ByClass> = BTreeMap::new();
+        for (key, value) in read(&self.core, Bytes::new(), &[u8::MAX]).await.map_err(store_error)?.1 {
+            let bucket = BucketId(read_number(key.get(1..).unwrap_or_default()).map_err(store_error)?);
+            for (sum, bytes) in scanned.entry(bucket).or_default().0.iter_mut().zip(ByClass::decode(&value)?.0) {
+                *sum += bytes;
+            }
+        }
+        Ok(BucketClasses { scanned, usage: self.recent_class_report().1.map(|report| report.usage).unwrap_or_default() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_classes_of_a_bucket_add_up_to_its_current_size() {
+        let mut usage = [ClassUsage::default(); CLASSES];
+        usage[5] = ClassUsage { logical_bytes: 1000, erasure_coded_bytes: 500, ..ClassUsage::default() };
+        let classes = BucketClasses { scanned: [(BucketId(1), ByClass([0, 0, 100, 0, 0, 300, 0, 0]))].into(), usage };
+        assert_eq!(classes.divide(BucketId(1), 1000), (ByClass([600, 0, 100, 0, 0, 300, 0, 0]), 2820));
+        assert_eq!(classes.divide(BucketId(1), 200).0, ByClass([0, 0, 50, 0, 0, 150, 0, 0]));
+        assert_eq!(classes.divide(BucketId(1), 0), (ByClass::default(), 0));
+        assert_eq!(classes.divide(BucketId(2), 7), (ByClass([7, 0, 0, 0, 0, 0, 0, 0]), 21));
+    }
+}

@@ -1,0 +1,218 @@
+//! What buckets have used, and the limits on what they may use (ADR 45).
+
+use bytes::Bytes;
+
+use super::StorageClass;
+use crate::codec::{Field, Problem, fields, record};
+use crate::{TenantId, WallTime};
+
+/// An hour, counted from 1970 in UTC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct Hour(pub u64);
+
+impl Hour {
+    /// Its length in milliseconds.
+    pub const MILLISECONDS: u64 = 3_600_000;
+
+    /// The hour that contains a time.
+    #[must_use]
+    pub fn of(time: WallTime) -> Self {
+        Self(time.0 / Self::MILLISECONDS)
+    }
+
+    /// The first hour of a day that is counted from 1970.
+    #[must_use]
+    pub fn first_of(day: u64) -> Self {
+        Self(day * 24)
+    }
+
+    /// When it begins.
+    #[must_use]
+    pub fn start(self) -> WallTime {
+        WallTime(self.0 * Self::MILLISECONDS)
+    }
+
+    /// Its day, counted from 1970.
+    #[must_use]
+    pub fn day(self) -> u64 {
+        self.0 / 24
+    }
+
+    /// Its number within the day.
+    #[must_use]
+    pub fn of_day(self) -> u8 {
+        (self.0 % 24) as u8
+    }
+}
+
+/// The length of the periods in a [`MeterRecord`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resolution {
+    /// One period for each hour of the day.
+    Hours,
+    /// One period for the whole day.
+    Days,
+}
+
+impl Resolution {
+    /// How many days before the current one are kept. No 13 months are longer than 397 days.
+    #[must_use]
+    pub fn days_kept(self) -> u64 {
+        match self {
+            Self::Hours => 35,
+            Self::Days => 397,
+        }
+    }
+}
+
+/// The requests to a bucket, and the bytes of their bodies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct Traffic {
+    /// `GET` and `HEAD` requests that are not listings.
+    pub reads: u64,
+    /// `PUT` and `POST` requests that are not deletions.
+    pub writes: u64,
+    /// Listings of objects, versions, uploads and parts.
+    pub lists: u64,
+    /// `DELETE` requests and `DeleteObjects`.
+    pub deletes: u64,
+    /// Bytes of request bodies.
+    pub bytes_in: u64,
+    /// Bytes of response bodies.
+    pub bytes_out: u64,
+}
+
+impl std::ops::AddAssign for Traffic {
+    fn add_assign(&mut self, other: Self) {
+        self.reads += other.reads;
+        self.writes += other.writes;
+        self.lists += other.lists;
+        self.deletes += other.deletes;
+        self.bytes_in += other.bytes_in;
+        self.bytes_out += other.bytes_out;
+    }
+}
+
+/// A number for each storage class, in the order of [`StorageClass::ALL`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct ByClass(pub [u64; StorageClass::ALL.len()]);
+
+/// One bit for each class that is not zero, and then their numbers.
+impl Field for ByClass {
+    fn write(&self, out: &mut Vec<u8>) {
+        out.push(self.0.iter().rev().fold(0, |bits, number| bits << 1 | u8::from(*number > 0)));
+        for number in self.0.iter().filter(|number| **number > 0) {
+            number.write(out);
+        }
+    }
+
+    fn read(from: &mut Bytes) -> Result<Self, Problem> {
+        let (bits, mut all) = (u8::read(from)?, Self::default());
+        for (_, number) in all.0.iter_mut().enumerate().filter(|(class, _)| bits >> class & 1 == 1) {
+            *number = Some(u64::read(from)?).filter(|number| *number > 0).ok_or(Problem::Value("a storage class"))?;
+        }
+        Ok(all)
+    }
+}
+
+/// What a bucket used in one hour or day.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct Meter {
+    /// Its requests.
+    pub traffic: Traffic,
+    /// Its size over time.
+    pub byte_hours: ByClass,
+}
+
+/// The size of a bucket at one time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct SizeSample {
+    /// When it was read.
+    pub time: WallTime,
+    /// The bytes of each class.
+    pub bytes: ByClass,
+}
+
+/// What a bucket used on one day. It has the names, because it outlives the bucket and the tenant.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct MeterRecord {
+    /// The tenant's name; empty if it was deleted before the first count of the day.
+    pub tenant: String,
+    /// The bucket's latest name.
+    pub bucket: String,
+    /// The periods with their first hour, in ascending order.
+    pub periods: Vec<(u8, Meter)>,
+    /// The latest size, at [`Resolution::Hours`].
+    pub sample: Option<SizeSample>,
+}
+
+impl MeterRecord {
+    /// The period that begins at this hour of the day. It is added if necessary.
+    pub fn period(&mut self, hour: u8) -> &mut Meter {
+        let index = self.periods.binary_search_by_key(&hour, |(own, _)| *own).unwrap_or_else(|index| {
+            self.periods.insert(index, (hour, Meter::default()));
+            index
+        });
+        &mut self.periods[index].1
+    }
+}
+
+/// The rate limits of a bucket or a tenant, over all gateways. `None` means unlimited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct RateLimitRecord {
+    /// Requests per second.
+    pub requests: Option<u64>,
+    /// Bytes of request and response bodies per second.
+    pub bytes: Option<u64>,
+}
+
+/// The store setting with the limits of a tenant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct TenantLimitsRecord {
+    /// Its rate limits.
+    pub rate: RateLimitRecord,
+    /// The quota for the size of all its buckets.
+    pub size: Option<u64>,
+}
+
+impl TenantLimitsRecord {
+    /// The name of a tenant's setting.
+    #[must_use]
+    pub fn name(tenant: TenantId) -> String {
+        tenant.0.to_string()
+    }
+}
+
+fields!(Traffic { reads, writes, lists, deletes, bytes_in, bytes_out });
+fields!(Meter { traffic, byte_hours });
+fields!(SizeSample { time, bytes });
+fields!(MeterRecord { tenant, bucket, periods, sample });
+fields!(RateLimitRecord { requests, bytes });
+fields!(TenantLimitsRecord { rate, size });
+record!(MeterRecord, "meter");
+record!(ByClass, "bytes by storage class");
+record!(RateLimitRecord, "rate limit");
+record!(TenantLimitsRecord, "tenant's limits");
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::tests::assert_encoding;
+
+    /// Invariant 8: these bytes are store format 3.
+    #[test]
+    fn meters_and_limits_keep_their_encoding() {
+        let bytes = ByClass([7, 0, 0, 0, 0, 9, 0, 0]);
+        let traffic = Traffic { reads: 1, writes: 2, lists: 3, deletes: 4, bytes_in: 5, bytes_out: 6 };
+        let record = MeterRecord {
+            tenant: "t".to_owned(),
+            bucket: "b".to_owned(),
+            periods: vec![(23, Meter { traffic, byte_hours: bytes })],
+            sample: Some(SizeSample { time: WallTime(8), bytes: ByClass::default() }),
+        };
+        assert_encoding(&record, &[1, 1, b't', 1, b'b', 1, 23, 1, 2, 3, 4, 5, 6, 0b10_0001, 7, 9, 1, 8, 0]);
+        let rate = RateLimitRecord { requests: Some(3), bytes: None };
+        assert_encoding(&rate, &[1, 1, 3, 0]);
+        assert_encoding(&TenantLimitsRecord { rate, size: Some(4) }, &[1, 1, 3, 0, 1, 4]);
+    }
+}
