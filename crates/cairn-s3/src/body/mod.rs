@@ -16,6 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_digest::DigestThreads;
 use cairn_store::api::{BodyFailed, Digests, ObjectBody, ObjectBodyExt as _};
+use cairn_store::metering::Pacer;
 use cairn_types::{Checksum, ChecksumAlgorithm, ETag};
 use h2::RecvStream;
 use http_body::Body as _;
@@ -43,6 +44,8 @@ pub struct Inbound {
     received: u64,
     /// Times out a slow client.
     slow_client: Option<SlowClientTimer>,
+    /// Delays the body if its tenant's or its bucket's bytes are limited.
+    pacer: Option<Pacer>,
     /// Keeps the connection from counting as idle while the body exists.
     _running: Option<Arc<Running>>,
 }
@@ -99,7 +102,7 @@ impl Inbound {
     }
 
     fn of(source: Source) -> Self {
-        Self { source, is_polled: false, received: 0, slow_client: None, _running: None }
+        Self { source, is_polled: false, received: 0, slow_client: None, pacer: None, _running: None }
     }
 
     /// Keeps the connection busy until this body is dropped.
@@ -112,10 +115,26 @@ impl Inbound {
         self.slow_client = Some(slow_client);
     }
 
+    /// Sets the pacer that limits the body's rate.
+    pub(crate) fn set_pacer(&mut self, pacer: Option<Pacer>) {
+        self.pacer = pacer;
+    }
+
     /// Polls for the next bytes.
     fn poll_data(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, InboundError>>> {
         self.is_polled = true;
+        if self.pacer.is_some()
+            && !self.is_at_end()
+            && self.pacer.as_mut().is_some_and(|pacer| pacer.poll_ready(context).is_pending())
+        {
+            // The gateway is not waiting for the client.
+            self.slow_client.iter_mut().for_each(|slow_client| slow_client.moved(0));
+            return Poll::Pending;
+        }
         let polled = self.poll_source(context);
+        if let (Some(pacer), Poll::Ready(Some(Ok(bytes)))) = (&self.pacer, &polled) {
+            pacer.moved(bytes.len());
+        }
         let Some(slow_client) = &mut self.slow_client else { return polled };
         match &polled {
             Poll::Ready(Some(Ok(bytes))) => slow_client.moved(bytes.len()),

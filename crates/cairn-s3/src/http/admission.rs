@@ -5,33 +5,55 @@
 //! - The number of running requests is bounded, and so is the memory that their bodies use outside the store.
 //! - The queue is bounded in length and in waiting time. Excess requests are rejected at once and cheaply, so a burst of any size
 //!   saturates the gateway without overloading it.
-//! - Sources are admitted round-robin, however many requests each has queued. If the queue is full, the source with the most
-//!   queued requests loses its newest one.
-//! - A source holds at most [`SHARE_OF_FREE`] times the free capacity. One source can therefore take eight ninths, the next eight
-//!   ninths of the rest, and so on. A handful together can take everything (Choudhury and Hahne, "Dynamic queue length thresholds
-//!   for shared-memory packet switches", 1998).
+//! - A client is an address and a [`Party`]. Clients are admitted round-robin, however many requests each has queued. If the queue
+//!   is full, the client with the most queued requests loses its newest one.
+//! - A client holds at most [`SHARE_OF_FREE`] times the free capacity. One client can therefore take eight ninths, the next eight
+//!   ninths of the rest, and so on (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches",
+//!   1998). All clients of a party together hold at most [`PARTY_SHARE_OF_FREE`] times the free capacity.
+//! - A request starts as [`Party::Unverified`], and joins its tenant only after its signature is verified (M2).
+//! - While several parties are active, they also take turns on the processors; see [`turnstile`].
 //! - Requests without a body overtake those that wait only for memory.
-//! - Writes hold at most three quarters of the permits, and each source's writes have a queue of their own. Writes that wait for
+//! - Writes hold at most three quarters of the permits, and each client's writes have a queue of their own. Writes that wait for
 //!   a catalog failover therefore do not keep reads out.
 
+mod turnstile;
+
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_types::TenantId;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use self::turnstile::Turnstiles;
 use super::sources::Source;
 
-/// A source gets more capacity only while it holds less than this multiple of the free capacity.
+/// A client gets more capacity only while it holds less than this multiple of the free capacity.
 const SHARE_OF_FREE: u64 = 8;
+/// The same for a party.
+const PARTY_SHARE_OF_FREE: u64 = 32;
 
 /// One in this many permits is reserved for reads.
 const READ_RESERVE: usize = 4;
 
+/// On whose behalf a request runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Party {
+    /// Not known yet.
+    Unverified,
+    /// The access keys of a tenant.
+    Tenant(TenantId),
+    /// The anonymous clients of a tenant's buckets.
+    Anonymous(TenantId),
+}
+
 /// Who requests a permit, and for what. Each has its own queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Requester {
+    /// Whose request it is.
+    pub party: Party,
     /// The client's address.
     pub source: Source,
     /// Whether the request may have to wait for the catalog's primary.
@@ -40,7 +62,17 @@ pub struct Requester {
 
 impl From<Source> for Requester {
     fn from(source: Source) -> Self {
-        Self { source, is_write: false }
+        Self { party: Party::Unverified, source, is_write: false }
+    }
+}
+
+/// A client, or without an address a whole party.
+type Holder = (Party, Option<Source>);
+
+impl Requester {
+    /// The holders that its permits count against, each with its multiple of the free capacity.
+    fn shares(self) -> [(Holder, u64); 2] {
+        [((self.party, Some(self.source)), SHARE_OF_FREE), ((self.party, None), PARTY_SHARE_OF_FREE)]
     }
 }
 
@@ -62,15 +94,21 @@ pub struct AdmissionLimits {
 pub struct Admission {
     limits: AdmissionLimits,
     state: Mutex<State>,
+    turnstiles: Turnstiles,
 }
 
 /// The permit of an admitted request. Dropping it releases its capacity.
 #[derive(Debug)]
 pub struct RequestPermit {
     admission: Arc<Admission>,
+    claim: Mutex<Claim>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Claim {
     requester: Requester,
-    /// The reserved memory. `None` while the permit is released to queue for more memory.
-    bytes: Mutex<Option<u64>>,
+    /// The reserved memory. `None` while the permit is released to queue again.
+    bytes: Option<u64>,
 }
 
 /// The request was rejected, because the queue was full or the wait timed out.
@@ -98,8 +136,8 @@ struct State {
     /// The running requests that are writes.
     writing: usize,
     bytes: u64,
-    /// The capacity held by each source that has running requests.
-    held: BTreeMap<Source, Held>,
+    /// The capacity held by each client and party that has running requests.
+    held: BTreeMap<Holder, Held>,
     waiting: usize,
     /// The FIFO queue of each requester. Empty queues are removed.
     queues: BTreeMap<Requester, VecDeque<Waiter>>,
@@ -117,38 +155,47 @@ impl State {
         self.running < limits.running_max && self.has_memory(limits, bytes)
     }
 
-    /// Whether a source is below its share of the permits, and of the memory if it needs any. All writes have one more share.
+    /// Whether a requester is below its shares of the permits, and of the memory if it needs any. All writes have one more share.
     fn is_below_share(&self, limits: &AdmissionLimits, requester: Requester, bytes: u64) -> bool {
         if requester.is_write && self.writing >= limits.running_max - limits.running_max / READ_RESERVE {
             return false;
         }
-        let Some(held) = self.held.get(&requester.source) else { return true };
-        let free = limits.running_max - self.running;
-        (held.running as u64) < SHARE_OF_FREE * free as u64 && (bytes == 0 || self.is_below_memory_share(limits, *held))
+        let free = (limits.running_max - self.running) as u64;
+        self.holdings(requester).all(|(held, share)| (held.running as u64) < share * free)
+            && (bytes == 0 || self.is_below_memory_share(limits, requester))
     }
 
-    fn is_below_memory_share(&self, limits: &AdmissionLimits, held: Held) -> bool {
-        held.bytes == 0 || held.bytes < SHARE_OF_FREE.saturating_mul(limits.bytes_max - self.bytes)
+    fn is_below_memory_share(&self, limits: &AdmissionLimits, requester: Requester) -> bool {
+        let free = limits.bytes_max - self.bytes;
+        self.holdings(requester).all(|(held, share)| held.bytes == 0 || held.bytes < share.saturating_mul(free))
+    }
+
+    fn holdings(&self, requester: Requester) -> impl Iterator<Item = (Held, u64)> {
+        requester.shares().into_iter().filter_map(|(holder, share)| Some((*self.held.get(&holder)?, share)))
     }
 
     fn acquire(&mut self, requester: Requester, bytes: u64) {
         self.running += 1;
         self.writing += usize::from(requester.is_write);
         self.bytes += bytes;
-        let held = self.held.entry(requester.source).or_default();
-        held.running += 1;
-        held.bytes += bytes;
+        for (holder, _) in requester.shares() {
+            let held = self.held.entry(holder).or_default();
+            held.running += 1;
+            held.bytes += bytes;
+        }
     }
 
     fn release(&mut self, requester: Requester, bytes: u64) {
         self.running -= 1;
         self.writing -= usize::from(requester.is_write);
         self.bytes -= bytes;
-        if let Some(held) = self.held.get_mut(&requester.source) {
-            held.running -= 1;
-            held.bytes -= bytes;
-            if held.running == 0 {
-                self.held.remove(&requester.source);
+        for (holder, _) in requester.shares() {
+            if let Entry::Occupied(mut held) = self.held.entry(holder) {
+                held.get_mut().running -= 1;
+                held.get_mut().bytes -= bytes;
+                if held.get().running == 0 {
+                    held.remove();
+                }
             }
         }
     }
@@ -200,7 +247,7 @@ impl State {
                 continue;
             }
             let first = self.queues.get(&requester).and_then(VecDeque::front).map_or(0, |waiter| waiter.bytes);
-            // A request with a body must not take memory that an earlier one is waiting for. A source that is over its share does
+            // A request with a body must not take memory that an earlier one is waiting for. A client that is over its share does
             // not block others this way.
             let is_greedy = !self.is_below_share(limits, requester, first);
             is_memory_awaited |= !is_greedy && !self.has_memory(limits, first);
@@ -269,7 +316,7 @@ impl Admission {
     /// Creates an admission controller.
     #[must_use]
     pub fn new(limits: AdmissionLimits) -> Arc<Self> {
-        Arc::new(Self { limits, state: Mutex::default() })
+        Arc::new(Self { limits, state: Mutex::default(), turnstiles: Turnstiles::default() })
     }
 
     /// Admits a request whose body needs `bytes` of memory, queueing it if necessary.
@@ -323,13 +370,45 @@ impl Admission {
 
 impl RequestPermit {
     fn new(admission: &Arc<Admission>, requester: Requester, bytes: u64) -> Self {
-        Self { admission: admission.clone(), requester, bytes: Mutex::new(Some(bytes)) }
+        Self { admission: admission.clone(), claim: Mutex::new(Claim { requester, bytes: Some(bytes) }) }
     }
 
     /// Returns the request's source.
     #[must_use]
     pub fn source(&self) -> Source {
-        self.requester.source
+        self.claim.lock().requester.source
+    }
+
+    /// Moves an unverified request to its party. If that party is over its share, the request queues again. After [`Refused`], it
+    /// holds no capacity.
+    pub async fn assign(&self, party: Party, is_write: bool) -> Result<(), Refused> {
+        let Claim { requester, bytes } = *self.claim.lock();
+        if requester.party != Party::Unverified {
+            return Ok(());
+        }
+        if !self.transfer(Requester { party, is_write, ..requester }) {
+            Box::pin(self.queue_again(bytes.unwrap_or(0))).await?;
+        }
+        if let Some(turnstile) = self.admission.turnstiles.of(party) {
+            Box::pin(turnstile.pass()).await;
+        }
+        Ok(())
+    }
+
+    /// Changes the requester. Returns whether the request has kept its capacity.
+    fn transfer(&self, requester: Requester) -> bool {
+        let claim = &mut *self.claim.lock();
+        let previous = std::mem::replace(&mut claim.requester, requester);
+        let Some(bytes) = claim.bytes else { return false };
+        let (limits, mut state) = (&self.admission.limits, self.admission.state.lock());
+        state.release(previous, bytes);
+        if state.is_below_share(limits, requester, bytes) {
+            state.acquire(requester, bytes);
+        } else {
+            claim.bytes = None;
+        }
+        state.admit_waiters(limits);
+        claim.bytes.is_some()
     }
 
     /// Grows the reservation to `bytes`. Must be called before the body is read.
@@ -339,34 +418,42 @@ impl RequestPermit {
     pub async fn hold(&self, bytes: u64) -> Result<(), Refused> {
         if !self.grow(bytes.min(self.admission.limits.bytes_max)) {
             self.release();
-            let mut again = self.admission.admit(self.requester, bytes).await?;
-            std::mem::swap(&mut *self.bytes.lock(), again.bytes.get_mut());
+            self.queue_again(bytes).await?;
         }
+        Ok(())
+    }
+
+    async fn queue_again(&self, bytes: u64) -> Result<(), Refused> {
+        let requester = self.claim.lock().requester;
+        let mut again = self.admission.admit(requester, bytes).await?;
+        std::mem::swap(&mut *self.claim.lock(), again.claim.get_mut());
         Ok(())
     }
 
     /// Tries to grow the reservation without waiting. Returns whether it now covers `bytes`.
     fn grow(&self, bytes: u64) -> bool {
-        let Some(own) = &mut *self.bytes.lock() else { return false };
+        let Claim { requester, bytes: Some(own) } = &mut *self.claim.lock() else { return false };
         let more = bytes.saturating_sub(*own);
         if more == 0 {
             return true;
         }
         let (limits, mut state) = (&self.admission.limits, self.admission.state.lock());
-        let held = state.held.get(&self.requester.source).copied().unwrap_or_default();
-        if !state.has_memory(limits, more) || !state.is_below_memory_share(limits, held) {
+        if !state.has_memory(limits, more) || !state.is_below_memory_share(limits, *requester) {
             return false;
         }
         state.bytes += more;
-        state.held.entry(self.requester.source).or_default().bytes += more;
+        for (holder, _) in requester.shares() {
+            state.held.entry(holder).or_default().bytes += more;
+        }
         *own = bytes;
         true
     }
 
     fn release(&self) {
-        let Some(bytes) = self.bytes.lock().take() else { return };
+        let claim = &mut *self.claim.lock();
+        let Some(bytes) = claim.bytes.take() else { return };
         let mut state = self.admission.state.lock();
-        state.release(self.requester, bytes);
+        state.release(claim.requester, bytes);
         state.admit_waiters(&self.admission.limits);
     }
 }

@@ -96,6 +96,11 @@ impl Body for ResponseBody {
     type Error = BodyError;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        if self.size_hint().lower() > 0
+            && let Some(pacer) = self.record.as_mut().and_then(|record| record.pacer.as_mut())
+        {
+            ready!(pacer.poll_ready(context));
+        }
         match &mut self.content {
             Content::Empty => Poll::Ready(None),
             Content::Whole(bytes) => {

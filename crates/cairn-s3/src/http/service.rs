@@ -3,19 +3,20 @@
 //! No operation runs before the signature is verified and the access decision has allowed it. Until then the body is not read, so
 //! `100 Continue` is not sent.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
 use cairn_digest::DigestThreads;
 use cairn_disk::{Clock, Random};
 use cairn_store::api::{Bucket, ObjectStore};
+use cairn_store::metering::Metering;
 use cairn_types::TenantId;
 use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HOST, ORIGIN, SERVER};
 use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Version, request::Parts};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::admission::{Admission, AdmissionLimits, RequestPermit, Requester};
+use super::admission::{Admission, AdmissionLimits, Party, RequestPermit};
 use super::control;
 use super::cors;
 use super::endpoint::{Endpoint, is_control_request};
@@ -33,7 +34,9 @@ use crate::body::Inbound;
 use crate::config::Config;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
-use crate::observe::{AccessLog, ActiveRequest, DenialLimiter, OperationLabel, RequestInfo, RequestMetrics, TimeoutKind};
+use crate::observe::{
+    AccessLog, ActiveRequest, DenialLimiter, OperationLabel, RequestInfo, RequestMetrics, TimeoutKind, is_billed,
+};
 use crate::operation;
 use crate::sts;
 
@@ -77,6 +80,7 @@ impl S3Service {
             }),
             metrics: RequestMetrics::new(config.limits.counted_buckets_max),
             access_log: OnceLock::new(),
+            metering: OnceLock::new(),
             health: OnceLock::new(),
             warned_at: Mutex::default(),
             denials: DenialLimiter::default(),
@@ -99,6 +103,11 @@ impl S3Service {
     /// Enables the access log. Only the first call has an effect.
     pub fn set_access_log(&self, log: AccessLog) {
         let _ = self.0.access_log.set(log);
+    }
+
+    /// Enables the usage history, rate limits and the quotas of tenants. Only the first call has an effect.
+    pub fn set_metering(&self, metering: Arc<Metering>) {
+        let _ = self.0.metering.set(metering);
     }
 
     /// Enables MinIO's health paths. Only the first call has an effect.
@@ -142,10 +151,10 @@ impl S3Service {
         let cors_bucket = OnceLock::new();
         let limits = &shared.config.limits;
         inbound.set_slow_client_timer(SlowClientTimer::new(limits.body_idle_timeout, limits.body_rate_min));
-        let (permit, outcome) = match shared.admit(&parts, peer, had_body).await {
+        let (permit, outcome) = match shared.admit(&parts, observed.info.client.address, had_body).await {
             Ok(permit) => {
                 let outcome = shared.handle(&parts, &mut inbound, &permit, &mut observed.info, &cors_bucket, request_id).await;
-                (Some(permit), outcome)
+                (Some(permit), shared.charge_late(&parts, &mut observed.info, outcome).await)
             }
             Err(error) => (None, Err(error)),
         };
@@ -232,19 +241,29 @@ impl S3Service {
 }
 
 impl Shared {
-    /// Waits for an admission permit.
-    async fn admit(&self, parts: &Parts, peer: Option<SocketAddr>, has_body: bool) -> S3Result<RequestPermit> {
-        let source = peer.map_or_else(Source::others, |peer| Source::of(peer.ip()));
+    /// Waits for the admission permit of a request that is not verified yet.
+    async fn admit(&self, parts: &Parts, client: Option<IpAddr>, has_body: bool) -> S3Result<RequestPermit> {
+        let source = client.map_or_else(Source::others, Source::of);
         let bytes = if has_body {
             let length = parts.headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
             length.unwrap_or(u64::MAX).min(self.config.limits.body_share_bytes())
         } else {
             0
         };
-        self.admission
-            .admit(Requester { source, is_write: !parts.method.is_safe() }, bytes)
-            .await
-            .map_err(|refused| self.slow_down(refused))
+        self.admission.admit(source.into(), bytes).await.map_err(|refused| self.slow_down(refused))
+    }
+
+    /// Charges an anonymous request that was allowed only by its handler, or that a website redirects.
+    async fn charge_late(&self, parts: &Parts, info: &mut RequestInfo, outcome: S3Result<S3Response>) -> S3Result<S3Response> {
+        let status = outcome.as_ref().map_or_else(|error| error.code().status, S3Response::status);
+        if info.bill.bucket.is_none() || !is_billed(status) {
+            return outcome;
+        }
+        match info.bill.charge(self, info.key.as_deref()).await {
+            // A change has already been made.
+            Err(error) if parts.method.is_safe() => Err(error),
+            _ => outcome,
+        }
     }
 
     /// Logs a denied request with its reason, unless too many were logged recently.
@@ -323,6 +342,9 @@ impl Shared {
         }
         let authenticated = self.authenticator.authenticate(&*self.store, &request, now_seconds).await?;
         info.key.clone_from(&authenticated.key);
+        if let Some(key) = &authenticated.key {
+            self.assign(permit, Party::Tenant(key.tenant), parts).await?;
+        }
         let target = info.endpoint.target(parts)?;
         operation::run(operation::Incoming {
             shared: self,

@@ -6,16 +6,18 @@ use std::time::Duration;
 use cairn_digest::DigestThreads;
 use cairn_disk::Clock;
 use cairn_store::api::ObjectStore;
+use cairn_store::metering::Metering;
 use cairn_types::TenantId;
+use http::request::Parts;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::admission::{Admission, Refused};
+use super::admission::{Admission, Party, Refused, RequestPermit};
 use super::health::Health;
 use super::request_id::RequestIds;
 use crate::auth::Authenticator;
 use crate::config::Config;
-use crate::error::{S3Error, code};
+use crate::error::{S3Error, S3Result, code};
 use crate::observe::{AccessLog, DenialLimiter, RequestMetrics};
 
 /// The state shared by all requests.
@@ -31,6 +33,7 @@ pub struct Shared {
     /// The request metrics.
     pub metrics: RequestMetrics,
     pub(crate) access_log: OnceLock<AccessLog>,
+    pub(crate) metering: OnceLock<Arc<Metering>>,
     pub(super) health: OnceLock<Arc<dyn Health>>,
     pub(super) authenticator: Authenticator,
     pub(super) request_ids: RequestIds,
@@ -53,6 +56,11 @@ impl Shared {
     #[must_use]
     pub fn authenticator(&self) -> &Authenticator {
         &self.authenticator
+    }
+
+    /// Counts a request against its party's share from now on.
+    pub(crate) async fn assign(&self, permit: &RequestPermit, party: Party, parts: &Parts) -> S3Result<()> {
+        permit.assign(party, !parts.method.is_safe()).await.map_err(|refused| self.slow_down(refused))
     }
 
     /// Counts a rejected request and returns its `SlowDown` error.

@@ -10,6 +10,7 @@
 //! - A slow or stuck log reader never blocks a request.
 
 pub mod access_log;
+mod bill;
 mod buckets;
 mod denials;
 
@@ -23,6 +24,7 @@ use cairn_metrics::{Counter, Histogram};
 
 pub use crate::operation::OperationLabel;
 pub use access_log::{AccessLog, AccessLogConfig, AccessLogFilter, AccessLogFormat};
+pub(crate) use bill::is_billed;
 pub use buckets::{BucketCounts, BucketSlot, BucketTable};
 pub(crate) use denials::DenialLimiter;
 pub(crate) use record::{ActiveRequest, RequestInfo, RequestRecord};

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_store::api::AccessKey;
+use cairn_store::metering::{BucketMeter, Pacer};
 use http::header::USER_AGENT;
 use http::{StatusCode, request::Parts};
 
 use super::access_log::{Completion, Entry, PendingLine};
+use super::bill::{self, Bill};
 use super::{BucketSlot, OperationLabel, Outcome, RequestSummary};
 use crate::error::S3Error;
 use crate::http::admission::RequestPermit;
@@ -36,6 +38,8 @@ pub(crate) struct RequestInfo {
     pub bucket: BucketSlot,
     /// The access key that signed the request.
     pub key: Option<Arc<AccessKey>>,
+    /// What the request costs its tenant.
+    pub bill: Bill,
 }
 
 /// A request that is being handled. If it is dropped before it has a response, it counts as abandoned.
@@ -58,6 +62,10 @@ pub(crate) struct RequestRecord {
     line: Option<PendingLine>,
     /// Keeps the request counted as running.
     permit: Option<RequestPermit>,
+    /// Counts the response's bytes, if they are billed.
+    meter: Option<Arc<BucketMeter>>,
+    /// Delays the response's bytes, if they are limited.
+    pub pacer: Option<Pacer>,
     is_complete: bool,
 }
 
@@ -84,8 +92,12 @@ impl<'a> ActiveRequest<'a> {
         self.has_response = true;
         let duration = self.duration();
         let outcome = Outcome::Status(status.as_u16());
-        // A 501 is not a server failure, so it does not count against the operation's error rate.
-        let label = if status == StatusCode::NOT_IMPLEMENTED { OperationLabel::NotImplemented } else { self.label() };
+        // These are not server failures, so they do not count against the operation's error rate.
+        let label = match status {
+            StatusCode::NOT_IMPLEMENTED => OperationLabel::NotImplemented,
+            StatusCode::SERVICE_UNAVAILABLE if self.info.bill.is_refused => OperationLabel::RateLimited,
+            _ => self.label(),
+        };
         RequestRecord {
             shared: Arc::clone(self.shared),
             request_id: self.request_id,
@@ -93,6 +105,8 @@ impl<'a> ActiveRequest<'a> {
             sum: RequestSummary { label, bucket: self.info.bucket, outcome, duration, received, sent: 0 },
             line: self.line(status.as_u16(), error, &Completion { duration, received, sent: 0, outcome: "" }, is_stream),
             permit,
+            meter: self.info.bill.count(self.shared, bill::kind_of(&self.parts.method, label), status, received),
+            pacer: self.info.bill.pacer().filter(|_| is_stream || status.is_success()),
             is_complete: false,
         }
     }
@@ -155,6 +169,12 @@ impl RequestRecord {
     /// Counts response body bytes that were sent.
     pub fn sent(&mut self, bytes: usize) {
         self.sum.sent += bytes as u64;
+        if let Some(meter) = &self.meter {
+            meter.count_sent(bytes as u64);
+        }
+        if let Some(pacer) = &self.pacer {
+            pacer.moved(bytes);
+        }
     }
 
     /// Takes the request's permit. The caller releases it by dropping it.

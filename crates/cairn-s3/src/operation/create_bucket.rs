@@ -18,12 +18,13 @@ use crate::auth::authorizer::{self, Action};
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::http::response::{self, S3Response};
+use crate::observe::RequestInfo;
 use crate::xml::reader;
 
 /// The region in which AWS keeps the legacy behaviour of `CreateBucket`.
 const LEGACY_REGION: &str = "us-east-1";
 
-pub(super) async fn run(call: &mut Call<'_>) -> S3Result<S3Response> {
+pub(super) async fn run(call: &mut Call<'_>, info: &mut RequestInfo) -> S3Result<S3Response> {
     let request = call.access_request(Action::CreateBucket, None, None);
     match call.decide(&request, None) {
         // A key's policy may depend on the location constraint, which is in the body.
@@ -41,6 +42,7 @@ pub(super) async fn run(call: &mut Call<'_>) -> S3Result<S3Response> {
     let NewBucket { location, tags } = parse_configuration(&document)?;
     call.authorization.body.get_or_init(|| Values { location: location.clone(), ..Values::default() });
     authorize(call).await?;
+    info.bill.charge(call.shared, call.access_key()).await?;
     if let Some(location) = location.filter(|location| !is_accepted_location(call, location)) {
         // AWS returns a different error in us-east-1 than in other regions.
         if call.shared.config.region != LEGACY_REGION {

@@ -8,6 +8,7 @@ use super::{Call, Operation};
 use crate::auth::authorizer;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, S3Response};
+use crate::observe::RequestInfo;
 use crate::text::{base64, date};
 use crate::xml::writer::XmlWriter;
 
@@ -16,9 +17,10 @@ const BUCKETS_MAX: u32 = 10_000;
 /// The page size for store queries. It is independent of the request's limit, because most buckets may be filtered out.
 const PAGE: u32 = 1000;
 
-pub(super) async fn run(call: &Call<'_>) -> S3Result<S3Response> {
+pub(super) async fn run(call: &Call<'_>, info: &mut RequestInfo) -> S3Result<S3Response> {
     call.require(Operation::ListBuckets.action(false), None, None)?;
     let Some(key) = call.access_key() else { return Err(S3Error::new(&code::ACCESS_DENIED)) };
+    info.bill.charge(call.shared, Some(key)).await?;
     let limit = match call.query.get_non_empty("max-buckets") {
         None => BUCKETS_MAX,
         Some(text) => text.parse().ok().filter(|limit| (1..=BUCKETS_MAX).contains(limit)).ok_or_else(|| {

@@ -64,6 +64,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use cairn_store::api::{AccessKey, Bucket, ObjectStore, StoreError};
+use cairn_store::metering::Reservation;
 use cairn_types::{ChecksumAlgorithm, ObjectKey, TenantId, UploadId, VersionId};
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderMap, request::Parts};
@@ -262,6 +263,12 @@ impl Call<'_> {
     /// Whether [`Self::body_length`] comes from a header, as opposed to being inferred as 0.
     fn has_declared_length(&self) -> bool {
         self.authenticated.payload.is_streaming() || self.headers.contains_key(CONTENT_LENGTH)
+    }
+
+    /// Makes room for `bytes` under the quota of the bucket's tenant. Hold the result until the write has ended.
+    async fn reserve(&self, bucket: &Bucket, bytes: u64) -> S3Result<Option<Reservation>> {
+        let Some(metering) = self.shared.metering.get() else { return Ok(None) };
+        Ok(metering.reserve(bucket.tenant, bytes).await?)
     }
 
     /// Returns the verified body of an object or part.

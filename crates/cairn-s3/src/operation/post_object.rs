@@ -183,7 +183,7 @@ async fn upload(
     let mut authorization = Authorization::new(Operation::PostObject);
     authorization.form_signature = Some(form.signature());
     authorization.body = Values { tags: form_tags.clone(), ..Values::default() }.into();
-    let call = Call {
+    let mut call = Call {
         shared,
         parts: call.parts,
         headers: &headers,
@@ -244,6 +244,7 @@ async fn upload(
         idle_timeout: limits.body_idle_timeout,
     };
     let encryption = Encryption::of_write(&call, &bucket).await?;
+    let _reservation = call.reserve(&bucket, form_length).await?;
     let location = location(&call, &key);
     let mut body = VerifiedBody::new(call.inbound, expectations).with_digest_threads(shared.digests.as_ref());
     let outcome = encryption.put_object(&*shared.store, request, &mut body).await;

@@ -109,13 +109,14 @@ macro_rules! operations {
             }
         }
 
-        operations!(@labels $($name)* Unconfigured NotImplemented Sts Preflight Website Unknown);
+        operations!(@labels $($name)* Unconfigured NotImplemented RateLimited Sts Preflight Website Unknown);
     };
     (@labels $($name:ident)*) => {
         /// The `operation` label of metrics and the access log.
         ///
         /// There is one for each [`Operation`]. `Sts` is any request to STS, `Preflight` is a CORS preflight, `Website` is any
-        /// request to a website endpoint, and `Unknown` is a request that was rejected before it was routed.
+        /// request to a website endpoint, `RateLimited` is a request that a tenant's or a bucket's limit refused, and `Unknown` is
+        /// a request that was rejected before it was routed.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[repr(u8)]
         #[allow(missing_docs, reason = "named as in the AWS API reference")]
@@ -144,8 +145,8 @@ const UPLOAD: Condition = Parameter("uploadId");
 operations! {
     self_authorizing(call, info, cors_bucket) {
         // These have no existing bucket to look up, or their credentials are in the request body.
-        ListBuckets: GET Service [] ListAllMyBuckets => list_buckets::run(call).await;
-        CreateBucket: PUT Bucket [] CreateBucket => create_bucket::run(call).await;
+        ListBuckets: GET Service [] ListAllMyBuckets => list_buckets::run(call, info).await;
+        CreateBucket: PUT Bucket [] CreateBucket => create_bucket::run(call, info).await;
         PostObject: POST Bucket [] PutObject => post_object::run(call, info, cors_bucket).await;
     }
     authorized(call, bucket) {

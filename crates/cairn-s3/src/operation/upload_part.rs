@@ -31,6 +31,7 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
     }
     let encryption = Encryption::of_part(call, &upload)?;
     let key = encryption.part_key(call, &upload).await?;
+    let _reservation = call.reserve(bucket, call.body_length()?.unwrap_or(0)).await?;
     let shared = call.shared;
     // An upload created without an algorithm stores AWS's default checksum, whatever checksum the part is sent with.
     let mut body = call

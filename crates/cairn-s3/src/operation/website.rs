@@ -84,9 +84,10 @@ impl Visit<'_> {
         }
     }
 
-    /// Records the bucket for metrics and CORS, which also apply to redirects.
+    /// Records the bucket for metrics, billing and CORS, which also apply to redirects.
     fn belongs_to(&mut self, bucket: &Arc<Bucket>) {
         self.info.bucket = self.shared.metrics.buckets.slot(bucket);
+        self.info.bill.bucket = Some(Arc::clone(bucket));
         self.cors_bucket.get_or_init(|| Arc::clone(bucket));
     }
 

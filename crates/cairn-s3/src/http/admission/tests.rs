@@ -6,9 +6,10 @@ use super::*;
 
 type Admitting = Pin<Box<dyn Future<Output = Result<RequestPermit, Refused>>>>;
 
-/// Sources from 100 on send writes, from the address that is 100 lower.
+/// Sources from 100 on send writes, from the address that is 100 lower. Each address has its own tenant.
 fn source(number: u8) -> Requester {
-    Requester { source: Source::of([192, 0, 2, number % 100].into()), is_write: number >= 100 }
+    let party = Party::Tenant(TenantId((number % 100).into()));
+    Requester { party, source: Source::of([192, 0, 2, number % 100].into()), is_write: number >= 100 }
 }
 
 fn admission(running_max: usize, bytes_max: u64, waiting_max: usize) -> Arc<Admission> {
@@ -241,4 +242,31 @@ async fn writes_that_fill_the_permits_and_the_queue_leave_room_for_reads() {
         drop((writes, reads));
         assert_eq!((admission.running(), admission.waiting(), admission.state.lock().writing), (0, 0, 0));
     }
+}
+
+/// Admits a request from one of a proxy's clients, and assigns it. Returns `None` if it has to wait.
+fn try_assign(admission: &Arc<Admission>, address: u8, party: Party) -> Option<RequestPermit> {
+    let (admission, source) = (admission.clone(), source(address).source);
+    let mut assigning: Admitting = Box::pin(tokio::task::unconstrained(async move {
+        let permit = admission.admit(source.into(), 0).await?;
+        permit.assign(party, false).await.map(|()| permit)
+    }));
+    // The second poll is the request's turn.
+    poll_once(&mut assigning).or_else(|| poll_once(&mut assigning)).map(Result::unwrap)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_party_leaves_capacity_to_the_others_behind_the_same_address() {
+    let (admission, tenant) = (admission(90, 9000, 1000), TenantId(1));
+    let flood: Vec<_> = (0..200).filter_map(|_| try_assign(&admission, 1, Party::Anonymous(tenant))).collect();
+    assert_eq!(flood.len(), 80);
+    for party in [Party::Tenant(tenant), Party::Tenant(TenantId(2)), Party::Anonymous(TenantId(2))] {
+        assert!(try_assign(&admission, 1, party).is_some(), "{party:?}");
+    }
+    drop(flood);
+    let flood: Vec<_> = (0..200).filter_map(|number| try_assign(&admission, number % 100, Party::Tenant(tenant))).collect();
+    assert_eq!(flood.len(), 88, "many addresses do not give one tenant everything");
+    assert!(try_assign(&admission, 1, Party::Tenant(TenantId(2))).is_some());
+    drop(flood);
+    assert_eq!((admission.running(), admission.waiting(), admission.state.lock().held.len()), (0, 0, 0));
 }

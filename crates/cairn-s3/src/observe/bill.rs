@@ -1,0 +1,70 @@
+//! Charges a request against its rate limits, and counts it for the usage history (ADR 45).
+//!
+//! A request is charged once, and only after it was authenticated and allowed (M2).
+
+use std::sync::Arc;
+
+use cairn_store::api::{AccessKey, Bucket};
+use cairn_store::metering::{BucketMeter, Pacer, RequestKind, Throttle};
+use http::{Method, StatusCode};
+
+use super::OperationLabel;
+use crate::error::{S3Error, S3Result, code};
+use crate::http::shared::Shared;
+
+/// What a request costs its tenant.
+#[derive(Default)]
+pub(crate) struct Bill {
+    /// The bucket that the request is counted for, unless it is denied in the end.
+    pub bucket: Option<Arc<Bucket>>,
+    /// Set once the request has been charged.
+    throttle: Option<Throttle>,
+    /// Whether a rate limit has refused the request.
+    pub is_refused: bool,
+}
+
+/// Whether a response is billed. A denial is not the owner's doing, and a server error is not a service.
+pub(crate) fn is_billed(status: StatusCode) -> bool {
+    status != StatusCode::FORBIDDEN && !status.is_server_error()
+}
+
+impl Bill {
+    /// Takes a token from the limits of the bucket and its tenant, or without a bucket from those of the key's tenant. Errors:
+    /// `SlowDown`.
+    pub async fn charge(&mut self, shared: &Shared, key: Option<&AccessKey>) -> S3Result<()> {
+        let (bucket, of_key) = (self.bucket.as_deref(), key.map(|key| key.tenant));
+        let tenant = bucket.map(|bucket| bucket.tenant).or(of_key);
+        let (Some(metering), Some(tenant), None) = (shared.metering.get(), tenant, &self.throttle) else { return Ok(()) };
+        // The key of another tenant is anonymous here (A2).
+        let throttle = metering.throttle(tenant, bucket, of_key != Some(tenant)).await?;
+        self.is_refused = !throttle.admit_request();
+        if self.is_refused {
+            return Err(S3Error::new(&code::SLOW_DOWN));
+        }
+        self.throttle = Some(throttle);
+        Ok(())
+    }
+
+    /// Returns the pacer for a body of a request that has been charged, if its bytes are limited.
+    pub fn pacer(&self) -> Option<Pacer> {
+        self.throttle.as_ref()?.pacer()
+    }
+
+    /// Counts a request that has its response. Returns the meter for the bytes of that response.
+    pub fn count(&self, shared: &Shared, kind: RequestKind, status: StatusCode, received: u64) -> Option<Arc<BucketMeter>> {
+        let meter = shared.metering.get()?.meter(self.bucket.as_deref().filter(|_| is_billed(status))?);
+        meter.count_request(kind, received);
+        Some(meter)
+    }
+}
+
+/// The kind as which a request is counted.
+pub(super) fn kind_of(method: &Method, operation: OperationLabel) -> RequestKind {
+    use OperationLabel::{DeleteObjects, ListMultipartUploads, ListObjectVersions, ListObjects, ListObjectsV2, ListParts};
+    match operation {
+        ListObjects | ListObjectsV2 | ListObjectVersions | ListMultipartUploads | ListParts => RequestKind::List,
+        _ if operation == DeleteObjects || method == Method::DELETE => RequestKind::Delete,
+        _ if method.is_safe() => RequestKind::Read,
+        _ => RequestKind::Write,
+    }
+}
