@@ -1,4 +1,4 @@
-//! Prints results to standard output as text or JSON, and progress and errors to standard error.
+//! Prints results to standard output as text, JSON or CSV, and progress and errors to standard error.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -15,13 +15,15 @@ pub enum Output {
     Text,
     /// The JSON of the admin API
     Json,
+    /// For spreadsheets; only with `usage --from`
+    Csv,
 }
 
 impl Output {
     /// Prints a result.
     pub fn result(self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), Failure> {
         let printed = match self {
-            Self::Text => text(),
+            Self::Text | Self::Csv => text(),
             Self::Json => {
                 let mut json = serde_json::to_string_pretty(value).map_err(|error| {
                     Failure::new(FailureCode::Internal, format!("the result could not be written as JSON: {error}"))
@@ -45,9 +47,9 @@ impl Output {
         self.result(&list, || text(&list.items))
     }
 
-    /// Prints a note to standard error, in text format only.
+    /// Prints a note to standard error, except in JSON format.
     pub fn remark(self, text: &str) {
-        if self == Self::Text {
+        if self != Self::Json {
             let _ = writeln!(io::stderr().lock(), "{text}");
         }
     }
@@ -55,7 +57,7 @@ impl Output {
     /// Prints an error and returns the exit code for it.
     pub fn failure(self, failure: &Failure) -> ExitCode {
         let text = match self {
-            Self::Text => format!("cairn: {}", failure.message),
+            Self::Text | Self::Csv => format!("cairn: {}", failure.message),
             Self::Json => serde_json::to_string(failure).unwrap_or_else(|_| failure.message.clone()),
         };
         let _ = writeln!(io::stderr().lock(), "{text}");

@@ -96,6 +96,7 @@ logged_inputs! {
     generation = "/generation",
     timeline = "/unattested",
     bytes_per_second = "/bytesPerSecond",
+    requests_per_second = "/requestsPerSecond",
     settle_seconds = "/settleSeconds",
     configuration = "/configuration",
     directory = "/directory",

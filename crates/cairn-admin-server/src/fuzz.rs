@@ -48,6 +48,7 @@ const BODIES: &[fn(&str)] = &[
     round_trip::<api::NewTenant>,
     round_trip::<api::ObjectLock>,
     round_trip::<api::Quota>,
+    round_trip::<api::RateLimit>,
     round_trip::<api::ReplaceZone>,
     round_trip::<api::RestoreBucket>,
     round_trip::<api::RestoredCatalog>,

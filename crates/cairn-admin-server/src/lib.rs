@@ -62,6 +62,8 @@ pub struct Database {
     pub front: Arc<dyn ObjectStore>,
     /// The remotes and imports of all databases.
     pub imports: Arc<cairn_remote::Imports>,
+    /// The usage history and the limits of all databases.
+    pub metering: Arc<cairn_store::metering::Metering>,
     /// Where clients reach the S3 API. Only the first database's value is used.
     pub endpoints: Endpoints,
     /// The Object Ownership of new buckets. Only the first database's value is used.

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::fmt::Display;
 use std::marker::PhantomData;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -119,6 +119,28 @@ pub fn past_time(text: &str, now: Duration) -> Result<Duration, InvalidValue> {
         expected("a time such as \"2027-01-31 18:00\" (UTC) or 2027-01-31T19:00+01:00, or a duration such as \"2h ago\"")
     })?;
     Some(time).filter(|time| *time <= now).ok_or_else(|| expected("a time in the past; a time without an offset is in UTC"))
+}
+
+/// Parses a month (`2027-01`), a day (`2027-01-31`, `today`, `yesterday`) or a time as in [`lifetime`], in UTC. Returns its start and
+/// its end, which are the same for a time. All count from 1970.
+pub fn period(text: &str, now: Duration) -> Result<Range<Duration>, InvalidValue> {
+    const DAY: Duration = Duration::from_hours(24);
+    let text = text.trim().to_ascii_lowercase().replace('/', "-");
+    let since_1970 = |text: &str| Duration::try_from(timestamp(text)?.as_duration()).ok();
+    let today = Duration::from_secs(now.as_secs() - now.as_secs() % DAY.as_secs());
+    let month = || {
+        let first = format!("{text}-01");
+        Some((since_1970(&first)?, DAY * u32::from(first.parse::<civil::Date>().ok()?.days_in_month().unsigned_abs())))
+    };
+    let is_date = text.trim_end_matches("utc").trim_end().len() <= "2027-01-31".len();
+    let found = match text.as_str() {
+        "today" => Some((today, DAY)),
+        "yesterday" => Some((today.saturating_sub(DAY), DAY)),
+        _ if text.len() == "2027-01".len() => month(),
+        _ => since_1970(&text).map(|start| (start, if is_date { DAY } else { Duration::ZERO })),
+    };
+    let invalid = || expected("a month such as 2027-01, a date such as 2027-01-31, or a time such as \"2027-01-31 18:00\" (UTC)");
+    found.map(|(start, length)| start..start + length).ok_or_else(invalid)
 }
 
 fn timestamp(text: &str) -> Option<Timestamp> {

@@ -9,6 +9,7 @@ use cairn_disk::Environment;
 use cairn_remote::{Imports, Remotes};
 use cairn_replica::runner::{Context, Job, Registration, Round};
 use cairn_store::api::ObjectStore;
+use cairn_store::metering::Metering;
 use cairn_store::secrets::KeyRing;
 use cairn_store::sharding::{Reconciled, Shard, ShardedStore};
 use cairn_store::{Store, StoreConfig, StoreParts};
@@ -24,6 +25,7 @@ pub struct Databases {
     first: Arc<Store>,
     additional: Vec<Arc<Store>>,
     imports: Arc<Imports>,
+    metering: Arc<Metering>,
     front: Arc<dyn ObjectStore>,
 }
 
@@ -65,7 +67,8 @@ impl Databases {
     fn new(environment: &Environment, first: &Arc<Store>, additional: Vec<Arc<Store>>, router: Arc<dyn ObjectStore>) -> Self {
         let stores = std::iter::once(first).chain(&additional).cloned().collect();
         let imports = Imports::start(Remotes::new(router, stores, environment.clock.clone()));
-        Self { first: first.clone(), additional, front: imports.serving(), imports }
+        let metering = Metering::start(first, &additional, environment.clock.clone());
+        Self { first: first.clone(), additional, front: imports.serving(), imports, metering }
     }
 
     /// Starts sending notifications and replicating buckets. Events name `region`.
@@ -83,6 +86,11 @@ impl Databases {
         self.front.clone()
     }
 
+    /// The meters and limits of S3 requests.
+    pub fn metering(&self) -> Arc<Metering> {
+        self.metering.clone()
+    }
+
     /// The admin server's view of all databases.
     pub fn open(&self, environment: &Environment, engines: &Engines) -> Database {
         let one = |store: &Arc<Store>, catalog, below, additional| Database {
@@ -94,6 +102,7 @@ impl Databases {
             random: environment.random.clone(),
             front: self.front.clone(),
             imports: self.imports.clone(),
+            metering: self.metering.clone(),
             additional,
         };
         let additional = self.additional.iter().zip(engines.additional());

@@ -139,6 +139,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let service = S3Service::new(databases.front(), config, environment.clock.clone(), &*environment.random);
     let log = telemetry.lines.log(options.monitoring.access_log(), std::io::stderr());
     service.set_access_log(log.map_err(|error| ServeError(format!("cannot start the access log's thread: {error}")))?);
+    service.set_metering(databases.metering());
     service.set_health(cairn_admin_server::Probes::new(admin.clone()));
     telemetry.metrics.serving(service.clone());
     let (stop, stopped) = watch::channel(false);

@@ -4,10 +4,11 @@ use clap::Subcommand;
 
 use super::bucket_access::{self, BucketAccessCommand, BucketArguments};
 use super::filters;
+use super::limits::{self, LimitOptions};
 use crate::output::Output;
 use crate::render::{self, bytes, count, minute, number, row, table_of};
 use crate::{Client, ClientResult, encode};
-use cairn_admin_api::{Bucket, Empty, Failure, FailureCode, Quota, RestoreBucket, TrashedBucket};
+use cairn_admin_api::{Bucket, Empty, Failure, FailureCode, Quota, RateLimit, RestoreBucket, TrashedBucket};
 
 /// The subcommands of `cairn admin bucket`.
 #[derive(Debug, Clone, Subcommand)]
@@ -56,6 +57,19 @@ pub enum BucketCommand {
         #[arg(long, value_parser = cairn_config::value::size)]
         size: Option<u64>,
     },
+    /// Limit a bucket's requests and bytes per second; an omitted limit is removed
+    ///
+    /// The limits of its tenant apply too.
+    SetLimit {
+        /// The bucket.
+        #[command(flatten)]
+        bucket: BucketArguments,
+        /// The limits.
+        #[command(flatten)]
+        limits: LimitOptions,
+    },
+    /// Show a bucket's own rate limits
+    ShowLimit(BucketArguments),
 }
 
 /// Runs the command.
@@ -98,6 +112,14 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
             let bucket: Bucket =
                 client.post(&format!("/v1/trash/{}/restore", encode(id)), &RestoreBucket { name: new_name }).await?;
             output.result(&bucket, || render::buckets(std::slice::from_ref(&bucket)))
+        }
+        BucketCommand::SetLimit { bucket, limits } => {
+            let set: RateLimit = client.post(&bucket.path("/limits"), &limits.request()).await?;
+            output.result(&set, || limits::of_bucket(&bucket.name, set))
+        }
+        BucketCommand::ShowLimit(bucket) => {
+            let found: RateLimit = client.get(&bucket.path("/limits")).await?;
+            output.result(&found, || limits::of_bucket(&bucket.name, found))
         }
         BucketCommand::SetQuota { bucket, objects, size } => {
             let bucket: Bucket = client.post(&bucket.path("/quota"), &Quota { objects, bytes: size }).await?;

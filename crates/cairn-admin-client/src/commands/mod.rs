@@ -16,6 +16,7 @@ pub mod import_users;
 pub mod job;
 pub mod key;
 pub mod lifecycle;
+pub mod limits;
 pub mod migrate;
 pub mod public_access;
 pub mod remote;
@@ -25,6 +26,7 @@ pub mod storage_class;
 pub mod tenant;
 pub mod upgrade;
 pub mod usage;
+pub mod usage_history;
 pub mod zone;
 
 use crate::encode;

@@ -1,8 +1,9 @@
 //! `cairn admin tenant`.
 
-use cairn_admin_api::{AdoptTenant, Empty, NewTenant, Tenant, TenantQuota};
+use cairn_admin_api::{AdoptTenant, Empty, NewTenant, Tenant, TenantLimits, TenantQuota};
 use clap::Subcommand;
 
+use super::limits::{self, LimitOptions};
 use crate::output::Output;
 use crate::{Client, ClientResult, encode, render};
 
@@ -25,13 +26,31 @@ pub enum TenantCommand {
         #[arg(long)]
         uid: String,
     },
-    /// Limit the number of a tenant's buckets; existing buckets are kept
+    /// Limit the number and the total size of a tenant's buckets; an omitted limit is removed
+    ///
+    /// Buckets and data above a new limit are kept.
     SetQuota {
         /// The tenant's name
         name: String,
-        /// Maximum number of buckets; omit it to remove the limit
+        /// Maximum number of buckets
         #[arg(long)]
         buckets: Option<u64>,
+        /// Maximum size of all versions and incomplete uploads, such as 10TiB or 500GB; a bare number is bytes
+        #[arg(long, value_parser = cairn_config::value::size)]
+        size: Option<u64>,
+    },
+    /// Limit a tenant's requests and bytes per second; an omitted limit is removed
+    SetLimit {
+        /// The tenant's name
+        name: String,
+        /// The limits.
+        #[command(flatten)]
+        limits: LimitOptions,
+    },
+    /// Show a tenant's rate limits and quota
+    ShowLimit {
+        /// The tenant's name
+        name: String,
     },
     /// List tenants
     List,
@@ -59,13 +78,25 @@ pub async fn run(client: &Client, output: Output, command: TenantCommand) -> Cli
                 format!("The tenant {name} now belongs to the UID {uid}.{}", operator.unwrap_or_else(|| "\n".to_owned()))
             })
         }
-        TenantCommand::SetQuota { name, buckets } => {
+        TenantCommand::SetQuota { name, buckets, size } => {
             let path = format!("/v1/tenants/{}/quota", encode(&name));
-            let tenant: Tenant = client.post(&path, &TenantQuota { buckets }).await?;
-            output.result(&tenant, || match tenant.buckets_max {
-                Some(buckets) => format!("The tenant {} can now have up to {buckets} buckets.\n", tenant.name),
-                None => format!("The tenant {} can now have any number of buckets.\n", tenant.name),
+            let tenant: Tenant = client.post(&path, &TenantQuota { buckets, bytes: size }).await?;
+            output.result(&tenant, || {
+                let buckets = tenant.buckets_max.map_or_else(|| "any number of".to_owned(), |buckets| format!("up to {buckets}"));
+                let size = size.map_or_else(
+                    || "Their size has no limit".to_owned(),
+                    |size| format!("They can hold {}", render::bytes(size)),
+                );
+                format!("The tenant {} can now have {buckets} buckets.\n{size}.\n", tenant.name)
             })
+        }
+        TenantCommand::SetLimit { name, limits } => {
+            let set: TenantLimits = client.post(&format!("/v1/tenants/{}/limits", encode(&name)), &limits.request()).await?;
+            output.result(&set, || limits::of_tenant(&set))
+        }
+        TenantCommand::ShowLimit { name } => {
+            let found: TenantLimits = client.get(&format!("/v1/tenants/{}/limits", encode(&name))).await?;
+            output.result(&found, || limits::of_tenant(&found))
         }
         TenantCommand::List => output.list(client.list("/v1/tenants").await?, render::tenants),
         TenantCommand::Delete { name } => {

@@ -24,6 +24,23 @@ impl TenantNames {
         Self(BTreeMap::from([(tenant.id, tenant.name.to_string())]))
     }
 
+    /// Starts with all tenants.
+    pub async fn all(store: &Store) -> ApiResult<Self> {
+        let mut names = BTreeMap::new();
+        loop {
+            let page = store.list_tenants(names.keys().next_back().copied(), LIST_LIMIT_MAX).await?;
+            names.extend(page.entries.into_iter().map(|tenant| (tenant.id, tenant.name.to_string())));
+            if !page.is_truncated {
+                return Ok(Self(names));
+            }
+        }
+    }
+
+    /// Returns a name that has been read, or else `#ID`.
+    pub fn known(&self, id: TenantId) -> String {
+        self.0.get(&id).cloned().unwrap_or_else(|| format!("#{}", id.0))
+    }
+
     /// Returns a tenant's name, or `#ID` if the tenant was deleted.
     pub async fn name(&mut self, store: &Store, id: TenantId) -> ApiResult<String> {
         if let Some(name) = self.0.get(&id) {
@@ -103,7 +120,7 @@ pub async fn create_tenant(store: &Store, request: NewTenant) -> ApiResult<Tenan
     }
 }
 
-/// `POST /v1/tenants/{name}/quota`.
+/// Sets the quota for the number of a tenant's buckets.
 pub async fn limit_tenant(store: &Store, name: &str, request: TenantQuota) -> ApiResult<Tenant> {
     let found = find_tenant(store, Some(name)).await?;
     Ok(tenant(store.limit_tenant(found.id, request.buckets).await?))

@@ -15,6 +15,8 @@ pub mod imports;
 pub mod jobs;
 pub mod keys;
 pub mod lifecycle;
+pub mod limits;
+pub mod metering;
 pub mod migration;
 pub mod private;
 pub mod public_access;

@@ -100,6 +100,7 @@ fn only_requests_reject_unknown_fields() {
             "NewBucket",
             "AdoptTenant",
             "TenantQuota",
+            "RateLimit",
             "ExpireKey",
             "DefaultRetention",
             "ObjectLock",

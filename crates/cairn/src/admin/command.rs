@@ -9,7 +9,7 @@ use cairn_admin_api::{Failure, FailureCode};
 use cairn_admin_client::commands::{
     account, audit, bucket, catalog, encryption, explain, key, lifecycle, migrate, role, tenant, upgrade, usage, zone,
 };
-use cairn_admin_client::commands::{changes, console, domain, import, job, public_access, remote, storage_class};
+use cairn_admin_client::commands::{changes, console, domain, import, job, public_access, remote, storage_class, usage_history};
 use cairn_admin_client::endpoint::{Endpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult};
@@ -128,11 +128,14 @@ pub enum AdminCommand {
     /// Block public access for the service, a tenant or a bucket
     #[command(subcommand)]
     PublicAccess(public_access::PublicAccessCommand),
-    /// Show the space that each tenant and bucket uses
+    /// Show the space that each tenant and bucket uses, or with --from what they have used over time
     Usage {
         /// Show only this tenant
         #[arg(long)]
         tenant: Option<String>,
+        /// The time range.
+        #[command(flatten)]
+        history: usage_history::HistoryOptions,
     },
     /// Verify every object and every copy of its data; exits with 1 if it finds problems
     Audit(audit::AuditOptions),
@@ -236,6 +239,10 @@ fn only_local(command: &str) -> Failure {
 }
 
 async fn dispatch(options: AdminOptions) -> ClientResult<()> {
+    let is_history = matches!(&options.command, AdminCommand::Usage { history, .. } if history.from.is_some());
+    if options.output == Output::Csv && !is_history {
+        return Err(Failure::invalid("only `cairn admin usage --from DATE` writes CSV. No request was sent."));
+    }
     if matches!(options.command, AdminCommand::Openapi) {
         return options.output.result(&openapi::document(), openapi::text);
     }
@@ -272,7 +279,8 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
         AdminCommand::Encryption(command) => encryption::run(&client, output, command).await,
         AdminCommand::Kms(command) => encryption::run_kms(&client, output, command).await,
         AdminCommand::MasterKey(command) => encryption::run_master_key(&client, output, command).await,
-        AdminCommand::Usage { tenant } => usage::run(&client, output, tenant).await,
+        AdminCommand::Usage { tenant, history } if is_history => usage_history::run(&client, output, tenant, history).await,
+        AdminCommand::Usage { tenant, .. } => usage::run(&client, output, tenant).await,
         AdminCommand::Audit(options) => audit::run(&client, output, options).await,
         AdminCommand::Migrate(command) => migrate::run(&client, output, command).await,
         AdminCommand::Upgrade(command) => upgrade::run(&client, output, command).await,

@@ -395,6 +395,7 @@ fn jobs(text: &mut Exposition, open: &Database) {
     text.single(&REPLICATION_LAG, highest(delivery::REPLICATION_AGE));
     text.single(&REPLICATION_BYTES, counts[delivery::BYTES]);
     text.single(&REPLICATION_FAILURES, counts[delivery::FAILED]);
+    text.single(&METERING_UNSAVED, highest(cairn_store::metering::UNSAVED_SECONDS));
     text.single(&IMPORT_BYTES, counts[cairn_remote::counters::BYTES]);
     text.single(&IMPORT_KEYS, counts[cairn_remote::counters::KEYS]);
     text.single(&IMPORT_SWITCHED, counts[cairn_remote::counters::SWITCHED]);

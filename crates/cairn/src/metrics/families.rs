@@ -57,6 +57,15 @@ families! {
     BUCKET_BYTES = "cairn_bucket_bytes" Gauge ["tenant", "bucket"]
         "Bytes of all versions and open multipart uploads in the bucket, as counted for its quota. Not reported for _other.";
 
+    BUCKET_SIZE = "cairn_bucket_size_bytes" Gauge ["tenant", "bucket"]
+        "Bytes of all versions and open multipart uploads, for every bucket. Only at /metrics/buckets.";
+    BUCKET_PHYSICAL_SIZE = "cairn_bucket_physical_size_bytes" Gauge ["tenant", "bucket"]
+        "An estimate of the bucket's copies and shards in all zones. Only at /metrics/buckets.";
+    TENANT_SIZE = "cairn_tenant_size_bytes" Gauge ["tenant"] "Bytes of the tenant's buckets. Only at /metrics/buckets.";
+    TENANT_QUOTA = "cairn_tenant_quota_bytes" Gauge ["tenant"] "The tenant's size quota, if it has one. Only at /metrics/buckets.";
+    METERING_UNSAVED = "cairn_metering_unsaved_seconds" Gauge []
+        "Age of the oldest request count that this gateway has not saved in the usage history.";
+
     ZONE_STATE = "cairn_zone_state" Gauge ["zone", "state"]
         "1 for the zone's current state, 0 for the others. A healthy zone is voting in embedded mode and serving in clustered mode.";
     ZONE_INCARNATION = "cairn_zone_incarnation" Gauge ["zone"]

@@ -1,4 +1,4 @@
-//! Serves `GET /metrics` for Prometheus on the address of `--metrics-listen`.
+//! Serves `GET /metrics` and `GET /metrics/buckets` for Prometheus on the address of `--metrics-listen`.
 //!
 //! Metrics have their own listener, which is off by default. They reveal tenant and bucket names and usage, which S3 clients must
 //! not see, and scrapers do not authenticate. They contain no access key, no object key and no other text from a request.
@@ -6,6 +6,7 @@
 pub mod collect;
 pub mod families;
 mod process;
+mod sizes;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -23,6 +24,8 @@ use tokio::time::Instant;
 use crate::access_log::Lines;
 use crate::tls::Certificates;
 
+/// The path with a series for every bucket. It is separate, so that Prometheus can scrape it less often or not at all.
+const BUCKETS_PATH: &str = "/metrics/buckets";
 /// The maximum number of concurrent connections.
 const CONNECTIONS_MAX: usize = 16;
 /// How long a result is cached, because collecting queries every zone and the catalog.
@@ -63,14 +66,25 @@ impl Metrics {
     }
 
     async fn respond(&self, method: &Method, path: &str) -> HttpResponse {
-        if path != "/metrics" {
-            return connections::text(StatusCode::NOT_FOUND, "Not found. This address serves only /metrics.\n");
+        if !["/metrics", BUCKETS_PATH].contains(&path) {
+            return connections::text(
+                StatusCode::NOT_FOUND,
+                "Not found. This address serves only /metrics and /metrics/buckets.\n",
+            );
         }
         if method != Method::GET && method != Method::HEAD {
             return connections::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET and HEAD are allowed.\n");
         }
-        match tokio::time::timeout(GATHER_TIMEOUT, self.text()).await {
-            Ok(text) => connections::response(StatusCode::OK, CONTENT_TYPE, text.into()),
+        let collecting = async {
+            match (path, self.admin.open()) {
+                (BUCKETS_PATH, Ok(open)) => sizes::collect(open).await,
+                (BUCKETS_PATH, Err(_)) => Ok(String::new()),
+                _ => Ok(self.text().await),
+            }
+        };
+        match tokio::time::timeout(GATHER_TIMEOUT, collecting).await {
+            Ok(Ok(text)) => connections::response(StatusCode::OK, CONTENT_TYPE, text.into()),
+            Ok(Err(_)) => connections::text(StatusCode::SERVICE_UNAVAILABLE, "The catalog is unavailable.\n"),
             Err(_) => connections::text(StatusCode::SERVICE_UNAVAILABLE, "Collecting the metrics timed out.\n"),
         }
     }

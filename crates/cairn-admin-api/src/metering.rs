@@ -1,0 +1,103 @@
+//! The usage history, and the limits of tenants and buckets.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A page of the usage history.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UsageHistory {
+    /// The start of the range, ISO 8601.
+    pub from: String,
+    /// The first instant after the range, ISO 8601. Repeat `from` and `to` in the request for the next page.
+    pub to: String,
+    /// Whether the range ended so long ago that healthy gateways have saved all of its counts.
+    pub complete: bool,
+    /// The buckets with any usage in the range, including deleted ones.
+    pub items: Vec<BucketUsage>,
+    /// The `after` value for the next page. Absent on the last page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+/// What one bucket used.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BucketUsage {
+    /// The tenant's name.
+    pub tenant: String,
+    /// The bucket's name. A bucket that was deleted and created again has two items.
+    pub bucket: String,
+    /// The periods with any usage, in ascending order.
+    pub periods: Vec<UsagePeriod>,
+}
+
+/// The usage in one period. Denied and failed requests are not included.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UsagePeriod {
+    /// The start of the period, ISO 8601.
+    pub start: String,
+    /// The size over time of all versions and incomplete uploads, by storage class. A class that is absent has none.
+    pub byte_hours: BTreeMap<String, u128>,
+    /// `GET` and `HEAD` requests that are not listings.
+    pub reads: u64,
+    /// `PUT` and `POST` requests that are not deletions.
+    pub writes: u64,
+    /// Listings of objects, versions, uploads and parts.
+    pub lists: u64,
+    /// `DELETE` requests and `DeleteObjects`.
+    pub deletes: u64,
+    /// Bytes of request bodies.
+    pub bytes_in: u64,
+    /// Bytes of response bodies.
+    pub bytes_out: u64,
+}
+
+impl UsagePeriod {
+    /// Adds the counts of another period.
+    pub fn add(&mut self, other: &Self) {
+        for (class, byte_hours) in &other.byte_hours {
+            *self.byte_hours.entry(class.clone()).or_default() += byte_hours;
+        }
+        self.reads += other.reads;
+        self.writes += other.writes;
+        self.lists += other.lists;
+        self.deletes += other.deletes;
+        self.bytes_in += other.bytes_in;
+        self.bytes_out += other.bytes_out;
+    }
+}
+
+/// The rate limits of a tenant or a bucket, over all gateways. An absent field means no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RateLimit {
+    /// Requests per second, at least 1. Excess requests get `SlowDown`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requests_per_second: Option<u64>,
+    /// Bytes of request and response bodies per second, at least 65,536. Bodies are slowed down to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_per_second: Option<u64>,
+}
+
+impl RateLimit {
+    /// The lowest limit on bytes. It is one piece of a body per second.
+    pub const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
+}
+
+/// The limits of a tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TenantLimits {
+    /// The tenant's name.
+    pub tenant: String,
+    /// The rate limits of all its buckets together.
+    pub rate: RateLimit,
+    /// Its quota.
+    pub quota: crate::TenantQuota,
+    /// The size of its buckets outside the trash, as counted for the quota.
+    pub used_bytes: u64,
+}

@@ -1,0 +1,53 @@
+//! The options and the output of the commands that set and show limits.
+
+use cairn_admin_api::{RateLimit, TenantLimits};
+use clap::Args;
+
+use crate::render::{bytes, number, row, table};
+
+/// The options of `set-limit`.
+#[derive(Debug, Clone, Args)]
+#[group(required = true, multiple = true)]
+pub struct LimitOptions {
+    /// Requests per second, over all gateways; excess requests get SlowDown
+    #[arg(long, value_name = "RATE", value_parser = requests_per_second)]
+    #[allow(clippy::doc_markdown, reason = "this is help text")]
+    requests: Option<u64>,
+    /// Bytes per second of uploads and downloads together, such as 100MiB or 1GB/s
+    #[arg(long, value_name = "RATE", value_parser = cairn_config::value::rate_in(RateLimit::BYTES_PER_SECOND_MIN..=u64::MAX))]
+    bytes: Option<u64>,
+    /// Remove both limits
+    #[arg(long, conflicts_with_all = ["requests", "bytes"])]
+    none: bool,
+}
+
+fn requests_per_second(text: &str) -> Result<u64, cairn_config::value::InvalidValue> {
+    cairn_config::value::count_in(1..=1_000_000_000)(text.trim().trim_end_matches("/s"))
+}
+
+impl LimitOptions {
+    pub(super) fn request(&self) -> RateLimit {
+        RateLimit { requests_per_second: self.requests, bytes_per_second: self.bytes }
+    }
+}
+
+fn line(name: &str, limit: Option<u64>, format: fn(u64) -> String) -> Vec<String> {
+    row([name, &limit.map_or_else(|| "no limit".to_owned(), format)])
+}
+
+fn rate_lines(rate: RateLimit) -> [Vec<String>; 2] {
+    [line("Requests per second", rate.requests_per_second, number), line("Bytes per second", rate.bytes_per_second, bytes)]
+}
+
+pub(super) fn of_bucket(name: &str, rate: RateLimit) -> String {
+    table(&[&[row(["BUCKET", name])][..], &rate_lines(rate)].concat())
+}
+
+pub(super) fn of_tenant(limits: &TenantLimits) -> String {
+    let quota = [
+        line("Buckets", limits.quota.buckets, number),
+        line("Size", limits.quota.bytes, bytes),
+        row(["Size in use", &bytes(limits.used_bytes)]),
+    ];
+    table(&[&[row(["TENANT", &limits.tenant])][..], &rate_lines(limits.rate), &quota].concat())
+}

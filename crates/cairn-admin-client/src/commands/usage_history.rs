@@ -1,0 +1,170 @@
+//! `cairn admin usage --from`: sums the usage history by tenant or bucket.
+
+use std::collections::BTreeMap;
+
+use cairn_admin_api::{Bucket, BucketUsage, Tenant, UsageHistory, UsagePeriod, csv};
+use clap::{Args, ValueEnum};
+use serde::Serialize;
+
+use super::filters;
+use crate::output::Output;
+use crate::render::{bytes, minute, number, row, table};
+use crate::{Client, ClientResult, encode};
+
+/// The storage classes, which are the last columns of the CSV whether they are used or not.
+const CLASSES: [&str; 8] = [
+    "STANDARD",
+    "REDUCED_REDUNDANCY",
+    "STANDARD_IA",
+    "ONEZONE_IA",
+    "INTELLIGENT_TIERING",
+    "GLACIER",
+    "GLACIER_IR",
+    "DEEP_ARCHIVE",
+];
+
+/// The options that select the usage history instead of the current usage.
+#[derive(Debug, Clone, Args)]
+pub struct HistoryOptions {
+    /// Report what was used from this month (2027-01), day (2027-01-31) or hour ("2027-01-31 18:00"), in UTC
+    #[arg(long, value_name = "DATE")]
+    pub from: Option<String>,
+    /// The last month or day, which is included, or the hour at which the report ends [default: now]
+    #[arg(long, value_name = "DATE", requires = "from")]
+    to: Option<String>,
+    /// What to sum by [default: bucket]
+    #[arg(long, requires = "from", value_parser = cairn_config::value::choice::<Grouping>())]
+    by: Option<Grouping>,
+    /// Report each day or hour separately
+    #[arg(long, requires = "from", value_parser = cairn_config::value::choice::<Step>())]
+    step: Option<Step>,
+    /// Report only this bucket
+    #[arg(long, requires = "from")]
+    bucket: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Grouping {
+    Tenant,
+    Bucket,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Step {
+    Day,
+    Hour,
+}
+
+/// The output of the command.
+#[derive(Serialize)]
+struct Report {
+    from: String,
+    to: String,
+    complete: bool,
+    items: Vec<Item>,
+}
+
+/// The usage of one tenant or bucket name.
+#[derive(Serialize)]
+struct Item {
+    tenant: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bucket: Option<String>,
+    periods: Vec<UsagePeriod>,
+}
+
+/// The periods of each tenant and bucket, by their start.
+type Sums = BTreeMap<(String, Option<String>), BTreeMap<String, UsagePeriod>>;
+
+/// Prints the history of one tenant, or of all.
+pub async fn run(client: &Client, output: Output, tenant: Option<String>, options: HistoryOptions) -> ClientResult<()> {
+    let by = options.by.unwrap_or(Grouping::Bucket);
+    let report = fetch(client, tenant.clone(), &options, by).await?;
+    if report.items.is_empty() {
+        // A mistyped name must not look like a tenant that owes nothing.
+        if let Some(bucket) = &options.bucket {
+            client.get::<Bucket>(&format!("/v1/buckets/{}?{}", encode(bucket), filters(&[("tenant", tenant)]))).await?;
+        } else if let Some(tenant) = &tenant {
+            client.get::<Tenant>(&format!("/v1/tenants/{}", encode(tenant))).await?;
+        }
+    }
+    output.result(&report, || if output == Output::Csv { as_csv(&report, by) } else { as_text(&report, by, options.step) })?;
+    if !report.complete {
+        output.remark("The range has not ended, so these figures will change.");
+    }
+    Ok(())
+}
+
+async fn fetch(client: &Client, tenant: Option<String>, options: &HistoryOptions, by: Grouping) -> ClientResult<Report> {
+    let step = options.step.and_then(|step| step.to_possible_value()).map(|step| step.get_name().to_owned());
+    let selection = [("tenant", tenant), ("bucket", options.bucket.clone()), ("step", step)];
+    let mut position = [("from", options.from.clone()), ("to", options.to.clone()), ("after", None)];
+    let (mut sums, mut complete) = (Sums::new(), true);
+    loop {
+        let page: UsageHistory = client.get(&format!("/v1/usage?{}&{}", filters(&selection), filters(&position))).await?;
+        complete &= page.complete;
+        for BucketUsage { tenant, bucket, periods } in page.items {
+            let sum = sums.entry((tenant, Some(bucket).filter(|_| by == Grouping::Bucket))).or_default();
+            for period in periods {
+                sum.entry(period.start.clone()).and_modify(|sum| sum.add(&period)).or_insert(period);
+            }
+        }
+        if page.next.is_none() {
+            let items =
+                sums.into_iter().map(|((tenant, bucket), sum)| Item { tenant, bucket, periods: sum.into_values().collect() });
+            return Ok(Report { from: page.from, to: page.to, complete, items: items.collect() });
+        }
+        position = [("from", Some(page.from)), ("to", Some(page.to)), ("after", page.next)];
+    }
+}
+
+impl Report {
+    /// Each period, with the names that it belongs to.
+    fn lines(&self) -> impl Iterator<Item = (impl Iterator<Item = &String>, &UsagePeriod)> {
+        self.items
+            .iter()
+            .flat_map(|item| item.periods.iter().map(|period| ([&item.tenant].into_iter().chain(&item.bucket), period)))
+    }
+}
+
+fn as_csv(report: &Report, by: Grouping) -> String {
+    let names = if by == Grouping::Bucket { "tenant,bucket" } else { "tenant" };
+    let mut header = vec![format!("{names},start,reads,writes,lists,deletes,bytes_in,bytes_out,byte_hours")];
+    header.extend(CLASSES.map(|class| format!("byte_hours_{}", class.to_ascii_lowercase())));
+    let lines = report.lines().map(|(names, used)| {
+        let mut cells: Vec<_> = names.map(|name| csv::cell(name)).chain([used.start.clone()]).collect();
+        cells.extend([used.reads, used.writes, used.lists, used.deletes, used.bytes_in, used.bytes_out].map(|n| n.to_string()));
+        cells.push(used.byte_hours.values().sum::<u128>().to_string());
+        cells.extend(CLASSES.map(|class| used.byte_hours.get(class).unwrap_or(&0).to_string()));
+        csv::line(&cells)
+    });
+    std::iter::once(csv::line(&header)).chain(lines).collect()
+}
+
+fn as_text(report: &Report, by: Grouping, step: Option<Step>) -> String {
+    let range = format!("from {} to {} UTC", minute(&report.from), minute(&report.to));
+    if report.items.is_empty() {
+        return format!("Nothing was used {range}.\n");
+    }
+    let mut header = if by == Grouping::Bucket { row(["TENANT", "BUCKET"]) } else { row(["TENANT"]) };
+    header.extend(step.map(|_| "START".to_owned()));
+    header.extend(row(["READS", "WRITES", "LISTS", "DELETES", "IN", "OUT", "GIB-HOURS"]));
+    let lines = report.lines().map(|(names, used)| {
+        let mut cells: Vec<_> = names.cloned().chain(step.map(|_| minute(&used.start))).collect();
+        cells.extend([used.reads, used.writes, used.lists, used.deletes].map(number));
+        cells.extend([bytes(used.bytes_in), bytes(used.bytes_out), gib_hours(used)]);
+        cells
+    });
+    format!("Usage {range}:\n\n{}", table(&std::iter::once(header).chain(lines).collect::<Vec<_>>()))
+}
+
+/// The total, followed by the part of each class but `STANDARD`.
+fn gib_hours(used: &UsagePeriod) -> String {
+    let format = |byte_hours: u128| {
+        let thousandths = u64::try_from((byte_hours * 1000) >> 30).unwrap_or(u64::MAX);
+        format!("{}.{:03}", number(thousandths / 1000), thousandths % 1000)
+    };
+    let others = used.byte_hours.iter().filter(|(class, _)| *class != CLASSES[0]);
+    let others = others.map(|(class, byte_hours)| format!("{} in {class}", format(*byte_hours)));
+    std::iter::once(format(used.byte_hours.values().sum())).chain(others).collect::<Vec<_>>().join("; ")
+}

@@ -1,0 +1,179 @@
+//! The usage history (ADR 45).
+
+use std::time::Duration;
+
+use cairn_admin_api::FailureCode::{InUse, NotFound};
+use cairn_admin_api::{BucketUsage, UsageHistory, UsagePeriod};
+use cairn_store::metering::{BucketHistory, HistoryQuery, Step, Used};
+use cairn_types::records::{Hour, Resolution, StorageClass, Traffic};
+use cairn_types::{BucketId, TenantId, WallTime};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::directory::{find_tenant, iso8601, wall_time};
+use crate::Database;
+use crate::call::Call;
+use crate::error::{ApiError, ApiResult};
+use crate::parameters::NoParameters;
+use crate::router::{Routes, operation};
+
+/// A range is complete this long after its end, because gateways save their counts every few seconds.
+const SETTLING: Duration = Duration::from_mins(1);
+
+/// Selects a page of the usage history.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct UsageFilter {
+    /// The first month (`2027-01`) or day (`2027-01-31`) in UTC, or the full hour at which the range starts.
+    pub from: String,
+    /// The last month or day, which is included, or the full hour at which the range ends. Defaults to the present.
+    pub to: Option<String>,
+    /// The length of the periods. Defaults to `total`.
+    pub step: Option<UsageStep>,
+    /// Return only this tenant's buckets. The name of a deleted tenant works too.
+    pub tenant: Option<String>,
+    /// Return only buckets with this name, in `tenant` or the default tenant.
+    pub bucket: Option<String>,
+    /// The `next` value of the previous page.
+    pub after: Option<String>,
+}
+
+/// The length of the periods.
+#[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(inline)]
+pub enum UsageStep {
+    Total,
+    Day,
+    Hour,
+}
+
+/// Adds the route.
+pub fn routes(routes: Routes) -> Routes {
+    routes.get(
+        "/v1/usage",
+        operation("getUsage", "Get what each bucket used in a time range. Hours are kept for 35 days, and days for 13 months.")
+            .fails(&[NotFound, InUse]),
+        async |call: Call<NoParameters, UsageFilter>| history(call.admin.open()?, call.query).await,
+    )
+}
+
+async fn history(open: &Database, filter: UsageFilter) -> ApiResult<UsageHistory> {
+    if !open.metering.is_supported().await? {
+        let message = "the store keeps no usage history until its upgrade is finalized. Run `cairn admin upgrade finalize`";
+        return Err(ApiError::new(InUse, message));
+    }
+    let now = wall_time();
+    let tenant = match (&filter.tenant, &filter.bucket) {
+        (Some(name), _) => open.store.tenant_by_name(name).await?.map(|tenant| tenant.id),
+        (None, Some(_)) => Some(find_tenant(&open.store, None).await?.id),
+        (None, None) => None,
+    };
+    let query = HistoryQuery { tenant, ..parse(&filter, now)? };
+    let page = open.metering.history(&query).await?;
+    let last = page.entries.last().filter(|_| page.is_truncated);
+    let next = last.map(|((tenant, bucket), _)| format!("{}-{}", tenant.0, bucket.0));
+    let is_selected = |(_, found): &(_, BucketHistory)| {
+        let is_of_tenant = tenant.is_some() || filter.tenant.as_ref().is_none_or(|name| *name == found.tenant);
+        is_of_tenant && filter.bucket.as_ref().is_none_or(|name| *name == found.bucket) && !found.periods.is_empty()
+    };
+    let (from, to) = (query.hours.start.start(), query.hours.end.start());
+    let items = page.entries.into_iter().filter(is_selected).map(|((tenant, _), found)| view(tenant, found)).collect();
+    Ok(UsageHistory { from: iso8601(from.0), to: iso8601(to.0), complete: to.after(SETTLING) <= now, items, next })
+}
+
+fn parse(filter: &UsageFilter, now: WallTime) -> ApiResult<HistoryQuery> {
+    let hour = |name: &str, text: &str, is_end: bool| {
+        let period = cairn_config::value::period(text, Duration::from_millis(now.0));
+        let period = period.map_err(|error| ApiError::invalid(format!("invalid {name} {text:?}: {error}")))?;
+        let time = WallTime::default().after(if is_end { period.end } else { period.start });
+        let whole = Some(Hour::of(time)).filter(|hour| hour.start() == time);
+        whole.ok_or_else(|| ApiError::invalid(format!("invalid {name} {text:?}: usage is kept by full hours in UTC")))
+    };
+    let (start, present) = (hour("from", &filter.from, false)?, Hour(Hour::of(now).0 + 1));
+    let end = filter.to.as_ref().map(|to| hour("to", to, true)).transpose()?.unwrap_or(present);
+    if start >= present {
+        return Err(ApiError::invalid(format!("the range starts in the future; it is now {}", iso8601(now.0))));
+    }
+    if start >= end {
+        return Err(ApiError::invalid("the range ends before it starts; swap from and to"));
+    }
+    let step = match filter.step.unwrap_or(UsageStep::Total) {
+        UsageStep::Total => Step::Total,
+        UsageStep::Day => Step::Day,
+        UsageStep::Hour => Step::Hour,
+    };
+    let position = |text: &str| {
+        let (tenant, bucket) = text.split_once('-')?;
+        Some((TenantId(tenant.parse().ok()?), BucketId(bucket.parse().ok()?)))
+    };
+    let invalid = || ApiError::invalid("`after` must be the `next` value of a page of usage");
+    let after = filter.after.as_deref().map(|text| position(text).ok_or_else(invalid)).transpose()?;
+    let query = HistoryQuery { hours: start..end.min(present), step, tenant: None, after };
+    // A sum without its first days would look complete.
+    let Some(expired) = query.expired(Hour::of(now).day()) else { return Ok(query) };
+    let first = iso8601(Hour::first_of(Hour::of(now).day() - expired.days_kept()).start().0);
+    let first = first.split('T').next().unwrap_or_default();
+    Err(ApiError::invalid(match expired {
+        Resolution::Hours => format!("hours are kept for 35 days, from {first}. For an earlier time, ask for whole days"),
+        Resolution::Days => format!("usage is kept for 13 months. Start the range on {first} or later"),
+    }))
+}
+
+fn view(tenant: TenantId, found: BucketHistory) -> BucketUsage {
+    let period = |(hour, Used { traffic, byte_hours }): (Hour, Used)| {
+        let Traffic { reads, writes, lists, deletes, bytes_in, bytes_out } = traffic;
+        let classes = StorageClass::ALL.into_iter().zip(byte_hours).filter(|(_, byte_hours)| *byte_hours > 0);
+        let byte_hours = classes.map(|(class, byte_hours)| (class.name().to_owned(), byte_hours)).collect();
+        UsagePeriod { start: iso8601(hour.start().0), byte_hours, reads, writes, lists, deletes, bytes_in, bytes_out }
+    };
+    BucketUsage {
+        tenant: if found.tenant.is_empty() { format!("#{}", tenant.0) } else { found.tenant },
+        bucket: found.bucket,
+        periods: found.periods.into_iter().map(period).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The present is 2027-03-10 12:30.
+    fn range(from: &str, to: Option<&str>, step: UsageStep) -> Result<String, String> {
+        let (from, to) = (from.to_owned(), to.map(str::to_owned));
+        let filter = UsageFilter { from, to, step: Some(step), tenant: None, bucket: None, after: None };
+        let hours = parse(&filter, WallTime(1_804_681_800_000)).map_err(|error| error.message)?.hours;
+        Ok([hours.start, hours.end].map(|hour| iso8601(hour.start().0)[..13].to_owned()).join(" "))
+    }
+
+    #[test]
+    fn a_range_includes_its_last_month_or_day_and_ends_at_the_present() {
+        for (from, to, expected) in [
+            ("2027-02", Some("2027-02"), "2027-02-01T00 2027-03-01T00"),
+            ("2027/02/01", Some(" 2027-02-28 "), "2027-02-01T00 2027-03-01T00"),
+            ("2027-02-01T00:00:00.000Z", Some("2027-03-01T00:00:00.000Z"), "2027-02-01T00 2027-03-01T00"),
+            ("2027-03-01 18:00", Some("2027-03-02T01:00+01:00"), "2027-03-01T18 2027-03-02T00"),
+            ("Yesterday", None, "2027-03-09T00 2027-03-10T13"),
+            ("2027-03", Some("2099-01"), "2027-03-01T00 2027-03-10T13"),
+        ] {
+            assert_eq!(range(from, to, UsageStep::Total).as_deref(), Ok(expected), "{from}");
+        }
+    }
+
+    #[test]
+    fn a_range_that_cannot_be_reported_whole_is_refused() {
+        for (from, to, step, cause) in [
+            ("01/02/2027", None, UsageStep::Total, "a date such as"),
+            ("2027-02-30", None, UsageStep::Total, "a date such as"),
+            ("2027-03-01 18:30", None, UsageStep::Total, "full hours"),
+            ("2027-03-05", Some("2027-03-01"), UsageStep::Total, "swap"),
+            ("2027-04", None, UsageStep::Total, "future"),
+            ("2027-01", Some("2027-01"), UsageStep::Hour, "35 days, from 2027-02-03"),
+            ("2027-01-01 06:00", None, UsageStep::Total, "whole days"),
+            ("2026-01", None, UsageStep::Day, "13 months"),
+        ] {
+            let message = range(from, to, step).unwrap_err();
+            assert!(message.contains(cause), "{from}: {message}");
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Collects the size of every bucket for `GET /metrics/buckets`.
+//!
+//! Only the gateway that samples the sizes reports them, so a store has each series once however many gateways it has.
+
+use std::collections::BTreeMap;
+
+use cairn_admin_server::{ApiResult, Database, TenantNames};
+use cairn_metrics::Exposition;
+
+use super::families::{BUCKET_PHYSICAL_SIZE, BUCKET_SIZE, TENANT_QUOTA, TENANT_SIZE};
+
+/// Returns the latest sample in Prometheus's text format.
+pub async fn collect(open: &Database) -> ApiResult<String> {
+    let (sizes, mut text) = (open.metering.bucket_sizes(), Exposition::new());
+    if sizes.is_empty() {
+        return Ok(text.finish());
+    }
+    let mut totals: BTreeMap<_, u64> = BTreeMap::new();
+    for size in sizes.iter() {
+        *totals.entry(size.bucket.tenant).or_default() += size.bytes.0.iter().sum::<u64>();
+    }
+    let (names, mut tenants) = (TenantNames::all(&open.store).await?, Vec::new());
+    for (tenant, total) in totals {
+        tenants.push((names.known(tenant), total, open.metering.tenant_limits(tenant).await?.size));
+    }
+    for (family, is_physical) in [(&BUCKET_SIZE, false), (&BUCKET_PHYSICAL_SIZE, true)] {
+        let mut samples = text.family(family);
+        for size in sizes.iter() {
+            let bytes: u64 = if is_physical { size.physical_bytes } else { size.bytes.0.iter().sum() };
+            samples.sample(&[&names.known(size.bucket.tenant), size.bucket.name.as_str()], bytes);
+        }
+    }
+    let mut samples = text.family(&TENANT_SIZE);
+    for (name, total, _) in &tenants {
+        samples.sample(&[name], total);
+    }
+    let mut samples = text.family(&TENANT_QUOTA);
+    for (name, quota) in tenants.iter().filter_map(|(name, _, quota)| Some((name, (*quota)?))) {
+        samples.sample(&[name], quota);
+    }
+    Ok(text.finish())
+}
