@@ -33,8 +33,6 @@ pub fn all() -> Routes {
         crate::handlers::changes::routes,
         crate::handlers::imports::routes,
         crate::handlers::storage_classes::routes,
-        crate::handlers::metering::routes,
-        crate::handlers::limits::routes,
     ]);
     groups.chain(public::GROUPS).fold(lifecycle_routes(Routes::default()), |routes, add| add(routes)).get(
         "/v1/openapi.json",
@@ -216,14 +214,10 @@ fn tenant_routes(routes: Routes) -> Routes {
         )
         .post(
             "/v1/tenants/{name}/quota",
-            operation(
-                "setTenantQuota",
-                "Replace the quota for the number and size of a tenant's buckets. Existing data is kept.",
-            )
-            .fails(&[NotFound, InUse]),
+            operation("setTenantQuota", "Limit the number of a tenant's buckets. Existing buckets are kept.").fails(&[NotFound]),
             "set a tenant's quota",
             async |call: Call<TenantPath, NoParameters, TenantQuota>| {
-                crate::handlers::limits::set_quota(call.admin.open()?, &call.path.name, call.body).await
+                directory::limit_tenant(&call.admin.open()?.store, &call.path.name, call.body).await
             },
         )
         .delete(

@@ -6,7 +6,7 @@ use clap::Subcommand;
 
 use crate::output::Output;
 use crate::{Client, ClientResult};
-use cairn_admin_api::{CatalogStatus, RestoredCatalog, ReviewedCatalog};
+use cairn_admin_api::{CatalogStatus, Failure, RestoredCatalog, ReviewedCatalog};
 
 /// The subcommands of `cairn admin catalog`.
 #[derive(Debug, Clone, Subcommand)]
@@ -44,10 +44,19 @@ pub async fn run(client: &Client, output: Output, command: CatalogCommand) -> Cl
         CatalogCommand::Status => client.get("/v1/catalog").await?,
         CatalogCommand::Restored { database } => client.post("/v1/catalog/restored", &RestoredCatalog { database }).await?,
         CatalogCommand::Reviewed { generation, timeline, database } => {
-            client.post("/v1/catalog/reviewed", &ReviewedCatalog { generation, unattested: timeline, database }).await?
+            let request = ReviewedCatalog { generation, unattested: timeline, database };
+            check_reviewed(client.post("/v1/catalog/reviewed", &request).await?, database)?
         }
     };
     output.result(&status, || text(&status))
+}
+
+/// Fails if the review did not cover everything, for example because it lacked the timeline.
+fn check_reviewed(status: CatalogStatus, database: Option<usize>) -> ClientResult<CatalogStatus> {
+    match std::iter::once(&status).chain(&status.further).nth(database.unwrap_or(0)).filter(|reviewed| reviewed.may_lack) {
+        Some(reviewed) => Err(Failure::invalid(format!("the review is incomplete.\n{}", text_of(reviewed, database).trim_end()))),
+        None => Ok(status),
+    }
 }
 
 fn text(status: &CatalogStatus) -> String {
@@ -114,6 +123,8 @@ mod tests {
         assert!(text(&status).ends_with("\n  cairn admin catalog reviewed 3 --timeline 7\n"), "{}", text(&status));
         let healthy = CatalogStatus { may_lack: false, unattested: None, ..status.clone() };
         let copy = CatalogStatus { zones_differ: true, ..status.clone() };
+        assert!(check_reviewed(status.clone(), None).unwrap_err().message.ends_with("reviewed 3 --timeline 7"));
+        assert!(check_reviewed(healthy.clone(), None).is_ok());
         assert!(text(&copy).ends_with("\n  cairn admin catalog restored\n"), "{}", text(&copy));
         let several = CatalogStatus { further: vec![status], ..healthy.clone() };
         let output = text(&several);
