@@ -54,7 +54,7 @@ pub use imports::{CancelImport, Import, ImportPass, ImportPhase, ImportPlan, Imp
 pub use jobs::{Job, JobChange, JobState};
 pub use keys::{KeyScope, NewRole, Role, role_arn};
 pub use lifecycle::{LifecycleCounts, LifecyclePass, LifecyclePreview, LifecycleStatus, PreviewLifecycle};
-pub use metering::{BucketUsage, RateLimit, TenantLimits, UsageHistory, UsagePeriod};
+pub use metering::{BucketUsage, RateLimit, SizeQuota, TenantLimits, UsageHistory, UsagePeriod};
 pub use public_access::{
     BucketConfigDocument, BucketUrls, Domain, NewDomain, PublicAccessBlock, PublicAccessBlocks, PublicPrefixes, SetBucketConfig,
 };
@@ -483,9 +483,6 @@ pub struct TenantQuota {
     /// The maximum number of buckets. Absent means no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub buckets: Option<u64>,
-    /// The maximum size in bytes of all its buckets. Absent means no limit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bytes: Option<u64>,
 }
 
 /// A tenant: a separate namespace of buckets, accounts and keys.

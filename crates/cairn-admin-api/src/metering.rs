@@ -88,6 +88,15 @@ impl RateLimit {
     pub const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 }
 
+/// The quota for the size of a tenant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SizeQuota {
+    /// The maximum size in bytes of all versions and incomplete uploads in its buckets. Absent means no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+}
+
 /// The limits of a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -96,8 +105,12 @@ pub struct TenantLimits {
     pub tenant: String,
     /// The rate limits of all its buckets together.
     pub rate: RateLimit,
-    /// Its quota.
-    pub quota: crate::TenantQuota,
+    /// The maximum number of its buckets. Absent means no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub buckets_max: Option<u64>,
+    /// The maximum size of its buckets in bytes. Absent means no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_max: Option<u64>,
     /// The size of its buckets outside the trash, as counted for the quota.
     pub used_bytes: u64,
 }

@@ -33,6 +33,8 @@ pub fn all() -> Routes {
         crate::handlers::changes::routes,
         crate::handlers::imports::routes,
         crate::handlers::storage_classes::routes,
+        crate::handlers::metering::routes,
+        crate::handlers::limits::routes,
     ]);
     groups.chain(public::GROUPS).fold(lifecycle_routes(Routes::default()), |routes, add| add(routes)).get(
         "/v1/openapi.json",

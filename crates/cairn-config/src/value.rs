@@ -121,8 +121,8 @@ pub fn past_time(text: &str, now: Duration) -> Result<Duration, InvalidValue> {
     Some(time).filter(|time| *time <= now).ok_or_else(|| expected("a time in the past; a time without an offset is in UTC"))
 }
 
-/// Parses a month (`2027-01`), a day (`2027-01-31`, `today`, `yesterday`) or a time as in [`lifetime`], in UTC. Returns its start and
-/// its end, which are the same for a time. All count from 1970.
+/// Parses a month (`2027-01`), a day (`2027-01-31`, `today`, `yesterday`) or a time as in [`lifetime`], in UTC. Returns its start
+/// and its end, which are the same for a time. All count from 1970.
 pub fn period(text: &str, now: Duration) -> Result<Range<Duration>, InvalidValue> {
     const DAY: Duration = Duration::from_hours(24);
     let text = text.trim().to_ascii_lowercase().replace('/', "-");

@@ -1,6 +1,6 @@
 //! The options and the output of the commands that set and show limits.
 
-use cairn_admin_api::{RateLimit, TenantLimits};
+use cairn_admin_api::{RateLimit, SizeQuota, TenantLimits};
 use clap::Args;
 
 use crate::render::{bytes, number, row, table};
@@ -25,6 +25,12 @@ fn requests_per_second(text: &str) -> Result<u64, cairn_config::value::InvalidVa
     cairn_config::value::count_in(1..=1_000_000_000)(text.trim().trim_end_matches("/s"))
 }
 
+/// Parses a size, or `none`.
+pub(super) fn size_quota(text: &str) -> Result<SizeQuota, cairn_config::value::InvalidValue> {
+    let size = Some(text).filter(|text| !text.trim().eq_ignore_ascii_case("none"));
+    Ok(SizeQuota { bytes: size.map(cairn_config::value::size).transpose()? })
+}
+
 impl LimitOptions {
     pub(super) fn request(&self) -> RateLimit {
         RateLimit { requests_per_second: self.requests, bytes_per_second: self.bytes }
@@ -45,8 +51,8 @@ pub(super) fn of_bucket(name: &str, rate: RateLimit) -> String {
 
 pub(super) fn of_tenant(limits: &TenantLimits) -> String {
     let quota = [
-        line("Buckets", limits.quota.buckets, number),
-        line("Size", limits.quota.bytes, bytes),
+        line("Buckets", limits.buckets_max, number),
+        line("Size", limits.bytes_max, bytes),
         row(["Size in use", &bytes(limits.used_bytes)]),
     ];
     table(&[&[row(["TENANT", &limits.tenant])][..], &rate_lines(limits.rate), &quota].concat())

@@ -1,6 +1,6 @@
 //! `cairn admin tenant`.
 
-use cairn_admin_api::{AdoptTenant, Empty, NewTenant, Tenant, TenantLimits, TenantQuota};
+use cairn_admin_api::{AdoptTenant, Empty, NewTenant, SizeQuota, Tenant, TenantLimits, TenantQuota};
 use clap::Subcommand;
 
 use super::limits::{self, LimitOptions};
@@ -26,18 +26,19 @@ pub enum TenantCommand {
         #[arg(long)]
         uid: String,
     },
-    /// Limit the number and the total size of a tenant's buckets; an omitted limit is removed
+    /// Limit the number and the total size of a tenant's buckets
     ///
-    /// Buckets and data above a new limit are kept.
+    /// Each option leaves the other limit as it is. Without any, the limit on buckets is removed. Buckets and data above a new
+    /// limit are kept.
     SetQuota {
         /// The tenant's name
         name: String,
         /// Maximum number of buckets
         #[arg(long)]
         buckets: Option<u64>,
-        /// Maximum size of all versions and incomplete uploads, such as 10TiB or 500GB; a bare number is bytes
-        #[arg(long, value_parser = cairn_config::value::size)]
-        size: Option<u64>,
+        /// Maximum size of all versions and incomplete uploads, such as 10TiB or 500GB, or none; a bare number is bytes
+        #[arg(long, value_parser = limits::size_quota)]
+        size: Option<SizeQuota>,
     },
     /// Limit a tenant's requests and bytes per second; an omitted limit is removed
     SetLimit {
@@ -78,16 +79,20 @@ pub async fn run(client: &Client, output: Output, command: TenantCommand) -> Cli
                 format!("The tenant {name} now belongs to the UID {uid}.{}", operator.unwrap_or_else(|| "\n".to_owned()))
             })
         }
-        TenantCommand::SetQuota { name, buckets, size } => {
+        TenantCommand::SetQuota { name, buckets, size: Some(size) } => {
+            let path = format!("/v1/tenants/{}", encode(&name));
+            let mut set: TenantLimits = client.post(&format!("{path}/size-quota"), &size).await?;
+            if buckets.is_some() {
+                set.buckets_max = client.post::<Tenant>(&format!("{path}/quota"), &TenantQuota { buckets }).await?.buckets_max;
+            }
+            output.result(&set, || limits::of_tenant(&set))
+        }
+        TenantCommand::SetQuota { name, buckets, size: None } => {
             let path = format!("/v1/tenants/{}/quota", encode(&name));
-            let tenant: Tenant = client.post(&path, &TenantQuota { buckets, bytes: size }).await?;
-            output.result(&tenant, || {
-                let buckets = tenant.buckets_max.map_or_else(|| "any number of".to_owned(), |buckets| format!("up to {buckets}"));
-                let size = size.map_or_else(
-                    || "Their size has no limit".to_owned(),
-                    |size| format!("They can hold {}", render::bytes(size)),
-                );
-                format!("The tenant {} can now have {buckets} buckets.\n{size}.\n", tenant.name)
+            let tenant: Tenant = client.post(&path, &TenantQuota { buckets }).await?;
+            output.result(&tenant, || match tenant.buckets_max {
+                Some(buckets) => format!("The tenant {} can now have up to {buckets} buckets.\n", tenant.name),
+                None => format!("The tenant {} can now have any number of buckets.\n", tenant.name),
             })
         }
         TenantCommand::SetLimit { name, limits } => {

@@ -120,7 +120,7 @@ pub async fn create_tenant(store: &Store, request: NewTenant) -> ApiResult<Tenan
     }
 }
 
-/// Sets the quota for the number of a tenant's buckets.
+/// `POST /v1/tenants/{name}/quota`.
 pub async fn limit_tenant(store: &Store, name: &str, request: TenantQuota) -> ApiResult<Tenant> {
     let found = find_tenant(store, Some(name)).await?;
     Ok(tenant(store.limit_tenant(found.id, request.buckets).await?))

@@ -1,14 +1,13 @@
 //! The rate limits of tenants and buckets, and the quotas of tenants (ADR 45).
 
 use cairn_admin_api::FailureCode::{InUse, NotFound};
-use cairn_admin_api::{RateLimit, Tenant, TenantLimits, TenantQuota};
+use cairn_admin_api::{RateLimit, SizeQuota, TenantLimits};
 use cairn_store::api::{BucketConfigChange, SettingCondition, StoreError, StoreSettings as _};
-use cairn_types::TenantId;
 use cairn_types::codec::Record as _;
 use cairn_types::records::{RateLimitRecord, TenantLimitsRecord};
 
 use super::buckets::find_with_settings;
-use super::directory::{self, find_tenant};
+use super::directory::find_tenant;
 use crate::Database;
 use crate::call::Call;
 use crate::error::{ApiError, ApiResult};
@@ -31,10 +30,18 @@ pub fn routes(routes: Routes) -> Routes {
             operation("setTenantLimits", "Replace a tenant's rate limits.").fails(&[NotFound, InUse]),
             "set a tenant's rate limits",
             async |call: Call<TenantPath, NoParameters, RateLimit>| {
-                let (open, rate) = (call.admin.open()?, record(call.body)?);
-                let tenant = find_tenant(&open.store, Some(&call.path.name)).await?;
-                update(open, tenant.id, |limits| TenantLimitsRecord { rate, ..limits }).await?;
-                of_tenant(open, &call.path.name).await
+                let rate = record(call.body)?;
+                update(call.admin.open()?, &call.path.name, |limits| TenantLimitsRecord { rate, ..limits }).await
+            },
+        )
+        .post(
+            "/v1/tenants/{name}/size-quota",
+            operation("setTenantSizeQuota", "Limit the size of a tenant's buckets. Existing data is kept.")
+                .fails(&[NotFound, InUse]),
+            "set a tenant's size quota",
+            async |call: Call<TenantPath, NoParameters, SizeQuota>| {
+                let size = call.body.bytes;
+                update(call.admin.open()?, &call.path.name, |limits| TenantLimitsRecord { size, ..limits }).await
             },
         )
         .get(
@@ -75,7 +82,8 @@ async fn of_tenant(open: &Database, name: &str) -> ApiResult<TenantLimits> {
     Ok(TenantLimits {
         tenant: tenant.name.to_string(),
         rate: view(limits.rate),
-        quota: TenantQuota { buckets: tenant.buckets_max, bytes: limits.size },
+        buckets_max: tenant.buckets_max,
+        bytes_max: limits.size,
         used_bytes: open.metering.tenant_size(tenant.id).await?,
     })
 }
@@ -89,17 +97,13 @@ async fn set_for_bucket(open: &Database, tenant: Option<&str>, name: &str, reque
     Ok(request)
 }
 
-/// `POST /v1/tenants/{name}/quota`.
-pub async fn set_quota(open: &Database, name: &str, request: TenantQuota) -> ApiResult<Tenant> {
-    let tenant = find_tenant(&open.store, Some(name)).await?;
-    // The size comes first, because only it can need a newer store format.
-    update(open, tenant.id, |limits| TenantLimitsRecord { size: request.bytes, ..limits }).await?;
-    directory::limit_tenant(&open.store, name, request).await
-}
-
 /// Changes a tenant's limits. The condition keeps a stale cache from undoing what another gateway has just set.
-async fn update(open: &Database, tenant: TenantId, change: impl Fn(TenantLimitsRecord) -> TenantLimitsRecord) -> ApiResult<()> {
-    let name = TenantLimitsRecord::name(tenant);
+async fn update(
+    open: &Database,
+    tenant: &str,
+    change: impl Fn(TenantLimitsRecord) -> TenantLimitsRecord,
+) -> ApiResult<TenantLimits> {
+    let name = TenantLimitsRecord::name(find_tenant(&open.store, Some(tenant)).await?.id);
     for _ in 0..ATTEMPTS {
         let current = open.store.setting::<TenantLimitsRecord>(&name).await?;
         let changed = change(current.unwrap_or_default());
@@ -112,7 +116,8 @@ async fn update(open: &Database, tenant: TenantId, change: impl Fn(TenantLimitsR
             Ok(())
         };
         if outcome != Err(StoreError::PreconditionFailed) {
-            return Ok(outcome?);
+            outcome?;
+            return of_tenant(open, tenant).await;
         }
     }
     Err(ApiError::unavailable("another administrator is changing the tenant's limits. Nothing was changed; try again."))

@@ -101,6 +101,7 @@ fn only_requests_reject_unknown_fields() {
             "AdoptTenant",
             "TenantQuota",
             "RateLimit",
+            "SizeQuota",
             "ExpireKey",
             "DefaultRetention",
             "ObjectLock",
