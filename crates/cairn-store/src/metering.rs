@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 pub use self::history::{BucketHistory, HistoryQuery, Step, Used};
 pub use self::quota::Reservation;
 pub use self::sizes::BucketSize;
-pub use self::throttle::{Pacer, Throttle};
+pub use self::throttle::{Pacer, Starved, Throttle};
 pub use self::traffic::{BucketMeter, RequestKind, UNSAVED_SECONDS};
 use crate::api::{StoreResult, StoreSettings as _};
 use crate::store::Store;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_digest::DigestThreads;
 use cairn_store::api::{BodyFailed, Digests, ObjectBody, ObjectBodyExt as _};
-use cairn_store::metering::Pacer;
+use cairn_store::metering::{Pacer, Reservation, Starved};
 use cairn_types::{Checksum, ChecksumAlgorithm, ETag};
 use h2::RecvStream;
 use http_body::Body as _;
@@ -70,6 +70,9 @@ pub enum InboundError {
     /// The client sent data too slowly.
     #[error("the client sent the body too slowly")]
     Slow,
+    /// The limit on bytes left nothing for the body.
+    #[error(transparent)]
+    Starved(#[from] Starved),
     /// The form is malformed.
     #[error(transparent)]
     Form(#[from] FormError),
@@ -123,9 +126,9 @@ impl Inbound {
     /// Polls for the next bytes.
     fn poll_data(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, InboundError>>> {
         self.is_polled = true;
-        if self.pacer.is_some()
-            && !self.is_at_end()
-            && self.pacer.as_mut().is_some_and(|pacer| pacer.poll_ready(context).is_pending())
+        if !self.is_at_end()
+            && let Some(pacer) = &mut self.pacer
+            && pacer.poll_ready(context)?.is_pending()
         {
             // The gateway is not waiting for the client.
             self.slow_client.iter_mut().for_each(|slow_client| slow_client.moved(0));
@@ -268,6 +271,8 @@ pub struct VerifiedBody<'a> {
     idle_timeout: Duration,
     idle: Option<Pin<Box<Sleep>>>,
     failure: Option<S3Error>,
+    /// The room under the tenant's quota. It grows with a body of unknown length.
+    reservation: Option<Reservation>,
 }
 
 impl<'a> VerifiedBody<'a> {
@@ -287,6 +292,12 @@ impl<'a> VerifiedBody<'a> {
             hashers.offload(digests);
         }
         self
+    }
+
+    /// Counts the body towards a tenant's quota until it is dropped.
+    #[must_use]
+    pub fn with_reservation(self, reservation: Option<Reservation>) -> Self {
+        Self { reservation, ..self }
     }
 
     /// Returns the declared checksum. A trailing checksum is available only after the body has been read.
@@ -329,6 +340,7 @@ impl<'a> VerifiedBody<'a> {
             idle_timeout,
             idle: None,
             failure: None,
+            reservation: None,
         }
     }
 
@@ -373,10 +385,15 @@ impl<'a> VerifiedBody<'a> {
             Poll::Ready(Some(Err(error))) => {
                 let error = match error {
                     InboundError::Slow => S3Error::new(&code::REQUEST_TIMEOUT),
+                    InboundError::Starved(_) => S3Error::new(&code::SLOW_DOWN),
                     InboundError::Form(error) => form::form_error(error),
                     error => S3Error::new(&code::INCOMPLETE_BODY).detail(error.to_string()),
                 };
                 Poll::Ready(self.fail(error))
+            }
+            Poll::Pending if self.inbound.pacer.as_ref().is_some_and(Pacer::is_waiting) => {
+                self.idle = None;
+                Poll::Pending
             }
             Poll::Pending => {
                 let timeout = self.idle_timeout;
@@ -401,7 +418,10 @@ impl<'a> VerifiedBody<'a> {
     fn poll_plain(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, BodyFailed>>> {
         match ready!(self.poll_inbound(context)) {
             Err(failed) => Poll::Ready(Some(Err(failed))),
-            Ok(Some(bytes)) if self.received + bytes.len() as u64 <= self.length => Poll::Ready(Some(Ok(self.take(bytes)))),
+            Ok(Some(bytes)) if self.received + bytes.len() as u64 <= self.length => {
+                let fits = self.reservation.as_mut().is_none_or(|room| room.grow_to(self.received + bytes.len() as u64));
+                Poll::Ready(Some(if fits { Ok(self.take(bytes)) } else { self.fail(S3Error::new(&code::QUOTA_EXCEEDED)) }))
+            }
             Ok(None) if self.received == self.length || self.length_min.is_some_and(|least| self.received >= least) => {
                 self.at_end = true;
                 Poll::Ready(None)
@@ -583,6 +603,7 @@ impl ObjectBody for VerifiedBody<'_> {
         };
         let computed = ready!(hashers.poll_finish(context));
         self.hashers = None;
+        self.reservation.iter_mut().for_each(Reservation::mark_written);
         Poll::Ready(self.compare(&computed))
     }
 

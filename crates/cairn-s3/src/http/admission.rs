@@ -5,8 +5,8 @@
 //! - The number of running requests is bounded, and so is the memory that their bodies use outside the store.
 //! - The queue is bounded in length and in waiting time. Excess requests are rejected at once and cheaply, so a burst of any size
 //!   saturates the gateway without overloading it.
-//! - A client is an address and a [`Party`]. Clients are admitted round-robin, however many requests each has queued. If the queue
-//!   is full, the client with the most queued requests loses its newest one.
+//! - A client is an address and a [`Party`]. Clients are admitted round-robin, however many requests each has queued. If the
+//!   queue is full, the client with the most queued requests loses its newest one.
 //! - A client holds at most [`SHARE_OF_FREE`] times the free capacity. One client can therefore take eight ninths, the next eight
 //!   ninths of the rest, and so on (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches",
 //!   1998). All clients of a party together hold at most [`PARTY_SHARE_OF_FREE`] times the free capacity.
@@ -155,12 +155,13 @@ impl State {
         self.running < limits.running_max && self.has_memory(limits, bytes)
     }
 
-    /// Whether a requester is below its shares of the permits, and of the memory if it needs any. All writes have one more share.
+    /// Whether a requester is below its shares of the permits, and of the memory if it needs any. Writes share fewer permits.
     fn is_below_share(&self, limits: &AdmissionLimits, requester: Requester, bytes: u64) -> bool {
-        if requester.is_write && self.writing >= limits.running_max - limits.running_max / READ_RESERVE {
+        let free_for_writes = limits.running_max - limits.running_max / READ_RESERVE - self.writing;
+        if requester.is_write && free_for_writes == 0 {
             return false;
         }
-        let free = (limits.running_max - self.running) as u64;
+        let free = (limits.running_max - self.running).min(if requester.is_write { free_for_writes } else { usize::MAX }) as u64;
         self.holdings(requester).all(|(held, share)| (held.running as u64) < share * free)
             && (bytes == 0 || self.is_below_memory_share(limits, requester))
     }

@@ -39,6 +39,9 @@ pub enum BodyError {
     /// The store failed to read the remaining data.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// The limit on bytes left nothing for the body.
+    #[error(transparent)]
+    Starved(#[from] cairn_store::metering::Starved),
     /// The store returned a different length than it had announced.
     #[error("the store returned the wrong length; {0} bytes were still expected")]
     WrongLength(u64),
@@ -99,7 +102,7 @@ impl Body for ResponseBody {
         if self.size_hint().lower() > 0
             && let Some(pacer) = self.record.as_mut().and_then(|record| record.pacer.as_mut())
         {
-            ready!(pacer.poll_ready(context));
+            ready!(pacer.poll_ready(context))?;
         }
         match &mut self.content {
             Content::Empty => Poll::Ready(None),

@@ -19,7 +19,6 @@ use super::context::{FormSignature, RequestContext, Values};
 use super::{Call, Operation, cors_rules, tagging, unconfigured, upload_access};
 use crate::auth::authorizer::{self, AccessRequest, Action};
 use crate::error::{S3Error, S3Result, code};
-use crate::http::admission::Party;
 use crate::http::response::S3Response;
 use crate::observe::RequestInfo;
 
@@ -82,13 +81,8 @@ pub(super) fn blocked(what: &str, setting: &str) -> S3Error {
 impl Call<'_> {
     // -- before the handler -----------------------------------------------------------------------------------------------------
 
-    /// Looks up the request's bucket, decides the operation's IAM action, records the bucket for metrics and CORS, and charges the
-    /// request.
-    pub(super) async fn authorize(
-        &mut self,
-        info: &mut RequestInfo,
-        cors_bucket: &OnceLock<Arc<Bucket>>,
-    ) -> S3Result<Arc<Bucket>> {
+    /// Looks up the request's bucket, decides the operation's IAM action, and records the bucket for metrics and CORS.
+    pub(super) async fn authorize(&self, info: &mut RequestInfo, cors_bucket: &OnceLock<Arc<Bucket>>) -> S3Result<Arc<Bucket>> {
         let found = self.allowed_bucket().await;
         // A client that retries DeleteBucket treats NoSuchBucket as success, so every gateway must know of the deletion first.
         if self.authorization.operation == Operation::DeleteBucket
@@ -100,14 +94,6 @@ impl Call<'_> {
         info.bucket = self.shared.metrics.buckets.slot(&bucket);
         if matches!(cors_rules(&bucket), Ok(Some(_))) {
             cors_bucket.get_or_init(|| Arc::clone(&bucket));
-        }
-        let party = self.access_key().map_or(Party::Anonymous(bucket.tenant), |key| Party::Tenant(key.tenant));
-        self.shared.assign(self.permit, party, self.parts).await?;
-        info.bill.bucket = Some(Arc::clone(&bucket));
-        // An anonymous request that may yet be denied is charged when it has its response.
-        if !self.authorization.is_pending() || self.key_in(&bucket).is_some() {
-            info.bill.charge(self.shared, self.access_key()).await?;
-            self.inbound.set_pacer(info.bill.pacer());
         }
         Ok(bucket)
     }

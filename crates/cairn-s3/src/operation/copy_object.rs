@@ -79,7 +79,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
         // Extended attributes describe one version, so they come from the request too.
         metadata.attributes.clone_from(&new_metadata.attributes);
         encryption.keep_key_arn(&mut metadata)?;
-        let _reservation = call.reserve(bucket, head.length).await?;
+        let _reservation = call.reserve_copy(bucket, head.length).await?;
         let outcome = Box::pin(async {
             let request = CopyObject {
                 source: source.version(&head),

@@ -16,6 +16,7 @@ mod bucket_policy;
 mod bucket_replication;
 mod bucket_versioning;
 mod bucket_website;
+mod charge;
 mod complete_multipart_upload;
 mod config_document;
 mod context;
@@ -64,7 +65,6 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use cairn_store::api::{AccessKey, Bucket, ObjectStore, StoreError};
-use cairn_store::metering::Reservation;
 use cairn_types::{ChecksumAlgorithm, ObjectKey, TenantId, UploadId, VersionId};
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderMap, request::Parts};
@@ -265,15 +265,10 @@ impl Call<'_> {
         self.authenticated.payload.is_streaming() || self.headers.contains_key(CONTENT_LENGTH)
     }
 
-    /// Makes room for `bytes` under the quota of the bucket's tenant. Hold the result until the write has ended.
-    async fn reserve(&self, bucket: &Bucket, bytes: u64) -> S3Result<Option<Reservation>> {
-        let Some(metering) = self.shared.metering.get() else { return Ok(None) };
-        Ok(metering.reserve(bucket.tenant, bytes).await?)
-    }
-
-    /// Returns the verified body of an object or part.
-    fn object_body(
+    /// Returns the verified body of an object or part, which counts towards the quota of the bucket's tenant.
+    async fn object_body(
         &mut self,
+        bucket: &Bucket,
         declared: DeclaredDigests,
         default_checksum: Option<ChecksumAlgorithm>,
     ) -> S3Result<VerifiedBody<'_>> {
@@ -294,7 +289,8 @@ impl Call<'_> {
         if declared.trailer.is_some() && !is_trailing {
             return Err(S3Error::new(&code::MALFORMED_TRAILER));
         }
-        Ok(self.body(length, length_min, declared, true, default_checksum))
+        let reservation = self.reserve(bucket, length_min.unwrap_or(length)).await?;
+        Ok(self.body(length, length_min, declared, true, default_checksum).with_reservation(reservation))
     }
 
     fn body(

@@ -207,6 +207,7 @@ async fn upload(
         let name = if policy.allows_bucket(call.bucket_name) { call.bucket_name } else { bucket.name.as_str() };
         policy.check(&form, name, now)?;
     }
+    call.charge(info, &bucket).await?;
     unsupported::reject(&headers, Operation::PostObject)?;
     let mut tags = tagging::parse_for_write(&call, &bucket)?;
     if let Some(form_tags) = form_tags {
@@ -244,9 +245,10 @@ async fn upload(
         idle_timeout: limits.body_idle_timeout,
     };
     let encryption = Encryption::of_write(&call, &bucket).await?;
-    let _reservation = call.reserve(&bucket, form_length).await?;
+    let reservation = call.reserve(&bucket, form_length.saturating_sub(others_max)).await?;
     let location = location(&call, &key);
-    let mut body = VerifiedBody::new(call.inbound, expectations).with_digest_threads(shared.digests.as_ref());
+    let mut body =
+        VerifiedBody::new(call.inbound, expectations).with_digest_threads(shared.digests.as_ref()).with_reservation(reservation);
     let outcome = encryption.put_object(&*shared.store, request, &mut body).await;
     let written = outcome.map_err(|error| body_or_store_error(&mut body, error))?;
     let mut response = build_response(&form, &bucket, &key, &written, &location);

@@ -27,9 +27,8 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
     };
     let declared = DeclaredDigests::parse(call.headers)?;
     let encryption = Encryption::of_write(call, bucket).await?;
-    let _reservation = call.reserve(bucket, call.body_length()?.unwrap_or(0)).await?;
     let shared = call.shared;
-    let mut body = call.object_body(declared, Some(DEFAULT_CHECKSUM))?;
+    let mut body = call.object_body(bucket, declared, Some(DEFAULT_CHECKSUM)).await?;
     let outcome = encryption.put_object(&*shared.store, request, &mut body).await;
     let written = outcome.map_err(|error| body_or_store_error(&mut body, error))?;
     let mut response = response::empty(StatusCode::OK);

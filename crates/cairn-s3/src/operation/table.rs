@@ -76,6 +76,7 @@ macro_rules! operations {
                     $(Self::$own => return $own_handler,)*
                     _ => $call.authorize($info, $cors_bucket).await?,
                 };
+                $call.charge($info, &bucket).await?;
                 let ($bucket_call, $bucket) = ($call, &*bucket);
                 let result = match self {
                     $(Self::$name => $handler,)*
@@ -83,6 +84,7 @@ macro_rules! operations {
                     Self::NotImplemented(name, feature) => Err(S3Error::not_implemented(name, feature)),
                     $(Self::$own)|* => Err(S3Error::new(&code::INTERNAL_ERROR)),
                 };
+                $bucket_call.settle($info, $bucket, &result);
                 $bucket_call.conclude($bucket, result)
             }
         }
@@ -115,8 +117,8 @@ macro_rules! operations {
         /// The `operation` label of metrics and the access log.
         ///
         /// There is one for each [`Operation`]. `Sts` is any request to STS, `Preflight` is a CORS preflight, `Website` is any
-        /// request to a website endpoint, `RateLimited` is a request that a tenant's or a bucket's limit refused, and `Unknown` is
-        /// a request that was rejected before it was routed.
+        /// request to a website endpoint, `RateLimited` is a request that a tenant's or a bucket's limit refused, and `Unknown`
+        /// is a request that was rejected before it was routed.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[repr(u8)]
         #[allow(missing_docs, reason = "named as in the AWS API reference")]

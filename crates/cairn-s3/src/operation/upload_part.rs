@@ -31,11 +31,11 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
     }
     let encryption = Encryption::of_part(call, &upload)?;
     let key = encryption.part_key(call, &upload).await?;
-    let _reservation = call.reserve(bucket, call.body_length()?.unwrap_or(0)).await?;
     let shared = call.shared;
     // An upload created without an algorithm stores AWS's default checksum, whatever checksum the part is sent with.
     let mut body = call
-        .object_body(declared, Some(wanted.unwrap_or(DEFAULT_CHECKSUM)))?
+        .object_body(bucket, declared, Some(wanted.unwrap_or(DEFAULT_CHECKSUM)))
+        .await?
         .storing_checksum(wanted.unwrap_or(DEFAULT_CHECKSUM));
     let outcome = encryption::put_part(&*shared.store, key, UploadPart { upload: upload_name, part_number }, &mut body).await;
     let part = outcome.map_err(|error| body_or_store_error(&mut body, error))?;

@@ -1,7 +1,7 @@
 //! The quota for the size of all buckets of a tenant.
 //!
-//! No commit can check it, because the buckets may be in several databases. A gateway adds its own writes to a size that it has read
-//! in the last seconds. Writes on several gateways at once can therefore exceed the quota.
+//! No commit can check it, because the buckets may be in several databases. A gateway adds its own writes to a size that it has
+//! read in the last seconds. Writes on several gateways at once can therefore exceed the quota.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,30 +45,48 @@ struct State {
 #[derive(Debug)]
 pub struct Reservation {
     size: Arc<TenantSize>,
+    quota: u64,
     bytes: u64,
+    is_written: bool,
+}
+
+impl Reservation {
+    /// Makes room for `bytes` in total. Returns whether they fit.
+    #[must_use]
+    pub fn grow_to(&mut self, bytes: u64) -> bool {
+        let more = bytes.saturating_sub(self.bytes);
+        let fits = more == 0 || self.size.state.lock().take(more, self.quota);
+        self.bytes += if fits { more } else { 0 };
+        fits
+    }
+
+    /// Records that the write may commit. Its bytes then count until the size is read again.
+    pub fn mark_written(&mut self) {
+        self.is_written = true;
+    }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
         let mut state = self.size.state.lock();
         state.running -= self.bytes;
-        state.ended += self.bytes;
+        state.ended += if self.is_written { self.bytes } else { 0 };
+    }
+}
+
+impl State {
+    /// Adds `bytes` to the running writes if they fit. Even an empty write needs some room.
+    fn take(&mut self, bytes: u64, quota: u64) -> bool {
+        let used = self.stored.iter().sum::<u64>() + self.running + self.ended;
+        let fits = used.saturating_add(bytes.max(1)) <= quota;
+        self.running += if fits { bytes } else { 0 };
+        fits
     }
 }
 
 impl TenantSize {
     fn is_newer_than(&self, age: Duration) -> bool {
         self.state.lock().read.is_some_and(|read| read.elapsed() < age)
-    }
-
-    fn try_reserve(self: &Arc<Self>, bytes: u64, quota: u64) -> Option<Reservation> {
-        let mut state = self.state.lock();
-        let used = state.stored.iter().sum::<u64>() + state.running + state.ended;
-        // A write of unknown length needs some room.
-        (used.saturating_add(bytes.max(1)) <= quota).then(|| {
-            state.running += bytes;
-            Reservation { size: Arc::clone(self), bytes }
-        })
     }
 }
 
@@ -82,8 +100,8 @@ impl Metering {
             if !size.is_newer_than(age_max) {
                 Box::pin(self.refresh(tenant, &size, age_max)).await?;
             }
-            if let Some(reservation) = size.try_reserve(bytes, quota) {
-                return Ok(Some(reservation));
+            if size.state.lock().take(bytes, quota) {
+                return Ok(Some(Reservation { size, quota, bytes, is_written: false }));
             }
         }
         Err(StoreError::QuotaExceeded)

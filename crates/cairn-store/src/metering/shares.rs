@@ -1,7 +1,8 @@
 //! Divides each rate limit among the gateways, in proportion to their demand.
 //!
 //! A gateway with requests under a limit publishes its demand once per second, and reads that of the others in the same commit.
-//! While the catalog is unavailable, it keeps its shares.
+//! While the catalog is unavailable, it keeps its shares, but takes at least an equal part: the clients of a failed
+//! gateway may have moved to it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -25,6 +26,8 @@ use crate::api::{Bucket, StoreResult};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A new limiter starts the next exchange after this delay, which gives it a demand to publish.
 const FIRST_DELAY: Duration = Duration::from_millis(200);
+/// An exchange that takes longer counts as failed.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A limiter without demand for this long is dropped.
 const IDLE_MAX: Duration = Duration::from_secs(15);
 /// A gateway's demand counts up to this multiple of the limit, so that a flood on one leaves something for the others.
@@ -83,6 +86,13 @@ impl Limiters {
         entries.iter_mut().map(measure).collect()
     }
 
+    fn raise_shares(&self, share_min: f64) {
+        for entry in self.entries.lock().values() {
+            let mut limiter = entry.limiter.lock();
+            limiter.share = limiter.share.max(share_min);
+        }
+    }
+
     fn divide(&self, others: impl Iterator<Item = (Subject, Demand)>) {
         let mut totals: BTreeMap<Subject, Demand> = BTreeMap::new();
         for (subject, [keys, anonymous]) in others {
@@ -125,19 +135,25 @@ impl Metering {
 }
 
 pub(super) fn job(metering: Weak<Metering>) -> Registration {
-    Registration::new("rate-limits", INTERVAL, move |_| Exchange(metering.clone())).cancellable()
+    Registration::new("rate-limits", INTERVAL, move |_| Exchange { metering: metering.clone(), gateways: 1 }).cancellable()
 }
 
-struct Exchange(Weak<Metering>);
+struct Exchange {
+    metering: Weak<Metering>,
+    /// How many gateways took part in the last exchange.
+    gateways: u32,
+}
 
 impl Job for Exchange {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
-            let Some(metering) = self.0.upgrade() else { return Ok(false) };
+            let Some(metering) = self.metering.upgrade() else { return Ok(false) };
             let (core, own) = (&metering.first.core, metering.limiters.measure());
             if core.catalog.is_shared() && !own.is_empty() {
                 let request = ExchangeDemand { writer: metering.writer, demand: serde_json::to_vec(&own)?.into() };
-                let others = with_timeout(core.config.catalog_deadline, core.catalog.exchange_demand(request)).await?;
+                let others = with_timeout(EXCHANGE_TIMEOUT, core.catalog.exchange_demand(request)).await;
+                let others = others.inspect_err(|_| metering.limiters.raise_shares(1.0 / f64::from(self.gateways)))?;
+                self.gateways = others.len() as u32 + 1;
                 let decode = |demand: &bytes::Bytes| serde_json::from_slice::<Vec<_>>(demand).unwrap_or_default();
                 metering.limiters.divide(others.iter().flat_map(decode));
             }
@@ -147,7 +163,7 @@ impl Job for Exchange {
 
     fn wait_for_work(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            if let Some(metering) = self.0.upgrade() {
+            if let Some(metering) = self.metering.upgrade() {
                 metering.limiters.added.notified().await;
             }
             tokio::time::sleep(FIRST_DELAY).await;

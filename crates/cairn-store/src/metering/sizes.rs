@@ -1,6 +1,7 @@
 //! The job that samples the size of every bucket, and deletes old usage. One gateway runs it.
 //!
-//! A sample counts until the end of its hour. The job therefore writes each bucket once per hour, and again when its size changes.
+//! A sample counts until the end of its hour. The job therefore writes each bucket once per hour, and again when its size
+//! changes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -1,7 +1,7 @@
 //! The token buckets that apply a rate limit on one gateway.
 //!
-//! A bucket holds one second of the whole limit, and refills at this gateway's share of it. Anonymous clients take tokens only from
-//! its upper half. They therefore get what the tenant's keys leave, and cannot use up what those need (M3).
+//! A bucket holds one second of the whole limit, and refills at this gateway's share of it. Anonymous clients take tokens only
+//! from its upper half. They therefore get what the tenant's keys leave, and cannot use up what those need (M3).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,6 +16,14 @@ const WAIT_MAX: Duration = Duration::from_millis(100);
 const WAIT_MIN: Duration = Duration::from_millis(5);
 /// A waiting body counts as a demand for this part of the limit, so shares follow the number of waiting bodies.
 const DEMAND_OF_A_BODY: f64 = 1.0 / 16.0;
+
+/// An anonymous body fails after it has waited this long for one piece, so that it does not hold its permit without end.
+const ANONYMOUS_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The tenant's keys have used its whole limit on bytes for so long that an anonymous body gives up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the limit on bytes has left nothing for an anonymous client")]
+pub struct Starved;
 
 /// Tokens that keys and anonymous clients have asked for, in this order.
 pub(super) type Demand = [f64; 2];
@@ -77,7 +85,7 @@ impl Throttle {
     /// Returns a pacer for one body, if bytes are limited.
     #[must_use]
     pub fn pacer(&self) -> Option<Pacer> {
-        let pacer = || Pacer { limiters: self.bytes.clone(), is_anonymous: self.is_anonymous, sleep: None };
+        let pacer = || Pacer { limiters: self.bytes.clone(), is_anonymous: self.is_anonymous, waiting: None };
         self.bytes.iter().any(Option::is_some).then(pacer)
     }
 }
@@ -87,21 +95,30 @@ impl Throttle {
 pub struct Pacer {
     limiters: [Option<Shared>; 2],
     is_anonymous: bool,
-    sleep: Option<Pin<Box<Sleep>>>,
+    /// Since when the next piece waits, and until when it sleeps.
+    waiting: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
 impl Pacer {
     /// Waits until the next piece may be moved.
-    pub fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    pub fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Starved>> {
         loop {
-            if let Some(sleep) = &mut self.sleep {
+            if let Some((_, sleep)) = &mut self.waiting {
                 ready!(sleep.as_mut().poll(context));
             }
-            self.sleep = self.delay().map(|delay| Box::pin(tokio::time::sleep(delay)));
-            if self.sleep.is_none() {
-                return Poll::Ready(());
+            let since = self.waiting.take().map_or_else(Instant::now, |(since, _)| since);
+            match self.delay() {
+                None => return Poll::Ready(Ok(())),
+                Some(_) if self.is_anonymous && since.elapsed() > ANONYMOUS_WAIT_MAX => return Poll::Ready(Err(Starved)),
+                Some(delay) => self.waiting = Some((since, Box::pin(tokio::time::sleep(delay)))),
             }
         }
+    }
+
+    /// Whether it is delaying a piece.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        self.waiting.is_some()
     }
 
     fn delay(&self) -> Option<Duration> {
@@ -163,11 +180,21 @@ mod tests {
         let (throttle, started) = (Throttle { bytes: [limiter(1e6), None], ..Throttle::default() }, Instant::now());
         let send = async |mut pacer: Pacer| {
             for _ in 0..25 {
-                std::future::poll_fn(|context| pacer.poll_ready(context)).await;
+                std::future::poll_fn(|context| pacer.poll_ready(context)).await.unwrap();
                 pacer.moved(50_000);
             }
         };
         futures::future::join_all((0..8).map(|_| send(throttle.pacer().unwrap()))).await;
         assert!((8.9..9.1).contains(&started.elapsed().as_secs_f64()), "{:?}", started.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_anonymous_body_gives_up() {
+        for (is_anonymous, expected) in [(true, Err(Starved)), (false, Ok(()))] {
+            let mut pacer = Throttle { bytes: [limiter(1e3), None], is_anonymous, ..Throttle::default() }.pacer().unwrap();
+            assert!(pacer.delay().is_none());
+            pacer.moved(100_000);
+            assert_eq!(std::future::poll_fn(|context| pacer.poll_ready(context)).await, expected);
+        }
     }
 }

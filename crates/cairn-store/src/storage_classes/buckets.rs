@@ -1,7 +1,7 @@
 //! The bytes that each bucket has outside `STANDARD`, as the last scan found them.
 //!
-//! They are the entries of a note: one for a bucket's current versions, and one for its noncurrent ones. A bucket whose versions are
-//! all in `STANDARD` has none.
+//! They are the entries of a note: one for a bucket's current versions, and one for its noncurrent ones. A bucket whose versions
+//! are all in `STANDARD` has none.
 
 use std::collections::BTreeMap;
 

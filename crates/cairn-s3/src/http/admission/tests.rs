@@ -228,11 +228,12 @@ async fn one_source_never_takes_all_permits_or_memory() {
 
 #[tokio::test(start_paused = true)]
 async fn writes_that_fill_the_permits_and_the_queue_leave_room_for_reads() {
-    for writers in [1, 50] {
+    for (writers, running) in [(1, 27), (50, 30)] {
         let admission = admission(40, 9000, 20);
         let writes: Vec<_> = (0..200).map(|number| try_admit(&admission, 101 + number % writers, 1)).collect();
-        assert_eq!((admission.running(), admission.waiting()), (30, 20));
-        let mut reads: Vec<_> = (0..6).map(|_| admitted(try_admit(&admission, 1, 0).1)).collect();
+        assert_eq!((admission.running(), admission.waiting()), (running, 20));
+        assert_eq!(try_admit(&admission, 199, 1).1.is_some_and(|other| other.is_ok()), writers == 1, "one writer leaves room");
+        let mut reads: Vec<_> = (0..9).map(|_| admitted(try_admit(&admission, 1, 0).1)).collect();
         if writers == 1 {
             let (mut queued, outcome) = try_admit(&admission, 1, 0);
             assert!(outcome.is_none(), "a write leaves the full queue instead");

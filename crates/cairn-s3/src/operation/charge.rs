@@ -1,0 +1,52 @@
+//! Makes an authorized request count against its tenant: its share of the gateway, its rate limits and its quota (M2).
+
+use std::sync::Arc;
+
+use cairn_store::api::Bucket;
+use cairn_store::metering::Reservation;
+
+use super::{Call, DeniedEntry, Operation};
+use crate::error::S3Result;
+use crate::http::admission::Party;
+use crate::http::response::S3Response;
+use crate::observe::RequestInfo;
+
+impl Call<'_> {
+    /// Charges the request. An anonymous one that may yet be denied is charged only when it has its response.
+    pub(super) async fn charge(&mut self, info: &mut RequestInfo, bucket: &Arc<Bucket>) -> S3Result<()> {
+        let party = self.access_key().map_or(Party::Anonymous(bucket.tenant), |key| Party::Tenant(key.tenant));
+        self.shared.assign(self.permit, party, self.parts).await?;
+        info.bill.bucket = Some(Arc::clone(bucket));
+        if self.key_in(bucket).is_some() || !(self.authorization.is_pending() || self.is_batch()) {
+            info.bill.charge(self.shared, self.access_key()).await?;
+            self.inbound.set_pacer(info.bill.pacer());
+        }
+        Ok(())
+    }
+
+    /// Cancels the bill of a request that was never allowed, although its status may be another than 403.
+    pub(super) fn settle(&self, info: &mut RequestInfo, bucket: &Bucket, result: &S3Result<S3Response>) {
+        let is_allowed = || result.as_ref().is_ok_and(|response| response.extensions().get::<DeniedEntry>().is_none());
+        if self.authorization.is_pending() || (self.is_batch() && self.key_in(bucket).is_none() && !is_allowed()) {
+            info.bill.bucket = None;
+        }
+    }
+
+    /// Whether the handler decides each key of the request.
+    fn is_batch(&self) -> bool {
+        self.authorization.operation == Operation::DeleteObjects
+    }
+
+    /// Makes room for `bytes` under the quota of the bucket's tenant. Hold the result until the write has ended.
+    pub(super) async fn reserve(&self, bucket: &Bucket, bytes: u64) -> S3Result<Option<Reservation>> {
+        let Some(metering) = self.shared.metering.get() else { return Ok(None) };
+        Ok(metering.reserve(bucket.tenant, bytes).await?)
+    }
+
+    /// Like [`Self::reserve`], for data that is already stored.
+    pub(super) async fn reserve_copy(&self, bucket: &Bucket, bytes: u64) -> S3Result<Option<Reservation>> {
+        let mut reservation = self.reserve(bucket, bytes).await?;
+        reservation.iter_mut().for_each(Reservation::mark_written);
+        Ok(reservation)
+    }
+}
