@@ -61,6 +61,14 @@ tests:
         values: 0+1000x99 99000+0x140
       - series: 'cairn_lifecycle_lag_seconds{job="cairn"}'
         values: 600+0x119 90000+0x120
+      - series: 'cairn_metering_unsaved_seconds{job="cairn"}'
+        values: 4+0x119 0+60x120
+      - series: 'cairn_tenant_size_bytes{job="cairn", tenant="acme"}'
+        values: 80+0x119 95+0x120
+      - series: 'cairn_tenant_quota_bytes{job="cairn", tenant="acme"}'
+        values: 100+0x240
+      - series: 'cairn_s3_requests_total{job="cairn", operation="RateLimited", status="5xx"}'
+        values: 0+6000x119 714000+0x120
       - series: 'cairn_job_paused{job="cairn", name="scrub"}'
         values: 0+0x29 1+0x29 0+0x59 1+0x120
       - series: 'cairn_job_stalled_seconds{job="cairn", name="repair"}'
@@ -115,6 +123,8 @@ tests:
           - {labels: '{alertname="CairnReplicationLag"}', value: 1}
           - {labels: '{alertname="CairnReplicationFailed"}', value: 1}
           - {labels: '{alertname="CairnImportFailing"}', value: 1}
+          - {labels: '{alertname="CairnUsageNotSaved"}', value: 1}
+          - {labels: '{alertname="CairnTenantQuota"}', value: 1}
           - {labels: '{alertname="CairnJobPaused"}', value: 1}
           - {labels: '{alertname="CairnJobStalled"}', value: 1}
           - {labels: '{alertname="CairnJobPanicked"}', value: 1}
@@ -171,6 +181,16 @@ tests:
       - {series: 'up{job="cairn-operator", instance="a"}', values: 1+0x60}
     promql_expr_test:
       - {expr: 'ALERTS{alertname="CairnEarlyFailoverAtRisk"}', eval_time: 55m, exp_samples: []}
+  - name: a bucket that two gateways report is recorded once
+    interval: 1m
+    input_series:
+      - {series: 'cairn_bucket_size_bytes{job="cairn", instance="a", tenant="acme", bucket="data"}', values: 10+0x10}
+      - {series: 'cairn_bucket_size_bytes{job="cairn", instance="b", tenant="acme", bucket="data"}', values: 10+0x10}
+      - {series: 'cairn_bucket_physical_size_bytes{job="cairn", instance="a", tenant="acme", bucket="data"}', values: 30+0x10}
+    promql_expr_test:
+      - expr: sum by (bucket) (SeaweedFS_s3_bucket_size_bytes + SeaweedFS_s3_bucket_physical_size_bytes)
+        eval_time: 5m
+        exp_samples: [{labels: '{bucket="data"}', value: 40}]
   - name: a store without any target is down, and other jobs raise no alert
     interval: 1m
     input_series:

@@ -121,6 +121,17 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "An import cannot continue, or fails for some keys."}
+      - alert: CairnUsageNotSaved
+        expr: cairn_metering_unsaved_seconds{job="cairn"} > 300
+        labels: {severity: warning}
+        annotations: {summary: "The gateway cannot save its request counts, and would lose them in a restart."}
+      - alert: CairnTenantQuota
+        expr: |
+          max by (namespace, job, tenant) (cairn_tenant_size_bytes{job="cairn"})
+            > 0.9 * max by (namespace, job, tenant) (cairn_tenant_quota_bytes{job="cairn"})
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "The tenant {{ $labels.tenant }} has used more than 90 % of its quota."}
       - alert: CairnJobPaused
         expr: max by (namespace, job, name) (cairn_job_paused{job="cairn"}) > 0
         for: 1h
@@ -160,7 +171,7 @@ groups:
         annotations: {summary: "The gateway is overloaded and responds with SlowDown."}
       - alert: CairnServerErrors
         expr: |
-          sum by (namespace, job) (rate(cairn_s3_requests_total{job="cairn", status="5xx", operation!="NotImplemented"}[5m]))
+          sum by (namespace, job) (rate(cairn_s3_requests_total{job="cairn", status="5xx", operation!~"NotImplemented|RateLimited"}[5m]))
             - sum by (namespace, job) (rate(cairn_s3_requests_slowed_down_total{job="cairn"}[5m]))
             > 0.01 * sum by (namespace, job) (rate(cairn_s3_requests_total{job="cairn"}[5m]))
         for: 10m
@@ -178,3 +189,10 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "Raise the open file limit (ulimit -n, or LimitNOFILE=)."}
+  # Cozystack bills from these names. Two gateways can report a bucket while the sampling moves between them.
+  - name: cairn-bucket-sizes
+    rules:
+      - record: SeaweedFS_s3_bucket_size_bytes
+        expr: sum by (namespace, bucket) (max by (namespace, tenant, bucket) (cairn_bucket_size_bytes{job="cairn"}))
+      - record: SeaweedFS_s3_bucket_physical_size_bytes
+        expr: sum by (namespace, bucket) (max by (namespace, tenant, bucket) (cairn_bucket_physical_size_bytes{job="cairn"}))

@@ -14,6 +14,13 @@ spec:
       cairn/metrics: "yes"
   endpoints:
     - {port: metrics, interval: {{ .interval }}}
+    - port: metrics
+      path: /metrics/buckets
+      interval: {{ .interval }}
+      relabelings:
+        # The operator has no such path.
+        - {action: keep, sourceLabels: [__meta_kubernetes_service_name], regex: {{ include "cairn.name" $ }}-metrics}
+        - {action: replace, targetLabel: endpoint, replacement: buckets}
 {{- end }}
 {{- end }}
 {{- if and .Values.metrics.enabled (.Values.metrics.prometheusRule).enabled }}

@@ -77,22 +77,26 @@ fn render(suite: &Suite<'_, '_>) -> anyhow::Result<(String, Value)> {
 fn scrape(suite: &mut Suite<'_, '_>, port: u16) -> anyhow::Result<String> {
     let script = r#"export SSL_CERT_FILE="$CA"
         mc alias set cairn "$ENDPOINT" "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY"
-        mc mb cairn/photos; head -c 1M /dev/zero > photo; mc cp --quiet photo cairn/photos"#;
+        mc mb cairn/photos; head -c 1M /dev/zero > photo; mc cp --quiet photo cairn/photos
+        cairn admin tenant set-quota default --size 1GiB"#;
     let programs = MC.program(&suite.context.workspace.tools()).with_file_name("");
-    suite.output(&mut page::shell(suite, &[&programs], script))?;
+    suite.output(
+        page::shell(suite, &[&programs, &suite.context.cairn().with_file_name("")], script)
+            .env("CAIRN_DATA", suite.scratch.join("data")),
+    )?;
     // A gateway omits the values that it could not read in time, which happens on a busy machine.
-    let is_complete = |text: &String| {
-        ["cairn_bucket_bytes{", "cairn_zone_free_bytes{", "cairn_repair_known 1", "cairn_catalog_needs_review 0"]
-            .iter()
-            .all(|name| text.contains(name))
-    };
-    for _ in 0..60 {
-        if let Some(response) = http::ask(port, "/metrics").filter(is_complete) {
+    let awaited = ["cairn_bucket_bytes{", "cairn_zone_free_bytes{", "cairn_repair_known 1", "cairn_catalog_needs_review 0"];
+    Ok(scrape_until(port, "/metrics", &awaited)? + &scrape_until(port, "/metrics/buckets", &["cairn_tenant_quota_bytes{"])?)
+}
+
+fn scrape_until(port: u16, path: &str, awaited: &[&str]) -> anyhow::Result<String> {
+    for _ in 0..120 {
+        if let Some(response) = http::ask(port, path).filter(|text| awaited.iter().all(|name| text.contains(name))) {
             return Ok(response.split_once("\r\n\r\n").context("the response has no body")?.1.to_owned());
         }
         std::thread::sleep(std::time::Duration::from_secs(1));
     }
-    anyhow::bail!("the gateway's metrics stayed incomplete")
+    anyhow::bail!("the gateway's {path} stayed incomplete")
 }
 
 fn test_rules(suite: &mut Suite<'_, '_>, rules: &str, cases: &str) -> anyhow::Result<()> {

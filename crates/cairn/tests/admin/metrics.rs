@@ -59,7 +59,11 @@ async fn metrics_match_the_requests_and_the_documentation() {
     // The exposed metrics are exactly the documented ones.
     let exposed_names: BTreeSet<&str> = exposed.families.iter().map(|(name, _)| name.as_str()).collect();
     let table = PAGE.split("<!-- metrics: begin -->").nth(1).and_then(|rest| rest.split("<!-- metrics: end -->").next()).unwrap();
-    let mut documented: BTreeSet<&str> = table.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
+    let mut documented: BTreeSet<&str> = table
+        .lines()
+        .filter(|line| !line.contains("Only at /metrics/buckets"))
+        .filter_map(|line| line.strip_prefix("| `")?.split('`').next())
+        .collect();
     assert!(documented.remove("cairn_repair_remaining_seconds"), "it is absent while nothing is repaired");
     assert_eq!(exposed_names, documented);
 
