@@ -209,3 +209,36 @@ class Gateway:
         counts = [(zone["good"], zone["replaced"]) for zone in audit["zones"]]
         self.machine.assertEqual(counts, [(audit["chunks"], 0)] * 3, audit)
         self.machine.assertTrue(all(self.has(key) for key in keys))
+
+
+class FailingOver:
+    """A clustered store with three PostgreSQL servers. The third follows the second, and is its synchronous standby later."""
+
+    def __init__(self, machine: Machine) -> None:
+        self.machine, self.clusters = machine, [Cluster(machine, zone) for zone in ZONES]
+        self.ports = [machine.ports.pop() for _ in range(3)]
+        self.primary, *_ = [self.postgres(*pair) for pair in zip(self.ports, [None, *self.ports], strict=False)]
+
+    def postgres(self, port: str, upstream: str | None) -> subprocess.Popen[bytes]:
+        machine, name = self.machine, f"postgres-{port}"
+        machine.output(f"mkdir -m 700 {name}" + (f"; chown postgres {name}" if AS_POSTGRES else ""))
+        create = "initdb -A trust -U postgres -E UTF8"
+        if upstream:
+            create = f"pg_basebackup -R -c fast -h 127.0.0.1 -p {upstream} -U postgres"
+        machine.output(f"{' '.join(AS_POSTGRES)} {create} --no-sync --pgdata={name}")
+        options = ["-D", name, "-h", "127.0.0.1", "-p", port, "-k", "", "-c", "synchronous_standby_names=ANY 1 (*)"]
+        process = machine.spawn(name, [*AS_POSTGRES, str(POSTGRES_PROGRAMS / "postgres"), *options])
+        eventually("PostgreSQL runs", lambda: machine.shell(f"pg_isready -h 127.0.0.1 -p {port}").returncode == 0)
+        return process
+
+    def gateway(self, name: str) -> Gateway:
+        connection = f"host={','.join(['127.0.0.1'] * 3)} port={','.join(self.ports)} user=postgres dbname=postgres"
+        catalog = f'[postgresql]\nconnection = "{connection}"\nwatchdog = true\n'
+        text = f'data = "{name}"\nmaster_key_file = "{self.machine.master_key}"\n{catalog}{zone_tables(self.clusters)}'
+        (self.machine.directory / f"{name}.toml").write_text(text)
+        return Gateway(self.machine, name, f"cairn serve --config {name}.toml")
+
+    def fail_over(self) -> None:
+        self.primary.send_signal(signal.SIGQUIT)
+        self.primary.wait()
+        self.machine.output(f"psql -h 127.0.0.1 -p {self.ports[1]} -U postgres -c 'SELECT pg_promote()'")

@@ -2,7 +2,6 @@
 
 import itertools
 import random
-import signal
 import threading
 import time
 from collections.abc import Callable
@@ -11,7 +10,7 @@ from typing import Any
 import sources
 from botocore.exceptions import BotoCoreError, ClientError
 from receivers import Changing, Kafka, contents, versioned
-from servers import AS_POSTGRES, POSTGRES_PROGRAMS, ZONES, Cluster, Gateway, eventually, zone_tables
+from servers import FailingOver, Gateway, eventually
 
 WRITERS = 4
 
@@ -104,35 +103,7 @@ class Faults(Changing):
         self.embedded()
         self.survive(*[lambda: self.restart("cairn serve --data new")] * 3)
 
-    def postgres(self, name: str, port: str, upstream: str | None) -> Any:
-        self.output(f"mkdir -m 700 {name}" + (f"; chown postgres {name}" if AS_POSTGRES else ""))
-        create = (
-            f"pg_basebackup -R -c fast -h 127.0.0.1 -p {upstream} -U postgres"
-            if upstream
-            else "initdb -A trust -U postgres -E UTF8"
-        )
-        self.output(f"{' '.join(AS_POSTGRES)} {create} --no-sync --pgdata={name}")
-        options = ["-D", name, "-h", "127.0.0.1", "-p", port, "-k", "", "-c", "synchronous_standby_names=ANY 1 (*)"]
-        process = self.spawn(name, [*AS_POSTGRES, str(POSTGRES_PROGRAMS / "postgres"), *options])
-        eventually("PostgreSQL runs", lambda: self.shell(f"pg_isready -h 127.0.0.1 -p {port}").returncode == 0)
-        return process
-
     def test_clustered(self) -> None:
-        """The third server follows the second, and becomes its synchronous standby in the failover."""
-        clusters, ports = [Cluster(self, zone) for zone in ZONES], [self.ports.pop() for _ in range(3)]
-        primary, *_ = [
-            self.postgres(f"postgres-{port}", port, upstream) for port, upstream in zip(ports, [None, *ports], strict=False)
-        ]
-        connection = f"host={','.join(['127.0.0.1'] * 3)} port={','.join(ports)} user=postgres dbname=postgres"
-        catalog = f'[postgresql]\nconnection = "{connection}"\nwatchdog = true\n'
-        (self.directory / "new.toml").write_text(
-            f'data = "new"\nmaster_key_file = "{self.master_key}"\n{catalog}{zone_tables(clusters)}'
-        )
-        self.use(Gateway(self, "new", "cairn serve --config new.toml"))
-
-        def fail_over() -> None:
-            primary.send_signal(signal.SIGQUIT)
-            primary.wait()
-            self.output(f"psql -h 127.0.0.1 -p {ports[1]} -U postgres -c 'SELECT pg_promote()'")
-
-        self.survive(lambda: self.restart("cairn serve --config new.toml"), fail_over)
+        store = FailingOver(self)
+        self.use(store.gateway("new"))
+        self.survive(lambda: self.restart("cairn serve --config new.toml"), store.fail_over)

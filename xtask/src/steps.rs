@@ -188,6 +188,24 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "tenant-benchmark",
+        what: "prints a quiet tenant's latency beside a flood, the accuracy and cost of limits, and the time to export a month",
+        when: When::Long,
+        needs: e2e::own_servers::TOOLS,
+        load: Load::Exclusive,
+        minutes_max: 20,
+        run: e2e::own_servers::tenant_benchmark,
+        ..SUITE
+    },
+    Step {
+        name: "metering-faults",
+        what: "three gateways meter a workload exactly through a failover, and lose at most 10 s to kill -9",
+        when: When::Long,
+        needs: e2e::own_servers::TOOLS,
+        run: e2e::own_servers::metering_faults,
+        ..SUITE
+    },
+    Step {
         name: "erasure-benchmark",
         what: "prints the rate of erasure-coded reads beside MinIO's, and of conversion beside PUTs",
         when: When::Long,
@@ -387,6 +405,14 @@ pub const STEPS: &[Step] = &[
         load: Load::Light,
         minutes_max: 20,
         run: e2e::own_servers::changes,
+        ..SUITE
+    },
+    Step {
+        name: "tenants",
+        what: "the usage history, rate limits and the quota of a tenant; --long adds clustered mode",
+        needs: e2e::own_servers::TOOLS,
+        load: Load::Light,
+        run: e2e::own_servers::tenants,
         ..SUITE
     },
     Step {

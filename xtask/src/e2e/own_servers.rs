@@ -62,6 +62,22 @@ pub fn change_benchmark(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, "tests/changes", "benchmark.py", &[])
 }
 
+/// Meters and limits tenants.
+pub fn tenants(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    run(context, "tests/tenants", "test*.py", &[])
+}
+
+/// Meters a workload through a failover and a crash.
+pub fn metering_faults(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    run(context, "tests/tenants", "faults.py", &[])
+}
+
+/// Measures fairness, limits and the export of a month.
+pub fn tenant_benchmark(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    build_load_generator(context)?;
+    run(context, "tests/tenants", "benchmark.py", &[])
+}
+
 /// Drains a volume server, repairs lost volumes, and rebuilds a zone on three gateways.
 pub fn large_repairs(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, "tests/scale", "test*.py", &[])

@@ -11,6 +11,7 @@ pub mod imports;
 pub mod leases;
 pub mod lifecycle;
 pub mod locks;
+pub mod metering;
 pub mod migration;
 pub mod notes;
 pub mod objects;
@@ -137,6 +138,10 @@ pub async fn run_all(make: &Make) {
         lifecycle::rejects_a_batch_that_may_be_out_of_date;
         imports::keep_foreign_ids;
         imports::commit_only_on_the_state_that_was_read;
+        metering::count_each_batch_once;
+        metering::weigh_sizes_by_time;
+        metering::prune_only_what_is_too_old;
+        metering::forget_the_demand_of_a_silent_gateway;
         notes::change_only_by_compare_and_swap;
         notes::have_size_limits;
         notes::change_their_entries_atomically;

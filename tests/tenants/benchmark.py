@@ -1,0 +1,106 @@
+"""Measures fairness, the accuracy and the cost of limits, and the export of a month."""
+
+import json
+import os
+import statistics
+import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from tenants import Flood, Provider, Tenant
+
+ROUNDS, OBJECTS, BUCKETS, DAYS = 5, 1000, 10_000, 31
+
+
+def numbers(*values: int) -> bytes:
+    """The catalog's variable-length integers."""
+    encoded = bytearray()
+    for value in values:
+        while value >= 128:
+            encoded.append(value & 127 | 128)
+            value >>= 7
+        encoded.append(value)
+    return bytes(encoded)
+
+
+class Benchmark(Provider):
+    def load(self, tenant: Tenant, options: str) -> dict[str, Any]:
+        command = f"{os.environ['CAIRN_TEST_LOAD']} --endpoint {self.url.removeprefix('http://')} --bucket data {options}"
+        result = json.loads(self.output(command, **tenant.keys))
+        self.assertEqual(result["failed"], 0, result)
+        return result
+
+    def tenant(self, name: str) -> Tenant:
+        tenant = Tenant(self.gateway, name)
+        self.load(tenant, f"--objects {OBJECTS} --connections 16 put")
+        return tenant
+
+    def test_fairness(self) -> None:
+        """Both tenants have one address, as behind a proxy. The flood has a lower priority, as if it ran on another machine."""
+        self.embedded()
+        noisy, quiet = self.tenant("noisy"), self.tenant("quiet")
+
+        def p99(flood: str, connections: int) -> float:
+            with ThreadPoolExecutor(1, initializer=os.nice, initargs=(10,)) as pool:
+                flooding = pool.submit(self.load, noisy, f"--connections {connections} --seconds 4 {flood}")
+                time.sleep(1)
+                result = self.load(quiet, f"--objects {OBJECTS} --seconds 2.5 get")
+                flooding.result()
+            return result["p99_us"] / 1000
+
+        for name, flood in {"GET": f"--objects {OBJECTS} get", "PUT": "--prefix new/ --unsigned put"}.items():
+            rounds = [(p99(flood, 4), p99(flood, 256)) for _ in range(ROUNDS)]
+            few, many = (statistics.median(each) for each in zip(*rounds, strict=True))
+            print(f"p99 of GET beside a flood of {name}: {few:.2f} ms, and {many:.2f} ms at 256: {many / few:.1f}x", flush=True)
+
+    def test_cost(self) -> None:
+        self.embedded()
+        tenant = self.tenant("acme")
+
+        def rate(limits: str) -> float:
+            self.admin(f"tenant set-limit acme {limits}")
+            self.admin(f"bucket set-limit data --tenant acme {limits}")
+            result = self.load(tenant, f"--objects {OBJECTS} --connections 16 --seconds 2 get")
+            return result["requests"] / result["seconds"]
+
+        ratios = [rate("--requests 10000000 --bytes 100GB") / rate("--none") for _ in range(2 * ROUNDS - 1)]
+        print(
+            f"4 KiB GET under four limits that are not reached: {statistics.median(ratios):.3f} of the rate without", flush=True
+        )
+
+    def test_accuracy(self) -> None:
+        gateways = self.three_gateways()
+        acme = Tenant(self.gateway, "acme")
+        for key, length in {"small": 1, "large": 250_000}.items():
+            acme.s3.put_object(Bucket="data", Key=key, Body=bytes(length))
+        for key, limit, per_second in [("small", "--requests 100", 100), ("large", "--bytes 10MB", 40)]:
+            self.admin(f"tenant set-limit acme {limit}")
+            urls = [acme.url(gateway, key) for gateway in gateways]
+            for spread in [(3, 3, 3), (9, 0, 0), (0, 1, 8)]:
+                with Flood([url for url, count in zip(urls, spread, strict=True) for _ in range(count)], pause=0.01) as flood:
+                    time.sleep(3)
+                    print(f"{limit} over {spread} connections: {flood.rate(6) / per_second:.2f} of the limit", flush=True)
+
+    def test_export(self) -> None:
+        """Every bucket is busy in every hour. The rows are inserted with SQL, because a gateway writes only the current day."""
+        self.clustered()
+        today, hour = (int(time.time()) // 86400, [50_000, 5000, 500, 50, 10**9, 10**10, 1, 10**12])
+        day = [value if value == 1 else 24 * value for value in hour]
+        records = [numbers(24) + b"".join(numbers(each, *hour) for each in range(24)), numbers(1, 0, *day)]
+        psql = f"PGOPTIONS=--search_path=cairn psql '{self.database}' -At"
+        for section, periods in enumerate(records):
+            key = f"'\\x0{section}'::bytea || int4send(d) || int8send(100 + b / 10) || int8send(b)"
+            names = "'\\x010b'::bytea || ('tenant-' || to_char(b / 10, 'FM0000'))::bytea || '\\x2b' || "
+            names += "('bucket-' || md5(b::text) || '-000')::bytea"
+            series = f"generate_series({today - DAYS}, {today - 1}) d, generate_series(0::bigint, {BUCKETS - 1}) b"
+            insert = f"INSERT INTO meters SELECT {key}, {names} || '\\x{periods.hex()}00' FROM {series} ORDER BY 1"
+            size = "SELECT pg_total_relation_size('meters') / 1000000"
+            sizes = self.output(f'{psql} -q -c "{size}" -c "{insert}" -c "{size}"').split()
+            print(f"{DAYS} days of {['hours', 'days'][section]}: {int(sizes[1]) - int(sizes[0])} MB", flush=True)
+        first = time.strftime("%F", time.gmtime((today - DAYS) * 86400))
+        for options, lines in [("--by tenant", BUCKETS // 10), ("--by bucket", BUCKETS), ("--step day", BUCKETS * DAYS)]:
+            started = time.monotonic()
+            rows = self.admin(f"usage --from {first} --to yesterday --output csv {options}").splitlines()[1:]
+            print(f"export {options}: {time.monotonic() - started:.1f} s", flush=True)
+            reads = sum(int(row.split(",")[-15]) for row in rows)
+            self.assertEqual((len(rows), reads), (lines, BUCKETS * DAYS * day[0]))
