@@ -42,6 +42,8 @@ const GUIDES: &[Guide] = &[
     Guide { page: "how-to/encryption.md", ..PLAIN },
     Guide { page: "how-to/public-assets.md", ..PLAIN },
     Guide { page: "tools/opentofu.md", ..PLAIN },
+    Guide { page: "how-to/billing.md", ..PLAIN },
+    Guide { page: "how-to/tenant-limits.md", ..PLAIN },
     Guide { page: "how-to/keys-and-tenants.md", fixture: Some("keys.sh"), ..PLAIN },
     Guide { page: "how-to/workload-identity.md", options: super::TRUST_ISSUER, fixture: Some("workload-identity.sh") },
     Guide { page: "operations/backup-and-restore.md", fixture: Some("backup.sh"), ..PLAIN },
