@@ -293,6 +293,9 @@ pub const VELERO: Tool = Tool {
     },
 };
 
+/// Vault, whose transit engine wraps master keys. It only runs as a separate program.
+pub const VAULT: Tool = Tool { name: "vault", recipe: Recipe::Conda { packages: &["vault==2.0.1"], program: "vault" } };
+
 /// HAProxy.
 pub const HAPROXY: Tool =
     Tool { name: "haproxy", recipe: Recipe::Debian { packages: &["haproxy"], program: "/usr/sbin/haproxy" } };

@@ -308,6 +308,24 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "vault",
+        what: "Vault wraps the master key: a store starts, rotates, outlasts an outage and moves back, with no key on its disks",
+        needs: e2e::own_servers::VAULT_TOOLS,
+        load: Load::Light,
+        minutes_max: 20,
+        run: e2e::own_servers::vault,
+        ..SUITE
+    },
+    Step {
+        name: "vault-long",
+        what: "Vault in clustered mode, with the tokens of a real Kubernetes API server, and through an upgrade and a migration",
+        when: When::Long,
+        needs: e2e::own_servers::VAULT_LONG_TOOLS,
+        minutes_max: 20,
+        run: e2e::own_servers::vault_long,
+        ..SUITE
+    },
+    Step {
         name: "patroni",
         what: "Patroni hangs: gateways leave its primary before the leader lease expires, and no write is lost",
         needs: &[&provision::POSTGRESQL, &provision::ETCD, &provision::PATRONI],

@@ -73,7 +73,7 @@ pub struct BackupContents {
 pub struct ExportedMasterKey {
     /// The key's ID.
     pub id: String,
-    /// The key, as 64 hexadecimal digits.
+    /// The key, as 64 hexadecimal digits, or as Vault's ciphertext if it is wrapped.
     pub key: Secret,
 }
 

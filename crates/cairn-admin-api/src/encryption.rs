@@ -31,6 +31,22 @@ pub struct MasterKey {
     pub access_keys: u64,
     /// The number of versions of the store key and of KMS keys that it encrypts.
     pub key_versions: u64,
+    /// The key's form in this gateway's master key file. Absent if the file does not have it, or if there is no file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub in_file: Option<MasterKeyForm>,
+    /// The number of zones that are known to hold a share of the key. Absent in clustered mode.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shares: Option<usize>,
+}
+
+/// How a master key file holds a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum MasterKeyForm {
+    /// As hexadecimal digits.
+    Plain,
+    /// As a ciphertext of Vault's transit engine.
+    Wrapped,
 }
 
 /// The role of a master key.

@@ -12,7 +12,7 @@ use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_catalog::postgres::PostgresCatalog;
 use cairn_engines::clustered::{self, ClusterState, Phase};
 use cairn_engines::embedded::{self, ZoneSlot};
-use cairn_engines::master_key::ShareSupervisor;
+use cairn_engines::master_key::{FileKeys, ShareSupervisor};
 use cairn_store::Store;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::ZoneSet;
@@ -51,6 +51,8 @@ pub struct Backend {
     pub form: Mode,
     /// The shares of the master keys, in embedded mode.
     pub key_shares: Option<Arc<ShareSupervisor>>,
+    /// The keys of the master key file. Only the first database's backend has them.
+    pub file_keys: FileKeys,
     /// The zones whose lack of space makes the catalog reject writes, in embedded mode.
     pub full_zones: Option<watch::Receiver<ZoneSet>>,
     /// The last incarnation in which this gateway has seen each zone fully replicated.
@@ -77,13 +79,27 @@ impl Backend {
     pub fn embedded(engines: &embedded::Engines) -> Self {
         let (key_shares, full_zones) = (Some(engines.key_shares.clone()), Some(engines.full_zones.clone()));
         let form = Mode::Directories(engines.log.clone());
-        Self { slots: engines.slots.clone(), form, key_shares, full_zones, rebuilt: Default::default() }
+        Self {
+            slots: engines.slots.clone(),
+            form,
+            key_shares,
+            file_keys: FileKeys::default(),
+            full_zones,
+            rebuilt: Default::default(),
+        }
     }
 
     /// One catalog database and its SeaweedFS clusters.
     pub fn clustered(engines: &clustered::Engines) -> Self {
         let form = Mode::Clusters { store: engines.store, catalog: engines.catalog.clone(), states: engines.states.clone() };
-        Self { slots: engines.slots.clone(), form, key_shares: None, full_zones: None, rebuilt: Default::default() }
+        Self {
+            slots: engines.slots.clone(),
+            form,
+            key_shares: None,
+            file_keys: FileKeys::default(),
+            full_zones: None,
+            rebuilt: Default::default(),
+        }
     }
 
     /// The store's ID.

@@ -10,9 +10,9 @@ use http::{Method, StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use super::Admin;
 use super::connections::{self, HttpResponse};
 use super::handlers::{space, zones};
-use super::{Admin, STARTING};
 
 const CONNECTIONS_MAX: usize = 64;
 
@@ -27,7 +27,7 @@ impl Admin {
         if self.stopping.load(Ordering::Relaxed) {
             return Err("the gateway is shutting down".to_owned());
         }
-        let open = self.open.get().ok_or(STARTING)?;
+        let open = self.open.get().ok_or_else(|| self.starting())?;
         if open.is_ready() { Ok(()) } else { Err(zones::why_not_ready(self, open)) }
     }
 

@@ -111,6 +111,8 @@ pub struct Admin {
     /// The region of the S3 service, which policies can check.
     region: OnceLock<String>,
     stopping: AtomicBool,
+    /// Why the starting gateway is waiting for Vault, while it is.
+    vault_wait: parking_lot::Mutex<Option<String>>,
     /// The most recent migration since the gateway started.
     migration: parking_lot::Mutex<Option<Arc<migration::Migration>>>,
     load_destination: LoadDestination,
@@ -132,6 +134,7 @@ impl Admin {
             open: OnceLock::new(),
             region: OnceLock::new(),
             stopping: AtomicBool::new(false),
+            vault_wait: parking_lot::Mutex::default(),
             migration: parking_lot::Mutex::default(),
             load_destination,
             backups: Backups::default(),
@@ -157,6 +160,24 @@ impl Admin {
         Self::new([], |_| Err("this gateway has no store".to_owned()))
     }
 
+    /// Records why the gateway is waiting for Vault, or that it no longer is.
+    pub fn set_vault_wait(&self, reason: Option<String>) {
+        *self.vault_wait.lock() = reason;
+    }
+
+    /// Whether the gateway cannot start until Vault unwraps its master keys.
+    pub fn is_waiting_for_vault(&self) -> bool {
+        self.vault_wait.lock().is_some()
+    }
+
+    /// Why the store is not open yet.
+    fn starting(&self) -> String {
+        match &*self.vault_wait.lock() {
+            Some(reason) => format!("the gateway is waiting for Vault: {reason}"),
+            None => "the gateway is starting and has not opened the catalog yet".to_owned(),
+        }
+    }
+
     /// Records that the store is open.
     pub fn opened(&self, open: Database) {
         let _ = self.open.set(open);
@@ -169,8 +190,6 @@ impl Admin {
 
     /// Returns the first database, or `Unavailable` while the store is being opened.
     pub fn open(&self) -> ApiResult<&Database> {
-        self.open.get().ok_or_else(|| ApiError::unavailable(STARTING))
+        self.open.get().ok_or_else(|| ApiError::unavailable(self.starting()))
     }
 }
-
-const STARTING: &str = "the gateway is starting and has not opened the catalog yet";

@@ -1,8 +1,12 @@
 //! The master keys of an embedded store (K1, C4, C5). Each is split into three shares, one per zone directory. A zone with a new
 //! incarnation triggers a new generation of shares. A rotation adds a key, and retired keys stay until they are destroyed.
+//!
+//! A master key file adds its keys to the ring. A key that Vault wraps has no shares: the zones hold its ciphertext instead.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+mod file_keys;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use cairn_catalog::embedded::log::replicated::{Replicated, ZoneLocation};
@@ -16,8 +20,10 @@ use cairn_store::key_shares::{KeyShare, read_shares, recover, removable, remove_
 use cairn_store::secrets::{KeyRing, MasterKey, MasterKeyId};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::ZoneSet;
-use cairn_types::{ZoneIndex, ZoneName};
+use cairn_types::{StoreFormat, ZoneIndex, ZoneName};
 
+pub use self::file_keys::{FileKey, FileKeys};
+use self::file_keys::{WRAPPED_COPY, copy_has, read_copy};
 use crate::ServeError;
 use crate::embedded::{Engines, blocking};
 
@@ -25,6 +31,8 @@ use crate::embedded::{Engines, blocking};
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// How often the zones are checked for a missing share.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The first store format whose binaries can all start without shares (U1).
+pub const WRAPPED_SINCE: StoreFormat = StoreFormat::V3;
 
 /// Reconstructs the master keys from their shares, or creates one if the store has no secrets yet. Then keeps all shares in
 /// place.
@@ -33,31 +41,42 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// zones are formed (L8, C4). If one zone had never had a share, losing another would lose the key. After a rotation,
 /// [`Store::select_master_key`] decides which key of the ring is current.
 pub async fn load_or_make(engines: &Engines) -> Result<KeyRing, ServeError> {
+    load_with_file(engines, &FileKeys::default()).await
+}
+
+/// Like [`load_or_make`], with the keys of a master key file. A new store uses the first of them.
+pub async fn load_with_file(engines: &Engines, file: &FileKeys) -> Result<KeyRing, ServeError> {
     let supervisor = Arc::clone(&engines.key_shares);
     let directories = supervisor.directories_when(2).await?;
     let found = supervisor.read(&directories).await?;
     let in_use = master_keys_in_use(&*engines.catalog).await;
     let in_use = in_use.map_err(|error| ServeError(format!("cannot list the keys in the catalog: {error}")))?;
-    let (current, former) = match recover(&found) {
-        Ok(newest) if !in_use.is_empty() || is_in_every_zone(&found) => {
-            let mut keys = recover_all(&found);
-            let used = keys.iter().position(|key| in_use.contains_key(&key.id()));
-            let current = used.map_or(newest.key, |index| keys[index].clone());
-            keys.retain(|key| key.id() != current.id());
-            (current, keys)
-        }
-        Err(reason) if !in_use.is_empty() => {
+    let mut keys: Vec<MasterKey> = file.keys().cloned().collect();
+    keys.extend(recover_all(&found).into_iter().filter(|key| !file.contains(key.id())));
+    for missing in in_use.keys().filter(|id| keys.iter().all(|key| key.id() != **id)) {
+        supervisor.check_missing(*missing, file, &directories).await?;
+    }
+    let used = keys.iter().find(|key| in_use.contains_key(&key.id())).or(file.keys().next()).cloned();
+    let current = match (used, recover(&found)) {
+        (Some(used), _) => used,
+        (None, Ok(newest)) if !in_use.is_empty() || is_in_every_zone(&found) => newest.key,
+        (None, Err(reason)) if !in_use.is_empty() => {
             return Err(ServeError(format!(
                 "cannot reconstruct the master key, which encrypts the access keys and the keys of encrypted objects: {reason}. \
                  Nothing was changed. Restore the key-share-N files of at least two zones (docs/operations/backup-and-restore.md)."
             )));
         }
         // This is a new store, or an earlier start ended before all three zones had their share.
-        _ => (supervisor.generate(&supervisor.directories_when(ZONE_COUNT).await?).await?, Vec::new()),
+        (None, _) => {
+            keys.clear();
+            supervisor.generate(&supervisor.directories_when(ZONE_COUNT).await?).await?
+        }
     };
-    *supervisor.keys.lock().await = [&current].into_iter().chain(&former).cloned().collect();
+    keys.retain(|key| key.id() != current.id());
+    supervisor.file.get_or_init(|| file.clone());
+    *supervisor.keys.lock().await = [&current].into_iter().chain(&keys).cloned().collect();
     engines.jobs.start(Registration::new("key-shares", CHECK_INTERVAL, move |_| ShareCheck(supervisor.clone())).cancellable());
-    Ok(KeyRing::with_former(current, former))
+    Ok(KeyRing::with_former(current, keys))
 }
 
 fn shares_of(found: &[KeyShare], key: MasterKeyId) -> Vec<KeyShare> {
@@ -80,20 +99,25 @@ fn is_in_every_zone(found: &[KeyShare]) -> bool {
     recover(found).is_ok_and(|recovered| recovered.generation + 1 == next_generation(found) && recovered.zones == ZoneSet::ALL)
 }
 
-/// Checks that the shares in a stopped store's directories yield every master key that `zone` has a share of.
+/// Checks that the shares in a stopped store's directories yield every master key that `zone` has a share of. A key
+/// that the zone holds in wrapped form needs none.
 pub async fn check_recoverable(
     environment: &Environment,
     zones: &[ZoneLocation; ZONE_COUNT],
     zone: &ZoneName,
 ) -> Result<(), ServeError> {
-    let mut found = Vec::new();
+    let (mut found, mut wrapped) = (Vec::new(), String::new());
     for (index, location) in ZoneIndex::ALL.into_iter().zip(zones) {
+        if location.name == *zone {
+            wrapped = read_copy(&*environment.disk, &location.path).await.unwrap_or_default();
+        }
         let shares = read_shares(&*environment.disk, &location.path).await.unwrap_or_default();
         found.extend(shares.into_iter().filter_map(|(_, share)| share.ok()).filter(|share| share.zone == index));
     }
+    found.retain(|share| !copy_has(&wrapped, share.key_id));
     let mut own = found.iter().filter(|share| zones[share.zone.get()].name == *zone);
-    let checked = own.try_for_each(|share| recover(&shares_of(&found, share.key_id)).map(drop)).and_then(|()| recover(&found));
-    checked.map(drop).map_err(|reason| {
+    let checked = own.try_for_each(|share| recover(&shares_of(&found, share.key_id)).map(drop));
+    checked.and_then(|()| if wrapped.is_empty() { recover(&found).map(drop) } else { Ok(()) }).map_err(|reason| {
         ServeError(format!(
             "A master key of the history in zone {zone} cannot be reconstructed: {reason}. Copy another zone's key-share-N file \
              of that generation from a backup into that zone's directory, and run the command again. Nothing was changed."
@@ -107,6 +131,11 @@ pub struct ShareSupervisor {
     log: Arc<Replicated<CatalogMachine>>,
     /// Locked while share files change.
     keys: tokio::sync::Mutex<Vec<MasterKey>>,
+    file: OnceLock<FileKeys>,
+    /// Set once the store has started with these keys.
+    store: OnceLock<Weak<Store>>,
+    /// The zones that had a share of each key when they were last read.
+    holders: parking_lot::Mutex<BTreeMap<MasterKeyId, ZoneSet>>,
 }
 
 /// The job that keeps the shares in place.
@@ -126,7 +155,43 @@ type Directories = [Option<Arc<ZoneDirectory>>; ZONE_COUNT];
 
 impl ShareSupervisor {
     pub(crate) fn new(environment: Environment, log: Arc<Replicated<CatalogMachine>>) -> Arc<Self> {
-        Arc::new(Self { environment, log, keys: tokio::sync::Mutex::default() })
+        let (keys, holders) = Default::default();
+        Arc::new(Self { environment, log, keys, file: OnceLock::new(), store: OnceLock::new(), holders })
+    }
+
+    /// Reports that the store has started, which proves that the ring has every key that it needs. Until then, no wrapped key
+    /// loses its shares or its copy.
+    pub fn store_started(&self, store: &Arc<Store>) {
+        self.store.get_or_init(|| Arc::downgrade(store));
+    }
+
+    /// The number of zones that are known to hold a share of this key.
+    pub fn share_count(&self, id: MasterKeyId) -> usize {
+        self.holders.lock().get(&id).map_or(0, |zones| zones.len())
+    }
+
+    fn is_wrapped(&self, id: MasterKeyId) -> bool {
+        self.file.get().is_some_and(|file| file.is_wrapped(id))
+    }
+
+    /// Fails if a key that the catalog uses is missing because the master key file is absent or incomplete (C5).
+    async fn check_missing(&self, id: MasterKeyId, file: &FileKeys, directories: &Directories) -> Result<(), ServeError> {
+        for directory in directories.iter().flatten() {
+            if self.has_copy(directory, id).await {
+                return Err(ServeError(format!(
+                    "the store needs master key {id}, which Vault wraps. Nothing was changed. Set the Vault options, and a \
+                     --master-key-file that has this key. If that file is lost, use a copy of {} (docs/how-to/vault.md).",
+                    directory.path().join(WRAPPED_COPY).display()
+                )));
+            }
+        }
+        if file.keys().next().is_some() {
+            return Err(ServeError(format!(
+                "the store needs master key {id}, which is neither in the master key file nor in the zones' shares. Nothing was \
+                 changed. Add it to the file, or restore the key-share-N files of two zones (docs/operations/backup-and-restore.md)."
+            )));
+        }
+        Ok(())
     }
 
     /// Generates a master key and adds it to the store's ring once all three zones hold its shares (C4). It is not current yet.
@@ -139,11 +204,38 @@ impl ShareSupervisor {
         Ok(id)
     }
 
+    /// Fails unless all three zones hold the ciphertext of this wrapped key, which a rotation is about to make current (C4).
+    pub async fn ensure_copies(&self, id: MasterKeyId) -> Result<(), ServeError> {
+        self.check().await?;
+        for directory in self.all_directories()?.iter().flatten() {
+            if !self.has_copy(directory, id).await {
+                let path = directory.path().display();
+                return Err(ServeError(format!("{path} does not hold the wrapped key yet. Nothing was changed. Try again.")));
+            }
+        }
+        Ok(())
+    }
+
+    async fn has_copy(&self, directory: &ZoneDirectory, id: MasterKeyId) -> bool {
+        read_copy(&*self.environment.disk, directory.path()).await.is_ok_and(|copy| copy_has(&copy, id))
+    }
+
     /// Gives all three zones of a new store their shares of these keys, before a restore adds the records that need them (C4).
-    pub async fn install(&self, keys: &[MasterKey]) -> Result<(), ServeError> {
+    /// For the keys that `file` has in wrapped form, they get the ciphertext instead.
+    pub async fn install(&self, keys: &[MasterKey], file: &FileKeys) -> Result<(), ServeError> {
         let directories = self.directories_when(ZONE_COUNT).await?;
-        for (generation, key) in (1..).zip(keys) {
+        for (generation, key) in (1..).zip(keys.iter().filter(|key| !file.is_wrapped(key.id()))) {
             self.issue(key, generation, &directories, ZONE_COUNT).await?;
+        }
+        self.update_copies(file, &directories).await
+    }
+
+    async fn update_copies(&self, file: &FileKeys, directories: &Directories) -> Result<(), ServeError> {
+        for directory in directories.iter().flatten() {
+            let path = directory.path();
+            let failed = |error| ServeError(format!("cannot update {}: {error}", path.join(WRAPPED_COPY).display()));
+            directory.check_present().await.map_err(failed)?;
+            file.update_copy(&*self.environment.disk, path).await.map_err(failed)?;
         }
         Ok(())
     }
@@ -213,6 +305,8 @@ impl ShareSupervisor {
                 }
             }
         }
+        let holders_of = |id| found.iter().filter(|share| share.key_id == id).map(|share| share.zone).collect();
+        *self.holders.lock() = found.iter().map(|share| (share.key_id, holders_of(share.key_id))).collect();
         Ok(found)
     }
 
@@ -225,7 +319,7 @@ impl ShareSupervisor {
         count_min: usize,
     ) -> Result<(), ServeError> {
         let shares = split(key, self.log.store(), generation, &*self.environment.random);
-        let mut written = 0;
+        let mut written = ZoneSet::EMPTY;
         let mut reasons = Vec::new();
         for (share, directory) in shares.iter().zip(directories) {
             let Some(directory) = directory else { continue };
@@ -234,14 +328,15 @@ impl ShareSupervisor {
                 Err(error) => Err(error),
             };
             match result {
-                Ok(()) => written += 1,
+                Ok(()) => written = written.with(share.zone),
                 Err(error) => reasons.push(error.to_string()),
             }
         }
-        if written < count_min {
+        if written.len() < count_min {
             let message = format!("cannot write master key shares to {count_min} zones: {}", reasons.join("; "));
             return Err(ServeError(message));
         }
+        self.holders.lock().insert(key.id(), written);
         Ok(())
     }
 
@@ -249,8 +344,9 @@ impl ShareSupervisor {
     async fn check(&self) -> Result<(), ServeError> {
         let keys = self.keys.lock().await;
         let Ok(directories) = self.all_directories() else { return Ok(()) };
-        let mut found = self.read(&directories).await?;
-        let incomplete: Vec<&MasterKey> = keys.iter().filter(|key| !is_in_every_zone(&shares_of(&found, key.id()))).collect();
+        let found = self.read(&directories).await?;
+        let lacks_share = |id| !self.is_wrapped(id) && !is_in_every_zone(&shares_of(&found, id));
+        let incomplete: Vec<&MasterKey> = keys.iter().filter(|key| lacks_share(key.id())).collect();
         for (generation, key) in (next_generation(&found)..).zip(&incomplete) {
             self.issue(key, generation, &directories, 2).await?;
             tracing::info!(generation, "issued new master key shares");
@@ -265,8 +361,34 @@ impl ShareSupervisor {
                 removable(&shares_of(&found, key.id()), key.id()).into_iter().map(|generation| (key.id(), generation))
             })
             .collect();
-        found.retain(|share| replaced.contains(&(share.key_id, share.generation)));
-        self.remove(&directories, &found).await
+        let (obsolete, kept): (Vec<_>, Vec<_>) =
+            found.into_iter().partition(|share| replaced.contains(&(share.key_id, share.generation)));
+        self.remove(&directories, &obsolete).await?;
+        self.replace_shares_of_wrapped_keys(&directories, kept).await
+    }
+
+    /// Gives every zone the ciphertexts of the wrapped keys, and only then removes their shares. The caller has checked that all
+    /// other keys have their shares, so a ciphertext that is no longer in the file can go.
+    async fn replace_shares_of_wrapped_keys(
+        &self,
+        directories: &Directories,
+        mut found: Vec<KeyShare>,
+    ) -> Result<(), ServeError> {
+        let Some((file, store)) = self.file.get().zip(self.store.get().and_then(Weak::upgrade)) else { return Ok(()) };
+        if file.has_wrapped() {
+            let status = store.format_status().await.map_err(|error| ServeError(error.to_string()))?;
+            if status.format < WRAPPED_SINCE {
+                return Ok(());
+            }
+        }
+        self.update_copies(file, directories).await?;
+        found.retain(|share| file.is_wrapped(share.key_id));
+        if !found.is_empty() {
+            self.remove(directories, &found).await?;
+            self.holders.lock().retain(|id, _| !file.is_wrapped(*id));
+            tracing::info!("removed the shares of the master keys that Vault wraps");
+        }
+        Ok(())
     }
 
     /// Removes each share from its own zone only, because another key may have the same generation elsewhere.

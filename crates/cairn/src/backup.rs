@@ -15,6 +15,7 @@ use cairn_admin_server::backup_contents;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::{Clock, Environment, RealDisk, SystemClock};
 use cairn_engines::embedded::{EngineSettings, Engines};
+use cairn_engines::master_key::FileKeys;
 use cairn_store::backup::{Backup, Damage};
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
@@ -23,9 +24,10 @@ use cairn_types::ids::ZONE_COUNT;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use crate::clustered_options::master_keys;
 use crate::config::ZoneSettings;
 use crate::data_directory::{DataDirectory, configured_locations, parse_zone};
+use crate::master_key::options::VaultOptions;
+use crate::master_key::{KeyFile, unwrap_once};
 
 /// How long the restored store may take to close its session.
 const STOP_MAX: Duration = Duration::from_secs(10);
@@ -45,6 +47,8 @@ pub struct BackupOptions {
     /// Print the result as JSON
     #[arg(long, global = true)]
     json: bool,
+    #[command(flatten)]
+    vault: VaultOptions,
     #[command(subcommand)]
     command: BackupCommand,
 }
@@ -117,9 +121,11 @@ fn failed(error: impl Display) -> Failure {
 }
 
 async fn dispatch(options: BackupOptions, output: Output) -> ClientResult<()> {
-    let BackupOptions { file_zones, data, command, .. } = options;
+    let BackupOptions { file_zones, data, vault, command, .. } = options;
     match command {
-        BackupCommand::Verify { directory, master_key_file } => verify(&directory, master_key_file.as_deref(), output).await,
+        BackupCommand::Verify { directory, master_key_file } => {
+            verify(&directory, master_key_file.as_deref(), &vault, output).await
+        }
         _ if file_zones.iter().any(|zone| zone.cluster.is_some()) => Err(Failure::invalid(
             "The configuration describes a clustered store, and this command is only for embedded stores. Back up and restore \
              PostgreSQL instead (docs/operations/clustered-backup.md).",
@@ -128,7 +134,7 @@ async fn dispatch(options: BackupOptions, output: Output) -> ClientResult<()> {
         BackupCommand::Restore(options) if !options.zones.is_empty() && !file_zones.is_empty() => {
             Err(Failure::invalid("Zones are set both in the configuration file and with --zone. Use only one."))
         }
-        BackupCommand::Restore(options) => restore(&data, &file_zones, &options, output).await,
+        BackupCommand::Restore(options) => restore(&data, &file_zones, &options, &vault, output).await,
     }
 }
 
@@ -136,8 +142,12 @@ async fn open(directory: &Path) -> ClientResult<Backup> {
     Backup::open(Arc::new(RealDisk::new()), directory).await.map_err(failed)
 }
 
-fn select_keys(backup: &Backup, file: &Path) -> ClientResult<Vec<MasterKey>> {
-    backup.select_keys(&master_keys(file).map_err(Failure::invalid)?).map_err(Failure::invalid)
+/// Returns the keys that the backup needs, and all keys of the file.
+async fn select_keys(backup: &Backup, path: &Path, vault: &VaultOptions) -> ClientResult<(Vec<MasterKey>, FileKeys)> {
+    let file = KeyFile::read(path, vault.client().map_err(Failure::invalid)?).map_err(Failure::invalid)?;
+    let file = unwrap_once(Some(&file)).await.map_err(failed)?;
+    let ring = file.ring().ok_or_else(|| Failure::invalid("the master key file is empty"))?;
+    Ok((backup.select_keys(&ring).map_err(Failure::invalid)?, file))
 }
 
 /// Returns a function that shows how many of the backup's bytes are done.
@@ -150,9 +160,11 @@ fn progress(output: Output, backup: &Backup, message: &'static str) -> impl FnMu
     }
 }
 
-async fn verify(directory: &Path, key_file: Option<&Path>, output: Output) -> ClientResult<()> {
+async fn verify(directory: &Path, key_file: Option<&Path>, vault: &VaultOptions, output: Output) -> ClientResult<()> {
     let backup = open(directory).await?;
-    key_file.map(|file| select_keys(&backup, file)).transpose()?;
+    if let Some(file) = key_file {
+        select_keys(&backup, file, vault).await?;
+    }
     let damage = backup.verify(progress(output, &backup, "Verifying the backup.")).await.map_err(failed)?;
     let summary = match (damage.is_empty(), key_file) {
         (true, Some(_)) => "The backup is intact, and the master key file has its keys.",
@@ -170,9 +182,15 @@ async fn verify(directory: &Path, key_file: Option<&Path>, output: Output) -> Cl
     )))
 }
 
-async fn restore(data: &Path, file_zones: &[ZoneSettings], options: &RestoreOptions, output: Output) -> ClientResult<()> {
+async fn restore(
+    data: &Path,
+    file_zones: &[ZoneSettings],
+    options: &RestoreOptions,
+    vault: &VaultOptions,
+    output: Output,
+) -> ClientResult<()> {
     let backup = open(&options.directory).await?;
-    let keys = select_keys(&backup, &options.master_key_file)?;
+    let (keys, file) = select_keys(&backup, &options.master_key_file, vault).await?;
     let data = std::path::absolute(data).map_err(failed)?;
     let zones = configured_locations(&data, &options.zones, file_zones).map_err(Failure::invalid)?;
     let directories: Vec<&Path> = zones.iter().map(|zone| zone.path.as_path()).chain([data.as_path()]).collect();
@@ -181,7 +199,7 @@ async fn restore(data: &Path, file_zones: &[ZoneSettings], options: &RestoreOpti
     // A gateway may have created a store before the lock was taken.
     check_empty(&directories, &options.directory)?;
     let zones = configured_locations(&locked.path, &options.zones, file_zones).map_err(Failure::invalid)?;
-    let damage = fill(&backup, &zones, &keys, options.skip_damaged, output).await.map_err(|failure| {
+    let damage = fill(&backup, &zones, (&keys, &file), options.skip_damaged, output).await.map_err(|failure| {
         failed(format!(
             "The restore failed: {}. Empty {} and the zones' directories before you try again. `cairn backup verify` lists \
              damaged files, and --skip-damaged restores the rest.",
@@ -190,7 +208,8 @@ async fn restore(data: &Path, file_zones: &[ZoneSettings], options: &RestoreOpti
         ))
     })?;
     let lost = if damage.is_empty() { "" } else { " WITHOUT the data of the files above" };
-    let summary = format!("Restored the store to {}{lost}. Start it, and run `cairn admin audit`.", data.display());
+    let with = if file.has_wrapped() { " with the same master key file and Vault options" } else { "" };
+    let summary = format!("Restored the store to {}{lost}. Start it{with}, and run `cairn admin audit`.", data.display());
     Report::print(output, &backup, &damage, &summary)
 }
 
@@ -237,7 +256,7 @@ impl Clock for ResumedClock {
 async fn fill(
     backup: &Backup,
     zones: &[ZoneLocation; ZONE_COUNT],
-    keys: &[MasterKey],
+    (keys, file): (&[MasterKey], &FileKeys),
     skips_damage: bool,
     output: Output,
 ) -> ClientResult<Damage> {
@@ -247,7 +266,7 @@ async fn fill(
     let engines = Engines::open(&environment, zones, EngineSettings::default()).await.map_err(failed)?;
     let filled = async {
         Backup::begin_restore(&*engines.catalog).await.map_err(failed)?;
-        engines.key_shares.install(keys).await.map_err(failed)?;
+        engines.key_shares.install(keys, file).await.map_err(failed)?;
         let store = Store::start(StoreParts {
             catalog: engines.catalog.clone(),
             zones: engines.zones(),

@@ -31,6 +31,8 @@ use crate::data_directory::parse_zone;
 
 use crate::limits::{LimitOptions, days};
 use crate::logging::LogFormat;
+use crate::master_key::command::MasterKeyOptions;
+use crate::master_key::options::VaultOptions;
 use crate::oidc::OidcOptions;
 use crate::operator::{GroupOptions, OperatorOptions};
 
@@ -62,6 +64,9 @@ pub enum Command {
     Admin(AdminOptions),
     /// Back up an embedded store while it serves, verify a backup, or restore one
     Backup(BackupOptions),
+    /// Wrap the keys of a master key file with Vault, or unwrap them
+    #[command(after_help = "--help also lists the --vault-* options. `cairn admin master-key` shows and rotates a store's keys.")]
+    MasterKey(MasterKeyOptions),
     /// Check a configuration, its storage and the gateway that runs on it, without changing anything
     Doctor(DoctorOptions),
     /// Set up a store on hosts in three datacentres
@@ -96,8 +101,8 @@ pub struct ServeOptions {
     pub own_zone: Option<ZoneName>,
     /// Master key that all gateways share in clustered mode
     ///
-    /// It encrypts the secrets in the catalog and the keys of encrypted objects. The file holds 64 hexadecimal digits. For a
-    /// rotation it holds several keys, one per line.
+    /// It encrypts the secrets in the catalog and the keys of encrypted objects. The file holds 64 hexadecimal digits, or a key
+    /// that Vault has wrapped. For a rotation it holds several keys, one per line. An embedded store needs it only with Vault.
     #[arg(id = "master_key_file", long = "master-key-file", env = "CAIRN_MASTER_KEY_FILE", value_name = "FILE")]
     #[arg(help_heading = STORE)]
     pub master_key_file: Option<PathBuf>,
@@ -211,6 +216,8 @@ pub struct ServeOptions {
     pub cloudnativepg: CloudNativePgOptions,
     #[command(flatten)]
     pub oidc: OidcOptions,
+    #[command(flatten)]
+    pub vault: VaultOptions,
 
     /// Memory for cached chunks of large objects, up to 64GiB
     ///
@@ -367,6 +374,7 @@ impl ServeOptions {
         self.sources.require(&REQUIREMENTS)?;
         self.sources.require(&crate::oidc::REQUIREMENTS)?;
         self.sources.require(&crate::cloudnativepg::REQUIREMENTS)?;
+        self.sources.require(&crate::master_key::options::REQUIREMENTS)?;
         let (database, key) = (self.sources.name("postgresql.connection"), self.sources.name("master_key_file"));
         let has_clusters = self.file_zones.iter().any(|zone| zone.cluster.is_some());
         // A store is either embedded or clustered, never a mix.
@@ -374,16 +382,13 @@ impl ServeOptions {
             (false, ..) if !self.file_databases.is_empty() => {
                 Err(format!("additional catalog databases need a first one; set {database}"))
             }
-            (true, true, true) | (false, false, false) => Ok(()),
+            (true, true, true) | (false, false, _) => Ok(()),
             (false, true, _) => Err(format!("zones on SeaweedFS need a catalog on PostgreSQL; set {database}")),
             (true, false, _) => Err(format!(
                 "{database} is set, but the zones are directories. A catalog on PostgreSQL needs zones on SeaweedFS: list their \
                  masters in the configuration file (docs/getting-started/three-datacentres.md)"
             )),
             (true, true, false) => Err(format!("all gateways of a clustered store share one master key; set {key}")),
-            (false, false, true) => {
-                Err(format!("{key} is only for clustered mode; an embedded store keeps its master key in its zones"))
-            }
         }
     }
 }

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use cairn_catalog::Limits;
 use cairn_catalog::postgres::{ConnectionString, EtcdUser, Patroni, PatroniSettings, PostgresSettings, Replication, TlsSettings};
-use cairn_config::file::{Kind, read_pem, read_secret, read_secret_line, values};
+use cairn_config::file::{read_pem, read_secret_line};
 use cairn_config::tls;
 use cairn_engines::ServeError;
 use cairn_engines::clustered::settings::{ClusteredSettings, ClusteredZone, Database};
-use cairn_store::secrets::{KeyRing, MASTER_KEY_LENGTH, MasterKey};
 use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_zone::seaweedfs::{Cluster, Settings, SigningKeys, Tls};
@@ -39,10 +38,6 @@ pub fn settings(options: &ServeOptions, limits: Limits) -> Result<Option<Cluster
     let zones = <[ClusteredZone; ZONE_COUNT]>::try_from(zones).map_err(|_| {
         ServeError("a catalog on PostgreSQL needs three zones with SeaweedFS masters in the configuration file".to_owned())
     })?;
-    let key_file = options
-        .master_key_file
-        .as_deref()
-        .ok_or_else(|| ServeError("all gateways of a clustered store share one master key; set --master-key-file".to_owned()))?;
     let own_zone = options.own_zone.as_ref();
     Ok(Some(ClusteredSettings {
         database: Database {
@@ -56,7 +51,6 @@ pub fn settings(options: &ServeOptions, limits: Limits) -> Result<Option<Cluster
             .collect::<Result<_, _>>()?,
         limits,
         zones,
-        keys: master_keys(key_file)?,
         chunks: Settings::default(),
         probe_interval: PROBE_INTERVAL,
         is_backup_test: options.test_backup,
@@ -69,37 +63,6 @@ fn secret(purpose: &str, file: &Path) -> Result<Zeroizing<String>, ServeError> {
         tracing::warn!(file = %file.display(), "the first line looks like a comment, but is used as {purpose}; move comments below the secret");
     }
     Ok(secret)
-}
-
-/// Reads one key per line. Later lines that are not keys were always ignored, so they only cause a warning.
-pub(crate) fn master_keys(file: &Path) -> Result<KeyRing, ServeError> {
-    let text = read_secret(file, Kind::OrPipe).map_err(|error| ServeError(format!("the master key {error}")))?;
-    let mut lines = values(&text);
-    let (_, first) = lines.next().ok_or_else(|| ServeError(format!("the master key {} is empty", file.display())))?;
-    let mut ring = KeyRing::new(master_key(first, file)?);
-    for (line, text) in lines {
-        if let Ok(key) = master_key(text, file) {
-            ring = ring.with_key(key);
-        } else {
-            tracing::warn!(line, file = %file.display(), "ignoring a line of the master key file that is not 64 hexadecimal digits");
-        }
-    }
-    Ok(ring)
-}
-
-/// Parses 32 bytes written as 64 hexadecimal digits.
-fn master_key(text: &str, file: &Path) -> Result<MasterKey, ServeError> {
-    let mut key = Zeroizing::new([0; MASTER_KEY_LENGTH]);
-    if hex::decode_to_slice(text.as_bytes(), key.as_mut_slice()).is_err() {
-        return Err(ServeError(format!(
-            "the master key {} is invalid: it must be 64 hexadecimal digits, and its first key has {} characters. If the store \
-             already exists, restore its original key, because no other key can decrypt it. Only for a new store, generate one \
-             key for all gateways: (umask 077; openssl rand -hex 32 > FILE)",
-            file.display(),
-            text.chars().count()
-        )));
-    }
-    Ok(MasterKey::new(key))
 }
 
 /// An additional database inherits every setting that it omits from the first one.
@@ -255,8 +218,6 @@ pub fn grpc_address(master: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
     use super::*;
 
     #[test]
@@ -267,34 +228,5 @@ mod tests {
         for wrong in ["10.0.0.1", ":9333", "http://10.0.0.1:9333", "a:b", "a:60000", "a:1.b", ""] {
             assert!(grpc_address(wrong).unwrap_err().contains("host:9333"), "{wrong}");
         }
-    }
-
-    #[test]
-    fn an_invalid_master_key_is_explained_but_not_shown() {
-        let directory = tempfile::tempdir().unwrap();
-        let file = directory.path().join("key");
-        let write = |text: &str| {
-            std::fs::write(&file, text).unwrap();
-            std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
-        };
-        write(&format!("{}\n", "0f".repeat(32)));
-        assert_eq!(*master_keys(&file).unwrap().current().expose(), [15; 32]);
-        write(&format!("\u{feff} {}\r\n", "0F".repeat(32)));
-        assert_eq!(*master_keys(&file).unwrap().current().expose(), [15; 32]);
-        write(&format!("{0}\r\n\r\n# added in May\r\nnote\r\n\u{feff}{1} \r\n{0}", "0f".repeat(32), "1E".repeat(32)));
-        assert_eq!(master_keys(&file).unwrap().ids().count(), 2);
-        write(&format!("# production\n\n{} # until May\n{}\t#new\n#{}", "0f".repeat(32), "1e".repeat(32), "2d".repeat(32)));
-        let ring = master_keys(&file).unwrap();
-        assert_eq!((*ring.current().expose(), ring.ids().count()), ([15; 32], 2));
-        for wrong in ["0f".repeat(31), "0g".repeat(32), "é".repeat(32), "0f".repeat(33)] {
-            write(&wrong);
-            let message = master_keys(&file).unwrap_err().0;
-            assert!(message.contains("openssl rand -hex 32") && !message.contains(&wrong), "{message}");
-        }
-        write("\n");
-        assert!(master_keys(&file).unwrap_err().0.contains("is empty"));
-        write(&"0f".repeat(32));
-        std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
-        assert!(master_keys(&file).is_err(), "others can read it");
     }
 }

@@ -14,6 +14,7 @@ use cairn_disk::Environment;
 use cairn_engines::ServeError;
 use cairn_engines::clustered::settings::ClusteredSettings;
 use cairn_engines::embedded::EngineSettings;
+use cairn_engines::master_key::FileKeys;
 use cairn_engines::{clustered, embedded, master_key};
 use cairn_store::secrets::KeyRing;
 use cairn_store::{Store, StoreConfig};
@@ -82,40 +83,44 @@ impl Foundation {
         }
     }
 
-    /// Opens the store, or creates it if there is none.
-    pub async fn open(self, environment: &Environment) -> Result<Engines, ServeError> {
+    /// Opens the store, or creates it if there is none. `file` holds the unwrapped keys of the master key file.
+    pub async fn open(self, environment: &Environment, file: FileKeys) -> Result<Engines, ServeError> {
         match self {
             Self::Directories(locations, settings) => match embedded::Engines::open(environment, &locations, *settings).await {
-                Ok(engines) => Ok(Engines::Directories(engines)),
+                Ok(engines) => Ok(Engines::Directories(engines, file)),
                 Err(error) => Err(with_free_space(environment, &locations, start_error(&locations, &error)).await),
             },
             Self::Clusters(settings) => {
-                let keys = settings.keys.clone();
-                Ok(Engines::Clusters(clustered::Engines::open(environment, *settings).await?, keys))
+                Ok(Engines::Clusters(clustered::Engines::open(environment, *settings, &shared_ring(&file)?).await?, file))
             }
         }
     }
 }
 
-/// The open engines of a store.
+fn shared_ring(file: &FileKeys) -> Result<KeyRing, ServeError> {
+    file.ring()
+        .ok_or_else(|| ServeError("all gateways of a clustered store share one master key; set --master-key-file".to_owned()))
+}
+
+/// The open engines of a store, with the keys of its master key file.
 pub enum Engines {
     /// Embedded mode.
-    Directories(embedded::Engines),
-    /// Clustered mode, with the master key that all gateways share.
-    Clusters(clustered::Engines, KeyRing),
+    Directories(embedded::Engines, FileKeys),
+    /// Clustered mode.
+    Clusters(clustered::Engines, FileKeys),
 }
 
 impl Engines {
     pub fn catalog(&self) -> Arc<dyn Catalog> {
         match self {
-            Self::Directories(engines) => engines.catalog.clone(),
+            Self::Directories(engines, _) => engines.catalog.clone(),
             Self::Clusters(engines, _) => engines.catalog.clone(),
         }
     }
 
     pub fn zones(&self) -> [Arc<dyn Zone>; ZONE_COUNT] {
         match self {
-            Self::Directories(engines) => engines.zones(),
+            Self::Directories(engines, _) => engines.zones(),
             Self::Clusters(engines, _) => engines.zones(),
         }
     }
@@ -123,15 +128,15 @@ impl Engines {
     /// The master key that encrypts secrets (K1).
     pub async fn keys(&self) -> Result<KeyRing, ServeError> {
         match self {
-            Self::Directories(engines) => master_key::load_or_make(engines).await,
-            Self::Clusters(_, keys) => Ok(keys.clone()),
+            Self::Directories(engines, file) => master_key::load_with_file(engines, file).await,
+            Self::Clusters(_, file) => shared_ring(file),
         }
     }
 
     /// The store's settings for this deployment mode.
     pub fn store_config(&self) -> StoreConfig {
         match self {
-            Self::Directories(_) => StoreConfig::default(),
+            Self::Directories(..) => StoreConfig::default(),
             Self::Clusters(engines, _) => clustered_store_config(engines.primary_wait),
         }
     }
@@ -139,15 +144,18 @@ impl Engines {
     /// The admin server's view of the engines.
     pub fn below(&self) -> Backend {
         match self {
-            Self::Directories(engines) => Backend::embedded(engines),
-            Self::Clusters(engines, _) => Backend::clustered(engines),
+            Self::Directories(engines, file) => Backend { file_keys: file.clone(), ..Backend::embedded(engines) },
+            Self::Clusters(engines, file) => Backend { file_keys: file.clone(), ..Backend::clustered(engines) },
         }
     }
 
     /// Reports that the store is open.
     pub fn serve(&self, store: &Arc<Store>) {
         match self {
-            Self::Directories(engines) => engines.serve(store),
+            Self::Directories(engines, _) => {
+                engines.serve(store);
+                engines.key_shares.store_started(store);
+            }
             Self::Clusters(engines, _) => engines.serve(store),
         }
     }
@@ -155,7 +163,7 @@ impl Engines {
     /// The engines of the additional catalog databases, in the order of their numbers (ADR 16).
     pub fn additional(&self) -> &[clustered::Engines] {
         match self {
-            Self::Directories(_) => &[],
+            Self::Directories(..) => &[],
             Self::Clusters(engines, _) => &engines.additional,
         }
     }
@@ -163,14 +171,14 @@ impl Engines {
     /// Whether new buckets are placed in the first database.
     pub fn takes_buckets(&self) -> bool {
         match self {
-            Self::Directories(_) => true,
+            Self::Directories(..) => true,
             Self::Clusters(engines, _) => engines.takes_buckets,
         }
     }
 
     pub async fn close(self) {
         match self {
-            Self::Directories(engines) => engines.close().await,
+            Self::Directories(engines, _) => engines.close().await,
             Self::Clusters(engines, _) => engines.close().await,
         }
     }

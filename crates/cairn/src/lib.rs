@@ -21,6 +21,7 @@ pub mod fuzz;
 mod limits;
 mod listen;
 mod logging;
+mod master_key;
 mod memory;
 mod metrics;
 mod oidc;
@@ -63,6 +64,7 @@ pub fn run(commit: &str) -> ExitCode {
         Command::Serve(options) => serve::run(options),
         Command::Admin(options) => return admin::command::run(options),
         Command::Backup(options) => return backup::run(options),
+        Command::MasterKey(options) => master_key::command::run(&options),
         Command::Doctor(options) => return doctor::run(&options),
         Command::Cluster(command) => cluster::run(&command),
         Command::Operator(options) => operator::run(options),

@@ -32,6 +32,7 @@ use crate::databases::Databases;
 use crate::encryption;
 use crate::foundation::{Engines, Foundation};
 use crate::listen::{bind, cannot_listen, listen};
+use crate::master_key;
 use crate::metrics::Metrics;
 use crate::open_files;
 use crate::root_key::{self, RootKey};
@@ -57,6 +58,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         let (api, website) = (options.sources.name("s3.domains"), options.sources.name("s3.website_domains"));
         return Err(ServeError(format!("{domain} is in both {api} and {website}; give websites a domain of their own")));
     }
+    let key_file = master_key::configured(&options)?;
     let data = DataDirectory::open(&options.data, options.sources.name("data")).await?;
     let foundation = Foundation::of(&data.path, &options)?;
     let zones = foundation.zones();
@@ -88,7 +90,8 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let admin_tokens = admin_api.as_ref().and_then(|settings| settings.tokens.clone());
     let telemetry = Telemetry::start(&admin, &certificates, metrics);
     let administration = Listeners::start(&admin, &data.path, health, admin_api.zip(admin_listener)).map_err(ServeError)?;
-    let engines = match foundation.open(&environment).await {
+    let engines = async { foundation.open(&environment, master_key::unwrap_or_wait(key_file.as_ref(), &admin).await?).await };
+    let engines = match engines.await {
         Ok(engines) => engines,
         Err(error) => {
             administration.stop().await;

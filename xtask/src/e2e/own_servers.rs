@@ -8,7 +8,7 @@ use super::{boto3, fresh_directory};
 use crate::history::Report;
 use crate::ports;
 use crate::process::{self, Streams};
-use crate::provision::{BOTO3, DATA_LAKE, KAFKA, MAVEN, MC, MINIO, NGINX, POSTGRESQL, RCLONE, RESTIC, SEAWEEDFS, Tool};
+use crate::provision::{self, BOTO3, DATA_LAKE, KAFKA, MAVEN, MC, MINIO, NGINX, POSTGRESQL, RCLONE, RESTIC, SEAWEEDFS, Tool};
 use crate::steps::{Context, Counts};
 
 /// The tools of [`catalog_copies`].
@@ -17,6 +17,11 @@ pub const TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS];
 pub const IMPORT_TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC, &RCLONE, &RESTIC, &DATA_LAKE];
 /// The tools of [`changes`].
 pub const CHANGE_TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC];
+/// The tools of [`vault`].
+pub const VAULT_TOOLS: &[&Tool] = &[&BOTO3, &provision::VAULT];
+/// The tools of [`vault_long`].
+pub const VAULT_LONG_TOOLS: &[&Tool] =
+    &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &provision::VAULT, &provision::ETCD, &provision::KUBERNETES];
 /// The tools of [`change_faults`].
 pub const FAULT_TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MAVEN, &KAFKA];
 
@@ -26,6 +31,16 @@ const PORTS: usize = 64;
 /// Backs up, restores and clones clustered stores.
 pub fn catalog_copies(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, "tests/catalog_copies", "test*.py", &[])
+}
+
+/// Keeps an embedded store's master key in Vault.
+pub fn vault(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    run(context, "tests/vault", "test*.py", VAULT_TOOLS)
+}
+
+/// Uses Vault in clustered mode, with Kubernetes authentication, and through an upgrade and a migration.
+pub fn vault_long(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    run(context, "tests/vault", "long*.py", VAULT_LONG_TOOLS)
 }
 
 /// Imports buckets and users, and checks the history of the clients that were switched.

@@ -1,6 +1,6 @@
 //! `cairn admin encryption`, `cairn admin master-key` and `cairn admin kms`.
 
-use cairn_admin_api::{Empty, EncryptionStatus, KmsKey, MasterKeyState, NewKmsKey, SetEncryption};
+use cairn_admin_api::{Empty, EncryptionStatus, KmsKey, MasterKey, MasterKeyForm, MasterKeyState, NewKmsKey, SetEncryption};
 use clap::{Args, Subcommand};
 
 use super::filters;
@@ -27,12 +27,13 @@ pub enum MasterKeyCommand {
     Status,
     /// Switch to a new master key and rewrap all other keys; no object is rewritten
     ///
-    /// An embedded store generates the key and needs all three zones. In clustered mode, first add the key as a new line to every
-    /// gateway's master key file and restart them all. If a rotation is interrupted, run it again.
+    /// An embedded store generates the key and needs all three zones. In clustered mode or with Vault, first add the key as a new
+    /// line to every gateway's master key file and restart them all. If a rotation is interrupted, run it again.
     Rotate,
     /// Write the master keys of an embedded store to a new file, which `cairn backup restore` needs
     ///
     /// Run it on the gateway's machine, and again after each rotation. Keep the file apart from the store and its backups.
+    /// Keys that Vault wraps stay wrapped.
     Export {
         /// The file to create; only its owner can read it
         file: std::path::PathBuf,
@@ -111,7 +112,7 @@ pub async fn run_master_key(client: &Client, output: Output, command: MasterKeyC
 }
 
 fn master_keys(status: &EncryptionStatus) -> String {
-    let mut rows = vec![render::row(["MASTER KEY", "STATE", "ACCESS KEYS", "KEY VERSIONS"])];
+    let mut rows = vec![render::row(["MASTER KEY", "STATE", "ACCESS KEYS", "KEY VERSIONS", "STORED AS"])];
     let mut is_unfinished = false;
     for key in &status.master_keys {
         let state = match key.state {
@@ -121,7 +122,8 @@ fn master_keys(status: &EncryptionStatus) -> String {
             MasterKeyState::Retired => "retired",
         };
         is_unfinished |= key.state == MasterKeyState::Retired && key.access_keys + key.key_versions > 0;
-        rows.push(render::row([&key.id, state, &render::number(key.access_keys), &render::number(key.key_versions)]));
+        let (access_keys, key_versions) = (render::number(key.access_keys), render::number(key.key_versions));
+        rows.push(render::row([&key.id, state, &access_keys, &key_versions, &stored_as(key)]));
     }
     let mut text = render::table(&rows);
     if is_unfinished {
@@ -132,6 +134,15 @@ fn master_keys(status: &EncryptionStatus) -> String {
                  Back it up (docs/operations/backup-and-restore.md), then run `cairn admin master-key confirm-backup`.\n";
     }
     text
+}
+
+fn stored_as(key: &MasterKey) -> String {
+    let in_file = key.in_file.map(|form| match form {
+        MasterKeyForm::Plain => "plain file".to_owned(),
+        MasterKeyForm::Wrapped => "wrapped by Vault".to_owned(),
+    });
+    let shares = key.shares.filter(|zones| *zones > 0).map(|zones| crate::count(zones as u64, "share", "shares"));
+    in_file.into_iter().chain(shares).collect::<Vec<_>>().join(", ")
 }
 
 /// Runs `cairn admin kms`.

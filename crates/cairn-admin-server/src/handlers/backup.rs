@@ -186,6 +186,10 @@ fn export(open: &Database) -> ApiResult<ExportedMasterKeys> {
             "the master keys of a clustered store are in its --master-key-file. Copy that file instead.",
         ));
     }
-    let exported = |key: &MasterKey| ExportedMasterKey { id: key.id().to_string(), key: Secret(hex::encode(key.expose())) };
+    // A wrapped key stays wrapped, so that an export cannot bypass Vault (K1).
+    let exported = |key: &MasterKey| {
+        let text = open.below.file_keys.ciphertext(key.id()).map_or_else(|| hex::encode(key.expose()), str::to_owned);
+        ExportedMasterKey { id: key.id().to_string(), key: Secret(text) }
+    };
     Ok(ExportedMasterKeys { store: open.below.store().to_string(), keys: open.store.key_ring().keys().map(exported).collect() })
 }

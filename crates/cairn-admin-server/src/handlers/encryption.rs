@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use cairn_admin_api::FailureCode::{Exists, InUse, NotFound};
-use cairn_admin_api::{Empty, EncryptionStatus, KmsKey, MasterKey, MasterKeyState, NewKmsKey, SetEncryption};
+use cairn_admin_api::{Empty, EncryptionStatus, KmsKey, MasterKey, MasterKeyForm, MasterKeyState, NewKmsKey, SetEncryption};
 use cairn_engines::clustered::record_master_key;
-use cairn_store::Store;
+use cairn_engines::master_key::WRAPPED_SINCE;
 use cairn_store::administration::Tenant;
 use cairn_store::api::StoreSettings;
 use cairn_store::encryption::{NamedKey, StoreEncryptionRecord};
@@ -24,16 +24,16 @@ pub fn routes(routes: Routes) -> Routes {
         .get(
             "/v1/encryption",
             operation("getEncryption", "Get the store's encryption setting and its master keys."),
-            async |call: Call| status(&call.admin.open()?.store).await,
+            async |call: Call| status(call.admin.open()?).await,
         )
         .post(
             "/v1/encryption",
             operation("setEncryption", "Set whether every new object is encrypted.").fails(&[InUse]),
             "change the store's encryption",
             async |call: WithBody<SetEncryption>| {
-                let store = &call.admin.open()?.store;
-                store.encrypt_new_objects(call.body.encrypt_new_objects).await?;
-                status(store).await
+                let open = call.admin.open()?;
+                open.store.encrypt_new_objects(call.body.encrypt_new_objects).await?;
+                status(open).await
             },
         )
         .post(
@@ -48,9 +48,9 @@ pub fn routes(routes: Routes) -> Routes {
             operation("confirmMasterKeyBackup", "Record that the current master key is backed up.").fails(&[InUse]),
             "confirm a backup of the master key",
             async |call: WithBody<Empty>| {
-                let store = &call.admin.open()?.store;
-                store.confirm_master_key_backup().await?;
-                status(store).await
+                let open = call.admin.open()?;
+                open.store.confirm_master_key_backup().await?;
+                status(open).await
             },
         )
         .delete(
@@ -121,7 +121,8 @@ async fn enable(call: OfKmsKey, enabled: bool) -> ApiResult<KmsKey> {
     Ok(kms_key(store.enable_named_key(tenant.id, &call.path.name, enabled).await?, &tenant))
 }
 
-async fn status(store: &Store) -> ApiResult<EncryptionStatus> {
+async fn status(open: &Database) -> ApiResult<EncryptionStatus> {
+    let (store, file) = (&open.store, &open.below.file_keys);
     let keys = store.master_keys().await?;
     let setting: Option<StoreEncryptionRecord> = store.setting("").await?;
     let ids: BTreeSet<_> = keys.held.iter().chain(keys.in_use.keys()).chain([&keys.current]).collect();
@@ -133,8 +134,16 @@ async fn status(store: &Store) -> ApiResult<EncryptionStatus> {
             (false, false) => MasterKeyState::Spare,
         };
         let used = keys.in_use.get(id).copied().unwrap_or_default();
-        let (access_keys, key_versions) = (used.access_keys, used.key_versions);
-        master_keys.push(MasterKey { id: id.to_string(), state, available: keys.held.contains(id), access_keys, key_versions });
+        let form = if file.is_wrapped(*id) { MasterKeyForm::Wrapped } else { MasterKeyForm::Plain };
+        master_keys.push(MasterKey {
+            id: id.to_string(),
+            state,
+            available: keys.held.contains(id),
+            access_keys: used.access_keys,
+            key_versions: used.key_versions,
+            in_file: file.contains(*id).then_some(form),
+            shares: open.below.key_shares.as_ref().map(|shares| shares.share_count(*id)),
+        });
     }
     master_keys.sort_by_key(|key| key.state);
     Ok(EncryptionStatus {
@@ -146,17 +155,36 @@ async fn status(store: &Store) -> ApiResult<EncryptionStatus> {
 }
 
 async fn rotate(open: &Database) -> ApiResult<EncryptionStatus> {
-    let store = &open.store;
+    let (store, file) = (&open.store, &open.below.file_keys);
     store.check_rotation().await?;
     let keys = store.master_keys().await?;
     let is_unfinished = keys.in_use.keys().any(|id| keys.retired.contains(id));
-    let spare = keys.held.iter().rfind(|id| **id != keys.current && !keys.retired.contains(id));
+    // Once Vault wraps a key, a rotation never selects or generates one that is on a disk in the clear (K1).
+    let is_eligible = |id| file.is_wrapped(id) || !file.has_wrapped();
+    let spare = keys.held.iter().rfind(|id| **id != keys.current && !keys.retired.contains(id) && is_eligible(**id));
     let to = match (&open.below.key_shares, spare) {
         _ if is_unfinished => keys.current,
-        // A spare key of an embedded store is left from a crash, and may lack a share (C4).
-        (Some(shares), _) => shares.add_key(store).await.map_err(|error| ApiError::unavailable(error.0))?,
+        // A spare key of an embedded store may be left from a crash, and lack a share (C4).
+        (Some(shares), _) if !file.has_wrapped() => {
+            shares.add_key(store).await.map_err(|error| ApiError::unavailable(error.0))?
+        }
+        (Some(_), _) if store.format_status().await?.format < WRAPPED_SINCE => {
+            let message = "the previous release cannot start an embedded store whose master key Vault wraps. Run `cairn admin \
+                           upgrade finalize` first. Nothing was changed.";
+            return Err(ApiError::new(InUse, message));
+        }
+        (Some(shares), Some(spare)) => {
+            shares.ensure_copies(*spare).await.map_err(|error| ApiError::unavailable(error.0))?;
+            *spare
+        }
         (None, Some(spare)) => *spare,
-        (None, None) => {
+        (_, None) if file.has_wrapped() => {
+            return Err(ApiError::invalid(
+                "this gateway's master key file has no new wrapped key. Run `cairn master-key add FILE`, restart every gateway \
+                 with that file, and rotate again. Nothing was changed.",
+            ));
+        }
+        (_, None) => {
             return Err(ApiError::invalid(
                 "this gateway's master key file has no new key. Add a line with one (openssl rand -hex 32) to the file of every \
                  gateway, restart them all, and rotate again. Nothing was changed.",
@@ -174,7 +202,7 @@ async fn rotate(open: &Database) -> ApiResult<EncryptionStatus> {
         }
     }
     store.rotate_master_key(to).await.map_err(|error| incomplete(error.into()))?;
-    status(store).await
+    status(open).await
 }
 
 async fn destroy(open: &Database, id: &str) -> ApiResult<EncryptionStatus> {
@@ -186,12 +214,13 @@ async fn destroy(open: &Database, id: &str) -> ApiResult<EncryptionStatus> {
         let message = format!("master key {id} is still in use. Run `cairn admin master-key rotate` first. Nothing was changed.");
         return Err(ApiError::new(InUse, message));
     }
-    let Some(shares) = &open.below.key_shares else {
+    let Some(shares) = open.below.key_shares.as_ref().filter(|_| !open.below.file_keys.contains(id)) else {
         return Err(ApiError::invalid(format!(
             "master key {id} is unused, but Cairn does not change the master key file. Remove the key's line on every gateway once \
-             you no longer need the catalog backups from before the rotation."
+             you no longer need the backups from before the rotation. If the key also has shares, restart and destroy it \
+             then."
         )));
     };
     shares.destroy_key(&open.store, id).await.map_err(|error| ApiError::unavailable(error.0))?;
-    status(&open.store).await
+    status(open).await
 }

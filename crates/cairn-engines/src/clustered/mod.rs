@@ -24,6 +24,7 @@ use cairn_catalog::{CatalogError, RetireIncarnation, ZoneView};
 use cairn_disk::Environment;
 use cairn_replica::runner::{Job, Registration, Round, Runner};
 use cairn_store::Store;
+use cairn_store::secrets::KeyRing;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
 use cairn_zone::{Zone, seaweedfs};
@@ -63,10 +64,10 @@ pub struct Engines {
 impl Engines {
     /// Opens the store in these databases, or creates it. Waits, with warnings, while a database is unavailable, and fails on
     /// errors that waiting cannot fix.
-    pub async fn open(environment: &Environment, settings: ClusteredSettings) -> Result<Self, ServeError> {
+    pub async fn open(environment: &Environment, settings: ClusteredSettings, keys: &KeyRing) -> Result<Self, ServeError> {
         let (database, additional) = (settings.database.clone(), settings.additional.clone());
-        let mut first = Self::open_one(environment, &settings, database, None, &[]).await?;
-        if let Err(error) = first.open_additional(environment, &settings, additional).await {
+        let mut first = Self::open_one(environment, &settings, keys, database, None, &[]).await?;
+        if let Err(error) = first.open_additional(environment, &settings, keys, additional).await {
             first.close().await;
             return Err(error);
         }
@@ -77,6 +78,7 @@ impl Engines {
         &mut self,
         environment: &Environment,
         settings: &ClusteredSettings,
+        keys: &KeyRing,
         databases: Vec<Database>,
     ) -> Result<(), ServeError> {
         let listed = membership::listed(&*self.catalog).await?;
@@ -93,7 +95,7 @@ impl Engines {
             known.extend(listed.iter().copied());
             known.extend(self.additional.iter().map(|additional| additional.store));
             let member = Member { listed_store: listed.get(number - 1).copied(), number, first: self };
-            let opened = Self::open_one(environment, settings, database, Some(member), &known).await?;
+            let opened = Self::open_one(environment, settings, keys, database, Some(member), &known).await?;
             let joined = membership::join((&*self.catalog, self.store), number, (&*opened.catalog, opened.store)).await;
             self.additional.push(opened);
             joined?;
@@ -105,11 +107,12 @@ impl Engines {
     async fn open_one(
         environment: &Environment,
         settings: &ClusteredSettings,
+        keys: &KeyRing,
         database: Database,
         member: Option<Member<'_>>,
         known: &[StoreId],
     ) -> Result<Self, ServeError> {
-        let ClusteredSettings { limits, zones, keys, chunks, probe_interval, .. } = settings;
+        let ClusteredSettings { limits, zones, chunks, probe_interval, .. } = settings;
         let Database { postgres, takes_buckets } = database;
         let primary_wait = postgres.wait_max;
         with_retries("cannot use the catalog database", || migrate(&postgres)).await?;

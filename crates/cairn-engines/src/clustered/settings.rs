@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use cairn_catalog::Limits;
 use cairn_catalog::postgres::PostgresSettings;
-use cairn_store::secrets::KeyRing;
 use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_zone::seaweedfs::{Cluster, Settings};
@@ -38,8 +37,6 @@ pub struct ClusteredSettings {
     pub limits: Limits,
     /// The zones, in index order.
     pub zones: [ClusteredZone; ZONE_COUNT],
-    /// The master key that encrypts the secrets in the catalog.
-    pub keys: KeyRing,
     /// The settings of the SeaweedFS engine.
     pub chunks: Settings,
     /// How often each cluster is probed.

@@ -11,11 +11,13 @@ use futures::future::BoxFuture;
 
 use crate::data_directory::DataDirectory;
 use crate::foundation::{Engines, Foundation};
+use crate::master_key::{self, KeyFile};
 
 /// Reads the configuration file of a migration's destination store.
 pub fn load_destination(configuration: &Path) -> Result<Box<dyn Destination>, String> {
     let options = crate::config::of_file(configuration)?;
     let foundation = Foundation::of(&options.data, &options).map_err(|error| error.0)?;
+    let key_file = master_key::configured(&options).map_err(|error| error.0)?;
     if !options.file_databases.is_empty() {
         return Err(
             "the destination must have a single catalog database: remove [[additional_databases]], and add them after the \
@@ -23,12 +25,13 @@ pub fn load_destination(configuration: &Path) -> Result<Box<dyn Destination>, St
                 .to_owned(),
         );
     }
-    Ok(Box::new(ConfiguredDestination { data: options.data, foundation }))
+    Ok(Box::new(ConfiguredDestination { data: options.data, foundation, key_file }))
 }
 
 struct ConfiguredDestination {
     data: PathBuf,
     foundation: Foundation,
+    key_file: Option<KeyFile>,
 }
 
 struct OpenDestination {
@@ -41,13 +44,14 @@ impl Destination for ConfiguredDestination {
     fn open(self: Box<Self>) -> BoxFuture<'static, Result<Box<dyn DestinationEngines>, String>> {
         Box::pin(async move {
             let environment = Environment::real();
+            let keys = master_key::unwrap_once(self.key_file.as_ref()).await?;
             // An embedded store is locked by this process for the whole migration. A clustered store keeps nothing that a
             // migration needs in a gateway's data directory.
             let directory = match &self.foundation {
                 Foundation::Directories(..) => Some(DataDirectory::open(&self.data, "data").await.map_err(|error| error.0)?),
                 Foundation::Clusters(_) => None,
             };
-            let engines = self.foundation.open(&environment).await.map_err(|error| error.0)?;
+            let engines = self.foundation.open(&environment, keys).await.map_err(|error| error.0)?;
             Ok(Box::new(OpenDestination { environment, engines, directory }) as _)
         })
     }

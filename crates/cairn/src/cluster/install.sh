@@ -85,7 +85,7 @@ check_directory() {
 
 # keys_in FILE: prints the master keys without comments.
 keys_in() {
-    grep -soE '^[[:space:]]*[0-9a-fA-F]{64}' "$1" | tr -d '[:blank:]'
+    grep -soE '^[[:space:]]*([0-9a-fA-F]{64}|vault:v[^[:space:]]+)' "$1" | tr -d '[:blank:]'
 }
 
 # check_secret FILE PATTERN NAME: the lines that match must equal the installed ones, which the other hosts rely on.

@@ -56,8 +56,8 @@ impl Secrets {
         };
         let invalid = |name: &str, rule: &str| format!("{} must hold {rule}", output.secret_path(name).display());
         let keys = loader.keep("master-key", || random(32))?;
-        if values(&keys).next().is_none() || !values(&keys).all(|(_, key)| key.len() == 64 && hex::decode(key).is_ok()) {
-            return Err(invalid("master-key", "keys of 64 hexadecimal digits, one per line"));
+        if values(&keys).next().is_none() || !values(&keys).all(|(_, key)| crate::master_key::is_key(key)) {
+            return Err(invalid("master-key", "keys of 64 hexadecimal digits or wrapped by Vault, one per line"));
         }
         loader.keep("cluster-id", || random(8))?;
         for name in PASSWORDS.map(|role| format!("{role}-password")) {

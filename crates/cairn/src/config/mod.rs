@@ -127,7 +127,7 @@ impl Resolver<'_> {
                 self.sources.require(&[("client_cert", "client_key"), ("client_key", "client_cert")]).map_err(usage_error)?;
                 options.sources = self.sources.clone();
             }
-            Command::Cluster(_) | Command::Crd(_) | Command::Completion(_) | Command::Man(_) => {}
+            Command::MasterKey(_) | Command::Cluster(_) | Command::Crd(_) | Command::Completion(_) | Command::Man(_) => {}
         }
         Ok(cli)
     }
@@ -141,7 +141,7 @@ impl Resolver<'_> {
 
     /// Loads the configuration file, if the subcommand takes one and one is named.
     fn file(&mut self, first: &ArgMatches) -> Result<FileSettings, String> {
-        let Some((subcommand @ ("serve" | "doctor" | "admin" | "backup"), matches)) = first.subcommand() else {
+        let Some((subcommand @ ("serve" | "doctor" | "admin" | "backup" | "master-key"), matches)) = first.subcommand() else {
             return Ok(FileSettings::default());
         };
         if let Some(file) = matches.get_one::<PathBuf>("config") {

@@ -62,6 +62,7 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
             "Fix the reported cause. docs/reference/configuration.md lists all settings.",
         )),
     }
+    findings.extend(super::master_key::key_file(options).await);
     if let Err(error) = options.oidc.issuers() {
         let remedy = "Fix the reported cause. docs/how-to/workload-identity.md describes the settings.";
         findings.push(Finding::problem(

@@ -1,14 +1,45 @@
-//! Checks that the master key is backed up once objects depend on it, and that no rotation is unfinished.
+//! Checks that the master key file is usable, that the key is backed up once objects depend on it, and that no rotation or move
+//! to Vault is unfinished.
 
-use cairn_admin_api::{EncryptionStatus, MasterKeyState};
+use cairn_admin_api::{EncryptionStatus, MasterKeyForm, MasterKeyState};
 
 use super::finding::Finding;
+use crate::cli::ServeOptions;
+use crate::master_key::{configured, unwrap_once};
 
 const CHECK: &str = "masterKey";
+const FILE_CHECK: &str = "masterKeyFile";
+
+/// Reads the master key file as a starting gateway would, with one attempt at Vault.
+pub async fn key_file(options: &ServeOptions) -> Option<Finding> {
+    let unwrapped = async {
+        let file = configured(options).map_err(|error| error.0)?;
+        unwrap_once(file.as_ref()).await
+    };
+    match unwrapped.await {
+        Ok(keys) => keys.has_wrapped().then(|| Finding::good(FILE_CHECK, "Vault unwraps the keys of the master key file.")),
+        Err(error) => Some(Finding::problem(
+            FILE_CHECK,
+            error,
+            "Gateways cannot start. Running gateways keep serving.",
+            "Fix the reported cause before you restart a gateway.",
+        )),
+    }
+}
 
 pub fn findings(status: &EncryptionStatus) -> Vec<Finding> {
     let mut findings = Vec::new();
+    let uses_vault = status.master_keys.iter().any(|key| key.in_file == Some(MasterKeyForm::Wrapped));
     for key in &status.master_keys {
+        if uses_vault && (key.in_file == Some(MasterKeyForm::Plain) || key.shares.is_some_and(|zones| zones > 0)) {
+            findings.push(Finding::warning(
+                CHECK,
+                format!("Master key {} can be read from the disks without Vault.", key.id),
+                "The move to Vault is not finished.",
+                "Wrap or destroy the key (docs/how-to/vault.md). Shares are removed only while all three zones are online, and \
+                 after `cairn admin upgrade finalize`.",
+            ));
+        }
         if !key.available {
             findings.push(Finding::problem(
                 CHECK,

@@ -50,6 +50,7 @@ pub async fn collect(
     let mut text = Exposition::new();
     text.family(&INFO).sample(&[env!("CARGO_PKG_VERSION")], 1);
     text.single(&READY, u8::from(admin.readiness().is_ok() && admin.space_shortage().is_none()));
+    text.single(&VAULT_WAITING, u8::from(admin.is_waiting_for_vault()));
     if let Some(service) = service {
         requests(&mut text, service);
     }

@@ -19,6 +19,8 @@ pub(crate) use families;
 families! {
     INFO = "cairn_info" Gauge ["version"] "Always 1; the label holds the running version.";
     READY = "cairn_ready" Gauge [] "1 if the gateway can accept writes, otherwise 0.";
+    VAULT_WAITING = "cairn_vault_waiting" Gauge []
+        "1 while the starting gateway waits for Vault to unwrap its master keys, otherwise 0.";
 
     S3_REQUESTS = "cairn_s3_requests_total" Counter ["operation", "status"]
         "Completed S3 requests by operation and status class; abandoned means that the client disconnected before the response.";
