@@ -47,6 +47,8 @@ s3:
 
 # Settings for `mode: directories`.
 directories:
+  # Secret with `master-key`, for a key that Vault wraps. If empty, the store keeps its key as shares on the zones' volumes.
+  masterKeySecret: ""
   # Exactly three zones, each on its own volume. Their names and order cannot change.
   zones:
     - {name: geneva, size: 100Gi, storageClass: ""}
@@ -210,6 +212,29 @@ workloadIdentity:
   # Public URL of the issuer's signing keys, which is fetched without credentials. If empty, the gateways read the keys
   # from the API server with their own service account.
   jwksURL: ""
+
+# Vault's transit engine, which wraps the keys in `masterKeySecret`.
+vault:
+  # URL of Vault or OpenBao, such as `https://vault.vault.svc:8200`. Empty turns Vault off.
+  address: ""
+  # Name of the transit key.
+  transitKey: cairn
+  # Path at which the transit engine is mounted.
+  transitMount: transit
+  # Role of Vault's Kubernetes auth method. Bind it to the service account of the gateways. Set this or `tokenSecret`.
+  kubernetesRole: ""
+  # Path at which the Kubernetes auth method is mounted.
+  kubernetesMount: kubernetes
+  # Audience of the service account token that Vault gets. It must match the role's.
+  audience: vault
+  # Secret with a Vault token in `token`.
+  tokenSecret: ""
+  # Secret with the CA certificate of Vault in `ca.crt`. Defaults to the image's CAs.
+  caSecret: ""
+  # Vault namespace.
+  namespace: ""
+  # Accepts an `http://` address. The master key then crosses the network unencrypted.
+  allowWithoutTLS: false
 
 # The CustomResourceDefinition of Bucket.
 crd:

@@ -9,6 +9,8 @@ tests:
         values: 1+0x240
       - series: 'cairn_ready{job="cairn"}'
         values: 1+0x119 0+0x120
+      - series: 'cairn_vault_waiting{job="cairn"}'
+        values: 0+0x119 1+0x120
       - series: 'cairn_chunks_without_copy{job="cairn"}'
         values: 0+0x119 1+0x120
       - series: 'cairn_zone_state{job="cairn", zone="a", state="serving"}'
@@ -103,6 +105,7 @@ tests:
         eval_time: 4h
         exp_samples:
           - {labels: '{alertname="CairnDown"}', value: 1}
+          - {labels: '{alertname="CairnWaitingForVault"}', value: 1}
           - {labels: '{alertname="CairnDataWithoutCopy"}', value: 1}
           - {labels: '{alertname="CairnZoneNotVoting"}', value: 1}
           - {labels: '{alertname="CairnZoneLostItsMemory"}', value: 1}

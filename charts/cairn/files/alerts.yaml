@@ -8,6 +8,11 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations: {summary: "The gateway is down or cannot accept writes."}
+      - alert: CairnWaitingForVault
+        expr: cairn_vault_waiting{job="cairn"} == 1
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: "A gateway cannot start until Vault unwraps its master key. Do not restart the others."}
       - alert: CairnDataWithoutCopy
         expr: cairn_chunks_without_copy{job="cairn"} > 0
         labels: {severity: page}

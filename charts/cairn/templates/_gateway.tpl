@@ -48,6 +48,10 @@
   {{- $_ := set $variables "CAIRN_OIDC_CA_FILE" "/etc/cairn/kubernetes/ca.crt" -}}
   {{- $_ := set $variables "CAIRN_OIDC_TOKEN_FILE" "/etc/cairn/kubernetes/token" -}}
 {{- end -}}
+{{- $vault := $root.Values.vault | default dict -}}
+{{- $embeddedKey := and (eq $root.Values.mode "directories") $root.Values.directories.masterKeySecret -}}
+{{- if $embeddedKey }}{{ $_ := set $variables "CAIRN_MASTER_KEY_FILE" "/etc/cairn/master-key/master-key" }}{{ end -}}
+{{- $variables = merge $variables (include "cairn.vaultVariables" $vault | fromYaml) -}}
 {{- $variables = mergeOverwrite $variables $given -}}
 {{- with .root.Values -}}
 metadata:
@@ -60,7 +64,7 @@ metadata:
     checksum/configuration: {{ include (print $root.Template.BasePath "/configmap.yaml") $root | sha256sum }}
     {{- with .gateway.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
-  {{- if $usesApi }}
+  {{- if or $usesApi $vault.kubernetesRole }}
   serviceAccountName: {{ include "cairn.name" $root }}-gateway
   {{- end }}
   # The gateway uses the Kubernetes API only for workload identity and the witness, through its own volume.
@@ -141,6 +145,12 @@ spec:
         {{- if .s3.tlsSecret }}
         - {name: s3-tls, mountPath: /etc/cairn/s3-tls, readOnly: true}
         {{- end }}
+        {{- if $vault.address }}
+        - {name: vault, mountPath: /etc/cairn/vault, readOnly: true}
+        {{- end }}
+        {{- if $embeddedKey }}
+        - {name: master-key, mountPath: /etc/cairn/master-key, readOnly: true}
+        {{- end }}
         {{- if eq .mode "directories" }}
         {{- range .directories.zones }}
         - {name: zone-{{ .name }}, mountPath: /zones/{{ .name }}}
@@ -170,6 +180,12 @@ spec:
     {{- end }}
     {{- if .s3.tlsSecret }}
     - {name: s3-tls, secret: {secretName: {{ .s3.tlsSecret }}, defaultMode: 0400}}
+    {{- end }}
+    {{- if $vault.address }}
+    {{- include "cairn.vaultVolume" $vault | nindent 4 }}
+    {{- end }}
+    {{- with $embeddedKey }}
+    - {name: master-key, secret: {secretName: {{ quote . }}, defaultMode: 0400}}
     {{- end }}
     {{- if eq .mode "clusters" }}
     - {name: master-key, secret: {secretName: {{ required "clusters.masterKeySecret is required: create the master key once and back it up (docs/getting-started/kubernetes.md)" .clusters.masterKeySecret }}, defaultMode: 0400}}

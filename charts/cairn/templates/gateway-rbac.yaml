@@ -1,4 +1,4 @@
-{{- if or (include "cairn.readsClusterKeys" .) (include "cairn.hasWitness" .) }}
+{{- if or (include "cairn.readsClusterKeys" .) (include "cairn.hasWitness" .) (.Values.vault | default dict).kubernetesRole }}
 {{- $name := printf "%s-gateway" (include "cairn.name" .) -}}
 {{- $labels := include "cairn.labels" (dict "root" . "component" "gateway") -}}
 apiVersion: v1

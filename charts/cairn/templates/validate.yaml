@@ -67,6 +67,22 @@
   {{- fail "workloadIdentity.jwksURL needs workloadIdentity.issuer" }}
 {{- end }}
 
+{{- with .Values.vault }}
+  {{- if .address }}
+    {{- if eq (empty .kubernetesRole) (empty .tokenSecret) }}
+      {{- fail "vault.address needs exactly one of vault.kubernetesRole and vault.tokenSecret" }}
+    {{- end }}
+    {{- if not (get $.Values $.Values.mode).masterKeySecret }}
+      {{- fail (printf "vault.address needs %s.masterKeySecret with the wrapped master key (docs/how-to/vault.md)" $.Values.mode) }}
+    {{- end }}
+    {{- if and (hasPrefix "http://" .address) (not .allowWithoutTLS) }}
+      {{- fail "vault.address: with http://, the master key would cross the network unencrypted. Use https://, or set vault.allowWithoutTLS" }}
+    {{- end }}
+  {{- else if or .kubernetesRole .tokenSecret .caSecret }}
+    {{- fail "vault: a role or a Secret needs vault.address" }}
+  {{- end }}
+{{- end }}
+
 {{- /* A change of mode would replace the store with an empty one under the same name. */ -}}
 {{- $otherMode := "mode: this release already holds a store in the other mode. Install a second release and migrate the data (docs/how-to/migrate.md)" }}
 {{- if eq .Values.mode "directories" }}

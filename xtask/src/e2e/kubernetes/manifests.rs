@@ -85,6 +85,9 @@ const REFUSED: &[(&str, &str)] = &[
     ("workloadIdentity.issuer=,workloadIdentity.jwksURL=https://keys.example", "needs workloadIdentity.issuer"),
     ("console.ingress.host=", "console.ingress.host"),
     ("console.ingress.host=console.web.example", "a host name of its own"),
+    ("vault.address=https://vault.example", "exactly one of"),
+    ("vault.tokenSecret=a", "needs vault.address"),
+    ("vault.address=http://vault.example,vault.tokenSecret=a", "vault.allowWithoutTLS"),
     ("s3.trustedProxies=null", "needs s3.trustedProxies"),
     ("ingress.hosts=null", "ingress.hosts"),
 ];
@@ -101,6 +104,7 @@ pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
     suite.check("the gateway gets its options, and the cluster's token only for the API server", |suite| {
         options(fixture, suite)
     })?;
+    suite.check("the gateway gets its options for Vault, and a token for Vault alone", |suite| vault(fixture, suite))?;
     suite.check("values that cannot work are refused with the cause", |suite| {
         for (settings, cause) in REFUSED {
             let script = format!("helm template check chart --values chart/ci/clusters-values.yaml --set '{settings}'");
@@ -259,6 +263,26 @@ fn options(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
         let found = names.map(|name| variables(gateway).find(|variable| variable.0 == name).map(|variable| variable.1));
         ensure!(found == expected, "{example} with {settings:?}: {found:?}");
         expect(gateway, "/spec/template/spec/serviceAccountName", Value::Null)?;
+    }
+    Ok(())
+}
+
+fn vault(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
+    let help = capture(&mut fixture.command(suite, "cairn serve --help"))?;
+    let common = "vault.address=https://vault.example,vault.caSecret=ca,vault.namespace=team,directories.masterKeySecret=key";
+    for (example, kind, name, login, pointer, expected) in [
+        ("directories", "StatefulSet", "", "kubernetesRole=cairn", "serviceAccountToken/audience", "vault"),
+        ("trial", "Deployment", "-geneva", "tokenSecret=token", "secret/name", "token"),
+    ] {
+        let manifests = Manifests::of_example(fixture, suite, example, &format!("{common},vault.{login}"))?;
+        let gateway = manifests.get(kind, name)?;
+        let names: Vec<_> = variables(gateway).map(|variable| variable.0).filter(|name| name.contains("VAULT")).collect();
+        ensure!(names.len() >= 7 && names.iter().all(|name| help.contains(&format!("{name}]"))), "{example}: {names:?}");
+        let volumes = gateway.pointer("/spec/template/spec/volumes").and_then(Value::as_array).context("the volumes")?;
+        let volume = |name: &str| volumes.iter().find(|volume| volume["name"] == name).with_context(|| format!("no {name}"));
+        expect(volume("vault")?, &format!("/projected/sources/0/{pointer}"), expected)?;
+        volume("master-key")?;
+        manifests.get("ServiceAccount", "-gateway")?;
     }
     Ok(())
 }
