@@ -36,10 +36,12 @@ pub const GUIDE_TOOLS: &[&Tool] = &[
     &provision::RESTIC,
     &provision::OPENTOFU,
     &provision::CURL,
+    &provision::VAULT,
 ];
 
 const GUIDES: &[Guide] = &[
     Guide { page: "how-to/encryption.md", ..PLAIN },
+    Guide { page: "how-to/vault.md", fixture: Some("vault.sh"), ..PLAIN },
     Guide { page: "how-to/public-assets.md", ..PLAIN },
     Guide { page: "tools/opentofu.md", ..PLAIN },
     Guide { page: "how-to/billing.md", ..PLAIN },
