@@ -256,6 +256,24 @@ console:
     tlsSecret: ""
     # Merged over the chart's ingress-nginx annotations.
     annotations: {}
+  # Single sign-on (docs/how-to/single-sign-on.md). Requires `console.ingress.enabled`.
+  sso:
+    # URL of the OpenID Connect provider, exactly as in its `iss` claim. Empty disables single sign-on.
+    issuer: ""
+    # The console's client ID at the provider. Register the redirect URI `https://HOST/sso/callback`.
+    clientID: ""
+    # Name of a Secret with the key `client-secret`. Empty for a public client.
+    clientSecret: ""
+    # Scopes to request besides `openid`.
+    scopes: [profile, email]
+    # Length of a session, up to 8h.
+    sessionLength: 1h
+    # Name of a Secret whose `ca.crt` verifies the provider, instead of the system's CAs.
+    caSecret: ""
+    # URL of the provider's key set, if it is on another server than the issuer.
+    jwksURL: ""
+    # Lines of the roles file, such as `read-write research groups Research Staff`. A change needs no restart.
+    roles: []
 
 # An Ingress for S3.
 ingress:

@@ -85,6 +85,12 @@ class Gateway:
         for key in keys:
             self.s3.put_object(Bucket=name, Key=key, Body=b"content")
 
+    def tenant(self, name: str, *buckets: str) -> None:
+        self.admin("tenant", "create", name)
+        session = Session(self, {"link": self.admin("console")["url"].split("#")[1]})
+        for bucket in buckets:
+            assert session.send("/admin/buckets", {"tenant": name, "name": bucket}).status == 200
+
     def read(self, bucket: str, key: str) -> bytes:
         return self.s3.get_object(Bucket=bucket, Key=key)["Body"].read()
 

@@ -60,7 +60,7 @@ pub const PLAYWRIGHT: Tool = Tool {
     recipe: Recipe::Python { packages: &["playwright==1.66.1", "boto3==1.44.5", "av==18.1.1"], program: "python" },
 };
 
-/// axe-core, which checks the accessibility of pages.
+/// axe-core, which checks the accessibility of pages, and oidc-provider, at which the tests of single sign-on sign in.
 pub const AXE: Tool = Tool { name: "axe-core", recipe: Recipe::Npm { project: "tests/console" } };
 
 /// chdb, which is ClickHouse as a Python library.

@@ -35,6 +35,11 @@ workloadIdentity:
   issuer: https://kubernetes.default.svc.cluster.local
 console:
   ingress: {enabled: true, host: console.example, tlsSecret: console-tls}
+  sso:
+    issuer: https://login.example
+    clientID: cairn
+    clientSecret: cairn-sso
+    roles: ["store-admin * groups storage"]
 ingress:
   enabled: true
   className: nginx

@@ -38,6 +38,17 @@
 {{- else if not (dig "enabled" true $console) -}}
   {{- $_ := set $variables "CAIRN_CONSOLE_LISTEN" "off" -}}
 {{- end -}}
+{{- $sso := ternary $console.sso dict (ne (dig "sso" "issuer" "" $console) "") -}}
+{{- with $sso -}}
+  {{- $_ := set $variables "CAIRN_SSO_ISSUER" .issuer -}}
+  {{- $_ := set $variables "CAIRN_SSO_CLIENT_ID" (required "console.sso.issuer needs console.sso.clientID" .clientID) -}}
+  {{- $_ := set $variables "CAIRN_SSO_ROLES_FILE" "/etc/cairn/sso/roles" -}}
+  {{- with .scopes }}{{ $_ := set $variables "CAIRN_SSO_SCOPES" (join "," .) }}{{ end -}}
+  {{- with .sessionLength }}{{ $_ := set $variables "CAIRN_SSO_SESSION_LENGTH" . }}{{ end -}}
+  {{- with .jwksURL }}{{ $_ := set $variables "CAIRN_SSO_JWKS_URL" . }}{{ end -}}
+  {{- if .clientSecret }}{{ $_ := set $variables "CAIRN_SSO_CLIENT_SECRET_FILE" "/etc/cairn/sso/client-secret" }}{{ end -}}
+  {{- if .caSecret }}{{ $_ := set $variables "CAIRN_SSO_CA_FILE" "/etc/cairn/sso/ca.crt" }}{{ end -}}
+{{- end -}}
 {{- if include "cairn.hasWitness" $root -}}
   {{- $_ := set $variables "CAIRN_CLOUDNATIVEPG_CLUSTER" (printf "%s/%s" $root.Release.Namespace (include "cairn.databaseName" $root)) -}}
   {{- $_ := set $variables "CAIRN_CLOUDNATIVEPG_CREDENTIALS" "/etc/cairn/kubernetes" -}}
@@ -139,6 +150,9 @@ spec:
         - {name: data, mountPath: /var/lib/cairn}
         - {name: admin-token, mountPath: /etc/cairn/admin-token, readOnly: true}
         - {name: admin-tls, mountPath: /etc/cairn/admin-tls, readOnly: true}
+        {{- if $sso }}
+        - {name: sso, mountPath: /etc/cairn/sso, readOnly: true}
+        {{- end }}
         {{- if $usesApi }}
         - {name: kubernetes, mountPath: /etc/cairn/kubernetes, readOnly: true}
         {{- end }}
@@ -170,6 +184,19 @@ spec:
     - {name: data, emptyDir: {}}
     - {name: admin-token, secret: {secretName: {{ include "cairn.tokenSecret" $root }}, defaultMode: 0400}}
     - {name: admin-tls, secret: {secretName: {{ include "cairn.adminTlsSecret" $root }}, defaultMode: 0400}}
+    {{- with $sso }}
+    - name: sso
+      projected:
+        defaultMode: 0400
+        sources:
+          - configMap: {name: {{ include "cairn.name" $root }}-sso-roles}
+          {{- with .clientSecret }}
+          - secret: {name: {{ quote . }}, items: [{key: client-secret, path: client-secret}]}
+          {{- end }}
+          {{- with .caSecret }}
+          - secret: {name: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
+          {{- end }}
+    {{- end }}
     {{- if $usesApi }}
     - name: kubernetes
       projected:

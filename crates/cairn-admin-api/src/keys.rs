@@ -33,6 +33,14 @@ impl KeyScope {
     }
 }
 
+/// A request to reduce an access key's permissions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NarrowKey {
+    /// The permissions that remain, 1 to 100. A current grant of the key must cover each of them.
+    pub grants: Vec<Grant>,
+}
+
 /// A request to create a role.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -52,7 +52,7 @@ pub use explain::AccessExplanation;
 pub use identity_imports::{IdentityImport, IdentityOutcome, IdentitySource, ImportedIdentity, NewIdentityImport};
 pub use imports::{CancelImport, Import, ImportPass, ImportPhase, ImportPlan, ImportedKey, NewImport, RemoteBuckets};
 pub use jobs::{Job, JobChange, JobState};
-pub use keys::{KeyScope, NewRole, Role, role_arn};
+pub use keys::{KeyScope, NarrowKey, NewRole, Role, role_arn};
 pub use lifecycle::{LifecycleCounts, LifecyclePass, LifecyclePreview, LifecycleStatus, PreviewLifecycle};
 pub use metering::{BucketUsage, RateLimit, SizeQuota, TenantLimits, UsageHistory, UsagePeriod};
 pub use public_access::{

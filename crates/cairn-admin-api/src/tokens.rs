@@ -2,6 +2,7 @@
 //!
 //! Each line holds a token, or a name and a token separated by white space. Blank lines are ignored. A comment starts with a
 //! `#` at the start of a line or after white space. A file can hold several tokens, so that one can be rotated without downtime.
+//! A name of the form `NAME@TENANT` makes the token that of a tenant administrator (K4).
 
 use std::collections::BTreeSet;
 
@@ -45,8 +46,8 @@ pub fn parse(text: &str) -> Result<Vec<Token>, String> {
             Some((name, secret)) => (Some(name.to_owned()), secret.trim_start()),
             None => (None, line),
         };
-        if name.as_deref().is_some_and(|name| !is_name(name)) {
-            return Err(wrong("a token's name must be at most 64 characters from a-z, A-Z, 0-9, '-', '.' and '_'"));
+        if name.as_deref().is_some_and(|name| !name.splitn(2, '@').all(is_name)) {
+            return Err(wrong("a token's name is NAME or NAME@TENANT, each at most 64 characters from a-z, A-Z, 0-9 and -._"));
         }
         check(secret).map_err(|message| wrong(&message))?;
         if tokens.iter().any(|token| *token.secret == secret) {
@@ -61,6 +62,12 @@ pub fn parse(text: &str) -> Result<Vec<Token>, String> {
         return Err(format!("there is no token; {HOW_TO_MAKE}"));
     }
     Ok(tokens)
+}
+
+/// The tenant that the token with this name is confined to. `None` for a store administrator's.
+#[must_use]
+pub fn tenant_of(name: &str) -> Option<String> {
+    name.split_once('@').map(|(_, tenant)| tenant.to_ascii_lowercase())
 }
 
 fn is_name(name: &str) -> bool {
@@ -124,6 +131,15 @@ mod tests {
         let tokens = parse(&text).unwrap();
         let read: Vec<_> = tokens.iter().map(|token| (token.name.as_deref(), token.secret.as_str())).collect();
         assert_eq!(read, [(Some("operator"), HEX), (None, BASE64)]);
+    }
+
+    #[test]
+    fn a_name_can_confine_a_token_to_a_tenant() {
+        let name = parse(&format!("ci@Research {HEX}")).unwrap().remove(0).name.unwrap();
+        assert_eq!((tenant_of(&name).as_deref(), tenant_of("ci")), (Some("research"), None));
+        for name in ["ci@", "@research", "ci@a@b"] {
+            assert!(parse(&format!("{name} {HEX}")).is_err(), "{name}");
+        }
     }
 
     #[test]

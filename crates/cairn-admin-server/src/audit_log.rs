@@ -22,6 +22,37 @@ pub struct Entry {
     inputs: Value,
 }
 
+/// The fields that identify a caller.
+#[derive(Default)]
+struct CallerFields<'a> {
+    uid: Option<u32>,
+    pid: Option<i32>,
+    from: Option<String>,
+    token: Option<&'a str>,
+    certificate: Option<&'a str>,
+    person: Option<&'a str>,
+}
+
+impl<'a> CallerFields<'a> {
+    fn of(caller: &'a Caller) -> Self {
+        let (from, credential) = match caller {
+            Caller::Local { uid, pid } => return Self { uid: Some(*uid), pid: *pid, ..Self::default() },
+            Caller::Network { from, credential } => (Some(from.to_string()), credential),
+        };
+        match credential {
+            Credential::Token(name) => Self { from, token: Some(name), ..Self::default() },
+            Credential::Certificate(fingerprint) => Self { from, certificate: Some(fingerprint), ..Self::default() },
+            Credential::Person { id, .. } => Self { from, person: Some(id), ..Self::default() },
+        }
+    }
+}
+
+/// Logs a request that exceeds its caller's authority.
+pub fn log_refusal(caller: &Caller, operation: &str, error: &crate::ApiError) {
+    let CallerFields { from, token, person, .. } = CallerFields::of(caller);
+    tracing::warn!(target: AUDIT_LOG, from, token, person, operation, error = error.message.as_str(), "administration: forbidden");
+}
+
 /// Declares the log field of each input, given as a JSON pointer into [`Entry::inputs`].
 macro_rules! logged_inputs {
     ($($field:ident = $pointer:literal),* $(,)?) => {
@@ -31,25 +62,17 @@ macro_rules! logged_inputs {
         impl Entry {
             fn emit(&self, error: Option<&crate::ApiError>) {
                 let Self { caller, operation, action, inputs } = self;
-                let (uid, pid, from, token, certificate) = match caller {
-                    Caller::Local { uid, pid } => (Some(*uid), *pid, None, None, None),
-                    Caller::Network { from, credential: Credential::Token(name) } => {
-                        (None, None, Some(from.to_string()), Some(name.as_str()), None)
-                    }
-                    Caller::Network { from, credential: Credential::Certificate(fingerprint) } => {
-                        (None, None, Some(from.to_string()), None, Some(fingerprint.as_str()))
-                    }
-                };
+                let CallerFields { uid, pid, from, token, certificate, person } = CallerFields::of(caller);
                 $(let $field = inputs.pointer($pointer).and_then(log_value);)*
                 let (status, error) = error.map(|error| (error.status().as_u16(), error.message.as_str())).unzip();
                 if error.is_none() {
                     tracing::event!(
-                        target: AUDIT_LOG, Level::INFO, uid, pid, from, token, certificate, operation, action, $($field,)*
+                        target: AUDIT_LOG, Level::INFO, uid, pid, from, token, certificate, person, operation, action, $($field,)*
                         "administration: done"
                     );
                 } else {
                     tracing::event!(
-                        target: AUDIT_LOG, Level::WARN, uid, pid, from, token, certificate, operation, action, $($field,)*
+                        target: AUDIT_LOG, Level::WARN, uid, pid, from, token, certificate, person, operation, action, $($field,)*
                         status, error, "administration: not done"
                     );
                 }

@@ -1,9 +1,11 @@
-//! [`Call`], the extractor that gives a handler its validated input, and [`Reply`], its output.
+//! [`Call`], the authorized and validated input of a handler, and [`Reply`], its output.
 //!
 //! axum's own extractors are not used for the query and the body. They read `+` as a space, require a `Content-Type` header, and
 //! reject bad input without a `Failure` body.
 
 use std::any::TypeId;
+use std::convert::Infallible;
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 use aide::generate::GenContext;
@@ -19,8 +21,11 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
+use zeroize::Zeroizing;
 
 use crate::Admin;
+use crate::audit_log::log_refusal;
+use crate::authority::{Authority, Inputs};
 use crate::caller::Caller;
 use crate::connections;
 use crate::error::{ApiError, ApiResult};
@@ -58,37 +63,72 @@ fn body_bytes_max<B: 'static>() -> usize {
     if has_document { connections::DOCUMENT_BODY_BYTES_MAX } else { connections::BODY_BYTES_MAX }
 }
 
-impl<P: Input, Q: Input, B: Input> FromRequest<()> for Call<P, Q, B> {
-    type Rejection = ApiError;
+/// A request that becomes a [`Call`] only through the check of its caller's authority.
+pub struct Unchecked<P, Q, B>(Request, PhantomData<(P, Q, B)>);
 
-    async fn from_request(request: Request, (): &()) -> ApiResult<Self> {
-        let (mut parts, body) = request.into_parts();
-        // No handler runs unless a listener has attached an authenticated caller (K2).
-        let (Some(admin), Some(caller)) = (parts.extensions.remove(), parts.extensions.remove()) else {
-            return Err(ApiError::new(FailureCode::Unauthenticated, "the request was not authenticated"));
-        };
-        // axum routes HEAD to the GET handler, but HEAD is not part of the API.
-        if parts.method == Method::HEAD {
-            return Err(ApiError::method_not_allowed());
-        }
-        let captured = RawPathParams::from_request_parts(&mut parts, &()).await;
-        let captured = captured.map_err(|error| ApiError::invalid(error.body_text()))?;
-        let captured =
-            captured.iter().map(|(name, value)| (name.to_owned(), if value == EMPTY_SEGMENT { "" } else { value }.into()));
-        let path = parameters(captured.collect())?;
-        let query = parameters(parse_query(parts.uri.query().unwrap_or_default())?)?;
-        let body = if has_body::<B>() {
-            connections::read_body(body, body_bytes_max::<B>()).await?
-        } else {
-            Bytes::from_static(b"null")
-        };
-        // `curl --data-binary @FILE` sends a file as it was saved.
-        let body =
-            cairn_config::file::decode(&body).map_err(|cause| ApiError::invalid(format!("invalid request body: it {cause}")))?;
-        // This message may quote the body, so it goes only to the caller and is never logged.
-        let body = serde_json::from_str(&body).map_err(|error| ApiError::invalid(format!("invalid request body: {error}")))?;
-        Ok(Self { admin, caller, path, query, body })
+impl<P: Input, Q: Input, B: Input> FromRequest<()> for Unchecked<P, Q, B> {
+    type Rejection = Infallible;
+
+    async fn from_request(request: Request, (): &()) -> Result<Self, Infallible> {
+        Ok(Self(request, PhantomData))
     }
+}
+
+impl<P: Input, Q: Input, B: Input> Unchecked<P, Q, B> {
+    /// Authorizes and validates the request for the operation with this ID.
+    pub async fn check(self, operation: &'static str) -> ApiResult<Call<P, Q, B>> {
+        let (admin, caller, path, query, body) = authorize(self.0, operation, has_body::<B>().then(body_bytes_max::<B>)).await?;
+        let (path, query) = (parameters(path)?, parameters(query)?);
+        Ok(Call { admin, caller, path, query, body: parse_body(&body)? })
+    }
+}
+
+type Fields = Map<String, Value>;
+
+/// Returns the gateway, the caller, and the path, query and body as far as the caller's authority allows them (K4).
+async fn authorize(
+    request: Request,
+    operation: &'static str,
+    body_bytes_max: Option<usize>,
+) -> ApiResult<(Arc<Admin>, Caller, Fields, Fields, Zeroizing<String>)> {
+    let (mut parts, body) = request.into_parts();
+    // No handler runs unless a listener has attached an authenticated caller (K2).
+    let (Some(admin), Some(caller)) = (parts.extensions.remove(), parts.extensions.remove::<Caller>()) else {
+        return Err(ApiError::new(FailureCode::Unauthenticated, "the request was not authenticated"));
+    };
+    // axum routes HEAD to the GET handler, but HEAD is not part of the API.
+    if parts.method == Method::HEAD {
+        return Err(ApiError::method_not_allowed());
+    }
+    let authority = caller.authority();
+    let log = |error: &ApiError| {
+        if error.code == FailureCode::Forbidden {
+            log_refusal(&caller, operation, error);
+        }
+    };
+    authority.check_operation(operation).inspect_err(log)?;
+    let captured = RawPathParams::from_request_parts(&mut parts, &()).await;
+    let captured = captured.map_err(|error| ApiError::invalid(error.body_text()))?;
+    let path = captured.iter().map(|(name, value)| (name.to_owned(), if value == EMPTY_SEGMENT { "" } else { value }.into()));
+    let (path, query) = (path.collect(), parse_query(parts.uri.query().unwrap_or_default())?);
+    let body = match body_bytes_max {
+        Some(bytes_max) => connections::read_body(body, bytes_max).await?,
+        None => Bytes::from_static(b"null"),
+    };
+    // `curl --data-binary @FILE` sends a file as it was saved.
+    let body =
+        cairn_config::file::decode(&body).map_err(|cause| ApiError::invalid(format!("invalid request body: it {cause}")))?;
+    if authority == Authority::Store {
+        return Ok((admin, caller, path, query, body));
+    }
+    let mut inputs = Inputs { path, query, body: parse_body(&body)? };
+    authority.confine(operation, &mut inputs).inspect_err(log)?;
+    Ok((admin, caller, inputs.path, inputs.query, inputs.body.to_string().into()))
+}
+
+fn parse_body<T: DeserializeOwned>(text: &str) -> ApiResult<T> {
+    // This message may quote the body, so it goes only to the caller and is never logged.
+    serde_json::from_str(text).map_err(|error| ApiError::invalid(format!("invalid request body: {error}")))
 }
 
 fn parameters<T: Input>(values: Map<String, Value>) -> ApiResult<T> {
@@ -124,7 +164,7 @@ fn decode(text: &str) -> ApiResult<String> {
     }
 }
 
-impl<P: Input, Q: Input, B: Input> OperationInput for Call<P, Q, B> {
+impl<P: Input, Q: Input, B: Input> OperationInput for Unchecked<P, Q, B> {
     fn operation_input(context: &mut GenContext, operation: &mut openapi::Operation) {
         describe_parameters::<P>(context, operation, ParamLocation::Path);
         describe_parameters::<Q>(context, operation, ParamLocation::Query);

@@ -2,7 +2,11 @@
 
 use std::net::SocketAddr;
 
-/// An authenticated administrator.
+use cairn_admin_api::tokens::tenant_of;
+
+use crate::authority::Authority;
+
+/// An authenticated caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Caller {
     /// A peer of the Unix socket, identified by the kernel.
@@ -18,4 +22,27 @@ pub enum Credential {
     Token(String),
     /// The SHA-256 fingerprint of the client certificate, in hexadecimal.
     Certificate(String),
+    /// A person whom the console has signed in with single sign-on.
+    Person { id: String, authority: Authority },
+}
+
+impl Caller {
+    /// What the caller may do.
+    pub fn authority(&self) -> Authority {
+        match self {
+            Self::Local { .. } => Authority::Store,
+            Self::Network { credential, .. } => credential.authority(),
+        }
+    }
+}
+
+impl Credential {
+    /// What its holder may do.
+    pub fn authority(&self) -> Authority {
+        match self {
+            Self::Token(name) => tenant_of(name).map_or(Authority::Store, Authority::Tenant),
+            Self::Certificate(_) => Authority::Store,
+            Self::Person { authority, .. } => authority.clone(),
+        }
+    }
 }

@@ -11,19 +11,48 @@ use crate::call::Call;
 use crate::caller::{Caller, Credential};
 use crate::connections::HttpResponse;
 pub use crate::handlers::lifecycle::preview as preview_lifecycle;
+pub use crate::handlers::people::{ensure_session_key, session_grants};
 use crate::parameters::NoParameters;
 use crate::router::{self, Routes, operation};
-use crate::{Admin, ApiError, LinkIssuer};
+use crate::{Admin, ApiError, Authority, LinkIssuer};
 
 /// Records that the gateway serves the console.
 pub fn register(admin: &Admin, issuer: Weak<dyn LinkIssuer>) {
     admin.console.get_or_init(|| issuer);
 }
 
-/// Responds to a request of the administrator `name`, whose session the console has verified.
-pub async fn respond(admin: &Arc<Admin>, from: SocketAddr, name: &str, request: Request<Body>) -> HttpResponse {
-    // No token's name has a colon.
-    router::respond(admin, Caller::Network { from, credential: Credential::Token(format!("console:{name}")) }, request).await
+/// The owner of a session that the console has verified.
+#[derive(Debug, Clone)]
+pub enum Viewer {
+    /// The holder of a link or a token, by name.
+    Administrator(String),
+    /// A person who has used single sign-on.
+    Person {
+        /// The name in the audit log.
+        id: String,
+        /// What the person's role allows.
+        authority: Authority,
+    },
+}
+
+impl Viewer {
+    /// What the admin API allows this viewer.
+    pub fn authority(&self) -> Authority {
+        self.credential().authority()
+    }
+
+    fn credential(&self) -> Credential {
+        match self.clone() {
+            // No token's name has a colon.
+            Self::Administrator(name) => Credential::Token(format!("console:{name}")),
+            Self::Person { id, authority } => Credential::Person { id, authority },
+        }
+    }
+}
+
+/// Responds to a request that the console makes for a viewer.
+pub async fn respond(admin: &Arc<Admin>, from: SocketAddr, viewer: &Viewer, request: Request<Body>) -> HttpResponse {
+    router::respond(admin, Caller::Network { from, credential: viewer.credential() }, request).await
 }
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -40,6 +69,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 Caller::Local { uid, .. } => (format!("uid {uid}"), false),
                 Caller::Network { credential: Credential::Certificate(hash), .. } => (format!("certificate {hash}"), false),
                 Caller::Network { credential: Credential::Token(name), .. } => (name, true),
+                Caller::Network { credential: Credential::Person { .. }, .. } => {
+                    return Err(ApiError::new(FailureCode::Forbidden, "a link would outlast a session of single sign-on"));
+                }
             };
             issuer.issue(name, is_token).await.map_err(ApiError::unavailable)
         },

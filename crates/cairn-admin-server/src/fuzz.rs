@@ -40,6 +40,7 @@ const BODIES: &[fn(&str)] = &[
     round_trip::<api::GiveUpVolumes>,
     round_trip::<api::DrainServer>,
     round_trip::<api::SetStorageClass>,
+    round_trip::<api::NarrowKey>,
     round_trip::<api::NewAccount>,
     round_trip::<api::NewAudit>,
     round_trip::<api::NewBucket>,

@@ -7,6 +7,7 @@
 //! the running store as a [`Database`], and implements the traits in `backend.rs`.
 
 mod audit_log;
+mod authority;
 mod backend;
 mod call;
 mod caller;
@@ -38,6 +39,7 @@ use cairn_store::api::{ObjectOwnership, ObjectStore};
 use cairn_types::{BucketId, ZoneName};
 use futures::future::BoxFuture;
 
+pub use self::authority::Authority;
 pub use self::backend::{Backend, Destination, DestinationEngines, LoadDestination, Mode};
 pub use self::endpoints::{Endpoints, PublicUrl};
 pub use self::error::{ApiError, ApiResult};

@@ -77,6 +77,9 @@ pub(crate) fn begin() -> OpenApi {
 pub(crate) fn describe(docs: TransformOperation<'_>, operation: Operation) -> TransformOperation<'_> {
     let mut docs = docs.id(operation.id).summary(operation.summary);
     let described = docs.inner_mut();
+    if crate::authority::is_delegated(operation.id) {
+        described.description = Some("A tenant administrator may call it for their own tenant.".to_owned());
+    }
     let too_large = described.request_body.is_some().then_some(&FailureCode::TooLarge);
     let mut by_status: BTreeMap<u16, Vec<String>> = BTreeMap::new();
     for code in COMMON_FAILURES.iter().chain(operation.failures).chain(too_large) {

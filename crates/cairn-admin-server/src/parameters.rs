@@ -45,6 +45,16 @@ pub struct KeyPath {
     pub access_key_id: String,
 }
 
+/// Restricts the access key that a request may change.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct KeyOwner {
+    /// Fail with `NotFound` unless the key is in this tenant. A root key belongs to the store, and never matches.
+    pub tenant: Option<String>,
+    /// Fail with `NotFound` unless the key belongs to this account (ID or name), in `tenant` or the default tenant.
+    pub account: Option<String>,
+}
+
 /// Selects a role.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -137,6 +147,14 @@ pub struct InTenant {
     pub tenant: Option<String>,
 }
 
+/// Restricts a restore from the trash.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct TrashOwner {
+    /// Restore the bucket only if it belongs to this tenant, and only within the tenant's bucket quota.
+    pub tenant: Option<String>,
+}
+
 /// Identifies a bucket to delete.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -158,10 +176,10 @@ pub struct Page {
     pub limit: Limit,
 }
 
-/// A page of accounts.
+/// A page of a list that spans all tenants.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct AccountFilter {
+pub struct TenantFilter {
     /// Return only items in this tenant.
     pub tenant: Option<String>,
     /// The `next` value of the previous page.

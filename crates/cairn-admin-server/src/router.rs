@@ -22,7 +22,7 @@ use serde::Serialize;
 use tower_service::Service;
 
 use crate::audit_log::Entry;
-use crate::call::{self, Call, Input, Reply};
+use crate::call::{self, Call, Input, Reply, Unchecked};
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::{Admin, openapi, routes};
@@ -131,7 +131,7 @@ pub struct Routes(ApiRouter);
 impl Routes {
     /// Adds a read-only operation.
     pub fn get<P: Input, Q: Input>(self, path: &'static str, operation: Operation, handler: impl Handler<Call<P, Q>>) -> Self {
-        let handler = move |call: Call<P, Q>| async move { Reply(handler(call).await) };
+        let handler = move |request| read(operation, handler, request);
         Self(self.0.api_route(path, get_with(handler, |docs| openapi::describe(docs, operation))))
     }
 
@@ -142,7 +142,7 @@ impl Routes {
         operation: Operation,
         handler: impl Handler<Call<P, Q, B>>,
     ) -> Self {
-        let handler = move |call: Call<P, Q, B>| async move { Reply(handler(call).await) };
+        let handler = move |request| read(operation, handler, request);
         Self(self.0.api_route(path, post_with(handler, |docs| openapi::describe(docs, operation))))
     }
 
@@ -154,7 +154,7 @@ impl Routes {
         action: &'static str,
         handler: impl Handler<Call<P, Q, B>>,
     ) -> Self {
-        let handler = move |call| mutate(path, operation, action, handler, call);
+        let handler = move |request| mutate(path, operation, action, handler, request);
         Self(self.0.api_route(path, post_with(handler, |docs| openapi::describe(docs, operation))))
     }
 
@@ -166,9 +166,18 @@ impl Routes {
         action: &'static str,
         handler: impl Handler<Call<P, Q>>,
     ) -> Self {
-        let handler = move |call| mutate(path, operation, action, handler, call);
+        let handler = move |request| mutate(path, operation, action, handler, request);
         Self(self.0.api_route(path, delete_with(handler, |docs| openapi::describe(docs, operation))))
     }
+}
+
+/// Runs an operation that changes nothing.
+fn read<P: Input, Q: Input, B: Input, H: Handler<Call<P, Q, B>>>(
+    operation: Operation,
+    handler: H,
+    request: Unchecked<P, Q, B>,
+) -> BoxFuture<'static, Reply<H::Body>> {
+    Box::pin(async move { Reply(async { handler(request.check(operation.id).await?).await }.await) })
 }
 
 /// Runs a mutation in a separate task, after earlier mutations, and logs its outcome.
@@ -177,9 +186,9 @@ fn mutate<P: Input, Q: Input, B: Input, H: Handler<Call<P, Q, B>>>(
     operation: Operation,
     action: &'static str,
     handler: H,
-    call: Call<P, Q, B>,
+    request: Unchecked<P, Q, B>,
 ) -> BoxFuture<'static, Reply<H::Body>> {
-    let task = tokio::spawn(async move {
+    let run = move |call: Call<P, Q, B>| async move {
         if operation.socket_only && !matches!(call.caller, Caller::Local { .. }) {
             let message = "this operation uses files on the gateway's machine: run it there, through the admin socket";
             return Err(ApiError::new(FailureCode::Forbidden, message));
@@ -195,9 +204,11 @@ fn mutate<P: Input, Q: Input, B: Input, H: Handler<Call<P, Q, B>>>(
             open.front.wait_for_cache_expiry().await;
         }
         outcome
-    });
+    };
     let aborted = |_| Err(ApiError::new(FailureCode::Internal, "the change was interrupted; check whether it took effect"));
-    Box::pin(async move { Reply(task.await.unwrap_or_else(aborted)) })
+    Box::pin(
+        async move { Reply(async { tokio::spawn(run(request.check(operation.id).await?)).await.unwrap_or_else(aborted) }.await) },
+    )
 }
 
 #[cfg(test)]

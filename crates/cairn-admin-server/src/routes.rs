@@ -7,16 +7,17 @@ mod public;
 
 use cairn_admin_api::FailureCode::{Exists, InUse, NotFound, Retained, TooManyBuckets};
 use cairn_admin_api::{
-    AdoptTenant, DrainServer, Empty, ExpireKey, GiveUpVolumes, NewAccount, NewAudit, NewBucket, NewKey, NewMigration, NewRole,
-    NewTenant, ObjectLock, Quota, ReplaceZone, RestoreBucket, RestoredCatalog, ReviewedCatalog, SetVersioning, TenantQuota,
+    AdoptTenant, DrainServer, Empty, ExpireKey, GiveUpVolumes, NarrowKey, NewAccount, NewAudit, NewBucket, NewKey, NewMigration,
+    NewRole, NewTenant, ObjectLock, Quota, ReplaceZone, RestoreBucket, RestoredCatalog, ReviewedCatalog, SetVersioning,
+    TenantQuota,
 };
 
 use crate::call::{Call, WithBody};
 use crate::handlers::{audit, buckets, clusters, directory, explain, keys, migration, roles, trash, upgrade, zones};
 use crate::openapi;
 use crate::parameters::{
-    AccountFilter, AccountPath, BucketFilter, BucketPath, BucketRemoval, InTenant, KeyFilter, KeyPath, NoParameters, Page,
-    RoleFilter, RolePath, TenantPath, TrashPath, ZonePath,
+    AccountPath, BucketFilter, BucketPath, BucketRemoval, InTenant, KeyFilter, KeyOwner, KeyPath, NoParameters, Page, RoleFilter,
+    RolePath, TenantFilter, TenantPath, TrashOwner, TrashPath, ZonePath,
 };
 use crate::router::{Routes, operation};
 
@@ -191,10 +192,8 @@ fn tenant_routes(routes: Routes) -> Routes {
     routes
         .get(
             "/v1/tenants",
-            operation("listTenants", "List tenants in creation order."),
-            async |call: Call<NoParameters, Page>| {
-                directory::list_tenants(&call.admin.open()?.store, call.query.after.as_deref(), call.query.limit.0).await
-            },
+            operation("listTenants", "List tenants in creation order.").fails(&[NotFound]),
+            async |call: Call<NoParameters, TenantFilter>| directory::list_tenants(&call.admin.open()?.store, &call.query).await,
         )
         .get("/v1/tenants/{name}", operation("getTenant", "Get a tenant.").fails(&[NotFound]), async |call: Call<TenantPath>| {
             directory::get_tenant(&call.admin.open()?.store, &call.path.name).await
@@ -224,15 +223,16 @@ fn tenant_routes(routes: Routes) -> Routes {
         )
         .delete(
             "/v1/tenants/{name}",
-            operation("deleteTenant", "Delete a tenant that has no buckets and no accounts.").fails(&[NotFound, InUse]),
+            operation("deleteTenant", "Delete a tenant that has no buckets, keys or roles, and its accounts.")
+                .fails(&[NotFound, InUse]),
             "delete a tenant",
-            async |call: Call<TenantPath>| directory::delete_tenant(&call.admin.open()?.store, &call.path.name).await,
+            async |call: Call<TenantPath>| directory::delete_tenant(call.admin.open()?, &call.path.name).await,
         )
         .get(
             "/v1/accounts",
             operation("listAccounts", "List accounts, ordered by ID.").fails(&[NotFound]),
-            async |call: Call<NoParameters, AccountFilter>| {
-                let AccountFilter { tenant, after, limit } = call.query;
+            async |call: Call<NoParameters, TenantFilter>| {
+                let TenantFilter { tenant, after, limit } = call.query;
                 directory::list_accounts(&call.admin.open()?.store, tenant.as_deref(), after.as_deref(), limit.0).await
             },
         )
@@ -275,15 +275,24 @@ fn key_routes(routes: Routes) -> Routes {
             operation("expireKey", "Make an access key expire after a grace period, so that its users can switch keys.")
                 .fails(&[NotFound]),
             "set a key's expiry",
-            async |call: Call<KeyPath, NoParameters, ExpireKey>| {
-                keys::expire(call.admin.open()?, &call.path.access_key_id, call.body).await
+            async |call: Call<KeyPath, KeyOwner, ExpireKey>| {
+                keys::expire(call.admin.open()?, &call.path.access_key_id, &call.query, call.body).await
+            },
+        )
+        .post(
+            "/v1/keys/{accessKeyId}/narrow",
+            operation("narrowKey", "Replace an access key's grants with narrower ones. It takes effect within a second.")
+                .fails(&[NotFound]),
+            "narrow a key",
+            async |call: Call<KeyPath, KeyOwner, NarrowKey>| {
+                keys::narrow(call.admin.open()?, &call.path.access_key_id, &call.query, call.body).await
             },
         )
         .delete(
             "/v1/keys/{accessKeyId}",
             operation("revokeKey", "Revoke an access key. It stops working within a second.").fails(&[NotFound]),
             "revoke a key",
-            async |call: Call<KeyPath>| keys::revoke(call.admin.open()?, &call.path.access_key_id).await,
+            async |call: Call<KeyPath, KeyOwner>| keys::revoke(call.admin.open()?, &call.path.access_key_id, &call.query).await,
         )
         .get(
             "/v1/roles",
@@ -373,16 +382,18 @@ fn bucket_routes(routes: Routes) -> Routes {
                 trash::put(call.admin.open()?, &call.path.name, &call.query).await
             },
         )
-        .get("/v1/trash", operation("listTrash", "List the buckets in the trash."), async |call: Call<NoParameters, Page>| {
-            trash::list(call.admin.open()?, call.query.after.as_deref(), call.query.limit.0).await
-        })
+        .get(
+            "/v1/trash",
+            operation("listTrash", "List the buckets in the trash.").fails(&[NotFound]),
+            async |call: Call<NoParameters, TenantFilter>| trash::list(call.admin.open()?, &call.query).await,
+        )
         .post(
             "/v1/trash/{id}/restore",
             operation("restoreBucket", "Restore a bucket from the trash as a private bucket. Its remaining keys work again.")
-                .fails(&[NotFound, Exists]),
+                .fails(&[NotFound, Exists, TooManyBuckets]),
             "restore a bucket from the trash",
-            async |call: Call<TrashPath, NoParameters, RestoreBucket>| {
-                trash::restore(call.admin.open()?, &call.path.id, &call.body).await
+            async |call: Call<TrashPath, TrashOwner, RestoreBucket>| {
+                trash::restore(call.admin.open()?, &call.path.id, call.query.tenant.as_deref(), &call.body).await
             },
         )
 }

@@ -1,4 +1,4 @@
-//! The web console: server-rendered pages for the holders of access keys and for administrators (ADR 33).
+//! The web console: server-rendered pages for the holders of access keys, administrators and people (ADR 33, ADR 48).
 //!
 //! The console decides no access itself. The pages in `user` are a client of the S3 service, and those in `admin` are a client of
 //! the admin API, both in this process (K4). `server.rs` applies the browser's security rules to every request (K5).
@@ -10,6 +10,7 @@ mod reply;
 mod server;
 mod sessions;
 mod sign_in;
+pub mod sso;
 mod templates;
 mod user;
 mod visit;
@@ -28,6 +29,8 @@ pub struct Settings {
     pub s3: S3Service,
     /// The admin API's tokens, if it has any.
     pub tokens: Option<TokenSource>,
+    /// Single sign-on, if it is configured.
+    pub sso: Option<sso::SingleSignOn>,
     /// The TLS handshake. It must be set exactly if the S3 listener uses TLS.
     pub tls: Option<Arc<dyn Handshake>>,
     /// The origin at which browsers reach the console.

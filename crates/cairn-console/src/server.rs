@@ -111,8 +111,13 @@ async fn route(visit: &mut Visit, body: Incoming, layout: &mut Value) -> Outcome
     layout["realm"] = realm.name().into();
     match (visit.is_get(), segments) {
         (true, ["sign-in"]) => {
-            return Ok(Reply::Page("sign-in.html", json!({ "tokens": visit.console.settings.tokens.is_some() })));
+            let settings = &visit.console.settings;
+            return Ok(Reply::Page(
+                "sign-in.html",
+                json!({ "tokens": settings.tokens.is_some(), "sso": settings.sso.is_some() }),
+            ));
         }
+        (_, ["sso", step]) => return single_sign_on(visit, step, body).await,
         (false, ["sign-in"]) => {
             visit.read_form(body, SIGN_IN_BYTES_MAX).await?;
             return sign_in::sign_in(visit, realm).await;
@@ -120,23 +125,36 @@ async fn route(visit: &mut Visit, body: Incoming, layout: &mut Value) -> Outcome
         (false, ["sign-out"]) => return sign_in::sign_out(visit, realm).await,
         _ => visit.fields.add(uri.query().unwrap_or_default())?,
     }
-    if realm == Realm::Admin {
-        let is_overview = visit.is_get() && segments.is_empty();
-        let Some(name) = sign_in::administrator(visit, is_overview).await? else { return signed_out(visit, realm) };
-        layout["identity"] = name.as_str().into();
+    let is_overview = realm == Realm::Admin && visit.is_get() && segments.is_empty();
+    let Some(identity) = sign_in::identify(visit, realm, is_overview).await? else { return signed_out(visit, realm) };
+    if visit.header("x-cairn-identity").is_some_and(|shown| shown != identity.owner.name()) {
+        let message = "This browser has since signed in with another key or account. Reload the page.";
+        return Err(Problem::new(StatusCode::CONFLICT, message));
+    }
+    layout["identity"] = identity.owner.name().into();
+    layout["viewer"] = identity.describe();
+    if let (Realm::Admin, Some(viewer)) = (realm, identity.viewer()) {
         visit.read_form(body, FORM_BYTES_MAX).await?;
-        return admin::Administrator { visit, name }.route(segments).await;
+        return Box::pin(admin::Administrator::new(visit, viewer, identity.key).route(segments)).await;
     }
-    let Some(key) = sign_in::key(visit).await? else { return signed_out(visit, realm) };
-    if visit.header("x-cairn-identity").is_some_and(|shown| shown != &*key.access_key_id) {
-        return Err(Problem::new(StatusCode::CONFLICT, "This browser has since signed in with another key. Reload the page."));
-    }
-    layout["identity"] = (*key.access_key_id).into();
+    let Some(key) = identity.key else { return signed_out(visit, realm) };
     if let (false, ["buckets", bucket, "upload"]) = (visit.is_get(), segments) {
         return user::upload::data(&user::User { visit, key }.bucket(bucket).await?, body).await;
     }
     visit.read_form(body, FORM_BYTES_MAX).await?;
     user::User { visit, key }.route(segments).await
+}
+
+async fn single_sign_on(visit: &mut Visit, step: &str, body: Incoming) -> Outcome {
+    visit.read_form(body, SIGN_IN_BYTES_MAX).await?;
+    let sso = visit.console.settings.sso.as_ref().ok_or_else(Problem::no_page)?;
+    match (visit.is_get(), step) {
+        (false, "start") => Box::pin(sso.start(visit)).await,
+        // The page's script sends the provider's response on, with the secret of the attempt.
+        (true, "callback") => Ok(Reply::Page("sso-callback.html", json!({}))),
+        (false, "finish") => Box::pin(sso.finish(visit)).await,
+        _ => Err(Problem::no_page()),
+    }
 }
 
 /// Refuses a connection that others can read, and what a page of another origin has requested.

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::reply::{Outcome, Problem};
+use crate::sso::person::Person;
 
 pub const SESSION_SECONDS: u64 = 8 * 3600;
 pub const LINK_SECONDS: u64 = 5 * 60;
@@ -23,6 +24,10 @@ const RECORDS_PER_NOTE_MAX: usize = 1024;
 const ADMIN_SHARD: u8 = 64;
 /// The shard in this gateway's memory, for administrators who sign in while the catalog is unavailable.
 const LOCAL_SHARD: u8 = 65;
+/// The first of the shards of people and of tenants' tokens. They cannot crowd out a store administrator's session, and older
+/// gateways, which would discard a note with such a record, never read them.
+const PEOPLE_SHARD: u8 = 66;
+const PEOPLE_SHARDS: u8 = 64;
 /// Much shorter than a failover, so that the overview stays usable during one.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -38,6 +43,32 @@ pub enum Owner {
     Token(String),
     /// A description of an administrator who requested a link without a token.
     Caller(String),
+    /// A person who has used single sign-on.
+    Person(Person),
+}
+
+impl Owner {
+    /// The name in logs and pages.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Key(name) | Self::Token(name) | Self::Caller(name) | Self::Person(Person { id: name, .. }) => name,
+        }
+    }
+
+    /// The length of a session.
+    pub fn session_seconds(&self) -> u64 {
+        if let Self::Person(person) = self { person.seconds.min(SESSION_SECONDS) } else { SESSION_SECONDS }
+    }
+
+    fn shard(&self) -> u8 {
+        let hash = self.name().bytes().fold(0, u8::wrapping_add);
+        match self {
+            Self::Key(_) => hash % ADMIN_SHARD,
+            Self::Caller(_) => ADMIN_SHARD,
+            Self::Token(name) if cairn_admin_api::tokens::tenant_of(name).is_none() => ADMIN_SHARD,
+            Self::Token(_) | Self::Person(_) => PEOPLE_SHARD + hash % PEOPLE_SHARDS,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -73,7 +104,7 @@ impl Record {
     }
 
     fn lifetime(&self) -> u64 {
-        if self.is_link() { LINK_SECONDS } else { SESSION_SECONDS }
+        if self.is_link() { LINK_SECONDS } else { self.owner.session_seconds() }
     }
 
     fn is_current(&self, now: u64) -> bool {
@@ -99,10 +130,7 @@ pub struct Sessions {
 impl Sessions {
     /// Stores a record and returns its ticket.
     pub async fn create(&self, database: &Database, new: NewRecord<'_>, now: u64) -> Outcome<String> {
-        let mut shard = match new.owner {
-            Owner::Key(id) => id.bytes().fold(0, u8::wrapping_add) % ADMIN_SHARD,
-            _ => ADMIN_SHARD,
-        };
+        let mut shard = new.owner.shard();
         loop {
             let ticket = format!("{shard}.{}", secret(&*database.random));
             let record = Record::new(&ticket, &new, now);
@@ -194,11 +222,11 @@ fn note_name(shard: u8) -> String {
 }
 
 fn shard_of(ticket: &str) -> Option<u8> {
-    ticket.split_once('.')?.0.parse().ok().filter(|shard| *shard <= LOCAL_SHARD)
+    ticket.split_once('.')?.0.parse().ok().filter(|shard| *shard < PEOPLE_SHARD + PEOPLE_SHARDS)
 }
 
 /// A hash that only the holder of the ticket can compute.
-fn tag(ticket: &str, value: &[u8]) -> String {
+pub fn tag(ticket: &str, value: &[u8]) -> String {
     hex::encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, ticket.as_bytes()), value))
 }
 

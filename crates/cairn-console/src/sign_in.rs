@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use cairn_admin_api::ConsoleLink;
+use cairn_admin_server::console::{Viewer, session_grants};
 use cairn_admin_server::network::{Tokens, Verdict};
-use cairn_admin_server::{LinkIssuer, connections};
+use cairn_admin_server::{Authority, LinkIssuer, connections};
 use cairn_s3::Source;
 use cairn_s3::http::service::CONSOLE_COOKIE;
 use cairn_store::api::AccessKey;
@@ -17,8 +18,9 @@ use subtle::ConstantTimeEq;
 use tokio::time::Instant;
 
 use crate::Console;
-use crate::reply::{self, Outcome, Problem, Reply};
-use crate::sessions::{self, LINK_SECONDS, NewRecord, Owner, Record, SESSION_SECONDS};
+use crate::reply::{Outcome, Problem, Reply};
+use crate::sessions::{self, LINK_SECONDS, NewRecord, Owner, Record};
+use crate::sso::person::Person;
 use crate::visit::Visit;
 
 /// Carries the session's second secret, which no other port of the host can read or set.
@@ -51,19 +53,79 @@ impl Realm {
     }
 }
 
+/// Whose session a request is in.
+pub struct Identity {
+    pub owner: Owner,
+    /// The key that signs the session's S3 requests.
+    pub key: Option<Arc<AccessKey>>,
+    /// What the owner's records are bound to.
+    credential: Vec<u8>,
+}
+
+impl Identity {
+    /// The session's caller in the admin API.
+    pub fn viewer(&self) -> Option<Viewer> {
+        match &self.owner {
+            Owner::Key(_) => None,
+            Owner::Token(name) | Owner::Caller(name) => Some(Viewer::Administrator(name.clone())),
+            Owner::Person(person) => Some(Viewer::Person { id: person.id.clone(), authority: person.authority()? }),
+        }
+    }
+
+    /// The sets of pages that the session opens.
+    fn realms(&self) -> Vec<Realm> {
+        [self.viewer().map(|_| Realm::Admin), self.key.as_ref().map(|_| Realm::Key)].into_iter().flatten().collect()
+    }
+
+    /// The values from which a page chooses what to offer. The S3 service and the admin API decide again.
+    pub fn describe(&self) -> Value {
+        let authority = self.viewer().map(|viewer| viewer.authority());
+        let role = authority.as_ref().map(|authority| match authority {
+            Authority::Store => "store",
+            Authority::Tenant(_) => "tenant",
+            Authority::Member { .. } => "member",
+        });
+        let person = if let Owner::Person(person) = &self.owner { Some(person) } else { None };
+        json!({ "role": role, "tenant": authority.as_ref().and_then(Authority::tenant), "person": person, "has_key": self.key.is_some() })
+    }
+
+    /// The first page after signing in.
+    fn home(&self) -> &'static str {
+        let is_store_administrator = self.viewer().is_some_and(|viewer| viewer.authority() == Authority::Store);
+        if self.key.is_none() || is_store_administrator { Realm::Admin.home() } else { Realm::Key.home() }
+    }
+}
+
 pub async fn sign_in(visit: &Visit, realm: Realm) -> Outcome {
-    let (owner, credential) = match realm {
+    let identity = match realm {
         Realm::Key => by_key(visit).await?,
         Realm::Admin if visit.fields.has("link") => by_link(visit).await?,
         Realm::Admin => by_token(visit).await?,
     };
-    let (console, database) = (&visit.console, visit.database()?);
+    open_session(visit, identity).await
+}
+
+/// Starts the session of an owner whom the caller has authenticated, in place of the browser's earlier one.
+pub async fn start_session(visit: &Visit, owner: Owner) -> Outcome {
+    let changed = || Problem::unavailable("Your access has just changed. Sign in again.");
+    let identity = visit.console.identity(owner).await?.ok_or_else(changed)?;
+    for realm in identity.realms() {
+        if let Some(earlier) = ticket(visit, realm)? {
+            visit.console.sessions.remove(visit.database()?, earlier).await?;
+        }
+    }
+    open_session(visit, identity).await
+}
+
+async fn open_session(visit: &Visit, identity: Identity) -> Outcome {
+    let (console, database, realms) = (&visit.console, visit.database()?, identity.realms());
     let proof = sessions::secret(&*database.random);
-    let new = NewRecord { owner: &owner, credential: &credential, proof: Some(&proof) };
+    let new = NewRecord { owner: &identity.owner, credential: &identity.credential, proof: Some(&proof) };
     let ticket = console.sessions.create(database, new, console.now()).await?;
-    let (Owner::Key(name) | Owner::Token(name) | Owner::Caller(name)) = &owner;
-    tracing::info!(from = %visit.address(), realm = realm.name(), owner = name.as_str(), "console: signed in");
-    with_cookie(visit, realm, &ticket, &json!({ "proof": proof, "location": realm.home() }))
+    let names: Vec<_> = realms.iter().map(|realm| realm.name()).collect();
+    tracing::info!(from = %visit.address(), realm = names.join(","), owner = identity.owner.name(), "console: signed in");
+    let body = json!({ "proof": proof, "realms": names, "location": identity.home() });
+    with_cookies(visit, &realms, &ticket, identity.owner.session_seconds(), &body)
 }
 
 pub async fn sign_out(visit: &Visit, realm: Realm) -> Outcome {
@@ -74,30 +136,18 @@ pub async fn sign_out(visit: &Visit, realm: Realm) -> Outcome {
             "This browser is signed out. The catalog did not respond, so a copy of the session would work until it expires."
         }
     };
-    with_cookie(visit, realm, "", &json!({ "location": realm.sign_in_page(), "message": message }))
+    with_cookies(visit, &[realm], "", 0, &json!({ "location": realm.sign_in_page(), "message": message }))
 }
 
-/// Returns the key of the request's session.
-pub async fn key(visit: &Visit) -> Outcome<Option<Arc<AccessKey>>> {
-    let Some((ticket, record)) = session(visit, Realm::Key, false).await? else { return Ok(None) };
-    let Owner::Key(id) = &record.owner else { return Ok(None) };
-    Ok(visit.console.find_key(id).await?.filter(|key| record.has_credential(ticket, &key_credential(key))))
-}
-
-/// Returns the name of the administrator of the request's session.
-pub async fn administrator(visit: &Visit, allows_stale: bool) -> Outcome<Option<String>> {
-    let Some((ticket, record)) = session(visit, Realm::Admin, allows_stale).await? else { return Ok(None) };
-    let (Owner::Token(name) | Owner::Caller(name)) = &record.owner else { return Ok(None) };
-    let credential = visit.console.admin_credential(&record.owner).await?;
-    Ok(credential.filter(|credential| record.has_credential(ticket, credential)).map(|_| name.clone()))
-}
-
-async fn session(visit: &Visit, realm: Realm, allows_stale: bool) -> Outcome<Option<(&str, Record)>> {
+/// Returns whose session of this realm the request is in. With `allows_stale`, an administrator's is found without the catalog.
+pub async fn identify(visit: &Visit, realm: Realm, allows_stale: bool) -> Outcome<Option<Identity>> {
     let Some(ticket) = ticket(visit, realm)? else { return Ok(None) };
     let record = visit.console.sessions.find(visit.database()?, ticket, visit.console.now(), allows_stale).await?;
     let proof = visit.header(PROOF_HEADER).unwrap_or_default();
     let is_valid = |record: &Record| !record.is_link() && (visit.is_get() || record.has_proof(ticket, proof));
-    Ok(record.filter(is_valid).map(|record| (ticket, record)))
+    let Some(record) = record.filter(is_valid) else { return Ok(None) };
+    let identity = visit.console.identity(record.owner.clone()).await?;
+    Ok(identity.filter(|identity| identity.realms().contains(&realm) && record.has_credential(ticket, &identity.credential)))
 }
 
 fn ticket(visit: &Visit, realm: Realm) -> Outcome<Option<&str>> {
@@ -111,51 +161,61 @@ fn ticket(visit: &Visit, realm: Realm) -> Outcome<Option<&str>> {
     }
 }
 
-/// An empty ticket deletes the cookie.
-fn with_cookie(visit: &Visit, realm: Realm, ticket: &str, body: &Value) -> Outcome {
-    let (name, seconds) = (realm.cookie(visit)?, if ticket.is_empty() { 0 } else { SESSION_SECONDS });
+/// With 0 seconds, it deletes the cookies.
+fn with_cookies(visit: &Visit, realms: &[Realm], ticket: &str, seconds: u64, body: &Value) -> Outcome {
     let secure = if visit.client.is_secure { "; Secure" } else { "" };
     let mut response = connections::json(StatusCode::OK, body);
-    reply::set(&mut response, SET_COOKIE, &format!("{name}={ticket}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}"));
+    for realm in realms {
+        let cookie = format!("{}={ticket}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}", realm.cookie(visit)?);
+        response.headers_mut().append(SET_COOKIE, cookie.try_into().map_err(Problem::internal)?);
+    }
     Ok(Reply::Raw(response))
 }
 
-async fn by_key(visit: &Visit) -> Outcome<(Owner, Vec<u8>)> {
+async fn by_key(visit: &Visit) -> Outcome<Identity> {
     let secret = visit.fields.required("secret")?;
     let key = visit.console.find_key(visit.fields.required("key")?).await?;
     // Checked after the lookup, so that concurrent attempts cannot all pass before the first one fails.
     let is_limited = visit.console.attempts.is_exhausted(Source::of(visit.address()), Instant::now());
     match key.filter(|key| !is_limited && bool::from(key.secret.expose().ct_eq(secret.as_bytes()))) {
-        Some(key) => Ok((Owner::Key(key.access_key_id.to_string()), key_credential(&key))),
+        Some(key) => Ok(with_key(Owner::Key(key.access_key_id.to_string()), key)),
         None => Err(refuse(visit, "The access key ID or the secret is wrong, or the key has expired.")),
     }
 }
 
-async fn by_token(visit: &Visit) -> Outcome<(Owner, Vec<u8>)> {
+async fn by_token(visit: &Visit) -> Outcome<Identity> {
     // A line that was pasted from the token file starts with the token's name, and can end with a comment.
     let sent =
         cairn_config::file::before_comment(visit.fields.required("token")?).split_whitespace().next_back().unwrap_or_default();
     let found = visit.console.tokens().await?.and_then(|tokens| {
         let name = tokens.find(sent.as_bytes())?;
-        Some((Owner::Token(name.to_owned()), tokens.hash_of(name)?.to_vec()))
+        Some(Identity { owner: Owner::Token(name.to_owned()), key: None, credential: tokens.hash_of(name)?.to_vec() })
     });
     found.ok_or_else(|| refuse(visit, "This is not an admin token of this gateway. Access keys do not work here."))
 }
 
-async fn by_link(visit: &Visit) -> Outcome<(Owner, Vec<u8>)> {
+async fn by_link(visit: &Visit) -> Outcome<Identity> {
     let (console, database, ticket) = (&visit.console, visit.database()?, visit.fields.required("link")?);
     if let Some(record) = console.sessions.find(database, ticket, console.now(), false).await?.filter(Record::is_link)
-        && let Some(credential) = console.admin_credential(&record.owner).await?
-        && record.has_credential(ticket, &credential)
+        && let Some(identity) = console.identity(record.owner.clone()).await?
+        && record.has_credential(ticket, &identity.credential)
         && console.sessions.remove(database, ticket).await?
     {
-        return Ok((record.owner, credential));
+        return Ok(identity);
     }
     Err(refuse(visit, "This link has expired or was already used. Run \"cairn admin console\" for a new one."))
 }
 
+/// Refuses a source whose sign-ins have failed too often.
+pub fn check_attempts(visit: &Visit) -> Outcome<()> {
+    if visit.console.attempts.is_exhausted(Source::of(visit.address()), Instant::now()) {
+        return Err(refuse(visit, "Too many sign-ins from your address have failed. Try again."));
+    }
+    Ok(())
+}
+
 /// Counts and logs a failure. The log omits what was typed, which may be a secret in the wrong field.
-fn refuse(visit: &Visit, message: &str) -> Problem {
+pub fn refuse(visit: &Visit, message: &str) -> Problem {
     match visit.console.attempts.failed(Source::of(visit.address()), Instant::now()) {
         Verdict::Reported { unlogged } => {
             tracing::warn!(from = %visit.address(), unlogged, "console: sign-in refused");
@@ -168,9 +228,9 @@ fn refuse(visit: &Visit, message: &str) -> Problem {
     }
 }
 
-/// Distinguishes a key from a later one with the same ID, and from itself with another secret.
-fn key_credential(key: &AccessKey) -> Vec<u8> {
-    [&key.created.0.to_be_bytes()[..], key.secret.expose()].concat()
+/// The credential distinguishes the key from a later one with the same ID, and from itself with another secret.
+fn with_key(owner: Owner, key: Arc<AccessKey>) -> Identity {
+    Identity { owner, credential: [&key.created.0.to_be_bytes()[..], key.secret.expose()].concat(), key: Some(key) }
 }
 
 impl Console {
@@ -183,18 +243,24 @@ impl Console {
         tokio::task::spawn_blocking(move || source.load()).await.map_err(Problem::internal)?.map(Some).map_err(Problem::internal)
     }
 
-    /// What an administrator's records are bound to. `None` if the owner is not, or is no longer, an administrator.
-    async fn admin_credential(&self, owner: &Owner) -> Outcome<Option<Vec<u8>>> {
-        Ok(match owner {
-            Owner::Key(_) => None,
+    /// Looks up an owner's current credential. `None` if it has ended.
+    async fn identity(&self, owner: Owner) -> Outcome<Option<Identity>> {
+        let credential = match &owner {
+            Owner::Key(id) => return Ok(self.find_key(id).await?.map(|key| with_key(owner, key))),
+            Owner::Person(_) if self.settings.sso.is_none() => None,
+            Owner::Person(Person { id, membership: Some((_, access)), .. }) => {
+                let key = self.find_key(id).await?.filter(|key| key.grants == session_grants(*access));
+                return Ok(key.map(|key| with_key(owner, key)));
+            }
             Owner::Token(name) => self.tokens().await?.and_then(|tokens| tokens.hash_of(name)).map(Vec::from),
-            Owner::Caller(_) => Some(Vec::new()),
-        })
+            Owner::Person(_) | Owner::Caller(_) => Some(Vec::new()),
+        };
+        Ok(credential.map(|credential| Identity { owner, key: None, credential }))
     }
 
     async fn link(&self, owner: Owner) -> Outcome<ConsoleLink> {
-        let credential = self.admin_credential(&owner).await?.ok_or_else(|| Problem::forbidden("the token was removed"))?;
-        let new = NewRecord { owner: &owner, credential: &credential, proof: None };
+        let identity = self.identity(owner).await?.ok_or_else(|| Problem::forbidden("the token was removed"))?;
+        let new = NewRecord { owner: &identity.owner, credential: &identity.credential, proof: None };
         let ticket = self.sessions.create(self.settings.admin.open()?, new, self.now()).await?;
         let url = format!("{}{}#{ticket}", self.settings.url, Realm::Admin.sign_in_page());
         Ok(ConsoleLink { url, expires_in_seconds: LINK_SECONDS })

@@ -211,6 +211,8 @@ pub struct ServeOptions {
     #[command(flatten)]
     pub console: ConsoleOptions,
     #[command(flatten)]
+    pub sso: crate::sso::SsoOptions,
+    #[command(flatten)]
     pub postgresql: PostgresqlOptions,
     #[command(flatten)]
     pub cloudnativepg: CloudNativePgOptions,
@@ -373,6 +375,7 @@ impl ServeOptions {
     pub fn check(&self) -> Result<(), String> {
         self.sources.require(&REQUIREMENTS)?;
         self.sources.require(&crate::oidc::REQUIREMENTS)?;
+        self.sources.require(&crate::sso::REQUIREMENTS)?;
         self.sources.require(&crate::cloudnativepg::REQUIREMENTS)?;
         self.sources.require(&crate::master_key::options::REQUIREMENTS)?;
         let (database, key) = (self.sources.name("postgresql.connection"), self.sources.name("master_key_file"));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use cairn_admin_server::network::TokenSource;
 use cairn_admin_server::{Admin, PublicUrl};
+use cairn_console::sso::SingleSignOn;
 use cairn_console::{Console, Settings, WeakPoints};
 use cairn_engines::ServeError;
 use cairn_s3::{Handshake, S3Service};
@@ -18,11 +19,13 @@ use crate::tls::{Certificates, ConsoleTls};
 pub struct Bound {
     listener: TcpListener,
     url: String,
+    sso: Option<SingleSignOn>,
     weak_points: WeakPoints,
 }
 
 /// Binds the console's address. Call it after the other listeners are bound, which may be configured with its default port.
 pub async fn bind(options: &ServeOptions, weak_points: WeakPoints) -> Result<Option<Bound>, ServeError> {
+    let sso = options.sso.load().map_err(ServeError)?;
     let Listen(Some(address)) = options.console.listen else { return Ok(None) };
     if options.console.url.is_some() && options.console.url == options.public_url {
         let (console, s3) = (options.sources.name("console.url"), options.sources.name("s3.public_url"));
@@ -37,7 +40,7 @@ pub async fn bind(options: &ServeOptions, weak_points: WeakPoints) -> Result<Opt
     };
     Ok(listener.map(|listener| {
         let direct = || PublicUrl::of_listener(listener.local_addr().unwrap_or(address), options.tls_cert.is_some(), &[]);
-        Bound { url: options.console.url.clone().unwrap_or_else(direct).origin(), listener, weak_points }
+        Bound { url: options.console.url.clone().unwrap_or_else(direct).origin(), listener, sso, weak_points }
     }))
 }
 
@@ -56,6 +59,7 @@ impl Bound {
             admin: admin.clone(),
             s3: s3.clone(),
             tokens,
+            sso: self.sso,
             tls,
             url: self.url.clone(),
             weak_points: self.weak_points,

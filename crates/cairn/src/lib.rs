@@ -29,6 +29,7 @@ mod open_files;
 mod operator;
 mod root_key;
 mod serve;
+mod sso;
 mod tls;
 
 use std::process::ExitCode;

@@ -7,11 +7,11 @@ use anyhow::Context as _;
 use super::release::store::{Mode, Store};
 use super::{boto3, certificate};
 use crate::process::{self, Streams};
-use crate::provision::{AXE, CHROMIUM, FAKETIME, PLAYWRIGHT, POSTGRESQL, SEAWEEDFS, Tool};
+use crate::provision::{AWS_CLI_1, AXE, CHROMIUM, FAKETIME, PLAYWRIGHT, POSTGRESQL, SEAWEEDFS, Tool};
 use crate::steps::{Context, Counts};
 
 /// The tools that the suite needs.
-pub const TOOLS: &[&Tool] = &[&CHROMIUM, &PLAYWRIGHT, &AXE, &FAKETIME, &POSTGRESQL, &SEAWEEDFS];
+pub const TOOLS: &[&Tool] = &[&CHROMIUM, &PLAYWRIGHT, &AXE, &AWS_CLI_1, &FAKETIME, &POSTGRESQL, &SEAWEEDFS];
 
 /// Runs every test. A store's directory is kept only after a failure.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
@@ -28,6 +28,8 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
             .current_dir(&directory)
             .env("CAIRN_TEST_BINARY", context.cairn())
             .env("CAIRN_TEST_AXE", AXE.program(&workspace.tools()).join("axe-core/axe.min.js"))
+            .env("CAIRN_TEST_NODE_MODULES", AXE.program(&workspace.tools()))
+            .env("CAIRN_TEST_AWS", AWS_CLI_1.program(&workspace.tools()))
             .envs([("CAIRN_TEST_CERT", tls.certificate), ("CAIRN_TEST_KEY", tls.key), ("CAIRN_TEST_CA", tls.authority)])
             .envs(context.long.then_some(("CAIRN_LONG", "1")));
         let report = directory.join("report");

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::{self, BufRead, Read};
 use std::path::PathBuf;
 
-use cairn_admin_api::{Access, CreatedKey, Credentials, Empty, Failure, Grant, KeyScope, NewKey, Scope, Secret};
+use cairn_admin_api::{Access, CreatedKey, Credentials, Empty, Failure, Grant, Key, KeyScope, NarrowKey, NewKey, Scope, Secret};
 use cairn_config::file::{Cause, before_comment, decode};
 use clap::{ArgGroup, Args, Subcommand};
 use zeroize::Zeroizing;
@@ -54,6 +54,22 @@ pub enum KeyCommand {
         /// List only keys with a grant on this bucket, in --tenant or the default tenant
         #[arg(long)]
         bucket: Option<String>,
+    },
+    /// Reduce a key to some of its buckets, or to reading; its secret stays the same
+    #[command(group = ArgGroup::new("keeps").required(true).args(["buckets", "whole_tenant"]))]
+    Narrow {
+        /// The access key ID
+        #[arg(value_name = "ID")]
+        access_key_id: String,
+        /// Keep access to this bucket; repeat it for several buckets
+        #[arg(long = "bucket", value_name = "BUCKET")]
+        buckets: Vec<String>,
+        /// Keep access to all buckets of the tenant
+        #[arg(long, requires = "readonly")]
+        whole_tenant: bool,
+        /// Keep only reading and listing
+        #[arg(long)]
+        readonly: bool,
     },
     /// Revoke an access key; it stops working within a second
     Revoke {
@@ -157,14 +173,19 @@ impl SecretArgument {
     }
 }
 
+/// The grants on these buckets, or without any on the whole tenant.
+fn grants(buckets: &[String], readonly: bool) -> Vec<Grant> {
+    let access = |full| if readonly { Access::Read } else { full };
+    if buckets.is_empty() {
+        return vec![Grant { scope: Scope::Tenant, bucket: None, access: access(Access::Administer) }];
+    }
+    let grant = |name| Grant { scope: Scope::Bucket, bucket: Some(name), access: access(Access::Write) };
+    buckets.iter().cloned().map(grant).collect()
+}
+
 impl Permissions {
     pub(super) fn grants(&self) -> Vec<Grant> {
-        let access = |full| if self.readonly { Access::Read } else { full };
-        if self.buckets.is_empty() {
-            return vec![Grant { scope: Scope::Tenant, bucket: None, access: access(Access::Administer) }];
-        }
-        let grant = |name| Grant { scope: Scope::Bucket, bucket: Some(name), access: access(Access::Write) };
-        self.buckets.iter().cloned().map(grant).collect()
+        grants(&self.buckets, self.readonly)
     }
 
     pub(super) fn scope(&self) -> ClientResult<KeyScope> {
@@ -206,6 +227,11 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
         KeyCommand::List { tenant, account, bucket } => {
             let filters = filters(&[("tenant", tenant), ("account", account), ("bucket", bucket)]);
             output.list(client.list(&format!("/v1/keys?{filters}")).await?, render::keys)
+        }
+        KeyCommand::Narrow { access_key_id, buckets, whole_tenant: _, readonly } => {
+            let path = format!("/v1/keys/{}/narrow", encode(&access_key_id));
+            let key: Key = client.post(&path, &NarrowKey { grants: grants(&buckets, readonly) }).await?;
+            output.result(&key, || format!("{}\n", render::key_sentence(&key)))
         }
         KeyCommand::Revoke { access_key_id } => {
             let done: Empty = client.delete(&format!("/v1/keys/{}", encode(&access_key_id))).await?;

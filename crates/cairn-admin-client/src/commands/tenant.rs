@@ -55,7 +55,7 @@ pub enum TenantCommand {
     },
     /// List tenants
     List,
-    /// Delete a tenant that has no buckets and no accounts
+    /// Delete a tenant that has no buckets, keys or roles, and its accounts
     Delete {
         /// The tenant's name
         name: String,

@@ -10,11 +10,11 @@ use cairn_types::WallTime;
 use cairn_types::records::Purpose;
 
 use super::buckets::find_with_settings;
-use super::directory::{TenantNames, find_tenant, iso8601, wall_time};
+use super::directory::{TenantNames, find_tenant, iso8601, selected_tenant, wall_time};
 use crate::Database;
 use crate::call::Call;
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::{BucketFilter, BucketPath, InTenant, NoParameters, Page};
+use crate::parameters::{BucketFilter, BucketPath, InTenant, NoParameters, TenantFilter};
 use crate::router::{Routes, operation};
 
 /// Adds the routes.
@@ -22,10 +22,9 @@ pub fn routes(routes: Routes) -> Routes {
     routes
         .get(
             "/v1/queues",
-            operation("listQueues", "List the buckets' queues of notifications and replication, with their lag."),
-            async |call: Call<NoParameters, Page>| {
-                queues(call.admin.open()?, call.query.after.as_deref(), call.query.limit.0).await
-            },
+            operation("listQueues", "List the buckets' queues of notifications and replication, with their lag.")
+                .fails(&[NotFound]),
+            async |call: Call<NoParameters, TenantFilter>| queues(call.admin.open()?, &call.query).await,
         )
         .post(
             "/v1/buckets/{name}/replication/compare",
@@ -70,8 +69,11 @@ fn position<A: std::str::FromStr, B: std::str::FromStr>(text: &str) -> ApiResult
     parsed.ok_or_else(|| ApiError::invalid("`after` must be the `next` value of the previous response"))
 }
 
-async fn queues(open: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<Queue>> {
-    let (found, next) = open.imports.remotes().queues(after.map(position).transpose()?.unwrap_or_default(), limit).await?;
+async fn queues(open: &Database, filter: &TenantFilter) -> ApiResult<List<Queue>> {
+    let only = selected_tenant(&open.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
+    let after = filter.after.as_deref().map(position).transpose()?.unwrap_or_default();
+    let (mut found, next) = open.imports.remotes().queues(after, filter.limit.0).await?;
+    found.retain(|queue| only.is_none_or(|only| only == queue.record.tenant));
     let (mut items, mut tenants) = (Vec::new(), TenantNames::default());
     for QueueStatus { record, lag } in found {
         items.push(Queue {

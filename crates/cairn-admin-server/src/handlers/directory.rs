@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use cairn_store::Store;
 use cairn_store::administration as administered;
-use cairn_store::api::Page;
+use cairn_store::api::{ListBuckets, Page};
 use cairn_types::{AccountId, AccountNumber, TenantId};
 
+use crate::Database;
 use crate::error::{ApiError, ApiResult};
+use crate::parameters::TenantFilter;
 use cairn_admin_api::{
     Account, AdoptTenant, DEFAULT_ACCOUNT, Empty, FailureCode, LIST_LIMIT_MAX, List, NewAccount, NewTenant, Tenant, TenantQuota,
 };
@@ -90,15 +92,23 @@ pub async fn find_tenant(store: &Store, name: Option<&str>) -> ApiResult<adminis
     })
 }
 
+/// Finds the tenant of a filter. `None` selects all tenants.
+pub async fn selected_tenant(store: &Store, name: Option<&str>) -> ApiResult<Option<administered::Tenant>> {
+    if name.is_some() { find_tenant(store, name).await.map(Some) } else { Ok(None) }
+}
+
 fn tenant(found: administered::Tenant) -> Tenant {
     Tenant { name: found.name.to_string(), uid: found.uid, created: iso8601(found.created_ms), buckets_max: found.buckets_max }
 }
 
 /// `GET /v1/tenants`.
-pub async fn list_tenants(store: &Store, after: Option<&str>, limit: u32) -> ApiResult<List<Tenant>> {
+pub async fn list_tenants(store: &Store, filter: &TenantFilter) -> ApiResult<List<Tenant>> {
+    if let Some(only) = selected_tenant(store, filter.tenant.as_deref()).await? {
+        return Ok(List { items: vec![tenant(only)], next: None });
+    }
     let invalid = |_| ApiError::invalid("`after` must be the `next` value of a page of tenants");
-    let after = after.map(|text| text.parse().map(TenantId).map_err(invalid)).transpose()?;
-    let page = store.list_tenants(after, limit).await?;
+    let after = filter.after.as_deref().map(|text| text.parse().map(TenantId).map_err(invalid)).transpose()?;
+    let page = store.list_tenants(after, filter.limit.0).await?;
     Ok(list(page, |last| last.id.0.to_string(), tenant))
 }
 
@@ -159,18 +169,59 @@ pub async fn adopt_tenant(store: &Store, name: &str, request: AdoptTenant) -> Ap
     Ok(tenant(store.adopt_tenant(found.id, Some(request.uid)).await?))
 }
 
-/// `DELETE /v1/tenants/{name}`.
-pub async fn delete_tenant(store: &Store, name: &str) -> ApiResult<Empty> {
+/// `DELETE /v1/tenants/{name}`. Its accounts go with it, because keys and buckets create them without the caller's notice.
+pub async fn delete_tenant(open: &Database, name: &str) -> ApiResult<Empty> {
+    let store = &open.store;
     let found = find_tenant(store, Some(name)).await?;
     if found.id == TenantId::DEFAULT {
         return Err(ApiError::new(FailureCode::InUse, "the default tenant cannot be deleted"));
     }
-    match store.delete_tenant(found.id).await {
-        Err(administered::AdministrationError::InUse(_)) => Err(ApiError::new(
-            FailureCode::InUse,
-            format!("the tenant {name:?} has buckets or accounts; delete those first. Nothing was changed."),
-        )),
+    let in_use = |what: &str| ApiError::new(FailureCode::InUse, format!("the tenant {name:?} {what}"));
+    let accounts = accounts_where(store, |account| account.tenant == found.id).await?;
+    if let Some(possession) = first_possession(open, found.id, &accounts).await? {
+        return Err(in_use(&format!("still has {possession}. Nothing was changed.")));
+    }
+    let deletion = async {
+        for account in &accounts {
+            store.delete_account(account.id).await?;
+        }
+        store.delete_tenant(found.id).await
+    };
+    match deletion.await {
+        Err(administered::AdministrationError::InUse(_)) => {
+            Err(in_use("has a bucket that is being purged, or has just got a bucket or a key; try again later"))
+        }
         outcome => Ok(outcome.map(|()| Empty {})?),
+    }
+}
+
+/// Describes something that keeps a tenant from being deleted, with the next step.
+async fn first_possession(open: &Database, tenant: TenantId, accounts: &[administered::Account]) -> ApiResult<Option<String>> {
+    let request = ListBuckets { tenant, prefix: String::new(), after: None, limit: 1 };
+    if let Some(bucket) = open.front.list_buckets(request).await?.entries.first() {
+        return Ok(Some(format!("the bucket {}; delete its buckets first", bucket.name)));
+    }
+    for account in accounts {
+        if let Some(key) = open.store.list_access_keys(Some(account.id), None, 1).await?.entries.first() {
+            return Ok(Some(match &key.details.role {
+                Some(role) => format!("the role {}; delete its roles first, with `cairn admin role delete`", role.name),
+                None => format!("the key {}; revoke its keys first", key.access_key_id),
+            }));
+        }
+    }
+    let mut after = None;
+    loop {
+        let page = open.store.trash(after, LIST_LIMIT_MAX).await?;
+        if let Some(bucket) = page.entries.iter().find(|bucket| bucket.tenant == tenant) {
+            return Ok(Some(format!(
+                "the bucket {} in the trash; wait until it is purged, or restore and delete it",
+                bucket.name
+            )));
+        }
+        match page.entries.last().filter(|_| page.is_truncated) {
+            Some(last) => after = Some(super::trash::id_text(last.id)),
+            None => return Ok(None),
+        }
     }
 }
 
@@ -190,10 +241,7 @@ fn account(found: administered::Account, tenant: String) -> Account {
 pub async fn list_accounts(store: &Store, tenant: Option<&str>, after: Option<&str>, limit: u32) -> ApiResult<List<Account>> {
     let invalid = || ApiError::invalid("`after` must be the `next` value of a page of accounts");
     let after = after.map(|text| AccountId::parse(text).ok_or_else(invalid)).transpose()?;
-    let only = match tenant {
-        None => None,
-        Some(_) => Some(find_tenant(store, tenant).await?.id),
-    };
+    let only = selected_tenant(store, tenant).await?.map(|tenant| tenant.id);
     let page = store.list_accounts(after, limit).await?;
     let next = if page.is_truncated { page.entries.last().map(|last| last.id.to_string()) } else { None };
     let mut names = TenantNames::default();
@@ -208,12 +256,19 @@ pub async fn list_accounts(store: &Store, tenant: Option<&str>, after: Option<&s
 /// Returns a tenant's accounts with this name. There can be several, because only [`create_account`] checks for duplicates, not
 /// the catalog.
 async fn accounts_by_name(store: &Store, tenant: TenantId, name: &str) -> ApiResult<Vec<administered::Account>> {
+    accounts_where(store, |account| account.tenant == tenant && account.name == name).await
+}
+
+async fn accounts_where(
+    store: &Store,
+    is_wanted: impl Fn(&administered::Account) -> bool,
+) -> ApiResult<Vec<administered::Account>> {
     let mut found = Vec::new();
     let mut after = None;
     loop {
         let page = store.list_accounts(after, LIST_LIMIT_MAX).await?;
         after = page.entries.last().map(|last| last.id);
-        found.extend(page.entries.into_iter().filter(|account| account.tenant == tenant && account.name == name));
+        found.extend(page.entries.into_iter().filter(&is_wanted));
         if !page.is_truncated {
             return Ok(found);
         }

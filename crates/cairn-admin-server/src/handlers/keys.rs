@@ -1,4 +1,4 @@
-//! Creates, imports, lists, expires and revokes access keys.
+//! Creates, imports, lists, narrows, expires and revokes access keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use cairn_store::Store;
 use cairn_store::administration::{
     AccessKeyChange, AccessKeyInfo, AdministrationError, Credentials, NewAccessKey, Tenant, key_scope,
 };
-use cairn_store::api::StoreError;
+use cairn_store::api::{Page, StoreError};
 use cairn_types::records::{self, KeyDetails, KeyScopeRecord};
 use cairn_types::{AccountId, BucketId, Now, TenantId};
 
@@ -15,10 +15,10 @@ use super::buckets::find_bucket;
 use super::directory::{TenantNames, check_line, default_account, find_account, find_tenant, iso8601};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::KeyFilter;
+use crate::parameters::{KeyFilter, KeyOwner};
 use cairn_admin_api::{
-    self as api, Access, CreatedKey, DEFAULT_ACCOUNT, Empty, ExpireKey, FailureCode, Grant, Key, KeyScope, List, NewKey, Scope,
-    Secret,
+    self as api, Access, CreatedKey, DEFAULT_ACCOUNT, Empty, ExpireKey, FailureCode, Grant, Key, KeyScope, List, NarrowKey,
+    NewKey, Scope, Secret,
 };
 
 const GRANTS_MAX: usize = 100;
@@ -142,7 +142,7 @@ pub async fn list(open: &Database, filter: &KeyFilter) -> ApiResult<List<Key>> {
     };
     let page = match indexed {
         Some(page) => page,
-        None => store.list_access_keys(selection.account, filter.after.clone(), filter.limit.0).await?,
+        None => scan(store, &selection, filter).await?,
     };
     let next = if page.is_truncated { page.entries.last().map(|last| last.access_key_id.clone()) } else { None };
     let mut names = Names::default();
@@ -151,6 +151,19 @@ pub async fn list(open: &Database, filter: &KeyFilter) -> ApiResult<List<Key>> {
         items.push(names.key(open, found).await?);
     }
     Ok(List { items, next })
+}
+
+/// Returns the next page with a key of the selected tenant, without other tenants' keys, whose IDs `next` would reveal.
+async fn scan(store: &Store, selection: &Selection<'_>, filter: &KeyFilter) -> ApiResult<Page<AccessKeyInfo>> {
+    let mut after = filter.after.clone();
+    loop {
+        let mut page = store.list_access_keys(selection.account, after, filter.limit.0).await?;
+        after = page.entries.last().map(|last| last.access_key_id.clone());
+        page.entries.retain(|key| selection.tenant.is_none_or(|tenant| tenant == key.tenant));
+        if !page.entries.is_empty() || !page.is_truncated || after.is_none() {
+            return Ok(page);
+        }
+    }
 }
 
 /// `POST /v1/keys`.
@@ -306,7 +319,7 @@ fn store_scope(grant: &Grant, tenant: TenantId) -> ApiResult<records::GrantScope
     Ok(records::GrantScope::Store)
 }
 
-fn stored_access(access: Access) -> records::Access {
+pub(super) fn stored_access(access: Access) -> records::Access {
     match access {
         Access::Read => records::Access::Read,
         Access::Write => records::Access::Write,
@@ -337,14 +350,60 @@ async fn refuse_taken(store: &Store, credentials: &Credentials) -> ApiResult<()>
     }
 }
 
+fn no_such_key(access_key_id: &str) -> ApiError {
+    ApiError::not_found(format!("there is no key {access_key_id:?}; see `cairn admin key list`"))
+}
+
+fn is_root(key: &AccessKeyInfo) -> bool {
+    key.grants.iter().any(|grant| grant.scope == records::GrantScope::Store)
+}
+
+/// Finds a key that is not a role. Another owner's key gets the same error as a missing one.
+async fn find(store: &Store, access_key_id: &str, owner: &KeyOwner) -> ApiResult<AccessKeyInfo> {
+    let selection = Selection::new(store, owner.tenant.as_deref(), owner.account.as_deref(), None, None).await?;
+    let is_owned =
+        |key: &AccessKeyInfo| selection.contains(key) && selection.account.is_none_or(|account| account == key.account);
+    let found = store.access_key_info(access_key_id).await?.filter(|key| key.details.role.is_none() && is_owned(key));
+    match found {
+        Some(key) if selection.tenant.is_some() && is_root(&key) => {
+            Err(ApiError::not_found(format!("{access_key_id} is a root key, which belongs to the store and not to a tenant")))
+        }
+        found => found.ok_or_else(|| no_such_key(access_key_id)),
+    }
+}
+
+async fn update(open: &Database, access_key_id: &str, change: AccessKeyChange) -> ApiResult<Key> {
+    match open.store.update_access_key(access_key_id, change).await {
+        Err(AdministrationError::NotFound(_)) => Err(no_such_key(access_key_id)),
+        outcome => Names::default().key(open, outcome?).await,
+    }
+}
+
+/// `POST /v1/keys/{accessKeyId}/narrow`.
+pub async fn narrow(open: &Database, access_key_id: &str, owner: &KeyOwner, request: NarrowKey) -> ApiResult<Key> {
+    let found = find(&open.store, access_key_id, owner).await?;
+    if found.details.own_buckets || is_root(&found) {
+        return Err(ApiError::invalid("a root key or a key with its own buckets cannot be narrowed; create a new key instead"));
+    }
+    let tenant = open.store.tenant(found.tenant).await?.ok_or_else(|| no_such_key(access_key_id))?;
+    let (grants, _) = stored_grants(&open.store, &tenant, &request.grants, &mut Names::default()).await?;
+    let covers = |old: &records::Grant, new: &records::Grant| {
+        let is_inside =
+            (old.scope == records::GrantScope::Tenant && new.scope != records::GrantScope::Store) || old.scope == new.scope;
+        is_inside && old.access >= new.access
+    };
+    if !grants.iter().all(|new| found.grants.iter().any(|old| covers(old, new))) {
+        return Err(ApiError::invalid("a key cannot gain access; create a new key for that. Nothing was changed."));
+    }
+    update(open, access_key_id, AccessKeyChange { grants: Some(grants), ..AccessKeyChange::default() }).await
+}
+
 /// `POST /v1/keys/{accessKeyId}/expiry`. An earlier expiry stays in effect.
-pub async fn expire(open: &Database, access_key_id: &str, request: ExpireKey) -> ApiResult<Key> {
+pub async fn expire(open: &Database, access_key_id: &str, owner: &KeyOwner, request: ExpireKey) -> ApiResult<Key> {
     if request.seconds > EXPIRY_SECONDS_MAX {
         return Err(ApiError::invalid(format!("seconds must be at most {EXPIRY_SECONDS_MAX} (one year)")));
     }
-    let missing = || ApiError::not_found(format!("there is no key {access_key_id:?}; see `cairn admin key list`"));
-    let found = open.store.access_key_info(access_key_id).await?;
-    let found = found.filter(|found| found.details.role.is_none()).ok_or_else(missing)?;
+    let found = find(&open.store, access_key_id, owner).await?;
     let now = now(open).await?;
     let lifetime = Duration::from_secs(request.seconds);
     let ends = now.deadline(found.expires.map_or(lifetime, |before| before.since(now.catalog).min(lifetime)));
@@ -357,18 +416,17 @@ pub async fn expire(open: &Database, access_key_id: &str, request: ExpireKey) ->
         expires_wall: has_wall.then_some(Some(wall)),
         ..AccessKeyChange::default()
     };
-    match open.store.update_access_key(access_key_id, change).await {
-        Err(AdministrationError::NotFound(_)) => Err(missing()),
-        outcome => Names::default().key(open, outcome?).await,
-    }
+    update(open, access_key_id, change).await
 }
 
 /// `DELETE /v1/keys/{accessKeyId}`.
-pub async fn revoke(open: &Database, access_key_id: &str) -> ApiResult<Empty> {
+pub async fn revoke(open: &Database, access_key_id: &str, owner: &KeyOwner) -> ApiResult<Empty> {
+    // Without a restriction, a role can be revoked by its ID too.
+    if owner.tenant.is_some() || owner.account.is_some() {
+        find(&open.store, access_key_id, owner).await?;
+    }
     match open.store.revoke_access_key(access_key_id).await {
-        Err(AdministrationError::NotFound(_)) => {
-            Err(ApiError::not_found(format!("there is no key {access_key_id:?}; see `cairn admin key list`")))
-        }
+        Err(AdministrationError::NotFound(_)) => Err(no_such_key(access_key_id)),
         outcome => Ok(outcome.map(|()| Empty {})?),
     }
 }

@@ -18,6 +18,7 @@ pub mod lifecycle;
 pub mod limits;
 pub mod metering;
 pub mod migration;
+pub mod people;
 pub mod private;
 pub mod public_access;
 pub mod remotes;

@@ -2,25 +2,26 @@
 
 use cairn_policy::{Policy, PolicyKind};
 use cairn_store::Store;
-use cairn_store::administration::{AdministrationError, TrashedBucket as Found};
-use cairn_store::api::{LockRefusal, StoreError};
+use cairn_store::administration::{AdministrationError, Tenant, TrashedBucket as Found};
+use cairn_store::api::{ListBuckets, LockRefusal, StoreError};
 use cairn_types::records::PolicyRecord;
 use cairn_types::{BucketId, TenantId};
 
 use super::buckets::{self, find_for_removal};
-use super::directory::iso8601;
+use super::directory::{iso8601, selected_tenant};
 use super::private;
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::BucketRemoval;
-use cairn_admin_api::{Bucket, FailureCode, List, RestoreBucket, TrashedBucket};
+use crate::parameters::{BucketRemoval, TenantFilter};
+use cairn_admin_api::{Bucket, FailureCode, LIST_LIMIT_MAX, List, RestoreBucket, TrashedBucket};
 
 /// `GET /v1/trash`, in the order in which the buckets were created.
-pub async fn list(open: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<TrashedBucket>> {
-    let page = open.store.trash(after.map(str::to_owned), limit).await?;
+pub async fn list(open: &Database, filter: &TenantFilter) -> ApiResult<List<TrashedBucket>> {
+    let only = selected_tenant(&open.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
+    let page = open.store.trash(filter.after.clone(), filter.limit.0).await?;
     let next = if page.is_truncated { page.entries.last().map(|last| id_text(last.id)) } else { None };
     let mut items = Vec::new();
-    for found in page.entries {
+    for found in page.entries.into_iter().filter(|found| only.is_none_or(|only| only == found.tenant)) {
         items.push(view(&open.store, found).await?);
     }
     Ok(List { items, next })
@@ -43,13 +44,19 @@ pub async fn put(open: &Database, name: &str, removal: &BucketRemoval) -> ApiRes
 }
 
 /// `POST /v1/trash/{id}/restore`.
-pub async fn restore(open: &Database, id: &str, request: &RestoreBucket) -> ApiResult<Bucket> {
+pub async fn restore(open: &Database, id: &str, tenant: Option<&str>, request: &RestoreBucket) -> ApiResult<Bucket> {
     let unknown = || ApiError::not_found(format!("there is no bucket {id:?} in the trash"));
     let bucket = id.strip_prefix("trash-").and_then(|id| id.parse().ok()).map(BucketId).ok_or_else(unknown)?;
     let name = request.name.as_deref().map(buckets::parse_new_name).transpose()?;
     // No request reaches a bucket in the trash, so it is private before it is reachable again (A3).
     let found = open.catalog.bucket(bucket).await.map_err(AdministrationError::from)?;
     let trashed = found.and_then(|found| found.record.trashed).ok_or_else(unknown)?;
+    if let Some(tenant) = selected_tenant(&open.store, tenant).await? {
+        if tenant.id != trashed.tenant {
+            return Err(unknown());
+        }
+        check_bucket_quota(open, &tenant).await?;
+    }
     if name.as_ref().is_some_and(|name| *name != trashed.name)
         && let Ok(Some(record)) = open.front.bucket_config(bucket).await?.get::<PolicyRecord>()
         && Policy::parse(&record.text, PolicyKind::Bucket).is_ok_and(|policy| policy.depends_on_bucket_name())
@@ -72,6 +79,24 @@ pub async fn restore(open: &Database, id: &str, request: &RestoreBucket) -> ApiR
     buckets::get(open, tenant.as_deref(), restored.name.as_str()).await
 }
 
+/// A bucket in the trash does not count, so without this check a tenant could trash, create and restore its way past its quota.
+async fn check_bucket_quota(open: &Database, tenant: &Tenant) -> ApiResult<()> {
+    let Some(buckets_max) = tenant.buckets_max else { return Ok(()) };
+    let (mut after, mut count) = (None, 0);
+    while count < buckets_max {
+        let request = ListBuckets { tenant: tenant.id, prefix: String::new(), after, limit: LIST_LIMIT_MAX };
+        let page = open.front.list_buckets(request).await?;
+        count += page.entries.len() as u64;
+        if !page.is_truncated && count < buckets_max {
+            return Ok(());
+        }
+        after = page.entries.last().map(|last| last.name.to_string());
+    }
+    let message =
+        format!("the tenant {} has reached its bucket quota; delete a bucket first. Nothing was restored.", tenant.name);
+    Err(ApiError::new(FailureCode::TooManyBuckets, message))
+}
+
 /// Explains why Object Lock prevents the deletion of a bucket.
 fn retained(name: &str, refusal: LockRefusal) -> String {
     match refusal {
@@ -82,7 +107,7 @@ fn retained(name: &str, refusal: LockRefusal) -> String {
     }
 }
 
-fn id_text(id: BucketId) -> String {
+pub(super) fn id_text(id: BucketId) -> String {
     format!("trash-{}", id.0)
 }
 

@@ -123,3 +123,20 @@ async fn unknown_body_fields_are_rejected() {
     assert_eq!(with(r#"{"scope":"everything","access":"read"}"#).await, FailureCode::Invalid);
     assert_eq!(send("POST", "/v1/keys", r#"{"grants":[],"readonly":true}"#).await.code, FailureCode::Invalid);
 }
+
+/// K4. A new operation is closed to tenant administrators, or it takes their tenant and no other.
+#[tokio::test]
+async fn a_tenant_administrator_is_refused_on_the_store_and_on_other_tenants() {
+    let credential = crate::caller::Credential::Token("ci@own".to_owned());
+    let caller = Caller::Network { from: "127.0.0.1:1".parse().unwrap(), credential };
+    let mut accepted = Vec::new();
+    for (path, method, operation) in API.1.operations() {
+        let target = format!("{}?tenant=other", path.replace(['{', '}'], ""));
+        let request = request(&method.to_uppercase(), &target, r#"{"tenant":"other"}"#);
+        if failure_of(respond(&Admin::unopened(), caller.clone(), request).await).await.code != FailureCode::Forbidden {
+            accepted.extend(operation.operation_id.as_deref());
+        }
+    }
+    accepted.sort_unstable();
+    assert_eq!(accepted, ["createConsoleLink", "getOpenapi"]);
+}

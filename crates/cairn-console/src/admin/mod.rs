@@ -1,4 +1,5 @@
-//! The pages of an administrator. They act through the admin API's router, which validates and logs each change (K4).
+//! The pages of administrators, and a person's keys. They act through the admin API's router, which authorizes each request and
+//! logs each change (K4).
 
 mod keys;
 pub mod safety;
@@ -6,10 +7,14 @@ pub mod traffic;
 mod usage;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use axum::body::Body;
 use cairn_admin_api::{Failure, List, encode};
+use cairn_admin_server::Authority;
+use cairn_admin_server::console::Viewer;
 use cairn_config::value::{rate_in, size};
+use cairn_store::api::AccessKey;
 use http::{Method, Request};
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
@@ -20,26 +25,43 @@ use crate::visit::Visit;
 
 const PAGE_SIZE: u32 = 100;
 
-/// A request in the session of an administrator.
+/// A request in a session that the admin API accepts.
 pub struct Administrator<'a> {
-    pub visit: &'a Visit,
-    pub name: String,
+    visit: &'a Visit,
+    viewer: Viewer,
+    /// It chooses what a page requests. The API decides what is allowed.
+    authority: Authority,
+    /// A person's session key.
+    key: Option<Arc<AccessKey>>,
 }
 
-impl Administrator<'_> {
-    pub async fn route(&self, segments: &[&str]) -> Outcome {
+impl<'a> Administrator<'a> {
+    pub fn new(visit: &'a Visit, viewer: Viewer, key: Option<Arc<AccessKey>>) -> Self {
+        Self { visit, authority: viewer.authority(), viewer, key }
+    }
+
+    pub async fn route(self, segments: &[&str]) -> Outcome {
         match (self.visit.is_get(), segments) {
-            (true, []) => safety::overview(self).await,
-            (true, ["tenants"]) => Ok(Reply::Page("admin/tenants.html", self.page("/v1/tenants?").await?)),
+            (true, []) => match self.authority {
+                Authority::Store => safety::overview(&self).await,
+                Authority::Tenant(_) => Ok(Reply::redirect("/admin/usage")),
+                Authority::Member { .. } => Ok(Reply::redirect("/admin/keys")),
+            },
+            (true, ["jobs"]) => Ok(Reply::Page("admin/jobs.html", self.get("/v1/jobs").await?)),
+            (true, ["queues"]) => Ok(Reply::Page("admin/queues.html", self.page("/v1/queues?").await?)),
+            (true, ["tenants"]) if self.authority == Authority::Store => {
+                Ok(Reply::Page("admin/tenants.html", self.page("/v1/tenants?").await?))
+            }
             (true, ["trash"]) => Ok(Reply::Page("admin/trash.html", self.page("/v1/trash?").await?)),
             (true, ["imports"]) => Ok(Reply::Page("admin/imports.html", self.page("/v1/imports?").await?)),
             (true, ["audit"]) => {
                 Ok(Reply::Page("admin/audit.html", json!({ "audit": optional::<Value>(self.get("/v1/audit").await)? })))
             }
-            (true, ["usage"]) => usage::page(self).await,
-            (true, ["usage.csv"]) => usage::export(self).await,
-            (true, ["keys"]) => keys::page(self).await,
-            (false, ["keys"]) => keys::create(self).await,
+            (true, ["usage"]) => usage::page(&self).await,
+            (true, ["usage.csv"]) => usage::export(&self).await,
+            (true, ["keys"]) => keys::page(&self).await,
+            (false, ["keys"]) => keys::create(&self).await,
+            (false, ["keys", "narrow"]) => keys::narrow(&self).await,
             (false, _) => self.change(segments).await,
             _ => Err(Problem::no_page()),
         }
@@ -56,8 +78,12 @@ impl Administrator<'_> {
             }
             ["tenants", "delete"] => (format!("tenants/{id}"), None, "Tenant deleted."),
             ["keys", "revoke"] => (format!("keys/{id}"), None, "Key revoked."),
+            ["buckets"] => {
+                let bucket = json!({ "name": fields.required("name")?, "tenant": fields.required("tenant")? });
+                ("buckets".to_owned(), Some(bucket), "Bucket created.")
+            }
             ["buckets", "quota"] => {
-                let quota = json!({ "bytes": fields.parsed("bytes", size)?, "objects": fields.count("objects")? });
+                let quota = json!({ "bytes": fields.parsed("bytes", size_with_unit)?, "objects": fields.count("objects")? });
                 (format!("buckets/{id}/quota?tenant={tenant}"), Some(quota), "Quota saved.")
             }
             ["buckets", "trash"] => {
@@ -74,6 +100,11 @@ impl Administrator<'_> {
                 ("audit".to_owned(), Some(json!({ "bytesPerSecond": rate })), "Audit started.")
             }
             ["audit", "stop"] => ("audit".to_owned(), None, "Audit stopped."),
+            ["jobs", "pause"] => (format!("jobs/{id}/pause"), Some(json!({})), "Job paused on all gateways."),
+            ["jobs", "resume"] => (format!("jobs/{id}/resume"), Some(json!({})), "Job resumed."),
+            ["queues", "compare"] => {
+                (format!("buckets/{id}/replication/compare?tenant={tenant}"), Some(json!({})), "Comparison requested.")
+            }
             _ => return Err(Problem::no_page()),
         };
         let method = if body.is_some() { Method::POST } else { Method::DELETE };
@@ -85,7 +116,8 @@ impl Administrator<'_> {
         let request =
             Request::builder().method(method).uri(path).body(body).map_err(|_| Problem::invalid("The name is too long."))?;
         let from = SocketAddr::new(self.visit.address(), self.visit.peer.port());
-        let response = cairn_admin_server::console::respond(&self.visit.console.settings.admin, from, &self.name, request).await;
+        let response =
+            cairn_admin_server::console::respond(&self.visit.console.settings.admin, from, &self.viewer, request).await;
         let (status, body) = (response.status(), response.into_body().collect().await.map_err(Problem::internal)?.to_bytes());
         if !status.is_success() {
             return Err(Problem::new(status, serde_json::from_slice::<Failure>(&body).map_err(Problem::internal)?.message));
@@ -125,12 +157,34 @@ impl Administrator<'_> {
     /// Like [`Self::page`], for the tenant that the field `tenant` selects.
     async fn page_of_tenant(&self, path: &str) -> Outcome<Value> {
         let mut values = self.page(&format!("{path}?tenant={}", encode(self.tenant()))).await?;
-        values["tenant"] = self.tenant().into();
-        values["tenants"] = self.all::<Value>("/v1/tenants?").await?.into();
+        self.add_tenants(&mut values).await?;
         Ok(values)
     }
 
-    fn tenant(&self) -> &str {
-        self.visit.fields.typed("tenant").unwrap_or("default")
+    /// Adds the selected tenant, and those that the viewer can select.
+    async fn add_tenants(&self, values: &mut Value) -> Outcome<()> {
+        values["tenant"] = self.tenant().into();
+        if self.authority == Authority::Store {
+            values["tenants"] = self.all::<Value>("/v1/tenants?").await?.into();
+        }
+        Ok(())
     }
+
+    fn tenant(&self) -> &str {
+        self.visit.fields.typed("tenant").or(self.authority.tenant()).unwrap_or("default")
+    }
+}
+
+/// Parses a size. The command line reads a bare number as bytes, but in a form it is a forgotten unit.
+fn size_with_unit(text: &str) -> Result<u64, String> {
+    match size(text).map_err(|error| error.to_string())? {
+        1.. if !text.ends_with(char::is_alphabetic) => Err(format!("add a unit, such as {text} GiB or {text} MB")),
+        bytes => Ok(bytes),
+    }
+}
+
+/// Formats a size exactly, so that [`size_with_unit`] reads it back.
+fn exact_size(bytes: u64) -> String {
+    let text = cairn_config::value::format_size(bytes);
+    if text.ends_with('B') { text } else { format!("{text} B") }
 }

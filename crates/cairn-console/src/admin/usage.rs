@@ -1,6 +1,7 @@
-//! The buckets of a tenant with their usage and quotas, and the CSV export of all tenants.
+//! The buckets of a tenant with their usage and quotas, and the CSV export of the viewer's tenants.
 
 use cairn_admin_api::{Bucket, Key, List, StorageClass, Tenant, encode};
+use cairn_admin_server::Authority;
 use http::header::CONTENT_DISPOSITION;
 
 use super::{Administrator, keys};
@@ -18,13 +19,15 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome {
         let opens = |key: &&Key| key.grants.iter().any(|grant| grant.bucket.as_deref() == row["name"].as_str());
         row["resource"] = operator_keys.iter().filter(opens).find_map(keys::resource).into();
         // The form needs the exact value, not a rounded one.
-        row["quota_text"] = row["quota"]["bytes"].as_u64().map(cairn_config::value::format_size).into();
+        row["quota_text"] = row["quota"]["bytes"].as_u64().map(super::exact_size).into();
     }
-    // An offline catalog database must not hide the buckets of the others.
-    let mut classes: Vec<StorageClass> =
-        administrator.get::<List<_>>("/v1/storage-classes").await.map(|list| list.items).unwrap_or_default();
-    classes.retain(|class| class.usage.is_some_and(|usage| usage.versions > 0));
-    values["classes"] = serde_json::json!(classes);
+    if administrator.authority == Authority::Store {
+        // An offline catalog database must not hide the buckets of the others.
+        let mut classes: Vec<StorageClass> =
+            administrator.get::<List<_>>("/v1/storage-classes").await.map(|list| list.items).unwrap_or_default();
+        classes.retain(|class| class.usage.is_some_and(|usage| usage.versions > 0));
+        values["classes"] = serde_json::json!(classes);
+    }
     Ok(Reply::Page("admin/usage.html", values))
 }
 

@@ -36,16 +36,22 @@ impl fmt::Debug for Issuer {
 }
 
 /// The claims of a verified token.
-pub(super) struct Claims {
-    pub issuer: String,
+pub struct Claims {
+    pub(super) issuer: String,
+    /// The `sub` claim.
     pub subject: String,
-    pub audience: String,
+    pub(super) audience: String,
     all: Value,
 }
 
 impl Claims {
+    /// The value of a claim, if it is a string.
+    pub fn text(&self, name: &str) -> Option<&str> {
+        self.all.get(name)?.as_str()
+    }
+
     /// Whether a claim, given by its name or a JSON pointer, has this value or is a list that contains it.
-    pub(super) fn has(&self, name: &str, expected: &str) -> bool {
+    pub fn has(&self, name: &str, expected: &str) -> bool {
         let matches = |value: &Value| match value {
             Value::String(text) => text == expected,
             Value::Bool(_) | Value::Number(_) => expected.parse::<Value>().is_ok_and(|expected| expected == *value),
@@ -79,15 +85,13 @@ pub(super) fn unverified(token: &str) -> S3Result<(Header, String)> {
 
 /// Checks a token's issuer, algorithm, signature, audience and period of validity.
 pub(super) async fn verify(issuers: &[Arc<Issuer>], token: &str, clock: &dyn Clock) -> S3Result<Claims> {
-    let (header, claimed) = unverified(token)?;
+    let (_, claimed) = unverified(token)?;
     let Some(issuer) = issuers.iter().find(|issuer| issuer.name == claimed) else {
         return Err(invalid(format!(
             "The gateway does not trust the token's issuer {claimed}. An administrator sets --oidc-issuer."
         )));
     };
-    let claims = issuer.decode(token, &header, clock).await?;
-    check_time(&claims.all, clock.wall().as_secs_f64())?;
-    Ok(claims)
+    issuer.verify(token, clock).await
 }
 
 fn check_time(claims: &Value, now: f64) -> S3Result<()> {
@@ -113,6 +117,13 @@ impl Issuer {
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Checks that a token is from this issuer and for its audience, and is valid now.
+    pub async fn verify(&self, token: &str, clock: &dyn Clock) -> S3Result<Claims> {
+        let claims = self.decode(token, &unverified(token)?.0, clock).await?;
+        check_time(&claims.all, clock.wall().as_secs_f64())?;
+        Ok(claims)
     }
 
     async fn decode(&self, token: &str, header: &Header, clock: &dyn Clock) -> S3Result<Claims> {

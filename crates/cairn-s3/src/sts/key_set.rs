@@ -79,14 +79,17 @@ pub(super) fn parse(document: &[u8]) -> Result<Vec<PublicKey>, String> {
     Ok(listed.iter().filter_map(usable).collect())
 }
 
-/// A URL that keys may come from.
-struct Url {
-    uri: Uri,
-    origin: Origin,
+/// A URL of an issuer, which has TLS unless it is on this machine.
+pub struct Url {
+    /// The whole URL.
+    pub uri: Uri,
+    /// Its server.
+    pub origin: Origin,
 }
 
 impl Url {
-    fn parse(what: &str, text: &str) -> Result<Self, String> {
+    /// Validates a URL. `what` names it in the error.
+    pub fn parse(what: &str, text: &str) -> Result<Self, String> {
         let uri: Uri = text.parse().map_err(|_| format!("{what} is not a URL"))?;
         let origin = Origin::of(&uri).map_err(|error| format!("{what} cannot be used: {error}"))?;
         let is_loopback = origin.host == "localhost" || origin.host.parse().is_ok_and(|address: IpAddr| address.is_loopback());

@@ -16,9 +16,8 @@ use cairn_types::records::RoleRecord;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
 use http::{Method, request::Parts};
 
-use self::issuer::Claims;
-pub use self::issuer::Issuer;
-pub use self::key_set::IssuerConfig;
+pub use self::issuer::{Claims, Issuer};
+pub use self::key_set::{IssuerConfig, Url as IssuerUrl};
 use self::parameters::{Action, GET_SESSION_TOKEN, OWN_ROLE, SessionParameters};
 pub(crate) use self::xml::error_response;
 use crate::auth::{self, PayloadMode};

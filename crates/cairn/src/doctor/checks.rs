@@ -72,6 +72,10 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
             remedy,
         ));
     }
+    if let Err(error) = options.sso.load() {
+        let remedy = "Fix the reported cause. docs/how-to/single-sign-on.md describes the settings.";
+        findings.push(Finding::problem("single sign-on", error, "`cairn serve` does not start with this configuration.", remedy));
+    }
     findings.push(open_files());
     let now = environment.clock.wall().as_secs();
     for (check, files) in [

@@ -193,7 +193,7 @@ async fn tenants_are_isolated() {
     assert_eq!(service.json("key list --tenant acme")["items"].as_array().unwrap().len(), 2);
     assert_eq!(service.json("key list --tenant acme --bucket photos")["items"][0]["accessKeyId"], key.access_key_id.as_str());
 
-    service.assert_fails("tenant delete acme", 1, &["has buckets or accounts"]);
+    service.assert_fails("tenant delete acme", 1, &["still has the bucket photos"]);
     assert!(service.text("tenant list").contains("acme"));
     assert_eq!(service.run("tenant delete default").code, 1);
     assert_eq!(service.run("tenant create acme").code, 1);

@@ -1,0 +1,184 @@
+//! Single sign-on with OpenID Connect: the authorization code flow with PKCE (K4, ADR 48).
+//!
+//! A gateway stores nothing between the two steps, so any gateway can serve either. The browser keeps one secret in the storage of
+//! the console's origin, from which the state, the nonce and the PKCE verifier are derived.
+
+pub(crate) mod person;
+mod provider;
+mod roles;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use cairn_admin_api::Access;
+use cairn_s3::sts::{Claims, Issuer, IssuerConfig};
+use cairn_types::AUDIT_LOG;
+use serde_json::json;
+
+use self::person::Person;
+use self::provider::Provider;
+use self::roles::{Granted, Roles};
+use crate::reply::{Outcome, Problem, Reply};
+use crate::sessions::{self, Owner};
+use crate::sign_in;
+use crate::visit::Visit;
+
+/// The longest session.
+pub const SESSION_MAX: Duration = Duration::from_secs(sessions::SESSION_SECONDS);
+/// The path of the redirect URI.
+const CALLBACK: &str = "/sso/callback";
+/// A session's record lists the person's tenants.
+const TENANTS_MAX: usize = 50;
+
+/// The settings of single sign-on.
+pub struct Config {
+    /// The `iss` claim of the provider's tokens.
+    pub issuer: String,
+    /// The console's client ID at the provider.
+    pub client_id: String,
+    /// The file with the client secret. A public client has none.
+    pub client_secret_file: Option<PathBuf>,
+    /// The file that maps claims to roles. Each sign-in reads it.
+    pub roles_file: PathBuf,
+    /// The scopes besides `openid`.
+    pub scopes: Vec<String>,
+    /// The length of a session.
+    pub session: Duration,
+    /// The CA certificates that verify the provider, instead of the system's.
+    pub ca_file: Option<PathBuf>,
+    /// The URL of the provider's key set, instead of discovery.
+    pub jwks_url: Option<String>,
+}
+
+/// A configured provider.
+pub struct SingleSignOn {
+    provider: Provider,
+    verifier: Issuer,
+    roles_file: PathBuf,
+    session: Duration,
+}
+
+/// The secret of one sign-in, which only the browser that started it has.
+struct Attempt(String);
+
+impl Attempt {
+    fn state(&self) -> String {
+        sessions::tag(&self.0, b"state")
+    }
+
+    fn nonce(&self) -> String {
+        sessions::tag(&self.0, b"nonce")
+    }
+
+    fn verifier(&self) -> String {
+        sessions::tag(&self.0, b"verifier")
+    }
+}
+
+impl SingleSignOn {
+    /// Validates the settings and their files. It does not contact the provider, so a gateway starts while that is down.
+    pub fn new(config: Config) -> Result<Self, String> {
+        let provider = Provider::new(&config)?;
+        let Config { issuer, client_id: audience, roles_file, session, ca_file, jwks_url, .. } = config;
+        Roles::load(&roles_file)?;
+        let verifier = Issuer::new(&IssuerConfig { issuer, audience, ca_file, jwks_url, ..IssuerConfig::default() })?;
+        Ok(Self { provider, verifier, roles_file, session })
+    }
+
+    /// Returns the provider's page, and the secret that the browser must present afterwards.
+    pub(crate) async fn start(&self, visit: &Visit) -> Outcome {
+        let url = &visit.console.settings.url;
+        // The provider returns to that origin, whose pages could not read what this one stores.
+        if visit.header("origin") != Some(url) {
+            return Err(Problem::invalid(format!(
+                "Single sign-on works only at {url}. Open that address, or set --console-url."
+            )));
+        }
+        let attempt = Attempt(sessions::secret(&*visit.database()?.random));
+        let location = self.provider.authorization_url(format!("{url}{CALLBACK}"), &attempt).await;
+        let unreachable = |_| Problem::unavailable("The gateway cannot use the identity provider. Its log has the cause.");
+        Ok(Reply::Json(json!({ "location": location.map_err(unreachable)?, "attempt": attempt.0 })))
+    }
+
+    /// Redeems the provider's response and starts a session.
+    pub(crate) async fn finish(&self, visit: &Visit) -> Outcome {
+        let claims = self.authenticate(visit).await?;
+        let name = ["preferred_username", "email"].iter().filter_map(|claim| claims.text(claim)).find(|name| !name.is_empty());
+        let (name, subject) = (person::shown_name(name.unwrap_or(&claims.subject)), claims.subject.as_str());
+        let Granted { is_store_administrator, tenants } = self.granted(visit, &claims).await?;
+        let from = visit.address().to_string();
+        let membership = choose(&tenants, visit.fields.typed("tenant"));
+        if membership.is_none() && !is_store_administrator {
+            tracing::warn!(target: AUDIT_LOG, from, name, subject, "console: sign-in refused: the roles file gives this person no role");
+            return Err(Problem::forbidden(format!(
+                "The account {name} has no role in this store. Ask an administrator for one."
+            )));
+        }
+        let tenant = membership.as_ref().map(|(tenant, _)| tenant.as_str());
+        let id = person::id(&name, self.verifier.name(), subject, tenant.unwrap_or_default());
+        if let Some((tenant, access)) = &membership {
+            cairn_admin_server::console::ensure_session_key(&visit.console.settings.admin, tenant, &id, *access).await?;
+        }
+        let access = membership.as_ref().map(|(_, access)| tracing::field::debug(access));
+        tracing::info!(target: AUDIT_LOG, from, person = id, subject, tenant, access, is_store_administrator, "console: authenticated");
+        let tenants = tenants.into_iter().map(|(tenant, _)| tenant).collect();
+        let person = Person { id, name, is_store_administrator, membership, tenants, seconds: self.session.as_secs() };
+        sign_in::start_session(visit, Owner::Person(person)).await
+    }
+
+    /// Returns the claims of the ID token that the provider has issued for this browser's attempt.
+    async fn authenticate(&self, visit: &Visit) -> Outcome<Claims> {
+        let fields = &visit.fields;
+        let attempt = Attempt(fields.exact("attempt").to_owned());
+        // An attempt that anyone can guess would let another site sign this browser in to an account of its own.
+        if attempt.0.len() != 64 || fields.exact("state") != attempt.state() {
+            return Err(sign_in::refuse(
+                visit,
+                "This sign-in was not started in this browser, or was already used. Sign in again.",
+            ));
+        }
+        if let Some(error) = fields.typed("error") {
+            let cause = fields.typed("error_description").unwrap_or(error);
+            return Err(Problem::forbidden(format!("The identity provider refused the sign-in: {cause:.300}")));
+        }
+        let code = fields.required("code")?;
+        sign_in::check_attempts(visit)?;
+        let verification = async {
+            let token = self.provider.exchange(format!("{}{CALLBACK}", visit.console.settings.url), &attempt, code).await?;
+            let claims = self.verifier.verify(&token, &*visit.console.settings.s3.shared().clock).await;
+            let claims = claims.map_err(|error| format!("the ID token is invalid: {}", error.message()))?;
+            let is_for_this_client = claims.text("azp").is_none_or(|party| party == self.provider.client_id());
+            if claims.text("nonce") != Some(&attempt.nonce()) || !is_for_this_client || claims.subject.is_empty() {
+                return Err("the ID token was not issued for this sign-in".to_owned());
+            }
+            Ok(claims)
+        };
+        verification.await.map_err(|error: String| {
+            tracing::warn!(from = %visit.address(), error, "console: single sign-on failed");
+            sign_in::refuse(
+                visit,
+                "The identity provider did not confirm the sign-in. Try again. The gateway's log has the cause.",
+            )
+        })
+    }
+
+    /// The person's roles in the tenants that exist.
+    async fn granted(&self, visit: &Visit, claims: &Claims) -> Outcome<Granted> {
+        let path = self.roles_file.clone();
+        let roles = tokio::task::spawn_blocking(move || Roles::load(&path)).await.map_err(Problem::internal)?;
+        let mut granted = roles.map_err(Problem::internal)?.granted(|name, value| claims.has(name, value));
+        for (tenant, access) in std::mem::take(&mut granted.tenants).into_iter().take(TENANTS_MAX) {
+            if visit.database()?.store.tenant_by_name(&tenant).await.map_err(cairn_admin_server::ApiError::from)?.is_some() {
+                granted.tenants.push((tenant, access));
+            } else {
+                tracing::warn!(tenant, "console: the roles file names a tenant that does not exist");
+            }
+        }
+        Ok(granted)
+    }
+}
+
+/// The tenant that the person has asked for, or else their first.
+fn choose(tenants: &[(String, Access)], wanted: Option<&str>) -> Option<(String, Access)> {
+    tenants.iter().find(|(tenant, _)| Some(tenant.as_str()) == wanted).or(tenants.first()).cloned()
+}

@@ -1,0 +1,146 @@
+"""Single sign-on with a real provider, and what each role can do (K4)."""
+
+import functools
+import json
+import re
+import unittest
+from pathlib import Path
+
+from harness import LONG, Gateway, eventually, fetch
+from playwright.sync_api import expect
+from sso import PEOPLE, ROLES, PersonTest, Provider, aws
+
+
+@functools.cache
+def deployment() -> tuple[Provider, Gateway]:
+    provider = Provider()
+    gateway = Gateway("people", "--access-log=all", *provider.options())
+    provider.register(gateway)
+    gateway.tenant("lab", "results", "drafts")
+    gateway.tenant("shop", "orders")
+    return provider, gateway
+
+
+class People(PersonTest):
+    @property
+    def gateway(self) -> Gateway:
+        return deployment()[1]
+
+    def links(self) -> list[str]:
+        return self.page.get_by_role("navigation", name="Main").get_by_role("link").all_inner_texts()
+
+    def test_a_person_creates_uses_narrows_and_revokes_a_key(self) -> None:
+        self.page.goto("/")
+        self.check_page("sso-sign-in")
+        self.sign_on("writer", "/buckets/results")
+        self.assertTrue(self.page.url.endswith("/buckets/results"))
+        self.assertEqual(["Buckets", "Connect", "Keys"], self.links())
+        Path("notes.txt").write_text("notes")
+        self.page.locator("#pick-files").set_input_files("notes.txt")
+        self.sees("1 uploaded")
+
+        self.follow("Keys")
+        key = self.create_key("results, drafts", "write")
+        self.check_page("own-keys")
+        upload = ["s3", "cp", "notes.txt", "s3://results/from-cli.txt"]
+        self.assertEqual("", aws(self.gateway, key, *upload).stderr)
+        self.click("Narrow", self.row(key[0]))
+        self.fill({"Buckets": "*"})
+        self.click("Narrow")
+        self.sees("cannot gain access")
+        self.check_page("narrow-key")
+        self.fill({"Buckets": "results"})
+        self.front().get_by_role("combobox", name="Access").select_option("read")
+        self.save("Narrow")
+        self.assertIn("AccessDenied", aws(self.gateway, key, *upload).stderr)
+        self.save("Revoke", self.row(key[0]), confirm=True)
+        self.assertIn("InvalidAccessKeyId", aws(self.gateway, key, "s3", "ls", "s3://results").stderr)
+
+        log = self.gateway.log.read_text()
+        for pattern in ["PutObject.*access_key_id=.?writer@example.org~", 'person="writer@example.org~.*revokeKey']:
+            self.assertRegex(log, pattern)
+        for secret in [key[1], deployment()[0].secret]:
+            self.assertNotIn(secret, log)
+
+    def test_a_reader_gets_no_more_than_reading_and_their_own_keys(self) -> None:
+        others = self.gateway.key("--tenant=lab", "--bucket=results")["key"]
+        self.sign_on("reader", "/admin/keys")
+        self.assertNotIn(others, self.page.content())
+        self.assertEqual(["Read only"], self.page.locator("#create option").all_text_contents())
+        for path, form, status in [
+            ("/admin/keys?tenant=lab", {"buckets": "*", "access": "write"}, 403),
+            ("/admin/keys?tenant=shop", {"buckets": "*", "access": "read"}, 403),
+            (f"/admin/keys/revoke?id={others}", {}, 404),
+            (f"/admin/keys/narrow?id={others}", {"buckets": "results", "access": "read"}, 404),
+            ("/admin/usage", None, 403),
+            ("/buckets/results/folder", {"name": "new"}, 403),
+            ("/buckets/results", None, 200),
+        ]:
+            self.assertEqual(status, self.send(path, form).status, path)
+        # Revoking the session key ends the session at once, and the next sign-in gets a new one.
+        self.gateway.admin("key", "revoke", self.page.locator("body").get_attribute("data-identity"))
+        self.assertEqual([303, 303], [self.send(path).status for path in ["/", "/admin/keys"]])
+        self.sign_on("reader")
+
+    def test_a_tenant_administrator_switches_tenant_and_loses_the_role_with_its_line(self) -> None:
+        self.sign_on("lead", "/admin")
+        self.assertEqual(["Buckets", "Connect", "Usage", "Keys", "Queues", "Trash"], self.links())
+        self.sees("<b>léad</b>")
+        self.check_page("tenant-usage")
+        earlier = self.page.context.cookies()
+        with self.page.expect_navigation(url=self.gateway.url + "/"):
+            self.page.get_by_label("Switch tenant").select_option("shop")
+        self.sees("Read-only in shop")
+        self.assertEqual(["orders"], self.names())
+        self.page.context.add_cookies(earlier)
+        self.assertEqual(303, self.send("/admin/keys").status, "the earlier session has ended")
+
+        roles = deployment()[0].roles
+        self.addCleanup(roles.write_text, ROLES)
+        roles.write_text(re.sub(".*Lab Leads.*\n", "", ROLES))
+        self.sign_on("lead")
+        self.sees("Read-only in lab")
+        self.assertEqual(403, self.send("/buckets", {"name": "new"}).status)
+
+    def test_a_store_administrator_needs_no_tenant(self) -> None:
+        self.sign_on("on-call")
+        self.sees("Is my data safe?")
+        self.assertEqual(200, self.send("/admin/tenants/quota?id=shop", {"buckets": "5"}).status)
+        self.assertRegex(self.gateway.log.read_text(), 'person="on-call~.*setTenantQuota')
+        self.assertEqual(303, self.send("/buckets/results").status)
+
+    def test_no_role_a_cancelled_login_and_a_foreign_response_open_nothing(self) -> None:
+        self.log_in("unverified")
+        self.sees("writer@example.org has no role in this store")
+        self.check_page("sso-refused")
+        self.page.context.clear_cookies()
+        self.page.goto("/")
+        self.click("Sign in with your organization")
+        self.click("Cancel")
+        self.sees("refused the sign-in: Cancelled")
+
+        # A valid response of the provider, which the console does not get to redeem.
+        self.page.route("**/sso/finish", lambda route: route.abort())
+        with self.page.expect_request("**/sso/finish") as finish:
+            self.log_in("writer")
+        form, url = finish.value.post_data_json, self.gateway.url
+        other = json.loads(fetch(f"{url}/sso/start", {}, {"origin": url}).text)
+        state = re.search("state=(\\w+)", other["location"])[1]
+        attempts = [form | {"attempt": other["attempt"]}, form | {"attempt": other["attempt"], "state": state}]
+        self.assertEqual([403, 403], [fetch(f"{url}/sso/finish", form, {"origin": url}).status for form in attempts])
+        self.assertEqual([], self.page.context.cookies(url))
+
+    @unittest.skipUnless(LONG, "it waits for a session to end")
+    def test_a_person_who_is_removed_at_the_provider_is_out_when_the_session_ends(self) -> None:
+        provider = Provider()
+        gateway = Gateway("short", "--sso-session-length=8s", *provider.options())
+        self.addCleanup(gateway.stop)
+        provider.register(gateway)
+        self.addCleanup(provider.people, PEOPLE)
+        self.sign_on("on-call", gateway.url + "/admin/tenants")
+        cookies = {"cookie": "; ".join(f"{cookie['name']}={cookie['value']}" for cookie in self.page.context.cookies())}
+        provider.people({"on-call": {"preferred_username": "on-call"}})
+        eventually(lambda: fetch(gateway.url + "/admin/tenants", None, cookies).status == 303)
+        self.page.reload()
+        self.click("Sign in with your organization")
+        expect(self.page.locator("#sso-result")).to_contain_text("has no role")

@@ -1,0 +1,196 @@
+"""A tenant administrator's token in the admin API and the console (K4), and the store administrator's pages about tenants."""
+
+import functools
+import http.client
+import json
+import os
+import secrets
+import ssl
+import threading
+from collections import defaultdict
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+from harness import CA, BrowserTest, Gateway, Session
+from playwright.sync_api import expect
+
+TOKEN = secrets.token_hex(32)
+
+
+@functools.cache
+def gateway() -> Gateway:
+    tokens = Path("tenant-tokens")
+    tokens.touch(0o600)
+    tokens.write_text(f"ci@own {TOKEN}\n")
+    options = ["--console-listen=127.0.0.1:0", "--admin-api-listen=127.0.0.1:0", f"--admin-api-token-file={tokens}"]
+    options += ["--admin-api-tls-cert", os.environ["CAIRN_TEST_CERT"], "--admin-api-tls-key", os.environ["CAIRN_TEST_KEY"]]
+    started = Gateway("tenants", *options)
+    started.tenant("own", "own-data")
+    started.tenant("foreign", "foreign-data", "foreign-trashed")
+    return started
+
+
+@functools.cache
+def tls() -> ssl.SSLContext:
+    return ssl.create_default_context(cafile=CA)
+
+
+def call(method: str, path: str, body: Any = None) -> tuple[int, Any]:
+    """Calls the admin API as the administrator of the tenant `own`."""
+    connection = http.client.HTTPSConnection(urlsplit(gateway().announced("administration API is")).netloc, context=tls())
+    try:
+        connection.request(method, path, None if body is None else json.dumps(body), {"authorization": f"Bearer {TOKEN}"})
+        response = connection.getresponse()
+        return response.status, json.loads(response.read())
+    finally:
+        connection.close()
+
+
+def listed(*command: str) -> list[Any]:
+    """Lists something as the store's administrator."""
+    return gateway().admin(*command)["items"]
+
+
+def foreign_state() -> list[list[Any]]:
+    return [listed("key", "list", "--tenant=foreign"), listed("bucket", "list", "--tenant=foreign"), listed("bucket", "trash")]
+
+
+class Tenants(BrowserTest):
+    @property
+    def gateway(self) -> Gateway:
+        return gateway()
+
+    def test_every_route_refuses_the_store_and_other_tenants(self) -> None:
+        key = self.gateway.key("--tenant=foreign", "--whole-tenant")["key"]
+        store = Session(self.gateway, {"link": self.gateway.admin("console")["url"].split("#")[1]})
+        created = listed("bucket", "list", "--tenant=foreign")[1]["created"]
+        store.send("/admin/buckets/trash", {"tenant": "foreign", "id": "foreign-trashed", "created": created})
+        [trashed] = [bucket["id"] for bucket in listed("bucket", "trash")]
+        before = foreign_state()
+        # Valid bodies, so that only the caller's authority can refuse a request.
+        grants = {"grants": [{"scope": "tenant", "access": "read"}]}
+        bodies = {"narrowKey": grants, "expireKey": {"seconds": 0}, "setVersioning": {"enabled": True}}
+        bodies |= {"rewindBucket": {"to": "1s"}, "createKey": grants, "createBucket": {"name": "created"}}
+        tested = 0
+        for template, methods in call("GET", "/v1/openapi.json")[1]["paths"].items():
+            name = "foreign" if template.startswith("/v1/tenants") else "foreign-data"
+            path = template.format_map(defaultdict(lambda: "any", name=name, accessKeyId=key, id=trashed))
+            for method, operation in methods.items():
+                if operation["operationId"] in ["getOpenapi", "createConsoleLink"]:
+                    continue
+                body = bodies.get(operation["operationId"], {}) if "requestBody" in operation else None
+                with self.subTest(operation=operation["operationId"]):
+                    named = None if body is None else body | {"tenant": "foreign"}
+                    self.assertEqual(403, call(method.upper(), f"{path}?tenant=foreign", named)[0])
+                    # Without the parameter, the request is about the caller's tenant, which has no such resource.
+                    status, response = call(method.upper(), path, body)
+                    if "description" not in operation:
+                        self.assertEqual(403, status)
+                    elif path != template:
+                        self.assertIn(status, [403, 404], response)
+                    else:
+                        self.assertEqual(200, status, response)
+                        self.assertNotRegex(json.dumps(response), f"foreign|default|{key}")
+                    tested += 1
+        self.assertGreater(tested, 70)
+        self.assertEqual(before, foreign_state())
+        self.assertRegex(self.gateway.log.read_text(), 'administration: forbidden.*token="ci@own".*setQuota')
+
+    def test_a_tenant_administrator_works_within_the_quota(self) -> None:
+        self.page.goto("/admin")
+        self.fill({"Or use an admin token": TOKEN})
+        self.page.keyboard.press("Enter")
+        self.sees("own-data")
+        self.assertNotIn("foreign", self.page.content())
+        expect(self.button("Quota")).to_have_count(0)
+        self.gateway.admin("tenant", "set-quota", "own", f"--buckets={len(self.names())}")
+        self.addCleanup(self.gateway.admin, "tenant", "set-quota", "own")
+        self.save("Move to trash", self.row("own-data"), confirm=True)
+        self.click("Create bucket")
+        self.fill({"Name": "replacement"})
+        self.save("Create")
+        self.follow("Trash")
+        self.click("Restore")
+        self.click("Restore")
+        self.sees("has reached its bucket quota")
+        self.assertEqual(200, call("DELETE", "/v1/buckets/replacement")[0])
+        self.save("Restore")
+
+        link = call("POST", "/v1/console-links", {})[1]["url"]
+        session = Session(self.gateway, {"link": link.split("#")[1]})
+        for path in ["jobs", "audit", "imports", "keys?tenant=foreign", "usage?tenant=default"]:
+            self.assertEqual(403, session.send(f"/admin/{path}").status, path)
+        self.assertEqual(403, session.send("/admin/buckets/quota?id=own-data&tenant=own", {}).status)
+        self.assertEqual({"tenant", '"own"'}, {line.split(",")[0].lstrip("\ufeff") for line in session.send("/admin/usage.csv").text.split()})
+
+    def test_a_key_is_created_in_the_chosen_tenant_which_can_be_deleted_afterwards(self) -> None:
+        self.gateway.admin("tenant", "create", "chosen")
+        self.sign_in_as_administrator()
+        self.follow("Keys")
+        self.page.get_by_label("Tenant", exact=True).select_option("chosen")
+        self.click("Create key")
+        self.sees("New key in chosen")
+        self.fill({"Buckets": "*"})
+        self.click("Create")
+        self.sees("works in the tenant chosen")
+        [key] = listed("key", "list", "--tenant=chosen")
+        self.save("Done")
+
+        self.follow("Tenants")
+        self.click("Delete", self.row("chosen"), confirm=True)
+        self.sees(f"still has the key {key['accessKeyId']}")
+        self.gateway.admin("key", "revoke", key["accessKeyId"])
+        self.save("Delete", self.row("chosen"), confirm=True)
+        self.assertNotIn("chosen", self.names())
+
+    def test_a_quota_needs_a_unit(self) -> None:
+        self.gateway.bucket("limited")
+        self.sign_in_as_administrator()
+        self.follow("Usage")
+        self.click("Quota", self.row("limited"))
+        self.fill({"Size": "10"})
+        self.click("Save")
+        self.sees("add a unit, such as 10 GiB")
+        self.fill({"Size": "10 B"})
+        self.save("Save")
+        # The form shows a value that it accepts.
+        self.click("Quota", self.row("limited"))
+        self.save("Save")
+        self.assertEqual([{"bytes": 10}], [row["quota"] for row in listed("bucket", "list") if row["name"] == "limited"])
+
+    def test_jobs_pause_and_resume(self) -> None:
+        self.sign_in_as_administrator()
+        self.follow("Jobs")
+        self.save("Pause", self.row("lifecycle"), confirm=True)
+        expect(self.row("lifecycle")).to_contain_text("Paused")
+        self.check_page("jobs")
+        self.save("Resume", self.row("lifecycle"))
+        expect(self.row("lifecycle")).not_to_contain_text("Paused")
+
+    def test_a_queue_shows_its_backlog_to_its_tenant_only(self) -> None:
+        class Receiver(BaseHTTPRequestHandler):
+            status = 204
+
+            def do_POST(self) -> None:
+                self.rfile.read(int(self.headers["content-length"]))
+                self.send_response_only(self.status)
+                self.send_header("content-length", "0")
+                self.end_headers()
+
+        server = ThreadingHTTPServer(("127.0.0.1", 0), Receiver)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.addCleanup(server.server_close)
+        self.addCleanup(server.shutdown)
+        remote = self.gateway.admin("remote", "add", "events", f"--webhook=http://127.0.0.1:{server.server_port}/", "--tenant=default")
+        self.gateway.bucket("watched")
+        rule = {"QueueArn": remote["arn"], "Events": ["s3:ObjectCreated:*"]}
+        self.gateway.s3.put_bucket_notification_configuration(Bucket="watched", NotificationConfiguration={"QueueConfigurations": [rule]})
+        Receiver.status = 503
+        self.gateway.s3.put_object(Bucket="watched", Key="new", Body=b"content")
+        self.sign_in_as_administrator()
+        self.follow("Queues")
+        expect(self.row("watched")).to_contain_text("Failing")
+        self.check_page("queues")
+        self.assertEqual([], call("GET", "/v1/queues")[1]["items"])
