@@ -28,7 +28,7 @@ BINARY, CA = os.environ["CAIRN_TEST_BINARY"], os.environ["CAIRN_TEST_CA"]
 SCREENSHOTS = os.environ.get("CAIRN_SCREENSHOTS")
 WAIT_SECONDS = 90
 ROOT = {"key": "CAIRNCONSOLEROOT0001", "secret": secrets.token_hex(16) + "+/=&"}
-LOOKS = [("light", "light", 1280), ("dark", "dark", 1280), ("phone", "light", 390)]
+LOOKS = [("light", "light", 1280), ("dark", "dark", 1280), ("phone", "light", 375), ("phone-dark", "dark", 375)]
 # The default run checks the accessibility of these pages. The long run checks every page in every look.
 MAIN_PAGES = {"sign-in", "create-bucket", "folder", "object", "access", "overview-degraded", "keys"}
 LONG = bool(SCREENSHOTS) or "CAIRN_LONG" in os.environ
@@ -69,7 +69,10 @@ class Gateway:
 
     @functools.cached_property
     def s3(self) -> Any:
-        session = boto3.Session(ROOT["key"], ROOT["secret"], region_name="us-east-1")
+        return self.client(ROOT["key"], ROOT["secret"])
+
+    def client(self, key: str, secret: str) -> Any:
+        session = boto3.Session(key, secret, region_name="us-east-1")
         config = Config(signature_version="s3v4", proxies={})
         return session.client("s3", endpoint_url=self.announced("serves S3"), verify=CA, config=config)
 

@@ -1,21 +1,24 @@
 // An OpenID Connect provider on loopback. It prints its URL, and then reads its client's settings from standard input.
 //
+// Its arguments are a certificate and its key, or none for plain HTTP.
 // people.json has the claims of each login name, and is read for every sign-in. The login page asks for no password.
 
 import { generateKeyPairSync, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
+import { createServer as createTlsServer } from "node:https";
 import { createInterface } from "node:readline";
 
 /** @typedef {import("node:http").IncomingMessage} Request @typedef {import("node:http").ServerResponse} Response */
 
 const { default: Provider } = await import(`${process.env.CAIRN_TEST_NODE_MODULES}/oidc-provider/lib/index.js`);
 
-const server = createServer().listen(0, "127.0.0.1");
+const [certificate, key] = process.argv.slice(2).map((path) => readFileSync(path));
+const server = (key ? createTlsServer({ cert: certificate, key }) : createServer()).listen(0, "127.0.0.1");
 await once(server, "listening");
-// Another site than the console's 127.0.0.1, so that the browser applies its cross-site rules.
-const issuer = `http://localhost:${server.address().port}`;
+// localhost is another site than the console's 127.0.0.1, so the browser applies its cross-site rules.
+const issuer = `${key ? "https://127.0.0.1" : "http://localhost"}:${server.address().port}`;
 console.log(issuer);
 const input = createInterface({ input: process.stdin }).on("close", () => process.exit());
 const [client] = await once(input, "line");

@@ -27,13 +27,13 @@ store-admin   *     groups  storage\r
 
 
 class Provider:
-    def __init__(self) -> None:
+    def __init__(self, *tls_files: str) -> None:
         self.people(PEOPLE)
         self.roles, self.secret = Path("roles"), secrets.token_hex(16) + "+/&"
         self.roles.write_text(ROLES)
         Path("client-secret").touch(0o600)
         Path("client-secret").write_text(self.secret + "\n")
-        command = ["node", Path(__file__).with_name("provider.mjs")]
+        command = ["node", Path(__file__).with_name("provider.mjs"), *tls_files]
         with Path("provider.log").open("a") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
         atexit.register(self.process.communicate)
@@ -88,5 +88,9 @@ class PersonTest(BrowserTest):
     def send(self, path: str, form: dict[str, str] | None = None, url: str | None = None) -> Response:
         """Sends a request that the pages do not offer, in the browser's session."""
         cookies = "; ".join(f"{cookie['name']}={cookie['value']}" for cookie in self.page.context.cookies())
-        headers = {"cookie": cookies, "origin": self.gateway.url, "x-cairn-proof": self.page.evaluate("localStorage['proof-admin']")}
+        headers = {
+            "cookie": cookies,
+            "origin": self.gateway.url,
+            "x-cairn-proof": self.page.evaluate("localStorage['proof-admin']"),
+        }
         return fetch((url or self.gateway.url) + path, form, headers)

@@ -4,15 +4,16 @@ import functools
 import os
 import socket
 
-from harness import Gateway, eventually
+from harness import CA, Gateway, eventually
 from sso import PersonTest, Provider
 
 
 @functools.cache
 def deployment() -> tuple[Gateway, str]:
     """The gateway at the console's URL, and the address of another one."""
-    provider = Provider()
-    options = ["--tls-cert", os.environ["CAIRN_TEST_CERT"], "--tls-key", os.environ["CAIRN_TEST_KEY"], *provider.options()]
+    certificate, key = os.environ["CAIRN_TEST_CERT"], os.environ["CAIRN_TEST_KEY"]
+    provider = Provider(certificate, key)
+    options = ["--tls-cert", certificate, "--tls-key", key, "--sso-ca-file", CA, *provider.options()]
     first = Gateway("sso-first", *options)
     provider.register(first)
     with socket.create_server(("127.0.0.1", 0)) as free:

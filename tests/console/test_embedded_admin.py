@@ -55,10 +55,11 @@ class Administration(BrowserTest):
         self.click("Create tenant")
         self.fill({"Name": "research"})
         self.save("Create")
-        self.click("Quota", self.row("research"))
+        self.check_page("tenants")
+        self.row("research").get_by_role("link", name="Limits").click()
+        self.click("Edit quota")
         self.fill({"Buckets": "1"})
         self.save("Save")
-        self.check_page("tenants")
 
         gateway.admin("account", "create", "=1+1", "--tenant=research")
         owner = Session(gateway, gateway.key("--tenant=research", "--account==1+1", "--own-buckets"))

@@ -83,7 +83,7 @@ class People(PersonTest):
         self.sign_on("reader")
 
     def test_a_tenant_administrator_switches_tenant_and_loses_the_role_with_its_line(self) -> None:
-        self.sign_on("lead", "/admin")
+        self.sign_on("lead", "/admin/usage")
         self.assertEqual(["Buckets", "Connect", "Usage", "Keys", "Queues", "Trash"], self.links())
         self.sees("<b>léad</b>")
         self.check_page("tenant-usage")

@@ -7,13 +7,14 @@ import os
 import secrets
 import ssl
 import threading
+import unittest
 from collections import defaultdict
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from harness import CA, BrowserTest, Gateway, Session
+from harness import CA, LONG, BrowserTest, Gateway, Session, eventually
 from playwright.sync_api import expect
 
 TOKEN = secrets.token_hex(32)
@@ -73,7 +74,7 @@ class Tenants(BrowserTest):
         grants = {"grants": [{"scope": "tenant", "access": "read"}]}
         bodies = {"narrowKey": grants, "expireKey": {"seconds": 0}, "setVersioning": {"enabled": True}}
         bodies |= {"rewindBucket": {"to": "1s"}, "createKey": grants, "createBucket": {"name": "created"}}
-        tested = 0
+        queries, tested = {"getUsage": "from=today"}, 0
         for template, methods in call("GET", "/v1/openapi.json")[1]["paths"].items():
             name = "foreign" if template.startswith("/v1/tenants") else "foreign-data"
             path = template.format_map(defaultdict(lambda: "any", name=name, accessKeyId=key, id=trashed))
@@ -81,11 +82,12 @@ class Tenants(BrowserTest):
                 if operation["operationId"] in ["getOpenapi", "createConsoleLink"]:
                     continue
                 body = bodies.get(operation["operationId"], {}) if "requestBody" in operation else None
+                query = queries.get(operation["operationId"], "")
                 with self.subTest(operation=operation["operationId"]):
                     named = None if body is None else body | {"tenant": "foreign"}
-                    self.assertEqual(403, call(method.upper(), f"{path}?tenant=foreign", named)[0])
+                    self.assertEqual(403, call(method.upper(), f"{path}?tenant=foreign&{query}", named)[0])
                     # Without the parameter, the request is about the caller's tenant, which has no such resource.
-                    status, response = call(method.upper(), path, body)
+                    status, response = call(method.upper(), f"{path}?{query}", body)
                     if "description" not in operation:
                         self.assertEqual(403, status)
                     elif path != template:
@@ -120,10 +122,14 @@ class Tenants(BrowserTest):
 
         link = call("POST", "/v1/console-links", {})[1]["url"]
         session = Session(self.gateway, {"link": link.split("#")[1]})
-        for path in ["jobs", "audit", "imports", "keys?tenant=foreign", "usage?tenant=default"]:
+        for path in ["jobs", "audit", "imports", "keys?tenant=foreign", "usage/history?tenant=default"]:
             self.assertEqual(403, session.send(f"/admin/{path}").status, path)
-        self.assertEqual(403, session.send("/admin/buckets/quota?id=own-data&tenant=own", {}).status)
-        self.assertEqual({"tenant", '"own"'}, {line.split(",")[0].lstrip("\ufeff") for line in session.send("/admin/usage.csv").text.split()})
+        for path in ["tenants/quota?id=own", "tenants/limits?id=own", "buckets/quota?id=own-data", "buckets/limits?id=own-data"]:
+            self.assertEqual(403, session.send(f"/admin/{path}", {"tenant": "own"}).status, path)
+        self.assertEqual([200, 200], [session.send(f"/admin/usage/{tab}").status for tab in ["limits", "history"]])
+        self.assertEqual(
+            {"tenant", '"own"'}, {line.split(",")[0].lstrip("\ufeff") for line in session.send("/admin/usage.csv").text.split()}
+        )
 
     def test_a_key_is_created_in_the_chosen_tenant_which_can_be_deleted_afterwards(self) -> None:
         self.gateway.admin("tenant", "create", "chosen")
@@ -160,6 +166,85 @@ class Tenants(BrowserTest):
         self.save("Save")
         self.assertEqual([{"bytes": 10}], [row["quota"] for row in listed("bucket", "list") if row["name"] == "limited"])
 
+    def test_commands_default_to_the_tenant_of_the_token(self) -> None:
+        endpoint = self.gateway.announced("administration API is")
+        run = functools.partial(
+            self.gateway.admin, f"--admin-endpoint={endpoint}", "--token-file=tenant-tokens", f"--ca-cert={CA}"
+        )
+        key = run("key", "create", "--whole-tenant")
+        narrowed = run("key", "narrow", key["accessKeyId"], "--bucket=own-data", "--readonly")
+        self.assertEqual(
+            ("own", [{"scope": "bucket", "bucket": "own-data", "access": "read"}]), (key["tenant"], narrowed["grants"])
+        )
+        self.assertEqual(["own"], [usage["tenant"] for usage in run("usage")["tenants"]])
+
+    @unittest.skipUnless(LONG, "it creates many accounts")
+    def test_no_page_of_keys_ends_with_another_tenants_key(self) -> None:
+        # With this many accounts, the gateway scans the keys of all tenants.
+        for number in range(33):
+            self.gateway.admin("account", "create", f"account-{number}", "--tenant=own")
+            self.gateway.key("--tenant=own" if number % 8 == 0 else "--tenant=foreign", "--whole-tenant")
+        seen, page = [], {"next": ""}
+        while page.get("next") is not None:
+            page = call("GET", f"/v1/keys?limit=1&after={page['next']}")[1]
+            seen += [key["accessKeyId"] for key in page["items"]]
+            self.assertIn(page.get("next"), [None, *seen])
+        self.assertEqual([key["accessKeyId"] for key in listed("key", "list", "--tenant=own")], seen)
+
+    def test_a_restore_must_fit_in_the_size_quota(self) -> None:
+        key = call("POST", "/v1/keys", {"grants": [{"scope": "tenant", "access": "administer"}]})[1]
+        s3 = self.gateway.client(key["accessKeyId"], key["secretAccessKey"])
+        s3.create_bucket(Bucket="large")
+        s3.put_object(Bucket="large", Key="data", Body=bytes(2000))
+        restore = f"/v1/trash/{call('POST', '/v1/buckets/large/trash', {})[1]['id']}/restore"
+        self.gateway.admin("tenant", "set-quota", "own", "--size=1kB")
+        self.assertIn("does not fit in the size quota", call("POST", restore, {})[1]["message"])
+        self.gateway.admin("tenant", "set-quota", "own")
+        self.assertEqual(200, call("POST", restore, {})[0])
+
+    def test_limits_are_edited_without_losing_the_others(self) -> None:
+        self.gateway.tenant("metered", "videos")
+        self.sign_in_as_administrator()
+        self.page.goto("/admin/usage/limits?tenant=metered")
+        for fields in [{"Size": "1.5 TiB"}, {"Buckets": "20"}]:
+            self.click("Edit quota")
+            self.fill(fields)
+            self.save("Save")
+        self.click("Edit limits")
+        for typed, advice in [("100", "add a unit"), ("100 Mbps", "and not bits")]:
+            self.fill({"Requests": "2,000", "Bandwidth": typed})
+            self.click("Save")
+            self.sees(advice)
+        self.check_page("edit-limits")
+        self.fill({"Bandwidth": "100 MiB/s"})
+        self.save("Save")
+        self.click("Edit", self.row("videos"))
+        self.fill({"Requests": "50"})
+        self.save("Save")
+        for text in ["of 1.5 TiB", "Up to 20", "2,000/s", "100.0 MiB/s", "50/s"]:
+            self.sees(text)
+        self.check_page("limits")
+
+    def test_usage_over_time_is_plotted(self) -> None:
+        self.gateway.bucket("plotted")
+        self.gateway.s3.put_object(Bucket="plotted", Key="data", Body=bytes(3 << 20))
+        self.gateway.read("plotted", "data")
+        self.sign_in_as_administrator()
+        self.follow("Usage")
+        self.follow("Over time")
+        eventually(
+            lambda: self.page.reload() and "3.0 MiB" in "".join(self.row("plotted").locator("td:last-child").all_inner_texts())
+        )
+        self.check_page("history")
+        self.follow("plotted")
+        for name, bars in [("48 hours", 48), ("365 days", 365), ("30 days", 30)]:
+            self.follow(name)
+            plot = self.page.get_by_role("figure", name="Downloaded")
+            expect(plot.locator(".figure")).to_have_text("3.0 MiB")
+            expect(plot.locator("g")).to_have_count(bars)
+            expect(plot.locator("rect:not(.slot)[height='100']")).to_have_count(1)
+        self.check_page("history-bucket")
+
     def test_jobs_pause_and_resume(self) -> None:
         self.sign_in_as_administrator()
         self.follow("Jobs")
@@ -183,10 +268,14 @@ class Tenants(BrowserTest):
         threading.Thread(target=server.serve_forever, daemon=True).start()
         self.addCleanup(server.server_close)
         self.addCleanup(server.shutdown)
-        remote = self.gateway.admin("remote", "add", "events", f"--webhook=http://127.0.0.1:{server.server_port}/", "--tenant=default")
+        remote = self.gateway.admin(
+            "remote", "add", "events", f"--webhook=http://127.0.0.1:{server.server_port}/", "--tenant=default"
+        )
         self.gateway.bucket("watched")
         rule = {"QueueArn": remote["arn"], "Events": ["s3:ObjectCreated:*"]}
-        self.gateway.s3.put_bucket_notification_configuration(Bucket="watched", NotificationConfiguration={"QueueConfigurations": [rule]})
+        self.gateway.s3.put_bucket_notification_configuration(
+            Bucket="watched", NotificationConfiguration={"QueueConfigurations": [rule]}
+        )
         Receiver.status = 503
         self.gateway.s3.put_object(Bucket="watched", Key="new", Body=b"content")
         self.sign_in_as_administrator()

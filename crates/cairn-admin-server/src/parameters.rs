@@ -151,7 +151,7 @@ pub struct InTenant {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TrashOwner {
-    /// Restore the bucket only if it belongs to this tenant, and only within the tenant's bucket quota.
+    /// Restore the bucket only if it belongs to this tenant, and only within the tenant's quotas.
     pub tenant: Option<String>,
 }
 

@@ -390,7 +390,7 @@ fn bucket_routes(routes: Routes) -> Routes {
         .post(
             "/v1/trash/{id}/restore",
             operation("restoreBucket", "Restore a bucket from the trash as a private bucket. Its remaining keys work again.")
-                .fails(&[NotFound, Exists, TooManyBuckets]),
+                .fails(&[NotFound, Exists, InUse, TooManyBuckets]),
             "restore a bucket from the trash",
             async |call: Call<TrashPath, TrashOwner, RestoreBucket>| {
                 trash::restore(call.admin.open()?, &call.path.id, call.query.tenant.as_deref(), &call.body).await

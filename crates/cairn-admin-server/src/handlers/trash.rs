@@ -56,6 +56,7 @@ pub async fn restore(open: &Database, id: &str, tenant: Option<&str>, request: &
             return Err(unknown());
         }
         check_bucket_quota(open, &tenant).await?;
+        check_size_quota(open, &tenant, bucket).await?;
     }
     if name.as_ref().is_some_and(|name| *name != trashed.name)
         && let Ok(Some(record)) = open.front.bucket_config(bucket).await?.get::<PolicyRecord>()
@@ -79,7 +80,17 @@ pub async fn restore(open: &Database, id: &str, tenant: Option<&str>, request: &
     buckets::get(open, tenant.as_deref(), restored.name.as_str()).await
 }
 
-/// A bucket in the trash does not count, so without this check a tenant could trash, create and restore its way past its quota.
+/// A bucket in the trash counts towards no quota, so a tenant could otherwise trash, refill and restore its way past them.
+async fn check_size_quota(open: &Database, tenant: &Tenant, bucket: BucketId) -> ApiResult<()> {
+    let Some(quota) = open.metering.tenant_limits(tenant.id).await?.size else { return Ok(()) };
+    let returning = open.store.usage(bucket).await?.total_bytes();
+    if returning > quota.saturating_sub(open.metering.tenant_size(tenant.id).await?) {
+        let message = format!("the bucket does not fit in the size quota of the tenant {}. Nothing was restored.", tenant.name);
+        return Err(ApiError::new(FailureCode::InUse, message));
+    }
+    Ok(())
+}
+
 async fn check_bucket_quota(open: &Database, tenant: &Tenant) -> ApiResult<()> {
     let Some(buckets_max) = tenant.buckets_max else { return Ok(()) };
     let (mut after, mut count) = (None, 0);

@@ -1,7 +1,9 @@
 //! The pages of administrators, and a person's keys. They act through the admin API's router, which authorizes each request and
 //! logs each change (K4).
 
+mod history;
 mod keys;
+mod limits;
 pub mod safety;
 pub mod traffic;
 mod usage;
@@ -58,6 +60,8 @@ impl<'a> Administrator<'a> {
                 Ok(Reply::Page("admin/audit.html", json!({ "audit": optional::<Value>(self.get("/v1/audit").await)? })))
             }
             (true, ["usage"]) => usage::page(&self).await,
+            (true, ["usage", "history"]) => history::page(&self).await,
+            (true, ["usage", "limits"]) => limits::page(&self).await,
             (true, ["usage.csv"]) => usage::export(&self).await,
             (true, ["keys"]) => keys::page(&self).await,
             (false, ["keys"]) => keys::create(&self).await,
@@ -74,7 +78,12 @@ impl<'a> Administrator<'a> {
         let (path, body, message) = match segments {
             ["tenants"] => ("tenants".to_owned(), Some(json!({ "name": fields.required("name")? })), "Tenant created."),
             ["tenants", "quota"] => {
-                (format!("tenants/{id}/quota"), Some(json!({ "buckets": fields.count("buckets")? })), "Quota saved.")
+                let quota = json!({ "bytes": fields.parsed("bytes", size_with_unit)?, "buckets": fields.count("buckets")? });
+                (format!("tenants/{id}/quota"), Some(quota), "Quota saved.")
+            }
+            ["tenants", "limits"] => (format!("tenants/{id}/limits"), Some(limits::rate(fields)?), "Limits saved."),
+            ["buckets", "limits"] => {
+                (format!("buckets/{id}/limits?tenant={tenant}"), Some(limits::rate(fields)?), "Limits saved.")
             }
             ["tenants", "delete"] => (format!("tenants/{id}"), None, "Tenant deleted."),
             ["keys", "revoke"] => (format!("keys/{id}"), None, "Key revoked."),

@@ -1,5 +1,6 @@
 //! The buckets of a tenant with their usage and quotas, and the CSV export of the viewer's tenants.
 
+use cairn_admin_api::csv::{self, cell};
 use cairn_admin_api::{Bucket, Key, List, StorageClass, Tenant, encode};
 use cairn_admin_server::Authority;
 use http::header::CONTENT_DISPOSITION;
@@ -7,8 +8,7 @@ use http::header::CONTENT_DISPOSITION;
 use super::{Administrator, keys};
 use crate::reply::{self, Outcome, Problem, Reply};
 
-/// It starts with a byte order mark, without which Excel does not read UTF-8.
-const HEADER: &str = "\u{feff}tenant,bucket,owner,public,objects,object_bytes,noncurrent_versions,noncurrent_bytes,uploads,\
+const HEADER: &str = "tenant,bucket,owner,public,objects,object_bytes,noncurrent_versions,noncurrent_bytes,uploads,\
                       upload_bytes,total_bytes,quota_objects,quota_bytes\r\n";
 
 pub async fn page(administrator: &Administrator<'_>) -> Outcome {
@@ -32,7 +32,7 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome {
 }
 
 pub async fn export(administrator: &Administrator<'_>) -> Outcome {
-    let mut text = HEADER.to_owned();
+    let mut text = [csv::BYTE_ORDER_MARK, HEADER].concat();
     for tenant in administrator.all::<Tenant>("/v1/tenants?").await? {
         for bucket in administrator.all::<Bucket>(&format!("/v1/buckets?tenant={}", encode(&tenant.name))).await? {
             if let Some(problem) = &bucket.problem {
@@ -52,11 +52,5 @@ fn line(Bucket { tenant, name, owner, public, usage, quota, .. }: &Bucket) -> St
     let other = [usage.noncurrent_versions, usage.noncurrent_bytes, usage.uploads, usage.part_bytes, usage.total_bytes];
     cells.extend(current.iter().chain(&other).map(u64::to_string));
     cells.extend([quota.objects, quota.bytes].map(|limit| limit.map(|limit| limit.to_string()).unwrap_or_default()));
-    cells.join(",") + "\r\n"
-}
-
-/// Quotes a text (RFC 4180). One that does not start with a letter or digit gets an apostrophe, so that it is not a formula.
-fn cell(text: &str) -> String {
-    let guard = if text.starts_with(char::is_alphanumeric) { "" } else { "'" };
-    format!("\"{guard}{}\"", text.replace('"', "\"\""))
+    csv::line(&cells)
 }

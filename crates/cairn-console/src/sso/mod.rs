@@ -1,7 +1,7 @@
 //! Single sign-on with OpenID Connect: the authorization code flow with PKCE (K4, ADR 48).
 //!
-//! A gateway stores nothing between the two steps, so any gateway can serve either. The browser keeps one secret in the storage of
-//! the console's origin, from which the state, the nonce and the PKCE verifier are derived.
+//! A gateway stores nothing between the two steps, so any gateway can serve either. The browser keeps one secret in the storage
+//! of the console's origin, from which the state, the nonce and the PKCE verifier are derived.
 
 pub(crate) mod person;
 mod provider;
