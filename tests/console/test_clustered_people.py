@@ -33,7 +33,7 @@ class People(PersonTest):
         second = deployment()[1]
         self.page.route("**/sso/finish", lambda route: route.fulfill(response=route.fetch(url=f"{second}/sso/finish")))
         self.sign_on("lead", "/admin/keys")
-        self.assertNotIn("console: signed in", self.gateway.log.read_text())
+        self.assertNotIn("console: authenticated", self.gateway.log.read_text())
         key = self.create_key("*", "administer")
         self.assertIn(key[0], self.send("/admin/keys", url=second).text)
         self.assertEqual(200, self.send("/buckets/results", url=second).status)

@@ -47,6 +47,8 @@ async fn fetch(client: &Client, tenant: Option<String>) -> ClientResult<UsageRep
         None => match client.list("/v1/storage-classes").await {
             // An older gateway lacks the route, and an offline catalog database must not hide the other buckets.
             Err(failure) if matches!(failure.code, FailureCode::UnknownPath | FailureCode::Unavailable) => Vec::new(),
+            // The classes count all tenants, so a tenant administrator does not get them.
+            Err(failure) if failure.code == FailureCode::Forbidden => Vec::new(),
             classes => classes?,
         },
     };
