@@ -199,7 +199,7 @@ class Tenants(BrowserTest):
         restore = f"/v1/trash/{call('POST', '/v1/buckets/large/trash', {})[1]['id']}/restore"
         self.gateway.admin("tenant", "set-quota", "own", "--size=1kB")
         self.assertIn("does not fit in the size quota", call("POST", restore, {})[1]["message"])
-        self.gateway.admin("tenant", "set-quota", "own")
+        self.gateway.admin("tenant", "set-quota", "own", "--size=1GB")
         self.assertEqual(200, call("POST", restore, {})[0])
 
     def test_limits_are_edited_without_losing_the_others(self) -> None:

@@ -14,7 +14,7 @@ pub struct SsoOptions {
     /// OpenID Connect provider at which people sign in to the console, exactly as in its "iss" claim
     ///
     /// Register the console there as a client with the redirect URI `CONSOLE_URL/sso/callback`.
-    #[arg(id = "sso.issuer", long = "sso-issuer", env = "CAIRN_SSO_ISSUER", value_name = "URL")]
+    #[arg(id = "sso.issuer", long = "sso-issuer", env = "CAIRN_SSO_ISSUER", value_name = "URL", hide_short_help = true)]
     pub issuer: Option<String>,
     /// The console's client ID at the provider
     #[arg(id = "sso.client_id", long = "sso-client-id", env = "CAIRN_SSO_CLIENT_ID", value_name = "ID", hide_short_help = true)]

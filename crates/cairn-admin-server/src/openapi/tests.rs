@@ -102,6 +102,7 @@ fn only_requests_reject_unknown_fields() {
             "TenantQuota",
             "RateLimit",
             "SizeQuota",
+            "NarrowKey",
             "ExpireKey",
             "DefaultRetention",
             "ObjectLock",

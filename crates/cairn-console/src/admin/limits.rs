@@ -17,7 +17,7 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome {
         row["rate"] = administrator.get(&path).await.ok().map(describe).into();
     }
     values["rate"] = describe(limits.rate);
-    values["quota_text"] = limits.quota.bytes.map(exact_size).into();
+    values["quota_text"] = limits.bytes_max.map(exact_size).into();
     values["limits"] = json!(limits);
     Ok(Reply::Page("admin/limits.html", values))
 }

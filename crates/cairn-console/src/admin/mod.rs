@@ -71,15 +71,18 @@ impl<'a> Administrator<'a> {
         }
     }
 
-    /// The forms that are one request to the API: a `POST` if there is a body, and otherwise a `DELETE`.
+    /// The forms that end with one request to the API: a `POST` if there is a body, and otherwise a `DELETE`.
     async fn change(&self, segments: &[&str]) -> Outcome {
         let fields = &self.visit.fields;
         let [id, tenant, created] = ["id", "tenant", "created"].map(|name| encode(fields.exact(name)));
         let (path, body, message) = match segments {
             ["tenants"] => ("tenants".to_owned(), Some(json!({ "name": fields.required("name")? })), "Tenant created."),
             ["tenants", "quota"] => {
-                let quota = json!({ "bytes": fields.parsed("bytes", size_with_unit)?, "buckets": fields.count("buckets")? });
-                (format!("tenants/{id}/quota"), Some(quota), "Quota saved.")
+                let (bytes, buckets) = (fields.parsed("bytes", size_with_unit)?, fields.count("buckets")?);
+                // The size comes first, because only it can need a newer store format.
+                self.call::<Value>(Method::POST, &format!("/v1/tenants/{id}/size-quota"), Some(json!({ "bytes": bytes })))
+                    .await?;
+                (format!("tenants/{id}/quota"), Some(json!({ "buckets": buckets })), "Quota saved.")
             }
             ["tenants", "limits"] => (format!("tenants/{id}/limits"), Some(limits::rate(fields)?), "Limits saved."),
             ["buckets", "limits"] => {
