@@ -102,6 +102,7 @@ class People(PersonTest):
         self.sees("Read-only in lab")
         self.assertEqual(403, self.send("/buckets", {"name": "new"}).status)
 
+    @unittest.skipUnless(LONG, "the default run signs in with the other roles")
     def test_a_store_administrator_needs_no_tenant(self) -> None:
         self.sign_on("on-call")
         self.sees("Is my data safe?")

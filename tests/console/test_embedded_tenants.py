@@ -191,6 +191,7 @@ class Tenants(BrowserTest):
             self.assertIn(page.get("next"), [None, *seen])
         self.assertEqual([key["accessKeyId"] for key in listed("key", "list", "--tenant=own")], seen)
 
+    @unittest.skipUnless(LONG, "the default run checks the bucket quota")
     def test_a_restore_must_fit_in_the_size_quota(self) -> None:
         key = call("POST", "/v1/keys", {"grants": [{"scope": "tenant", "access": "administer"}]})[1]
         s3 = self.gateway.client(key["accessKeyId"], key["secretAccessKey"])
@@ -202,6 +203,7 @@ class Tenants(BrowserTest):
         self.gateway.admin("tenant", "set-quota", "own", "--size=1GB")
         self.assertEqual(200, call("POST", restore, {})[0])
 
+    @unittest.skipUnless(LONG, "it submits many forms")
     def test_limits_are_edited_without_losing_the_others(self) -> None:
         self.gateway.tenant("metered", "videos")
         self.sign_in_as_administrator()
@@ -225,6 +227,7 @@ class Tenants(BrowserTest):
             self.sees(text)
         self.check_page("limits")
 
+    @unittest.skipUnless(LONG, "it waits for the gateway to save its counts")
     def test_usage_over_time_is_plotted(self) -> None:
         self.gateway.bucket("plotted")
         self.gateway.s3.put_object(Bucket="plotted", Key="data", Body=bytes(3 << 20))
@@ -254,6 +257,7 @@ class Tenants(BrowserTest):
         self.save("Resume", self.row("lifecycle"))
         expect(self.row("lifecycle")).not_to_contain_text("Paused")
 
+    @unittest.skipUnless(LONG, "it waits for a delivery to fail")
     def test_a_queue_shows_its_backlog_to_its_tenant_only(self) -> None:
         class Receiver(BaseHTTPRequestHandler):
             status = 204
