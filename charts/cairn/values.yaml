@@ -202,6 +202,27 @@ operator:
   nodeSelector: {}
   tolerations: []
 
+# The COSI driver, which provisions BucketClaims and BucketAccesses. It uses `operator.clusterName` and
+# `operator.apiGroup`, even without the operator.
+cosi:
+  # Whether to run the driver and create its classes. Install the CRDs and the controller of COSI v0.2.2 first.
+  enabled: false
+  # Driver pods. The sidecar of one is the leader, and the others stand by.
+  replicas: 1
+  # Name of the driver, which must be unique in the cluster. Never change it.
+  driverName: cairn.objectstorage.k8s.io
+  # Name of the BucketClass and the BucketAccessClass. The chart also creates `NAME-lock` and `NAME-readonly`.
+  className: cairn
+  # Cozystack storage pools, each of which gets the same classes as `NAME-POOL`. All of them mean this store.
+  pools: []
+  # Image of COSI's sidecar.
+  sidecarImage: registry.k8s.io/sig-storage/objectstorage-sidecar:v0.2.2
+  resources:
+    requests: {cpu: 20m, memory: 64Mi}
+    limits: {memory: 256Mi}
+  nodeSelector: {}
+  tolerations: []
+
 # Lets pods use a Bucket with a service account token instead of a stored key (`spec.serviceAccounts`).
 workloadIdentity:
   # Issuer of the cluster's service account tokens, as `kubectl get --raw /.well-known/openid-configuration` shows it.
@@ -317,7 +338,7 @@ metrics:
 networkPolicy:
   # Whether to create the policies. Must be true if the chart runs SeaweedFS.
   enabled: true
-  # NetworkPolicy peers that may reach the admin API, besides the operator.
+  # NetworkPolicy peers that may reach the admin API, besides the operator and the COSI driver.
   adminFrom: []
   # NetworkPolicy peers that may scrape the gateways. Defaults to all.
   metricsFrom: []

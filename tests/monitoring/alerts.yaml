@@ -151,6 +151,21 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="CairnBackupFailing", alertstate="firing"})
         eval_time: 50h
         exp_samples: [{labels: '{instance="old"}', value: 1}]
+  - name: the COSI driver fails when it is down or cannot reach a server, and not when it refuses a call
+    interval: 1m
+    input_series:
+      - {series: 'up{job="cairn-cosi", instance="down"}', values: 1+0x29 0+0x30}
+      - {series: 'cairn_cosi_calls_total{job="cairn-cosi", instance="calls", code="Unavailable"}', values: 0+0x29 1+1x30}
+      - {series: 'cairn_cosi_calls_total{job="cairn-cosi", instance="refuses", code="PermissionDenied"}', values: 0+1x60}
+      - {series: 'cairn_cosi_cleanup_failures_total{job="cairn-cosi", instance="cleanup"}', values: 0+0x29 1+1x30}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="CairnCosiFailing"}', eval_time: 25m, exp_samples: []}
+      - expr: count by (instance) (ALERTS{alertname="CairnCosiFailing", alertstate="firing"})
+        eval_time: 55m
+        exp_samples:
+          - {labels: '{instance="down"}', value: 1}
+          - {labels: '{instance="calls"}', value: 1}
+          - {labels: '{instance="cleanup"}', value: 1}
   - name: an early failover is at risk with one operator replica
     interval: 1m
     input_series:

@@ -249,6 +249,37 @@ pub const CLOUDNATIVEPG_MANAGER: Tool = Tool {
     },
 };
 
+/// COSI's custom resource definitions.
+pub const COSI_CRDS: Tool = Tool {
+    name: "cosi-crds",
+    recipe: Recipe::GoFiles {
+        module: "sigs.k8s.io/container-object-storage-interface/client",
+        version: "v0.2.2",
+        sum: "h1:TARggRey9sQkDv94w3b+aBav0gCgM61sgWVWU8zKMDg=",
+        files: &[
+            "config/crd/objectstorage.k8s.io_bucketaccessclasses.yaml",
+            "config/crd/objectstorage.k8s.io_bucketaccesses.yaml",
+            "config/crd/objectstorage.k8s.io_bucketclaims.yaml",
+            "config/crd/objectstorage.k8s.io_bucketclasses.yaml",
+            "config/crd/objectstorage.k8s.io_buckets.yaml",
+        ],
+    },
+};
+
+/// COSI's gRPC service definition.
+pub const COSI_PROTO: Tool = Tool {
+    name: "cosi-proto",
+    recipe: Recipe::GoFiles {
+        module: "sigs.k8s.io/container-object-storage-interface/proto",
+        version: "v0.2.2",
+        sum: "h1:sdbkQU4d+zvFKxSQjEomLdnsErKN8ON92aUUJ6N0dOw=",
+        files: &["cosi.proto"],
+    },
+};
+
+/// grpcurl, a gRPC client that builds its messages from a `.proto` file.
+pub const GRPCURL: Tool = Tool { name: "grpcurl", recipe: Recipe::Conda { packages: &["grpcurl==1.9.3"], program: "grpcurl" } };
+
 /// faketime, which sets the wall clock of one gateway.
 pub const FAKETIME: Tool =
     Tool { name: "faketime", recipe: Recipe::Debian { packages: &["faketime"], program: "/usr/bin/faketime" } };

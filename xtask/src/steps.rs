@@ -337,13 +337,16 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "e2e-kubernetes",
-        what: "the chart and the operator against a real Kubernetes API server: a Bucket yields working Secrets",
+        what: "the chart, the operator and the COSI driver against a real Kubernetes API server: they yield working keys",
         needs: &[
             &provision::ETCD,
             &provision::KUBERNETES,
             &provision::HELM,
             &provision::CLOUDNATIVEPG,
             &provision::PROMETHEUS_OPERATOR,
+            &provision::COSI_CRDS,
+            &provision::COSI_PROTO,
+            &provision::GRPCURL,
             &provision::AWS_CLI_1,
             &provision::RCLONE,
             &provision::MC,

@@ -1,4 +1,4 @@
-# Existing SeaweedFS clusters and PostgreSQL, your own certificates and keys, and an operator limited to two namespaces.
+# Existing SeaweedFS clusters and PostgreSQL, your own certificates and keys, an operator limited to two namespaces, and COSI.
 image:
   repository: registry.example/cairn
   tag: latest
@@ -26,4 +26,8 @@ admin:
 operator:
   watchNamespaces: [shop, billing]
   apiGroup: storage.example.com
+cosi:
+  enabled: true
+  className: tenant-root
+  pools: [ssd]
 networkPolicy: {enabled: false}

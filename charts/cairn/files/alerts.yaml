@@ -1,5 +1,5 @@
 # Prometheus alerting rules for Cairn. docs/operations/runbooks.md has an entry for each.
-# Every selector starts with the job matcher of the gateways or the operator, which the Helm chart replaces with its own.
+# Every selector starts with the job matcher of the gateways, the operator or the COSI driver, which the Helm chart replaces with its own.
 groups:
   - name: cairn
     rules:
@@ -76,6 +76,14 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "Fewer than two operator replicas can start an early failover."}
+      - alert: CairnCosiFailing
+        expr: |
+          up{job="cairn-cosi"} == 0
+          or sum without (method, code) (increase(cairn_cosi_calls_total{job="cairn-cosi", code="Unavailable"}[5m])) > 0
+          or increase(cairn_cosi_cleanup_failures_total{job="cairn-cosi"}[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "The COSI driver cannot provision buckets or revoke keys."}
       - alert: CairnLifecycleLag
         expr: max by (namespace, job) (cairn_lifecycle_lag_seconds{job="cairn"}) > 86400
         for: 1h

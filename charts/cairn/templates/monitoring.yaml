@@ -27,6 +27,7 @@ spec:
 {{- /* The Prometheus operator names a job after its Service. */}}
 {{- $gateways := printf "job=\"%s-metrics\", namespace=%q" (include "cairn.name" .) .Release.Namespace }}
 {{- $operator := printf "job=\"%s-operator-metrics\", namespace=%q" (include "cairn.name" .) .Release.Namespace }}
+{{- $cosi := printf "job=\"%s-cosi-metrics\", namespace=%q" (include "cairn.name" .) .Release.Namespace }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -35,7 +36,7 @@ metadata:
   labels:
     {{- include "cairn.labels" (dict "root" . "component" "metrics") | nindent 4 }}
     {{- with .Values.metrics.prometheusRule.labels }}{{ toYaml . | nindent 4 }}{{ end }}
-spec: {{- .Files.Get "files/alerts.yaml" | replace "job=\"cairn\"" $gateways | replace "job=\"cairn-operator\"" $operator | trim | nindent 2 }}
+spec: {{- .Files.Get "files/alerts.yaml" | replace "job=\"cairn\"" $gateways | replace "job=\"cairn-operator\"" $operator | replace "job=\"cairn-cosi\"" $cosi | trim | nindent 2 }}
 {{- end }}
 {{- if and .Values.metrics.enabled (.Values.metrics.dashboard).enabled }}
 ---

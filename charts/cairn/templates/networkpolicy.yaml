@@ -2,6 +2,7 @@
 {{- $name := include "cairn.name" . -}}
 {{- $gateway := include "cairn.selector" (dict "root" . "component" "gateway") -}}
 {{- $operator := include "cairn.selector" (dict "root" . "component" "operator") -}}
+{{- $hasCosi := (.Values.cosi).enabled -}}
 {{- with .Values.networkPolicy -}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -18,6 +19,10 @@ spec:
       from:
         - podSelector:
             matchLabels: {{- $operator | nindent 14 }}
+        {{- if $hasCosi }}
+        - podSelector:
+            matchLabels: {{- include "cairn.selector" (dict "root" $ "component" "cosi") | nindent 14 }}
+        {{- end }}
         {{- with .adminFrom }}{{ toYaml . | nindent 8 }}{{ end }}
     {{- if dig "ingress" "enabled" false ($.Values.console | default dict) }}
     - ports: [{port: console}]
@@ -28,19 +33,21 @@ spec:
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
     {{- end }}
-{{- if $.Values.operator.enabled }}
+{{- range $component, $isEnabled := dict "operator" $.Values.operator.enabled "cosi" $hasCosi }}
+{{- if $isEnabled }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ $name }}-operator
-  labels: {{- include "cairn.labels" (dict "root" $ "component" "operator") | nindent 4 }}
+  name: {{ $name }}-{{ $component }}
+  labels: {{- include "cairn.labels" (dict "root" $ "component" $component) | nindent 4 }}
 spec:
   podSelector:
-    matchLabels: {{- $operator | nindent 6 }}
+    matchLabels: {{- include "cairn.selector" (dict "root" $ "component" $component) | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: metrics}]
+{{- end }}
 {{- end }}
 {{- if include "cairn.hasSeaweedfs" $ }}
 ---

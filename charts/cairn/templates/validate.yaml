@@ -19,6 +19,9 @@
   {{- if and .Values.operator.enabled (has "operator" $names) }}
     {{- fail "clusters.zones: a zone named \"operator\" would share its Deployment name with the operator. Choose another name" }}
   {{- end }}
+  {{- if and (.Values.cosi).enabled (has "cosi" $names) }}
+    {{- fail "clusters.zones: a zone named \"cosi\" would share its Deployment name with the COSI driver. Choose another name" }}
+  {{- end }}
   {{- $masters := list }}
   {{- range $zone := $zones }}
     {{- range .masters }}
@@ -56,6 +59,12 @@
 
 {{- if and .Values.ingress.enabled (not .Values.ingress.hosts) }}
   {{- fail "ingress.hosts is empty: list the host names that S3 clients use" }}
+{{- end }}
+
+{{- range (.Values.cosi).pools }}
+  {{- if regexMatch "(^|-)(lock|readonly)$" . }}
+    {{- fail (printf "cosi.pools: %q ends like the name of another class. Choose another name" .) }}
+  {{- end }}
 {{- end }}
 
 {{- with .Values.s3.websiteDomain }}

@@ -10,13 +10,28 @@ use kube::Client;
 use kube::client::Body;
 use kube::runtime::watcher;
 
+use crate::controller::OperatorError;
+
 /// The limit for a whole request, including kube's retries and the response body. For a watch it covers only the headers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The API server ends a watch after this many seconds. kube reconnects if the watch stays silent for 5 s longer.
 const WATCH_SECONDS: u32 = 60;
 
+/// Connects to the API server.
+pub async fn connect() -> Result<Client, OperatorError> {
+    let unreachable = |error: &dyn std::fmt::Display| {
+        OperatorError(format!(
+            "cannot reach the Kubernetes API server: {error}. In a pod Cairn uses its service account, and elsewhere $KUBECONFIG or ~/.kube/config."
+        ))
+    };
+    let client = with_timeouts(Client::try_default().await.map_err(|error| unreachable(&error))?);
+    let version = client.apiserver_version().await.map_err(|error| unreachable(&error))?;
+    tracing::info!(version = version.git_version, "connected to the Kubernetes API server");
+    Ok(client)
+}
+
 /// Wraps a client so that no request outlasts [`REQUEST_TIMEOUT`].
-pub fn with_timeouts(client: Client) -> Client {
+fn with_timeouts(client: Client) -> Client {
     let namespace = client.default_namespace().to_owned();
     Client::new(tower::service_fn(move |request| send(client.clone(), request)), namespace)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use k8s_openapi::api::core::v1::{Namespace, Secret, ServiceAccount};
+use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use kube::core::PartialObjectMeta;
@@ -13,10 +13,10 @@ use kube::runtime::events::{Recorder, Reporter};
 use kube::runtime::reflector::ObjectRef;
 use kube::runtime::reflector::store::Writer;
 use kube::runtime::{Controller, Predicate, PredicateConfig, WatchStreamExt, predicates, reflector, watcher};
-use kube::{Api, Client, Resource, ResourceExt};
+use kube::{Api, Client, Resource};
 
 use crate::bucket::{ApiGroup, Bucket};
-use crate::client::{WatchPause, watch_config, with_timeouts};
+use crate::client::{WatchPause, connect, watch_config};
 use crate::failover::Failover;
 use crate::failpoint::Failpoint;
 use crate::finalizer;
@@ -24,6 +24,7 @@ use crate::gateway::Gateway;
 use crate::leader::Election;
 use crate::metrics::Metrics;
 use crate::operator::Operator;
+use crate::provision::Tenants;
 use crate::reconcile;
 use crate::roles;
 use crate::secrets::{Endpoint, MANAGED_BY};
@@ -60,7 +61,7 @@ pub struct Settings {
     pub failpoint: Failpoint,
 }
 
-/// A fatal error of the operator.
+/// A fatal error of the operator or of the COSI driver.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct OperatorError(pub String);
@@ -71,24 +72,13 @@ pub struct OperatorError(pub String);
 /// Fails if a startup request to the API server fails, if the CRD is missing, if another API server serves the group, or if the
 /// Lease is lost.
 pub async fn run(settings: Settings, gateway: Gateway, stop: impl Future<Output = ()> + Send) -> Result<(), OperatorError> {
-    let unreachable = |error: &dyn std::fmt::Display| {
-        OperatorError(format!(
-            "cannot reach the Kubernetes API server: {error}. In a pod the operator uses its service account, and elsewhere $KUBECONFIG or ~/.kube/config."
-        ))
-    };
-    let client = with_timeouts(Client::try_default().await.map_err(|error| unreachable(&error))?);
-    let version = client.apiserver_version().await.map_err(|error| unreachable(&error))?;
-    tracing::info!(version = version.git_version, "connected to the Kubernetes API server");
+    let client = connect().await?;
     let mut tasks = tokio::task::JoinSet::new();
     if let Some(catalog) = settings.catalog {
         tasks.spawn(Failover::new(client.clone(), catalog, Arc::clone(&settings.metrics)).run());
     }
     check_crd(&client, &settings.group).await?;
-    let mut cluster = cluster_name(&client, settings.cluster).await?;
-    if settings.group != ApiGroup::default() {
-        // Each API group gets its own tenants, so resources with the same name are different buckets.
-        cluster = format!("{}.{cluster}", settings.group.as_str());
-    }
+    let tenants = Tenants::of_cluster(&client, settings.cluster, &settings.group).await?;
     let mut election = Election::new(client.clone(), &settings.lease, settings.identity.clone());
     let mut stop = std::pin::pin!(stop);
     tokio::select! {
@@ -98,7 +88,7 @@ pub async fn run(settings: Settings, gateway: Gateway, stop: impl Future<Output 
     // Cozystack may have been installed while this replica was on standby.
     check_crd(&client, &settings.group).await?;
     settings.metrics.is_leader.set(1);
-    tracing::info!(cluster, endpoint = settings.endpoint.url(), "acquired the Lease; reconciling Buckets");
+    tracing::info!(cluster = tenants.cluster, endpoint = settings.endpoint.url(), "acquired the Lease; reconciling Buckets");
     let reporter = Reporter { controller: "cairn-operator".to_owned(), instance: Some(settings.identity) };
     let operator = Operator {
         recorder: Recorder::new(client.clone(), reporter),
@@ -107,7 +97,7 @@ pub async fn run(settings: Settings, gateway: Gateway, stop: impl Future<Output 
         gateway,
         endpoint: settings.endpoint,
         overlap: settings.overlap,
-        cluster,
+        tenants,
         pool: settings.pool,
         issuer: settings.issuer,
         lease: settings.lease,
@@ -158,20 +148,6 @@ async fn check_crd(client: &Client, group: &ApiGroup) -> Result<(), OperatorErro
             if *group == ApiGroup::default() { String::new() } else { format!(" --api-group {}", group.as_str()) }
         ))),
         Err(error) => Err(read_error(&format!("the CRD {buckets}"), &error)),
-    }
-}
-
-/// Returns the configured name, or else the UID of `kube-system`, which every cluster has and never recreates.
-async fn cluster_name(client: &Client, given: Option<String>) -> Result<String, OperatorError> {
-    if let Some(given) = given {
-        return Ok(given);
-    }
-    let namespaces: Api<Namespace> = Api::all(client.clone());
-    match namespaces.get("kube-system").await {
-        Ok(found) => Ok(found.uid().unwrap_or_default()),
-        Err(error) => Err(OperatorError(format!(
-            "cannot read the namespace kube-system to identify the cluster: {error}. Set --cluster-name."
-        ))),
     }
 }
 

@@ -19,6 +19,7 @@ use crate::configuration::{Applied, Target};
 use crate::credentials::Owner;
 use crate::gateway::{GatewayError, Key};
 use crate::operator::{Failure, Operator};
+use crate::provision::remove_bucket;
 
 /// The label of cleanup records.
 const LABEL: (&str, &str) = ("apps.cozystack.io/ended-bucket", "yes");
@@ -185,9 +186,9 @@ impl Operator {
     pub(crate) async fn finalize(&self, cleanup: &Cleanup, is_terminating: bool) -> Result<CleanupResult, Failure> {
         let Cleanup { owner, namespace_uid, policy, applied } = cleanup;
         let Ok(name) = owner.name.parse() else { return Ok(CleanupResult::Complete) };
-        let Some(tenant) = self.tenant(&owner.namespace, namespace_uid, false).await? else {
+        let Some(tenant) = self.tenants.find(&self.gateway, &owner.namespace, namespace_uid).await? else {
             // The tenant was never created, or another namespace has adopted it. In that case only keys and roles are ours.
-            for tenant in self.tenant_names(&owner.namespace, namespace_uid) {
+            for tenant in self.tenants.names(&owner.namespace, namespace_uid) {
                 self.revoke(&tenant, owner, |key| owner.user_of(key).is_some()).await?;
                 self.delete_roles(&tenant, &owner.description(None)).await?;
             }
@@ -202,12 +203,8 @@ impl Operator {
         if *policy == DeletionPolicy::Delete
             && let Some(found) = &found
         {
-            let mut deleted = self.gateway.delete_bucket(&tenant, &name, &found.created).await;
-            if let Err(GatewayError::InUse(_)) = deleted {
-                deleted = self.gateway.trash_bucket(&tenant, &name, &found.created).await;
-            }
-            match deleted {
-                Ok(()) | Err(GatewayError::NotFound(_)) => {}
+            match remove_bucket(&self.gateway, &tenant, &name, found).await {
+                Ok(()) => {}
                 Err(GatewayError::Retained(_) | GatewayError::InUse(_)) if is_terminating => result = CleanupResult::Retained,
                 Err(GatewayError::InUse(message)) => return Err(Failure::Stalled { reason: "BucketNotEmpty", message }),
                 Err(GatewayError::Retained(message)) => {

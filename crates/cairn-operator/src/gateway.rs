@@ -3,7 +3,7 @@
 mod client;
 
 pub use cairn_admin_api::{Access, Quota};
-use cairn_admin_api::{Failure, FailureCode};
+use cairn_admin_api::{Failure, FailureCode, ObjectLock, RetentionMode};
 
 pub use self::client::Gateway;
 use crate::bucket::Prefix;
@@ -56,8 +56,8 @@ pub type GatewayResult<T> = Result<T, GatewayError>;
 pub struct BucketState {
     /// Whether versioning is enabled or suspended. `None` if it was never enabled.
     pub versioning: Option<bool>,
-    /// The default retention in compliance mode, in days. 0 if there is none or if it is in governance mode.
-    pub retention_days: u32,
+    /// Its Object Lock configuration, if Object Lock is enabled.
+    pub object_lock: Option<ObjectLock>,
     /// The bucket's quota.
     pub quota: Quota,
     /// The number of objects.
@@ -144,6 +144,13 @@ pub enum BlockLevel {
 }
 
 impl BucketState {
+    /// Returns the default retention in compliance mode, in days. 0 if there is none or if it is in governance mode.
+    #[must_use]
+    pub fn compliance_days(&self) -> u32 {
+        let default = self.object_lock.and_then(|lock| lock.default_retention);
+        default.filter(|default| default.mode == RetentionMode::Compliance).map_or(0, |default| default.days)
+    }
+
     /// Whether the bucket has reached its quota.
     #[must_use]
     pub fn is_full(&self) -> bool {

@@ -13,11 +13,14 @@
 //! `configuration` and `roles` handle the remaining fields. [`Gateway`] sends the requests to the store.
 //!
 //! `failover` is independent of Buckets. It starts the catalog's early failover under CloudNativePG.
+//!
+//! [`cosi`] is the driver for Kubernetes' own bucket API. It shares `provision` and [`Gateway`] with the operator.
 
 pub mod bucket;
 mod client;
 mod configuration;
 pub mod controller;
+pub mod cosi;
 mod cozystack;
 pub mod credentials;
 mod failover;
@@ -27,6 +30,7 @@ pub mod gateway;
 mod leader;
 pub mod metrics;
 mod operator;
+mod provision;
 pub mod quantity;
 mod reconcile;
 mod roles;

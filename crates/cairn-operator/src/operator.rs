@@ -14,6 +14,7 @@ use crate::bucket::{ApiGroup, Bucket};
 use crate::failpoint::Failpoint;
 use crate::gateway::{Gateway, GatewayError};
 use crate::metrics::Metrics;
+use crate::provision::Tenants;
 use crate::secrets::Endpoint;
 
 /// The field manager for server-side apply.
@@ -71,7 +72,7 @@ pub struct Operator {
     pub gateway: Gateway,
     pub endpoint: Endpoint,
     pub overlap: Duration,
-    pub cluster: String,
+    pub tenants: Tenants,
     pub pool: Option<String>,
     pub issuer: Option<String>,
     /// The name of the Lease, which also marks this operator's cleanup records.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_admin_api::Tenant;
+use cairn_admin_api::{DefaultRetention, ObjectLock, RetentionMode};
 use cairn_types::object::InvalidBucketName;
 use cairn_types::{Backoff, BucketName};
 use k8s_openapi::api::core::v1::{Namespace, Secret};
@@ -23,9 +23,10 @@ use crate::bucket::{Bucket, BucketStatus};
 use crate::configuration::{Applied, Report, Target};
 use crate::credentials::{Owner, Plan, plan};
 use crate::finalizer::{Cleanup, CleanupResult};
-use crate::gateway::{BucketState, Credentials, GatewayError, Key, Permissions, Quota};
+use crate::gateway::{BucketState, Credentials, Key, Permissions, Quota};
 use crate::metrics::DONE;
 use crate::operator::{Failure, MANAGER, Operator};
+use crate::provision::provide_bucket;
 use crate::secrets::{self, Ownership};
 use crate::status::{self, COZYSTACK_SECRETS_READY, CREDENTIALS_READY, ConditionUpdate, READY, STALLED};
 use crate::{cozystack, quantity};
@@ -167,15 +168,7 @@ impl Operator {
                 message: format!("{error}; create a Bucket with another name"),
             })?;
             self.check_pool(bucket)?;
-            let uid = namespace.uid().unwrap_or_default();
-            let tenant = self.tenant(&namespace.name_any(), &uid, true).await?.ok_or_else(|| Failure::Stalled {
-                reason: "TenantTaken",
-                message: format!(
-                    "both tenant names for the namespace {} of the cluster {} belong to other namespaces; see `cairn admin tenant list`",
-                    namespace.name_any(),
-                    self.cluster
-                ),
-            })?;
+            let tenant = self.tenants.provide(&self.gateway, &namespace).await?;
             Reconcile::new(self, bucket, name, tenant).run(&mut report).await
         }
         .await;
@@ -330,34 +323,6 @@ impl Operator {
         Api::<Namespace>::all(self.client.clone()).get(&bucket.namespace().unwrap_or_default()).await
     }
 
-    /// Returns the two possible tenant names of a namespace, in order of preference.
-    pub(crate) fn tenant_names(&self, namespace: &str, uid: &str) -> [String; 2] {
-        let short = uid.split('-').next().unwrap_or_default();
-        [format!("{namespace}.{}", self.cluster), format!("{namespace}-{short}.{}", self.cluster)]
-    }
-
-    /// Returns the tenant that is bound to the namespace's UID, and optionally creates it. A recreated namespace gets a new
-    /// tenant.
-    pub(crate) async fn tenant(&self, namespace: &str, uid: &str, create: bool) -> Result<Option<String>, Failure> {
-        let is_ours = |found: &Tenant| found.uid.as_deref() == Some(uid);
-        // Check both names before creating one: the first may have become free after the second was taken.
-        let mut free = None;
-        for candidate in self.tenant_names(namespace, uid) {
-            match self.gateway.tenant(&candidate).await? {
-                Some(found) if is_ours(&found) => return Ok(Some(candidate)),
-                Some(_) => {}
-                None => free = free.or(Some(candidate)),
-            }
-        }
-        let Some(free) = free.filter(|_| create) else { return Ok(None) };
-        match self.gateway.create_tenant(&free, uid).await {
-            // Concurrent reconciles in a new namespace race to create the tenant.
-            Err(GatewayError::Exists(_)) if self.gateway.tenant(&free).await?.as_ref().is_some_and(is_ours) => {}
-            outcome => outcome?,
-        }
-        Ok(Some(free))
-    }
-
     async fn clean_up(&self, buckets: &Api<Bucket>, bucket: &Bucket) -> Result<Action, Failure> {
         let outcome = async {
             let namespace = self.namespace(bucket).await?;
@@ -418,17 +383,7 @@ impl<'a> Reconcile<'a> {
     /// because it must not make the Bucket unready. `report` is set even if a later step fails.
     async fn run(&self, report: &mut Option<Report>) -> Result<(BucketState, Option<Failure>), Failure> {
         let gateway = &self.operator.gateway;
-        let mut found = gateway.bucket(&self.tenant, &self.name).await?;
-        if found.is_none() {
-            match gateway.create_bucket(&self.tenant, &self.name).await {
-                Ok(()) | Err(GatewayError::Exists(_)) => {}
-                Err(GatewayError::TooMany(message)) => return Err(Failure::Stalled { reason: "TooManyBuckets", message }),
-                Err(error) => return Err(error.into()),
-            }
-            found = gateway.bucket(&self.tenant, &self.name).await?;
-        }
-        let mut found =
-            found.ok_or_else(|| GatewayError::Other("the bucket disappeared right after it was created".to_owned()))?;
+        let mut found = provide_bucket(gateway, &self.tenant, &self.name).await?;
         let keys = gateway.keys(&self.tenant, &self.owner.description_prefix()).await?;
         // An invalid quota must not keep a bucket public, so its failure is returned later.
         let configured = self.configure(&mut found).await;
@@ -495,8 +450,9 @@ impl<'a> Reconcile<'a> {
             gateway.set_versioning(&self.tenant, &self.name, wanted).await?;
             found.versioning = Some(wanted);
         }
-        if is_locked && found.retention_days < RETENTION_DAYS {
-            gateway.set_lock(&self.tenant, &self.name, RETENTION_DAYS).await?;
+        if is_locked && found.compliance_days() < RETENTION_DAYS {
+            let default_retention = Some(DefaultRetention { mode: RetentionMode::Compliance, days: RETENTION_DAYS });
+            gateway.set_lock(&self.tenant, &self.name, ObjectLock { default_retention }).await?;
         }
         let quota = spec.quota.as_ref().map(wanted_quota).transpose()?.unwrap_or_default();
         if quota != found.quota {

@@ -34,6 +34,7 @@ use crate::logging::LogFormat;
 use crate::master_key::command::MasterKeyOptions;
 use crate::master_key::options::VaultOptions;
 use crate::oidc::OidcOptions;
+use crate::operator::cosi::CosiOptions;
 use crate::operator::{GroupOptions, OperatorOptions};
 
 const MIB: u64 = 1 << 20;
@@ -76,6 +77,8 @@ pub enum Command {
     Operator(OperatorOptions),
     /// Print the CustomResourceDefinition of Bucket: cairn crd | kubectl apply --server-side -f -
     Crd(GroupOptions),
+    /// Run the COSI driver, which provisions Kubernetes BucketClaims and BucketAccesses
+    Cosi(CosiOptions),
     /// Print the completion script for a shell
     #[command(after_help = "To try it in bash: source <(cairn completion bash)")]
     Completion(CompletionOptions),

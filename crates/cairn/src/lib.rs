@@ -70,6 +70,7 @@ pub fn run(commit: &str) -> ExitCode {
         Command::Cluster(command) => cluster::run(&command),
         Command::Operator(options) => operator::run(options),
         Command::Crd(options) => operator::print_definition(&options),
+        Command::Cosi(options) => operator::cosi::run(options),
         Command::Completion(options) => options.run(Cli::command()).map_err(ServeError),
         Command::Man(options) => options.run(Cli::command()).map_err(ServeError),
     };

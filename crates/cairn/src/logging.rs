@@ -16,7 +16,7 @@ fn with_audit_log(filter: &str) -> String {
     if filter.contains(AUDIT_LOG) { filter.to_owned() } else { format!("{filter},{AUDIT_LOG}=info") }
 }
 
-/// The format of everything that a gateway or the operator prints.
+/// The format of everything that a gateway, the operator or the COSI driver prints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
     Text,

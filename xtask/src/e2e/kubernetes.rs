@@ -4,6 +4,7 @@ mod changes;
 mod chart;
 pub(super) mod cluster;
 mod configuration;
+mod cosi;
 mod cozystack;
 mod faults;
 mod fixture;
@@ -28,7 +29,7 @@ use crate::process::{Running, Streams, capture};
 use crate::steps::{Context, Counts};
 use crate::{clock, http, ports};
 
-/// Limits the suite to these comma-separated groups, which need no earlier scenario: `configuration`, `cozystack`,
+/// Limits the suite to these comma-separated groups, which need no earlier scenario: `configuration`, `cosi`, `cozystack`,
 /// `identity`, `manifests`.
 const ONLY: &str = "CAIRN_KUBERNETES_ONLY";
 
@@ -58,10 +59,11 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     if let Ok(only) = std::env::var(ONLY) {
         return only.split(',').try_for_each(|group| match group {
             "configuration" => configuration::scenarios(&mut fixture, suite),
+            "cosi" => cosi::scenarios(&fixture, suite),
             "cozystack" => cozystack::scenarios(&fixture, suite),
             "identity" => identity::scenarios(&fixture, suite),
             "manifests" => manifests::scenarios(&fixture, suite).and_then(|()| upgrade::scenarios(&fixture, suite)),
-            _ => anyhow::bail!("{ONLY}: unknown group {group:?}; expected configuration, cozystack, identity or manifests"),
+            _ => anyhow::bail!("{ONLY}: unknown group {group:?}; expected configuration, cosi, cozystack, identity or manifests"),
         });
     }
     let silent = faults::SilentApiServer::start(&fixture, suite)?;
@@ -313,6 +315,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     }
     status::scenarios(&fixture, suite)?;
     cozystack::scenarios(&fixture, suite)?;
+    cosi::scenarios(&fixture, suite)?;
     configuration::scenarios(&mut fixture, suite)?;
     identity::scenarios(&fixture, suite)?;
     faults::scenarios(&mut fixture, suite)?;

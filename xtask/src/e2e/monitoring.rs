@@ -18,6 +18,8 @@ const PLAIN: &str = r#"job="cairn""#;
 const RELEASE: &str = r#"job="check-cairn-metrics", namespace="storage""#;
 /// The same for the operator.
 const OPERATOR: [&str; 2] = [r#"job="cairn-operator""#, r#"job="check-cairn-operator-metrics", namespace="storage""#];
+/// The same for the COSI driver.
+const COSI: [&str; 2] = [r#"job="cairn-cosi""#, r#"job="check-cairn-cosi-metrics", namespace="storage""#];
 
 /// Runs every scenario.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
@@ -37,7 +39,11 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
         })?;
         suite.check("the alerts fire", |suite| test_rules(suite, &rules, &cases))?;
         suite.check("the chart's alerts fire", |suite| {
-            test_rules(suite, &chart_rules, &cases.replace(PLAIN, RELEASE).replace(OPERATOR[0], OPERATOR[1]))
+            test_rules(
+                suite,
+                &chart_rules,
+                &cases.replace(PLAIN, RELEASE).replace(OPERATOR[0], OPERATOR[1]).replace(COSI[0], COSI[1]),
+            )
         })?;
         suite.check("promtool accepts the gateway's metrics", |suite| {
             let path = suite.scratch.join("scraped");
@@ -109,7 +115,8 @@ fn test_rules(suite: &mut Suite<'_, '_>, rules: &str, cases: &str) -> anyhow::Re
 /// The selectors of the gateway's metrics in `text`. Fails for one that is not limited to the release.
 fn selectors(text: &str) -> anyhow::Result<Vec<String>> {
     let starts = text.match_indices("cairn_").chain(text.match_indices("process_"));
-    let starts = starts.filter(|(start, _)| !text[*start..].starts_with("cairn_operator_"));
+    let starts =
+        starts.filter(|(start, _)| !["cairn_operator_", "cairn_cosi_"].iter().any(|other| text[*start..].starts_with(other)));
     let found = starts.map(|(start, _)| {
         let selector = text[start..].split_inclusive('}').next().unwrap_or_default();
         let matchers = selector.trim_start_matches(|character: char| character.is_ascii_alphanumeric() || character == '_');

@@ -95,6 +95,19 @@ fn grant_and_scope(bucket: &str, permissions: &Permissions) -> (Grant, api::KeyS
     (Grant { scope: Scope::Bucket, bucket: Some(bucket.to_owned()), access: permissions.access }, scope)
 }
 
+fn new_key(tenant: &str, bucket: &BucketName, permissions: &Permissions, description: &str) -> NewKey {
+    let (grant, scope) = grant_and_scope(bucket.as_str(), permissions);
+    NewKey {
+        grants: vec![grant],
+        scope,
+        tenant: Some(tenant.to_owned()),
+        // `Gateway::keys` lists this account, so use it even if another account owns the bucket.
+        account: Some(DEFAULT_ACCOUNT.to_owned()),
+        description: Some(description.to_owned()),
+        ..NewKey::default()
+    }
+}
+
 /// The inverse of [`grant_and_scope`]. Returns `None` for anything that it cannot produce.
 fn permissions(grants: &[Grant], mut scope: api::KeyScope) -> Option<(String, Permissions)> {
     let &[Grant { scope: Scope::Bucket, bucket: Some(ref bucket), access: access @ (Access::Read | Access::Write) }] = grants
@@ -250,12 +263,9 @@ impl Gateway {
             Versioning::Enabled => Some(true),
             Versioning::Suspended => Some(false),
         };
-        let default = found.object_lock.and_then(|lock| lock.default_retention);
-        let retained = default.filter(|default| default.mode == api::RetentionMode::Compliance);
-
         Ok(Some(BucketState {
             versioning,
-            retention_days: retained.map_or(0, |default| default.days),
+            object_lock: found.object_lock,
             quota: found.quota,
             objects: found.usage.objects,
             bytes: found.usage.total_bytes,
@@ -276,10 +286,8 @@ impl Gateway {
         self.change(&bucket_path(tenant, name, "/versioning"), &SetVersioning { enabled }).await
     }
 
-    /// Enables Object Lock on a versioned bucket, with a default retention in compliance mode.
-    pub(crate) async fn set_lock(&self, tenant: &str, name: &BucketName, days: u32) -> GatewayResult<()> {
-        let default = api::DefaultRetention { mode: api::RetentionMode::Compliance, days };
-        let lock = api::ObjectLock { default_retention: Some(default) };
+    /// Enables Object Lock on a versioned bucket.
+    pub(crate) async fn set_lock(&self, tenant: &str, name: &BucketName, lock: api::ObjectLock) -> GatewayResult<()> {
         self.change(&bucket_path(tenant, name, "/object-lock"), &lock).await
     }
 
@@ -414,21 +422,26 @@ impl Gateway {
         permissions: &Permissions,
         description: &str,
     ) -> GatewayResult<Credentials> {
-        let (grant, scope) = grant_and_scope(bucket.as_str(), permissions);
-        let new = NewKey {
-            grants: vec![grant],
-            scope,
-            tenant: Some(tenant.to_owned()),
-            // `keys` lists this account, so use it even if another account owns the bucket.
-            account: Some(DEFAULT_ACCOUNT.to_owned()),
-            description: Some(description.to_owned()),
-            ..NewKey::default()
-        };
+        let new = new_key(tenant, bucket, permissions, description);
         let made: CreatedKey = self.admin_for_write().post("/v1/keys", &new).await?;
         let secret = made
             .secret_access_key
             .ok_or_else(|| GatewayError::Other("the gateway returned a new key without its secret".to_owned()))?;
         Ok(Credentials { access_key_id: made.key.access_key_id, secret_access_key: secret.0 })
+    }
+
+    /// Like [`Self::create_key`], with given credentials. Errors: [`GatewayError::Exists`].
+    pub(crate) async fn import_key(
+        &self,
+        tenant: &str,
+        bucket: &BucketName,
+        permissions: &Permissions,
+        description: &str,
+        credentials: &Credentials,
+    ) -> GatewayResult<()> {
+        let Credentials { access_key_id, secret_access_key } = credentials.clone();
+        let credentials = Some(api::Credentials { access_key_id, secret_access_key: api::Secret(secret_access_key) });
+        self.change("/v1/keys", &NewKey { credentials, ..new_key(tenant, bucket, permissions, description) }).await
     }
 
     /// Sets a key to expire after a delay. Errors: [`GatewayError::NotFound`].

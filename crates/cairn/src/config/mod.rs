@@ -31,6 +31,8 @@ pub use self::zones::{ClusterSettings, TlsFiles, ZoneSettings};
 use crate::cli::{Cli, Command, DoctorOptions, ServeOptions};
 
 use crate::logging::LogFormat;
+use crate::operator::OperatorOptions;
+use crate::operator::cosi::CosiOptions;
 
 /// Size limit of the configuration file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -123,9 +125,9 @@ impl Resolver<'_> {
             }
             Command::Admin(options) => options.file_zones = file.zones,
             Command::Backup(options) => options.file_zones = file.zones,
-            Command::Operator(options) => {
+            Command::Operator(OperatorOptions { store, .. }) | Command::Cosi(CosiOptions { store, .. }) => {
                 self.sources.require(&[("client_cert", "client_key"), ("client_key", "client_cert")]).map_err(usage_error)?;
-                options.sources = self.sources.clone();
+                store.sources = self.sources.clone();
             }
             Command::MasterKey(_) | Command::Cluster(_) | Command::Crd(_) | Command::Completion(_) | Command::Man(_) => {}
         }
@@ -203,7 +205,7 @@ impl Resolver<'_> {
 
     /// Finds the log format without clap, so that a usage error can be reported in that format too.
     fn log_format(&self) -> LogFormat {
-        if !self.arguments.get(1).is_some_and(|subcommand| subcommand == "serve" || subcommand == "operator") {
+        if !self.arguments.get(1).is_some_and(|subcommand| ["serve", "operator", "cosi"].iter().any(|name| subcommand == name)) {
             return LogFormat::Text;
         }
         let words: Vec<_> = self.arguments.iter().filter_map(|argument| argument.to_str()).collect();

@@ -35,8 +35,10 @@ fn tables() -> String {
         write!(text, "\n### {heading}\n\n| Flag, variable, key | Default | Description |\n|---|---|---|\n").unwrap();
         text.extend(group.iter().map(|arg| row(arg, keyed.contains(arg).then(|| arg.get_id().as_str()))));
     }
-    text += "\n## Options of `cairn operator`\n\n| Flag, variable | Default | Description |\n|---|---|---|\n";
-    text.extend(operator.iter().map(|arg| row(arg, None)));
+    for command in ["operator", "cosi"] {
+        write!(text, "\n## Options of `cairn {command}`\n\n| Flag, variable | Default | Description |\n|---|---|---|\n").unwrap();
+        text.extend(options_of(command).iter().map(|arg| row(arg, None)));
+    }
     text +=
         "\n## Old names\n\nThese names keep working. They accept a unit too; a bare number has the unit in the last column.\n\n";
     text += "| Old flag, variable, key | Current flag | Bare number |\n|---|---|---|\n";

@@ -161,7 +161,7 @@ fn an_empty_variable_is_unset_for_every_subcommand() {
 fn required_and_nested_options_come_from_variables_too() {
     let variables = [("CAIRN_ADMIN_ENDPOINT", "https://a.invalid"), ("CAIRN_S3_ENDPOINT", "s"), ("CAIRN_ADMIN_CLIENT_KEY", "k")];
     let operator = command("operator --client-cert c", &variables, "").unwrap();
-    assert!(matches!(operator, Command::Operator(options) if options.admin_endpoint == "https://a.invalid"));
+    assert!(matches!(operator, Command::Operator(options) if options.store.admin_endpoint == "https://a.invalid"));
     assert_error(command("operator", &variables, ""), &["CAIRN_ADMIN_CLIENT_KEY is set without --client-cert"]);
     let key = [("CAIRN_ACCESS_KEY_ID", "IMPORTED"), ("CAIRN_SECRET_ACCESS_KEY", "-secret")];
     assert!(format!("{:?}", command("admin key import --bucket b", &key, "").unwrap()).contains("IMPORTED"));

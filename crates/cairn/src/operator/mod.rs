@@ -1,5 +1,6 @@
-//! The commands `cairn operator` and `cairn crd`. They wire [`cairn_operator`] to a gateway's admin API.
+//! The commands `cairn operator`, `cairn crd` and `cairn cosi`. They wire [`cairn_operator`] to a gateway's admin API.
 
+pub mod cosi;
 mod monitoring;
 
 use std::net::SocketAddr;
@@ -14,16 +15,15 @@ use cairn_engines::ServeError;
 use cairn_operator::{ApiGroup, Endpoint, Failpoint, Gateway, Metrics, OperatorError, Settings, definition};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use tokio::sync::watch;
 
 use crate::config::Sources;
 use crate::limits::days;
 use crate::listen::bind;
 use crate::logging::LogFormat;
 
-/// The options of `cairn operator`.
+/// The options that `cairn operator` and `cairn cosi` share.
 #[derive(Debug, Clone, Args)]
-pub struct OperatorOptions {
+pub struct StoreOptions {
     /// URL of the gateways' admin API (their --admin-api-listen), as https://HOST:PORT
     #[arg(long, env = "CAIRN_ADMIN_ENDPOINT", value_name = "URL")]
     pub admin_endpoint: String,
@@ -45,12 +45,45 @@ pub struct OperatorOptions {
     /// Region that clients sign requests for
     #[arg(long, env = "CAIRN_REGION", value_name = "REGION", default_value = "us-east-1")]
     pub region: String,
-    /// CA certificate (PEM) of the S3 endpoint, if it uses a private CA; copied into bucket Secrets
+    /// CA certificate (PEM) of the S3 endpoint, if it uses a private CA; the operator copies it into bucket Secrets
     #[arg(long, env = "CAIRN_S3_CA_CERT", value_name = "FILE")]
     pub s3_ca_cert: Option<PathBuf>,
     /// Name of this Kubernetes cluster in tenant names; defaults to the UID of kube-system. Never change it
     #[arg(long, env = "CAIRN_CLUSTER_NAME", value_name = "NAME", value_parser = cluster_name)]
     pub cluster_name: Option<String>,
+    /// Where each option was set, for error messages.
+    #[arg(skip)]
+    pub sources: Sources,
+}
+
+impl StoreOptions {
+    /// Returns a client of the admin API, and the S3 endpoint.
+    fn connect(&self, failpoint: Failpoint) -> Result<(Gateway, Endpoint), ServeError> {
+        let ca_bundle = self.s3_ca_cert.as_deref().map(cairn_config::file::read_pem).transpose();
+        let ca_bundle = ca_bundle.map_err(|error| ServeError(format!("{}: {error}", self.sources.name("s3_ca_cert"))))?;
+        let ca_bundle = ca_bundle.map(|pem| pem.to_string());
+        let endpoint = Endpoint::parse(&self.s3_endpoint, &self.region, ca_bundle).map_err(ServeError)?;
+        if self.s3_ca_cert.is_some() && self.s3_endpoint.starts_with("http://") {
+            tracing::warn!("--s3-ca-cert has no effect: the Secrets direct clients to plain HTTP. Use https:// in --s3-endpoint");
+        }
+        let files = EndpointFiles {
+            token_file: self.token_file.clone(),
+            ca_cert: self.ca_cert.clone(),
+            certificate: self.client_cert.clone().zip(self.client_key.clone()),
+        };
+        let admin = AdminEndpoint::new(&self.admin_endpoint, &files, cairn_config::variable(TOKEN_VARIABLE));
+        let admin = Client::of_endpoint(admin.map_err(|failure| ServeError(failure.message))?);
+        let gateway = Gateway::new(admin, self.s3_ca_cert.as_deref(), failpoint).map_err(ServeError)?;
+        Ok((gateway, endpoint))
+    }
+}
+
+/// The options of `cairn operator`.
+#[derive(Debug, Clone, Args)]
+pub struct OperatorOptions {
+    /// The store that it provisions.
+    #[command(flatten)]
+    pub store: StoreOptions,
     /// Name that Buckets may give in spec.storagePool
     ///
     /// A Bucket that names another pool is refused. To divide Buckets among several operators, use --watch-namespaces.
@@ -87,9 +120,6 @@ pub struct OperatorOptions {
     #[arg(long, env = "CAIRN_LOG_FORMAT", value_name = "FORMAT", default_value = "text", value_parser = choice::<LogFormat>())]
     #[arg(hide_possible_values = true)]
     pub log_format: LogFormat,
-    /// Where each option was set, for error messages.
-    #[arg(skip)]
-    pub sources: Sources,
     /// The API group of the resource.
     #[command(flatten)]
     pub group: GroupOptions,
@@ -135,9 +165,13 @@ pub fn print_definition(options: &GroupOptions) -> Result<(), ServeError> {
 
 /// Runs the operator until SIGTERM or SIGINT.
 pub fn run(options: OperatorOptions) -> Result<(), ServeError> {
+    block_on(operate(options))
+}
+
+fn block_on(command: impl Future<Output = Result<(), ServeError>>) -> Result<(), ServeError> {
     let runtime =
         tokio::runtime::Runtime::new().map_err(|error| ServeError(format!("cannot start the async runtime: {error}")))?;
-    runtime.block_on(operate(options))
+    runtime.block_on(command)
 }
 
 /// Reads the failpoint that tests set. Release builds ignore it.
@@ -148,22 +182,8 @@ fn failpoint() -> Failpoint {
 
 async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
     let (failpoint, metrics) = (failpoint(), Arc::new(Metrics::default()));
-    let listener = bind(options.listen, options.sources.name("listen")).await?;
-    let ca_bundle = options.s3_ca_cert.as_deref().map(cairn_config::file::read_pem).transpose();
-    let ca_bundle = ca_bundle.map_err(|error| ServeError(format!("{}: {error}", options.sources.name("s3_ca_cert"))))?;
-    let ca_bundle = ca_bundle.map(|pem| pem.to_string());
-    let endpoint = Endpoint::parse(&options.s3_endpoint, &options.region, ca_bundle).map_err(ServeError)?;
-    if options.s3_ca_cert.is_some() && options.s3_endpoint.starts_with("http://") {
-        tracing::warn!("--s3-ca-cert has no effect: the Secrets direct clients to plain HTTP. Use https:// in --s3-endpoint");
-    }
-    let files = EndpointFiles {
-        token_file: options.token_file.clone(),
-        ca_cert: options.ca_cert.clone(),
-        certificate: options.client_cert.clone().zip(options.client_key.clone()),
-    };
-    let admin = AdminEndpoint::new(&options.admin_endpoint, &files, cairn_config::variable(TOKEN_VARIABLE));
-    let admin = Client::of_endpoint(admin.map_err(|failure| ServeError(failure.message))?);
-    let gateway = Gateway::new(admin, options.s3_ca_cert.as_deref(), failpoint.clone()).map_err(ServeError)?;
+    let listener = bind(options.listen, options.store.sources.name("listen")).await?;
+    let (gateway, endpoint) = options.store.connect(failpoint.clone())?;
     let identity =
         std::env::var("POD_NAME").or_else(|_| std::env::var("HOSTNAME")).unwrap_or_else(|_| "cairn-operator".to_owned());
     // A random suffix distinguishes two operators on one host.
@@ -178,7 +198,7 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
         // Removes duplicates.
         namespaces: std::collections::BTreeSet::from_iter(options.watch_namespaces).into_iter().collect(),
         endpoint,
-        cluster: options.cluster_name,
+        cluster: options.store.cluster_name,
         pool: options.storage_pool,
         issuer: options.service_account_issuer,
         overlap: options.credentials_overlap,
@@ -188,14 +208,8 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
         metrics: Arc::clone(&metrics),
         failpoint,
     };
-    let (stop, stopped) = watch::channel(false);
-    let server = listener.map(|listener| tokio::spawn(monitoring::run(metrics, listener, stopped)));
-    let outcome = cairn_operator::run(settings, gateway, crate::serve::wait_for_signal()).await;
-    stop.send_replace(true);
-    if let Some(server) = server {
-        let _ = server.await;
-    }
-    outcome.map_err(|OperatorError(message)| ServeError(message))
+    let operator = Box::pin(cairn_operator::run(settings, gateway, crate::serve::wait_for_signal()));
+    monitoring::serve_during(metrics, listener, operator).await.map_err(|OperatorError(message)| ServeError(message))
 }
 
 #[cfg(test)]

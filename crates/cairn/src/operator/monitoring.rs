@@ -1,4 +1,5 @@
-//! Serves the operator's `/healthz`, `/readyz` and `/metrics` on `--listen`. They contain no bucket names and no secrets.
+//! Serves `/healthz`, `/readyz` and `/metrics` of the operator and of the COSI driver on `--listen`. They contain no bucket names
+//! and no secrets.
 
 use std::sync::Arc;
 
@@ -25,13 +26,28 @@ families! {
     FAILOVERS = "cairn_operator_early_failovers_total" Counter [] "PostgreSQL primaries that this replica has fenced.";
 }
 
-/// Serves until `stop` becomes true.
-pub async fn run(metrics: Arc<Metrics>, listener: TcpListener, stop: watch::Receiver<bool>) {
-    let handler = move |method: Method, uri: Uri| std::future::ready(respond(&metrics, &method, uri.path()));
-    connections::serve_plain(listener, CONNECTIONS_MAX, stop, handler).await;
+/// The state of a process that these paths report.
+pub trait Monitored: Send + Sync + 'static {
+    /// The body of the health checks.
+    fn health(&self) -> &'static str;
+    /// The body of `/metrics`.
+    fn exposition(&self) -> String;
 }
 
-fn respond(metrics: &Metrics, method: &Method, path: &str) -> HttpResponse {
+/// Serves on the listener, if there is one, until `work` completes.
+pub async fn serve_during<T>(metrics: Arc<impl Monitored>, listener: Option<TcpListener>, work: impl Future<Output = T>) -> T {
+    let (stop, stopped) = watch::channel(false);
+    let handler = move |method: Method, uri: Uri| std::future::ready(respond(&*metrics, &method, uri.path()));
+    let server = listener.map(|listener| tokio::spawn(connections::serve_plain(listener, CONNECTIONS_MAX, stopped, handler)));
+    let outcome = work.await;
+    stop.send_replace(true);
+    if let Some(server) = server {
+        let _ = server.await;
+    }
+    outcome
+}
+
+fn respond(metrics: &impl Monitored, method: &Method, path: &str) -> HttpResponse {
     if !matches!(path, "/healthz" | "/readyz" | "/metrics") {
         return connections::text(StatusCode::NOT_FOUND, "Not found. This port serves /healthz, /readyz and /metrics.\n");
     }
@@ -39,26 +55,42 @@ fn respond(metrics: &Metrics, method: &Method, path: &str) -> HttpResponse {
         return connections::text(StatusCode::METHOD_NOT_ALLOWED, "Use GET or HEAD.\n");
     }
     if path == "/metrics" {
-        return connections::response(StatusCode::OK, CONTENT_TYPE, text(metrics).into());
+        return connections::response(StatusCode::OK, CONTENT_TYPE, metrics.exposition().into());
     }
-    // A standby is healthy, and a leader that loses its Lease exits. Scripts may match these two bodies.
-    connections::text(StatusCode::OK, if metrics.is_leader.get() == 1 { "works\n" } else { "waits\n" })
+    connections::text(StatusCode::OK, metrics.health())
 }
 
-fn text(metrics: &Metrics) -> String {
-    let mut exposition = Exposition::new();
-    exposition.single(&IS_LEADER, metrics.is_leader.get());
-    let mut seen = exposition.family(&RECONCILES);
-    for (outcome, count) in metrics.outcomes() {
-        seen.sample(&[outcome], count);
+impl Monitored for Metrics {
+    /// A standby is healthy, and a leader that loses its Lease exits. Scripts may match these two bodies.
+    fn health(&self) -> &'static str {
+        if self.is_leader.get() == 1 { "works\n" } else { "waits\n" }
     }
-    exposition.family(&DURATIONS).histogram(&[], &metrics.durations(), 1_000_000);
-    exposition.single(&FAILING, metrics.failing.get());
-    if let Some(is_ready) = *metrics.is_failover_ready.lock() {
-        exposition.single(&FAILOVER_READY, u64::from(is_ready));
-        exposition.single(&FAILOVERS, metrics.failovers.get());
+
+    fn exposition(&self) -> String {
+        let mut exposition = Exposition::new();
+        exposition.single(&IS_LEADER, self.is_leader.get());
+        let mut seen = exposition.family(&RECONCILES);
+        for (outcome, count) in self.outcomes() {
+            seen.sample(&[outcome], count);
+        }
+        exposition.family(&DURATIONS).histogram(&[], &self.durations(), 1_000_000);
+        exposition.single(&FAILING, self.failing.get());
+        if let Some(is_ready) = *self.is_failover_ready.lock() {
+            exposition.single(&FAILOVER_READY, u64::from(is_ready));
+            exposition.single(&FAILOVERS, self.failovers.get());
+        }
+        exposition.finish()
     }
-    exposition.finish()
+}
+
+/// Asserts that every family is exposed, and has a row on a page of the docs.
+#[cfg(test)]
+pub fn assert_documented(metrics: &impl Monitored, families: &[&Family], page: &str) {
+    let exposition = metrics.exposition();
+    for Family { name, kind, help, .. } in families {
+        assert!(exposition.contains(&format!("# TYPE {name} {}", kind.name())), "{exposition}");
+        assert!(page.contains(&format!("| `{name}` | {} |", kind.name())) && page.contains(help), "{name} is not documented");
+    }
 }
 
 #[cfg(test)]
@@ -72,14 +104,8 @@ mod tests {
         let metrics = Metrics::default();
         metrics.record("Done", Duration::from_millis(7));
         metrics.is_failover_ready.lock().replace(true);
-        let (exposition, page) = (text(&metrics), include_str!("../../../../docs/operations/kubernetes.md"));
-        for Family { name, kind, help, .. } in ALL {
-            assert!(exposition.contains(&format!("# TYPE {name} {}", kind.name())), "{exposition}");
-            assert!(
-                page.contains(&format!("| `{name}` | {} |", kind.name())) && page.contains(help),
-                "docs/operations/kubernetes.md: {name}"
-            );
-        }
+        assert_documented(&metrics, ALL, include_str!("../../../../docs/operations/kubernetes.md"));
+        let exposition = metrics.exposition();
         assert!(exposition.contains(r#"cairn_operator_reconciliations_total{outcome="Done"} 1"#), "{exposition}");
     }
 

@@ -34,7 +34,7 @@ pub struct Fixture {
 /// How to start an operator: with the arguments of a release's Deployment, and these differences.
 #[derive(Clone, Copy)]
 pub struct Launch<'a> {
-    /// The release's namespace and the name of its operator Deployment.
+    /// The release's namespace and the name of the Deployment: its operator's, or its COSI driver's.
     pub release: (&'a str, &'a str),
     /// Arguments to override or add.
     pub overrides: &'a [(&'a str, &'a str)],
@@ -114,7 +114,8 @@ impl Fixture {
         // Only a debug build has the failpoint.
         let tried = suite.context.workspace.target().join("debug").join("cairn");
         let mut command = suite.command(&if launch.writes_max.is_some() { tried } else { suite.context.cairn() });
-        command.arg("operator").args(arguments.iter().map(|(name, value)| format!("{name}={value}")));
+        let subcommand = rendered.first().and_then(Value::as_str).context("its subcommand")?;
+        command.arg(subcommand).args(arguments.iter().map(|(name, value)| format!("{name}={value}")));
         command.envs(super::manifests::variables(&deployment));
         if !launch.as_admin {
             let text = format!("--namespace {namespace} create token {name} --duration=3h");

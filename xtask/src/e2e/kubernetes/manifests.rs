@@ -49,6 +49,7 @@ const EXPECTED: &[(&str, &str, &str, &str)] = &[
     ("clusters", "Cluster", WAL_LIMIT, "5120MB"),
     ("clusters", "Cluster", "/spec/affinity/podAntiAffinityType", "required"),
     ("clusters", "Cluster", "/spec/bootstrap/initdb/postInitApplicationSQL/0", "GRANT pg_read_all_stats TO cairn"),
+    ("existing", "Deployment", "/metadata/name", "check-cairn-cosi"),
     ("trial", "Service", "/spec/trafficDistribution", "PreferClose"),
     ("trial", "Role", "/rules/1/resourceNames/0", "check-cairn-catalog-failover"),
     ("trial", "Role", "/rules/5/resources/0", "pods"),
@@ -92,6 +93,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("vault.tokenSecret=a", "needs vault.address"),
     ("vault.address=http://vault.example,vault.tokenSecret=a", "vault.allowWithoutTLS"),
     ("s3.trustedProxies=null", "needs s3.trustedProxies"),
+    ("cosi.pools={ssd-lock}", "name of another class"),
     ("ingress.hosts=null", "ingress.hosts"),
 ];
 
@@ -143,7 +145,8 @@ impl Manifests {
         Self::render(fixture, suite, &format!("--values chart/ci/{name}-values.yaml --set 'admin.tlsSecret=admin,{settings}'"))
     }
 
-    fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Value> {
+    /// Returns the resources of one kind.
+    pub fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Value> {
         self.0.iter().filter(move |resource| resource["kind"] == kind)
     }
 
@@ -177,6 +180,7 @@ fn examples(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> 
     for crds in [&CLOUDNATIVEPG, &PROMETHEUS_OPERATOR] {
         fixture.shell(suite, &format!("kubectl apply --server-side -f {}", crds.program(&tools).display()))?;
     }
+    super::cosi::install_crds(fixture, suite)?;
     fixture.shell(suite, "kubectl wait --for=condition=Established crd --all")?;
     for name in ["shop", "billing"] {
         fixture.apply(suite, "default", &json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name } }))?;

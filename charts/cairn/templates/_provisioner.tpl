@@ -1,0 +1,81 @@
+{{- /* How the operator and the COSI driver reach the store. Both must give a namespace the same tenant. */ -}}
+{{- define "cairn.provisionerArgs" -}}
+- --admin-endpoint=https://{{ include "cairn.name" . }}-admin.{{ .Release.Namespace }}.svc:9443
+- --token-file=/etc/cairn/admin-token/tokens
+- --ca-cert=/etc/cairn/admin-ca/ca.crt
+- --s3-endpoint={{ include "cairn.s3Endpoint" . }}
+{{- if include "cairn.caSecret" .Values.s3 }}
+- --s3-ca-cert=/etc/cairn/s3-ca/ca.crt
+{{- end }}
+- --region={{ .Values.s3.region }}
+- --listen={{ .Values.gateway.listenAddress }}:9001
+- --api-group={{ .Values.operator.apiGroup }}
+{{- with .Values.operator.clusterName }}
+- --cluster-name={{ . }}
+{{- end }}
+{{- end }}
+
+{{- define "cairn.provisionerPorts" -}}
+ports:
+  - {name: metrics, containerPort: 9001}
+livenessProbe: {httpGet: {path: /healthz, port: metrics}, periodSeconds: 10}
+readinessProbe: {httpGet: {path: /readyz, port: metrics}, periodSeconds: 5}
+{{- end }}
+
+{{- define "cairn.provisionerMounts" -}}
+- {name: admin-token, mountPath: /etc/cairn/admin-token, readOnly: true}
+- {name: admin-ca, mountPath: /etc/cairn/admin-ca, readOnly: true}
+{{- if include "cairn.caSecret" .Values.s3 }}
+- {name: s3-ca, mountPath: /etc/cairn/s3-ca, readOnly: true}
+{{- end }}
+{{- end }}
+
+{{- define "cairn.provisionerVolumes" -}}
+- {name: admin-token, secret: {secretName: {{ include "cairn.tokenSecret" . }}, defaultMode: 0400}}
+- {name: admin-ca, secret: {secretName: {{ include "cairn.adminTlsSecret" . }}, items: [{key: ca.crt, path: ca.crt}]}}
+{{- with include "cairn.caSecret" .Values.s3 }}
+- {name: s3-ca, secret: {secretName: {{ . }}, items: [{key: ca.crt, path: ca.crt}]}}
+{{- end }}
+{{- end }}
+
+{{- /* The pod settings of a `component`, from its section of the values (`settings`). */ -}}
+{{- define "cairn.provisionerPod" -}}
+serviceAccountName: {{ include "cairn.name" .root }}-{{ .component }}
+enableServiceLinks: false
+{{- with .root.Values.image.pullSecrets }}
+imagePullSecrets: {{ toYaml . | nindent 2 }}
+{{- end }}
+securityContext: {{- include "cairn.podSecurity" .root | nindent 2 }}
+{{- with .settings.nodeSelector }}
+nodeSelector: {{ toYaml . | nindent 2 }}
+{{- end }}
+{{- with .settings.tolerations }}
+tolerations: {{ toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- /* The Service through which Prometheus finds the pods of a `component`. */ -}}
+{{- define "cairn.provisionerMetrics" -}}
+{{- if .root.Values.metrics.enabled }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "cairn.name" .root }}-{{ .component }}-metrics
+  labels:
+    {{- include "cairn.labels" . | nindent 4 }}
+    cairn/metrics: "yes"
+spec:
+  clusterIP: None
+  selector: {{- include "cairn.selector" . | nindent 4 }}
+  ports:
+    - {name: metrics, port: 9100, targetPort: metrics}
+{{- end }}
+{{- end }}
+
+{{- /* The cosi section of the values as YAML, with the defaults that an upgrade with --reuse-values lacks. */ -}}
+{{- define "cairn.cosi" -}}
+{{- $defaults := dict "replicas" 1 "driverName" "cairn.objectstorage.k8s.io" "className" "cairn" "sidecarImage" "registry.k8s.io/sig-storage/objectstorage-sidecar:v0.2.2" -}}
+{{- range $name, $value := .Values.cosi }}{{ $_ := set $defaults $name $value }}{{ end -}}
+{{ toYaml $defaults }}
+{{- end }}

@@ -1,0 +1,216 @@
+//! The access key of each BucketAccess: its creation, and its revocation when the BucketAccess is deleted.
+//!
+//! The gateway reveals a secret only once, but a repeated grant must return it again. The driver therefore generates the key,
+//! stores it in a Secret of its own namespace, and then imports it. The Secret is deleted after the key, so the Secrets list
+//! every key that may still need revoking.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cairn_types::BucketName;
+use futures::StreamExt as _;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{DeleteParams, DynamicObject, ListParams, ObjectMeta, PostParams};
+use kube::runtime::{WatchStreamExt as _, watcher};
+use sha2::{Digest as _, Sha256};
+
+use super::driver::{BucketId, Driver};
+use super::grpc::{Code, Status};
+use super::resources::account_name;
+use crate::client::watch_config;
+use crate::credentials::{Plan, plan};
+use crate::gateway::{Credentials, GatewayError, Permissions};
+
+/// The labels of a Secret.
+const DRIVER: &str = "cosi.cairn/driver";
+const ACCOUNT: &str = "cosi.cairn/account";
+/// Its annotations.
+const TENANT: &str = "cosi.cairn/tenant";
+const DESCRIPTION: &str = "cosi.cairn/description";
+/// Its data.
+const ACCESS_KEY_ID: &str = "accessKeyID";
+const SECRET_ACCESS_KEY: &str = "accessSecretKey";
+
+/// How often the driver looks for keys whose deletion the watch missed or failed to carry out.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+/// How many deletions the watch handles at once.
+const CONCURRENCY: usize = 16;
+
+/// Identifies the key of one BucketAccess.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Grant {
+    tenant: String,
+    account: String,
+    /// The key's description in the gateway. It is a stored format.
+    description: String,
+}
+
+impl Grant {
+    pub fn new(tenant: String, bucket: &BucketId, account: &str) -> Self {
+        Self { tenant, account: account.to_owned(), description: format!("COSI {bucket} ({account})") }
+    }
+
+    /// Reads the metadata that [`Self::metadata`] wrote.
+    fn of_secret(secret: &ObjectMeta) -> Option<Self> {
+        let annotation = |name: &str| secret.annotations.as_ref()?.get(name).cloned();
+        let account = secret.labels.as_ref()?.get(ACCOUNT)?.clone();
+        let grant = Self { tenant: annotation(TENANT)?, account, description: annotation(DESCRIPTION)? };
+        (secret.name == Some(grant.secret_name())).then_some(grant)
+    }
+
+    fn secret_name(&self) -> String {
+        format!("cosi-key-{}", hex::encode(&Sha256::digest(format!("{}\n{}", self.tenant, self.description))[..16]))
+    }
+
+    fn metadata(&self, driver: &str) -> ObjectMeta {
+        ObjectMeta {
+            name: Some(self.secret_name()),
+            labels: Some(map([(DRIVER, driver), (ACCOUNT, &self.account)])),
+            annotations: Some(map([(TENANT, &self.tenant), (DESCRIPTION, &self.description)])),
+            ..ObjectMeta::default()
+        }
+    }
+}
+
+fn map(pairs: [(&str, &str); 2]) -> BTreeMap<String, String> {
+    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+}
+
+impl Driver {
+    /// Makes sure that the grant has exactly one key, with these permissions, and returns it.
+    pub async fn provide_key(
+        &self,
+        grant: &Grant,
+        bucket: &BucketName,
+        permissions: &Permissions,
+    ) -> Result<Credentials, Status> {
+        let credentials = self.stored_credentials(grant).await?;
+        let keys = self.gateway.keys(&grant.tenant, &grant.description).await?;
+        let Plan { revoke, keep } = plan(bucket.as_str(), permissions, Some(&credentials), &keys.iter().collect::<Vec<_>>());
+        for key in revoke {
+            self.gateway.revoke_key(&key).await?;
+        }
+        if !keep {
+            match self.gateway.import_key(&grant.tenant, bucket, permissions, &grant.description, &credentials).await {
+                // A concurrent call imported it.
+                Ok(()) | Err(GatewayError::Exists(_)) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(credentials)
+    }
+
+    /// Returns the key in the grant's Secret, and creates that Secret with a new key if it does not exist.
+    async fn stored_credentials(&self, grant: &Grant) -> Result<Credentials, Status> {
+        let random_text = |length: usize| {
+            let mut bytes = vec![0; length / 2];
+            self.random.fill(&mut bytes);
+            hex::encode(bytes)
+        };
+        // The lengths of AWS keys, which some clients insist on.
+        let (id, secret) = (format!("COSI{}", random_text(16).to_uppercase()), random_text(40));
+        let new = Secret {
+            metadata: grant.metadata(&self.settings.name),
+            string_data: Some(map([(ACCESS_KEY_ID, &id), (SECRET_ACCESS_KEY, &secret)])),
+            immutable: Some(true),
+            ..Secret::default()
+        };
+        let (secrets, name) = (self.resources.secrets(), grant.secret_name());
+        let stored = match secrets.create(&PostParams::default(), &new).await {
+            Err(kube::Error::Api(status)) if status.is_already_exists() => secrets.get(&name).await?,
+            outcome => outcome?,
+        };
+        let text = |field: &str| {
+            let value = stored.data.as_ref().and_then(|data| String::from_utf8(data.get(field)?.0.clone()).ok());
+            value.ok_or_else(|| Code::FailedPrecondition.because(format!("the driver's Secret {name} has no {field}. Delete it")))
+        };
+        Ok(Credentials { access_key_id: text(ACCESS_KEY_ID)?, secret_access_key: text(SECRET_ACCESS_KEY)? })
+    }
+
+    /// Revokes the grant's key, and deletes its Secret. Succeeds if they do not exist.
+    pub async fn revoke_key(&self, grant: &Grant) -> Result<(), Status> {
+        for key in self.gateway.keys(&grant.tenant, &grant.description).await? {
+            self.gateway.revoke_key(&key.access_key_id).await?;
+            tracing::info!(key = key.access_key_id, description = key.description, "revoked an access");
+        }
+        match self.resources.secrets().delete(&grant.secret_name(), &DeleteParams::default()).await {
+            Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
+            outcome => Ok(outcome.map(drop)?),
+        }
+    }
+
+    /// Lists the grants that have a Secret, of one account or of all.
+    async fn grants(&self, account: Option<&str>) -> Result<Vec<Grant>, Status> {
+        let mut selector = format!("{DRIVER}={}", self.settings.name);
+        selector.extend(account.map(|account| format!(",{ACCOUNT}={account}")));
+        let secrets = self.resources.secrets().list_metadata(&ListParams::default().labels(&selector)).await?;
+        // A Secret that was restored from another cluster's backup holds a key that is still in use there.
+        let suffix = format!(".{}", self.tenants.cluster);
+        let grants = secrets.iter().filter_map(|secret| Grant::of_secret(&secret.metadata));
+        Ok(grants.filter(|grant| grant.tenant.ends_with(&suffix)).collect())
+    }
+
+    /// Revokes the key of each BucketAccess as soon as it is deleted. The sidecar does not if the claim is deleted with it.
+    pub async fn watch_accesses(&self) {
+        let events = watcher(self.resources.accesses(None), watch_config()).default_backoff();
+        events.for_each_concurrent(CONCURRENCY, |event| self.handle(event)).await;
+    }
+
+    async fn handle(&self, event: watcher::Result<watcher::Event<DynamicObject>>) {
+        let deleted = match event {
+            Ok(watcher::Event::Apply(access)) if access.metadata.deletion_timestamp.is_some() => access,
+            Ok(watcher::Event::Delete(access)) => access,
+            // The watch has started, or has started again after it missed events.
+            Ok(watcher::Event::InitDone) => return self.sweep().await,
+            Ok(_) => return,
+            Err(error) => return tracing::warn!(%error, "watch failed; retrying"),
+        };
+        self.clean_up(self.grants(Some(&account_name(&deleted.metadata))).await).await;
+    }
+
+    /// Repeats the revocations that failed. Never returns.
+    pub async fn sweep_periodically(&self) {
+        loop {
+            tokio::time::sleep(SWEEP_INTERVAL).await;
+            self.sweep().await;
+        }
+    }
+
+    /// Revokes every key whose BucketAccess is gone or is being deleted.
+    async fn sweep(&self) {
+        let orphans = async {
+            // A Secret is created after its BucketAccess, so this order never takes a new key for an orphan.
+            let mut grants = self.grants(None).await?;
+            let live = self.resources.live_accounts(None).await?;
+            grants.retain(|grant| !live.contains(&grant.account));
+            Ok(grants)
+        };
+        self.clean_up(orphans.await).await;
+    }
+
+    async fn clean_up(&self, grants: Result<Vec<Grant>, Status>) {
+        let report = |error: &Status| {
+            self.settings.metrics.cleanup_failures.add(1);
+            tracing::warn!(%error, "cannot revoke the keys of deleted BucketAccesses; retrying");
+        };
+        for grant in grants.inspect_err(report).unwrap_or_default() {
+            self.revoke_key(&grant).await.unwrap_or_else(|error| report(&error));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secret_identifies_its_grant() {
+        let grant = Grant::new("shop.prod".to_owned(), &"shop/photos".parse().unwrap(), "ba-1");
+        assert_eq!(grant.description, "COSI shop/photos (ba-1)");
+        let mut metadata = grant.metadata("cairn.objectstorage.k8s.io");
+        assert_eq!(Grant::of_secret(&metadata), Some(grant));
+        // An empty description would select every key of the tenant.
+        metadata.annotations.as_mut().unwrap().insert(DESCRIPTION.to_owned(), String::new());
+        assert_eq!(Grant::of_secret(&metadata), None, "an edited Secret is ignored");
+    }
+}

@@ -1,0 +1,136 @@
+//! The parameters of a BucketClass and of a BucketAccessClass, with the names that Cozystack's classes use. No I/O.
+
+use cairn_admin_api::{DefaultRetention, ObjectLock, RetentionMode};
+use cairn_types::records::RetentionPeriod;
+
+use super::grpc::{Code, Status};
+use super::wire::Parameters;
+use crate::gateway::Permissions;
+
+const ACCESS_POLICY: &str = "accessPolicy";
+const DISK: &str = "disk";
+const LOCK: &str = "objectLockEnabled";
+const MODE: &str = "objectLockRetentionMode";
+const DAYS: &str = "objectLockRetentionDays";
+const YEARS: &str = "objectLockRetentionYears";
+
+const DAYS_PER_YEAR: u32 = 365;
+
+/// Reads the parameters of a bucket, and returns its Object Lock configuration. `disks` are the accepted values of `disk`.
+pub fn bucket(parameters: &Parameters, disks: &[String]) -> Result<Option<ObjectLock>, Status> {
+    refuse_others(parameters, &[DISK, LOCK, MODE, DAYS, YEARS])?;
+    if let Some(disk) = value(parameters, DISK).filter(|disk| !disks.iter().any(|known| known.eq_ignore_ascii_case(disk))) {
+        return Err(invalid(format!(
+            "{DISK} is {disk:?}, but the driver's --disks are {disks:?}. Add it there, or remove the parameter"
+        )));
+    }
+    let is_locked = choice(parameters, LOCK, &[("true", true), ("false", false)])?.unwrap_or(false);
+    let mode = choice(parameters, MODE, &[("COMPLIANCE", RetentionMode::Compliance), ("GOVERNANCE", RetentionMode::Governance)])?;
+    let default_retention = match (mode, period(parameters, DAYS, 1)?, period(parameters, YEARS, DAYS_PER_YEAR)?) {
+        (None, None, None) => None,
+        (Some(mode), Some(days), None) | (Some(mode), None, Some(days)) => Some(DefaultRetention { mode, days }),
+        _ => return Err(invalid(format!("a default retention needs {MODE}, and either {DAYS} or {YEARS}"))),
+    };
+    if default_retention.is_some() && !is_locked {
+        return Err(invalid(format!("a default retention needs {LOCK}: \"true\"")));
+    }
+    Ok(is_locked.then_some(ObjectLock { default_retention }))
+}
+
+/// Reads the parameters of an access.
+pub fn access(parameters: &Parameters) -> Result<Permissions, Status> {
+    refuse_others(parameters, &[ACCESS_POLICY])?;
+    // An empty value must not turn into the wider default.
+    if parameters.contains_key(ACCESS_POLICY) && value(parameters, ACCESS_POLICY).is_none() {
+        return Err(invalid(format!("{ACCESS_POLICY} is empty; expected readwrite or readonly")));
+    }
+    let is_readonly = choice(parameters, ACCESS_POLICY, &[("readwrite", false), ("readonly", true)])?;
+    Ok(Permissions::new(is_readonly.unwrap_or(false), None))
+}
+
+fn invalid(message: String) -> Status {
+    Code::InvalidArgument.because(message)
+}
+
+/// Refuses unknown parameters, because a misspelled one would silently drop a lock or widen an access.
+fn refuse_others(parameters: &Parameters, known: &[&str]) -> Result<(), Status> {
+    match parameters.keys().find(|name| !known.contains(&name.as_str())) {
+        Some(name) => Err(invalid(format!("unknown parameter {name:?}; this class accepts {}", known.join(", ")))),
+        None => Ok(()),
+    }
+}
+
+fn value<'a>(parameters: &'a Parameters, name: &str) -> Option<&'a str> {
+    parameters.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
+}
+
+fn choice<T: Copy>(parameters: &Parameters, name: &str, choices: &[(&str, T); 2]) -> Result<Option<T>, Status> {
+    let Some(given) = value(parameters, name) else { return Ok(None) };
+    match choices.iter().find(|(text, _)| text.eq_ignore_ascii_case(given)) {
+        Some((_, chosen)) => Ok(Some(*chosen)),
+        None => Err(invalid(format!("{name} is {given:?}; expected {} or {}", choices[0].0, choices[1].0))),
+    }
+}
+
+/// Reads a number of units, and returns it in days.
+fn period(parameters: &Parameters, name: &str, days_per_unit: u32) -> Result<Option<u32>, Status> {
+    let Some(given) = value(parameters, name) else { return Ok(None) };
+    let most = RetentionPeriod::DAYS_MAX / days_per_unit;
+    match given.parse::<u32>() {
+        Ok(count) if (1..=most).contains(&count) => Ok(Some(count * days_per_unit)),
+        _ => Err(invalid(format!("{name} is {given:?}; expected a number from 1 to {most}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gateway::Access;
+
+    fn parameters(pairs: &[(&str, &str)]) -> Parameters {
+        pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    }
+
+    fn lock(pairs: &[(&str, &str)]) -> Result<Option<ObjectLock>, Status> {
+        bucket(&parameters(pairs), &["ssd".to_owned()])
+    }
+
+    #[test]
+    fn bucket_parameters_give_the_lock() {
+        let retained = |mode, days| Ok(Some(ObjectLock { default_retention: Some(DefaultRetention { mode, days }) }));
+        assert_eq!(lock(&[]), Ok(None));
+        assert_eq!(lock(&[(DISK, "SSD"), (LOCK, "false")]), Ok(None));
+        assert_eq!(lock(&[(LOCK, "True")]), Ok(Some(ObjectLock::default())));
+        assert_eq!(lock(&[(LOCK, "true"), (MODE, "COMPLIANCE"), (DAYS, " 365 ")]), retained(RetentionMode::Compliance, 365));
+        assert_eq!(lock(&[(LOCK, "true"), (MODE, "governance"), (YEARS, "2")]), retained(RetentionMode::Governance, 730));
+    }
+
+    #[test]
+    fn invalid_bucket_parameters_name_the_cause() {
+        for (pairs, cause) in [
+            (&[("objectLockEnable", "true")][..], "unknown parameter \"objectLockEnable\""),
+            (&[(DISK, "tape")], "--disks are [\"ssd\"]"),
+            (&[(LOCK, "yes")], "expected true or false"),
+            (&[(MODE, "COMPLIANCE"), (DAYS, "1")], "needs objectLockEnabled"),
+            (&[(LOCK, "true"), (MODE, "COMPLIANCE")], "either"),
+            (&[(LOCK, "true"), (DAYS, "1")], "either"),
+            (&[(LOCK, "true"), (MODE, "COMPLIANCE"), (DAYS, "1"), (YEARS, "1")], "either"),
+            (&[(LOCK, "true"), (MODE, "COMPLIANCE"), (DAYS, "0")], "from 1 to 36500"),
+            (&[(LOCK, "true"), (MODE, "COMPLIANCE"), (YEARS, "101")], "from 1 to 100"),
+        ] {
+            let status = lock(pairs).unwrap_err();
+            assert!(status.code == Code::InvalidArgument && status.message.contains(cause), "{pairs:?}: {status}");
+        }
+    }
+
+    #[test]
+    fn a_mistake_never_widens_an_access() {
+        let level = |pairs: &[(&str, &str)]| access(&parameters(pairs)).map(|permissions| permissions.access).ok();
+        assert_eq!(level(&[]), Some(Access::Write));
+        assert_eq!(level(&[(ACCESS_POLICY, "readwrite")]), Some(Access::Write));
+        assert_eq!(level(&[(ACCESS_POLICY, "ReadOnly")]), Some(Access::Read));
+        for mistake in [(ACCESS_POLICY, "read-only"), (ACCESS_POLICY, ""), ("accesspolicy", "readonly")] {
+            assert_eq!(level(&[mistake]), None, "{mistake:?}");
+        }
+    }
+}

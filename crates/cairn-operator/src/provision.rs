@@ -1,0 +1,106 @@
+//! The tenants and buckets of Kubernetes namespaces. The operator and the COSI driver both provision them here.
+
+use cairn_admin_api::Tenant;
+use cairn_types::BucketName;
+use k8s_openapi::api::core::v1::Namespace;
+use kube::{Api, Client, ResourceExt};
+
+use crate::bucket::ApiGroup;
+use crate::controller::OperatorError;
+use crate::gateway::{BucketState, Gateway, GatewayError, GatewayResult};
+use crate::operator::Failure;
+
+/// Maps the namespaces of one cluster to tenants.
+#[derive(Debug, Clone)]
+pub struct Tenants {
+    /// The suffix of every tenant's name.
+    pub cluster: String,
+}
+
+impl Tenants {
+    /// Uses the given cluster name, or else the UID of `kube-system`, which every cluster has and never recreates.
+    pub async fn of_cluster(client: &Client, given: Option<String>, group: &ApiGroup) -> Result<Self, OperatorError> {
+        let cluster = if let Some(given) = given {
+            given
+        } else {
+            let found = Api::<Namespace>::all(client.clone()).get("kube-system").await.map_err(|error| {
+                OperatorError(format!(
+                    "cannot read the namespace kube-system to identify the cluster: {error}. Set --cluster-name."
+                ))
+            })?;
+            found.uid().unwrap_or_default()
+        };
+        // Each API group gets its own tenants, so resources with the same name are different buckets.
+        Ok(Self { cluster: if *group == ApiGroup::default() { cluster } else { format!("{}.{cluster}", group.as_str()) } })
+    }
+
+    /// Returns the two possible tenant names of a namespace, in order of preference.
+    pub fn names(&self, namespace: &str, uid: &str) -> [String; 2] {
+        let short = uid.split('-').next().unwrap_or_default();
+        [format!("{namespace}.{}", self.cluster), format!("{namespace}-{short}.{}", self.cluster)]
+    }
+
+    /// Returns the tenant that is bound to the namespace's UID. A recreated namespace has none at first.
+    pub async fn find(&self, gateway: &Gateway, namespace: &str, uid: &str) -> GatewayResult<Option<String>> {
+        self.lookup(gateway, namespace, uid, false).await
+    }
+
+    /// Returns the tenant of a namespace that may get a new bucket, and creates it if there is none.
+    pub async fn provide(&self, gateway: &Gateway, namespace: &Namespace) -> Result<String, Failure> {
+        let (name, uid) = (namespace.name_any(), namespace.uid().unwrap_or_default());
+        self.lookup(gateway, &name, &uid, true).await?.ok_or_else(|| Failure::Stalled {
+            reason: "TenantTaken",
+            message: format!(
+                "both tenant names for the namespace {name} of the cluster {} belong to other namespaces; see `cairn admin tenant list`",
+                self.cluster
+            ),
+        })
+    }
+
+    async fn lookup(&self, gateway: &Gateway, namespace: &str, uid: &str, create: bool) -> GatewayResult<Option<String>> {
+        let is_ours = |found: &Tenant| found.uid.as_deref() == Some(uid);
+        // Check both names before creating one: the first may have become free after the second was taken.
+        let mut free = None;
+        for candidate in self.names(namespace, uid) {
+            match gateway.tenant(&candidate).await? {
+                Some(found) if is_ours(&found) => return Ok(Some(candidate)),
+                Some(_) => {}
+                None => free = free.or(Some(candidate)),
+            }
+        }
+        let Some(free) = free.filter(|_| create) else { return Ok(None) };
+        match gateway.create_tenant(&free, uid).await {
+            // The first buckets of a namespace race to create its tenant.
+            Err(GatewayError::Exists(_)) if gateway.tenant(&free).await?.as_ref().is_some_and(is_ours) => {}
+            outcome => outcome?,
+        }
+        Ok(Some(free))
+    }
+}
+
+/// Returns a bucket, and creates it if it does not exist.
+pub async fn provide_bucket(gateway: &Gateway, tenant: &str, name: &BucketName) -> Result<BucketState, Failure> {
+    if let Some(found) = gateway.bucket(tenant, name).await? {
+        return Ok(found);
+    }
+    match gateway.create_bucket(tenant, name).await {
+        Ok(()) | Err(GatewayError::Exists(_)) => {}
+        Err(GatewayError::TooMany(message)) => return Err(Failure::Stalled { reason: "TooManyBuckets", message }),
+        Err(error) => return Err(error.into()),
+    }
+    let found = gateway.bucket(tenant, name).await?;
+    Ok(found.ok_or_else(|| GatewayError::Other("the bucket disappeared right after it was created".to_owned()))?)
+}
+
+/// Deletes an empty bucket, and moves any other to the trash. Succeeds if the bucket is gone. Errors:
+/// [`GatewayError::Retained`], and [`GatewayError::InUse`] for a bucket that cannot go to the trash.
+pub async fn remove_bucket(gateway: &Gateway, tenant: &str, name: &BucketName, found: &BucketState) -> GatewayResult<()> {
+    let mut removed = gateway.delete_bucket(tenant, name, &found.created).await;
+    if let Err(GatewayError::InUse(_)) = removed {
+        removed = gateway.trash_bucket(tenant, name, &found.created).await;
+    }
+    match removed {
+        Err(GatewayError::NotFound(_)) => Ok(()),
+        outcome => outcome,
+    }
+}
