@@ -80,7 +80,14 @@ class People(PersonTest):
         # Revoking the session key ends the session at once, and the next sign-in gets a new one.
         self.gateway.admin("key", "revoke", self.page.locator("body").get_attribute("data-identity"))
         self.assertEqual([303, 303], [self.send(path).status for path in ["/", "/admin/keys"]])
+        # A new name at the provider leads to the same account.
+        identity, provider = self.page.locator("body").get_attribute("data-identity"), deployment()[0]
+        self.addCleanup(provider.people, PEOPLE)
+        provider.people({"reader": PEOPLE["reader"] | {"preferred_username": "renamed"}})
         self.sign_on("reader")
+        self.assertEqual(identity, self.page.locator("body").get_attribute("data-identity"))
+        self.save("Sign out")
+        self.assertEqual([], self.page.context.cookies(self.gateway.url))
 
     def test_a_tenant_administrator_switches_tenant_and_loses_the_role_with_its_line(self) -> None:
         self.sign_on("lead", "/admin/usage")

@@ -14,17 +14,17 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from harness import CA, LONG, BrowserTest, Gateway, Session, eventually
+from harness import CA, LONG, ROOT, BrowserTest, Gateway, Session, eventually
 from playwright.sync_api import expect
 
-TOKEN = secrets.token_hex(32)
+TOKENS = {tenant: secrets.token_hex(32) for tenant in ["own", "default", "missing"]}
 
 
 @functools.cache
 def gateway() -> Gateway:
     tokens = Path("tenant-tokens")
     tokens.touch(0o600)
-    tokens.write_text(f"ci@own {TOKEN}\n")
+    tokens.write_text("".join(f"ci@{tenant} {token}\n" for tenant, token in TOKENS.items()))
     options = ["--console-listen=127.0.0.1:0", "--admin-api-listen=127.0.0.1:0", f"--admin-api-token-file={tokens}"]
     options += ["--admin-api-tls-cert", os.environ["CAIRN_TEST_CERT"], "--admin-api-tls-key", os.environ["CAIRN_TEST_KEY"]]
     started = Gateway("tenants", *options)
@@ -38,11 +38,13 @@ def tls() -> ssl.SSLContext:
     return ssl.create_default_context(cafile=CA)
 
 
-def call(method: str, path: str, body: Any = None) -> tuple[int, Any]:
-    """Calls the admin API as the administrator of the tenant `own`."""
+def call(method: str, path: str, body: Any = None, tenant: str = "own") -> tuple[int, Any]:
+    """Calls the admin API as the administrator of a tenant."""
     connection = http.client.HTTPSConnection(urlsplit(gateway().announced("administration API is")).netloc, context=tls())
     try:
-        connection.request(method, path, None if body is None else json.dumps(body), {"authorization": f"Bearer {TOKEN}"})
+        connection.request(
+            method, path, None if body is None else json.dumps(body), {"authorization": f"Bearer {TOKENS[tenant]}"}
+        )
         response = connection.getresponse()
         return response.status, json.loads(response.read())
     finally:
@@ -98,11 +100,14 @@ class Tenants(BrowserTest):
                     tested += 1
         self.assertGreater(tested, 70)
         self.assertEqual(before, foreign_state())
+        self.assertNotIn(ROOT["key"], json.dumps(call("GET", "/v1/keys?limit=1", tenant="default")))
+        self.assertEqual(404, call("DELETE", f"/v1/keys/{ROOT['key']}", tenant="default")[0])
+        self.assertEqual(404, call("GET", "/v1/usage?from=today", tenant="missing")[0])
         self.assertRegex(self.gateway.log.read_text(), 'administration: forbidden.*token="ci@own".*setQuota')
 
     def test_a_tenant_administrator_works_within_the_quota(self) -> None:
         self.page.goto("/admin")
-        self.fill({"Or use an admin token": TOKEN})
+        self.fill({"Or use an admin token": TOKENS["own"]})
         self.page.keyboard.press("Enter")
         self.sees("own-data")
         self.assertNotIn("foreign", self.page.content())
@@ -202,6 +207,10 @@ class Tenants(BrowserTest):
         self.assertIn("does not fit in the size quota", call("POST", restore, {})[1]["message"])
         self.gateway.admin("tenant", "set-quota", "own", "--size=1GB")
         self.assertEqual(200, call("POST", restore, {})[0])
+        self.addCleanup(self.gateway.admin, "tenant", "set-quota", "own", "--size=1GB")
+        self.gateway.admin("tenant", "set-quota", "own", "--size=1kB")
+        rewind = {"to": "1s", "apply": True}
+        eventually(lambda: "reached its size quota" in call("POST", "/v1/buckets/large/rewind", rewind)[1].get("message", ""))
 
     @unittest.skipUnless(LONG, "it submits many forms")
     def test_limits_are_edited_without_losing_the_others(self) -> None:
@@ -287,3 +296,5 @@ class Tenants(BrowserTest):
         expect(self.row("watched")).to_contain_text("Failing")
         self.check_page("queues")
         self.assertEqual([], call("GET", "/v1/queues")[1]["items"])
+        [queue] = call("GET", "/v1/queues", tenant="default")[1]["items"]
+        self.assertNotIn("127.0.0.1", queue["error"])

@@ -71,7 +71,6 @@ const DELEGATED: &[(&str, Needs, Selector)] = &[
     ("listTrash", Needs::Tenant, Selector::Query),
     ("restoreBucket", Needs::Tenant, Selector::Query),
     ("listQueues", Needs::Tenant, Selector::Query),
-    ("listReplicationFailures", Needs::Tenant, Selector::Query),
     // The link's session has the authority of the token that requested it.
     ("createConsoleLink", Needs::Tenant, Selector::None),
     ("getOpenapi", Needs::Tenant, Selector::None),

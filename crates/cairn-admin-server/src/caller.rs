@@ -34,6 +34,11 @@ impl Caller {
             Self::Network { credential, .. } => credential.authority(),
         }
     }
+
+    /// Whether the caller is confined to a tenant, so that a response must leave out what belongs to the store.
+    pub fn is_confined(&self) -> bool {
+        self.authority() != Authority::Store
+    }
 }
 
 impl Credential {

@@ -11,7 +11,7 @@ use crate::call::Call;
 use crate::caller::{Caller, Credential};
 use crate::connections::HttpResponse;
 pub use crate::handlers::lifecycle::preview as preview_lifecycle;
-pub use crate::handlers::people::{ensure_session_key, session_grants};
+pub use crate::handlers::people::{ensure_session_key, established_id, session_grants};
 use crate::parameters::NoParameters;
 use crate::router::{self, Routes, operation};
 use crate::{Admin, ApiError, Authority, LinkIssuer};

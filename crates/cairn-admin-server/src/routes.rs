@@ -261,7 +261,9 @@ fn key_routes(routes: Routes) -> Routes {
         .get(
             "/v1/keys",
             operation("listKeys", "List access keys, ordered by ID, without their secrets.").fails(&[NotFound]),
-            async |call: Call<NoParameters, KeyFilter>| keys::list(call.admin.open()?, &call.query).await,
+            async |call: Call<NoParameters, KeyFilter>| {
+                keys::list(call.admin.open()?, &call.query, call.caller.is_confined()).await
+            },
         )
         .post(
             "/v1/keys",

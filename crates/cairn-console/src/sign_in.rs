@@ -129,14 +129,18 @@ async fn open_session(visit: &Visit, identity: Identity) -> Outcome {
 }
 
 pub async fn sign_out(visit: &Visit, realm: Realm) -> Outcome {
-    let removed = visit.console.sessions.remove(visit.database()?, ticket(visit, realm)?.unwrap_or_default()).await;
+    let own = ticket(visit, realm)?;
+    // A person's ticket is in both cookies.
+    let holds_it = |other: &Realm| ticket(visit, *other).is_ok_and(|found| found == own);
+    let realms: Vec<_> = [Realm::Key, Realm::Admin].into_iter().filter(holds_it).collect();
+    let removed = visit.console.sessions.remove(visit.database()?, own.unwrap_or_default()).await;
     let message = match removed {
         Ok(_) => "Signed out.",
         Err(_) => {
             "This browser is signed out. The catalog did not respond, so a copy of the session would work until it expires."
         }
     };
-    with_cookies(visit, &[realm], "", 0, &json!({ "location": realm.sign_in_page(), "message": message }))
+    with_cookies(visit, &realms, "", 0, &json!({ "location": realm.sign_in_page(), "message": message }))
 }
 
 /// Returns whose session of this realm the request is in. With `allows_stale`, an administrator's is found without the catalog.

@@ -17,14 +17,22 @@ use crate::error::{ApiError, ApiResult};
 use crate::parameters::{BucketFilter, BucketPath, InTenant, NoParameters, TenantFilter};
 use crate::router::{Routes, operation};
 
+/// A cause can have the address of a remote, which belongs to the store.
+const HIDDEN_CAUSE: &str = "the last delivery failed and is being retried; a store administrator can see the cause";
+
 /// Adds the routes.
 pub fn routes(routes: Routes) -> Routes {
     routes
         .get(
             "/v1/queues",
-            operation("listQueues", "List the buckets' queues of notifications and replication, with their lag.")
-                .fails(&[NotFound]),
-            async |call: Call<NoParameters, TenantFilter>| queues(call.admin.open()?, &call.query).await,
+            operation(
+                "listQueues",
+                "List the buckets' queues of notifications and replication, with their lag. A tenant's are on one page.",
+            )
+            .fails(&[NotFound]),
+            async |call: Call<NoParameters, TenantFilter>| {
+                queues(call.admin.open()?, &call.query, call.caller.is_confined()).await
+            },
         )
         .post(
             "/v1/buckets/{name}/replication/compare",
@@ -54,7 +62,11 @@ pub fn routes(routes: Routes) -> Routes {
             "rewind a bucket",
             async |call: Call<BucketPath, InTenant, RewindBucket>| {
                 let open = call.admin.open()?;
-                Box::pin(rewind(open, &find(open, call.query.tenant.as_deref(), &call.path.name).await?, call.body)).await
+                let bucket = find(open, call.query.tenant.as_deref(), &call.path.name).await?;
+                if call.body.apply && call.caller.is_confined() {
+                    check_size_quota(open, &bucket).await?;
+                }
+                Box::pin(rewind(open, &bucket, call.body)).await
             },
         )
 }
@@ -69,11 +81,19 @@ fn position<A: std::str::FromStr, B: std::str::FromStr>(text: &str) -> ApiResult
     parsed.ok_or_else(|| ApiError::invalid("`after` must be the `next` value of the previous response"))
 }
 
-async fn queues(open: &Database, filter: &TenantFilter) -> ApiResult<List<Queue>> {
+async fn queues(open: &Database, filter: &TenantFilter, hides_causes: bool) -> ApiResult<List<Queue>> {
     let only = selected_tenant(&open.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
     let after = filter.after.as_deref().map(position).transpose()?.unwrap_or_default();
-    let (mut found, next) = open.imports.remotes().queues(after, filter.limit.0).await?;
-    found.retain(|queue| only.is_none_or(|only| only == queue.record.tenant));
+    let (mut found, mut next) = (Vec::new(), Some(after));
+    // A position is that of any tenant's queue, so a tenant's list has none.
+    while let Some(after) = next {
+        let (page, rest) = open.imports.remotes().queues(after, filter.limit.0).await?;
+        found.extend(page.into_iter().filter(|queue| only.is_none_or(|only| only == queue.record.tenant)));
+        next = rest;
+        if only.is_none() {
+            break;
+        }
+    }
     let (mut items, mut tenants) = (Vec::new(), TenantNames::default());
     for QueueStatus { record, lag } in found {
         items.push(Queue {
@@ -86,7 +106,7 @@ async fn queues(open: &Database, filter: &TenantFilter) -> ApiResult<List<Queue>
             dropped: record.state.dropped,
             failed: record.state.failed,
             comparing: record.state.needs_comparison(),
-            error: record.state.error,
+            error: record.state.error.map(|cause| if hides_causes { HIDDEN_CAUSE.to_owned() } else { cause }),
         });
     }
     Ok(List { items, next: next.map(|(database, queue)| format!("{database}:{queue}")) })
@@ -99,6 +119,16 @@ async fn failures(open: &Database, bucket: &Bucket, after: Option<&str>) -> ApiR
         failure.map(|(id, cause)| ReplicationFailure { key: key.to_string(), version_id: id.to_string(), cause })
     });
     Ok(List { items: items.collect(), next })
+}
+
+/// A rewind adds versions, which count towards the tenant's size.
+async fn check_size_quota(open: &Database, bucket: &Bucket) -> ApiResult<()> {
+    match open.metering.tenant_limits(bucket.tenant).await?.size {
+        Some(quota) if open.metering.tenant_size(bucket.tenant).await? >= quota => {
+            Err(ApiError::new(InUse, "the tenant has reached its size quota; delete versions, or ask for a higher quota"))
+        }
+        _ => Ok(()),
+    }
 }
 
 async fn rewind(open: &Database, bucket: &Bucket, request: RewindBucket) -> ApiResult<Rewind> {

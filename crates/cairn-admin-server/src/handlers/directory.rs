@@ -259,7 +259,7 @@ async fn accounts_by_name(store: &Store, tenant: TenantId, name: &str) -> ApiRes
     accounts_where(store, |account| account.tenant == tenant && account.name == name).await
 }
 
-async fn accounts_where(
+pub(super) async fn accounts_where(
     store: &Store,
     is_wanted: impl Fn(&administered::Account) -> bool,
 ) -> ApiResult<Vec<administered::Account>> {

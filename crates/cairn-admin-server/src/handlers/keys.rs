@@ -130,20 +130,13 @@ impl<'a> Selection<'a> {
 }
 
 /// `GET /v1/keys`.
-pub async fn list(open: &Database, filter: &KeyFilter) -> ApiResult<List<Key>> {
+pub async fn list(open: &Database, filter: &KeyFilter, hides_root_keys: bool) -> ApiResult<List<Key>> {
     let store = &open.store;
     let KeyFilter { tenant, account, bucket, description, .. } = filter;
     let selection =
         Selection::new(store, tenant.as_deref(), account.as_deref(), bucket.as_deref(), description.as_deref()).await?;
     let is_shown = |key: &AccessKeyInfo| key.details.role.is_none() && selection.contains(key);
-    let indexed = match selection.tenant.filter(|_| selection.account.is_none() && open.has_primaries()) {
-        Some(tenant) => store.list_tenant_keys(tenant, filter.after.clone(), filter.limit.0).await?,
-        None => None,
-    };
-    let page = match indexed {
-        Some(page) => page,
-        None => scan(store, &selection, filter).await?,
-    };
+    let page = next_page(open, &selection, filter, hides_root_keys).await?;
     let next = if page.is_truncated { page.entries.last().map(|last| last.access_key_id.clone()) } else { None };
     let mut names = Names::default();
     let mut items = Vec::new();
@@ -153,13 +146,26 @@ pub async fn list(open: &Database, filter: &KeyFilter) -> ApiResult<List<Key>> {
     Ok(List { items, next })
 }
 
-/// Returns the next page with a key of the selected tenant, without other tenants' keys, whose IDs `next` would reveal.
-async fn scan(store: &Store, selection: &Selection<'_>, filter: &KeyFilter) -> ApiResult<Page<AccessKeyInfo>> {
+/// Returns the next page that has a key which the caller may see, without the others, whose IDs `next` would reveal.
+async fn next_page(
+    open: &Database,
+    selection: &Selection<'_>,
+    filter: &KeyFilter,
+    hides_root_keys: bool,
+) -> ApiResult<Page<AccessKeyInfo>> {
     let mut after = filter.after.clone();
     loop {
-        let mut page = store.list_access_keys(selection.account, after, filter.limit.0).await?;
+        let indexed = match selection.tenant.filter(|_| selection.account.is_none() && open.has_primaries()) {
+            Some(tenant) => open.store.list_tenant_keys(tenant, after.clone(), filter.limit.0).await?,
+            None => None,
+        };
+        let mut page = match indexed {
+            Some(page) => page,
+            None => open.store.list_access_keys(selection.account, after, filter.limit.0).await?,
+        };
         after = page.entries.last().map(|last| last.access_key_id.clone());
-        page.entries.retain(|key| selection.tenant.is_none_or(|tenant| tenant == key.tenant));
+        page.entries
+            .retain(|key| selection.tenant.is_none_or(|tenant| tenant == key.tenant) && !(hides_root_keys && is_root(key)));
         if !page.entries.is_empty() || !page.is_truncated || after.is_none() {
             return Ok(page);
         }
@@ -363,13 +369,10 @@ async fn find(store: &Store, access_key_id: &str, owner: &KeyOwner) -> ApiResult
     let selection = Selection::new(store, owner.tenant.as_deref(), owner.account.as_deref(), None, None).await?;
     let is_owned =
         |key: &AccessKeyInfo| selection.contains(key) && selection.account.is_none_or(|account| account == key.account);
-    let found = store.access_key_info(access_key_id).await?.filter(|key| key.details.role.is_none() && is_owned(key));
-    match found {
-        Some(key) if selection.tenant.is_some() && is_root(&key) => {
-            Err(ApiError::not_found(format!("{access_key_id} is a root key, which belongs to the store and not to a tenant")))
-        }
-        found => found.ok_or_else(|| no_such_key(access_key_id)),
-    }
+    // A root key belongs to the store, and not to its tenant.
+    let is_hidden = |key: &AccessKeyInfo| key.details.role.is_some() || (selection.tenant.is_some() && is_root(key));
+    let found = store.access_key_info(access_key_id).await?;
+    found.filter(|key| is_owned(key) && !is_hidden(key)).ok_or_else(|| no_such_key(access_key_id))
 }
 
 async fn update(open: &Database, access_key_id: &str, change: AccessKeyChange) -> ApiResult<Key> {

@@ -54,7 +54,14 @@ pub fn routes(routes: Routes) -> Routes {
         "/v1/usage",
         operation("getUsage", "Get what each bucket used in a time range. Hours are kept for 35 days, and days for 13 months.")
             .fails(&[NotFound, InUse]),
-        async |call: Call<NoParameters, UsageFilter>| history(call.admin.open()?, call.query).await,
+        async |call: Call<NoParameters, UsageFilter>| {
+            let open = call.admin.open()?;
+            // The history of a deleted tenant is searched for among all tenants', and belongs to the store.
+            if call.caller.is_confined() {
+                find_tenant(&open.store, call.query.tenant.as_deref()).await?;
+            }
+            history(open, call.query).await
+        },
     )
 }
 

@@ -8,7 +8,7 @@ use cairn_store::administration::{AdministrationError, Credentials, NewAccessKey
 use cairn_types::AUDIT_LOG;
 use cairn_types::records::{Grant, GrantScope, KeyDetails};
 
-use super::directory::find_tenant;
+use super::directory::{accounts_where, find_tenant};
 use super::keys::stored_access;
 use crate::Admin;
 use crate::error::ApiResult;
@@ -16,6 +16,16 @@ use crate::error::ApiResult;
 /// The grants of the session key of a person with this access.
 pub fn session_grants(access: Access) -> Vec<Grant> {
     vec![Grant { scope: GrantScope::Tenant, access: stored_access(access) }]
+}
+
+/// Returns the ID under which a person first signed in to a tenant. `id` is `NAME~HASH`, and only the hash identifies them, so a
+/// change of name cannot shed a Deny for their account.
+pub async fn established_id(admin: &Admin, tenant: &str, id: String) -> ApiResult<String> {
+    let store = &admin.open()?.store;
+    let tenant = find_tenant(store, Some(tenant)).await?;
+    let suffix = &id[id.rfind('~').unwrap_or(0)..];
+    let accounts = accounts_where(store, |account| account.tenant == tenant.id && account.name.ends_with(suffix)).await?;
+    Ok(accounts.into_iter().min_by_key(|account| account.created_ms).map_or(id, |account| account.name))
 }
 
 /// Creates a person's account and session key if they are missing. A key with other access is replaced, which ends its sessions.

@@ -18,10 +18,19 @@ use cairn_admin_api::{Bucket, FailureCode, LIST_LIMIT_MAX, List, RestoreBucket, 
 /// `GET /v1/trash`, in the order in which the buckets were created.
 pub async fn list(open: &Database, filter: &TenantFilter) -> ApiResult<List<TrashedBucket>> {
     let only = selected_tenant(&open.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
-    let page = open.store.trash(filter.after.clone(), filter.limit.0).await?;
+    let mut after = filter.after.clone();
+    // `next` must not be the ID of another tenant's bucket.
+    let page = loop {
+        let mut page = open.store.trash(after, filter.limit.0).await?;
+        after = page.entries.last().map(|last| id_text(last.id));
+        page.entries.retain(|found| only.is_none_or(|only| only == found.tenant));
+        if !page.entries.is_empty() || !page.is_truncated || after.is_none() {
+            break page;
+        }
+    };
     let next = if page.is_truncated { page.entries.last().map(|last| id_text(last.id)) } else { None };
     let mut items = Vec::new();
-    for found in page.entries.into_iter().filter(|found| only.is_none_or(|only| only == found.tenant)) {
+    for found in page.entries {
         items.push(view(&open.store, found).await?);
     }
     Ok(List { items, next })

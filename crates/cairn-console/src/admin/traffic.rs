@@ -31,9 +31,12 @@ struct Totals {
 impl Totals {
     fn of(metrics: &RequestMetrics) -> Self {
         let mut totals = Self::default();
-        for (_, operation) in metrics.operations() {
+        for (name, operation) in metrics.operations() {
             totals.bytes += operation.received_bytes.get() + operation.sent_bytes.get();
-            totals.errors += operation.outcomes.each().find(|(label, _)| *label == "5xx").map_or(0, |(_, count)| count);
+            // The 503 of a tenant's rate limit is not a failure of the server.
+            if name != "RateLimited" {
+                totals.errors += operation.outcomes.each().find(|(label, _)| *label == "5xx").map_or(0, |(_, count)| count);
+            }
             let times = operation.times.snapshot();
             totals.latencies.resize(times.counts.len(), (0, 0));
             // The overflow bucket is plotted at the last bound.

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cairn_admin_api::Access;
+use cairn_admin_server::console::{ensure_session_key, established_id};
 use cairn_s3::sts::{Claims, Issuer, IssuerConfig};
 use cairn_types::AUDIT_LOG;
 use serde_json::json;
@@ -115,12 +116,13 @@ impl SingleSignOn {
             )));
         }
         let tenant = membership.as_ref().map(|(tenant, _)| tenant.as_str());
-        let id = person::id(&name, self.verifier.name(), subject, tenant.unwrap_or_default());
+        let mut id = person::id(&name, self.verifier.name(), subject, tenant.unwrap_or_default());
         if let Some((tenant, access)) = &membership {
-            cairn_admin_server::console::ensure_session_key(&visit.console.settings.admin, tenant, &id, *access).await?;
+            id = established_id(&visit.console.settings.admin, tenant, id).await?;
+            ensure_session_key(&visit.console.settings.admin, tenant, &id, *access).await?;
         }
         let access = membership.as_ref().map(|(_, access)| tracing::field::debug(access));
-        tracing::info!(target: AUDIT_LOG, from, person = id, subject, tenant, access, is_store_administrator, "console: authenticated");
+        tracing::info!(target: AUDIT_LOG, from, person = id, name, subject, tenant, access, is_store_administrator, "console: authenticated");
         let tenants = tenants.into_iter().map(|(tenant, _)| tenant).collect();
         let person = Person { id, name, is_store_administrator, membership, tenants, seconds: self.session.as_secs() };
         sign_in::start_session(visit, Owner::Person(person)).await

@@ -1,6 +1,7 @@
 //! The roles file, which maps the claims of an ID token to tenants and roles.
 //!
 //! Each line is `ROLE TENANT CLAIM VALUE`. The value is the rest of the line, so it can have spaces and commas.
+//! A group's name can have a `#`, so a comment can follow only a value in quotes.
 
 use std::path::Path;
 
@@ -38,7 +39,9 @@ impl Roles {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let lines = file::values(text).map(|(number, line)| parse_line(line).map_err(|why| format!("line {number}: {why}")));
+        let lines = (1..).zip(text.lines().map(|line| line.trim_start_matches('\u{feff}').trim()));
+        let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+        let lines = lines.map(|(number, line): (u32, _)| parse_line(line).map_err(|why| format!("line {number}: {why}")));
         lines.collect::<Result<_, _>>().map(Self)
     }
 
@@ -64,6 +67,14 @@ fn first_word(text: &str) -> Result<(&str, &str), String> {
     text.split_once(char::is_whitespace).map(|(word, rest)| (word, rest.trim_start())).ok_or_else(|| FORM.to_owned())
 }
 
+fn unquote(text: &str) -> Result<&str, String> {
+    match text.strip_prefix('"').map(|rest| rest.split_once('"')) {
+        Some(Some((value, rest))) if rest.is_empty() || rest.trim_start().starts_with('#') => Ok(value),
+        None if !text.contains('"') && !text.starts_with('#') && file::before_comment(text) == text => Ok(text),
+        _ => Err("put the whole value in one pair of double quotes if it has a # or a comment follows it".to_owned()),
+    }
+}
+
 fn parse_line(line: &str) -> Result<(Role, String, String), String> {
     let (role, rest) = first_word(line)?;
     let (tenant, rest) = first_word(rest)?;
@@ -80,7 +91,7 @@ fn parse_line(line: &str) -> Result<(Role, String, String), String> {
         "store-admin" => return Err("a store-admin administers all tenants, so write * as the tenant".to_owned()),
         _ => return Err(format!("the role must be read-only, read-write, tenant-admin or store-admin; got {role:?}")),
     };
-    let value = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(value);
+    let value = unquote(value)?;
     if value.is_empty() || value.contains('*') {
         return Err(format!("the value must be exact, without wildcards; got {value:?}"));
     }
@@ -92,8 +103,8 @@ mod tests {
     use super::*;
 
     fn granted(claims: &[(&str, &str)]) -> Granted {
-        let text = "\u{feff}# People\r\nRead_Only  Lab\tgroups CN=All Staff,DC=example  # everyone\r\n\r\n\
-                    tenant-admin lab groups \"Lab Leads\"\nread-write shop email a@example.org\nstore-admin * groups ops";
+        let text = "\u{feff}# People\r\nRead_Only  Lab\tgroups CN=All Staff,DC=example  \r\n\r\n\
+                    tenant-admin lab groups \"Lab #2\" # leads\nread-write shop email a@example.org\nstore-admin * groups ops";
         Roles::parse(text).unwrap().granted(|name, value| claims.contains(&(name, value)))
     }
 
@@ -101,7 +112,7 @@ mod tests {
     fn the_highest_matching_role_of_each_tenant_applies() {
         let staff = ("groups", "CN=All Staff,DC=example");
         assert_eq!(granted(&[staff]).tenants, [("lab".to_owned(), Access::Read)]);
-        assert_eq!(granted(&[staff, ("groups", "Lab Leads")]).tenants, [("lab".to_owned(), Access::Administer)]);
+        assert_eq!(granted(&[staff, ("groups", "Lab #2")]).tenants, [("lab".to_owned(), Access::Administer)]);
         assert_eq!(granted(&[("groups", "ops")]), Granted { is_store_administrator: true, tenants: Vec::new() });
         assert_eq!(granted(&[("groups", "Ops"), ("roles", "ops")]), Granted::default());
     }
@@ -120,6 +131,8 @@ mod tests {
             ("store-admin lab groups a", "write * as the tenant"),
             ("read-only * groups a", "tenant"),
             ("read-only lab email *@example.org", "without wildcards"),
+            ("read-only lab groups Team #2", "double quotes"),
+            ("read-only lab groups \"Team", "double quotes"),
         ] {
             let error = Roles::parse(&format!("\n{line}")).unwrap_err();
             assert!(error.starts_with("line 2: ") && error.contains(expected), "{error}");
