@@ -1,6 +1,6 @@
 """Gateways, a browser and a plain HTTP client for the console's tests. The working directory holds the store's cairn.toml.
 
-With CAIRN_SCREENSHOTS=DIR, every page that is checked for accessibility is saved there: light, dark and at a phone's width.
+With CAIRN_SCREENSHOTS=DIR, every page that is checked for accessibility is saved there: light and dark, wide and narrow.
 """
 
 import atexit
@@ -16,13 +16,14 @@ import subprocess
 import time
 import unittest
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlencode, urlsplit
 
 import boto3
 from botocore.config import Config
-from playwright.sync_api import Browser, Locator, expect, sync_playwright
+from playwright.sync_api import Browser, CDPSession, Locator, expect, sync_playwright
 
 BINARY, CA = os.environ["CAIRN_TEST_BINARY"], os.environ["CAIRN_TEST_CA"]
 SCREENSHOTS = os.environ.get("CAIRN_SCREENSHOTS")
@@ -85,8 +86,17 @@ class Gateway:
 
     def bucket(self, name: str, *keys: str) -> None:
         self.s3.create_bucket(Bucket=name)
-        for key in keys:
-            self.s3.put_object(Bucket=name, Key=key, Body=b"content")
+        self.put(name, *keys)
+
+    def versioned_bucket(self, name: str, *keys: str) -> None:
+        self.s3.create_bucket(Bucket=name)
+        self.s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
+        self.put(name, *keys)
+
+    def put(self, bucket: str, *keys: str, body: bytes = b"content") -> None:
+        s3 = self.s3
+        with ThreadPoolExecutor(8) as pool:
+            list(pool.map(lambda key: s3.put_object(Bucket=bucket, Key=key, Body=body), keys))
 
     def tenant(self, name: str, *buckets: str) -> None:
         self.admin("tenant", "create", name)
@@ -98,13 +108,14 @@ class Gateway:
         return self.s3.get_object(Bucket=bucket, Key=key)["Body"].read()
 
     def keys(self, bucket: str) -> list[str]:
-        return [entry["Key"] for entry in self.s3.list_objects_v2(Bucket=bucket).get("Contents", [])]
+        pages = self.s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
+        return [entry["Key"] for page in pages for entry in page.get("Contents", [])]
 
 
 @functools.cache
 def embedded() -> Gateway:
     """The gateway that the tests share. It trusts forwarding headers, so a test can play a remote client."""
-    return Gateway("data", "--console-listen=127.0.0.1:0", "--trusted-proxy=127.0.0.1")
+    return Gateway("data", "--console-listen=127.0.0.1:0", "--trusted-proxy=127.0.0.1", "--website-domain=web.localhost")
 
 
 class Response(NamedTuple):
@@ -113,8 +124,8 @@ class Response(NamedTuple):
     text: str
 
 
-def fetch(url: str, form: dict[str, str] | None = None, headers: dict[str, str] | None = None) -> Response:
-    """Sends a GET, or a POST of the form. It follows no redirect."""
+def fetch(url: str, form: dict[str, str] | None = None, headers: dict[str, str] | None = None, method: str = "GET") -> Response:
+    """Sends a request without a body, or a POST of the form. It follows no redirect."""
     parts = urlsplit(url)
     connection = http.client.HTTPConnection(parts.netloc, timeout=WAIT_SECONDS)
     if parts.scheme == "https":
@@ -122,7 +133,7 @@ def fetch(url: str, form: dict[str, str] | None = None, headers: dict[str, str] 
             parts.netloc, timeout=WAIT_SECONDS, context=ssl.create_default_context(cafile=CA)
         )
     try:
-        method, body = ("GET", None) if form is None else ("POST", urlencode(form))
+        method, body = (method, None) if form is None else ("POST", urlencode(form))
         connection.request(method, parts._replace(scheme="", netloc="").geturl(), body, headers or {})
         response = connection.getresponse()
         return Response(response.status, response.headers, response.read().decode(errors="replace"))
@@ -154,12 +165,14 @@ def browser() -> Browser:
 class BrowserTest(unittest.TestCase):
     """A test with a fresh browser profile. An exception in a script or a violation of the page's policy fails it."""
 
+    time_zone = "UTC"
+
     @property
     def gateway(self) -> Gateway:
         return embedded()
 
     def setUp(self) -> None:
-        profile = browser().new_context(base_url=self.gateway.url, ignore_https_errors=True)
+        profile = browser().new_context(base_url=self.gateway.url, ignore_https_errors=True, timezone_id=self.time_zone)
         self.addCleanup(profile.close)
         profile.set_default_timeout(WAIT_SECONDS * 1000)
         self.page, self.errors = profile.new_page(), []
@@ -204,6 +217,34 @@ class BrowserTest(unittest.TestCase):
         """Clicks a button that makes a change, and waits for the next page."""
         with self.page.expect_navigation():
             self.click(name, within, confirm)
+
+    def select(self, *names: str) -> None:
+        for name in names:
+            self.page.get_by_label(f"Select {name}", exact=True).check()
+
+    def apply(self, name: str, preview: str, report: str) -> None:
+        """Confirms the open dialog of an operation on the selection, and waits for its end."""
+        self.sees(preview)
+        self.click(name)
+        self.sees(report)
+        expect(self.button("Close")).to_be_visible()
+
+    def upload(self, name: str, content: bytes) -> None:
+        Path(name).write_bytes(content)
+        with self.page.expect_file_chooser() as chooser:
+            self.click("Upload files")
+        chooser.value.set_files(name)
+
+    def limit_uploads(self, bytes_per_second: int) -> None:
+        """-1 removes the limit."""
+        conditions = {"offline": False, "latency": 0, "downloadThroughput": -1, "uploadThroughput": bytes_per_second}
+        self.network.send("Network.emulateNetworkConditions", conditions)
+
+    @functools.cached_property
+    def network(self) -> CDPSession:
+        session = self.page.context.new_cdp_session(self.page)
+        session.send("Network.enable")
+        return session
 
     def follow(self, name: str) -> None:
         with self.page.expect_navigation():

@@ -44,6 +44,21 @@ class Clustered(BrowserTest):
         self.sees("Files: 1 uploaded")
         self.assertTrue(gateways()[1].read("films", "film.bin") == Path("film.bin").read_bytes())
 
+    def test_a_folder_is_renamed_deleted_restored_and_downloaded(self) -> None:
+        self.gateway.versioned_bucket("drafts", "old/a", "old/b")
+        self.sign_in("/buckets/drafts")
+        self.select("old/")
+        self.click("Rename")
+        self.fill({"New name": "new"})
+        self.apply("Rename", "drafts/new/", "2 objects (14 B) renamed")
+        self.save("Close")
+        self.select("new/")
+        self.click("Delete selected")
+        self.apply("Delete", "2 objects", "B) deleted")
+        self.apply("Undo", "Undo", "2 objects (14 B) restored")
+        self.assertEqual(["new/a", "new/b"], gateways()[1].keys("drafts"))
+        self.assertIn("new/bcontent", Session(gateways()[1], ROOT).send("/buckets/drafts/zip").text)
+
     def test_sessions_work_and_end_on_every_gateway(self) -> None:
         first, second = gateways()
         key, token = first.key("--whole-tenant"), replace_token()

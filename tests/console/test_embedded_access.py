@@ -29,7 +29,7 @@ class Pages(BrowserTest):
         self.assertEqual((["shared"], 0), (self.names(), self.button("Create bucket").count()))
         self.follow("shared")
         self.assertEqual(["team/", "secret"], self.names())
-        expect(self.page.locator("main").get_by_role("button")).to_have_text(["Search"])
+        expect(self.page.locator("main").get_by_role("button")).to_have_text(["Search", "Download ZIP"])
         self.save("Sign out")
         self.sign_in(url, scoped)
         self.assertEqual((["a"], 1), (self.names(), self.button("Upload files").count()))
@@ -49,7 +49,12 @@ class Pages(BrowserTest):
                 self.assertEqual(key is reader, session.send(f"/buckets/{name}/content?key=secret").status == 200)
                 for change in changes:
                     self.assertIn(session.send(f"/buckets/{name}/{change}", {"prefix": "*"}).status, [403, 404], change)
-        self.assertEqual(b"content", gateway.read("shared", "secret"))
+            for operation in ["delete", "empty", "move", "copy"]:
+                form = {"object": "secret", "apply": "on", "confirmation": "shared", "bucket": "shared", "destination": "team"}
+                self.assertNotIn("<strong>1 ", session.send(f"{url}/bulk/{operation}", form).text, operation)
+            self.assertEqual(key is reader, "secretcontent" in session.send(f"{url}/zip?object=secret").text)
+            self.assertEqual(key is reader, "<bdi>secret" in session.send(f"{url}/search", {"search": "secret"}).text)
+        self.assertEqual((["secret", "team/a"], b"content"), (gateway.keys("shared"), gateway.read("shared", "secret")))
 
     def test_names_and_metadata_stay_text(self) -> None:
         names = sorted([HTML, "=SUM(A1)", "{{ 7 }}", "..", " a&b=c%20?#+ ", "line\nbreak\x01"])
@@ -68,7 +73,8 @@ class Pages(BrowserTest):
         expect(self.page.locator("main img")).to_have_count(0)
         self.follow("odd-names")
         self.page.get_by_label("Select all").check()
-        self.save("Delete selected", confirm=True)
+        self.click("Delete selected")
+        self.apply("Delete", "7 objects", "B) deleted")
         self.assertEqual([], self.gateway.keys("odd-names"))
         self.assertEqual(400, session.send("/buckets/odd-names/object/delete?key=", {}).status)
 
@@ -79,12 +85,13 @@ class Pages(BrowserTest):
         self.sign_in("/buckets/outdated")
         self.page.get_by_label("Select all").check()
         gateway.s3.put_bucket_versioning(Bucket="outdated", VersioningConfiguration={"Status": "Suspended"})
-        self.click("Delete selected", confirm=True)
+        self.click("Delete selected")
         self.sees("no longer keeps versions")
+        self.click("Cancel")
         first, self.page = self.page, self.page.context.new_page()
         self.sign_in("/sign-in", gateway.key("--bucket=outdated"))
         self.page = first
-        self.click("Delete selected", confirm=True)
+        self.click("Delete selected")
         self.sees("signed in with another key")
         self.assertEqual(["a"], gateway.keys("outdated"))
 

@@ -2,11 +2,10 @@
 
 import json
 import random
-import unittest
 from pathlib import Path
 
 import av
-from harness import LONG, BrowserTest, eventually, fetch
+from harness import BrowserTest, eventually, fetch
 from playwright.sync_api import expect
 
 PICTURE = """<svg xmlns="http://www.w3.org/2000/svg" width="480" height="270"><script>localStorage.ran = 1</script>
@@ -25,12 +24,6 @@ def write_album() -> Path:
 
 
 class Objects(BrowserTest):
-    def upload(self, name: str, content: bytes) -> None:
-        Path(name).write_bytes(content)
-        with self.page.expect_file_chooser() as chooser:
-            self.click("Upload files")
-        chooser.value.set_files(name)
-
     def test_create_a_bucket_then_upload_preview_and_share(self) -> None:
         self.page.goto("/")
         self.check_page("sign-in")
@@ -89,34 +82,13 @@ class Objects(BrowserTest):
             self.sees(outcome)
             self.assertEqual(content, self.gateway.read("inbox", "a.txt"))
         self.page.unroute_all()
-        network = self.page.context.new_cdp_session(self.page)
-        network.send("Network.enable")
-        conditions = {"offline": False, "latency": 0, "downloadThroughput": -1, "uploadThroughput": 20_000}
-        network.send("Network.emulateNetworkConditions", conditions)
+        self.limit_uploads(20_000)
         self.upload("slow.bin", bytes(17 << 20))
         eventually(lambda: self.gateway.s3.list_multipart_uploads(Bucket="inbox").get("Uploads"))
         self.check_page("uploading")
         self.click("Cancel")
         self.sees("1 cancelled")
         self.assertNotIn("Uploads", self.gateway.s3.list_multipart_uploads(Bucket="inbox"))
-
-    @unittest.skipUnless(LONG, "it writes more than a page of objects")
-    def test_page_search_and_delete_a_folder(self) -> None:
-        self.gateway.bucket("logs", "days.txt", *[f"days/{number:03}" for number in range(102)])
-        self.sign_in("/buckets/logs?prefix=days/")
-        self.assertEqual(100, len(self.names()))
-        self.follow("Next page")
-        self.assertEqual(["100", "101"], self.names())
-        self.fill({"Search by prefix": "04"})
-        self.save("Search")
-        self.assertEqual([f"04{digit}" for digit in range(10)], self.names())
-        self.follow("logs")
-        self.page.get_by_label("Select days/").check()
-        self.save("Delete selected", confirm=True)
-        self.click("New folder")
-        self.fill({"Name": "weeks"})
-        self.save("Create")
-        self.assertEqual(["days.txt", "weeks/"], self.gateway.keys("logs"))
 
     def test_restore_tag_and_lock_a_version(self) -> None:
         s3, name = self.gateway.s3, {"Bucket": "records", "Key": "plan.txt"}
@@ -125,7 +97,7 @@ class Objects(BrowserTest):
         s3.put_object(**name, Body=b"the second")
         self.sign_in("/buckets/records/object?key=plan.txt")
         self.save("Delete", self.page.locator(".heading"), confirm=True)
-        self.follow("Show versions")
+        self.follow("Show deleted and versions")
         with self.page.expect_navigation():
             self.row("Delete marker").get_by_role("link").click()
         self.save("Restore", self.row("5 B"))

@@ -527,7 +527,7 @@ pub const STEPS: &[Step] = &[
         name: "e2e-console",
         what: "Chromium uses the web console with several keys and as an administrator, in both deployment modes",
         needs: e2e::console::TOOLS,
-        minutes_max: 15,
+        minutes_max: 30,
         run: e2e::console::run,
         ..SUITE
     },

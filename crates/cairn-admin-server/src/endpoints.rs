@@ -72,7 +72,8 @@ pub struct Endpoints {
 }
 
 impl Endpoints {
-    pub(crate) fn urls(&self, alias: &str, has_website: bool) -> BucketUrls {
+    /// The URLs at which anonymous clients reach the bucket with this alias.
+    pub fn urls(&self, alias: &str, has_website: bool) -> BucketUrls {
         let under = |domains: &[String]| {
             domains.iter().find(|domain| !domain.is_empty()).map(|domain| self.url.with_host(&format!("{alias}.{domain}")))
         };

@@ -3,32 +3,30 @@
 // data-open, data-close  a button opens the dialog with this ID, or closes its own
 // data-pick              a button opens the file input with this ID
 // data-copy              a button copies the text of its box
-// data-confirm           a submit button asks this question first; {prefix} describes the form's prefix
-// data-select-all        a checkbox sets all others in its form
+// data-confirm           a submit button asks this question first; {prefix} describes the form's prefix and counts its objects
+// data-renew             changing this field submits its form again, if it shows a result
 // data-final             a result replaces its form, and closing its dialog reloads the page
 // data-region, data-live a part of the page can be refreshed, or is refreshed regularly
 
-import { PROOF, RequestError, confirmed, find, messageOf, notify, post, refresh } from "./page.js";
+import { PROOF, RequestError, confirmed, fieldsOf, find, messageOf, notify, onPage, openPage, post, refresh } from "./page.js";
+import "./bulk.js";
+import "./listing.js";
 import "./upload.js";
 
 const REFRESH_MS = 3000;
 
 /** @param {HTMLFormElement} form @param {HTMLElement | null} button @returns {Promise<void>} */
 async function submit(form, button) {
-  const fields = new URLSearchParams([...new FormData(form)].map(([name, value]) => [name, String(value)]));
-  const scope = fields.get("prefix") === "*" ? "all objects in the bucket" : `all objects whose names start with “${fields.get("prefix")}”`;
-  const question = fields.has("prefix") ? button?.dataset.confirm?.replace("{prefix}", () => scope) : button?.dataset.confirm;
-  if (form.ariaBusy || (question && !(await confirmed(button?.textContent?.trim() ?? "", question)))) return;
+  if (form.ariaBusy) return;
+  const fields = fieldsOf(form);
+  const submitted = String(fields);
   const url = button?.getAttribute("formaction") ?? form.action;
   const result = form.querySelector(".result");
-  result?.replaceChildren();
   form.ariaBusy = "true";
   try {
-    let reply = await post(url, fields);
-    for (let total = 0; reply.deleted; reply = await post(url, fields)) {
-      total += reply.deleted;
-      notify(`Deleting: ${total.toLocaleString("en")} so far. Leave this page to stop.`, "info");
-    }
+    if (button?.dataset.confirm && !(await confirmed(button.textContent?.trim() ?? "", await question(button, fields)))) return;
+    result?.replaceChildren();
+    const reply = await post(url, fields);
     if (reply.html && result) show(form, result, reply.html);
     else leave(reply);
   } catch (error) {
@@ -41,6 +39,17 @@ async function submit(form, button) {
   } finally {
     form.ariaBusy = null;
   }
+  if (form.querySelector("[data-renew]") && String(fieldsOf(form)) !== submitted) submit(form, null);
+}
+
+/** A button's question. It corrects the prefix in `fields`. @param {HTMLElement} button @param {URLSearchParams} fields @returns {Promise<string>} */
+async function question(button, fields) {
+  const text = button.dataset.confirm ?? "";
+  if (!fields.has("prefix") || !text.includes("{prefix}")) return text;
+  const { prefix = "", scope = "", matches } = await post(`${find("#bucket", HTMLElement).dataset.url}/prefix`, fields);
+  fields.set("prefix", prefix);
+  fields.set("confirmed", "on");
+  return `${text.replace("{prefix}", () => scope)} ${matches}`;
 }
 
 /** @param {HTMLFormElement} form @param {Element} result @param {string} html @returns {void} */
@@ -63,9 +72,7 @@ function leave(reply) {
     // After the origin, a path cannot name another host.
     if (next?.startsWith("/")) target = new URL(location.origin + next);
   }
-  if (reply.message) sessionStorage.setItem("message", reply.message);
-  if (target.href === location.href) location.reload();
-  else location.assign(target);
+  openPage(target.href, reply.message);
 }
 
 /** @param {HTMLElement} button @returns {Promise<void>} */
@@ -107,14 +114,23 @@ document.addEventListener("click", ({ target }) => {
   if (data.pick) find(`#${data.pick}`, HTMLInputElement).click();
   if ("close" in data) control.closest("dialog")?.close();
   if ("copy" in data) copy(control);
-  if ("selectAll" in data && control instanceof HTMLInputElement) {
-    control.form?.querySelectorAll("input").forEach((box) => (box.checked = control.checked));
-  }
 });
 
-const message = sessionStorage.getItem("message");
-sessionStorage.removeItem("message");
-if (message) notify(message, "good");
+document.addEventListener("change", ({ target }) => {
+  const form = target instanceof Element && target.closest("[data-renew]")?.closest("form");
+  if (form && form.querySelector(".result > *")) submit(form, null);
+});
+
+onPage(() => {
+  const message = sessionStorage.getItem("message");
+  sessionStorage.removeItem("message");
+  if (message) notify(message, "good");
+  // The server sends the form of one rule. Neither saving nor a reload may open it again.
+  const editor = new URLSearchParams(location.search).has("edit") && document.querySelector("#edit");
+  if (!(editor instanceof HTMLDialogElement)) return;
+  history.replaceState(history.state, "", location.pathname);
+  editor.showModal();
+});
 addEventListener("hashchange", redeemLink);
 redeemLink();
 keepCurrent();

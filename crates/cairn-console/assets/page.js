@@ -1,4 +1,4 @@
-// What the forms and the uploader share: requests, confirmations, messages and refreshing a part of the page.
+// What the forms and the uploader share: requests, confirmations, messages, local times, and loading pages.
 
 /**
  * The JSON response to a POST.
@@ -8,13 +8,22 @@
  * @property {string} [location] The next page. Without it, this one is reloaded.
  * @property {string} [html] A result that the server has rendered.
  * @property {string} [proof] The second secret of a new session.
- * @property {number} [deleted] The size of a batch, after which the request must be repeated.
+ * @property {string} [prefix] The prefix that the user meant.
+ * @property {string} [scope] Its description.
+ * @property {string} [matches] A sentence with the number of its objects.
  * @property {string} [upload]
  * @property {string} [etag]
  * @property {boolean} [exists]
  */
 
 export const PROOF = `proof-${document.body.dataset.realm}`;
+
+const ZONE = new Intl.DateTimeFormat(undefined, { timeZoneName: "short" });
+/** Counts the pages that were requested for this document. Only the last one is shown. */
+let loads = 0;
+
+/** While `isNeeded` is set, other pages are loaded into this document, so that its scripts keep running. */
+export const residence = { isNeeded: false };
 
 export class RequestError extends Error {
   /** @param {string} message @param {number} status 0 if there was no response. */
@@ -36,13 +45,23 @@ export function find(selector, type, parent = document) {
   throw new Error(`The page has no ${selector}.`);
 }
 
+/** A form's fields. A local time becomes UTC. @param {HTMLFormElement} form @returns {URLSearchParams} */
+export function fieldsOf(form) {
+  const fields = new URLSearchParams([...new FormData(form)].map(([name, value]) => [name, String(value)]));
+  for (const { name, type, value } of form.querySelectorAll("input")) {
+    if (type === "datetime-local" && value) fields.set(name, new Date(value).toJSON() ?? value);
+  }
+  return fields;
+}
+
 /**
  * Sends a change. It uses XMLHttpRequest, because fetch reports no upload progress.
  * @param {string} url @param {Blob | URLSearchParams} [body]
- * @param {{signal?: AbortSignal, progress?: (bytes: number) => void}} [options]
+ * @param {{signal?: AbortSignal, progress?: (bytes: number) => void, page?: DOMStringMap}} [options]
+ *   `page` is the data of the page that has started the change.
  * @returns {Promise<Reply>}
  */
-export function post(url, body, { signal, progress } = {}) {
+export function post(url, body, { signal, progress, page = document.body.dataset } = {}) {
   return new Promise((resolve, reject) => {
     signal?.throwIfAborted();
     const request = new XMLHttpRequest();
@@ -51,7 +70,7 @@ export function post(url, body, { signal, progress } = {}) {
     request.responseType = "json";
     request.setRequestHeader("x-cairn-proof", localStorage.getItem(PROOF) ?? "");
     // The gateway refuses a change from a page whose assumptions no longer hold.
-    for (const name of ["identity", "versioning"]) request.setRequestHeader(`x-cairn-${name}`, document.body.dataset[name] ?? "");
+    for (const name of ["identity", "versioning"]) request.setRequestHeader(`x-cairn-${name}`, page[name] ?? "");
     request.upload.onprogress = (event) => progress?.(event.loaded);
     request.onloadend = () => {
       signal?.removeEventListener("abort", abort);
@@ -96,20 +115,115 @@ export function messageOf(error) {
   return error instanceof Error ? error.message : String(error);
 }
 
-/** Replaces each `data-region` with its current state. @returns {Promise<boolean>} Whether the gateway sent the page. */
-export async function refresh() {
+/** Rewrites the server's times, which are in UTC, for the browser's time zone. @param {ParentNode} root @returns {void} */
+function localizeTimes(root) {
+  for (const element of /** @type {NodeListOf<HTMLTimeElement>} */ (root.querySelectorAll("time:not([title])"))) {
+    const time = new Date(element.dateTime);
+    if (Number.isNaN(time.getTime())) continue;
+    const local = new Date(time.getTime() - time.getTimezoneOffset() * 60_000).toISOString().replace("T", " ");
+    const zone = ZONE.formatToParts(time).find((part) => part.type === "timeZoneName")?.value;
+    element.title = element.textContent ?? "";
+    element.textContent = `${local.slice(0, "seconds" in element.dataset ? 19 : 16)} ${zone}`;
+  }
+}
+
+/** @param {string} url @returns {Promise<{response: Response, page: Document}>} */
+async function fetchPage(url) {
+  const response = await fetch(url, { signal: AbortSignal.timeout(20_000) });
+  const page = new DOMParser().parseFromString(await response.text(), "text/html");
+  localizeTimes(page);
+  return { response, page };
+}
+
+/**
+ * Replaces each `data-region` with its current state, and keeps its checked boxes.
+ * @param {boolean} [isUrgent] Whether to replace a region that has the keyboard's focus too.
+ * @returns {Promise<boolean>} Whether the gateway sent the page.
+ */
+export async function refresh(isUrgent = false) {
+  const url = location.href;
   try {
-    const response = await fetch(location.href, { signal: AbortSignal.timeout(20_000) });
+    const { response, page } = await fetchPage(url);
+    if (url !== location.href) return response.ok;
     if (response.redirected) location.assign(response.url);
-    const page = new DOMParser().parseFromString(await response.text(), "text/html");
     if (response.ok && !response.redirected && page.body.dataset.identity !== document.body.dataset.identity) location.reload();
     for (const region of document.querySelectorAll("[data-region]")) {
       const current = page.getElementById(region.id);
-      const isInUse = region.querySelector(":focus-visible, :checked") || document.querySelector("#confirm[open]");
-      if (current && !isInUse && !current.isEqualNode(region)) region.replaceWith(current);
+      const isInUse = !isUrgent && (region.querySelector(":focus-visible") || document.querySelector("#confirm[open]"));
+      if (current && !isInUse && !current.isEqualNode(region)) replaceRegion(region, current);
     }
+    document.dispatchEvent(new Event("refresh"));
     return response.ok;
   } catch {
     return false;
   }
 }
+
+/** @param {Element} region @param {Element} current @returns {void} */
+function replaceRegion(region, current) {
+  const checked = new Set([...region.querySelectorAll("tbody :checked")].map((box) => box.outerHTML));
+  const focused = region.querySelector(":focus")?.outerHTML;
+  region.replaceWith(current);
+  for (const control of current.querySelectorAll("a, button, input")) {
+    if (control instanceof HTMLInputElement && checked.has(control.outerHTML)) control.checked = true;
+    if (control instanceof HTMLElement && control.outerHTML === focused) control.focus();
+  }
+}
+
+/** Runs `setUp` for this page, and for each one that is loaded into the document. @param {() => void} setUp @returns {void} */
+export function onPage(setUp) {
+  document.addEventListener("page", setUp);
+  setUp();
+}
+
+/** Opens a page, or reloads this one. @param {string} url @param {string} [message] @returns {void} */
+export function openPage(url, message) {
+  if (message) sessionStorage.setItem("message", message);
+  if (residence.isNeeded) loadInPlace(url);
+  else if (url === location.href) location.reload();
+  else location.assign(url);
+}
+
+/** Replaces the page, except for a visible element with `data-resident`. @param {string} url @returns {Promise<void>} */
+async function loadInPlace(url) {
+  const number = ++loads;
+  const fetched = await fetchPage(url).catch(() => undefined);
+  if (number !== loads) return;
+  if (!fetched?.page.querySelector("main")) return void notify("The gateway did not send the page. Try again.", "bad");
+  const { response, page } = fetched;
+  if (page.body.dataset.identity !== document.body.dataset.identity) return location.assign(url);
+  if (!history.state?.isInPlace) history.replaceState({ isInPlace: true }, "");
+  if (response.url !== location.href) history.pushState({ isInPlace: true }, "", response.url);
+  const main = find("main", HTMLElement, page);
+  for (const resident of document.querySelectorAll("[data-resident]:not([hidden])")) {
+    page.getElementById(resident.id)?.remove();
+    main.append(resident);
+  }
+  find("main", HTMLElement).replaceWith(main);
+  find("header", HTMLElement).replaceWith(find("header", HTMLElement, page));
+  Object.assign(document.body.dataset, page.body.dataset);
+  document.title = page.title;
+  main.tabIndex = -1;
+  main.focus({ preventScroll: true });
+  scrollTo(0, 0);
+  document.dispatchEvent(new Event("page"));
+}
+
+addEventListener("click", (event) => {
+  const link = event.target instanceof Element && event.target.closest("a[href]:not([download], [target], [href^='#'])");
+  const opensTab = event.ctrlKey || event.metaKey || event.shiftKey || event.altKey;
+  if (!residence.isNeeded || opensTab || !(link instanceof HTMLAnchorElement) || link.origin !== location.origin) return;
+  event.preventDefault();
+  loadInPlace(link.href);
+});
+
+addEventListener("submit", (event) => {
+  const form = event.target;
+  if (!residence.isNeeded || event.defaultPrevented || !(form instanceof HTMLFormElement) || form.method !== "get") return;
+  event.preventDefault();
+  loadInPlace(new URL(`?${fieldsOf(form)}`, form.action).href);
+});
+
+addEventListener("popstate", ({ state }) => state?.isInPlace && loadInPlace(location.href));
+new MutationObserver(() => localizeTimes(document)).observe(document.body, { childList: true, subtree: true });
+localizeTimes(document);

@@ -1,6 +1,7 @@
 // Uploads chosen or dropped files and folders. A large file goes in parts, and cancelling it aborts its multipart upload.
+// The queue and its panel stay while the user opens other pages.
 
-import { RequestError, confirmed, find, messageOf, notify, post, refresh } from "./page.js";
+import { RequestError, confirmed, find, messageOf, notify, post, refresh, residence } from "./page.js";
 
 const PART_BYTES = 8 * 1024 * 1024;
 const PARTS_MAX = 10_000;
@@ -8,9 +9,13 @@ const PARTS_MAX = 10_000;
 const FILES_AT_ONCE = 2;
 const PARTS_AT_ONCE = 2;
 const ATTEMPTS = 4;
+/** How much of a file decides whether it is UTF-8 text. */
+const SAMPLE_BYTES = 1024 * 1024;
 
 /** @typedef {{file: File, path: string}} Source */
-/** @typedef {Source & {mayReplace: () => Promise<boolean>}} Job */
+/** @typedef {Source & {page: DOMStringMap, mayReplace: () => Promise<boolean>}} Job `page` is the data of the folder's page. */
+/** @typedef {(step: string, fields?: Record<string, string>, body?: Blob | URLSearchParams,
+ *   options?: Parameters<typeof post>[2]) => ReturnType<typeof post>} Send Sends a request about one file. */
 
 /**
  * Repeats a request after a server error or a lost connection.
@@ -30,18 +35,29 @@ async function withRetries(signal, send) {
   }
 }
 
+/** Without a charset, browsers show UTF-8 text in a legacy encoding. @param {File} file @returns {Promise<string>} */
+async function typeOf(file) {
+  if (file.type ? !file.type.startsWith("text/") : file.size === 0) return file.type;
+  const sample = await file.slice(0, SAMPLE_BYTES).arrayBuffer();
+  try {
+    const text = new TextDecoder("utf-8", { fatal: true }).decode(sample, { stream: file.size > SAMPLE_BYTES });
+    return text.includes("\0") ? file.type : `${file.type || "text/plain"}; charset=utf-8`;
+  } catch {
+    return file.type;
+  }
+}
+
 /**
- * @param {File} file @param {(step: string, fields?: Record<string, string>) => string} url
- * @param {AbortSignal} signal @param {(bytes: number) => void} progress
+ * @param {File} file @param {Send} send @param {AbortSignal} signal @param {(bytes: number) => void} progress
  * @returns {Promise<unknown>}
  */
-async function transfer(file, url, signal, progress) {
-  const type = file.type;
-  if (file.size <= PART_BYTES) return withRetries(signal, () => post(url("", { type }), file, { signal, progress }));
+async function transfer(file, send, signal, progress) {
+  const type = await typeOf(file);
+  if (file.size <= PART_BYTES) return withRetries(signal, () => send("", { type }, file, { signal, progress }));
   const size = Math.max(PART_BYTES, Math.ceil(file.size / PARTS_MAX));
   const sent = Array.from({ length: Math.ceil(file.size / size) }, () => 0);
   const etags = sent.map(() => "");
-  const { upload = "" } = await withRetries(signal, () => post(url("/start", { type })));
+  const { upload = "" } = await withRetries(signal, () => send("/start", { type }));
   const indexes = sent.keys();
   const sendParts = async () => {
     for (const index of indexes) {
@@ -49,16 +65,16 @@ async function transfer(file, url, signal, progress) {
         sent[index] = bytes;
         progress(sent.reduce((sum, part) => sum + part));
       };
-      const target = url("", { upload, part: String(index + 1) });
+      const part = { upload, part: String(index + 1) };
       const data = file.slice(index * size, (index + 1) * size);
-      etags[index] = (await withRetries(signal, () => post(target, data, { signal, progress: onProgress }))).etag ?? "";
+      etags[index] = (await withRetries(signal, () => send("", part, data, { signal, progress: onProgress }))).etag ?? "";
     }
   };
   try {
     await Promise.all(Array.from({ length: PARTS_AT_ONCE }, sendParts));
-    return await withRetries(signal, () => post(url("/complete", { upload }), new URLSearchParams({ etags: etags.join() })));
+    return await withRetries(signal, () => send("/complete", { upload }, new URLSearchParams({ etags: etags.join() })));
   } catch (error) {
-    await post(url("/abort", { upload })).catch(() => notify(`Parts of ${file.name} may remain as an incomplete upload.`, "bad"));
+    await send("/abort", { upload }).catch(() => notify(`Parts of ${file.name} may remain as an incomplete upload.`, "bad"));
     throw error;
   }
 }
@@ -92,23 +108,28 @@ class Uploads {
   constructor(panel) {
     this.panel = panel;
     this.cancelAll = find("button", HTMLElement, panel);
+    this.dismiss = find("[data-dismiss]", HTMLElement, panel);
+    this.dismiss.onclick = () => {
+      find("ul", HTMLElement, panel).replaceChildren();
+      panel.hidden = true;
+      uploads = undefined;
+    };
     this.cancelAll.onclick = () => {
       this.counts.cancelled += this.waiting.splice(0).length;
       this.running.forEach((controller) => controller.abort());
     };
   }
 
-  /** @param {Source[]} sources @returns {void} */
-  add(sources) {
+  /** @param {Source[]} sources @param {DOMStringMap} page @returns {void} */
+  add(sources, page) {
     /** @type {Promise<boolean> | undefined} */
     let answer;
     for (const source of sources) {
       const question = `${source.path} exists, and this bucket keeps no versions. Replace all existing files of this upload? ` +
         "If you cancel, they are skipped.";
-      this.waiting.push({ ...source, mayReplace: () => (answer ??= confirmed("Replace", question)) });
+      this.waiting.push({ ...source, page, mayReplace: () => (answer ??= confirmed("Replace", question)) });
     }
-    if (sources.length > 0) this.advance();
-    else notify("There are no files to upload.", "info");
+    this.advance();
   }
 
   /** @returns {void} */
@@ -119,11 +140,12 @@ class Uploads {
     find("strong", HTMLElement, this.panel).textContent = `Files: ${summary.join(", ")}`;
     this.panel.hidden = false;
     this.cancelAll.hidden = this.running.size === 0;
-    if (this.running.size === 0) refresh();
+    this.dismiss.hidden = residence.isNeeded = this.running.size > 0;
+    if (this.running.size === 0) refresh(true);
   }
 
   /** @param {Job} job @returns {Promise<void>} */
-  async run({ file, path, mayReplace }) {
+  async run({ file, path, page, mayReplace }) {
     const controller = new AbortController();
     const { signal } = controller;
     this.running.add(controller);
@@ -132,20 +154,21 @@ class Uploads {
     find("bdi", HTMLElement, row).textContent = bar.ariaLabel = path;
     find("button", HTMLElement, row).onclick = () => controller.abort();
     find("ul", HTMLElement, this.panel).append(row);
-    const { url: base, prefix = "" } = this.panel.dataset;
-    const key = decodeURIComponent(prefix) + path;
+    const key = decodeURIComponent(page.prefix ?? "") + path;
     const progress = (/** @type {number} */ bytes) => {
       bar.value = bytes / (file.size || 1);
       state.textContent = `${Math.floor(bar.value * 100)}%`;
     };
     /** @param {boolean} replaces @returns {Promise<boolean>} False if the object exists and was not replaced. */
-    const send = async (replaces) => {
-      const url = (step = "", fields = {}) => `${base}${step}?${new URLSearchParams({ key, replace: replaces ? "on" : "", ...fields })}`;
-      if (!replaces && (await withRetries(signal, () => post(url("/check")))).exists) return false;
-      return transfer(file, url, signal, progress).then(() => true, (error) => error.status !== 412 && Promise.reject(error));
+    const store = async (replaces) => {
+      /** @type {Send} */
+      const send = (step, fields, body, options) =>
+        post(`${page.url}${step}?${new URLSearchParams({ key, replace: replaces ? "on" : "", ...fields })}`, body, { ...options, page });
+      if (!replaces && (await withRetries(signal, () => send("/check"))).exists) return false;
+      return transfer(file, send, signal, progress).then(() => true, (error) => error.status !== 412 && Promise.reject(error));
     };
     try {
-      const isStored = (await send(document.body.dataset.versioning === "enabled")) || ((await mayReplace()) && (await send(true)));
+      const isStored = (await store(page.versioning === "enabled")) || ((await mayReplace()) && (await store(true)));
       this.counts[isStored ? "uploaded" : "skipped"]++;
       row.remove();
     } catch (error) {
@@ -159,34 +182,44 @@ class Uploads {
   }
 }
 
-const panel = document.getElementById("uploads");
-if (panel) {
-  const uploads = new Uploads(panel);
-  for (const input of panel.querySelectorAll("input")) {
-    input.onchange = () => {
-      uploads.add([...(input.files ?? [])].map((file) => ({ file, path: file.webkitRelativePath || file.name })));
-      input.value = "";
-    };
+/** @type {Uploads | undefined} */
+let uploads;
+
+/** Queues files for the folder of this page. @param {Source[] | Promise<Source[]>} pending @returns {Promise<void>} */
+async function upload(pending) {
+  const page = { ...document.body.dataset, ...find("#upload-target", HTMLElement).dataset };
+  try {
+    const sources = await pending;
+    if (sources.length > 0) (uploads ??= new Uploads(find("#uploads", HTMLElement))).add(sources, page);
+    else notify("There are no files to upload.", "info");
+  } catch (error) {
+    notify(`Cannot read the files: ${messageOf(error)}`, "bad");
   }
-  for (const type of /** @type {const} */ (["dragover", "dragleave", "drop"])) {
-    addEventListener(type, (event) => {
-      if (!event.dataTransfer?.types.includes("Files")) return;
-      event.preventDefault();
-      document.body.classList.toggle("dragging", type === "dragover");
-    });
-  }
-  addEventListener("drop", async ({ dataTransfer }) => {
-    // The items are readable only until the first await.
-    const entries = [...(dataTransfer?.items ?? [])].flatMap((item) => item.webkitGetAsEntry() ?? []);
-    const sources = [];
-    try {
-      for (const entry of entries) for await (const source of walk(entry)) sources.push(source);
-      if (entries.length > 0) uploads.add(sources);
-    } catch (error) {
-      notify(`Cannot read the dropped files: ${messageOf(error)}`, "bad");
-    }
-  });
-  addEventListener("beforeunload", (event) => {
-    if (uploads.running.size > 0) event.preventDefault();
+}
+
+/** @param {FileSystemEntry[]} entries @returns {Promise<Source[]>} */
+async function filesOf(entries) {
+  const sources = [];
+  for (const entry of entries) for await (const source of walk(entry)) sources.push(source);
+  return sources;
+}
+
+addEventListener("change", ({ target }) => {
+  if (!(target instanceof HTMLInputElement) || !target.closest("#upload-target")) return;
+  upload([...(target.files ?? [])].map((file) => ({ file, path: file.webkitRelativePath || file.name })));
+  target.value = "";
+});
+
+for (const type of /** @type {const} */ (["dragover", "dragleave", "drop"])) {
+  addEventListener(type, (event) => {
+    if (!event.dataTransfer?.types.includes("Files") || !document.getElementById("upload-target")) return;
+    event.preventDefault();
+    document.body.classList.toggle("dragging", type === "dragover");
+    // The items are readable only during the event.
+    if (type === "drop") upload(filesOf([...event.dataTransfer.items].flatMap((item) => item.webkitGetAsEntry() ?? [])));
   });
 }
+
+addEventListener("beforeunload", (event) => {
+  if (residence.isNeeded) event.preventDefault();
+});

@@ -20,14 +20,16 @@ const TEMPLATES: &[(&str, &str)] = embed!("templates":
     "layout.html", "ui.html", "error.html", "sign-in.html",
     "user/buckets.html", "user/bucket.html", "user/folder.html", "user/object.html", "user/share-link.html", "user/connect.html",
     "user/settings.html", "user/access.html", "user/rules.html", "user/cors.html", "user/lifecycle.html",
-    "user/lifecycle-preview.html",
+    "user/lifecycle-preview.html", "user/website.html", "user/notification.html", "user/replication.html", "user/parts.html",
+    "user/uploads.html", "user/bulk-progress.html", "user/search-progress.html",
     "admin/overview.html", "admin/tenants.html", "admin/usage.html", "admin/keys.html", "admin/new-key.html", "admin/trash.html",
     "admin/imports.html",
     "admin/audit.html", "admin/parts.html", "admin/jobs.html", "admin/queues.html",
     "admin/history.html", "admin/limits.html", "sso-callback.html",
 );
-const ASSETS: &[(&str, &str)] =
-    embed!("assets": "admin.css", "admin.js", "sso.js", "console.css", "console.js", "page.js", "upload.js", "logo.svg");
+const ASSETS: &[(&str, &str)] = embed!("assets":
+    "admin.css", "admin.js", "sso.js", "console.css", "console.js", "page.js", "listing.js", "bulk.js", "upload.js", "logo.svg",
+);
 
 static ENVIRONMENT: LazyLock<Result<Environment<'static>, minijinja::Error>> = LazyLock::new(environment);
 

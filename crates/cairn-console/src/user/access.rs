@@ -6,7 +6,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::xml::{self, leaf, node};
-use super::{InBucket, rules};
+use super::{InBucket, prefix, rules};
 use crate::reply::{Outcome, Problem, Reply, optional};
 
 const VERSION: &str = "2012-10-17";
@@ -42,7 +42,7 @@ pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {
     }
     let (current, prefix) = (read(bucket).await?, fields.exact("prefix"));
     let (policy, message) = match action {
-        "publish" => (with_prefix(&current, bucket.name, rules::chosen_prefix(fields)?, true)?, "Published."),
+        "publish" => (with_prefix(&current, bucket.name, &prefix::chosen(bucket).await?, true)?, "Published."),
         "unpublish" => (with_prefix(&current, bucket.name, prefix, false)?, "Unpublished."),
         "policy" => {
             rules::check_revision(fields, &current)?;

@@ -1,7 +1,10 @@
 //! The list of buckets, a bucket's general settings, and the snippets that connect clients.
 
 use cairn_policy::Action;
+use cairn_s3::operation::kms_key_name;
 use cairn_s3::xml::reader::Element;
+use cairn_store::api::StoreError;
+use cairn_store::encryption::{EncryptionMode, NewKey, WrappingKey};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -75,6 +78,7 @@ pub async fn settings(bucket: &InBucket<'_>) -> Outcome {
         "version": bucket.offers(Action::PutBucketVersioning, ""),
         "encrypt": bucket.offers(Action::PutEncryptionConfiguration, ""),
         "lock": bucket.offers(Action::PutBucketObjectLockConfiguration, ""),
+        "empty": bucket.offers(Action::DeleteObject, ""),
         "delete": bucket.offers(Action::DeleteBucket, ""),
     }});
     for (name, subresource, root) in
@@ -114,8 +118,12 @@ async fn set_versioning(bucket: &InBucket<'_>, status: &str) -> Outcome<()> {
 
 async fn set_encryption(bucket: &InBucket<'_>) -> Outcome<()> {
     let fields = bucket.fields;
+    let kms_key = fields.typed("kms_key").filter(|_| fields.exact("algorithm") == "aws:kms");
+    if let Some(id) = kms_key {
+        check_kms_key(bucket, id).await?;
+    }
     let default = fields.typed("algorithm").map(|algorithm| {
-        let key = fields.typed("kms_key").filter(|_| algorithm == "aws:kms").map(|key| leaf("KMSMasterKeyID", key));
+        let key = kms_key.map(|key| leaf("KMSMasterKeyID", key));
         node("ApplyServerSideEncryptionByDefault", [leaf("SSEAlgorithm", algorithm)].into_iter().chain(key))
     });
     let blocked = fields.has("block_sse_c").then(|| node("BlockedEncryptionTypes", [leaf("EncryptionType", "SSE-C")]));
@@ -126,4 +134,16 @@ async fn set_encryption(bucket: &InBucket<'_>) -> Outcome<()> {
         bucket.request(Method::PUT).document(&node(ENCRYPTION, [node("Rule", rule.into_iter().flatten())]))
     };
     request.subresource("encryption").bytes().await.map(drop)
+}
+
+/// Tries the key as an upload would. Like AWS, S3 accepts a default key that is missing or disabled, and then fails every upload.
+async fn check_kms_key(bucket: &InBucket<'_>, id: &str) -> Outcome<()> {
+    let tenant = bucket.user.key.tenant;
+    if bucket.allowed(Action::PutEncryptionConfiguration).is_none_or(|found| found.tenant != tenant) {
+        return Ok(());
+    }
+    let Some(name) = kms_key_name(id).map_err(StoreError::Key)? else { return Ok(()) };
+    let mode = EncryptionMode::Kms { tenant, key: Some(name), context: None, bucket_key: false };
+    NewKey::generate(mode, WrappingKey::Managed(bucket.user.visit.database()?.front.key_service())).await?;
+    Ok(())
 }

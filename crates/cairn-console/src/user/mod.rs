@@ -1,12 +1,19 @@
 //! The pages of an access key. They act through the S3 service (K4).
 
 mod access;
+mod archive;
 mod buckets;
+mod bulk;
 mod content;
 mod folder;
+mod listing;
 mod object;
+mod prefix;
+mod rule_forms;
 mod rules;
 mod s3;
+mod search;
+mod selection;
 pub mod upload;
 mod xml;
 
@@ -17,9 +24,10 @@ use cairn_s3::AccessRequest;
 use cairn_s3::auth::authorizer::bucket_facts;
 use cairn_store::api::{AccessKey, Bucket, PublicAccessBlock, StoreSettings as _, Versioning};
 use cairn_types::BucketName;
-use http::Method;
+use http::{HeaderMap, Method};
 use serde_json::{Value, json};
 
+use self::rules::Rules;
 use self::s3::S3Request;
 use crate::reply::{Outcome, Problem, Reply};
 use crate::visit::{Fields, Visit};
@@ -52,7 +60,7 @@ impl User<'_> {
         }
     }
 
-    pub async fn bucket<'a>(&'a self, name: &'a str) -> Outcome<InBucket<'a>> {
+    async fn find_bucket<'a>(&'a self, name: &'a str) -> Outcome<InBucket<'a>> {
         if !BucketName::is_valid(name) {
             return Err(Problem::invalid(
                 "A bucket name has 3 to 63 lower-case letters, digits, hyphens and dots, and starts and ends with a letter or digit.",
@@ -60,7 +68,12 @@ impl User<'_> {
         }
         let (store, tenant) = (&self.visit.database()?.front, self.key.tenant);
         let (found, inherited_block) = (store.bucket(tenant, name).await?, store.inherited_block(tenant).await?);
-        let bucket = InBucket { user: self, fields: &self.visit.fields, name, found, inherited_block };
+        Ok(InBucket { user: self, fields: &self.visit.fields, name, found, inherited_block })
+    }
+
+    /// Finds the bucket of the request's page.
+    pub async fn bucket<'a>(&'a self, name: &'a str) -> Outcome<InBucket<'a>> {
+        let bucket = self.find_bucket(name).await?;
         // The page of a versioned bucket promises that changes can be undone. Aborting an upload loses nothing.
         if self.visit.header("x-cairn-versioning") == Some("enabled")
             && !self.visit.parts.uri.path().ends_with("/upload/abort")
@@ -115,8 +128,9 @@ impl InBucket<'_> {
             ["content"] => content::download(self).await,
             ["settings"] => buckets::settings(self).await,
             ["access"] => access::page(self).await,
-            ["cors"] => rules::CORS.page(self).await,
-            ["lifecycle"] => rules::LIFECYCLE.page(self).await,
+            ["zip"] => archive::download(self).await,
+            ["uploads"] => upload::incomplete(self).await,
+            [page] => Rules::named(page)?.page(self).await,
             _ => Err(Problem::no_page()),
         }
     }
@@ -124,14 +138,15 @@ impl InBucket<'_> {
     async fn post(&self, segments: &[&str]) -> Outcome {
         match segments {
             ["folder"] => folder::create(self).await,
-            ["delete-selected"] => folder::delete(self).await,
+            ["search"] => search::step(self).await,
+            ["prefix"] => prefix::describe(self).await,
+            ["bulk", operation] => bulk::step(self, operation).await,
             ["upload", step] => upload::multipart(self, step).await,
             ["object", action] => object::change(self, action).await,
             ["settings", action] => buckets::change(self, action).await,
             ["access", action] => access::change(self, action).await,
-            ["cors", action] => rules::CORS.change(self, action).await,
             ["lifecycle", action, "preview"] => rules::preview_lifecycle(self, action).await,
-            ["lifecycle", action] => rules::LIFECYCLE.change(self, action).await,
+            [page, action] => Rules::named(page)?.change(self, action).await,
             _ => Err(Problem::no_page()),
         }
     }
@@ -152,6 +167,15 @@ impl InBucket<'_> {
     /// Starts a request to the version that the fields `key` and `version` name.
     fn version(&self, method: Method) -> Outcome<S3Request<'_>> {
         Ok(self.object(method, self.fields.exact("key"))?.optional("versionId", self.fields.typed("version")))
+    }
+
+    async fn head(&self, key: &str, version: Option<&str>) -> Outcome<HeaderMap> {
+        Ok(self.object(Method::HEAD, key)?.optional("versionId", version).send().await?.into_parts().0.headers)
+    }
+
+    /// Narrows a prefix to that of the access key, which cannot list the folders above its own.
+    fn listable<'a>(&'a self, prefix: &'a str) -> &'a str {
+        self.user.key.scope.prefix.as_deref().filter(|scope| scope.starts_with(prefix)).unwrap_or(prefix)
     }
 
     /// `key` is an object's key or a listing's prefix.
@@ -193,11 +217,13 @@ impl InBucket<'_> {
             }),
             "tabs": {
                 "access": self.offers(Action::GetBucketPolicy, ""),
-                "lifecycle": self.offers(Action::GetLifecycleConfiguration, ""),
-                "cors": self.offers(Action::GetBucketCors, ""),
+                "uploads": self.offers(Action::ListBucketMultipartUploads, self.listable("")),
                 "settings": self.offers(Action::GetBucketVersioning, ""),
             },
         });
+        for (page, action) in Rules::pages() {
+            summary["tabs"][page] = self.offers(action, "").into();
+        }
         if let Some(bucket) = self.allowed(Action::ListBucketVersions) {
             let usage = self.user.visit.database()?.database_of(bucket.id).store.usage(bucket.id).await?;
             summary["usage"] = json!({ "objects": usage.objects, "totalBytes": usage.total_bytes() });

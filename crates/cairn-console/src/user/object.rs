@@ -9,29 +9,24 @@ use cairn_s3::text::date;
 use http::{HeaderMap, Method};
 use serde_json::{Map, Value, json};
 
-use super::folder::{self, Listing};
+use super::bulk::{self, Existing};
+use super::listing::{Kind, Listing, Position, Query};
 use super::xml::{self, leaf, node};
-use super::{InBucket, content, s3};
+use super::{InBucket, content, folder, s3};
 use crate::reply::{Outcome, Problem, Reply};
 
 /// How much of a text is shown.
 const TEXT_BYTES_MAX: u64 = 64 << 10;
 /// The limit of Signature Version 4.
 const SHARE_MAX: Duration = Duration::from_hours(7 * 24);
-/// What a copy would otherwise take from the bucket's defaults.
-const RESTORED_HEADERS: [&str; 4] = [
-    "x-amz-server-side-encryption",
-    "x-amz-server-side-encryption-aws-kms-key-id",
-    "x-amz-storage-class",
-    "x-amz-website-redirect-location",
-];
 
 pub async fn page(bucket: &InBucket<'_>) -> Outcome {
     let (key, version) = (bucket.fields.exact("key"), bucket.fields.typed("version"));
     let head = head(bucket).await;
     let mut history = Listing::default();
     if bucket.offers(Action::ListBucketVersions, key) {
-        history = Listing::page(bucket, key, true).await?;
+        let query = Query { kind: Kind::Versions, prefix: key, has_folders: true };
+        history = query.page(bucket, Position::of(bucket.fields).as_ref(), folder::PAGE_SIZE).await?;
         // The key sorts before every longer one.
         history.next.take_if(|_| history.entries.iter().any(|entry| entry.key != key));
         history.entries.retain(|entry| entry.key == key);
@@ -46,7 +41,7 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome {
     let (endpoint, (folder, name)) = (bucket.user.endpoint()?, folder::split(key));
     let values = json!({
         "key": key, "name": name, "version": version, "breadcrumbs": folder::breadcrumbs(folder), "object": object,
-        "history": history, "after": bucket.fields.has("after"),
+        "history": history.entries, "next": history.next.as_ref().map(Position::query), "after": bucket.fields.has("after"),
         "public_url": public.map(|found| format!("{endpoint}/{}/{}", found.alias(), s3::encode_key(key))),
         "may": {
             "restore": bucket.offers(Action::PutObject, key) && bucket.offers(Action::GetObjectVersion, key),
@@ -62,7 +57,7 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome {
 }
 
 async fn head(bucket: &InBucket<'_>) -> Outcome<HeaderMap> {
-    Ok(bucket.version(Method::HEAD)?.send().await?.into_parts().0.headers)
+    bucket.head(bucket.fields.exact("key"), bucket.fields.typed("version")).await
 }
 
 async fn describe(bucket: &InBucket<'_>, headers: &HeaderMap) -> Value {
@@ -89,7 +84,7 @@ async fn text(bucket: &InBucket<'_>) -> Option<String> {
     (is_utf8 && !bytes.contains(&0)).then(|| String::from_utf8_lossy(&bytes).into_owned())
 }
 
-fn iso8601(seconds: u64) -> String {
+pub fn iso8601(seconds: u64) -> String {
     String::from_utf8_lossy(&date::iso8601(seconds.saturating_mul(1000))).into_owned()
 }
 
@@ -139,12 +134,7 @@ async fn share(bucket: &InBucket<'_>) -> Outcome {
 
 /// Copies a version onto its key, so that it becomes current. With versioning suspended, that replaces the `null` version.
 async fn restore(bucket: &InBucket<'_>) -> Outcome {
-    let (key, version, headers) = (bucket.fields.exact("key"), bucket.fields.required("version")?, head(bucket).await?);
-    let source = format!("{}/{}?versionId={}", bucket.name, s3::encode_key(key), encode(version));
-    let mut request = bucket.object(Method::PUT, key)?.header("x-amz-copy-source", Some(&source));
-    for name in RESTORED_HEADERS {
-        request = request.header(name, s3::header(&headers, name));
-    }
-    request.parse("CopyObjectResult").await?;
+    let (key, version) = (bucket.fields.exact("key"), bucket.fields.required("version")?);
+    bulk::copy((bucket, key, Some(version)), (bucket, key), &Existing::Any).await?;
     Ok(Reply::done_at(&format!("/buckets/{}/object?key={}", bucket.name, encode(key)), "Version restored."))
 }

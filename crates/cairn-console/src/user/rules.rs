@@ -1,4 +1,6 @@
-//! The editors of CORS and lifecycle rules. A form adds the common kinds of rule, and a document in XML or JSON allows the rest.
+//! The editors of a bucket's configuration documents. A form covers the common settings, and XML or JSON allows the rest.
+
+use std::collections::HashSet;
 
 use cairn_admin_api::{LifecycleCounts, PreviewLifecycle};
 use cairn_admin_server::TenantNames;
@@ -9,63 +11,127 @@ use cairn_s3::xml::reader::{self, Element};
 use cairn_s3::xml::schema::Schema;
 use http::{Method, StatusCode};
 use md5::{Digest, Md5};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use super::xml::{self, leaf, node};
-use super::{InBucket, s3};
+use super::rule_forms::{self, Form};
+use super::xml::{self, node};
+use super::{InBucket, prefix, s3};
 use crate::reply::{Outcome, Problem, Reply, optional};
 use crate::visit::Fields;
 
 /// The part of a lifecycle configuration that is not in its document.
 const MINIMUM_SIZE: &str = "x-amz-transition-default-minimum-object-size";
-const VALUES_MAX: usize = 100;
 /// Each step of a preview scans for 2 s.
 const PREVIEW_STEPS_MAX: usize = 5;
 /// Previews do not pass S3's admission, so they have their own limit.
 static PREVIEWS: Semaphore = Semaphore::const_new(2);
 
-/// A bucket configuration that is a list of rules.
+/// A bucket configuration with a list of rules. Its page is named after its subresource.
 pub struct Rules {
     subresource: &'static str,
     schema: Schema,
     template: &'static str,
-    action: Action,
-    rule_of: fn(&Fields) -> Outcome<Element>,
+    read: Action,
+    write: Action,
+    /// Whether its form has a prefix.
+    has_prefix: bool,
+    fill: fn(&Form<'_>, &mut Element) -> Outcome<()>,
 }
 
-pub const CORS: Rules = Rules {
-    subresource: "cors",
-    schema: documents::CORS,
-    template: "user/cors.html",
-    action: Action::PutBucketCors,
-    rule_of: cors_rule,
-};
-
-pub const LIFECYCLE: Rules = Rules {
+const LIFECYCLE: Rules = Rules {
     subresource: "lifecycle",
     schema: documents::LIFECYCLE,
     template: "user/lifecycle.html",
-    action: Action::PutLifecycleConfiguration,
-    rule_of: lifecycle_rule,
+    read: Action::GetLifecycleConfiguration,
+    write: Action::PutLifecycleConfiguration,
+    has_prefix: true,
+    fill: rule_forms::lifecycle,
 };
 
+static ALL: [Rules; 5] = [
+    LIFECYCLE,
+    Rules {
+        subresource: "cors",
+        schema: documents::CORS,
+        template: "user/cors.html",
+        read: Action::GetBucketCors,
+        write: Action::PutBucketCors,
+        has_prefix: false,
+        fill: rule_forms::cors,
+    },
+    Rules {
+        subresource: "website",
+        schema: documents::WEBSITE,
+        template: "user/website.html",
+        read: Action::GetBucketWebsite,
+        write: Action::PutBucketWebsite,
+        has_prefix: false,
+        fill: rule_forms::website,
+    },
+    Rules {
+        subresource: "notification",
+        schema: documents::NOTIFICATION,
+        template: "user/notification.html",
+        read: Action::GetBucketNotification,
+        write: Action::PutBucketNotification,
+        has_prefix: true,
+        fill: rule_forms::notification,
+    },
+    Rules {
+        subresource: "replication",
+        schema: documents::REPLICATION,
+        template: "user/replication.html",
+        read: Action::GetReplicationConfiguration,
+        write: Action::PutReplicationConfiguration,
+        has_prefix: true,
+        fill: rule_forms::replication,
+    },
+];
+
 impl Rules {
+    pub fn named(page: &str) -> Outcome<&'static Self> {
+        ALL.iter().find(|rules| rules.subresource == page).ok_or_else(Problem::no_page)
+    }
+
+    /// Each page, with the action that shows it.
+    pub fn pages() -> impl Iterator<Item = (&'static str, Action)> {
+        ALL.iter().map(|rules| (rules.subresource, rules.read))
+    }
+
+    /// The field `edit` opens the form of the rule with that index.
     pub async fn page(&self, bucket: &InBucket<'_>) -> Outcome {
         let (document, _) = self.read(bucket).await?;
-        let (text, rules) = (xml::write(&document), document.children.iter().map(xml::to_value).collect::<Vec<_>>());
-        let may = json!({ "edit": bucket.offers(self.action, ""), "preview": may_preview(bucket) });
-        bucket.editor(self.template, json!({ "rules": rules, "revision": revision(&text), "document": text, "may": may })).await
+        let rule = |(index, rule): (usize, &Element)| {
+            let Value::Object(mut members) = xml::to_value(rule) else { return None };
+            members.insert("index".to_owned(), index.into());
+            Some(members)
+        };
+        let (text, rules) = (xml::write(&document), document.children.iter().enumerate().filter_map(rule).collect::<Vec<_>>());
+        let edited = bucket.fields.count("edit")?.and_then(|index| rules.iter().find(|rule| rule["index"] == index));
+        let (found, endpoints) = (bucket.allowed(self.read), &bucket.user.visit.database()?.endpoints);
+        let values = json!({
+            "rules": rules, "edited": edited, "settings": xml::to_value(&document), "revision": revision(&text), "document": text,
+            "urls": found.map(|found| endpoints.urls(&found.alias(), true)),
+            "needs_alias": found.is_some_and(|found| found.tenant != cairn_types::TenantId::DEFAULT),
+            "may": { "edit": bucket.offers(self.write, ""), "preview": may_preview(bucket) },
+        });
+        bucket.editor(self.template, values).await
     }
 
     pub async fn change(&self, bucket: &InBucket<'_>, action: &str) -> Outcome {
-        let (document, minimum_size) = self.edit(bucket, action).await?;
-        let request = if document.children.is_empty() {
+        let (mut document, minimum_size) = self.edit(bucket, action).await?;
+        // The role of a replication configuration goes with its last rule.
+        if action == "remove" && document.children.iter().all(|child| child.name == "Role") {
+            document.children.clear();
+        }
+        // S3 has no operation that deletes a notification configuration.
+        let request = if document.children.is_empty() && self.subresource != "notification" {
             bucket.request(Method::DELETE)
         } else {
             bucket.request(Method::PUT).header(MINIMUM_SIZE, minimum_size.as_deref()).document(&document)
         };
-        request.subresource(self.subresource).bytes().await.map(|_| Reply::done("Rules saved."))
+        request.subresource(self.subresource).bytes().await.map(|_| Reply::done("Saved."))
     }
 
     /// Returns the document and the value of [`MINIMUM_SIZE`].
@@ -80,17 +146,21 @@ impl Rules {
     /// Returns the edited document and its value of [`MINIMUM_SIZE`].
     async fn edit(&self, bucket: &InBucket<'_>, action: &str) -> Outcome<(Element, Option<String>)> {
         let ((mut document, minimum_size), fields) = (self.read(bucket).await?, bucket.fields);
-        if action == "add" {
-            document.children.push((self.rule_of)(fields)?);
-            return Ok((document, minimum_size));
+        if action != "add" {
+            check_revision(fields, &xml::write(&document))?;
         }
-        check_revision(fields, &xml::write(&document))?;
-        match (action, fields.count("index")?, fields.typed("document")) {
-            ("remove", Some(index), _) if index < document.children.len() as u64 => {
-                document.children.remove(index as usize);
+        let index = fields.count("index")?.map(|index| index as usize).filter(|index| *index < document.children.len());
+        match (action, index, fields.typed("document")) {
+            ("add", None, _) | ("edit", Some(_), _) => {
+                let prefix = if self.has_prefix { prefix::chosen(bucket).await? } else { String::new() };
+                (self.fill)(&Form { fields, prefix, index }, &mut document)?;
+            }
+            ("remove", Some(index), _) => {
+                document.children.remove(index);
             }
             ("replace", _, Some(text)) => {
                 let imported = Imported::read(&self.schema, text).map_err(|error| Problem::invalid(error.message()))?;
+                check_new_values(bucket, &document, &imported.root).await?;
                 return Ok((imported.root, imported.minimum_size.or(minimum_size)));
             }
             ("replace", _, None) => document.children.clear(),
@@ -98,6 +168,22 @@ impl Rules {
         }
         Ok((document, minimum_size))
     }
+}
+
+/// Refuses a prefix or an origin that a form would correct, because it would match nothing.
+async fn check_new_values(bucket: &InBucket<'_>, old: &Element, new: &Element) -> Outcome<()> {
+    let mut checked: HashSet<_> = xml::descendants(old).into_iter().map(|old| old.text.as_str()).chain([""]).collect();
+    for Element { name, text, .. } in xml::descendants(new) {
+        let meant = match name.as_str() {
+            "Prefix" | "KeyPrefixEquals" if checked.insert(text) => prefix::meant(bucket, text).await?,
+            "AllowedOrigin" if checked.insert(text) => rule_forms::origin(text.trim())?,
+            _ => continue,
+        };
+        if meant != *text && (name != "AllowedOrigin" || meant != text.trim()) {
+            return Err(Problem::invalid(format!("The {name} “{text:.64}” would match nothing. Write “{meant}”.")));
+        }
+    }
+    Ok(())
 }
 
 /// Identifies the document that a page shows.
@@ -109,49 +195,6 @@ pub fn revision(document: &str) -> String {
 pub fn check_revision(fields: &Fields, document: &str) -> Outcome<()> {
     let message = "The configuration has changed since this page was loaded. Reload the page and repeat your change.";
     if fields.exact("revision") == revision(document) { Ok(()) } else { Err(Problem::new(StatusCode::CONFLICT, message)) }
-}
-
-/// The prefix that a form applies to. The whole bucket must be chosen with `*`, so that a forgotten field cannot select it.
-pub fn chosen_prefix(fields: &Fields) -> Outcome<&str> {
-    match fields.exact("prefix") {
-        "" => Err(Problem::invalid("Enter a prefix, or * for the whole bucket.")),
-        "*" => Ok(""),
-        prefix => Ok(prefix),
-    }
-}
-
-fn cors_rule(fields: &Fields) -> Outcome<Element> {
-    let mut rule = node("CORSRule", []);
-    for name in ["AllowedOrigin", "AllowedMethod", "AllowedHeader", "ExposeHeader"] {
-        let words = fields.all(name).flat_map(|text| text.split([',', ' '])).filter(|word| !word.is_empty());
-        let words: Vec<_> = words.take(VALUES_MAX + 1).collect();
-        if words.len() > VALUES_MAX {
-            return Err(Problem::invalid(format!("A field of a rule can have at most {VALUES_MAX} values.")));
-        }
-        // A URL from the address bar ends with a slash, which no Origin header has.
-        rule.children.extend(words.iter().map(|word| leaf(name, word.trim_end_matches('/'))));
-    }
-    if rule.child("AllowedOrigin").is_none() || rule.child("AllowedMethod").is_none() {
-        return Err(Problem::invalid("A rule needs at least one origin and one method."));
-    }
-    rule.children.extend(fields.count("MaxAgeSeconds")?.map(|seconds| leaf("MaxAgeSeconds", seconds)));
-    Ok(rule)
-}
-
-fn lifecycle_rule(fields: &Fields) -> Outcome<Element> {
-    let mut actions = Vec::new();
-    for (action, days) in [
-        ("Expiration", "Days"),
-        ("NoncurrentVersionExpiration", "NoncurrentDays"),
-        ("AbortIncompleteMultipartUpload", "DaysAfterInitiation"),
-    ] {
-        actions.extend(fields.count(days)?.map(|count| node(action, [leaf(days, count)])));
-    }
-    if actions.is_empty() {
-        return Err(Problem::invalid("Enter a number of days for at least one action."));
-    }
-    let filter = node("Filter", [leaf("Prefix", chosen_prefix(fields)?)]);
-    Ok(node("Rule", [leaf("ID", fields.required("name")?), filter, leaf("Status", "Enabled")].into_iter().chain(actions)))
 }
 
 fn may_preview(bucket: &InBucket<'_>) -> bool {

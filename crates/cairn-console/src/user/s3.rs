@@ -1,5 +1,7 @@
 //! An S3 client without a network: it signs a request with the session's key and passes it to the gateway's S3 service.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use cairn_admin_api::encode;
 use cairn_s3::auth::{self, CredentialScope, SigningKey, Variant};
@@ -21,6 +23,8 @@ const PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 const HOST: &str = "console";
 /// The browser's headers that policy conditions and the access log read.
 const FORWARDED: [&str; 3] = ["user-agent", "x-forwarded-for", "x-forwarded-proto"];
+/// How many seconds a request waits for a rate limit or for a busy gateway.
+const RETRIES_MAX: u32 = 20;
 
 pub struct S3Request<'a> {
     user: &'a User<'a>,
@@ -29,7 +33,9 @@ pub struct S3Request<'a> {
     /// Encoded `name=value` pairs.
     query: Vec<String>,
     headers: Vec<(&'static str, String)>,
-    body: Inbound,
+    text: Option<Bytes>,
+    /// A body that can be sent only once.
+    stream: Option<Inbound>,
     /// The signing time.
     time: [u8; 16],
 }
@@ -37,7 +43,7 @@ pub struct S3Request<'a> {
 impl<'a> S3Request<'a> {
     pub fn new(user: &'a User<'a>, method: Method, path: String) -> Self {
         let time = date::compact(user.visit.console.now());
-        Self { user, method, path, query: Vec::new(), headers: Vec::new(), body: Inbound::from_memory([]), time }
+        Self { user, method, path, query: Vec::new(), headers: Vec::new(), text: None, stream: None, time }
     }
 
     pub fn query(mut self, name: &str, value: &str) -> Self {
@@ -59,27 +65,38 @@ impl<'a> S3Request<'a> {
     }
 
     pub fn stream(self, body: Inbound, length: Option<&str>) -> Self {
-        Self { body, ..self }.header("content-length", length)
+        Self { stream: Some(body), ..self }.header("content-length", length)
     }
 
     pub fn text(self, text: String) -> Self {
         let (length, digest) = (text.len().to_string(), base64::encode(&Md5::digest(&text)));
-        self.stream(Inbound::from_memory([text.into()]), Some(&length)).header("content-md5", Some(&digest))
+        Self { text: Some(text.into()), ..self }.header("content-length", Some(&length)).header("content-md5", Some(&digest))
     }
 
     pub fn document(self, document: &Element) -> Self {
         self.text(xml::write(document))
     }
 
-    /// Sends the request. An error response becomes a [`Problem`].
-    pub async fn send(self) -> Outcome<S3Response> {
-        let visit = self.user.visit;
-        let response = Box::pin(visit.console.settings.s3.call(Some(visit.peer), self.signed()?)).await;
-        let status = response.status();
-        if status.is_success() {
-            return Ok(response);
+    /// Sends the request, and repeats it after `SlowDown` as an SDK would. An error response becomes a [`Problem`].
+    pub async fn send(mut self) -> Outcome<S3Response> {
+        let (visit, text, mut stream) = (self.user.visit, self.text.take(), self.stream.take());
+        let (mut retries, head) = (if stream.is_some() { 0 } else { RETRIES_MAX }, self.signed()?);
+        loop {
+            let body = stream.take().unwrap_or_else(|| Inbound::from_memory(text.clone()));
+            let response = Box::pin(visit.console.settings.s3.call(Some(visit.peer), head.clone().map(|()| body))).await;
+            let status = response.status();
+            if status.is_success() {
+                return Ok(response);
+            }
+            let error = reader::parse(&collect(response).await?, "Error").unwrap_or_default();
+            let is_throttled =
+                status == StatusCode::SERVICE_UNAVAILABLE && matches!(error.child_text("Code"), None | Some("SlowDown"));
+            if !is_throttled || retries == 0 {
+                return Err(problem(status, &error));
+            }
+            retries -= 1;
+            tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        Err(problem(status, &reader::parse(&collect(response).await?, "Error").unwrap_or_default()))
     }
 
     /// Sends the request and returns the response body.
@@ -109,7 +126,7 @@ impl<'a> S3Request<'a> {
         Ok(format!("{endpoint}{}?{}&X-Amz-Signature={signature}", request.path, request.query.join("&")))
     }
 
-    fn signed(mut self) -> Outcome<Request<Inbound>> {
+    fn signed(mut self) -> Outcome<Request<()>> {
         let own = [("host", HOST), ("x-amz-content-sha256", PAYLOAD), ("x-amz-date", self.time())];
         let own = own.map(|(name, value)| (name, value.to_owned()));
         self.headers.extend(own);
@@ -127,7 +144,7 @@ impl<'a> S3Request<'a> {
             }
         }
         let request = Request::builder().method(self.method).uri(format!("{}?{}", self.path, self.query.join("&")));
-        let mut request = request.body(self.body).map_err(|_| Problem::invalid("The name is too long."))?;
+        let mut request = request.body(()).map_err(|_| Problem::invalid("The name is too long."))?;
         *request.headers_mut() = headers;
         if let Some(version) = visit.tls_version {
             request.extensions_mut().insert(version);
@@ -185,7 +202,7 @@ pub async fn collect(response: S3Response) -> Outcome<Bytes> {
 pub fn problem(status: StatusCode, error: &Element) -> Problem {
     let message = match (error.child_text("Code"), error.child_text("Message"), status) {
         (_, None | Some("Access Denied"), StatusCode::FORBIDDEN) => "Access denied: your key is not allowed to do this.",
-        (Some("BucketNotEmpty"), ..) => "The bucket is not empty. Delete its objects, versions and delete markers first.",
+        (Some("BucketNotEmpty"), ..) => "The bucket is not empty. Empty it first, in its settings.",
         (Some("BucketAlreadyOwnedByYou" | "BucketAlreadyExists"), ..) => "A bucket with this name exists. Choose another name.",
         (Some("PreconditionFailed"), ..) => "This name exists already. Nothing was replaced.",
         (_, Some(message), _) => message,

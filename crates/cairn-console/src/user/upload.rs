@@ -1,13 +1,17 @@
-//! The requests of `assets/upload.js`. Data streams from the browser's connection into the S3 service.
+//! The requests of `assets/upload.js`, whose data streams into the S3 service, and the page of incomplete uploads.
 
+use cairn_policy::Action;
 use cairn_s3::body::Inbound;
 use http::Method;
 use hyper::body::Incoming;
 use serde_json::json;
 
+use super::listing::{Entry, Kind, Position, Query};
 use super::xml::{leaf, node};
 use super::{InBucket, s3};
 use crate::reply::{Outcome, Problem, Reply};
+
+const PAGE_SIZE: usize = 25;
 
 /// The value of `If-None-Match`. A write replaces an object only if the page says so.
 fn unless_confirmed(bucket: &InBucket<'_>) -> Option<&'static str> {
@@ -44,7 +48,37 @@ pub async fn multipart(bucket: &InBucket<'_>, step: &str) -> Outcome {
             let request = request.header("if-none-match", unless_confirmed(bucket));
             json!({ "etag": request.parse("CompleteMultipartUploadResult").await?.child_text("ETag") })
         }
-        "abort" => request(Method::DELETE)?.query("uploadId", fields.required("upload")?).bytes().await.map(|_| json!({}))?,
+        "abort" => {
+            request(Method::DELETE)?.query("uploadId", fields.required("upload")?).bytes().await?;
+            return Ok(Reply::done("Upload aborted."));
+        }
         _ => return Err(Problem::no_page()),
     }))
+}
+
+pub async fn incomplete(bucket: &InBucket<'_>) -> Outcome {
+    let query = Query { kind: Kind::Uploads, prefix: bucket.listable(""), has_folders: false };
+    let mut listing = query.page(bucket, Position::of(bucket.fields).as_ref(), PAGE_SIZE).await?;
+    for upload in &mut listing.entries {
+        // The upload may have ended, or belong to a client whose parts this key cannot list.
+        upload.size = uploaded_bytes(bucket, upload).await.ok();
+    }
+    let values = json!({
+        "uploads": listing.entries, "next": listing.next.as_ref().map(Position::query), "after": bucket.fields.has("after"),
+        "may": { "abort": bucket.offers(Action::AbortMultipartUpload, query.prefix) },
+    });
+    bucket.page("user/uploads.html", values).await
+}
+
+async fn uploaded_bytes(bucket: &InBucket<'_>, upload: &Entry) -> Outcome<u64> {
+    let (mut bytes, mut after) = (0, None::<String>);
+    loop {
+        let request = bucket.object(Method::GET, &upload.key)?.query("uploadId", upload.version.as_deref().unwrap_or_default());
+        let parts = request.optional("part-number-marker", after.as_deref()).parse("ListPartsResult").await?;
+        bytes += parts.children_named("Part").filter_map(|part| part.child_text("Size")?.parse::<u64>().ok()).sum::<u64>();
+        after = parts.child_text("NextPartNumberMarker").map(Into::into);
+        if after.is_none() || parts.child_text("IsTruncated") != Some("true") {
+            return Ok(bytes);
+        }
+    }
 }

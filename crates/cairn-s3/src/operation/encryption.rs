@@ -120,7 +120,7 @@ fn customer_key(call: &Call<'_>, names: CustomerHeaders) -> S3Result<Option<Supp
 
 /// Extracts a key's name from a name, `alias/NAME`, or an ARN of either. `None` is the managed key. The region and the account of
 /// an ARN are ignored, because keys are always those of the bucket's tenant.
-pub(super) fn key_name(id: &str) -> Result<Option<String>, KeyRefusal> {
+pub fn key_name(id: &str) -> Result<Option<String>, KeyRefusal> {
     let id = id.trim();
     let resource = if id.starts_with("arn:") { id.splitn(6, ':').nth(5).unwrap_or_default() } else { id };
     match resource.strip_prefix("key/").or_else(|| resource.strip_prefix("alias/")).unwrap_or(resource) {

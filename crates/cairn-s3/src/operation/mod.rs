@@ -83,7 +83,7 @@ pub use config_document::ConfigDocument;
 pub use create_bucket::parse_configuration;
 pub(crate) use delete_objects::DeniedEntry;
 pub use delete_objects::parse_delete;
-pub use encryption::{KMS_KEY, kms_key_of_write};
+pub use encryption::{KMS_KEY, key_name as kms_key_name, kms_key_of_write};
 pub use lifecycle::document::{parse_lifecycle, write_lifecycle};
 pub use lifecycle::imported_lifecycle;
 pub use object_lock::{parse_legal_hold, parse_lock_configuration, parse_retention};

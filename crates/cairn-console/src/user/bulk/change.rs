@@ -1,0 +1,166 @@
+//! The S3 requests that carry out the tasks of a step. Preconditions keep them from destroying what a client writes meanwhile.
+
+use std::collections::HashMap;
+
+use cairn_admin_api::encode;
+use cairn_s3::xml::reader::Element;
+use futures::{StreamExt as _, stream};
+use http::{Method, StatusCode};
+
+use super::Task;
+use crate::reply::{Outcome, Problem};
+use crate::user::listing::Entry;
+use crate::user::xml::{leaf, node};
+use crate::user::{InBucket, s3};
+
+const REQUESTS_AT_ONCE: usize = 16;
+/// What a copy would otherwise take from the bucket's defaults.
+const COPIED_HEADERS: [&str; 4] = [
+    "x-amz-server-side-encryption",
+    "x-amz-server-side-encryption-aws-kms-key-id",
+    "x-amz-storage-class",
+    "x-amz-website-redirect-location",
+];
+pub const WRITTEN_MEANWHILE: &str = "A client has written it meanwhile, so it was left alone.";
+
+pub enum Change {
+    Nothing,
+    /// The plan already knows that the task cannot be done.
+    Refused(StatusCode, &'static str),
+    /// Deletes this version of the entry's key, or else the object.
+    DeleteVersion(Option<String>),
+    /// Deletes the object if it still has the entry's ETag.
+    DeleteUnchanged,
+    /// Aborts the upload that the entry is.
+    Abort,
+    /// Copies the entry to a key of the destination bucket.
+    Copy(String, Existing),
+    /// Copies the entry to a free key of the destination bucket, and then deletes it.
+    Move(String),
+}
+
+/// Which object a copy may replace.
+pub enum Existing {
+    None,
+    WithEtag(String),
+    Any,
+}
+
+impl Change {
+    /// The outcome that a preview reports.
+    pub fn foreseen(&self) -> Outcome<()> {
+        if let Self::Refused(status, message) = self { Err(Problem::new(*status, *message)) } else { Ok(()) }
+    }
+}
+
+/// The version and the ETag that a deletion names.
+type Deletion<'a> = (Option<&'a str>, Option<&'a str>);
+
+fn deletion(Task { entry, change, .. }: &Task) -> Option<Deletion<'_>> {
+    match change {
+        Change::DeleteVersion(version) => Some((version.as_deref(), None)),
+        Change::DeleteUnchanged => Some((None, entry.etag.as_deref())),
+        _ => None,
+    }
+}
+
+/// Returns a deletion that can be part of a `DeleteObjects` request. XML cannot hold every character.
+fn batched(task: &Task) -> Option<Deletion<'_>> {
+    deletion(task).filter(|_| !task.entry.key.contains(|c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}')))
+}
+
+/// Returns the outcome of each task.
+pub async fn apply(bucket: &InBucket<'_>, destination: &InBucket<'_>, tasks: &[Task]) -> Outcome<Vec<Outcome<()>>> {
+    let errors = delete_batch(bucket, tasks).await?;
+    let errors: HashMap<_, _> = errors.children_named("Error").map(|error| (subject(error), error)).collect();
+    let outcome = async |task: &Task| match batched(task) {
+        None => apply_one(bucket, destination, task).await,
+        Some((version, _)) => match errors.get(&(task.entry.key.as_str(), version)) {
+            None => Ok(()),
+            Some(error) if error.child_text("Code") == Some("PreconditionFailed") => Err(written_meanwhile()),
+            Some(error) => Err(s3::problem(StatusCode::FORBIDDEN, error)),
+        },
+    };
+    let outcomes: Vec<_> = tasks.iter().map(outcome).collect();
+    Ok(stream::iter(outcomes).buffered(REQUESTS_AT_ONCE).collect().await)
+}
+
+fn subject(error: &Element) -> (&str, Option<&str>) {
+    (error.child("Key").map_or("", |key| key.text.as_str()), error.child_text("VersionId"))
+}
+
+fn written_meanwhile() -> Problem {
+    Problem::new(StatusCode::PRECONDITION_FAILED, WRITTEN_MEANWHILE)
+}
+
+/// Returns the `DeleteResult`, which lists only the failures.
+async fn delete_batch(bucket: &InBucket<'_>, tasks: &[Task]) -> Outcome<Element> {
+    let mut document = node("Delete", [leaf("Quiet", true)]);
+    for task in tasks {
+        let Some((version, etag)) = batched(task) else { continue };
+        let members = [("Key", Some(task.entry.key.as_str())), ("VersionId", version), ("ETag", etag)];
+        document.children.push(node("Object", members.into_iter().filter_map(|(name, text)| Some(leaf(name, text?)))));
+    }
+    if document.child("Object").is_none() {
+        return Ok(Element::default());
+    }
+    bucket.request(Method::POST).subresource("delete").document(&document).parse("DeleteResult").await
+}
+
+async fn apply_one(bucket: &InBucket<'_>, destination: &InBucket<'_>, task: &Task) -> Outcome<()> {
+    let entry = &task.entry;
+    if let Some(deletion) = deletion(task) {
+        return delete(bucket, &entry.key, deletion).await;
+    }
+    match &task.change {
+        Change::Abort => bucket.object(Method::DELETE, &entry.key)?.query("uploadId", upload_id(entry)?).bytes().await.map(drop),
+        Change::Copy(key, existing) => {
+            copy((bucket, &entry.key, entry.version.as_deref()), (destination, key), existing).await.map(drop)
+        }
+        Change::Move(key) => {
+            let etag = copy((bucket, &entry.key, None), (destination, key), &Existing::None).await?;
+            delete(bucket, &entry.key, (None, Some(&etag))).await.map_err(|Problem { status, message }| {
+                Problem::new(status, format!("It was copied, but the original remains. {message}"))
+            })
+        }
+        other => other.foreseen(),
+    }
+}
+
+/// Without the ID, the request that aborts an upload would delete the object.
+fn upload_id(upload: &Entry) -> Outcome<&str> {
+    upload.version.as_deref().ok_or_else(|| Problem::internal("a listed upload has no ID"))
+}
+
+async fn delete(bucket: &InBucket<'_>, key: &str, (version, etag): Deletion<'_>) -> Outcome<()> {
+    match bucket.object(Method::DELETE, key)?.optional("versionId", version).header("if-match", etag).bytes().await {
+        Err(problem) if problem.status == StatusCode::PRECONDITION_FAILED => Err(written_meanwhile()),
+        outcome => outcome.map(drop),
+    }
+}
+
+/// Copies an object or a version with its metadata, tags, encryption and storage class. Returns the source's ETag.
+pub async fn copy(
+    (bucket, key, version): (&InBucket<'_>, &str, Option<&str>),
+    (destination, new_key): (&InBucket<'_>, &str),
+    existing: &Existing,
+) -> Outcome<String> {
+    let headers = bucket.head(key, version).await?;
+    let etag = s3::header(&headers, "etag").ok_or_else(|| Problem::internal("an object has no ETag"))?;
+    let version = version.map(|id| format!("?versionId={}", encode(id))).unwrap_or_default();
+    let source = format!("{}/{}{version}", bucket.name, s3::encode_key(key));
+    let request = destination.object(Method::PUT, new_key)?.header("x-amz-copy-source", Some(&source));
+    let mut request = request.header("x-amz-copy-source-if-match", Some(etag));
+    for name in COPIED_HEADERS {
+        request = request.header(name, s3::header(&headers, name));
+    }
+    let request = match existing {
+        Existing::None => request.header("if-none-match", Some("*")),
+        Existing::WithEtag(etag) => request.header("if-match", Some(etag)),
+        Existing::Any => request,
+    };
+    match (request.parse("CopyObjectResult").await, existing) {
+        (Err(problem), Existing::WithEtag(_)) if problem.status == StatusCode::PRECONDITION_FAILED => Err(written_meanwhile()),
+        (outcome, _) => outcome.map(|_| etag.to_owned()),
+    }
+}

@@ -1,0 +1,218 @@
+//! Operations on a selection of any size (ADR 49). A request does one bounded step, and `assets/bulk.js` sends the next.
+//!
+//! A step lists some entries and plans a [`Task`] for each. A preview only counts the tasks. The [`Progress`] travels in the
+//! page, so any gateway can do the next step. It grants nothing, because every task is an S3 request of the user (K4).
+
+mod change;
+mod transfer;
+mod undo;
+
+use std::collections::BTreeMap;
+
+use cairn_policy::Action;
+use cairn_store::api::Versioning;
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use self::change::Change;
+pub use self::change::{Existing, copy};
+use super::listing::{self, Entry, Kind};
+use super::selection::{Cursor, Item, Selection};
+use super::{InBucket, archive, object};
+use crate::reply::{Outcome, Problem, Reply};
+
+/// The entries of a step that changes them. Their escaped keys must fit the size limit of `DeleteObjects`.
+const CHANGES_PER_STEP: usize = 250;
+/// A preview ends once it has found this many changes.
+const PREVIEW_MAX: u64 = 100_000;
+const EXAMPLES_MAX: usize = 5;
+const PROBLEMS_MAX: usize = 20;
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Operation {
+    Delete,
+    /// Deletes every version, delete marker and incomplete upload.
+    Empty,
+    /// Aborts every incomplete upload.
+    Abort,
+    Restore,
+    Rewind,
+    Copy,
+    Move,
+    Rename,
+    /// Has only a preview, which ends with the link to the archive.
+    Zip,
+}
+
+/// How the page counts a task.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Effect {
+    /// The operation's main effect on an object or a version.
+    Changed,
+    /// A rewind adds a delete marker.
+    Hidden,
+    /// A delete marker is removed.
+    Marker,
+    Aborted,
+    Unchanged,
+    /// Another object is in the way, or a client has written the key meanwhile.
+    Skipped,
+    Failed,
+}
+
+/// What an operation does with one entry.
+struct Task {
+    entry: Entry,
+    effect: Effect,
+    change: Change,
+}
+
+impl Task {
+    fn none(entry: Entry, effect: Effect) -> Self {
+        Self { entry, effect, change: Change::Nothing }
+    }
+
+    fn remove(entry: Entry) -> Self {
+        let (effect, change) = match &entry {
+            upload if upload.is_upload() => (Effect::Aborted, Change::Abort),
+            marker if marker.is_marker() => (Effect::Marker, Change::DeleteVersion(entry.version.clone())),
+            _ => (Effect::Changed, Change::DeleteVersion(entry.version.clone())),
+        };
+        Self { entry, effect, change }
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Progress {
+    cursor: Cursor,
+    /// In Unix seconds.
+    started: u64,
+    counts: BTreeMap<Effect, u64>,
+    /// The size of what is counted as [`Effect::Changed`].
+    bytes: u64,
+    /// The first names that are affected.
+    examples: Vec<String>,
+    /// The first names that were skipped or have failed, with the reason.
+    problems: Vec<(String, String)>,
+}
+
+impl Progress {
+    fn record(&mut self, name: &str, task: &Task, outcome: Outcome<()>) {
+        let effect = match &outcome {
+            Ok(()) => task.effect,
+            Err(problem) if problem.status == StatusCode::PRECONDITION_FAILED => Effect::Skipped,
+            Err(_) => Effect::Failed,
+        };
+        let count = self.counts.entry(effect).or_default();
+        *count = count.saturating_add(1);
+        if effect == Effect::Changed {
+            self.bytes = self.bytes.saturating_add(task.entry.size.unwrap_or(0));
+        }
+        match outcome {
+            Err(problem) if self.problems.len() < PROBLEMS_MAX => self.problems.push((name.to_owned(), problem.message)),
+            Ok(()) if effect < Effect::Unchanged && self.examples.len() < EXAMPLES_MAX => self.examples.push(name.to_owned()),
+            _ => {}
+        }
+    }
+
+    fn changes(&self) -> u64 {
+        self.counts.range(..Effect::Unchanged).fold(0, |sum, (_, count)| sum.saturating_add(*count))
+    }
+}
+
+/// One request of an operation.
+struct Step<'a> {
+    bucket: &'a InBucket<'a>,
+    selection: Selection,
+    progress: Progress,
+    /// `false` for a preview.
+    applies: bool,
+    /// The number of entries to list.
+    limit: usize,
+}
+
+impl Step<'_> {
+    async fn entries(&mut self) -> Outcome<Vec<Entry>> {
+        self.selection.entries(self.bucket, &mut self.progress.cursor, self.limit).await
+    }
+}
+
+/// Does the step after the field `progress`, or the first one.
+pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome {
+    let operation = serde_json::from_value(operation.into()).map_err(|_| Problem::no_page())?;
+    let (fields, selection) = (bucket.fields, select(bucket, operation)?);
+    let applies = fields.has("apply") && operation != Operation::Zip;
+    if applies && operation == Operation::Empty && fields.typed("confirmation") != Some(bucket.name) {
+        return Err(Problem::invalid(format!("Enter the bucket's name, {}, to empty it.", bucket.name)));
+    }
+    let progress = fields.parsed("progress", |text| serde_json::from_str(text))?;
+    let progress = progress.unwrap_or_else(|| Progress { started: bucket.user.visit.console.now(), ..Progress::default() });
+    let limit = if applies { CHANGES_PER_STEP } else { listing::ENTRIES_MAX };
+    let mut step = Step { bucket, selection, progress, applies, limit };
+
+    let destination = transfer::Destination::of(bucket, operation, &step.selection).await?;
+    let tasks = match (operation, &destination) {
+        (_, Some(destination)) => destination.plan(&mut step).await?,
+        (Operation::Restore, _) => undo::restore(&mut step).await?,
+        (Operation::Rewind, _) => undo::rewind(&mut step).await?,
+        (Operation::Zip, _) => step.entries().await?.into_iter().map(|entry| archived(bucket, entry)).collect(),
+        _ => step.entries().await?.into_iter().map(Task::remove).collect(),
+    };
+    let outcomes = if applies {
+        change::apply(bucket, destination.as_ref().map_or(bucket, |destination| &destination.bucket), &tasks).await?
+    } else {
+        tasks.iter().map(|task| task.change.foreseen()).collect()
+    };
+    for (task, outcome) in tasks.iter().zip(outcomes) {
+        step.progress.record(step.selection.relative(&task.entry.key), task, outcome);
+    }
+    report(&step, operation, destination.as_ref())
+}
+
+fn select(bucket: &InBucket<'_>, operation: Operation) -> Outcome<Selection> {
+    // Without versions, deleting needs neither of the permissions for versions.
+    let is_unversioned =
+        || bucket.allowed(Action::GetBucketVersioning).is_some_and(|it| it.versioning == Versioning::Unversioned);
+    let kind = match operation {
+        Operation::Restore | Operation::Rewind => Kind::Versions,
+        Operation::Empty if !is_unversioned() => Kind::Versions,
+        Operation::Abort => Kind::Uploads,
+        _ => Kind::Objects,
+    };
+    let mut selection = Selection::of(bucket, kind)?;
+    if selection.is_whole && matches!(operation, Operation::Delete | Operation::Copy | Operation::Move | Operation::Rename) {
+        return Err(Problem::invalid("Select objects or folders first."));
+    }
+    if operation == Operation::Empty && bucket.offers(Action::ListBucketMultipartUploads, "") {
+        let uploads: Vec<_> = selection.items.iter().map(|item| Item { kind: Kind::Uploads, ..item.clone() }).collect();
+        selection.items.extend(uploads);
+    }
+    Ok(selection)
+}
+
+fn archived(bucket: &InBucket<'_>, entry: Entry) -> Task {
+    let change = if bucket.offers(Action::GetObject, &entry.key) {
+        Change::Nothing
+    } else {
+        Change::Refused(StatusCode::FORBIDDEN, "Your key cannot read it.")
+    };
+    Task { entry, effect: Effect::Changed, change }
+}
+
+fn report(step: &Step<'_>, operation: Operation, destination: Option<&transfer::Destination<'_>>) -> Outcome {
+    let Step { bucket, selection, progress, applies, .. } = step;
+    let (changes, is_finished) = (progress.changes(), selection.is_finished(&progress.cursor));
+    let link = if operation == Operation::Zip { Some(archive::link(bucket, selection, changes)?) } else { None };
+    let continues = !is_finished && (*applies || changes < PREVIEW_MAX);
+    let values = json!({
+        "operation": operation, "applies": applies, "progress": progress, "changes": changes, "finished": is_finished,
+        "next": continues.then(|| json!(progress).to_string()), "started": object::iso8601(progress.started), "link": link,
+        "name": bucket.name, "folder": selection.base, "whole": selection.is_whole,
+        "destination": destination.map(transfer::Destination::describe),
+        "versioned": bucket.allowed(Action::GetBucketVersioning).is_some_and(|found| found.versioning == Versioning::Enabled),
+    });
+    Ok(Reply::Fragment("user/bulk-progress.html", values))
+}

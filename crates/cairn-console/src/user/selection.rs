@@ -1,0 +1,152 @@
+//! The objects and folders that a user has selected, and a scan of their contents that can continue in another request.
+
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+
+use super::InBucket;
+use super::listing::{Entry, Kind, Position, Query};
+use crate::reply::{Outcome, Problem};
+
+/// The page size for the versions of one object. A larger page would mostly hold other keys.
+const OBJECT_VERSIONS: usize = 100;
+
+/// A folder with everything in it, or one object.
+#[derive(Clone)]
+pub struct Item {
+    pub kind: Kind,
+    /// The object's key or the folder's prefix.
+    pub key: String,
+    pub is_folder: bool,
+}
+
+pub struct Selection {
+    /// The folder of the page, which every item starts with.
+    pub base: String,
+    /// In the order of their keys.
+    pub items: Vec<Item>,
+    /// Whether nothing was selected, so that the only item is the page's folder.
+    pub is_whole: bool,
+}
+
+/// How far a scan has come.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Cursor {
+    item: usize,
+    position: Option<Position>,
+}
+
+/// The rows of one key that an undo needs.
+pub struct History {
+    pub newest: Entry,
+    /// The newest row that the caller was looking for.
+    pub wanted: Option<Entry>,
+    /// The number of newer rows.
+    pub depth: usize,
+}
+
+impl History {
+    fn add(&mut self, row: Entry, is_wanted: bool) {
+        match self.wanted {
+            None if is_wanted => self.wanted = Some(row),
+            None => self.depth += 1,
+            Some(_) => {}
+        }
+    }
+}
+
+impl Selection {
+    /// Reads the fields `folder` and `object`, which are relative to the field `prefix`.
+    pub fn of(bucket: &InBucket<'_>, kind: Kind) -> Outcome<Self> {
+        let base = bucket.fields.exact("prefix");
+        let mut items = Vec::new();
+        for (field, is_folder) in [("folder", true), ("object", false)] {
+            items.extend(bucket.fields.all(field).map(|name| Item { kind, key: format!("{base}{name}"), is_folder }));
+        }
+        let is_invalid = |item: &Item| item.key.is_empty() || item.is_folder && !item.key.ends_with('/');
+        if items.iter().any(is_invalid) || !base.is_empty() && !base.ends_with('/') {
+            return Err(Problem::invalid("The selection is not valid. Reload the page."));
+        }
+        items.sort_by(|first, second| first.key.cmp(&second.key));
+        let is_whole = items.is_empty();
+        if is_whole {
+            items.push(Item { kind, key: bucket.listable(base).to_owned(), is_folder: true });
+        }
+        Ok(Self { base: base.to_owned(), items, is_whole })
+    }
+
+    /// A key without the page's folder.
+    pub fn relative<'a>(&self, key: &'a str) -> &'a str {
+        key.strip_prefix(&self.base).unwrap_or(key)
+    }
+
+    pub fn is_finished(&self, cursor: &Cursor) -> bool {
+        cursor.item >= self.items.len()
+    }
+
+    /// Returns the next `limit` entries, or fewer at the end.
+    pub async fn entries(&self, bucket: &InBucket<'_>, cursor: &mut Cursor, limit: usize) -> Outcome<Vec<Entry>> {
+        let mut entries = Vec::new();
+        while entries.len() < limit && !self.is_finished(cursor) {
+            entries.extend(self.page(bucket, cursor, limit - entries.len()).await?);
+        }
+        Ok(entries)
+    }
+
+    /// Returns the histories of the keys in the next `limit` versions. No key is split between two calls.
+    pub async fn histories(
+        &self,
+        bucket: &InBucket<'_>,
+        cursor: &mut Cursor,
+        limit: usize,
+        is_wanted: impl Fn(&Entry) -> bool,
+    ) -> Outcome<Vec<History>> {
+        let mut histories: Vec<History> = Vec::new();
+        for row in self.entries(bucket, cursor, limit).await? {
+            if histories.last().is_none_or(|last| last.newest.key != row.key) {
+                histories.push(History { newest: row.clone(), wanted: None, depth: 0 });
+            }
+            if let Some(last) = histories.last_mut() {
+                let is_wanted = is_wanted(&row);
+                last.add(row, is_wanted);
+            }
+        }
+        let Some(last) = histories.last_mut().filter(|_| cursor.position.is_some()) else { return Ok(histories) };
+        let item = cursor.item;
+        while last.wanted.is_none() && cursor.position.as_ref().is_some_and(|position| position.after == last.newest.key) {
+            for row in self.page(bucket, cursor, limit).await? {
+                if row.key == last.newest.key {
+                    let is_wanted = is_wanted(&row);
+                    last.add(row, is_wanted);
+                }
+            }
+        }
+        *cursor = Cursor { item, position: Some(Position { after: last.newest.key.clone(), version: None }) };
+        Ok(histories)
+    }
+
+    /// Sends one listing request.
+    async fn page(&self, bucket: &InBucket<'_>, cursor: &mut Cursor, limit: usize) -> Outcome<Vec<Entry>> {
+        let Some(&Item { kind, ref key, is_folder }) = self.items.get(cursor.item) else { return Ok(Vec::new()) };
+        let is_one_object = !is_folder && kind == Kind::Objects;
+        let limit = match (is_folder, is_one_object) {
+            (true, _) => limit,
+            (_, true) => 1,
+            _ => limit.min(OBJECT_VERSIONS),
+        };
+        let query = Query { kind, prefix: key, has_folders: false };
+        let (mut entries, mut next) = match query.page(bucket, cursor.position.as_ref(), limit).await {
+            // A policy can allow only the listing of whole folders.
+            Err(problem) if is_one_object && problem.status == StatusCode::FORBIDDEN => {
+                (vec![Entry { key: key.clone(), ..Entry::default() }], None)
+            }
+            listing => listing.map(|listing| (listing.entries, listing.next))?,
+        };
+        if !is_folder {
+            // A key sorts before every longer one.
+            next.take_if(|next| is_one_object || next.after != *key);
+            entries.retain(|entry| entry.key == *key);
+        }
+        *cursor = Cursor { item: cursor.item + usize::from(next.is_none()), position: next };
+        Ok(entries)
+    }
+}
