@@ -229,6 +229,10 @@ class BrowserTest(unittest.TestCase):
         self.sees(report)
         expect(self.button("Close")).to_be_visible()
 
+    def undo(self, preview: str, report: str) -> None:
+        self.click("Undo")
+        self.apply("Confirm undo", preview, report)
+
     def upload(self, name: str, content: bytes) -> None:
         Path(name).write_bytes(content)
         with self.page.expect_file_chooser() as chooser:

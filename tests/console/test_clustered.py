@@ -55,7 +55,7 @@ class Clustered(BrowserTest):
         self.select("new/")
         self.click("Delete selected")
         self.apply("Delete", "2 objects", "B) deleted")
-        self.apply("Undo", "Undo", "2 objects (14 B) restored")
+        self.undo("will be restored", "2 objects (14 B) restored")
         self.assertEqual(["new/a", "new/b"], gateways()[1].keys("drafts"))
         self.assertIn("new/bcontent", Session(gateways()[1], ROOT).send("/buckets/drafts/zip").text)
 

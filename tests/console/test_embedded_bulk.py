@@ -60,13 +60,16 @@ class Undo(BrowserTest):
         self.click("Delete")
         step(0).continue_()
         step(1).abort()
-        self.sees("deleted. The gateway did not respond.")
+        self.sees("The gateway did not respond.")
+        self.sees("250 objects")
         self.click("Delete")
         held = step(2)
         self.click("Stop")
         self.page.wait_for_timeout(100)
         held.continue_()
-        self.sees("Stopped. 500 objects")
+        self.sees("Stopped.")
+        self.sees("500 objects")
+        self.check_page("stopped")
         self.assertEqual(260, len(self.gateway.keys("scratch")))
 
     @unittest.skipUnless(LONG, "it waits for the clock several times")
@@ -97,7 +100,7 @@ class Undo(BrowserTest):
         self.assertEqual([], s3.get_object_tagging(Bucket="ledger", Key="d/tagged")["TagSet"])
         repeated = Session(gateway, ROOT).send("/buckets/ledger/bulk/rewind", {"time": before.isoformat()})
         self.assertIn("nothing to rewind", repeated.text)
-        self.apply("Undo", "Undo", "3 objects (19 B) returned")
+        self.undo("will be returned", "3 objects (19 B) returned")
         self.assertEqual((damaged, b"ransom"), (gateway.keys("ledger"), gateway.read("ledger", "d/changed")))
         self.save("Close")
 
@@ -106,7 +109,7 @@ class Undo(BrowserTest):
         self.select("d/")
         self.click("Delete selected")
         self.apply("Delete", "4 objects", "B) deleted")
-        self.apply("Undo", "Undo", "B) restored")
+        self.undo("will be restored", "B) restored")
         self.assertEqual(damaged, gateway.keys("ledger"))
 
         s3.create_multipart_upload(Bucket="ledger", Key="abandoned")
@@ -130,9 +133,21 @@ class Undo(BrowserTest):
         session = Session(gateway, gateway.key("--bucket=guarded", "--no-delete"))
         self.assertIn("1 object (4 B) restored", session.send("/buckets/guarded/bulk/restore", {"apply": "on"}).text)
         self.assertEqual((b"held", 3), (gateway.read("guarded", "a"), self.versions("guarded")))
-        emptied = Session(gateway, ROOT).send("/buckets/guarded/bulk/empty", {"apply": "on", "confirmation": "guarded"})
-        self.assertIn("1 failed", emptied.text)
-        self.assertEqual(1, self.versions("guarded"))
+        gateway.s3.delete_object(Bucket="guarded", Key="a")
+        self.sign_in("/buckets/guarded/settings")
+        self.click("Empty bucket")
+        self.fill({"Bucket name": "guarded"})
+        self.apply("Empty", "2 versions", "1 failed")
+        # The locked version stays deleted.
+        self.assertEqual((2, []), (self.versions("guarded"), gateway.keys("guarded")))
+
+    def test_a_restore_never_deletes_the_null_version(self) -> None:
+        gateway, s3 = self.gateway, self.gateway.s3
+        gateway.versioned_bucket("suspended", "a")
+        s3.put_bucket_versioning(Bucket="suspended", VersioningConfiguration={"Status": "Suspended"})
+        s3.delete_object(Bucket="suspended", Key="a")
+        Session(gateway, ROOT).send("/buckets/suspended/bulk/restore", {"apply": "on"})
+        self.assertEqual((b"content", 2), (gateway.read("suspended", "a"), self.versions("suspended")))
 
 
 class Find(BrowserTest):
@@ -211,6 +226,13 @@ class Move(BrowserTest):
         self.assertIn("20 objects (140 B) renamed", Session(self.gateway, ROOT).send("/buckets/metered/bulk/rename", form).text)
         self.gateway.admin("bucket", "set-limit", "metered", "--none")
         self.assertEqual([f"b/{name}" for name in names], self.gateway.keys("metered"))
+
+    def test_a_move_that_cannot_delete_reports_its_copies(self) -> None:
+        self.gateway.bucket("vault", "a")
+        session = Session(self.gateway, self.gateway.key("--bucket=vault", "--no-delete"))
+        report = session.send("/buckets/vault/bulk/rename", {"object": "a", "name": "b", "apply": "on"}).text
+        self.assertIn("1 object copied, but not removed", report)
+        self.assertEqual(["a", "b"], self.gateway.keys("vault"))
 
     def test_copy_move_and_rename_lose_nothing(self) -> None:
         gateway = self.gateway

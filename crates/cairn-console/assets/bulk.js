@@ -1,10 +1,12 @@
 // Runs the dialog of an operation on the selection. It previews the operation first, and then sends one step after another.
 //
-// data-bulk         the dialog; its form has the page's folder in data-prefix
-// data-apply        the button that starts the operation, once a preview has found something to do
-// data-awaits-input the form has no preview until the user changes a field
-// data-unpreviewed  a field that does not affect the preview
-// data-next         in the server's report of a step: how to continue
+// data-bulk           the dialog; its form has the page's folder in data-prefix
+// data-apply          the button that starts the operation, once a preview has found something to do
+// data-awaits-input   the form has no preview until the user changes a field
+// data-unpreviewed    a field that does not affect the preview
+// data-next           in the server's report of a step: how to continue
+// data-while-running  a part of that report that goes when the work is interrupted
+// formaction          in that report: the operation that undoes this one, which gets its own preview
 
 import { fieldsOf, find, messageOf, notify, openPage, post } from "./page.js";
 
@@ -23,6 +25,7 @@ class Operation {
   /** @param {HTMLDialogElement} dialog */
   constructor(dialog) {
     this.form = find("form", HTMLFormElement, dialog);
+    this.url = this.form.action;
     this.result = find(".result", HTMLElement, dialog);
     this.apply = /** @type {HTMLButtonElement | null} */ (dialog.querySelector("[data-apply]"));
     // The names are percent-encoded in the page, because HTML does not preserve line endings.
@@ -34,7 +37,16 @@ class Operation {
     };
     this.form.onsubmit = (event) => {
       event.preventDefault();
-      if (!this.isWorking) this.work = this.start(event.submitter?.getAttribute("formaction") ?? this.form.action);
+      const undo = event.submitter?.getAttribute("formaction");
+      if (undo) this.offerUndo(undo);
+      else if (!this.isWorking) this.work = this.start();
+    };
+    // During the work, the first attempt to close the dialog only stops it, so that the user sees the report.
+    find("[data-close]", HTMLElement, dialog).onclick = dialog.oncancel = (event) => {
+      if (!this.isWorking) return;
+      event.preventDefault();
+      event.stopPropagation();
+      this.run.abort();
     };
     dialog.onclose = () => this.close();
     this.form.reset();
@@ -64,12 +76,20 @@ class Operation {
     const { signal } = this.run;
     await new Promise((resolve) => setTimeout(resolve, delay));
     if (signal.aborted || this.form.querySelector(":is(input, select):invalid:not([data-unpreviewed] *)")) return;
-    const changes = await this.steps(this.form.action, this.fields(), signal);
+    const changes = await this.steps(this.fields(), signal);
     if (this.apply && !signal.aborted) this.apply.disabled = !changes;
   }
 
-  /** @param {string} url @returns {Promise<void>} */
-  async start(url) {
+  /** @param {string} url @returns {void} */
+  offerUndo(url) {
+    this.url = url;
+    Object.assign(this.apply ?? {}, { hidden: false, textContent: "Confirm undo" });
+    find("[data-close]", HTMLElement, this.form).focus();
+    this.preview(0);
+  }
+
+  /** @returns {Promise<void>} */
+  async start() {
     const [fields, inputs] = [this.fields(), find("fieldset", HTMLFieldSetElement, this.form)];
     const close = find("[data-close]", HTMLElement, this.form);
     fields.set("apply", "on");
@@ -79,34 +99,44 @@ class Operation {
     notify("Working…", "info", this.result);
     close.textContent = "Stop";
     close.focus();
-    const hasFailed = (await this.steps(url, fields, this.run.signal)) === undefined;
+    const hasFailed = (await this.steps(fields, this.run.signal)) === undefined;
     this.failedAt = hasFailed ? fields.get("progress") : null;
     this.isWorking = false;
     close.textContent = "Close";
-    // A failed undo must not offer the operation itself.
-    if (hasFailed && url === this.form.action) for (const element of [inputs, this.apply]) element?.removeAttribute("hidden");
+    this.result.querySelector("[formaction]")?.removeAttribute("hidden");
+    this.run = new AbortController();
+    if (!hasFailed) return;
+    this.apply?.removeAttribute("hidden");
+    inputs.hidden = this.url !== this.form.action;
   }
 
   /**
-   * @param {string} url @param {URLSearchParams} fields @param {AbortSignal} signal
+   * @param {URLSearchParams} fields @param {AbortSignal} signal
    * @returns {Promise<number | undefined>} The number of changes, unless a step has failed.
    */
-  async steps(url, fields, signal) {
+  async steps(fields, signal) {
     // A step that changes objects is never abandoned, so that its report is complete.
     const options = fields.has("apply") ? {} : { signal };
     try {
       for (;;) {
-        this.result.innerHTML = (await post(url, fields, options)).html ?? "";
+        this.result.innerHTML = (await post(this.url, fields, options)).html ?? "";
         const { next, changes } = find("[data-next]", HTMLElement, this.result).dataset;
+        if (next && signal.aborted) this.interrupt("Stopped. The rest is unchanged.", "info");
         if (!next || signal.aborted || !this.form.isConnected) return Number(changes);
         fields.set("progress", next);
       }
     } catch (error) {
       if (options.signal?.aborted) return undefined;
-      const report = fields.has("apply") ? [...this.result.querySelectorAll("[data-next] strong")] : [];
-      notify([...report.map((line) => line.textContent), messageOf(error)].join(" "), "bad", this.result);
+      if (!fields.has("apply") || !this.result.querySelector("[data-next]")) this.result.replaceChildren();
+      this.interrupt(messageOf(error), "bad");
       return undefined;
     }
+  }
+
+  /** Adds to the last report why the steps have ended. @param {string} reason @param {"info" | "bad"} tone @returns {void} */
+  interrupt(reason, tone) {
+    for (const part of this.result.querySelectorAll("[data-while-running]")) part.remove();
+    this.result.prepend(notify(reason, tone, document.createElement("div")));
   }
 
   /** @returns {Promise<void>} */
@@ -115,8 +145,9 @@ class Operation {
     if (!this.work) return;
     const wasWorking = this.isWorking;
     await this.work;
-    const report = [...this.result.querySelectorAll("strong")].map((line) => line.textContent);
-    openPage(location.href, wasWorking ? ["Stopped.", ...report].join(" ") : undefined);
+    // A browser closes a dialog at the second Escape.
+    if (wasWorking) this.form.closest("dialog")?.showModal();
+    else openPage(location.href);
   }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::fmt::Write as _;
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -150,12 +151,12 @@ impl Archive {
     }
 
     async fn write(mut self, bucket: &InBucket<'_>, selection: &Selection) -> Outcome<()> {
-        let (mut cursor, mut entries, mut name_bytes) = (Cursor::default(), 0, 0);
+        let (mut cursor, mut entries) = (Cursor::default(), 0);
         'scan: while !selection.is_finished(&cursor) {
             for entry in selection.entries(bucket, &mut cursor, listing::ENTRIES_MAX).await? {
                 let name = selection.relative(&entry.key);
-                (entries, name_bytes) = (entries + 1, name_bytes + name.len());
-                if entries > ENTRIES_MAX || name_bytes > NAME_BYTES_MAX {
+                entries += 1;
+                if entries > ENTRIES_MAX || self.names.bytes + self.missing.len() > NAME_BYTES_MAX {
                     let _ = writeln!(self.missing, "{name:?} and all later names: The archive has reached its limit.");
                     break 'scan;
                 }
@@ -209,9 +210,13 @@ fn options(modified: Option<&str>) -> SimpleFileOptions {
 /// Turns keys into distinct paths that stay inside the folder into which the archive is extracted, on any operating system.
 #[derive(Default)]
 struct Names {
-    used: HashSet<String>,
+    /// The hashes of the paths of files and folders. They ignore case, as many file systems do.
+    used: HashSet<u64>,
+    hasher: RandomState,
     /// The number in the last name that needed one.
     duplicates: u64,
+    /// The size of the returned paths and of the hashes.
+    bytes: usize,
 }
 
 impl Names {
@@ -219,37 +224,53 @@ impl Names {
         let (folder, name) = folder::split(key);
         let (folder, name) = (self.folder(folder), safe_segment(name));
         let mut path = format!("{folder}{name}");
-        while !self.used.insert(path.clone()) {
+        while self.is_used(&format!("{path}/")) || !self.take(&path) {
             self.duplicates += 1;
             path = format!("{folder}({}) {name}", self.duplicates);
         }
+        self.bytes += path.len();
         path
     }
 
     /// Returns `None` if the archive needs no entry for it.
     fn directory(&mut self, prefix: &str) -> Option<String> {
+        let known = self.used.len();
         let path = self.folder(prefix);
-        (!path.is_empty() && self.used.insert(path.clone())).then_some(path)
+        self.bytes += path.len();
+        (self.used.len() > known).then_some(path)
     }
 
-    fn folder(&self, prefix: &str) -> String {
+    fn folder(&mut self, prefix: &str) -> String {
         let mut path = String::new();
         for segment in prefix.split_terminator('/') {
             path += &safe_segment(segment);
             // S3 allows both `a` and `a/b`, but a file system does not.
-            if self.used.contains(&path) {
+            while self.is_used(&path) {
                 path += " (folder)";
             }
             path.push('/');
+            self.take(&path);
         }
         path
+    }
+
+    fn is_used(&self, path: &str) -> bool {
+        self.used.contains(&self.hasher.hash_one(path.to_lowercase()))
+    }
+
+    /// Returns whether the path was free.
+    fn take(&mut self, path: &str) -> bool {
+        let is_new = self.used.insert(self.hasher.hash_one(path.to_lowercase()));
+        self.bytes += if is_new { size_of::<u64>() } else { 0 };
+        is_new
     }
 }
 
 /// Windows reads `\` as a separator and `:` as a drive, and it ignores trailing dots and spaces.
 fn safe_segment(segment: &str) -> String {
     let safe = segment.replace(|c: char| c.is_control() || matches!(c, '\\' | ':'), "_");
-    if safe.trim_end_matches(['.', ' ']).is_empty() { "_".repeat(safe.len().max(1)) } else { safe }
+    let kept = safe.trim_end_matches(['.', ' ']);
+    format!("{kept}{}", "_".repeat(safe.len().max(1) - kept.len()))
 }
 
 #[cfg(test)]
@@ -267,11 +288,14 @@ mod tests {
             ("x/.. /./y\n", "x/___/_/y_"),
             ("a", "a"),
             ("a/b", "a (folder)/b"),
+            ("A", "(2) A"),
+            ("a.", "a_"),
+            ("X", "(3) X"),
             ("été/", "été/_"),
         ] {
             assert_eq!(names.file(key), path);
         }
-        assert_eq!([names.directory("../"), names.directory("__/"), names.directory("")], [Some("__/".to_owned()), None, None]);
+        assert_eq!([names.directory("./"), names.directory("new/"), names.directory("")], [None, Some("new/".to_owned()), None]);
     }
 
     #[test]

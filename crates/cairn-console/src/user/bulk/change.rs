@@ -21,6 +21,8 @@ const COPIED_HEADERS: [&str; 4] = [
     "x-amz-storage-class",
     "x-amz-website-redirect-location",
 ];
+/// The status of a move whose copy exists and whose deletion has failed.
+pub const ONLY_COPIED: StatusCode = StatusCode::MULTI_STATUS;
 pub const WRITTEN_MEANWHILE: &str = "A client has written it meanwhile, so it was left alone.";
 
 pub enum Change {
@@ -119,9 +121,8 @@ async fn apply_one(bucket: &InBucket<'_>, destination: &InBucket<'_>, task: &Tas
         }
         Change::Move(key) => {
             let etag = copy((bucket, &entry.key, None), (destination, key), &Existing::None).await?;
-            delete(bucket, &entry.key, (None, Some(&etag))).await.map_err(|Problem { status, message }| {
-                Problem::new(status, format!("It was copied, but the original remains. {message}"))
-            })
+            let deleted = delete(bucket, &entry.key, (None, Some(&etag))).await;
+            deleted.map_err(|problem| Problem::new(ONLY_COPIED, format!("The original remains. {}", problem.message)))
         }
         other => other.foreseen(),
     }

@@ -57,6 +57,8 @@ enum Effect {
     /// A delete marker is removed.
     Marker,
     Aborted,
+    /// A move has made the copy, but could not delete the original.
+    Copied,
     Unchanged,
     /// Another object is in the way, or a client has written the key meanwhile.
     Skipped,
@@ -88,6 +90,8 @@ impl Task {
 #[derive(Default, Serialize, Deserialize)]
 struct Progress {
     cursor: Cursor,
+    /// Whether emptying a bucket has reached its second scan.
+    is_second_scan: bool,
     /// In Unix seconds.
     started: u64,
     counts: BTreeMap<Effect, u64>,
@@ -104,6 +108,7 @@ impl Progress {
         let effect = match &outcome {
             Ok(()) => task.effect,
             Err(problem) if problem.status == StatusCode::PRECONDITION_FAILED => Effect::Skipped,
+            Err(problem) if problem.status == change::ONLY_COPIED => Effect::Copied,
             Err(_) => Effect::Failed,
         };
         let count = self.counts.entry(effect).or_default();
@@ -138,6 +143,21 @@ impl Step<'_> {
     async fn entries(&mut self) -> Outcome<Vec<Entry>> {
         self.selection.entries(self.bucket, &mut self.progress.cursor, self.limit).await
     }
+
+    /// Plans a step of emptying a bucket. A key's newest delete marker goes in a second scan, and only if it hides nothing.
+    /// Otherwise a lock or an interruption would bring a deleted object back.
+    async fn empty(&mut self) -> Outcome<Vec<Task>> {
+        if self.progress.is_second_scan {
+            let keys =
+                self.selection.histories(self.bucket, &mut self.progress.cursor, self.limit, |row| !row.is_marker()).await?;
+            return Ok(keys.into_iter().filter(|key| key.wanted.is_none()).map(|key| Task::remove(key.newest)).collect());
+        }
+        let entries = self.entries().await?;
+        if self.selection.is_finished(&self.progress.cursor) {
+            (self.progress.cursor, self.progress.is_second_scan) = (Cursor::default(), true);
+        }
+        Ok(entries.into_iter().filter(|entry| !(entry.is_marker() && entry.latest)).map(Task::remove).collect())
+    }
 }
 
 /// Does the step after the field `progress`, or the first one.
@@ -158,6 +178,7 @@ pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome {
         (_, Some(destination)) => destination.plan(&mut step).await?,
         (Operation::Restore, _) => undo::restore(&mut step).await?,
         (Operation::Rewind, _) => undo::rewind(&mut step).await?,
+        (Operation::Empty, _) if applies => step.empty().await?,
         (Operation::Zip, _) => step.entries().await?.into_iter().map(|entry| archived(bucket, entry)).collect(),
         _ => step.entries().await?.into_iter().map(Task::remove).collect(),
     };

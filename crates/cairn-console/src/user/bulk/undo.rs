@@ -43,8 +43,9 @@ pub async fn restore(step: &mut Step<'_>) -> Outcome<Vec<Task>> {
     let task = |History { newest, wanted, depth }| match wanted.filter(|_| newest.is_marker() && newest.seconds() >= since) {
         None => Task::none(newest, Effect::Unchanged),
         Some(entry) => {
-            // Unlike a copy, the uncovered version needs no quota and has its ACL.
-            let uncovers = depth == 1 && !is_replicated && bucket.offers(Action::DeleteObjectVersion, &entry.key);
+            // Unlike a copy, the uncovered version needs no quota and has its ACL. A write can take over the ID `null`.
+            let is_removable = depth == 1 && !is_replicated && newest.version.as_deref() != Some("null");
+            let uncovers = is_removable && bucket.offers(Action::DeleteObjectVersion, &entry.key);
             let change = if uncovers { Change::DeleteVersion(newest.version) } else { Change::Copy(newest.key, Existing::None) };
             Task { entry, effect: Effect::Changed, change }
         }
