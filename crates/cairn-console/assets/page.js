@@ -200,7 +200,7 @@ async function loadInPlace(url) {
     main.append(resident);
   }
   find("main", HTMLElement).replaceWith(main);
-  find("header", HTMLElement).replaceWith(find("header", HTMLElement, page));
+  find("header nav", HTMLElement).replaceWith(find("header nav", HTMLElement, page));
   Object.assign(document.body.dataset, page.body.dataset);
   document.title = page.title;
   main.tabIndex = -1;
