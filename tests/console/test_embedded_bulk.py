@@ -153,6 +153,7 @@ class Undo(BrowserTest):
 class Find(BrowserTest):
     time_zone = "Asia/Kolkata"
 
+    @unittest.skipUnless(LONG, "it opens many pages")
     def test_page_sort_select_and_search(self) -> None:
         self.gateway.bucket("logs", "days/deep/Zürich Report.PDF", *[f"days/{number:03}" for number in range(103)])
         self.gateway.put("logs", "days/101", body=bytes(5000))
@@ -218,6 +219,7 @@ class Move(BrowserTest):
         expected = dict.fromkeys(["d/__/__/up", "d/_/root", "d/c__w", "d/été", "d/été (folder)/b"], b"content")
         self.assertEqual({**expected, "d/": b"", "d/empty/": b"", "d/zero": b""}, files)
 
+    @unittest.skipUnless(LONG, "it waits for the limit")
     def test_a_rate_limit_only_slows_a_move_down(self) -> None:
         names = [f"{number:02}" for number in range(20)]
         self.gateway.bucket("metered", *[f"a/{name}" for name in names])
