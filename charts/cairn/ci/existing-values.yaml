@@ -1,4 +1,4 @@
-# Existing SeaweedFS clusters and PostgreSQL, your own certificates and keys, an operator limited to two namespaces, and COSI.
+# Existing SeaweedFS clusters and PostgreSQL, your own certificates and keys, and an operator limited to two namespaces.
 image:
   repository: registry.example/cairn
   tag: latest
@@ -26,8 +26,4 @@ admin:
 operator:
   watchNamespaces: [shop, billing]
   apiGroup: storage.example.com
-cosi:
-  enabled: true
-  className: tenant-root
-  pools: [ssd]
 networkPolicy: {enabled: false}

@@ -61,6 +61,9 @@
   {{- fail "ingress.hosts is empty: list the host names that S3 clients use" }}
 {{- end }}
 
+{{- if and (.Values.cosi).enabled .Values.operator.watchNamespaces }}
+  {{- fail "cosi.enabled cannot be combined with operator.watchNamespaces, because COSI's sidecar needs the Secrets of every namespace" }}
+{{- end }}
 {{- range (.Values.cosi).pools }}
   {{- if regexMatch "(^|-)(lock|readonly)$" . }}
     {{- fail (printf "cosi.pools: %q ends like the name of another class. Choose another name" .) }}

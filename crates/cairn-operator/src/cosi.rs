@@ -24,6 +24,7 @@ use cairn_disk::Environment;
 use self::driver::Driver;
 pub use self::metrics::Metrics;
 use self::resources::Resources;
+pub(crate) use self::resources::first_claim_uid;
 use crate::bucket::ApiGroup;
 use crate::client;
 use crate::controller::OperatorError;

@@ -29,7 +29,7 @@ use crate::operator::{Failure, MANAGER, Operator};
 use crate::provision::provide_bucket;
 use crate::secrets::{self, Ownership};
 use crate::status::{self, COZYSTACK_SECRETS_READY, CREDENTIALS_READY, ConditionUpdate, READY, STALLED};
-use crate::{cozystack, quantity};
+use crate::{cosi, cozystack, quantity};
 
 /// Keeps a deleted resource until its bucket is cleaned up.
 const FINALIZER: &str = "apps.cozystack.io/bucket";
@@ -167,6 +167,10 @@ impl Operator {
                 reason: "InvalidName",
                 message: format!("{error}; create a Bucket with another name"),
             })?;
+            if has_cosi_name(bucket) {
+                let message = "names of the form bucket-UID are reserved for COSI; create a Bucket with another name".to_owned();
+                return Err(Failure::Stalled { reason: "InvalidName", message });
+            }
             self.check_pool(bucket)?;
             let tenant = self.tenants.provide(&self.gateway, &namespace).await?;
             Reconcile::new(self, bucket, name, tenant).run(&mut report).await
@@ -331,6 +335,9 @@ impl Operator {
             let Some(current) = buckets.get_opt(&bucket.name_any()).await?.filter(|found| found.uid() == bucket.uid()) else {
                 return Ok(());
             };
+            if has_cosi_name(&current) {
+                return Ok(());
+            }
             let cleanup = Cleanup::of(&current, namespace.uid().unwrap_or_default());
             match self.finalize(&cleanup, is_terminating).await {
                 Ok(CleanupResult::Complete) => Ok(()),
@@ -351,6 +358,12 @@ impl Operator {
         self.failpoint.before_write();
         outcome.map(|()| Action::await_change())
     }
+}
+
+/// Whether the resource would adopt, and later delete, the bucket of a COSI claim. One that already has its bucket keeps it.
+fn has_cosi_name(bucket: &Bucket) -> bool {
+    cosi::first_claim_uid(&bucket.name_any()).is_some()
+        && bucket.status.as_ref().is_none_or(|status| status.bucket_name.is_none())
 }
 
 /// The default retention of a bucket with `spec.locking`.

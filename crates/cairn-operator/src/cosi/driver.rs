@@ -11,7 +11,7 @@ use kube::ResourceExt as _;
 use prost::Message;
 
 use super::grpc::{Code, Status};
-use super::keys::Grant;
+use super::keys::{GRANT_TIMEOUT, Grant};
 use super::resources::{self, Resources, first_claim_uid};
 use super::{Settings, parameters, wire};
 use crate::gateway::{Gateway, GatewayError};
@@ -73,7 +73,7 @@ impl Driver {
             "Provisioner/DriverCreateBucket" => ("DriverCreateBucket", unary(message, |request| self.create(request)).await),
             "Provisioner/DriverDeleteBucket" => ("DriverDeleteBucket", unary(message, |request| self.delete(request)).await),
             "Provisioner/DriverGrantBucketAccess" => {
-                ("DriverGrantBucketAccess", unary(message, |request| self.grant(request)).await)
+                ("DriverGrantBucketAccess", unary(message, |request| self.grant_in_time(request)).await)
             }
             "Provisioner/DriverRevokeBucketAccess" => {
                 ("DriverRevokeBucketAccess", unary(message, |request| self.revoke(request)).await)
@@ -167,6 +167,11 @@ impl Driver {
                 .because(format!("{message} Set the Bucket's spec.deletionPolicy to Retain to keep the bucket without it"))),
             outcome => Ok(outcome.inspect(|()| tracing::info!(bucket = %id, tenant, "deleted a bucket"))?),
         }
+    }
+
+    async fn grant_in_time(&self, request: wire::GrantRequest) -> Result<wire::GrantResponse, Status> {
+        let timed_out = |_| Code::Unavailable.because(format!("the grant timed out after {} s", GRANT_TIMEOUT.as_secs()));
+        tokio::time::timeout(GRANT_TIMEOUT, Box::pin(self.grant(request))).await.map_err(timed_out)?
     }
 
     /// Never fails with [`Code::AlreadyExists`], on which the sidecar of v0.2.2 dereferences a nil response.

@@ -1,10 +1,10 @@
 //! The access key of each BucketAccess: its creation, and its revocation when the BucketAccess is deleted.
 //!
 //! The gateway reveals a secret only once, but a repeated grant must return it again. The driver therefore generates the key,
-//! stores it in a Secret of its own namespace, and then imports it. The Secret is deleted after the key, so the Secrets list
-//! every key that may still need revoking.
+//! stores it in a Secret of its own namespace, and then imports it. The Secret outlives the key by a minute or two, so
+//! the Secrets list every key that may need revoking, even one that a concurrent grant imports after the revocation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use cairn_types::BucketName;
@@ -18,8 +18,7 @@ use super::driver::{BucketId, Driver};
 use super::grpc::{Code, Status};
 use super::resources::account_name;
 use crate::client::watch_config;
-use crate::credentials::{Plan, plan};
-use crate::gateway::{Credentials, GatewayError, Permissions};
+use crate::gateway::{Credentials, GatewayError, Key, Permissions};
 
 /// The labels of a Secret.
 const DRIVER: &str = "cosi.cairn/driver";
@@ -33,11 +32,13 @@ const SECRET_ACCESS_KEY: &str = "accessSecretKey";
 
 /// How often the driver looks for keys whose deletion the watch missed or failed to carry out.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+/// The time limit of a grant. It is shorter, so no grant can still import a key when a sweep deletes its Secret.
+pub const GRANT_TIMEOUT: Duration = Duration::from_secs(40);
 /// How many deletions the watch handles at once.
 const CONCURRENCY: usize = 16;
 
 /// Identifies the key of one BucketAccess.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Grant {
     tenant: String,
     account: String,
@@ -86,18 +87,24 @@ impl Driver {
     ) -> Result<Credentials, Status> {
         let credentials = self.stored_credentials(grant).await?;
         let keys = self.gateway.keys(&grant.tenant, &grant.description).await?;
-        let Plan { revoke, keep } = plan(bucket.as_str(), permissions, Some(&credentials), &keys.iter().collect::<Vec<_>>());
-        for key in revoke {
-            self.gateway.revoke_key(&key).await?;
+        let (stored, others): (Vec<Key>, _) = keys.into_iter().partition(|key| key.access_key_id == credentials.access_key_id);
+        // These belong to a Secret that was lost.
+        for key in others {
+            self.gateway.revoke_key(&key.access_key_id).await?;
         }
-        if !keep {
-            match self.gateway.import_key(&grant.tenant, bucket, permissions, &grant.description, &credentials).await {
-                // A concurrent call imported it.
-                Ok(()) | Err(GatewayError::Exists(_)) => {}
-                Err(error) => return Err(error.into()),
-            }
+        match stored.first() {
+            Some(key) if key.grant == Some((bucket.to_string(), permissions.clone())) => Ok(credentials),
+            // Importing it again would undo an administrator's decision.
+            Some(key) => Err(Code::FailedPrecondition.because(format!(
+                "the key {} of this access is disabled, has expired or has other permissions. Create another BucketAccess",
+                key.access_key_id
+            ))),
+            None => match self.gateway.import_key(&grant.tenant, bucket, permissions, &grant.description, &credentials).await {
+                // A concurrent call may have imported it.
+                Ok(()) | Err(GatewayError::Exists(_)) => Ok(credentials),
+                Err(error) => Err(error.into()),
+            },
         }
-        Ok(credentials)
     }
 
     /// Returns the key in the grant's Secret, and creates that Secret with a new key if it does not exist.
@@ -127,12 +134,16 @@ impl Driver {
         Ok(Credentials { access_key_id: text(ACCESS_KEY_ID)?, secret_access_key: text(SECRET_ACCESS_KEY)? })
     }
 
-    /// Revokes the grant's key, and deletes its Secret. Succeeds if they do not exist.
+    /// Revokes the grant's key. Succeeds if it does not exist.
     pub async fn revoke_key(&self, grant: &Grant) -> Result<(), Status> {
         for key in self.gateway.keys(&grant.tenant, &grant.description).await? {
             self.gateway.revoke_key(&key.access_key_id).await?;
             tracing::info!(key = key.access_key_id, description = key.description, "revoked an access");
         }
+        Ok(())
+    }
+
+    async fn delete_secret(&self, grant: &Grant) -> Result<(), Status> {
         match self.resources.secrets().delete(&grant.secret_name(), &DeleteParams::default()).await {
             Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
             outcome => Ok(outcome.map(drop)?),
@@ -161,23 +172,28 @@ impl Driver {
             Ok(watcher::Event::Apply(access)) if access.metadata.deletion_timestamp.is_some() => access,
             Ok(watcher::Event::Delete(access)) => access,
             // The watch has started, or has started again after it missed events.
-            Ok(watcher::Event::InitDone) => return self.sweep().await,
+            Ok(watcher::Event::InitDone) => return drop(self.sweep().await),
             Ok(_) => return,
             Err(error) => return tracing::warn!(%error, "watch failed; retrying"),
         };
         self.clean_up(self.grants(Some(&account_name(&deleted.metadata))).await).await;
     }
 
-    /// Repeats the revocations that failed. Never returns.
+    /// Repeats the revocations, and deletes the Secrets of the keys that two consecutive sweeps have revoked. Never returns.
     pub async fn sweep_periodically(&self) {
+        let mut before = HashSet::new();
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
-            self.sweep().await;
+            let revoked = self.sweep().await;
+            for grant in revoked.intersection(&before) {
+                self.delete_secret(grant).await.unwrap_or_else(|error| self.report(&error));
+            }
+            before = revoked;
         }
     }
 
     /// Revokes every key whose BucketAccess is gone or is being deleted.
-    async fn sweep(&self) {
+    async fn sweep(&self) -> HashSet<Grant> {
         let orphans = async {
             // A Secret is created after its BucketAccess, so this order never takes a new key for an orphan.
             let mut grants = self.grants(None).await?;
@@ -185,17 +201,23 @@ impl Driver {
             grants.retain(|grant| !live.contains(&grant.account));
             Ok(grants)
         };
-        self.clean_up(orphans.await).await;
+        self.clean_up(orphans.await).await
     }
 
-    async fn clean_up(&self, grants: Result<Vec<Grant>, Status>) {
-        let report = |error: &Status| {
-            self.settings.metrics.cleanup_failures.add(1);
-            tracing::warn!(%error, "cannot revoke the keys of deleted BucketAccesses; retrying");
-        };
-        for grant in grants.inspect_err(report).unwrap_or_default() {
-            self.revoke_key(&grant).await.unwrap_or_else(|error| report(&error));
+    /// Revokes the keys of these grants, and returns the grants for which that succeeded.
+    async fn clean_up(&self, grants: Result<Vec<Grant>, Status>) -> HashSet<Grant> {
+        let mut revoked = HashSet::new();
+        for grant in grants.inspect_err(|error| self.report(error)).unwrap_or_default() {
+            if self.revoke_key(&grant).await.inspect_err(|error| self.report(error)).is_ok() {
+                revoked.insert(grant);
+            }
         }
+        revoked
+    }
+
+    fn report(&self, error: &Status) {
+        self.settings.metrics.cleanup_failures.add(1);
+        tracing::warn!(%error, "cannot revoke the keys of deleted BucketAccesses; retrying");
     }
 }
 

@@ -208,6 +208,9 @@ impl Cosi<'_> {
         self.start(suite)?;
         ensure!(self.grant(suite, &request)?.info == key.info, "a repeated grant returned another key");
         suite.output(&mut self.upload(suite, &key, &bucket))?;
+        let mut narrower = request;
+        narrower["parameters"]["accessPolicy"] = "readonly".into();
+        self.refuses(suite, GRANT, &narrower, "has other permissions")?;
         self.has_only(suite, &key)?;
         Ok((bucket, key))
     }
@@ -245,11 +248,16 @@ impl Cosi<'_> {
             if !is_running {
                 self.start(suite)?;
             }
-            Fixture::until("the key and its Secret are gone", || {
-                let secrets = self.fixture.get(suite, NAMESPACE, "secrets --selector cosi.cairn/driver")?;
-                let keys = self.fixture.permanent_keys(suite, &format!("{OWNER}.test"))?;
-                Ok(secrets["items"].as_array().is_some_and(|items| items.len() == 1) && !keys.contains(&key.id))
+            Fixture::until("the key is revoked", || {
+                Ok(!self.fixture.permanent_keys(suite, &format!("{OWNER}.test"))?.contains(&key.id))
             })?;
+        }
+        let secrets = || anyhow::Ok(self.fixture.get(suite, NAMESPACE, "secrets --selector cosi.cairn/driver")?["items"].clone());
+        ensure!(secrets().is_ok_and(|items| items[3].is_object()), "a Secret was deleted together with its key");
+        if suite.context.long {
+            // Two sweeps pass. The Secrets of the two remaining BucketAccesses stay.
+            sleep(Duration::from_secs(110));
+            Fixture::until("the Secrets are deleted", || secrets().map(|items| items[1].is_object() && items[2].is_null()))?;
         }
         Ok(())
     }
@@ -287,6 +295,13 @@ impl Cosi<'_> {
         self.refuses(suite, CREATE, &json!({ "name": locked.name }), "AlreadyExists")?;
         let key = self.grant(suite, &self.access(suite, OWNER, "clerk", "cairn-ssd", &locked)?)?;
         suite.output(&mut self.upload(suite, &key, &locked))?;
+        // The operator's resource of the same name neither adopts the bucket nor deletes it.
+        let resource = format!("buckets.apps.cozystack.io/{}", bucket.name);
+        self.fixture.apply(suite, OWNER, &fixture::bucket(&bucket.name, &Value::Null))?;
+        let script = format!(
+            "kubectl -n {OWNER} wait --timeout=60s --for=condition=Stalled {resource}; kubectl -n {OWNER} delete --timeout=60s {resource}"
+        );
+        self.fixture.shell(suite, &script)?;
         let request = json!({ "bucketId": bucket.id });
         self.refuses(suite, DELETE, &request, "the BucketClaim photos still uses")?;
         self.fixture.shell(suite, &format!("kubectl --namespace {OWNER} delete bucketclaim photos ledger"))?;

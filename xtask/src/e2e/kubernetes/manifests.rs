@@ -49,7 +49,7 @@ const EXPECTED: &[(&str, &str, &str, &str)] = &[
     ("clusters", "Cluster", WAL_LIMIT, "5120MB"),
     ("clusters", "Cluster", "/spec/affinity/podAntiAffinityType", "required"),
     ("clusters", "Cluster", "/spec/bootstrap/initdb/postInitApplicationSQL/0", "GRANT pg_read_all_stats TO cairn"),
-    ("existing", "Deployment", "/metadata/name", "check-cairn-cosi"),
+    ("cosi", "Deployment", "/metadata/name", "check-cairn-cosi"),
     ("trial", "Service", "/spec/trafficDistribution", "PreferClose"),
     ("trial", "Role", "/rules/1/resourceNames/0", "check-cairn-catalog-failover"),
     ("trial", "Role", "/rules/5/resources/0", "pods"),
@@ -93,6 +93,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("vault.tokenSecret=a", "needs vault.address"),
     ("vault.address=http://vault.example,vault.tokenSecret=a", "vault.allowWithoutTLS"),
     ("s3.trustedProxies=null", "needs s3.trustedProxies"),
+    ("cosi.enabled=true,operator.watchNamespaces={shop}", "Secrets of every namespace"),
     ("cosi.pools={ssd-lock}", "name of another class"),
     ("ingress.hosts=null", "ingress.hosts"),
 ];
