@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from servers import ZONES, Cluster, Gateway, Postgres, eventually, zone_tables
-from vault_server import StartingGateway, WithVault, files_with, put_encrypted, stored_as
+from vault_server import StartingGateway, WithVault, assert_fails, files_with, put_encrypted, stored_as
 
 FORMAT_2 = Path(__file__).parents[1] / "fixtures/format-2/embedded.tar.xz"
 
@@ -62,6 +62,8 @@ class Embedded(WithVault):
         gateway.admin("audit --settle-seconds 3")
         self.assertEqual(stored_as(gateway), [("current", "wrapped", 3), ("spare", "wrapped", 0), ("retired", "wrapped", 3)])
         self.assertEqual(self.copies("data"), [])
+        self.output("cairn backup --data data create backup")
+        assert_fails(self, f"cairn backup --data restored restore backup {self.wrapped}", "cairn master-key unwrap")
         gateway.admin("upgrade finalize")
         eventually("the shares are gone", lambda: not any(shares for _, _, shares in stored_as(gateway)))
         self.assertEqual(gateway.run("master-key rotate").returncode, 0)

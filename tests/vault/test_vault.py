@@ -95,6 +95,7 @@ class Embedded(WithVault):
         short = self.vault.call("transit/encrypt/cairn", plaintext="AAAA")["data"]["ciphertext"]
         write_secret(self, "short", short)
         write_secret(self, "truncated", before + before[:40])
+        write_secret(self, "damaged", before + before[1:])
         write_secret(self, "mistyped", f"{self.master_key.read_text()}\n{'0' * 63}\n")
         for command, cause in [
             ("serve --master-key-file wrapped", "no Vault is configured"),
@@ -102,6 +103,7 @@ class Embedded(WithVault):
             (f"serve {self.wrapped} --vault-transit-key other", "message authentication failed"),
             (f"serve --master-key-file wrapped {admin} --vault-transit-key missing", "encryption key not found"),
             (f"serve --master-key-file truncated {admin}", "line 2 of truncated"),
+            (f"serve --master-key-file damaged {admin}", "line 2 of damaged is not a key"),
             (f"serve --master-key-file short {admin}", "wraps 3 bytes"),
             (f"master-key wrap master-key wrapped {admin}", "Name a new file"),
             (f"master-key wrap mistyped new {admin}", "line 2 of mistyped is not a key"),

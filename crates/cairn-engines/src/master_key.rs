@@ -100,7 +100,7 @@ fn is_in_every_zone(found: &[KeyShare]) -> bool {
 }
 
 /// Checks that the shares in a stopped store's directories yield every master key that `zone` has a share of. A key
-/// that the zone holds in wrapped form needs none.
+/// that any zone holds in wrapped form needs none.
 pub async fn check_recoverable(
     environment: &Environment,
     zones: &[ZoneLocation; ZONE_COUNT],
@@ -108,9 +108,7 @@ pub async fn check_recoverable(
 ) -> Result<(), ServeError> {
     let (mut found, mut wrapped) = (Vec::new(), String::new());
     for (index, location) in ZoneIndex::ALL.into_iter().zip(zones) {
-        if location.name == *zone {
-            wrapped = read_copy(&*environment.disk, &location.path).await.unwrap_or_default();
-        }
+        wrapped += &read_copy(&*environment.disk, &location.path).await.unwrap_or_default();
         let shares = read_shares(&*environment.disk, &location.path).await.unwrap_or_default();
         found.extend(shares.into_iter().filter_map(|(_, share)| share.ok()).filter(|share| share.zone == index));
     }

@@ -15,7 +15,7 @@ use cairn_admin_server::backup_contents;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::{Clock, Environment, RealDisk, SystemClock};
 use cairn_engines::embedded::{EngineSettings, Engines};
-use cairn_engines::master_key::FileKeys;
+use cairn_engines::master_key::{FileKeys, WRAPPED_SINCE};
 use cairn_store::backup::{Backup, Damage};
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
@@ -192,6 +192,12 @@ async fn restore(
     let backup = open(&options.directory).await?;
     let (keys, file) = select_keys(&backup, &options.master_key_file, vault).await?;
     let data = std::path::absolute(data).map_err(failed)?;
+    // The store could still be rolled back to a binary that needs shares (U1).
+    if file.has_wrapped() && backup.manifest.store_format < WRAPPED_SINCE.0 {
+        let message = "The backup is from before `upgrade finalize`, so its store needs a plain key. Make one with `cairn master-key \
+                       unwrap`. Nothing was changed.";
+        return Err(Failure::invalid(message));
+    }
     let zones = configured_locations(&data, &options.zones, file_zones).map_err(Failure::invalid)?;
     let directories: Vec<&Path> = zones.iter().map(|zone| zone.path.as_path()).chain([data.as_path()]).collect();
     check_empty(&directories, &options.directory)?;

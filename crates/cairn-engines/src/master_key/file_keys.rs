@@ -81,8 +81,14 @@ impl FileKeys {
     pub(super) async fn update_copy(&self, disk: &dyn Disk, directory: &Path) -> io::Result<()> {
         let lines: Vec<String> = self.wrapped().map(|(id, ciphertext)| format!("{ciphertext} # {id}\n")).collect();
         let (text, path) = (lines.concat(), directory.join(WRAPPED_COPY));
-        if read_copy(disk, directory).await? == text {
+        let before = read_copy(disk, directory).await?;
+        if before == text {
             return Ok(());
+        }
+        for (_, id) in before.lines().filter_map(|line| line.split_once(" # ")) {
+            if self.keys().all(|key| key.id().to_string() != id) {
+                tracing::warn!(id, "removing the zone's copy of a wrapped key that is no longer in the master key file");
+            }
         }
         if text.is_empty() {
             disk.remove_file(&path).await?;

@@ -82,7 +82,7 @@ async fn add(path: &Path, vault: Vault) -> Result<String, String> {
 }
 
 async fn wrap(Files { from, to }: &Files, vault: Vault) -> Result<String, String> {
-    let file = read_whole(from, vault)?;
+    let file = KeyFile::read(from, Some(vault))?.whole()?;
     let keys = file.keys().await?;
     create(to, &wrapped_lines(file.vault()?, keys.keys()).await?)?;
     Ok(format!(
@@ -94,7 +94,7 @@ async fn wrap(Files { from, to }: &Files, vault: Vault) -> Result<String, String
 }
 
 async fn unwrap(Files { from, to }: &Files, vault: Vault) -> Result<String, String> {
-    let file = read_whole(from, vault)?;
+    let file = KeyFile::read(from, Some(vault))?.whole()?;
     if file.wrapped_count() == 0 {
         return Err(format!("{} has no wrapped key, so it already works without Vault. Nothing was written", from.display()));
     }
@@ -108,18 +108,6 @@ async fn unwrap(Files { from, to }: &Files, vault: Vault) -> Result<String, Stri
         number_of(&keys),
         to.display()
     ))
-}
-
-/// Reads a file that the administrator will delete after the copy. A line that is left out could be a key with a typing error.
-fn read_whole(path: &Path, vault: Vault) -> Result<KeyFile, String> {
-    let file = KeyFile::read(path, Some(vault))?;
-    match file.ignored.first() {
-        Some(line) => Err(format!(
-            "line {line} of {} is not a key. Correct it, or start it with # to leave it out. Nothing was written",
-            path.display()
-        )),
-        None => Ok(file),
-    }
 }
 
 fn number_of(keys: &FileKeys) -> String {
@@ -161,6 +149,7 @@ fn append(path: &Path, line: &str) -> io::Result<()> {
     }
     let separator = if before.ends_with(b"\n") { "" } else { "\n" };
     let mut file = OpenOptions::new().append(true).open(path)?;
-    file.write_all(format!("{separator}{line}").as_bytes())?;
-    file.sync_all()
+    // No gateway starts with a partial line.
+    let appended = file.write_all(format!("{separator}{line}").as_bytes()).and_then(|()| file.sync_all());
+    appended.inspect_err(|_| drop(file.set_len(before.len() as u64)))
 }

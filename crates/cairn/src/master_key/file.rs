@@ -15,7 +15,7 @@ pub struct KeyFile {
     /// The keys with their line numbers.
     lines: Vec<(usize, Line)>,
     /// The numbers of the lines that are neither keys nor comments.
-    pub(super) ignored: Vec<usize>,
+    ignored: Vec<usize>,
     vault: Option<Vault>,
 }
 
@@ -41,7 +41,8 @@ pub fn is_key(text: &str) -> bool {
 }
 
 impl KeyFile {
-    /// Reads the file. Later lines that are not keys were always ignored, so they only cause a warning.
+    /// Reads the file. Later lines that are not keys were always ignored, so they only cause a warning in a
+    /// file without wrapped keys.
     pub fn read(path: &Path, vault: Option<Vault>) -> Result<Self, String> {
         let text = read_secret(path, Kind::OrPipe).map_err(|error| format!("the master key {error}"))?;
         let (mut lines, mut ignored, file) = (Vec::new(), Vec::new(), path.display());
@@ -66,7 +67,20 @@ impl KeyFile {
         if lines.is_empty() {
             return Err(format!("the master key {file} is empty"));
         }
-        Ok(Self { path: path.to_owned(), lines, ignored, vault })
+        let read = Self { path: path.to_owned(), lines, ignored, vault };
+        // The zones would drop their copy of a wrapped key whose line is damaged (C5).
+        if read.wrapped_count() > 0 { read.whole() } else { Ok(read) }
+    }
+
+    /// Fails if a line was ignored, because it could be a key with a typing error.
+    pub(super) fn whole(self) -> Result<Self, String> {
+        match self.ignored.first() {
+            Some(line) => Err(format!(
+                "line {line} of {} is not a key. Correct it, or start it with # to leave it out. Nothing was changed",
+                self.path.display()
+            )),
+            None => Ok(self),
+        }
     }
 
     /// The number of lines whose key is not wrapped.

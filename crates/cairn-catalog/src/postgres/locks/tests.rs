@@ -62,6 +62,10 @@ fn session_of(command: &Command) -> Option<SessionId> {
         | Command::SaveImport(_)
         | Command::ForgetImport(_)
         | Command::UpdateQueue(_)
+        | Command::AddTraffic(_)
+        | Command::AddSizes(_)
+        | Command::PruneMeters(())
+        | Command::ExchangeDemand(_)
         | Command::SaveNoteEntries(_)
         | Command::SaveNote(_) => None,
     }
