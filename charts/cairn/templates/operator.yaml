@@ -38,6 +38,9 @@ spec:
             {{- include "cairn.provisionerArgs" $ | nindent 12 }}
             - --lease={{ $name }}
             - --credentials-overlap-s={{ int64 .operator.credentialsOverlapSeconds }}
+            {{- if (.cosi).enabled }}
+            - --reserve-cosi-names=true
+            {{- end }}
             {{- with .operator.storagePool }}
             - --storage-pool={{ . }}
             {{- end }}

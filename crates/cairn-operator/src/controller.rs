@@ -45,6 +45,8 @@ pub struct Settings {
     pub cluster: Option<String>,
     /// The name that Buckets may give in `spec.storagePool`.
     pub pool: Option<String>,
+    /// Whether a COSI driver provisions the same store.
+    pub reserves_cosi_names: bool,
     /// The issuer of this cluster's service account tokens. Without it, `spec.serviceAccounts` is refused.
     pub issuer: Option<String>,
     /// How long the old key stays valid after a rotation.
@@ -99,6 +101,7 @@ pub async fn run(settings: Settings, gateway: Gateway, stop: impl Future<Output 
         overlap: settings.overlap,
         tenants,
         pool: settings.pool,
+        reserves_cosi_names: settings.reserves_cosi_names,
         issuer: settings.issuer,
         lease: settings.lease,
         failures: parking_lot::Mutex::default(),

@@ -74,6 +74,7 @@ pub struct Operator {
     pub overlap: Duration,
     pub tenants: Tenants,
     pub pool: Option<String>,
+    pub reserves_cosi_names: bool,
     pub issuer: Option<String>,
     /// The name of the Lease, which also marks this operator's cleanup records.
     pub lease: String,

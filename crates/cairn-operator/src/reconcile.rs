@@ -167,7 +167,7 @@ impl Operator {
                 reason: "InvalidName",
                 message: format!("{error}; create a Bucket with another name"),
             })?;
-            if has_cosi_name(bucket) {
+            if self.reserves_cosi_names && has_cosi_name(bucket) {
                 let message = "names of the form bucket-UID are reserved for COSI; create a Bucket with another name".to_owned();
                 return Err(Failure::Stalled { reason: "InvalidName", message });
             }
@@ -335,7 +335,7 @@ impl Operator {
             let Some(current) = buckets.get_opt(&bucket.name_any()).await?.filter(|found| found.uid() == bucket.uid()) else {
                 return Ok(());
             };
-            if has_cosi_name(&current) {
+            if self.reserves_cosi_names && has_cosi_name(&current) {
                 return Ok(());
             }
             let cleanup = Cleanup::of(&current, namespace.uid().unwrap_or_default());

@@ -89,6 +89,10 @@ pub struct OperatorOptions {
     /// A Bucket that names another pool is refused. To divide Buckets among several operators, use --watch-namespaces.
     #[arg(long, env = "CAIRN_STORAGE_POOL", value_name = "NAME")]
     pub storage_pool: Option<String>,
+    /// Refuse new Buckets named bucket-UID; set this if `cairn cosi` provisions the same store
+    #[arg(long, env = "CAIRN_RESERVE_COSI_NAMES", value_name = "BOOL", default_value_t = false)]
+    #[arg(action = clap::ArgAction::Set, value_parser = cairn_config::value::boolean)]
+    pub reserve_cosi_names: bool,
     /// Issuer of this cluster's service account tokens, which enables spec.serviceAccounts
     ///
     /// The gateways must have it as their --oidc-issuer. The operator then needs to get, list and watch service accounts.
@@ -200,6 +204,7 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
         endpoint,
         cluster: options.store.cluster_name,
         pool: options.storage_pool,
+        reserves_cosi_names: options.reserve_cosi_names,
         issuer: options.service_account_issuer,
         overlap: options.credentials_overlap,
         catalog: options.early_failover_cluster,

@@ -117,6 +117,8 @@ impl Fixture {
         let subcommand = rendered.first().and_then(Value::as_str).context("its subcommand")?;
         command.arg(subcommand).args(arguments.iter().map(|(name, value)| format!("{name}={value}")));
         command.envs(super::manifests::variables(&deployment));
+        // The COSI scenarios add a driver without restarting the operator.
+        command.env("CAIRN_RESERVE_COSI_NAMES", "true");
         if !launch.as_admin {
             let text = format!("--namespace {namespace} create token {name} --duration=3h");
             let token = capture(&mut self.cluster.kubectl(suite, &text))?;
