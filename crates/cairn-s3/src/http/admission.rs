@@ -390,10 +390,16 @@ impl RequestPermit {
         if !self.transfer(Requester { party, is_write, ..requester }) {
             Box::pin(self.queue_again(bytes.unwrap_or(0))).await?;
         }
-        if let Some(turnstile) = self.admission.turnstiles.of(party) {
+        self.wait_for_turn().await;
+        Ok(())
+    }
+
+    /// Lets the requests of other parties run first, if there are any.
+    pub async fn wait_for_turn(&self) {
+        let party = Some(self.claim.lock().requester.party).filter(|party| *party != Party::Unverified);
+        if let Some(turnstile) = party.and_then(|party| self.admission.turnstiles.of(party)) {
             Box::pin(turnstile.pass()).await;
         }
-        Ok(())
     }
 
     /// Changes the requester. Returns whether the request has kept its capacity.

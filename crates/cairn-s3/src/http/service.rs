@@ -154,6 +154,7 @@ impl S3Service {
         let (permit, outcome) = match shared.admit(&parts, observed.info.client.address, had_body).await {
             Ok(permit) => {
                 let outcome = shared.handle(&parts, &mut inbound, &permit, &mut observed.info, &cors_bucket, request_id).await;
+                permit.wait_for_turn().await;
                 (Some(permit), shared.charge_late(&parts, &mut observed.info, outcome).await)
             }
             Err(error) => (None, Err(error)),

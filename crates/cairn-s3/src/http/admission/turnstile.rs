@@ -1,8 +1,10 @@
 //! Shares the processors between parties.
 //!
 //! The runtime runs ready tasks in order of arrival. Long before permits run out, a party with hundreds of connections would put
-//! hundreds of tasks in front of each step of another party's request. A turnstile lets only a few requests of a party start in
-//! each pass over the ready tasks. The others wait outside the runtime's queue.
+//! hundreds of tasks in front of each step of another party's request. In each pass over the ready tasks, a turnstile lets one
+//! request of a party through for each thread of the runtime. The others wait outside the runtime's queue.
+//!
+//! A request passes when it starts, and again before it responds, because one commit can finish hundreds of requests at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,8 +16,6 @@ use tokio::time::Instant;
 
 use super::Party;
 
-/// How many requests of one party start in one pass.
-const WIDTH: usize = 4;
 /// How long the turnstiles stay in use after two parties have alternated. A party that is alone does not wait.
 const CONTENTION: Duration = Duration::from_secs(2);
 
@@ -48,7 +48,8 @@ impl Turnstiles {
             state.each.retain(|_, turnstile| Arc::strong_count(turnstile) > 1);
             state.each_max = 2 * state.each.len() + 16;
         }
-        Some(Turnstile(Arc::clone(state.each.entry(party).or_insert_with(|| Arc::new(Semaphore::new(WIDTH))))))
+        let new = || Arc::new(Semaphore::new(tokio::runtime::Handle::current().metrics().num_workers()));
+        Some(Turnstile(Arc::clone(state.each.entry(party).or_insert_with(new))))
     }
 }
 
@@ -80,6 +81,6 @@ mod tests {
         };
         futures::future::join_all(std::iter::repeat_n(1, 256).chain([2]).map(start).collect::<Vec<_>>()).await;
         let position = order.lock().iter().position(|tenant| *tenant == 2).unwrap();
-        assert!(position <= 8 * WIDTH, "{position}");
+        assert!(position <= 32, "{position}");
     }
 }
