@@ -18,7 +18,15 @@ fn names(text: &str) -> Vec<&str> {
 #[test]
 fn compatibility_page_matches_the_operation_table() {
     let (done, refused) = PAGE.split_once("## Unsupported features").unwrap();
-    let others = [Label::Unconfigured, Label::NotImplemented, Label::Sts, Label::Preflight, Label::Website, Label::Unknown];
+    let others = [
+        Label::Unconfigured,
+        Label::NotImplemented,
+        Label::RateLimited,
+        Label::Sts,
+        Label::Preflight,
+        Label::Website,
+        Label::Unknown,
+    ];
     let mut all: Vec<_> = Label::ALL.into_iter().filter(|label| !others.contains(label)).map(Label::name).collect();
     let mut listed = names(done.split_once("## Supported operations").unwrap().1.split("\n## ").next().unwrap());
     all.sort_unstable();
