@@ -152,8 +152,8 @@ async fn a_thousand_slow_clients_do_not_block_a_thousand_others() {
 
 /// The gateway's limit on concurrent requests, and also on queued ones.
 const RUNNING: usize = 16;
-/// The share of writes. The other slots are reserved for reads.
-const RUNNING_WRITES: usize = RUNNING * 3 / 4;
+/// One client's share of the slots for writes. The others are reserved for reads and for other clients.
+const RUNNING_WRITES: usize = (RUNNING * 3 / 4 * 8).div_ceil(9);
 /// Ten times the gateway's capacity.
 const BURST: usize = 10 * 2 * RUNNING;
 
@@ -179,7 +179,7 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
         S3Request::new("PUT", path("burst", &format!("key-{number}"))).body(seed::body(seed, number as u64, 20_000))
     };
 
-    // Unfinished bodies occupy every slot for writes. All other writes get SlowDown, and the other listeners are unaffected.
+    // Unfinished bodies occupy that share. All other writes of the client get SlowDown, and the other listeners are unaffected.
     let mut held = Vec::new();
     for number in 0..RUNNING_WRITES {
         let bytes = service.root.signed(&put(number));
