@@ -2,6 +2,7 @@
 
 use cairn_catalog::postgres::{InactiveSlot, inspect};
 
+use crate::common::until;
 use crate::server::Server;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -20,8 +21,14 @@ async fn reports_the_wal_limit_and_slots_that_retain_or_have_lost_wal() {
     let slots = inspect(&settings).await.expect("an inspection").inactive_slots;
     assert!(matches!(&slots[..], [slot] if slot.name == "gland" && slot.retained_bytes > Some(48 << 20)), "{slots:?}");
 
-    // `set` ends with a checkpoint, which invalidates the slot.
     server.set(&client, "max_slot_wal_keep_size", "16MB").await;
+    // A checkpoint invalidates the slot only after the checkpointer has read the new setting.
+    until("the slot is lost", async || {
+        client.batch_execute("CHECKPOINT").await.expect("a checkpoint");
+        let lost = "SELECT wal_status = 'lost' FROM pg_replication_slots WHERE slot_name = 'gland'";
+        client.query_one(lost, &[]).await.expect("the slot").get(0)
+    })
+    .await;
     let inspected = inspect(&settings).await.expect("an inspection");
     assert_eq!(inspected.slot_wal_limit_mib, Some(16));
     assert_eq!(inspected.inactive_slots, [InactiveSlot { name: "gland".to_owned(), retained_bytes: None }]);
