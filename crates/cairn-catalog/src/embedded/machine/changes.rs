@@ -43,6 +43,8 @@ fn is_housekeeping(write: &Write) -> bool {
             tables::LEASES,
             tables::NOTES,
             tables::NOTE_ENTRIES,
+            tables::METERS,
+            tables::DEMANDS,
         ]
         .contains(&table),
     }
