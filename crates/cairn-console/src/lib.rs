@@ -70,3 +70,8 @@ impl Console {
         self.settings.s3.shared().clock.wall().as_secs()
     }
 }
+
+/// Formats seconds since the Unix epoch as ISO 8601.
+fn iso8601(seconds: u64) -> String {
+    String::from_utf8_lossy(&cairn_s3::text::date::iso8601(seconds.saturating_mul(1000))).into_owned()
+}

@@ -7,6 +7,7 @@ use cairn_admin_client::{bytes, number};
 use serde_json::{Value, json};
 
 use super::{Administrator, PAGE_SIZE};
+use crate::iso8601;
 use crate::reply::{Outcome, Problem, Reply};
 
 const HOUR_SECONDS: u64 = 3600;
@@ -58,17 +59,13 @@ fn average_size(used: &UsagePeriod, hours: u64) -> u64 {
     (used.byte_hours.values().sum::<u128>() / u128::from(hours.max(1))).try_into().unwrap_or(u64::MAX)
 }
 
-fn iso8601(hour: u64) -> String {
-    String::from_utf8_lossy(&cairn_s3::text::date::iso8601(hour * HOUR_SECONDS * 1000)).into_owned()
-}
-
 impl Range {
     /// The empty periods up to the one that contains the hour `now`, by their start.
     fn periods(&self, now: u64) -> BTreeMap<String, Period> {
         let last = now - now % self.hours_per_period;
         let starts = (0..self.periods).filter_map(|age| last.checked_sub(age * self.hours_per_period));
         let period = |start| Period { used: UsagePeriod::default(), hours: self.hours_per_period.min(now + 1 - start) };
-        starts.map(|start| (iso8601(start), period(start))).collect()
+        starts.map(|start| (iso8601(start * HOUR_SECONDS), period(start))).collect()
     }
 
     fn label(&self, start: &str) -> String {

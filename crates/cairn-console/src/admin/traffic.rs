@@ -34,7 +34,7 @@ impl Totals {
         for (name, operation) in metrics.operations() {
             totals.bytes += operation.received_bytes.get() + operation.sent_bytes.get();
             // The 503 of a tenant's rate limit is not a failure of the server.
-            if name != "RateLimited" {
+            if name != cairn_s3::observe::OperationLabel::RateLimited.name() {
                 totals.errors += operation.outcomes.each().find(|(label, _)| *label == "5xx").map_or(0, |(_, count)| count);
             }
             let times = operation.times.snapshot();

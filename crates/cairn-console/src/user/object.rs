@@ -13,6 +13,7 @@ use super::bulk::{self, Existing};
 use super::listing::{Kind, Listing, Position, Query};
 use super::xml::{self, leaf, node};
 use super::{InBucket, content, folder, s3};
+use crate::iso8601;
 use crate::reply::{Outcome, Problem, Reply};
 
 /// How much of a text is shown.
@@ -82,10 +83,6 @@ async fn text(bucket: &InBucket<'_>) -> Option<String> {
     // The range can end inside a character.
     let is_utf8 = std::str::from_utf8(&bytes).err().is_none_or(|error| error.error_len().is_none());
     (is_utf8 && !bytes.contains(&0)).then(|| String::from_utf8_lossy(&bytes).into_owned())
-}
-
-pub fn iso8601(seconds: u64) -> String {
-    String::from_utf8_lossy(&date::iso8601(seconds.saturating_mul(1000))).into_owned()
 }
 
 pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {

@@ -19,7 +19,7 @@ use self::change::Change;
 pub use self::change::{Existing, copy};
 use super::listing::{self, Entry, Kind};
 use super::selection::{Cursor, Item, Selection};
-use super::{InBucket, archive, object};
+use super::{InBucket, archive};
 use crate::reply::{Outcome, Problem, Reply};
 
 /// The entries of a step that changes them. Their escaped keys must fit the size limit of `DeleteObjects`.
@@ -230,7 +230,7 @@ fn report(step: &Step<'_>, operation: Operation, destination: Option<&transfer::
     let continues = !is_finished && (*applies || changes < PREVIEW_MAX);
     let values = json!({
         "operation": operation, "applies": applies, "progress": progress, "changes": changes, "finished": is_finished,
-        "next": continues.then(|| json!(progress).to_string()), "started": object::iso8601(progress.started), "link": link,
+        "next": continues.then(|| json!(progress).to_string()), "started": crate::iso8601(progress.started), "link": link,
         "name": bucket.name, "folder": selection.base, "whole": selection.is_whole,
         "destination": destination.map(transfer::Destination::describe),
         "versioned": bucket.allowed(Action::GetBucketVersioning).is_some_and(|found| found.versioning == Versioning::Enabled),

@@ -11,9 +11,9 @@ use http::{HeaderMap, Method, StatusCode};
 use super::change::{Change, Existing, WRITTEN_MEANWHILE};
 use super::{Effect, Step, Task};
 use crate::reply::{Outcome, Problem};
+use crate::user::InBucket;
 use crate::user::listing::Entry;
 use crate::user::selection::History;
-use crate::user::{InBucket, object};
 
 /// The response headers that can differ between a version and its copy, by the start of their names.
 const OWN_HEADERS: [&str; 9] = [
@@ -96,7 +96,7 @@ fn check_bucket(bucket: &InBucket<'_>, to: u64) -> Outcome<()> {
         return conflict("The bucket is being imported. Wait for the import.");
     }
     if to < found.created_ms / 1000 && !found.is_imported() {
-        let created = object::iso8601(found.created_ms / 1000);
+        let created = crate::iso8601(found.created_ms / 1000);
         return conflict(&format!(
             "The bucket was created at {created}, so a rewind to an earlier time would hide every object."
         ));
