@@ -53,7 +53,7 @@ pub async fn get(admin: &Admin, open: &Database) -> ApiResult<api::Audit> {
         // The report must stay readable while the catalog is unavailable.
         let tenant = tokio::time::timeout_at(until, tenants.name(&open.store, damaged.tenant)).await;
         all.damaged_objects.push(api::DamagedObject {
-            tenant: tenant.ok().and_then(Result::ok).unwrap_or_else(|| format!("#{}", damaged.tenant.0)),
+            tenant: tenant.ok().and_then(Result::ok).unwrap_or_else(|| TenantNames::unknown(damaged.tenant)),
             bucket: damaged.bucket.to_string(),
             trash_id: damaged.trash_id.map(|id| id.to_string()),
             key: damaged.key.to_string(),

@@ -38,9 +38,14 @@ impl TenantNames {
         }
     }
 
+    /// Stands for the name of a tenant that was deleted or could not be read.
+    pub fn unknown(id: TenantId) -> String {
+        format!("#{}", id.0)
+    }
+
     /// Returns a name that has been read, or else `#ID`.
     pub fn known(&self, id: TenantId) -> String {
-        self.0.get(&id).cloned().unwrap_or_else(|| format!("#{}", id.0))
+        self.0.get(&id).cloned().unwrap_or_else(|| Self::unknown(id))
     }
 
     /// Returns a tenant's name, or `#ID` if the tenant was deleted.
@@ -48,7 +53,7 @@ impl TenantNames {
         if let Some(name) = self.0.get(&id) {
             return Ok(name.clone());
         }
-        let name = store.tenant(id).await?.map_or_else(|| format!("#{}", id.0), |tenant| tenant.name.to_string());
+        let name = store.tenant(id).await?.map_or_else(|| Self::unknown(id), |tenant| tenant.name.to_string());
         self.0.insert(id, name.clone());
         Ok(name)
     }

@@ -10,7 +10,7 @@ use cairn_types::{BucketId, TenantId, WallTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::directory::{find_tenant, iso8601, wall_time};
+use super::directory::{TenantNames, find_tenant, iso8601, wall_time};
 use crate::Database;
 use crate::call::Call;
 use crate::error::{ApiError, ApiResult};
@@ -135,7 +135,7 @@ fn view(tenant: TenantId, found: BucketHistory) -> BucketUsage {
         UsagePeriod { start: iso8601(hour.start().0), byte_hours, reads, writes, lists, deletes, bytes_in, bytes_out }
     };
     BucketUsage {
-        tenant: if found.tenant.is_empty() { format!("#{}", tenant.0) } else { found.tenant },
+        tenant: if found.tenant.is_empty() { TenantNames::unknown(tenant) } else { found.tenant },
         bucket: found.bucket,
         periods: found.periods.into_iter().map(period).collect(),
     }

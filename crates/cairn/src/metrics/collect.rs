@@ -146,7 +146,7 @@ async fn buckets(text: &mut Exposition, service: &S3Service, open: &Database) {
     for (tenant, bucket, counts) in table.each() {
         // The scrape must succeed without a catalog primary, in order to report that.
         let name = tokio::time::timeout_at(until, names.name(&open.store, tenant)).await;
-        let name = name.ok().and_then(Result::ok).unwrap_or_else(|| format!("#{}", tenant.0));
+        let name = name.ok().and_then(Result::ok).unwrap_or_else(|| TenantNames::unknown(tenant));
         let series = (name, bucket.to_string());
         used.entry(series.clone()).or_insert((tenant, bucket));
         counted.entry(series).or_default().push(counts);
