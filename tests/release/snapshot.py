@@ -10,6 +10,7 @@ import hashlib
 import json
 import sys
 from collections.abc import Iterator
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -51,6 +52,8 @@ FORMAT_2_ROUTES = (
     "/v1/roles",
 )
 ATTRIBUTES = ["Checksum", "ETag", "ObjectParts", "ObjectSize", "StorageClass"]
+# A gateway forecasts the date of a deadline in catalog time from the latest commit, so the date is late by that commit's age.
+FORECAST_ERROR = timedelta(minutes=1)
 
 
 def call(client: Any, operation: str, **parameters: Any) -> dict[str, Any]:
@@ -142,7 +145,7 @@ def differences(recorded: Any, found: Any, path: str, is_rollback: bool) -> Iter
         # A key of format 1 expires by catalog time alone, so the time that the store spent in its archive postpones the date.
         # Releases before 0.3.0 show the date without that delay.
         older, newer = (found, recorded) if is_rollback else (recorded, found)
-        if not found.endswith("Z") or newer < older:
+        if not found.endswith("Z") or datetime.fromisoformat(newer) < datetime.fromisoformat(older) - FORECAST_ERROR:
             yield f"{path}: recorded {recorded!r}, found {found!r}"
     elif recorded != found:
         yield f"{path}: recorded {recorded!r}, found {found!r}"
