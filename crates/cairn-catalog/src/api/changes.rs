@@ -42,6 +42,15 @@ pub struct QueuePage {
     pub changes: Vec<Change>,
 }
 
+impl QueuePage {
+    /// The time of the oldest change that has not arrived, if this is the queue's first page.
+    #[must_use]
+    pub fn oldest(&self) -> Option<WallTime> {
+        let dropped = self.queue.as_ref().and_then(|queue| queue.state.behind_since);
+        self.changes.first().map(|change| change.record.time).into_iter().chain(dropped).min()
+    }
+}
+
 /// A change in a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {

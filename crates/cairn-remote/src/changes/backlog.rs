@@ -89,6 +89,7 @@ impl Worker {
     /// page that was partly delivered no longer counts, so the count is never too high.
     async fn apply_limit(&self, pages: &mut VecDeque<(u64, u64)>, error: &Mutex<Option<String>>) -> ImportResult<bool> {
         let head = self.store.changes(self.queue, 0, PAGE).await?;
+        let oldest = head.oldest();
         let Some(queue) = head.queue else { return Ok(false) };
         let mut length = head.changes.len() as u64;
         if let Some(last) = head.changes.get(PAGE as usize - 1) {
@@ -106,8 +107,7 @@ impl Worker {
         let limit =
             self.remotes.front.setting::<RemoteRecord>(&queue.remote).await?.map_or(u64::from(PAGE), |one| one.backlog_max);
         let first = head.changes.first().map(|change| change.record.time);
-        let (oldest, is_replication) =
-            (first.into_iter().chain(queue.state.behind_since).min(), queue.purpose == Purpose::Replication);
+        let is_replication = queue.purpose == Purpose::Replication;
         let excess = self.backlogs.excess(self.queue, Backlog { remote: queue.remote, limit, length, is_replication, oldest });
         if let Some(first) = first.filter(|_| excess > 0) {
             let remove: Vec<u64> = head.changes.iter().take(excess as usize).map(|change| change.sequence).collect();

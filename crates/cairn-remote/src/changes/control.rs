@@ -41,9 +41,8 @@ impl Remotes {
         let Some(ReplicationRecord { remote, bucket, .. }) = replication else { return Ok(()) };
         self.check_grant(&remote, tenant, Some(&bucket)).await?;
         match async { Destination::open(self.open(&remote).await?, self.service(&remote).await?, &bucket).await }.await {
-            Ok(_) => Ok(()),
+            Ok(destination) => destination.map(drop).map_err(StoreError::Destination),
             Err(ImportError::Store(error)) => Err(error),
-            Err(ImportError::Invalid(why)) if why.starts_with("the destination") => Err(StoreError::Destination(why)),
             // The cause names the remote's address, which only administrators may see.
             Err(error) => {
                 tracing::warn!(remote, %error, "cannot check the destination of a replication configuration");
@@ -81,8 +80,8 @@ impl Remotes {
         let mut all = Vec::new();
         for (id, _) in page.entries {
             let head = store.changes(id, 0, PAGE).await?;
+            let oldest = head.oldest();
             let Some(mut record) = head.queue.filter(|record| record.purpose != Purpose::Discarded) else { continue };
-            let oldest = head.changes.first().map(|change| change.record.time).into_iter().chain(record.state.behind_since).min();
             let (state, length) = (&mut record.state, head.changes.len() as u64);
             state.backlog = if length < PAGE.into() { length } else { state.backlog.max(length) };
             state.error = state.error.take().filter(|_| oldest.is_some());
@@ -98,15 +97,7 @@ impl Remotes {
     async fn queues_of(&self, remote: &str) -> ImportResult<Vec<(u64, QueueRecord)>> {
         let mut found = Vec::new();
         for store in &self.stores {
-            let mut after = None;
-            loop {
-                let page = store.queues(after, PAGE).await?;
-                after = page.entries.last().map(|(id, _)| *id);
-                found.extend(page.entries.into_iter().filter(|(_, queue)| queue.remote == remote && !queue.is_closed));
-                if !page.is_truncated {
-                    break;
-                }
-            }
+            found.extend(store.queues_where(|queue| queue.remote == remote && !queue.is_closed).await?);
         }
         Ok(found)
     }

@@ -132,18 +132,21 @@ impl Data {
 }
 
 impl Destination {
-    /// Fails unless the bucket keeps versions. Otherwise a request could destroy the only replica.
-    pub async fn open(remote: Arc<Remote>, service: Arc<Service>, name: &str) -> ImportResult<Self> {
+    /// Fails unless the bucket keeps versions. Otherwise a request could destroy the only replica. The inner error says why the
+    /// bucket is unsuitable, and a tenant may see it.
+    pub async fn open(remote: Arc<Remote>, service: Arc<Service>, name: &str) -> ImportResult<Result<Self, String>> {
         let bucket = Source::new(service, name);
-        let (headers, versioning) = bucket.document("", &[("versioning", Some(""))]).await?.map_err(|refusal| {
-            let (status, code) = (refusal.status.as_u16(), refusal.code);
-            ImportError::Invalid(format!("the destination answered {status} {code} to GetBucketVersioning for {name}"))
-        })?;
+        let (headers, versioning) = match bucket.document("", &[("versioning", Some(""))]).await? {
+            Ok(response) => response,
+            Err(Refusal { status, code, .. }) => {
+                return Ok(Err(format!("the destination answered {} {code} to GetBucketVersioning for {name}", status.as_u16())));
+            }
+        };
         if reader::parse(&versioning, "VersioningConfiguration").unwrap_or_default().child_text("Status") != Some("Enabled") {
-            return Err(ImportError::Invalid(format!("the destination bucket {name} must have versioning enabled")));
+            return Ok(Err(format!("the destination bucket {name} must have versioning enabled")));
         }
         let marks_replicas = text(&headers, "server") != Some("AmazonS3");
-        Ok(Self { remote, bucket, marks_replicas, encrypts: OnceCell::new() })
+        Ok(Ok(Self { remote, bucket, marks_replicas, encrypts: OnceCell::new() }))
     }
 
     async fn send(
@@ -155,10 +158,12 @@ impl Destination {
         body: Bytes,
     ) -> ImportResult<Answer<(HeaderMap, Bytes)>> {
         let mut headers: Vec<(&str, &str)> = headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        let (length, copy) = (body.len().to_string(), body.clone());
-        let digest = move || base64::encode(&Md5::digest(copy));
-        let digest = if body.len() > 64 << 10 { tokio::task::spawn_blocking(digest).await.unwrap_or_default() } else { digest() };
+        let (length, digest);
         if [Method::PUT, Method::POST].contains(&method) {
+            let copy = body.clone();
+            let hash = move || base64::encode(&Md5::digest(copy));
+            digest = if body.len() > 64 << 10 { tokio::task::spawn_blocking(hash).await.unwrap_or_default() } else { hash() };
+            length = body.len().to_string();
             headers.extend([("content-length", length.as_str()), ("content-md5", &digest)]);
         }
         self.bucket.exchange(&method, key, query, &headers, body).await

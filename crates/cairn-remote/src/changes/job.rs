@@ -8,7 +8,7 @@ use cairn_catalog::{QueueUpdate, UpdateQueue};
 use cairn_store::Store;
 use cairn_store::jobs::{Context, Job, Registration, Round};
 use cairn_types::WallTime;
-use cairn_types::records::Purpose;
+use cairn_types::records::{Purpose, QueueRecord};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -131,17 +131,13 @@ impl Delivery {
     /// After a restore, the catalog may not know what the destinations hold (P5).
     async fn compare_after_restore(&mut self, store: &Store) -> ImportResult<()> {
         let generation = store.catalog_generations().await?.now.cast_unsigned();
-        let mut after = None;
-        while self.generation != Some(generation) {
-            let page = store.queues(after, 500).await?;
-            for (queue, record) in page.entries {
-                after = Some(queue);
-                if record.purpose == Purpose::Replication && record.state.generation != generation {
-                    let update = Some(QueueUpdate::Restored(generation));
-                    store.update_queue(UpdateQueue { bucket: record.bucket, queue, remove: Vec::new(), update }).await?;
-                }
+        if self.generation != Some(generation) {
+            let is_stale = |record: &QueueRecord| record.purpose == Purpose::Replication && record.state.generation != generation;
+            for (queue, record) in store.queues_where(is_stale).await? {
+                let update = Some(QueueUpdate::Restored(generation));
+                store.update_queue(UpdateQueue { bucket: record.bucket, queue, remove: Vec::new(), update }).await?;
             }
-            self.generation = Some(generation).filter(|_| !page.is_truncated);
+            self.generation = Some(generation);
         }
         Ok(())
     }

@@ -63,7 +63,7 @@ impl Worker {
             return Err(not_allowed(&queue.remote));
         }
         let destination = Destination::open(remote, self.remotes.service(&queue.remote).await?, &rules.bucket).await?;
-        Ok(Replication { worker: self, bucket, rules, destination })
+        Ok(Replication { worker: self, bucket, rules, destination: destination.map_err(ImportError::Invalid)? })
     }
 }
 

@@ -16,6 +16,19 @@ impl Store {
         self.core.query(|catalog| catalog.queues(ListAfter { after, limit })).await
     }
 
+    /// Reads all queues, and returns those that are wanted.
+    pub async fn queues_where(&self, is_wanted: impl Fn(&QueueRecord) -> bool) -> StoreResult<Vec<(u64, QueueRecord)>> {
+        let (mut found, mut after) = (Vec::new(), None);
+        loop {
+            let page = self.queues(after, 500).await?;
+            after = page.entries.last().map(|(id, _)| *id);
+            found.extend(page.entries.into_iter().filter(|(_, queue)| is_wanted(queue)));
+            if !page.is_truncated {
+                return Ok(found);
+            }
+        }
+    }
+
     /// See [`cairn_catalog::ChangeCatalog::waiting_queues`].
     pub async fn waiting_queues(&self, after: u64) -> StoreResult<Page<u64>> {
         self.core.query(|catalog| catalog.waiting_queues(after)).await
