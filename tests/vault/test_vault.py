@@ -115,6 +115,9 @@ class Embedded(WithVault):
         ]:
             with self.subTest(command):
                 assert_fails(self, f"cairn {command}", cause)
+        # The disk has room for only a part of the line.
+        limited = f"trap '' XFSZ; prlimit --fsize={len(before) + 9}"
+        assert_fails(self, f"{limited} cairn master-key add wrapped {admin}", "cannot append")
         self.assertEqual((self.directory / "wrapped").read_text(), before)
         self.assertFalse((self.directory / "new").exists())
 

@@ -299,6 +299,13 @@ mod tests {
     }
 
     #[test]
+    fn the_folders_of_a_deep_key_count_towards_the_memory_for_names() {
+        let (mut names, key) = (Names::default(), format!("{}f", "a/".repeat(500)));
+        names.file(&key);
+        assert_eq!(names.bytes, key.len() + 501 * size_of::<u64>());
+    }
+
+    #[test]
     fn a_tenant_cannot_take_every_slot() {
         let slots: Vec<_> = (0..=ARCHIVES_PER_TENANT_MAX).filter_map(|_| Slot::take(TenantId(7)).ok()).collect();
         assert_eq!((slots.len(), Slot::take(TenantId(8)).is_ok()), (ARCHIVES_PER_TENANT_MAX, true));

@@ -175,6 +175,18 @@ impl Job for Exchange {
 mod tests {
     use super::*;
 
+    #[test]
+    fn without_the_catalog_a_gateway_keeps_its_share_or_takes_an_equal_part() {
+        let (limiters, busy, idle) = (Limiters::default(), Subject::Requests(1, None), Subject::Requests(2, None));
+        let each = [busy, idle].map(|subject| limiters.get(subject, Some(100)).unwrap());
+        let percentages = || each.each_ref().map(|limiter| format!("{:.0}", 100.0 * limiter.lock().share));
+        limiters.entries.lock().get_mut(&busy).unwrap().demand = [3.0, 0.0];
+        limiters.divide([(busy, [1.0, 0.0]), (idle, [1.0, 0.0])].into_iter());
+        assert_eq!(percentages(), ["75", "0"]);
+        limiters.raise_shares(1.0 / 3.0);
+        assert_eq!(percentages(), ["75", "33"]);
+    }
+
     /// M3.
     #[test]
     fn shares_add_up_to_the_limit_and_cover_the_keys_first() {
