@@ -4,6 +4,7 @@ import functools
 import json
 import re
 import unittest
+from collections import Counter
 from pathlib import Path
 
 from harness import LONG, Gateway, eventually, fetch
@@ -14,11 +15,16 @@ from sso import PEOPLE, ROLES, PersonTest, Provider, aws
 @functools.cache
 def deployment() -> tuple[Provider, Gateway]:
     provider = Provider()
-    gateway = Gateway("people", "--access-log=all", *provider.options())
+    gateway = Gateway("people", "--access-log=all", "--metrics-listen=127.0.0.1:0", *provider.options())
     provider.register(gateway)
     gateway.tenant("lab", "results", "drafts")
     gateway.tenant("shop", "orders")
     return provider, gateway
+
+
+def sign_ons(gateway: Gateway) -> Counter[str]:
+    text = fetch(gateway.announced("Metrics are").rstrip(".")).text
+    return Counter({result: int(count) for result, count in re.findall(r'sign_ons_total{result="(\w+)"} (\d+)', text)})
 
 
 class People(PersonTest):
@@ -59,6 +65,7 @@ class People(PersonTest):
         log = self.gateway.log.read_text()
         for pattern in ["PutObject.*access_key_id=.?writer@example.org~", 'person="writer@example.org~.*revokeKey']:
             self.assertRegex(log, pattern)
+        eventually(lambda: sign_ons(self.gateway)["succeeded"] > 0)
         for secret in [key[1], deployment()[0].secret]:
             self.assertNotIn(secret, log)
 
@@ -137,6 +144,26 @@ class People(PersonTest):
         attempts = [form | {"attempt": other["attempt"]}, form | {"attempt": other["attempt"], "state": state}]
         self.assertEqual([403, 403], [fetch(f"{url}/sso/finish", form, {"origin": url}).status for form in attempts])
         self.assertEqual([], self.page.context.cookies(url))
+        eventually(lambda: sign_ons(self.gateway)["refused"] >= 4)
+        self.assertEqual(0, sign_ons(self.gateway)["failed"], "a client must not be able to raise the alert")
+
+    def test_a_wrong_client_secret_and_a_stopped_provider_count_as_failures(self) -> None:
+        provider = Provider()
+        options = [option.replace("=client-secret", "=old-secret") for option in provider.options()]
+        Path("old-secret").touch(0o600)
+        Path("old-secret").write_text("expired")
+        gateway = Gateway("misconfigured", "--metrics-listen=127.0.0.1:0", *options)
+        self.addCleanup(gateway.stop)
+        provider.register(gateway)
+        self.log_in("reader", gateway.url)
+        self.sees("did not confirm the sign-in")
+        self.assertIn("invalid_client", gateway.log.read_text())
+        provider.process.kill()
+        provider.process.wait()
+        started = json.loads(fetch(f"{gateway.url}/sso/start", {}, {"origin": gateway.url}).text)
+        form = {"attempt": started["attempt"], "state": re.search("state=(\\w+)", started["location"])[1], "code": "any"}
+        self.assertEqual(503, fetch(f"{gateway.url}/sso/finish", form, {"origin": gateway.url}).status)
+        eventually(lambda: sign_ons(gateway) == Counter(failed=2))
 
     @unittest.skipUnless(LONG, "it waits for a session to end")
     def test_a_person_who_is_removed_at_the_provider_is_out_when_the_session_ends(self) -> None:

@@ -71,6 +71,10 @@ tests:
         values: 100+0x240
       - series: 'cairn_s3_requests_total{job="cairn", operation="RateLimited", status="5xx"}'
         values: 0+6000x119 714000+0x120
+      - series: 'cairn_console_sign_ons_total{job="cairn", result="succeeded"}'
+        values: 0+1x119 119+0x120
+      - series: 'cairn_console_sign_ons_total{job="cairn", result="failed"}'
+        values: 0+1x240
       - series: 'cairn_job_paused{job="cairn", name="scrub"}'
         values: 0+0x29 1+0x29 0+0x59 1+0x120
       - series: 'cairn_job_stalled_seconds{job="cairn", name="repair"}'
@@ -128,6 +132,7 @@ tests:
           - {labels: '{alertname="CairnImportFailing"}', value: 1}
           - {labels: '{alertname="CairnUsageNotSaved"}', value: 1}
           - {labels: '{alertname="CairnTenantQuota"}', value: 1}
+          - {labels: '{alertname="CairnSignOnFailing"}', value: 1}
           - {labels: '{alertname="CairnJobPaused"}', value: 1}
           - {labels: '{alertname="CairnJobStalled"}', value: 1}
           - {labels: '{alertname="CairnJobPanicked"}', value: 1}

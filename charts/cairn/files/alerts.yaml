@@ -145,6 +145,13 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "The tenant {{ $labels.tenant }} has used more than 90 % of its quota."}
+      - alert: CairnSignOnFailing
+        expr: |
+          increase(cairn_console_sign_ons_total{job="cairn", result="failed"}[1h]) > 0
+            unless ignoring (result) increase(cairn_console_sign_ons_total{job="cairn", result="succeeded"}[1h]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Single sign-on has failed on a gateway, and has not succeeded there for an hour."}
       - alert: CairnJobPaused
         expr: max by (namespace, job, name) (cairn_job_paused{job="cairn"}) > 0
         for: 1h

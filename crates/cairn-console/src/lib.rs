@@ -31,6 +31,8 @@ pub struct Settings {
     pub tokens: Option<TokenSource>,
     /// Single sign-on, if it is configured.
     pub sso: Option<sso::SingleSignOn>,
+    /// Where single sign-on counts its results.
+    pub sign_ons: Arc<sso::SignOnCounts>,
     /// The TLS handshake. It must be set exactly if the S3 listener uses TLS.
     pub tls: Option<Arc<dyn Handshake>>,
     /// The origin at which browsers reach the console.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cairn_admin_server::network::TokenSource;
 use cairn_admin_server::{Admin, PublicUrl};
-use cairn_console::sso::SingleSignOn;
+use cairn_console::sso::{SignOnCounts, SingleSignOn};
 use cairn_console::{Console, Settings, WeakPoints};
 use cairn_engines::ServeError;
 use cairn_s3::{Handshake, S3Service};
@@ -51,6 +51,7 @@ impl Bound {
         admin: &Arc<Admin>,
         s3: &S3Service,
         tokens: Option<TokenSource>,
+        sign_ons: Arc<SignOnCounts>,
         tls: Option<Arc<Certificates>>,
         stop: watch::Receiver<bool>,
     ) -> (String, JoinHandle<()>) {
@@ -60,6 +61,7 @@ impl Bound {
             s3: s3.clone(),
             tokens,
             sso: self.sso,
+            sign_ons,
             tls,
             url: self.url.clone(),
             weak_points: self.weak_points,

@@ -146,7 +146,8 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     service.set_health(cairn_admin_server::Probes::new(admin.clone()));
     telemetry.metrics.serving(service.clone());
     let (stop, stopped) = watch::channel(false);
-    let console = console.map(|bound| bound.start(&admin, &service, admin_tokens, tls.clone(), stopped.clone()));
+    let console = console
+        .map(|bound| bound.start(&admin, &service, admin_tokens, telemetry.metrics.sign_ons(), tls.clone(), stopped.clone()));
     let mut server = Server::new(service);
     let is_tls = tls.is_some();
     if let Some(tls) = tls {

@@ -12,8 +12,10 @@ use std::time::Duration;
 
 use cairn_admin_api::Access;
 use cairn_admin_server::console::{ensure_session_key, established_id};
+use cairn_metrics::Counter;
 use cairn_s3::sts::{Claims, Issuer, IssuerConfig};
 use cairn_types::AUDIT_LOG;
+use http::StatusCode;
 use serde_json::json;
 
 use self::person::Person;
@@ -59,6 +61,28 @@ pub struct SingleSignOn {
     session: Duration,
 }
 
+/// Counts the attempts at single sign-on by their result.
+#[derive(Debug, Default)]
+pub struct SignOnCounts {
+    /// The person got a session.
+    pub succeeded: Counter,
+    /// The person has no role, or the attempt was cancelled or invalid. Any client can cause this.
+    pub refused: Counter,
+    /// The provider, the settings or the catalog failed.
+    pub failed: Counter,
+}
+
+impl SignOnCounts {
+    fn count(&self, outcome: Outcome) -> Outcome {
+        match &outcome {
+            Ok(_) => self.succeeded.add(1),
+            Err(problem) if problem.status.is_server_error() => self.failed.add(1),
+            Err(_) => self.refused.add(1),
+        }
+        outcome
+    }
+}
+
 /// The secret of one sign-in, which only the browser that started it has.
 struct Attempt(String);
 
@@ -97,12 +121,19 @@ impl SingleSignOn {
         }
         let attempt = Attempt(sessions::secret(&*visit.database()?.random));
         let location = self.provider.authorization_url(format!("{url}{CALLBACK}"), &attempt).await;
-        let unreachable = |_| Problem::unavailable("The gateway cannot use the identity provider. Its log has the cause.");
-        Ok(Reply::Json(json!({ "location": location.map_err(unreachable)?, "attempt": attempt.0 })))
+        let Ok(location) = location else {
+            let problem = Problem::unavailable("The gateway cannot use the identity provider. Its log has the cause.");
+            return visit.console.settings.sign_ons.count(Err(problem));
+        };
+        Ok(Reply::Json(json!({ "location": location, "attempt": attempt.0 })))
     }
 
     /// Redeems the provider's response and starts a session.
     pub(crate) async fn finish(&self, visit: &Visit) -> Outcome {
+        visit.console.settings.sign_ons.count(self.sign_on(visit).await)
+    }
+
+    async fn sign_on(&self, visit: &Visit) -> Outcome {
         let claims = self.authenticate(visit).await?;
         let name = ["preferred_username", "email"].iter().filter_map(|claim| claims.text(claim)).find(|name| !name.is_empty());
         let (name, subject) = (person::shown_name(name.unwrap_or(&claims.subject)), claims.subject.as_str());
@@ -145,23 +176,27 @@ impl SingleSignOn {
         }
         let code = fields.required("code")?;
         sign_in::check_attempts(visit)?;
-        let verification = async {
-            let token = self.provider.exchange(format!("{}{CALLBACK}", visit.console.settings.url), &attempt, code).await?;
-            let claims = self.verifier.verify(&token, &*visit.console.settings.s3.shared().clock).await;
-            let claims = claims.map_err(|error| format!("the ID token is invalid: {}", error.message()))?;
-            let is_for_this_client = claims.text("azp").is_none_or(|party| party == self.provider.client_id());
-            if claims.text("nonce") != Some(&attempt.nonce()) || !is_for_this_client || claims.subject.is_empty() {
-                return Err("the ID token was not issued for this sign-in".to_owned());
-            }
-            Ok(claims)
-        };
-        verification.await.map_err(|error: String| {
+        // Both kinds of failure count against the source, which bounds the requests that it can cause at the provider.
+        let unconfirmed = |error: String| {
             tracing::warn!(from = %visit.address(), error, "console: single sign-on failed");
             sign_in::refuse(
                 visit,
                 "The identity provider did not confirm the sign-in. Try again. The gateway's log has the cause.",
             )
-        })
+        };
+        let misconfigured = |error: String| match unconfirmed(error) {
+            Problem { status: StatusCode::FORBIDDEN, message } => Problem::unavailable(message),
+            problem => problem,
+        };
+        let token = self.provider.exchange(format!("{}{CALLBACK}", visit.console.settings.url), &attempt, code).await;
+        let token = token.map_err(misconfigured)?.map_err(unconfirmed)?;
+        let claims = self.verifier.verify(&token, &*visit.console.settings.s3.shared().clock).await;
+        let claims = claims.map_err(|error| misconfigured(format!("the ID token is invalid: {}", error.message())))?;
+        let is_for_this_client = claims.text("azp").is_none_or(|party| party == self.provider.client_id());
+        if claims.text("nonce") != Some(&attempt.nonce()) || !is_for_this_client || claims.subject.is_empty() {
+            return Err(unconfirmed("the ID token was not issued for this sign-in".to_owned()));
+        }
+        Ok(claims)
     }
 
     /// The person's roles in the tenants that exist.

@@ -13,7 +13,9 @@ use cairn_s3::sts::IssuerUrl;
 use http::header::{ACCEPT, USER_AGENT};
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Request, Response, StatusCode};
-use oauth2::basic::{BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType};
+use oauth2::basic::{
+    BasicErrorResponse, BasicErrorResponseType, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
+};
 use oauth2::{
     AuthType, AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointNotSet, EndpointSet, ExtraTokenFields,
     PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope, StandardRevocableToken, StandardTokenResponse, TokenUrl,
@@ -101,18 +103,26 @@ impl Provider {
         Ok(request.url().0.into())
     }
 
-    /// Redeems an authorization code, and returns the ID token, which is not verified yet.
-    pub async fn exchange(&self, redirect: String, attempt: &Attempt, code: &str) -> Result<String, String> {
+    /// Redeems an authorization code, and returns the ID token, which is not verified yet. The inner error means that the
+    /// provider works, and has rejected this code.
+    pub async fn exchange(&self, redirect: String, attempt: &Attempt, code: &str) -> Result<Result<String, String>, String> {
         let (client, ca_file) = (self.client(redirect).await?, self.ca_file.clone());
         let transport = move |request| send(ca_file.clone(), request);
         let request = client.exchange_code(AuthorizationCode::new(code.to_owned()));
         let response = request.set_pkce_verifier(PkceCodeVerifier::new(attempt.verifier())).request_async(&transport).await;
-        let response = response.map_err(|error| match error {
-            oauth2::RequestTokenError::Request(cause) => cause.to_string(),
-            oauth2::RequestTokenError::ServerResponse(refusal) => format!("the token endpoint responded with {refusal}"),
-            other => format!("the token endpoint's response is invalid: {other}"),
-        })?;
-        response.extra_fields().id_token.clone().ok_or_else(|| "the token endpoint returned no ID token".to_owned())
+        match response {
+            Ok(response) => {
+                response.extra_fields().id_token.clone().map(Ok).ok_or("the token endpoint returned no ID token".to_owned())
+            }
+            Err(oauth2::RequestTokenError::Request(cause)) => Err(cause.to_string()),
+            Err(oauth2::RequestTokenError::ServerResponse(refusal)) => {
+                let cause = format!("the token endpoint responded with {refusal}");
+                let is_about_code =
+                    matches!(refusal.error(), BasicErrorResponseType::InvalidGrant | BasicErrorResponseType::InvalidRequest);
+                if is_about_code { Ok(Err(cause)) } else { Err(cause) }
+            }
+            Err(other) => Err(format!("the token endpoint's response is invalid: {other}")),
+        }
     }
 
     async fn client(&self, redirect: String) -> Result<Client, String> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cairn_admin_api::{self as api, ZonePhase};
 use cairn_admin_server::{Admin, Database, TenantNames, zone_status};
+use cairn_console::sso::SignOnCounts;
 use cairn_metrics::Exposition;
 use cairn_remote::delivery;
 use cairn_replica::replicator::Counters;
@@ -46,6 +47,7 @@ pub async fn collect(
     service: Option<&S3Service>,
     lines: &Lines,
     certificates: &[Arc<Certificates>],
+    sign_ons: &SignOnCounts,
 ) -> String {
     let mut text = Exposition::new();
     text.family(&INFO).sample(&[env!("CARGO_PKG_VERSION")], 1);
@@ -56,6 +58,10 @@ pub async fn collect(
     }
     text.single(&LOG_DROPPED, lines.dropped());
     tls(&mut text, certificates);
+    text.family(&SIGN_ONS)
+        .sample(&["succeeded"], sign_ons.succeeded.get())
+        .sample(&["refused"], sign_ons.refused.get())
+        .sample(&["failed"], sign_ons.failed.get());
     if let Ok(open) = admin.open() {
         if let Some(service) = service {
             buckets(&mut text, service, open).await;

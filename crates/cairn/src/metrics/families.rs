@@ -49,6 +49,8 @@ families! {
         "Expiry of the certificate in use, in seconds since the Unix epoch.";
     LOG_DROPPED = "cairn_access_log_lines_dropped_total" Counter []
         "Access log lines dropped because the log's reader was too slow.";
+    SIGN_ONS = "cairn_console_sign_ons_total" Counter ["result"]
+        "Attempts at single sign-on, by result: succeeded, refused (no role, cancelled or invalid) or failed (a server's fault).";
 
     BUCKET_REQUESTS = "cairn_bucket_requests_total" Counter ["tenant", "bucket", "status"]
         "Authorized S3 requests to existing buckets; the bucket _other sums all buckets without their own metrics.";

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use cairn_admin_server::Admin;
 use cairn_admin_server::connections::{self, HttpResponse};
+use cairn_console::sso::SignOnCounts;
 use cairn_metrics::CONTENT_TYPE;
 use cairn_s3::S3Service;
 
@@ -38,6 +39,7 @@ pub struct Metrics {
     admin: Arc<Admin>,
     lines: Arc<Lines>,
     certificates: Vec<Arc<Certificates>>,
+    sign_ons: Arc<SignOnCounts>,
     service: OnceLock<S3Service>,
     last: tokio::sync::Mutex<Option<(Instant, String)>>,
 }
@@ -45,12 +47,24 @@ pub struct Metrics {
 impl Metrics {
     /// Creates the endpoint before the store is open.
     pub fn new(admin: Arc<Admin>, lines: Arc<Lines>, certificates: Vec<Arc<Certificates>>) -> Arc<Self> {
-        Arc::new(Self { admin, lines, certificates, service: OnceLock::new(), last: tokio::sync::Mutex::default() })
+        Arc::new(Self {
+            admin,
+            lines,
+            certificates,
+            sign_ons: Arc::default(),
+            service: OnceLock::new(),
+            last: tokio::sync::Mutex::default(),
+        })
     }
 
     /// Adds the S3 service's metrics.
     pub fn serving(&self, service: S3Service) {
         let _ = self.service.set(service);
+    }
+
+    /// The counters for the console's single sign-on.
+    pub fn sign_ons(&self) -> Arc<SignOnCounts> {
+        self.sign_ons.clone()
     }
 
     async fn text(&self) -> String {
@@ -60,7 +74,7 @@ impl Metrics {
         {
             return text.clone();
         }
-        let text = collect::collect(&self.admin, self.service.get(), &self.lines, &self.certificates).await;
+        let text = collect::collect(&self.admin, self.service.get(), &self.lines, &self.certificates, &self.sign_ons).await;
         *last = Some((Instant::now(), text.clone()));
         text
     }
