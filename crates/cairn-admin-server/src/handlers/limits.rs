@@ -2,6 +2,7 @@
 
 use cairn_admin_api::FailureCode::{InUse, NotFound};
 use cairn_admin_api::{RateLimit, SizeQuota, TenantLimits};
+use cairn_store::administration::Tenant;
 use cairn_store::api::{BucketConfigChange, SettingCondition, StoreError, StoreSettings as _};
 use cairn_types::codec::Record as _;
 use cairn_types::records::{RateLimitRecord, TenantLimitsRecord};
@@ -23,7 +24,10 @@ pub fn routes(routes: Routes) -> Routes {
         .get(
             "/v1/tenants/{name}/limits",
             operation("getTenantLimits", "Get a tenant's rate limits, its quota and its size.").fails(&[NotFound]),
-            async |call: Call<TenantPath>| of_tenant(call.admin.open()?, &call.path.name).await,
+            async |call: Call<TenantPath>| {
+                let open = call.admin.open()?;
+                of_tenant(open, &find_tenant(&open.store, Some(&call.path.name)).await?).await
+            },
         )
         .post(
             "/v1/tenants/{name}/limits",
@@ -76,8 +80,7 @@ fn view(RateLimitRecord { requests, bytes }: RateLimitRecord) -> RateLimit {
     RateLimit { requests_per_second: requests, bytes_per_second: bytes }
 }
 
-async fn of_tenant(open: &Database, name: &str) -> ApiResult<TenantLimits> {
-    let tenant = find_tenant(&open.store, Some(name)).await?;
+async fn of_tenant(open: &Database, tenant: &Tenant) -> ApiResult<TenantLimits> {
     let limits = open.metering.tenant_limits(tenant.id).await?;
     Ok(TenantLimits {
         tenant: tenant.name.to_string(),
@@ -103,7 +106,8 @@ async fn update(
     tenant: &str,
     change: impl Fn(TenantLimitsRecord) -> TenantLimitsRecord,
 ) -> ApiResult<TenantLimits> {
-    let name = TenantLimitsRecord::name(find_tenant(&open.store, Some(tenant)).await?.id);
+    let tenant = find_tenant(&open.store, Some(tenant)).await?;
+    let name = TenantLimitsRecord::name(tenant.id);
     for _ in 0..ATTEMPTS {
         let current = open.store.setting::<TenantLimitsRecord>(&name).await?;
         let changed = change(current.unwrap_or_default());
@@ -117,7 +121,7 @@ async fn update(
         };
         if outcome != Err(StoreError::PreconditionFailed) {
             outcome?;
-            return of_tenant(open, tenant).await;
+            return of_tenant(open, &tenant).await;
         }
     }
     Err(ApiError::unavailable("another administrator is changing the tenant's limits. Nothing was changed; try again."))
