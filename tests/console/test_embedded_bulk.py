@@ -59,11 +59,12 @@ class Undo(BrowserTest):
 
         self.click("Delete")
         step(0).continue_()
-        step(1).abort()
+        step(1).continue_()
+        step(2).abort()
         self.sees("The gateway did not respond.")
         self.sees("250 objects")
         self.click("Delete")
-        held = step(2)
+        held = step(3)
         self.click("Stop")
         self.page.wait_for_timeout(100)
         held.continue_()
@@ -71,6 +72,31 @@ class Undo(BrowserTest):
         self.sees("500 objects")
         self.check_page("stopped")
         self.assertEqual(260, len(self.gateway.keys("scratch")))
+
+    def test_a_deletion_whose_response_was_lost_can_be_undone(self) -> None:
+        self.gateway.versioned_bucket("minutes", "may/a", "may/b")
+        self.sign_in("/buckets/minutes")
+        self.select("may/")
+        self.click("Delete selected")
+        self.sees("2 objects")
+
+        def lose_the_first_change(route: Route) -> None:
+            response = route.fetch()
+            if self.gateway.keys("minutes"):
+                route.fulfill(response=response)
+            else:
+                route.abort()
+
+        self.page.route("**/bulk/delete", lose_the_first_change)
+        self.click("Delete")
+        self.sees("The gateway did not respond.")
+        self.page.unroute("**/bulk/delete")
+        # A new start time would now be later than the delete markers.
+        time.sleep(1.1)
+        self.click("Delete")
+        self.sees("changes that are not counted here")
+        self.undo("2 objects (", "B) restored")
+        self.assertEqual(["may/a", "may/b"], self.gateway.keys("minutes"))
 
     @unittest.skipUnless(LONG, "it waits for the clock several times")
     def test_undo_rewind_and_empty(self) -> None:

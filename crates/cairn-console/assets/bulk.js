@@ -93,6 +93,7 @@ class Operation {
     const [fields, inputs] = [this.fields(), find("fieldset", HTMLFieldSetElement, this.form)];
     const close = find("[data-close]", HTMLElement, this.form);
     fields.set("apply", "on");
+    fields.set(this.failedAt ? "repeat" : "prepare", "on");
     if (this.failedAt) fields.set("progress", this.failedAt);
     this.isWorking = inputs.hidden = true;
     this.apply?.setAttribute("hidden", "");

@@ -94,6 +94,8 @@ struct Progress {
     is_second_scan: bool,
     /// In Unix seconds.
     started: u64,
+    /// Whether a step was sent again. The counts then lack what its first attempt has changed.
+    was_repeated: bool,
     counts: BTreeMap<Effect, u64>,
     /// The size of what is counted as [`Effect::Changed`].
     bytes: u64,
@@ -161,6 +163,9 @@ impl Step<'_> {
 }
 
 /// Does the step after the field `progress`, or the first one.
+///
+/// With the field `prepare`, the first step changes nothing. The browser then has the start time, which Undo needs, even if the
+/// response to the first change is lost.
 pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome {
     let operation = serde_json::from_value(operation.into()).map_err(|_| Problem::no_page())?;
     let (fields, selection) = (bucket.fields, select(bucket, operation)?);
@@ -169,12 +174,15 @@ pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome {
         return Err(Problem::invalid(format!("Enter the bucket's name, {}, to empty it.", bucket.name)));
     }
     let progress = fields.parsed("progress", |text| serde_json::from_str(text))?;
-    let progress = progress.unwrap_or_else(|| Progress { started: bucket.user.visit.console.now(), ..Progress::default() });
+    let only_prepares = progress.is_none() && fields.has("prepare");
+    let mut progress = progress.unwrap_or_else(|| Progress { started: bucket.user.visit.console.now(), ..Progress::default() });
+    progress.was_repeated |= fields.has("repeat");
     let limit = if applies { CHANGES_PER_STEP } else { listing::ENTRIES_MAX };
     let mut step = Step { bucket, selection, progress, applies, limit };
 
     let destination = transfer::Destination::of(bucket, operation, &step.selection).await?;
     let tasks = match (operation, &destination) {
+        _ if only_prepares => Vec::new(),
         (_, Some(destination)) => destination.plan(&mut step).await?,
         (Operation::Restore, _) => undo::restore(&mut step).await?,
         (Operation::Rewind, _) => undo::rewind(&mut step).await?,
