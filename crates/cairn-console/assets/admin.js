@@ -6,7 +6,7 @@ import { onPage } from "./page.js";
 function navigate(select) {
   // Until the next page arrives, this one shows a choice that its forms do not have.
   document.querySelector("main")?.setAttribute("inert", "");
-  select.form?.submit();
+  select.form?.requestSubmit();
 }
 
 onPage(() => {

@@ -92,11 +92,13 @@ function redeemLink() {
   submit(form, null);
 }
 
-/** @returns {Promise<void>} */
+/** It never ends, because a live page can be loaded into this document later. @returns {Promise<void>} */
 async function keepCurrent() {
-  while (document.querySelector("[data-live]")) {
+  for (;;) {
     await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
-    if (!document.hidden) find("#stale", HTMLElement).hidden = await refresh();
+    if (document.hidden || !document.querySelector("[data-live]")) continue;
+    const isCurrent = await refresh();
+    document.querySelector("#stale")?.toggleAttribute("hidden", isCurrent);
   }
 }
 
