@@ -43,7 +43,7 @@
   {{- $_ := set $variables "CAIRN_SSO_ISSUER" .issuer -}}
   {{- $_ := set $variables "CAIRN_SSO_CLIENT_ID" (required "console.sso.issuer needs console.sso.clientID" .clientID) -}}
   {{- $_ := set $variables "CAIRN_SSO_ROLES_FILE" "/etc/cairn/sso/roles" -}}
-  {{- with .scopes }}{{ $_ := set $variables "CAIRN_SSO_SCOPES" (join "," .) }}{{ end -}}
+  {{- if hasKey . "scopes" }}{{ $_ := set $variables "CAIRN_SSO_SCOPES" (join "," .scopes | default "openid") }}{{ end -}}
   {{- with .sessionLength }}{{ $_ := set $variables "CAIRN_SSO_SESSION_LENGTH" . }}{{ end -}}
   {{- with .jwksURL }}{{ $_ := set $variables "CAIRN_SSO_JWKS_URL" . }}{{ end -}}
   {{- if .clientSecret }}{{ $_ := set $variables "CAIRN_SSO_CLIENT_SECRET_FILE" "/etc/cairn/sso/client-secret" }}{{ end -}}

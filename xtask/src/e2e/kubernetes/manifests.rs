@@ -258,12 +258,18 @@ fn primary_wait(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> 
 
 fn options(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
     let help = capture(&mut fixture.command(suite, "cairn serve --help"))?;
-    let names = ["CAIRN_DEFAULT_OBJECT_OWNERSHIP", "CAIRN_ENCRYPT_NEW_STORE", "CAIRN_OIDC_TOKEN_FILE", "CAIRN_OIDC_JWKS_URL"];
+    let names = [
+        "CAIRN_DEFAULT_OBJECT_OWNERSHIP",
+        "CAIRN_ENCRYPT_NEW_STORE",
+        "CAIRN_OIDC_TOKEN_FILE",
+        "CAIRN_OIDC_JWKS_URL",
+        "CAIRN_SSO_SCOPES",
+    ];
     ensure!(names.iter().all(|name| help.contains(name)), "the gateway does not read all of {names:?}");
-    let external = "gateway.encryptNewStore=false,workloadIdentity.jwksURL=https://keys.example";
+    let external = "gateway.encryptNewStore=false,workloadIdentity.jwksURL=https://keys.example,console.sso.scopes={}";
     for (example, settings, expected) in [
-        ("trial", "", [Some("bucket-owner-enforced"), Some("true"), None, None]),
-        ("clusters", external, [Some("object-writer"), None, None, Some("https://keys.example")]),
+        ("trial", "", [Some("bucket-owner-enforced"), Some("true"), None, None, None]),
+        ("clusters", external, [Some("object-writer"), None, None, Some("https://keys.example"), Some("openid")]),
     ] {
         let manifests =
             Manifests::of_example(fixture, suite, example, &format!("clusters.cloudNativePG.witness=false,{settings}"))?;
