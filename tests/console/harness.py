@@ -209,6 +209,9 @@ class BrowserTest(unittest.TestCase):
             self.front().get_by_label(re.compile(rf"^\s*{label}")).fill(value)
 
     def click(self, name: str, within: Locator | None = None, confirm: bool = False) -> None:
+        # A button is visible before the page's scripts have run, and does nothing until then.
+        self.button(name, within).wait_for()
+        self.page.wait_for_load_state()
         self.button(name, within).click()
         if confirm:
             self.button(name, self.page.get_by_role("alertdialog")).click()

@@ -56,7 +56,8 @@ class Administration(BrowserTest):
         self.fill({"Name": "research"})
         self.save("Create")
         self.check_page("tenants")
-        self.row("research").get_by_role("link", name="Limits").click()
+        with self.page.expect_navigation():
+            self.row("research").get_by_role("link", name="Limits").click()
         self.click("Edit quota")
         self.fill({"Buckets": "1"})
         self.save("Save")
