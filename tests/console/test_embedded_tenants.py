@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 from harness import CA, LONG, ROOT, BrowserTest, Gateway, Session, eventually
 from playwright.sync_api import expect
 
-TOKENS = {tenant: secrets.token_hex(32) for tenant in ["own", "default", "missing"]}
+TOKENS = {tenant: secrets.token_hex(32) for tenant in ["own", "default", "missing", "hoarder", "collector", "mixed"]}
 
 
 @functools.cache
@@ -70,7 +70,7 @@ class Tenants(BrowserTest):
         store = Session(self.gateway, {"link": self.gateway.admin("console")["url"].split("#")[1]})
         created = listed("bucket", "list", "--tenant=foreign")[1]["created"]
         store.send("/admin/buckets/trash", {"tenant": "foreign", "id": "foreign-trashed", "created": created})
-        [trashed] = [bucket["id"] for bucket in listed("bucket", "trash")]
+        [trashed] = [bucket["id"] for bucket in listed("bucket", "trash") if bucket["tenant"] == "foreign"]
         before = foreign_state()
         # Valid bodies, so that only the caller's authority can refuse a request.
         grants = {"grants": [{"scope": "tenant", "access": "read"}]}
@@ -140,7 +140,8 @@ class Tenants(BrowserTest):
         self.gateway.admin("tenant", "create", "chosen")
         self.sign_in_as_administrator()
         self.follow("Keys")
-        self.page.get_by_label("Tenant", exact=True).select_option("chosen")
+        with self.page.expect_navigation():
+            self.page.get_by_label("Tenant", exact=True).select_option("chosen")
         self.click("Create key")
         self.sees("New key in chosen")
         self.fill({"Buckets": "*"})
@@ -211,6 +212,37 @@ class Tenants(BrowserTest):
         self.gateway.admin("tenant", "set-quota", "own", "--size=1kB")
         rewind = {"to": "1s", "apply": True}
         eventually(lambda: "reached its size quota" in call("POST", "/v1/buckets/large/rewind", rewind)[1].get("message", ""))
+
+    def test_the_trash_of_a_tenant_holds_no_more_than_its_size_quota(self) -> None:
+        self.gateway.tenant("hoarder", "first", "second", "empty")
+        key = self.gateway.key("--tenant=hoarder", "--whole-tenant")
+        for bucket in ["first", "second"]:
+            self.gateway.client(key["key"], key["secret"]).put_object(Bucket=bucket, Key="data", Body=bytes(2000))
+
+        def trash(bucket: str, quota: str) -> tuple[int, Any]:
+            self.gateway.admin("tenant", "set-quota", "hoarder", f"--size={quota}")
+            return call("POST", f"/v1/buckets/{bucket}/trash", {}, "hoarder")
+
+        self.assertEqual([200, 200], [trash("first", "1kB")[0], trash("empty", "1kB")[0]])
+        self.assertIn("trash would be larger than its size quota", trash("second", "3kB")[1]["message"])
+        self.assertEqual(200, trash("second", "4kB")[0])
+
+    @unittest.skipUnless(LONG, "it creates a thousand keys")
+    def test_only_a_store_administrator_gives_an_account_more_than_a_thousand_keys(self) -> None:
+        self.gateway.tenant("collector")
+        grants = {"grants": [{"scope": "tenant", "access": "read"}]}
+        self.assertEqual([200] * 1000 + [409], [call("POST", "/v1/keys", grants, "collector")[0] for _ in range(1001)])
+        self.gateway.key("--tenant=collector", "--whole-tenant")
+
+    def test_a_key_with_several_levels_of_access_is_not_offered_one(self) -> None:
+        self.gateway.tenant("mixed", "inputs", "outputs")
+        keys = {}
+        for level in ["read", "write"]:
+            grants = [{"scope": "bucket", "bucket": "inputs", "access": "read"}]
+            grants += [{"scope": "bucket", "bucket": "outputs", "access": level}]
+            keys[level] = call("POST", "/v1/keys", {"grants": grants}, "mixed")[1]["accessKeyId"]
+        page = Session(self.gateway, {"token": TOKENS["mixed"]}).send("/admin/keys").text
+        self.assertEqual([True, False], [f"narrow?id={key}" in page for key in keys.values()])
 
     @unittest.skipUnless(LONG, "it submits many forms")
     def test_limits_are_edited_without_losing_the_others(self) -> None:

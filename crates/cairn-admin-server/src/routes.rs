@@ -270,7 +270,7 @@ fn key_routes(routes: Routes) -> Routes {
             operation("createKey", "Create or import an access key. A generated secret is returned only in this response.")
                 .fails(&[NotFound, Exists, InUse]),
             "create a key",
-            async |call: WithBody<NewKey>| keys::create(call.admin.open()?, call.body).await,
+            async |call: WithBody<NewKey>| keys::create(call.admin.open()?, call.body, call.caller.is_confined()).await,
         )
         .post(
             "/v1/keys/{accessKeyId}/expiry",
@@ -381,7 +381,7 @@ fn bucket_routes(routes: Routes) -> Routes {
                 .removes_bucket(),
             "move a bucket to the trash",
             async |call: Call<BucketPath, BucketRemoval, Empty>| {
-                trash::put(call.admin.open()?, &call.path.name, &call.query).await
+                trash::put(call.admin.open()?, &call.path.name, &call.query, call.caller.is_confined()).await
             },
         )
         .get(

@@ -214,20 +214,10 @@ async fn first_possession(open: &Database, tenant: TenantId, accounts: &[adminis
             }));
         }
     }
-    let mut after = None;
-    loop {
-        let page = open.store.trash(after, LIST_LIMIT_MAX).await?;
-        if let Some(bucket) = page.entries.iter().find(|bucket| bucket.tenant == tenant) {
-            return Ok(Some(format!(
-                "the bucket {} in the trash; wait until it is purged, or restore and delete it",
-                bucket.name
-            )));
-        }
-        match page.entries.last().filter(|_| page.is_truncated) {
-            Some(last) => after = Some(super::trash::id_text(last.id)),
-            None => return Ok(None),
-        }
-    }
+    let trashed = super::trash::of_tenant(&open.store, tenant).await?;
+    Ok(trashed
+        .first()
+        .map(|bucket| format!("the bucket {} in the trash; wait until it is purged, or restore and delete it", bucket.name)))
 }
 
 // -- accounts -------------------------------------------------------------------------------------------------------------------

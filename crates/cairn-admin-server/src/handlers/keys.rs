@@ -22,6 +22,8 @@ use cairn_admin_api::{
 };
 
 const GRANTS_MAX: usize = 100;
+/// The number of an account's keys at which only a store administrator can add more.
+const CONFINED_KEYS_MAX: u32 = 1000;
 /// One year.
 const EXPIRY_SECONDS_MAX: u64 = 31_536_000;
 const DESCRIPTION_LENGTH_MAX: usize = 256;
@@ -173,7 +175,7 @@ async fn next_page(
 }
 
 /// `POST /v1/keys`.
-pub async fn create(open: &Database, request: NewKey) -> ApiResult<CreatedKey> {
+pub async fn create(open: &Database, request: NewKey, is_confined: bool) -> ApiResult<CreatedKey> {
     let store = &open.store;
     let NewKey { grants, own_buckets, scope, expires, tenant, account, description, credentials } = request;
     let description = checked_description(description)?;
@@ -199,6 +201,10 @@ pub async fn create(open: &Database, request: NewKey) -> ApiResult<CreatedKey> {
         refuse_taken(store, credentials).await?;
     }
     let account = owning_account(store, &tenant, account, owner).await?;
+    if is_confined && store.list_access_keys(Some(account), None, CONFINED_KEYS_MAX - 1).await?.is_truncated {
+        let message = format!("the account already has {CONFINED_KEYS_MAX} keys; revoke one that is unused or has expired");
+        return Err(ApiError::new(FailureCode::InUse, message));
+    }
     let is_new = credentials.is_none();
     // The key is generated here so that no read can fail after the commit and lose the only copy of the secret.
     let credentials = credentials.unwrap_or_else(|| Credentials::generate(&*open.random));

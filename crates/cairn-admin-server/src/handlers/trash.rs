@@ -36,9 +36,25 @@ pub async fn list(open: &Database, filter: &TenantFilter) -> ApiResult<List<Tras
     Ok(List { items, next })
 }
 
+/// All of a tenant's buckets in the trash.
+pub(super) async fn of_tenant(store: &Store, tenant: TenantId) -> ApiResult<Vec<Found>> {
+    let (mut found, mut after) = (Vec::new(), None);
+    loop {
+        let page = store.trash(after, LIST_LIMIT_MAX).await?;
+        after = page.entries.last().filter(|_| page.is_truncated).map(|last| id_text(last.id));
+        found.extend(page.entries.into_iter().filter(|bucket| bucket.tenant == tenant));
+        if after.is_none() {
+            return Ok(found);
+        }
+    }
+}
+
 /// `POST /v1/buckets/{name}/trash`.
-pub async fn put(open: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<TrashedBucket> {
+pub async fn put(open: &Database, name: &str, removal: &BucketRemoval, is_confined: bool) -> ApiResult<TrashedBucket> {
     let found = find_for_removal(open, name, removal).await?;
+    if is_confined {
+        check_trash_size(open, found.tenant, found.id).await?;
+    }
     match open.store.trash_bucket(found.id).await {
         Ok(found) => view(&open.store, found).await,
         Err(AdministrationError::Store(StoreError::ObjectLock(refusal))) => {
@@ -89,7 +105,23 @@ pub async fn restore(open: &Database, id: &str, tenant: Option<&str>, request: &
     buckets::get(open, tenant.as_deref(), restored.name.as_str()).await
 }
 
-/// A bucket in the trash counts towards no quota, so a tenant could otherwise trash, refill and restore its way past them.
+/// The trash is neither billed nor counted towards a quota. Without a bound of its own, a tenant could fill the store through it.
+async fn check_trash_size(open: &Database, tenant: TenantId, bucket: BucketId) -> ApiResult<()> {
+    let Some(quota) = open.metering.tenant_limits(tenant).await?.size else { return Ok(()) };
+    let mut held = 0;
+    for trashed in of_tenant(&open.store, tenant).await? {
+        held += open.store.usage(trashed.id).await?.total_bytes();
+    }
+    // An empty trash takes any bucket, so that a tenant can get below a quota that was lowered.
+    if held > 0 && open.database_of(bucket).store.usage(bucket).await?.total_bytes() > quota.saturating_sub(held) {
+        let message = "the tenant's trash would be larger than its size quota. Empty the bucket and delete it, or wait until older \
+                       buckets are purged. Nothing was changed.";
+        return Err(ApiError::new(FailureCode::InUse, message));
+    }
+    Ok(())
+}
+
+/// A tenant could otherwise exceed its quota by refilling the space of a bucket in the trash, and then restoring that bucket.
 async fn check_size_quota(open: &Database, tenant: &Tenant, bucket: BucketId) -> ApiResult<()> {
     let Some(quota) = open.metering.tenant_limits(tenant.id).await?.size else { return Ok(()) };
     let returning = open.store.usage(bucket).await?.total_bytes();

@@ -25,7 +25,9 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome {
         let names =
             key.grants.iter().filter_map(|grant| if grant.scope == Scope::Tenant { Some("*") } else { grant.bucket.as_deref() });
         row["buckets"] = names.collect::<Vec<_>>().join(", ").into();
-        row["access"] = json!(key.grants.iter().map(|grant| grant.access).min());
+        // The form has one level for all buckets. For a key with several, it would remove access that the user means to keep.
+        let level = key.grants.first().map(|grant| grant.access);
+        row["access"] = json!(level.filter(|level| key.grants.iter().all(|grant| grant.access == *level)));
     }
     Ok(Reply::Page("admin/keys.html", values))
 }
