@@ -74,6 +74,14 @@ class Machine(unittest.TestCase):
         self.addCleanup(stop, process)
         return process
 
+    def nginx(self, http: str) -> None:
+        """Starts nginx with one worker and this text in its `http` block."""
+        paths = "".join(f"{kind}_temp_path .;" for kind in ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"])
+        http = f"access_log off; keepalive_requests 1000000; {paths} {http}"
+        text = f"daemon off; pid pid; events {{ worker_connections 1024; }} http {{ {http} }}"
+        (self.directory / "nginx.conf").write_text(text)
+        self.spawn("nginx", [os.environ["CAIRN_TEST_NGINX"], "-p", str(self.directory), "-e", "stderr", "-c", "nginx.conf"])
+
 
 def stop(process: subprocess.Popen[bytes]) -> None:
     process.send_signal(signal.SIGINT)

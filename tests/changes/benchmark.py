@@ -24,12 +24,7 @@ class Benchmark(Changing):
     def measure(self, mode: str) -> None:
         """The receiver is nginx, because one in Python would take most of the machine."""
         port = self.ports.pop()
-        server = f"server {{ listen 127.0.0.1:{port}; keepalive_requests 1000000; return 204; }}"
-        paths = "".join(f"{kind}_temp_path .;" for kind in ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"])
-        (self.directory / "nginx.conf").write_text(
-            f"daemon off; pid pid; events {{}} http {{ access_log off; {paths} {server} }}"
-        )
-        self.spawn("nginx", [os.environ["CAIRN_TEST_NGINX"], "-p", str(self.directory), "-e", "stderr", "-c", "nginx.conf"])
+        self.nginx(f"server {{ listen 127.0.0.1:{port}; return 204; }}")
         batches = {"single": 1, "batched": 100}
         self.s3.create_bucket(Bucket="plain")
         for name, events in batches.items():

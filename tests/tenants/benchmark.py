@@ -5,11 +5,14 @@ import os
 import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 from tenants import Flood, Provider, Tenant
 
-ROUNDS, OBJECTS, BUCKETS, DAYS = 5, 1000, 10_000, 31
+OBJECTS, BUCKETS, DAYS = 1000, 10_000, 31
+# One round of the cost varies by 6 %, which is more than the cost itself.
+FAIRNESS_ROUNDS, COST_ROUNDS = 9, 61
 
 
 def numbers(*values: int) -> bytes:
@@ -25,8 +28,9 @@ def numbers(*values: int) -> bytes:
 
 class Benchmark(Provider):
     def load(self, tenant: Tenant, options: str) -> dict[str, Any]:
+        """Linux schedules each session as one group. A client with 256 threads then gets no more CPU time than one with 4."""
         command = f"{os.environ['CAIRN_TEST_LOAD']} --endpoint {self.url.removeprefix('http://')} --bucket data {options}"
-        result = json.loads(self.output(command, **tenant.keys))
+        result = json.loads(self.output(f"setsid --wait {command}", **tenant.keys))
         self.assertEqual(result["failed"], 0, result)
         return result
 
@@ -35,13 +39,32 @@ class Benchmark(Provider):
         self.load(tenant, f"--objects {OBJECTS} --connections 16 put")
         return tenant
 
-    def test_fairness(self) -> None:
-        """Both tenants have one address, as behind a proxy. The flood has a lower priority, as if it ran on another machine."""
+    def test_fairness_embedded(self) -> None:
         self.embedded()
+        self.fairness("embedded")
+
+    def test_fairness_clustered(self) -> None:
+        self.clustered()
+        self.fairness("clustered")
+
+    def test_fairness_behind_nginx(self) -> None:
+        self.embedded()
+        address = f"127.0.0.1:{self.ports.pop()}"
+        upstream = f"upstream cairn {{ server {self.url.removeprefix('http://')}; keepalive 300; keepalive_requests 1000000; }}"
+        headers = 'proxy_set_header Connection ""; proxy_set_header Host $http_host;'
+        location = f"proxy_pass http://cairn; proxy_http_version 1.1; proxy_buffering off; proxy_request_buffering off; {headers}"
+        self.nginx(f"{upstream} server {{ listen {address} backlog=1024; location / {{ {location} }} }}")
+        self.url = f"http://{address}"
+        self.fairness("embedded, behind nginx")
+
+    def fairness(self, setting: str) -> None:
+        """Both tenants have one address."""
+        if Path("/proc/sys/kernel/sched_autogroup_enabled").read_text().strip() != "1":
+            print("kernel.sched_autogroup_enabled is off, so the flood's client takes CPU time from the quiet one", flush=True)
         noisy, quiet = self.tenant("noisy"), self.tenant("quiet")
 
         def p99(flood: str, connections: int) -> float:
-            with ThreadPoolExecutor(1, initializer=os.nice, initargs=(10,)) as pool:
+            with ThreadPoolExecutor(1) as pool:
                 flooding = pool.submit(self.load, noisy, f"--connections {connections} --seconds 4 {flood}")
                 time.sleep(1)
                 result = self.load(quiet, f"--objects {OBJECTS} --seconds 2.5 get")
@@ -49,9 +72,11 @@ class Benchmark(Provider):
             return result["p99_us"] / 1000
 
         for name, flood in {"GET": f"--objects {OBJECTS} get", "PUT": "--prefix new/ --unsigned put"}.items():
-            rounds = [(p99(flood, 4), p99(flood, 256)) for _ in range(ROUNDS)]
+            rounds = [(p99(flood, 4), p99(flood, 256)) for _ in range(FAIRNESS_ROUNDS)]
             few, many = (statistics.median(each) for each in zip(*rounds, strict=True))
-            print(f"p99 of GET beside a flood of {name}: {few:.2f} ms, and {many:.2f} ms at 256: {many / few:.1f}x", flush=True)
+            ratios = sorted(second / first for first, second in rounds)
+            summary = f"{statistics.median(ratios):.1f}x ({ratios[0]:.1f} to {ratios[-1]:.1f})"
+            print(f"{setting}: p99 beside 4 and 256 connections of {name}: {few:.2f} and {many:.2f} ms, {summary}", flush=True)
 
     def test_cost(self) -> None:
         self.embedded()
@@ -60,10 +85,10 @@ class Benchmark(Provider):
         def rate(limits: str) -> float:
             self.admin(f"tenant set-limit acme {limits}")
             self.admin(f"bucket set-limit data --tenant acme {limits}")
-            result = self.load(tenant, f"--objects {OBJECTS} --connections 16 --seconds 2 get")
+            result = self.load(tenant, f"--objects {OBJECTS} --connections 16 --seconds 1 get")
             return result["requests"] / result["seconds"]
 
-        ratios = [rate("--requests 10000000 --bytes 100GB") / rate("--none") for _ in range(2 * ROUNDS - 1)]
+        ratios = [rate("--requests 10000000 --bytes 100GB") / rate("--none") for _ in range(COST_ROUNDS)]
         print(
             f"4 KiB GET under four limits that are not reached: {statistics.median(ratios):.3f} of the rate without", flush=True
         )

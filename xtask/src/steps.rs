@@ -191,7 +191,7 @@ pub const STEPS: &[Step] = &[
         name: "tenant-benchmark",
         what: "prints a quiet tenant's latency beside a flood, the accuracy and cost of limits, and the time to export a month",
         when: When::Long,
-        needs: e2e::own_servers::TOOLS,
+        needs: &[&provision::BOTO3, &provision::POSTGRESQL, &provision::SEAWEEDFS, &provision::NGINX],
         load: Load::Exclusive,
         minutes_max: 20,
         run: e2e::own_servers::tenant_benchmark,
