@@ -161,9 +161,10 @@ class People(PersonTest):
         provider.process.kill()
         provider.process.wait()
         started = json.loads(fetch(f"{gateway.url}/sso/start", {}, {"origin": gateway.url}).text)
-        form = {"attempt": started["attempt"], "state": re.search("state=(\\w+)", started["location"])[1], "code": "any"}
-        self.assertEqual(503, fetch(f"{gateway.url}/sso/finish", form, {"origin": gateway.url}).status)
-        eventually(lambda: sign_ons(gateway) == Counter(failed=2))
+        form = {"attempt": started["attempt"], "state": re.search("state=(\\w+)", started["location"])[1]}
+        for code, status in [("any", 503), ("a\0b", 403)]:
+            self.assertEqual(status, fetch(f"{gateway.url}/sso/finish", form | {"code": code}, {"origin": gateway.url}).status)
+        eventually(lambda: sign_ons(gateway) == Counter(failed=2, refused=1))
 
     @unittest.skipUnless(LONG, "it waits for a session to end")
     def test_a_person_who_is_removed_at_the_provider_is_out_when_the_session_ends(self) -> None:

@@ -175,6 +175,10 @@ impl SingleSignOn {
             return Err(Problem::forbidden(format!("The identity provider refused the sign-in: {cause:.300}")));
         }
         let code = fields.required("code")?;
+        // RFC 6749, appendix A.11. A provider could answer other text with an error that looks like its own fault.
+        if !code.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+            return Err(sign_in::refuse(visit, "The provider's response is invalid. Sign in again."));
+        }
         sign_in::check_attempts(visit)?;
         // Both kinds of failure count against the source, which bounds the requests that it can cause at the provider.
         let unconfirmed = |error: String| {
