@@ -23,10 +23,7 @@ pub fn session_grants(access: Access) -> Vec<Grant> {
 pub async fn established_id(admin: &Admin, tenant: &str, id: String) -> ApiResult<String> {
     let store = &admin.open()?.store;
     let tenant = find_tenant(store, Some(tenant)).await?;
-    // Only a first sign-in, or one under a new name, scans the accounts.
-    if store.own_account(&tenant, &id).await?.is_some() {
-        return Ok(id);
-    }
+    // An account with exactly this name is not enough: concurrent first sign-ins under two names create two. The oldest counts.
     let suffix = &id[id.rfind('~').unwrap_or(0)..];
     let accounts = accounts_where(store, |account| account.tenant == tenant.id && account.name.ends_with(suffix)).await?;
     Ok(accounts.into_iter().min_by_key(|account| account.created_ms).map_or(id, |account| account.name))
