@@ -90,6 +90,7 @@ class Undo(BrowserTest):
         self.page.route("**/bulk/delete", lose_the_first_change)
         self.click("Delete")
         self.sees("The gateway did not respond.")
+        expect(self.button("Undo")).to_be_visible()
         self.page.unroute("**/bulk/delete")
         # A new start time would now be later than the delete markers.
         time.sleep(1.1)
