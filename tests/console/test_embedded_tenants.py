@@ -227,12 +227,15 @@ class Tenants(BrowserTest):
         self.assertIn("trash would be larger than its size quota", trash("second", "3kB")[1]["message"])
         self.assertEqual(200, trash("second", "4kB")[0])
 
-    @unittest.skipUnless(LONG, "it creates a thousand keys")
-    def test_only_a_store_administrator_gives_an_account_more_than_a_thousand_keys(self) -> None:
+    @unittest.skipUnless(LONG, "it creates a thousand keys and buckets")
+    def test_a_tenant_administrator_gets_a_thousand_keys_and_buckets_in_the_trash(self) -> None:
         self.gateway.tenant("collector")
         grants = {"grants": [{"scope": "tenant", "access": "read"}]}
         self.assertEqual([200] * 1000 + [409], [call("POST", "/v1/keys", grants, "collector")[0] for _ in range(1001)])
         self.gateway.key("--tenant=collector", "--whole-tenant")
+        for status in [200] * 1000 + [409]:
+            call("POST", "/v1/buckets", {"name": "again"}, "collector")
+            self.assertEqual(status, call("POST", "/v1/buckets/again/trash", {}, "collector")[0])
 
     def test_a_key_with_several_levels_of_access_is_not_offered_one(self) -> None:
         self.gateway.tenant("mixed", "inputs", "outputs")

@@ -15,6 +15,9 @@ use crate::error::{ApiError, ApiResult};
 use crate::parameters::{BucketRemoval, TenantFilter};
 use cairn_admin_api::{Bucket, FailureCode, LIST_LIMIT_MAX, List, RestoreBucket, TrashedBucket};
 
+/// The number of a tenant's buckets in the trash at which only a store administrator can add more.
+const CONFINED_BUCKETS_MAX: usize = 1000;
+
 /// `GET /v1/trash`, in the order in which the buckets were created.
 pub async fn list(open: &Database, filter: &TenantFilter) -> ApiResult<List<TrashedBucket>> {
     let only = selected_tenant(&open.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
@@ -107,16 +110,19 @@ pub async fn restore(open: &Database, id: &str, tenant: Option<&str>, request: &
 
 /// The trash is neither billed nor counted towards a quota. Without a bound of its own, a tenant could fill the store through it.
 async fn check_trash_size(open: &Database, tenant: TenantId, bucket: BucketId) -> ApiResult<()> {
-    let Some(quota) = open.metering.tenant_limits(tenant).await?.size else { return Ok(()) };
-    let mut held = 0;
-    for trashed in of_tenant(&open.store, tenant).await? {
-        held += open.store.usage(trashed.id).await?.total_bytes();
+    let full = |why: &str| {
+        let advice = "Empty the bucket and delete it, or wait until older buckets are purged. Nothing was changed.";
+        Err(ApiError::new(FailureCode::InUse, format!("the tenant's trash {why}. {advice}")))
+    };
+    let trashed: Vec<BucketId> = of_tenant(&open.store, tenant).await?.iter().map(|found| found.id).collect();
+    if trashed.len() >= CONFINED_BUCKETS_MAX {
+        return full(&format!("already has {CONFINED_BUCKETS_MAX} buckets"));
     }
+    let Some(quota) = open.metering.tenant_limits(tenant).await?.size else { return Ok(()) };
+    let held: u64 = open.store.sizes(&trashed).await?.iter().sum();
     // An empty trash takes any bucket, so that a tenant can get below a quota that was lowered.
     if held > 0 && open.database_of(bucket).store.usage(bucket).await?.total_bytes() > quota.saturating_sub(held) {
-        let message = "the tenant's trash would be larger than its size quota. Empty the bucket and delete it, or wait until older \
-                       buckets are purged. Nothing was changed.";
-        return Err(ApiError::new(FailureCode::InUse, message));
+        return full("would be larger than its size quota");
     }
     Ok(())
 }

@@ -53,7 +53,7 @@ async fn read_sizes(store: &Store) -> StoreResult<Vec<BucketSize>> {
 
 impl Store {
     /// The size of each of these buckets of this database.
-    pub(super) async fn sizes(&self, buckets: &[BucketId]) -> StoreResult<Vec<u64>> {
+    pub async fn sizes(&self, buckets: &[BucketId]) -> StoreResult<Vec<u64>> {
         let mut sizes = Vec::new();
         for some in buckets.chunks(METERED_BUCKETS_MAX) {
             sizes.extend(self.core.query(|catalog| catalog.sizes(some.to_vec())).await?);
