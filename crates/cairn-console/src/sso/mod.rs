@@ -19,7 +19,7 @@ use http::StatusCode;
 use serde_json::json;
 
 use self::person::Person;
-use self::provider::Provider;
+use self::provider::{ExchangeError, Provider};
 use self::roles::{Granted, Roles};
 use crate::reply::{Outcome, Problem, Reply};
 use crate::sessions::{self, Owner};
@@ -193,7 +193,10 @@ impl SingleSignOn {
             problem => problem,
         };
         let token = self.provider.exchange(format!("{}{CALLBACK}", visit.console.settings.url), &attempt, code).await;
-        let token = token.map_err(misconfigured)?.map_err(unconfirmed)?;
+        let token = token.map_err(|error| match error {
+            ExchangeError::CodeRejected(cause) => unconfirmed(cause),
+            ExchangeError::Failed(cause) => misconfigured(cause),
+        })?;
         let claims = self.verifier.verify(&token, &*visit.console.settings.s3.shared().clock).await;
         let claims = claims.map_err(|error| misconfigured(format!("the ID token is invalid: {}", error.message())))?;
         let is_for_this_client = claims.text("azp").is_none_or(|party| party == self.provider.client_id());

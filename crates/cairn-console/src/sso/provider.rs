@@ -60,6 +60,14 @@ struct Metadata {
     token_endpoint_auth_methods_supported: Vec<String>,
 }
 
+/// Why an authorization code gave no ID token.
+pub enum ExchangeError {
+    /// The provider works, and has rejected this code. Any client can cause this.
+    CodeRejected(String),
+    /// The provider is unreachable, or the settings are wrong.
+    Failed(String),
+}
+
 pub struct Provider {
     issuer: String,
     discovery: IssuerUrl,
@@ -103,26 +111,25 @@ impl Provider {
         Ok(request.url().0.into())
     }
 
-    /// Redeems an authorization code, and returns the ID token, which is not verified yet. The inner error means that the
-    /// provider works, and has rejected this code.
-    pub async fn exchange(&self, redirect: String, attempt: &Attempt, code: &str) -> Result<Result<String, String>, String> {
-        let (client, ca_file) = (self.client(redirect).await?, self.ca_file.clone());
+    /// Redeems an authorization code, and returns the ID token, which is not verified yet.
+    pub async fn exchange(&self, redirect: String, attempt: &Attempt, code: &str) -> Result<String, ExchangeError> {
+        use ExchangeError::{CodeRejected, Failed};
+        let (client, ca_file) = (self.client(redirect).await.map_err(Failed)?, self.ca_file.clone());
         let transport = move |request| send(ca_file.clone(), request);
         let request = client.exchange_code(AuthorizationCode::new(code.to_owned()));
         let response = request.set_pkce_verifier(PkceCodeVerifier::new(attempt.verifier())).request_async(&transport).await;
-        match response {
-            Ok(response) => {
-                response.extra_fields().id_token.clone().map(Ok).ok_or("the token endpoint returned no ID token".to_owned())
-            }
-            Err(oauth2::RequestTokenError::Request(cause)) => Err(cause.to_string()),
-            Err(oauth2::RequestTokenError::ServerResponse(refusal)) => {
+        let response = response.map_err(|error| match error {
+            oauth2::RequestTokenError::Request(cause) => Failed(cause.to_string()),
+            oauth2::RequestTokenError::ServerResponse(refusal) => {
                 let cause = format!("the token endpoint responded with {refusal}");
-                let is_about_code =
-                    matches!(refusal.error(), BasicErrorResponseType::InvalidGrant | BasicErrorResponseType::InvalidRequest);
-                if is_about_code { Ok(Err(cause)) } else { Err(cause) }
+                match refusal.error() {
+                    BasicErrorResponseType::InvalidGrant | BasicErrorResponseType::InvalidRequest => CodeRejected(cause),
+                    _ => Failed(cause),
+                }
             }
-            Err(other) => Err(format!("the token endpoint's response is invalid: {other}")),
-        }
+            other => Failed(format!("the token endpoint's response is invalid: {other}")),
+        })?;
+        response.extra_fields().id_token.clone().ok_or_else(|| Failed("the token endpoint returned no ID token".to_owned()))
     }
 
     async fn client(&self, redirect: String) -> Result<Client, String> {
