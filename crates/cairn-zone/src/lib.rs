@@ -83,6 +83,30 @@ pub enum VolumeTask {
     Drain,
 }
 
+/// What is known of a copy without reading it (B16).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopyState {
+    /// The zone has no reason to doubt it.
+    Present,
+    /// It is in a volume that has lost data, and has not been verified since.
+    Unverified,
+    /// It can be read, but counts as missing: it is in retired contents, or in a volume that was declared lost (B13).
+    Retired,
+    /// Its zone or its server is offline.
+    Unavailable,
+    /// It does not exist.
+    Missing,
+}
+
+/// A copy in a zone's retired contents that has a chunk's ID. It may hold another history's data (B13).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RetiredCopy {
+    /// The name of the contents. Each holds one history.
+    pub contents: String,
+    /// Where it is stored.
+    pub locator: Locator,
+}
+
 /// Why a zone operation failed. The caller decides whether to try another zone.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ZoneError {
@@ -203,6 +227,23 @@ pub trait Zone: Send + Sync + 'static {
         false
     }
 
+    /// What the zone knows of a copy of its current incarnation. Does no I/O.
+    fn copy_state(&self, locator: &Locator) -> CopyState {
+        let _ = locator;
+        CopyState::Present
+    }
+
+    /// `None` if every referenced copy is known to be [`CopyState::Present`]. Otherwise a value that changes whenever the state of
+    /// such a copy may have changed. Gateways that see the same faults return the same value. Does no I/O.
+    fn fault_signature(&self) -> Option<u64> {
+        None
+    }
+
+    /// The contents of the zone's earlier incarnations. They can be read while the zone is offline.
+    fn retired(&self) -> Option<&dyn RetiredContents> {
+        None
+    }
+
     /// The quarantined volumes: those known to have lost durable writes (L7), for example after a restore, while the rest of the
     /// zone is intact. They serve reads and deletions but take no writes. Only a check of every referenced chunk shows what they
     /// lost. The volumes of a server that is being drained count too. Does no I/O. An engine without volumes returns none.
@@ -232,4 +273,19 @@ pub trait Zone: Send + Sync + 'static {
     fn release_quarantine(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
         Box::pin(async move { Err(ZoneError::Refused(format!("volume {volume} is not quarantined"))) })
     }
+}
+
+/// Read-only access to the chunks of a zone's earlier incarnations and of other histories (B13).
+pub trait RetiredContents: Send + Sync {
+    /// [`CopyState::Retired`] if they hold this copy, and [`CopyState::Unavailable`] if that is not known. Does no I/O.
+    fn copy_state(&self, locator: &Locator) -> CopyState;
+
+    /// Changes whenever contents are added or removed. `None` if there are none. Does no I/O.
+    fn signature(&self) -> Option<u64>;
+
+    /// Like [`Zone::read`]. Only the frames' checksums show that the bytes belong to a chunk (B1).
+    fn read<'a>(&'a self, locator: &'a Locator, offset: u64, length: usize) -> BoxFuture<'a, Result<Bytes, ZoneError>>;
+
+    /// The copies that may have this ID.
+    fn find(&self, id: ChunkId) -> BoxFuture<'_, Result<Vec<RetiredCopy>, ZoneError>>;
 }
