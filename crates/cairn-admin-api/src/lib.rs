@@ -26,6 +26,7 @@ mod keys;
 mod lifecycle;
 mod metering;
 mod public_access;
+mod redundancy;
 mod remotes;
 pub mod socket;
 mod storage_classes;
@@ -58,6 +59,7 @@ pub use metering::{BucketUsage, RateLimit, SizeQuota, TenantLimits, UsageHistory
 pub use public_access::{
     BucketConfigDocument, BucketUrls, Domain, NewDomain, PublicAccessBlock, PublicAccessBlocks, PublicPrefixes, SetBucketConfig,
 };
+pub use redundancy::{AcceptLosses, AcceptedLosses, Amount, DataState, Figures, LossState, LostObject, Verdict};
 pub use remotes::{AddedRemote, KafkaTopic, NewRemote, Remote, RemoteGrant};
 pub use storage_classes::*;
 pub use upgrade::{DatabaseFormat, UpgradeStatus};
@@ -168,6 +170,9 @@ pub struct StoreStatus {
     pub zones: Vec<Zone>,
     /// The progress of repair.
     pub repair: Repair,
+    /// The verdict on the stored data. Gateways before 0.4.0 give none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<Verdict>,
     /// How far catalog time is behind this gateway's clock, in seconds. Negative if it is ahead, and absent if it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catalog_time_lag_seconds: Option<i64>,
@@ -177,10 +182,22 @@ pub struct StoreStatus {
 }
 
 impl StoreStatus {
+    /// The verdict's state, or what the progress of repair shows of it if the gateway gives no verdict.
+    #[must_use]
+    pub fn data_state(&self) -> DataState {
+        match self.verdict {
+            Some(verdict) => verdict.state,
+            None if self.repair.chunks_without_copy > 0 => DataState::Unreadable,
+            None if !self.repair.known => DataState::Unknown,
+            None if self.repair.is_at_work() => DataState::Degraded,
+            None => DataState::Healthy,
+        }
+    }
+
     /// Whether all three zones are healthy and repair has nothing to do, so that any one zone can go offline.
     #[must_use]
     pub fn is_fully_replicated(&self) -> bool {
-        let is_repaired = self.repair.known && !self.repair.is_at_work() && self.repair.chunks_without_copy == 0;
+        let is_repaired = self.data_state() == DataState::Healthy;
         self.ready && self.notices.is_empty() && is_repaired && self.zones.iter().all(Zone::is_healthy)
     }
 }
@@ -213,8 +230,8 @@ pub struct Zone {
     /// Why the chunk store is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chunks_reason: Option<String>,
-    /// Directories with the data of earlier incarnations. Cairn deletes `retired-N-M` when the zone is fully replicated again,
-    /// and never deletes `diverged-N-M`.
+    /// Directories with the data of earlier incarnations. Cairn reads their chunks. It deletes `retired-N-M` when the store is
+    /// healthy again, and never deletes `diverged-N-M`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_aside: Vec<String>,
     /// Problems with the zone's SeaweedFS volumes, such as missing or quarantined ones. One sentence each.
@@ -330,7 +347,7 @@ pub struct Repair {
     pub copied_bytes: u64,
     /// Failed attempts to create a copy. They are retried.
     pub copies_failed: u64,
-    /// Chunks for which no intact copy was found. Any value above 0 needs an administrator.
+    /// Chunks that are known to be unreadable, apart from accepted losses. Any value above 0 needs an administrator.
     pub chunks_without_copy: u64,
     /// Corrupt copies found, each counted once.
     pub damage_found: u64,

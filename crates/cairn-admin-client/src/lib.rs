@@ -24,6 +24,7 @@ use self::endpoint::Endpoint;
 pub use self::progress::{Progress, percent};
 pub use self::render::catalog_time_notice;
 pub use self::render::next::step as zone_advice;
+pub use self::render::verdict::sentences as verdict_sentences;
 pub use self::render::{bytes, count, key_permissions, minute, number};
 pub use cairn_admin_api::encode;
 use cairn_admin_api::socket::{Address, SOCKET_NAME};

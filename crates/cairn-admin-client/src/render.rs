@@ -1,6 +1,7 @@
 //! Formats API responses as tables and sentences.
 
 pub mod next;
+pub mod verdict;
 
 use std::fmt::Write;
 
@@ -114,6 +115,15 @@ pub fn count_and_size(items: u64, size: u64) -> String {
     if items == 0 { "none".to_owned() } else { format!("{}, {}", number(items), bytes(size)) }
 }
 
+/// Escapes the characters of an object key that would break a line or control the terminal.
+pub fn printable(text: &str) -> String {
+    let escape = |character: char| match character {
+        '"' | '\'' => character.to_string(),
+        _ => character.escape_debug().to_string(),
+    };
+    text.chars().map(escape).collect()
+}
+
 /// Shortens an ISO 8601 time to the minute.
 pub fn minute(iso8601: &str) -> String {
     iso8601.get(..16).map_or_else(|| iso8601.to_owned(), |minute| minute.replace('T', " "))
@@ -135,6 +145,9 @@ pub fn store_status(status: &StoreStatus) -> String {
     for notice in &status.notices {
         let _ = writeln!(text, "{notice}.");
     }
+    if let Some(found) = &status.verdict {
+        let _ = writeln!(text, "Data: {}. {}", verdict::state(found.state), verdict::sentences(found).join(" "));
+    }
     let is_online = |zone: &Zone| zone.phase.is_online() && zone.chunks.is_some();
     text.push_str(&repair(&status.repair, status.zones.iter().all(is_online)));
     if let Some(coding) = &status.erasure_coding {
@@ -154,16 +167,16 @@ pub fn store_status(status: &StoreStatus) -> String {
         if !retired.is_empty() {
             let _ = writeln!(
                 text,
-                "{name}: data from before the rebuild is kept in {} under {path}. Cairn deletes it when the zone is fully \
-                 replicated or low on space.",
+                "{name}: data from before the rebuild is kept in {} under {path}. It may hold last copies: do not delete \
+                 it. Cairn does so when the store is healthy.",
                 retired.join(", ")
             );
         }
         if !diverged.is_empty() {
             let _ = writeln!(
                 text,
-                "{name}: another history of the store is kept in {} under {path}. Delete it when you are sure that you do not \
-                 need it.",
+                "{name}: another history of the store is kept in {} under {path}. Delete it when `zone wait` succeeds and you \
+                 do not need that history.",
                 diverged.join(", ")
             );
         }
@@ -283,8 +296,8 @@ pub fn lost_chunks(chunks: u64) -> String {
         return String::new();
     }
     format!(
-        "ATTENTION: {} no intact copy in any reachable zone.\n\
-         Bring offline zones back, or restore a zone from a backup. Do not delete any zone's files.\n",
+        "ATTENTION: {} no intact copy in any reachable zone. `cairn admin loss list` names the objects.\n\
+         Bring back any zone, server or disk that is offline, or restore the objects. Do not delete any zone's files.\n",
         count(chunks, "chunk has", "chunks have")
     )
 }

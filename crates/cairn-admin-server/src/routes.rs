@@ -30,6 +30,7 @@ pub fn all() -> Routes {
         crate::handlers::identity_imports::routes,
         crate::console::routes,
         crate::handlers::jobs::routes,
+        crate::handlers::losses::routes,
         crate::handlers::remotes::routes,
         crate::handlers::changes::routes,
         crate::handlers::imports::routes,

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use cairn_catalog::{
     AddLocatorsBatch, AdvanceRebuild, Catalog, CatalogError, CatalogFuture, CatalogResult, ChunkLocation, ClearLocatorsBatch,
     CloseSilentSessions, ConfirmDeletions, FoundBlob, ListBlobs, ListIncomplete, ListPendingDeletion, MoveLocatorsBatch,
-    OpenSession, ReleaseLease, SaveNote, TakeLease,
+    OpenSession, ReleaseLease, SaveNote, SaveNoteEntries, TakeLease,
 };
 use cairn_types::frame::{ChunkShape, FrameError, FrameKind};
 use cairn_types::ids::ZONE_COUNT;
@@ -220,6 +220,30 @@ impl BlobCatalog {
     /// Saves a note if it still has this revision, and returns whether it did.
     pub async fn save_note(&self, name: &str, revision: u64, text: Bytes) -> PortResult<bool> {
         self.call(self.catalog.save_note(SaveNote { name: name.to_owned(), revision, text })).await
+    }
+
+    /// Changes a note's entries, and its text if one is given.
+    pub(crate) async fn change_entries(
+        &self,
+        name: &str,
+        text: Option<&[u8]>,
+        changes: Vec<(Bytes, Option<Bytes>)>,
+    ) -> PortResult<()> {
+        /// How often it is tried, when other gateways change the note at the same time.
+        const ATTEMPTS_MAX: usize = 32;
+        for _ in 0..ATTEMPTS_MAX {
+            let (revision, old) = self.note(name).await?;
+            let text = text.map_or_else(|| old.clone(), Bytes::copy_from_slice);
+            if changes.is_empty() && text == old {
+                return Ok(());
+            }
+            let note = SaveNote { name: name.to_owned(), revision, text };
+            let request = SaveNoteEntries { note, generation: None, changes: changes.clone() };
+            if self.call(self.catalog.save_note_entries(request)).await? {
+                return Ok(());
+            }
+        }
+        Err(PortError(format!("other gateways keep changing the note {name}")))
     }
 
     /// Durably opens a session, with an ID above all earlier ones (S1).

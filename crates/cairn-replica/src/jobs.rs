@@ -3,7 +3,7 @@
 //! | Purpose | Jobs |
 //! |---|---|
 //! | Keep the writer session open | [`session`] |
-//! | Find corrupt and missing copies | [`scrub`], [`quarantine`], [`audit`] |
+//! | Find corrupt and missing copies | [`survey`], [`scrub`], [`quarantine`], [`audit`] |
 //! | Find the copies in a volume | [`indexer`] |
 //! | Restore copies and shards | [`repair`] |
 //! | Change the layout | [`conversion`] |
@@ -19,9 +19,10 @@ pub mod deletion;
 pub mod indexer;
 pub mod quarantine;
 pub mod repair;
-mod salvage;
+pub(crate) mod salvage;
 pub mod scrub;
 pub mod session;
+pub mod survey;
 mod sweep_note;
 pub mod sweep_plan;
 pub mod transfer;

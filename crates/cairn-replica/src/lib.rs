@@ -13,6 +13,8 @@
 //! |---|---|
 //! | [`data_path`] | The writes and reads that clients wait for. |
 //! | [`jobs`] | Background jobs: repair, scrub, audit, compaction, garbage collection and session renewal. |
+//! | [`redundancy`] | The verdict on health, and the known losses. |
+//! | [`recovery`] | Finds lost chunks in retired contents. |
 //! | [`runner`] | Runs the background jobs of this crate and of the crates above it. |
 //! | [`zones`] | All zone I/O, with deadlines, circuit breakers and latency statistics. |
 //! | [`replicator`] | The state that these modules share in one gateway. |
@@ -26,7 +28,10 @@ pub mod catalog_port;
 pub mod data_path;
 mod hold;
 pub mod jobs;
+mod losses;
 pub mod rate_limit;
+pub mod recovery;
+pub mod redundancy;
 pub mod replicator;
 pub mod runner;
 pub mod tasks;

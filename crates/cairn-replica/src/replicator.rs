@@ -17,6 +17,8 @@ use crate::data_path::progress::Straggler;
 use crate::data_path::read_plan::HedgeConfig;
 use crate::data_path::whole_reads::WholeReads;
 use crate::jobs::corruption_queue::{CorruptionQueue, CorruptionReport};
+use crate::jobs::salvage::Salvage;
+use crate::losses::Losses;
 use crate::runner::{Context, Leaseholder, Runner};
 use crate::tasks::TaskGroup;
 use crate::writer_session::WriterSession;
@@ -56,6 +58,8 @@ pub struct ReplicatorConfig {
     /// The capacity of each queue: stragglers, deletes and corruption reports. Overflow is left to repair, garbage collection and
     /// scrub.
     pub queue_max: usize,
+    /// The blobs in one page of a survey. A gateway computes the verdict at once if one page suffices.
+    pub survey_page: usize,
 }
 
 impl Default for ReplicatorConfig {
@@ -75,6 +79,7 @@ impl Default for ReplicatorConfig {
             garbage_grace: Duration::from_secs(3_600),
             straggler_batch_delay: Duration::from_millis(20),
             queue_max: 65_536,
+            survey_page: 1_000,
         }
     }
 }
@@ -165,6 +170,9 @@ pub struct Replicator {
     stragglers_queue: mpsc::Sender<Straggler>,
     deletes: PerZone<mpsc::Sender<(Replica, ChunkId)>>,
     pub(crate) corruption: Mutex<CorruptionQueue>,
+    /// The known losses that the catalog does not store (B15).
+    pub(crate) local_losses: Mutex<Losses>,
+    pub(crate) salvage: Salvage,
     /// The expiry of each [`crate::Hold`].
     pub(crate) holds: Mutex<Vec<Weak<tokio::time::Instant>>>,
     /// The jobs that drain the queues.
@@ -210,6 +218,8 @@ impl Replicator {
             stragglers_queue,
             deletes,
             corruption,
+            local_losses: Mutex::default(),
+            salvage: Salvage::default(),
             holds: Mutex::default(),
             queues: Runner::default(),
         });
@@ -308,13 +318,16 @@ impl Replicator {
 
     /// Reloads the current incarnations from the catalog.
     pub async fn refresh_incarnations(&self) -> PortResult<Incarnations> {
-        let fresh = self.catalog.incarnations().await?;
+        Ok(self.learn_incarnations(self.catalog.incarnations().await?))
+    }
+
+    pub(crate) fn learn_incarnations(&self, fresh: Incarnations) -> Incarnations {
         let mut known = self.incarnations.lock();
         // Responses can arrive out of order, and incarnations only increase.
         for (known, fresh) in known.iter_mut().zip(fresh) {
             *known = (*known).max(fresh);
         }
-        Ok(*known)
+        *known
     }
 
     /// Whether an acknowledgement from this incarnation counts (B3), as far as this gateway knows. The commit checks again.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use cairn_metrics::{Histogram, HistogramSnapshot};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId, ZoneIndex};
-use cairn_zone::{Capabilities, Page, Placed, VolumeTask, Zone, ZoneError};
+use cairn_zone::{Capabilities, CopyState, Page, Placed, RetiredContents, VolumeTask, Zone, ZoneError};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -501,6 +501,32 @@ impl Zones {
         result
     }
 
+    /// What is known of a copy without reading it (B16). `current` is the zone's incarnation in the catalog.
+    pub(crate) fn copy_state(&self, zone: ZoneIndex, replica: &Replica, current: Incarnation) -> CopyState {
+        let (engine, is_recorded) = (&self.member(zone).zone, replica.incarnation >= current);
+        let open = engine.incarnation();
+        if is_recorded && open == Some(replica.incarnation) {
+            return engine.copy_state(&replica.locator);
+        }
+        match engine.retired().map(|retired| retired.copy_state(&replica.locator)) {
+            Some(state @ (CopyState::Retired | CopyState::Unavailable)) => state,
+            // The zone may return with it, or may be about to retire it.
+            Some(_) if open.is_none_or(|open| open < current) => CopyState::Unavailable,
+            _ if is_recorded && open.is_none_or(|open| open < replica.incarnation) => CopyState::Unavailable,
+            _ => CopyState::Missing,
+        }
+    }
+
+    /// See [`Zone::fault_signature`].
+    pub(crate) fn fault_signature(&self, zone: ZoneIndex) -> Option<u64> {
+        self.member(zone).zone.fault_signature()
+    }
+
+    /// See [`Zone::retired`].
+    pub(crate) fn retired(&self, zone: ZoneIndex) -> Option<&dyn RetiredContents> {
+        self.member(zone).zone.retired()
+    }
+
     /// Reads stored bytes of a chunk from one zone, without verifying them.
     pub async fn read(
         &self,
@@ -510,6 +536,11 @@ impl Zones {
         offset: u64,
         length: usize,
     ) -> Result<Vec<Bytes>, ZoneError> {
+        if self.incarnation(zone) != Some(replica.incarnation)
+            && let Some(retired) = self.retired(zone).filter(|retired| retired.copy_state(&replica.locator) == CopyState::Retired)
+        {
+            return Ok(vec![deadline(self.config.read_deadline, retired.read(&replica.locator, offset, length)).await?]);
+        }
         let running = self.begin(zone, OperationKind::Read, length);
         let read = self.member(zone).zone.read_pieces(&replica.locator, id, offset, length);
         let result = deadline(self.config.read_deadline, read).await;

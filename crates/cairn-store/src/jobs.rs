@@ -11,7 +11,7 @@ use cairn_catalog::{CatalogResult, ChangeStoreSetting, ListStoreSettings, SaveNo
 use cairn_replica::SessionSupervisor;
 use cairn_replica::catalog_port::with_timeout;
 use cairn_replica::data_path::probe;
-pub use cairn_replica::jobs::{collector, compact, conversion, deletion, indexer, quarantine, repair, scrub};
+pub use cairn_replica::jobs::{collector, compact, conversion, deletion, indexer, quarantine, repair, scrub, survey};
 pub use cairn_replica::rate_limit::RateLimiter;
 use cairn_replica::runner::Runner;
 pub use cairn_replica::runner::{Context, Counter, Counts, Job, JobState, JobStatus, Registration, Round, catch_panic};
@@ -90,6 +90,7 @@ impl Jobs {
             let control = move |_| Control { jobs: weak.clone(), next_report: Instant::now() };
             jobs.start(Registration::new("job-control", POLL_INTERVAL, control).cancellable());
             jobs.start(repair::job(replicator, config.repair.clone()));
+            jobs.start(survey::job(replicator));
             jobs.start(deletion::job(replicator, config.deletion.clone()));
             jobs.start(collector::job(replicator, config.collector.clone()));
             jobs.start(compact::job(replicator, config.compaction.clone()));

@@ -13,6 +13,7 @@
 //! - [`migration`]: copies a store to another deployment.
 //! - [`backup`]: copies an embedded store to a directory, and restores it.
 //! - [`jobs`]: starts, lists and pauses the background jobs.
+//! - [`losses`]: finds and recovers the versions that cannot be read.
 //! - [`audit`]: checks everything that is stored.
 
 pub mod api;
@@ -24,6 +25,7 @@ pub mod encryption;
 mod error;
 mod identity;
 pub mod jobs;
+pub mod losses;
 pub mod metering;
 pub mod migration;
 mod objects;

@@ -107,7 +107,7 @@ impl Store {
             stopping: AtomicBool::new(false),
             classes: crate::storage_classes::Shared::default(),
         });
-        Arc::new(Self {
+        let store = Arc::new(Self {
             jobs: Jobs::new(&core, &sessions),
             core,
             settings,
@@ -115,7 +115,11 @@ impl Store {
             sessions,
             audits: Audits::default(),
             write_freeze: Mutex::default(),
-        })
+        });
+        if store.core.config.runs_jobs {
+            store.jobs.start(crate::losses::job(&store));
+        }
+        store
     }
 
     /// Rejects new writes and waits up to `at_most` for running writes and jobs. It then closes the session, so that the next
@@ -145,6 +149,12 @@ impl Store {
     #[must_use]
     pub fn jobs(&self) -> &Jobs {
         &self.jobs
+    }
+
+    /// The replica layer, which gives the verdict on health.
+    #[must_use]
+    pub fn replicator(&self) -> &Arc<Replicator> {
+        &self.core.replicator
     }
 
     /// The counters of the data path since start-up.

@@ -8,7 +8,7 @@ use clap::Args;
 
 use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress, percent, store_size};
-use crate::render::{bytes, count, count_and_size, lost_chunks, number, row, table};
+use crate::render::{bytes, count, count_and_size, lost_chunks, number, printable, row, table};
 use crate::{Client, ClientResult};
 use cairn_admin_api::{Audit, AuditState, AuditedZone, Failure, FailureCode, NewAudit};
 
@@ -164,15 +164,6 @@ pub fn text(audit: &Audit) -> String {
         }
     }
     text + &damaged_objects(audit)
-}
-
-/// Escapes the characters of an object key that would break a line or control the terminal.
-fn printable(text: &str) -> String {
-    let escape = |character: char| match character {
-        '"' | '\'' => character.to_string(),
-        _ => character.escape_debug().to_string(),
-    };
-    text.chars().map(escape).collect()
 }
 
 /// A row for each version that cannot be read, and the next step.

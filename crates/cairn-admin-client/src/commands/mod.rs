@@ -17,6 +17,7 @@ pub mod job;
 pub mod key;
 pub mod lifecycle;
 pub mod limits;
+pub mod loss;
 pub mod migrate;
 pub mod public_access;
 pub mod remote;

@@ -2,44 +2,53 @@
 
 use std::fmt::Write;
 
-use cairn_admin_api::{StoreStatus, Zone, ZonePhase};
+use cairn_admin_api::{DataState, StoreStatus, Zone, ZonePhase};
 
 /// Advice for each unhealthy zone, and a warning against touching the others. Empty if the store is healthy.
 pub fn steps(status: &StoreStatus) -> String {
     let mut text = String::new();
-    let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
     for zone in &status.zones {
-        if let Some(step) = step(zone, online) {
+        if let Some(step) = step(zone, status) {
             let _ = writeln!(text, "\nZone {} {step}", zone.name);
         }
     }
     if !text.is_empty() {
         text.push_str("\nDo not take another zone offline until all three are healthy and repair has finished.\n");
-    } else if status.repair.is_at_work() {
+    } else if matches!(status.data_state(), DataState::Degraded | DataState::AtRisk) {
         text.push_str(
             "Do not take any zone offline until repair has finished: some chunks have fewer than three intact copies.\n",
         );
+    } else if status.verdict.is_some_and(|verdict| verdict.state == DataState::Unknown) {
+        text.push_str("Do not take any zone offline until the state of the data is known.\n");
     }
     text
 }
 
-/// Continues the sentence "Zone NAME …". `online` is the number of zones that are voting or serving.
-pub fn step(zone: &Zone, online: usize) -> Option<String> {
-    let path = &zone.path;
+/// Continues the sentence "Zone NAME …".
+pub fn step(zone: &Zone, status: &StoreStatus) -> Option<String> {
+    let (path, online) = (&zone.path, status.zones.iter().filter(|zone| zone.phase.is_online()).count());
+    let (state, figures) = (status.data_state(), status.verdict.and_then(|verdict| verdict.figures));
+    let (wait, is_needed) = match state {
+        DataState::Unreadable => ("", true),
+        DataState::Unknown if status.verdict.is_some() => ("", false),
+        _ => (" No action is needed.", false),
+    };
     let hardware = if zone.phase == ZonePhase::Serving { "volume servers" } else { "disk" };
     Some(match &zone.phase {
-        ZonePhase::Opening => "is opening. No action is needed.".to_owned(),
+        ZonePhase::Opening => format!("is opening.{wait}"),
         ZonePhase::CatchingUp { at, of } => {
             let done = (u128::from(*at) * 100).checked_div(u128::from(*of)).unwrap_or(0);
-            format!("is catching up on the writes it missed ({done}% of the log). No action is needed.")
+            format!("is catching up on the writes it missed ({done}% of the log).{wait}")
         }
         ZonePhase::Rebuilding { .. } => {
-            "is being rebuilt from the other zones: first its catalog, then its chunks. No action is needed.".to_owned()
+            format!("is being rebuilt from the other zones: first its catalog, then its chunks.{wait}")
         }
         ZonePhase::Away { .. } => {
             // A rebuild needs two zones. With fewer, an empty disk would only take the place of data that is still needed.
             let if_lost = if online < 2 {
                 "Do not use an empty disk: Cairn needs two zones online to restore a third."
+            } else if is_needed {
+                "Keep its disk: it may hold the last copies of unreadable data."
             } else {
                 "If the disk is lost, mount an empty one there and Cairn rebuilds the zone."
             };
@@ -52,6 +61,8 @@ pub fn step(zone: &Zone, online: usize) -> Option<String> {
         ZonePhase::Unreachable { .. } => {
             let if_lost = if online < 2 {
                 "Keep its data: Cairn needs two zones online to restore a third.".to_owned()
+            } else if is_needed {
+                "Keep its data: it may hold the last copies of unreadable data.".to_owned()
             } else {
                 format!(
                     "If the cluster is permanently lost, start an empty one and run `cairn admin zone replace {}`.",
@@ -65,6 +76,14 @@ pub fn step(zone: &Zone, online: usize) -> Option<String> {
              Start all of its volume servers and check the master addresses (docs/operations/zones.md)."
                 .to_owned()
         }
+        ZonePhase::Voting if zone.is_full && state != DataState::Healthy && !zone.kept_aside.is_empty() => {
+            let needed = figures
+                .map_or_else(|| "more".to_owned(), |figures| format!("up to {} more", super::bytes(figures.degraded.bytes)));
+            format!(
+                "is full, and its rebuild has stopped. It needs {needed} space: enlarge its disk, or delete objects.\n\
+                 Cairn deletes only the retired files that are safe elsewhere. The others may hold last copies."
+            )
+        }
         ZonePhase::Voting | ZonePhase::Serving if zone.is_full && !zone.takes_writes => {
             "is full. Add space or delete objects, and Cairn copies the writes it missed.".to_owned()
         }
@@ -74,10 +93,12 @@ pub fn step(zone: &Zone, online: usize) -> Option<String> {
         ZonePhase::Voting | ZonePhase::Serving if !zone.takes_writes || !zone.takes_reads => {
             format!("is slow or failing. Cairn uses it again when it recovers. If this persists, check its {hardware}.")
         }
-        ZonePhase::Voting | ZonePhase::Serving => format!(
-            "is being rebuilt from the other zones: about {}% of its chunks are copied. No action is needed.",
-            zone.rebuild?.percent
-        ),
+        ZonePhase::Voting | ZonePhase::Serving if is_needed && zone.rebuild.is_some() => {
+            "is being rebuilt from the other zones. The rebuild cannot finish while data is unreadable.".to_owned()
+        }
+        ZonePhase::Voting | ZonePhase::Serving => {
+            format!("is being rebuilt from the other zones: about {}% of its chunks are copied.{wait}", zone.rebuild?.percent)
+        }
     })
 }
 

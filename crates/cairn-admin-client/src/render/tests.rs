@@ -22,6 +22,7 @@ pub fn voting(name: &str, count: u64, bytes: u64) -> Zone {
 pub fn status(zones: Vec<Zone>) -> StoreStatus {
     let repair = Repair { known: true, ..Repair::default() };
     StoreStatus {
+        verdict: None,
         erasure_coding: None,
         store: "0".repeat(32),
         ready: true,

@@ -16,6 +16,7 @@ pub mod jobs;
 pub mod keys;
 pub mod lifecycle;
 pub mod limits;
+pub mod losses;
 pub mod metering;
 pub mod migration;
 pub mod people;

@@ -11,10 +11,10 @@ use cairn_types::ZoneIndex;
 use cairn_types::records::ZoneSet;
 use cairn_zone::Zone as _;
 
-use super::space;
+use super::{losses, space};
 use crate::error::ApiResult;
 use crate::{Admin, Database};
-use cairn_admin_api::{self as api, ZonePhase};
+use cairn_admin_api::{self as api, DataState, ZonePhase};
 
 /// The deadline for a zone to report its usage.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,7 +42,10 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
         let percent = copied_bytes.saturating_mul(100).checked_div(total_bytes).unwrap_or(0).min(99);
         zone.rebuild = Some(api::Rebuild { copied_bytes, total_bytes, percent });
     }
-    if status.repair.incomplete_blobs > 0 {
+    // Repair cannot finish while data is unreadable, so there is no estimate.
+    if status.repair.incomplete_blobs > 0
+        && matches!(status.data_state(), DataState::Degraded | DataState::AtRisk | DataState::Unknown)
+    {
         let bytes_left: u64 = status.zones.iter().filter_map(|zone| Some(total_bytes - zone.chunks?.bytes)).sum();
         let rate: u64 = open.databases().map(|database| database.store.jobs().counts()[repair::REPAIR_BYTES_PER_SECOND]).sum();
         (status.repair.bytes_left, status.repair.seconds_left) = (Some(bytes_left), bytes_left.checked_div(rate));
@@ -88,6 +91,7 @@ fn merge(all: &mut api::StoreStatus, number: usize, additional: api::StoreStatus
     }
     let lags = all.catalog_time_lag_seconds.into_iter().chain(additional.catalog_time_lag_seconds);
     all.catalog_time_lag_seconds = lags.max_by_key(|lag| lag.unsigned_abs());
+    all.verdict = all.verdict.zip(additional.verdict).map(|(one, other)| losses::merge(one, other));
     let (repair, other) = (&mut all.repair, additional.repair);
     repair.known &= other.known;
     repair.rebuilding |= other.rebuilding;
@@ -134,7 +138,12 @@ async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> ap
             drains: open.below.drains(index),
         });
     }
-    let (backlog, catalog_time_lag_seconds) = tokio::join!(backlog(open), catalog_time_lag(open));
+    let verdict = async { tokio::time::timeout(CATALOG_TIMEOUT, open.store.replicator().verdict()).await.unwrap_or_default() };
+    let (backlog, verdict, catalog_time_lag_seconds) = tokio::join!(backlog(open), verdict, catalog_time_lag(open));
+    // What is still in the index then is lost, and accepted.
+    let settle = |backlog: Backlog| Backlog { refilling: ZoneSet::EMPTY, incomplete_blobs: 0, ..backlog };
+    let has_only_accepted = verdict.is_healthy() && verdict.figures.is_some_and(|figures| figures.accepted.chunks > 0);
+    let backlog = backlog.map(|backlog| if has_only_accepted { settle(backlog) } else { backlog });
     let fullest = largest_size(&zones);
     for (index, zone) in ZoneIndex::ALL.into_iter().zip(&mut zones) {
         // A zone that is as large as the others lacks only stragglers.
@@ -142,7 +151,7 @@ async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> ap
         let lacks_data = |backlog: Backlog| backlog.scanning.contains(index) || (is_smaller && backlog.refilling.contains(index));
         zone.rebuild = (open.below.is_online(index) && backlog.is_some_and(lacks_data)).then(api::Rebuild::default);
     }
-    let repair = repair(&open.store, backlog);
+    let repair = repair(&open.store, backlog, verdict.unreadable_chunks());
     let reason = reason.or_else(|| space::shortage(admin, open, full));
     let store = open.below.store().to_string();
     api::StoreStatus {
@@ -152,6 +161,7 @@ async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> ap
         notices: Vec::new(),
         zones,
         repair,
+        verdict: Some(losses::verdict(&verdict)),
         catalog_time_lag_seconds,
         erasure_coding: None,
     }
@@ -209,7 +219,7 @@ async fn backlog(open: &Database) -> Option<Backlog> {
     tokio::time::timeout(CATALOG_TIMEOUT, query).await.ok().flatten()
 }
 
-fn repair(store: &Store, backlog: Option<Backlog>) -> api::Repair {
+fn repair(store: &Store, backlog: Option<Backlog>, chunks_without_copy: u64) -> api::Repair {
     let counts = store.jobs().counts();
     api::Repair {
         known: backlog.is_some(),
@@ -218,7 +228,7 @@ fn repair(store: &Store, backlog: Option<Backlog>) -> api::Repair {
         copies_made: counts[repair::COPIES_REPAIRED],
         copied_bytes: counts[repair::BYTES_REPAIRED],
         copies_failed: counts[repair::REPAIRS_FAILED],
-        chunks_without_copy: counts[repair::CHUNKS_WITHOUT_COPY],
+        chunks_without_copy,
         damage_waiting: store.status().corruption_reports,
         damage_found: store.counters().damage_found.load(Ordering::Relaxed),
         damage_cleared: counts[repair::CORRUPT_COPIES_CLEARED],

@@ -20,7 +20,7 @@ pub trait ChunkCatalog {
 
     /// Records new copies and returns one result for each, in order (B4). A copy is recorded only if the blob exists and is not
     /// pending deletion, the locators are of the zone's current incarnation, and no chunk has another locator of that
-    /// incarnation.
+    /// incarnation. A locator of incarnation 0 is recorded too: it names a proved copy in retired contents (B13).
     fn add_locators(&self, request: AddLocatorsBatch) -> CatalogFuture<'_, Vec<AddOutcome>>;
 
     /// Removes the locators of corrupt copies, which makes their blobs under-replicated, and returns for each request whether it
@@ -30,7 +30,7 @@ pub trait ChunkCatalog {
 
     /// Atomically replaces locators within a zone (B4), and returns for each whether the blob now has the new locator. A
     /// replacement needs a blob that is not pending deletion and has the old locator, and both locators must be of the current
-    /// incarnation.
+    /// incarnation. The new one can also have incarnation 0 (B13).
     fn move_locators(&self, request: MoveLocatorsBatch) -> CatalogFuture<'_, Vec<bool>>;
 
     /// Replaces a blob's layout or some of its shards, and queues the replaced locators for deletion (B9, B10). Returns `false`

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::records::{BlobRecord, Extent, InlineId, Layout, PendingDeletion, ZoneRecord, ZoneSet};
+use cairn_types::records::{BlobContent, BlobRecord, Extent, InlineId, Layout, PendingDeletion, Replica, ZoneRecord, ZoneSet};
 use cairn_types::{BlobId, Incarnation, SessionId, ZoneIndex};
 
 use super::reader::{StateReader, record};
@@ -72,7 +72,12 @@ pub(super) fn write_blob(
     let mut new = None;
     match after {
         Some(mut blob) => {
-            drop_retired_locators(&mut blob, &incarnations(transaction)?);
+            let incarnations = incarnations(transaction)?;
+            if !holds(Rule::B2) {
+                drop_retired_locators(&mut blob.content, &incarnations);
+            }
+            let is_live = blob.pending_deletion.is_none();
+            blob.indexed_missing = if is_live { blob.content.missing(&incarnations) } else { ZoneSet::EMPTY };
             new = indexed(&blob);
             transaction.put_record(BLOBS, blob_key(id), &blob);
         }
@@ -169,7 +174,7 @@ pub(crate) fn new_record(
     new: NewBlob,
     incarnations: &[Incarnation; ZONE_COUNT],
 ) -> CatalogResult<BlobRecord> {
-    let NewBlob { id, content } = new;
+    let NewBlob { id, mut content } = new;
     let refuse = |why: &str| Err(CatalogError::Refused(format!("blob {id:?} {why}")));
     if id.session != session {
         return refuse("belongs to another session");
@@ -187,21 +192,21 @@ pub(crate) fn new_record(
     if content.chunks.iter().any(|chunk| chunk.present(incarnations).len() < quorum) && holds(Rule::B3) {
         return Err(CatalogError::QuorumLost(id));
     }
-    let mut record = BlobRecord { references: 1, pending_deletion: None, indexed_missing: ZoneSet::EMPTY, content };
-    drop_retired_locators(&mut record, incarnations);
-    Ok(record)
+    drop_retired_locators(&mut content, incarnations);
+    Ok(BlobRecord { references: 1, pending_deletion: None, indexed_missing: content.missing(incarnations), content })
 }
 
-/// Drops the locators of retired incarnations (B2) and records which zones are missing.
-fn drop_retired_locators(blob: &mut BlobRecord, incarnations: &[Incarnation; ZONE_COUNT]) {
-    for (zone, incarnation) in ZoneIndex::ALL.into_iter().zip(incarnations) {
-        for chunk in blob.content.chunks.iter_mut().chain(&mut blob.content.shards) {
-            if let Some(replica) = chunk.replicas.get_mut(zone.get()) {
-                replica.take_if(|replica| replica.incarnation != *incarnation);
-            }
+fn drop_retired_locators(content: &mut BlobContent, incarnations: &[Incarnation; ZONE_COUNT]) {
+    for chunk in content.chunks.iter_mut().chain(&mut content.shards) {
+        for (replica, incarnation) in chunk.replicas.iter_mut().zip(incarnations) {
+            replica.take_if(|replica| replica.incarnation != *incarnation);
         }
     }
-    blob.indexed_missing = if blob.pending_deletion.is_some() { ZoneSet::EMPTY } else { blob.content.missing(incarnations) };
+}
+
+/// Whether a new locator may be recorded: one of the current incarnation (B4), or a proved one from retired contents (B13).
+fn is_acceptable(copy: &Replica, current: Incarnation) -> bool {
+    copy.incarnation == current || copy.incarnation == Incarnation(0)
 }
 
 fn put_inline(transaction: &mut Transaction<'_>, bytes: Bytes) -> CatalogResult<InlineId> {
@@ -382,7 +387,7 @@ fn with_locators(before: &BlobRecord, addition: AddLocators, incarnations: &[Inc
     let mut after = before.clone();
     for (ordinal, copy) in addition.replicas {
         let slot = after.content.slot_mut(ordinal, addition.zone)?;
-        if copy.incarnation != *current {
+        if !is_acceptable(&copy, *current) {
             return None;
         }
         match slot {
@@ -469,7 +474,7 @@ pub(super) fn move_locators(transaction: &mut Transaction<'_>, batch: MoveLocato
 /// The record with the locator replaced; `None` if the move is rejected.
 fn with_moved(before: &BlobRecord, moved: MoveLocator, incarnations: &[Incarnation; ZONE_COUNT]) -> Option<BlobRecord> {
     let current = incarnations.get(moved.zone.get()).filter(|incarnation| incarnation.0 != 0)?;
-    if moved.to.incarnation != *current || moved.from.incarnation != *current {
+    if !is_acceptable(&moved.to, *current) || moved.from.incarnation != *current {
         return None;
     }
     let mut after = before.clone();

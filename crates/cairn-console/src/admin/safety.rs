@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{CatalogStatus, StoreStatus, Zone};
+use cairn_admin_api::{CatalogStatus, DataState, StoreStatus, Zone};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::json;
@@ -24,6 +24,7 @@ enum Verdict {
     Unreadable,
     Unknown,
     Review,
+    AtRisk,
     Degraded,
     Repairing,
     Healthy,
@@ -39,14 +40,15 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome {
     let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).collect();
     let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
     let describe = |zone: &Zone| {
-        let advice = cairn_admin_client::zone_advice(zone, online);
+        let advice = cairn_admin_client::zone_advice(zone, &status);
         json!({ "status": zone, "healthy": zone.is_healthy(), "advice": advice })
     };
-    // Repair cannot finish while a zone is offline.
-    let backlog = backlog(&status).filter(|_| online == status.zones.len());
+    // Repair cannot finish while a zone is offline or data is unreadable.
+    let backlog = backlog(&status).filter(|_| online == status.zones.len() && status.data_state() != DataState::Unreadable);
     let values = json!({
         "verdict": verdict(&status, &databases), "zones": status.zones.iter().map(describe).collect::<Vec<_>>(),
         "store": status, "databases": databases, "clustered": administrator.visit.database()?.catalog.is_shared(),
+        "figures": status.verdict.as_ref().map(cairn_admin_client::verdict_sentences),
         "time_notice": cairn_admin_client::catalog_time_notice(&status),
         "weak_points": weak_points, "repairing": status.repair.is_at_work(), "counted_max": COUNTED_MAX,
         "progress": console.repair.observe(backlog, console.now()), "traffic": console.traffic.plots(),
@@ -60,17 +62,20 @@ fn is_in_service(zone: &Zone) -> bool {
 }
 
 fn verdict(status: &StoreStatus, databases: &[&CatalogStatus]) -> Verdict {
+    let data = status.data_state();
     if !status.ready || !status.notices.is_empty() {
         Verdict::Unwritable
-    } else if status.repair.chunks_without_copy > 0 {
+    } else if data == DataState::Unreadable {
         Verdict::Unreadable
-    } else if !status.repair.known || databases.is_empty() || databases.iter().any(|database| database.problem.is_some()) {
+    } else if data == DataState::Unknown || databases.is_empty() || databases.iter().any(|database| database.problem.is_some()) {
         Verdict::Unknown
     } else if databases.iter().any(|database| database.may_lack) {
         Verdict::Review
     } else if !status.zones.iter().all(is_in_service) {
         Verdict::Degraded
-    } else if status.repair.is_at_work() {
+    } else if data == DataState::AtRisk {
+        Verdict::AtRisk
+    } else if !status.is_fully_replicated() {
         Verdict::Repairing
     } else {
         Verdict::Healthy

@@ -6,7 +6,7 @@ pub mod space;
 mod supervisor;
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_catalog::Limits;
@@ -15,12 +15,15 @@ use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions}
 use cairn_catalog::embedded::log::replicated::{self, Replicated, StartError, ZoneLocation};
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
 use cairn_disk::Environment;
+use cairn_replica::Replicator;
 use cairn_replica::runner::{Registration, Runner};
 use cairn_store::Store;
 use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::ZoneSet;
 use cairn_zone::Zone;
+use cairn_zone::embedded::Retired;
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::master_key::ShareSupervisor;
@@ -85,6 +88,8 @@ pub struct Engines {
     /// The zones whose lack of space makes the catalog reject everything but deletions. Empty while it accepts writes.
     pub full_zones: watch::Receiver<ZoneSet>,
     pub(crate) jobs: Runner,
+    /// The replica layer of the store that serves from these engines.
+    replicator: Arc<Mutex<Weak<Replicator>>>,
 }
 
 impl Engines {
@@ -107,7 +112,9 @@ impl Engines {
                 return Err(StartError::Failed(format!("cannot open the catalog: {error}")));
             }
         };
-        let slots = ZoneIndex::ALL.map(|_| Arc::new(ZoneSlot::new(segments.chunk_bytes_max, None)));
+        let old_chunks = ZoneIndex::ALL.map(|zone| Arc::new(Retired::new(environment.clone(), log.store(), zone)));
+        let slots = old_chunks.clone().map(|old| Arc::new(ZoneSlot::new(segments.chunk_bytes_max, None).with_retired(old)));
+        let replicator = Arc::<Mutex<Weak<Replicator>>>::default();
         let (jobs, full_zones) = (Runner::default(), watch::Sender::new(ZoneSet::EMPTY));
         let check = space::SpaceCheck {
             environment: environment.clone(),
@@ -125,14 +132,15 @@ impl Engines {
             name: locations[zone.get()].name.clone(),
             path: locations[zone.get()].path.clone(),
             store: log.store(),
-            status: log.zones()[zone.get()].clone(),
+            statuses: log.zones().clone(),
             slot: slots[zone.get()].clone(),
-            catalog: catalog.clone(),
+            chunks: old_chunks[zone.get()].clone(),
+            replicator: replicator.clone(),
             free_bytes_min: segments.keep_free_bytes.saturating_add(segments.segment_bytes),
         });
         let supervisor = {
             let (environment, locations, log, slots) = (environment.clone(), locations.clone(), log.clone(), slots.clone());
-            let open = ZoneIndex::ALL.map(|_| Arc::default());
+            let (open, retired) = (ZoneIndex::ALL.map(|_| Arc::default()), retired.clone());
             move |context, zone: ZoneIndex| supervisor::Supervisor {
                 environment: environment.clone(),
                 zone,
@@ -142,6 +150,7 @@ impl Engines {
                 segments: segments.clone(),
                 supervision,
                 chunks: Arc::clone(&open[zone.get()]),
+                retired: retired[zone.get()].clone(),
                 context,
             }
         };
@@ -149,12 +158,13 @@ impl Engines {
         let retired = move |_, zone: ZoneIndex| retired[zone.get()].clone();
         jobs.start(Registration::per_zone("retired-contents", retired::CHECK_INTERVAL, retired).cancellable());
         let key_shares = ShareSupervisor::new(environment.clone(), log.clone());
-        Ok(Self { log, catalog, slots, key_shares, full_zones: full_zones.subscribe(), jobs })
+        Ok(Self { log, catalog, slots, key_shares, full_zones: full_zones.subscribe(), jobs, replicator })
     }
 
-    /// Adds the engines' jobs to the store's list. Call it after [`crate::master_key::load_or_make`].
+    /// Adds the engines' jobs to the store's list, and lets them consult its verdict. Call it after [`crate::master_key::load_or_make`].
     pub fn serve(&self, store: &Store) {
         store.jobs().attach(&self.jobs);
+        *self.replicator.lock() = Arc::downgrade(store.replicator());
     }
 
     /// The zones, as the replication layer takes them.

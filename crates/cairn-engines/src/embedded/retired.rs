@@ -1,28 +1,27 @@
-//! Keeps the contents of a zone's earlier incarnations until the zone is fully replicated again (L7, B2).
+//! Keeps the contents of a zone's earlier incarnations for as long as they may hold the last copy of a chunk (B13, B14).
 //!
-//! When a zone starts a new incarnation, its old contents move to `retired-…` in its directory. They may well be intact, for
-//! example after an old backup was restored or the identity file was lost. During the rebuild the other two zones hold the only
-//! valid copies, so the old contents stay until the rebuild cursor has finished and no blob lacks this zone. Cairn never reads
-//! them. They are there for an administrator, in case another zone is lost in the meantime.
+//! When a zone starts a new incarnation, its old contents move to `retired-…` in its directory. Reads and repair use their
+//! chunks. They are deleted when the store is healthy again.
 //!
-//! They must not keep the rebuild from finishing. When space runs short, the oldest are deleted first, with a warning. The
-//! directories of diverged histories (L12) are listed here too, but never deleted.
+//! While the zone is short of space, the files that nothing needs are deleted earlier, oldest first. The directories of diverged
+//! histories (L12) are read too, but never deleted.
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_catalog::ListIncomplete;
+use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::embedded::log::supervisor::{ZonePhase, ZoneStatus};
-use cairn_catalog::embedded::machine::LogCatalog;
-use cairn_catalog::prelude::*;
 use cairn_disk::zone_directory::{self, Inspection};
 use cairn_disk::{Disk, Environment};
-use cairn_replica::runner::{Job, Round};
-use cairn_types::records::ZoneSet;
+use cairn_replica::Replicator;
+use cairn_replica::runner::{Job, JobError, Round};
+use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{StoreId, ZoneIndex, ZoneName};
-use cairn_zone::Zone;
+use cairn_zone::embedded::Retired;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::blocking;
@@ -30,10 +29,10 @@ use super::slot::ZoneSlot;
 
 /// How often the retired contents are checked.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The page size for listing the blobs that lack this zone.
-const PAGE: u32 = 16;
+/// A zone that is short of space frees this multiple of what it needs to grow, so that repair can work until the next check.
+const FREED_FACTOR: u64 = 8;
 
-/// Deletes one zone's retired contents when they are no longer needed.
+/// Loads one zone's retired contents, and deletes them when they are no longer needed.
 #[derive(Clone)]
 pub(super) struct RetiredContents {
     pub environment: Environment,
@@ -41,139 +40,155 @@ pub(super) struct RetiredContents {
     pub name: ZoneName,
     pub path: PathBuf,
     pub store: StoreId,
-    pub status: watch::Receiver<ZoneStatus>,
+    pub statuses: [watch::Receiver<ZoneStatus>; ZONE_COUNT],
     pub slot: Arc<ZoneSlot>,
-    pub catalog: Arc<LogCatalog>,
+    pub chunks: Arc<Retired>,
+    /// Nothing is deleted before a store serves from the engines.
+    pub replicator: Arc<Mutex<Weak<Replicator>>>,
     /// The free bytes that the zone needs in order to grow.
     pub free_bytes_min: u64,
 }
 
-/// Whether retired contents are deleted, and why.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Removal {
-    /// They stay.
-    Kept,
-    /// The zone is fully replicated: delete all of them.
-    Replicated,
-    /// The zone is still rebuilding and cannot grow: delete the oldest.
-    SpaceShort,
-}
-
-fn decide(is_replicated: bool, free_bytes: u64, free_bytes_min: u64) -> Removal {
-    match (is_replicated, free_bytes < free_bytes_min) {
-        (true, _) => Removal::Replicated,
-        (false, true) => Removal::SpaceShort,
-        (false, false) => Removal::Kept,
-    }
-}
+/// A `retired-…` directory. Names are used again, so the inode identifies it.
+type Directory = (String, u64);
 
 impl Job for RetiredContents {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
             match self.check().await {
                 // An offline zone may have no directory, and is reported elsewhere.
-                Err(error) if self.status.borrow().directory.is_some() => Err(error.into()),
+                Err(error) if self.statuses[self.zone.get()].borrow().directory.is_some() => Err(error),
                 _ => Ok(false),
+            }
+        })
+    }
+
+    fn wait_for_work(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            let status = &mut self.statuses[self.zone.get()];
+            let before = std::mem::discriminant(&status.borrow().phase);
+            if status.wait_for(|status| std::mem::discriminant(&status.phase) != before).await.is_err() {
+                std::future::pending::<()>().await;
             }
         })
     }
 }
 
 impl RetiredContents {
-    async fn check(&self) -> io::Result<()> {
-        // A directory that was refused must not be modified (L9).
-        if matches!(self.status.borrow().phase, ZonePhase::Refused(_)) {
-            return Ok(());
-        }
+    /// Makes the zone's present contents readable, and returns the retired ones, oldest first.
+    pub(super) async fn load(&self) -> io::Result<Vec<Directory>> {
         let (disk, path) = (self.environment.disk.clone(), self.path.clone());
-        let listing =
-            async move { Ok((zone_directory::diverged(&*disk, &path).await?, zone_directory::retired(&*disk, &path).await?)) };
-        let (diverged, kept) = blocking(&self.environment, listing).await?;
-        self.slot.set_kept_aside([&diverged[..], &kept].concat());
-        if kept.is_empty() {
+        let listing = async move {
+            let mut retired = Vec::new();
+            for name in zone_directory::retired(&*disk, &path).await? {
+                retired.push((name.clone(), disk.metadata(&path.join(name)).await?.inode));
+            }
+            Ok((zone_directory::diverged(&*disk, &path).await?, retired))
+        };
+        let (mut names, retired) = blocking(&self.environment, listing).await?;
+        names.extend(retired.iter().map(|(name, _)| name.clone()));
+        self.chunks.load(names.iter().map(|name| self.path.join(name)).collect()).await?;
+        self.slot.set_kept_aside(names);
+        Ok(retired)
+    }
+
+    fn votes(&self, zone: ZoneIndex) -> bool {
+        self.statuses[zone.get()].borrow().phase == ZonePhase::Voting
+    }
+
+    async fn free_bytes(&self) -> io::Result<u64> {
+        let (disk, path) = (self.environment.disk.clone(), self.path.clone());
+        blocking(&self.environment, async move { disk.free_bytes(&path).await }).await
+    }
+
+    async fn check(&self) -> Result<(), JobError> {
+        // A directory that was refused must not be modified (L9).
+        if matches!(self.statuses[self.zone.get()].borrow().phase, ZonePhase::Refused(_)) {
             return Ok(());
         }
-        let is_replicated = self.is_fully_replicated().await;
-        let (disk, path, store, name) = (self.environment.disk.clone(), self.path.clone(), self.store, self.name.clone());
-        let free_bytes_min = self.free_bytes_min;
-        let kept = blocking(&self.environment, async move {
-            prune(&*disk, &path, (store, &name), kept, is_replicated, free_bytes_min).await
-        })
-        .await?;
-        self.slot.set_kept_aside([diverged, kept].concat());
+        // They are listed before the verdict, which then covers their retirement.
+        let retired = self.load().await?;
+        let Some(replicator) = self.replicator.lock().upgrade().filter(|_| !retired.is_empty()) else { return Ok(()) };
+        let is_short = self.free_bytes().await? < self.free_bytes_min;
+        let are_all_online = ZoneIndex::ALL.into_iter().all(|zone| self.votes(zone) && replicator.zones().serves_reads(zone));
+        if (are_all_online && replicator.needs_no_retired_copy().await) || !holds(Rule::B14) {
+            for directory in &retired {
+                tracing::info!(zone = %self.name, contents = directory.0, "the store is healthy again: deleting retired contents");
+                self.remove(directory, Removal::Everything).await?;
+            }
+        } else if is_short {
+            self.free_space(&replicator, &retired).await?;
+        } else {
+            return Ok(());
+        }
+        Ok(self.load().await.map(drop)?)
+    }
+
+    async fn free_space(&self, replicator: &Replicator, retired: &[Directory]) -> Result<(), JobError> {
+        if ZoneIndex::ALL.into_iter().all(|zone| zone == self.zone || self.votes(zone)) {
+            for directory in retired {
+                self.remove(directory, Removal::Catalog).await?;
+            }
+        }
+        for directory in retired {
+            'files: for file in self.chunks.files(&self.path.join(&directory.0)) {
+                if self.free_bytes().await? >= self.free_bytes_min.saturating_mul(FREED_FACTOR) {
+                    return Ok(());
+                }
+                let Some(chunks) = self.chunks.chunks(&file).await else { continue };
+                for id in chunks {
+                    if !replicator.is_safe_elsewhere(id).await? {
+                        continue 'files;
+                    }
+                }
+                tracing::warn!(zone = %self.name, file = %file.display(), "low on space: deleting a retired segment that is safe elsewhere");
+                self.remove(directory, Removal::File(file)).await?;
+            }
+        }
         Ok(())
     }
 
-    /// Whether the zone's current incarnation holds every chunk.
-    async fn is_fully_replicated(&self) -> bool {
-        let directory = self.status.borrow().directory.clone();
-        let Some(incarnation) = directory.map(|directory| directory.identity().incarnation) else {
-            return false;
-        };
-        if self.slot.incarnation() != Some(incarnation) {
-            return false;
-        }
-        // Read the cursor before the index that it fills. In the other order, a blob could be missed between the two reads.
-        match self.catalog.zones().await {
-            Ok(view) => {
-                let record = view.zones.get(self.zone.get());
-                if !record.is_some_and(|record| record.incarnation == incarnation && record.rebuild.is_none()) {
-                    return false;
-                }
-            }
-            Err(_) => return false,
-        }
-        let mut from = None;
-        loop {
-            let zones = ZoneSet::EMPTY.with(self.zone);
-            match self.catalog.incomplete_blobs(ListIncomplete { zones, from, limit: PAGE }).await {
-                Ok(page) if !page.blobs.is_empty() => return false,
-                Ok(page) if page.next.is_none() => return true,
-                Ok(page) => from = page.next,
-                Err(_) => return false,
-            }
-        }
+    async fn remove(&self, directory: &Directory, removal: Removal) -> io::Result<()> {
+        let (disk, path, directory) = (self.environment.disk.clone(), self.path.clone(), directory.clone());
+        let owner = (self.store, self.name.clone());
+        blocking(&self.environment, async move { remove(&*disk, &path, (owner.0, &owner.1), &directory, removal).await }).await
     }
 }
 
-/// Deletes from `retired` as needed, oldest first, and returns the rest.
-async fn prune(
+/// What to delete of a retired directory.
+enum Removal {
+    Everything,
+    /// Its log and its key-value store.
+    Catalog,
+    File(PathBuf),
+}
+
+async fn remove(
     disk: &dyn Disk,
     path: &Path,
     owner: (StoreId, &ZoneName),
-    retired: Vec<String>,
-    is_replicated: bool,
-    free_bytes_min: u64,
-) -> io::Result<Vec<String>> {
-    let mut left = retired.clone();
-    for name in retired {
-        let free_bytes = disk.free_bytes(path).await?;
-        let removal = decide(is_replicated, free_bytes, free_bytes_min);
-        if removal == Removal::Kept {
-            break;
-        }
-        // The path may lead to a different directory by now. If the zone has no identity file yet, the retired contents' own
-        // identity decides.
-        if !is_of(disk, path, owner).await? && !is_of(disk, &path.join(&name), owner).await? {
-            break;
-        }
-        let zone = owner.1;
-        let contents = path.join(&name);
-        if removal == Removal::SpaceShort {
-            tracing::warn!(
-                %zone, contents = %contents.display(), free_bytes,
-                "low on space: deleting the zone's retired contents although the rebuild has not finished"
-            );
-        } else {
-            tracing::info!(
-                %zone, contents = %contents.display(),
-                "the zone is fully replicated again: deleting its retired contents"
-            );
-        }
-        zone_directory::remove_retired(disk, path, &name).await?;
-        left.retain(|other| *other != name);
+    (name, inode): &Directory,
+    removal: Removal,
+) -> io::Result<()> {
+    // The path may lead to a different directory by now. If the zone has no identity file yet, the retired contents' own identity
+    // decides.
+    let contents = path.join(name);
+    let is_own = is_of(disk, path, owner).await? || is_of(disk, &contents, owner).await?;
+    if !is_own || disk.metadata(&contents).await?.inode != *inode {
+        return Err(io::Error::other(format!("{} is not this zone's retired directory", contents.display())));
     }
-    Ok(left)
+    match removal {
+        Removal::Everything => zone_directory::remove_retired(disk, path, name).await,
+        Removal::File(file) => disk.remove_file(&file).await,
+        Removal::Catalog => {
+            for name in disk.read_directory(&contents).await? {
+                if name.starts_with("log-") || name.starts_with("checkpoint-") {
+                    disk.remove_directory_all(&contents.join(name)).await?;
+                }
+            }
+            Ok(())
+        }
+    }
 }
 
 async fn is_of(disk: &dyn Disk, path: &Path, (store, zone): (StoreId, &ZoneName)) -> io::Result<bool> {

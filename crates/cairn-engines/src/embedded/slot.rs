@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
-use cairn_zone::{Capabilities, Page, Placed, Usage, VolumeFinder, VolumeTask, Zone, ZoneError};
+use cairn_zone::{Capabilities, CopyState, Page, Placed, RetiredContents, Usage, VolumeFinder, VolumeTask, Zone, ZoneError};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 
@@ -15,6 +15,7 @@ pub struct ZoneSlot {
     chunk_bytes_max: usize,
     volume_finder: Option<VolumeFinder>,
     kept_aside: RwLock<Vec<String>>,
+    retired: Option<Arc<dyn RetiredContents>>,
 }
 
 impl ZoneSlot {
@@ -25,7 +26,13 @@ impl ZoneSlot {
             chunk_bytes_max,
             volume_finder,
             kept_aside: RwLock::default(),
+            retired: None,
         }
+    }
+
+    /// The same slot with the contents of the zone's earlier incarnations.
+    pub(super) fn with_retired(self, retired: Arc<dyn RetiredContents>) -> Self {
+        Self { retired: Some(retired), ..self }
     }
 
     /// Brings the zone online.
@@ -135,6 +142,18 @@ impl Zone for ZoneSlot {
 
     fn prefers_whole_reads(&self) -> bool {
         self.get().is_ok_and(|zone| zone.prefers_whole_reads())
+    }
+
+    fn copy_state(&self, locator: &Locator) -> CopyState {
+        self.get().map_or(CopyState::Unavailable, |zone| zone.copy_state(locator))
+    }
+
+    fn fault_signature(&self) -> Option<u64> {
+        self.get().ok()?.fault_signature()
+    }
+
+    fn retired(&self) -> Option<&dyn RetiredContents> {
+        self.retired.as_deref()
     }
 
     fn quarantined_volumes(&self) -> BTreeSet<u32> {

@@ -1,8 +1,10 @@
 //! Keeps a zone's chunk store open while the zone's log reports the zone as online, and reopens it for each incarnation.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_catalog::embedded::log::replicated::Replicated;
+use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::embedded::log::supervisor::ZoneStatus;
 use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_disk::Environment;
@@ -14,9 +16,16 @@ use cairn_zone::embedded::{EmbeddedZone, Opened, Opening, Settings};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::Supervision;
+use super::retired::RetiredContents;
 use super::slot::ZoneSlot;
+
+/// The pause between two checks for vanished segment files is at least this long, and a hundred times as long as a check.
+const FILE_CHECK_PAUSE_MIN: Duration = Duration::from_secs(5);
+/// The zone's position is not recorded during such a check.
+const FILE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Supervises one zone's chunk store.
 pub struct Supervisor {
@@ -29,6 +38,7 @@ pub struct Supervisor {
     pub supervision: Supervision,
     /// The open chunk store. It outlives a panic, because it must be closed before its files are opened again.
     pub chunks: Arc<Mutex<Option<Arc<EmbeddedZone>>>>,
+    pub retired: RetiredContents,
     pub context: Arc<Context>,
 }
 
@@ -58,6 +68,10 @@ impl Supervisor {
         let chunks = Arc::new(opened.map_err(|reason| format!("cannot open the chunk store of zone {}: {reason}", self.name))?);
         tracing::info!(zone = %self.name, %incarnation, "opened the zone's chunk store");
         *self.chunks.lock() = Some(chunks.clone());
+        // An open zone must know where its retired copies are, or they would count as missing (B16).
+        if let Err(error) = self.retired.load().await {
+            tracing::warn!(zone = %self.name, %error, "cannot read the zone's retired contents");
+        }
         self.slot.fill(chunks.clone());
         let reason = self.context.unless_stopped(self.watch(&chunks, &directory, incarnation, &mut status)).await;
         self.close(reason.unwrap_or("the gateway is stopping")).await;
@@ -71,19 +85,23 @@ impl Supervisor {
     }
 
     async fn open(&self, directory: Arc<ZoneDirectory>, incarnation: Incarnation) -> Result<EmbeddedZone, String> {
+        let recorded = self.log.recorded_segment_position(self.zone, incarnation);
         let opening = Opening {
             environment: self.environment.clone(),
             directory: directory.path().join("segments"),
             store: self.log.store(),
             zone: self.zone,
             incarnation,
-            recorded_position: self.log.recorded_segment_position(self.zone, incarnation),
+            recorded_position: recorded,
             presence: directory,
             settings: self.segments.clone(),
         };
         match EmbeddedZone::open(opening).await.map_err(|error| error.to_string())? {
             Opened::Ready { zone, corruption } => {
                 for found in corruption {
+                    if !holds(Rule::L7Chunks) && found.missing.as_ref().is_some_and(|missing| *missing.end() == recorded) {
+                        self.log.retire(self.zone, incarnation).await.map_err(|error| error.to_string())?;
+                    }
                     tracing::warn!(zone = %self.name, segment = found.segment, offset = found.offset, what = found.what,
                                                 "a segment is corrupt; its chunks will be repaired from the other zones");
                 }
@@ -108,7 +126,7 @@ impl Supervisor {
         incarnation: Incarnation,
         status: &mut watch::Receiver<ZoneStatus>,
     ) -> &'static str {
-        let mut position = chunks.watch_position();
+        let (mut position, mut next_file_check) = (chunks.watch_position(), Instant::now() + FILE_CHECK_PAUSE_MIN);
         loop {
             self.context.record_progress();
             self.log.set_segment_position(self.zone, incarnation, *position.borrow_and_update());
@@ -119,6 +137,14 @@ impl Supervisor {
                     if changed.is_err() || !same {
                         return "the zone is offline";
                     }
+                }
+                () = tokio::time::sleep_until(next_file_check) => {
+                    let check = tokio::time::timeout(FILE_CHECK_TIMEOUT, chunks.vanished_file());
+                    if let Ok(Some(file)) = check.await {
+                        tracing::warn!(zone = %self.name, file, "a segment file has vanished; reopening the chunk store");
+                        return "a segment file has vanished";
+                    }
+                    next_file_check = Instant::now() + (next_file_check.elapsed() * 100).max(FILE_CHECK_PAUSE_MIN);
                 }
                 _ = position.changed() => {}
                 () = tokio::time::sleep(self.supervision.check_interval) => {

@@ -367,6 +367,11 @@ async fn fetch_from_zones(
             Err(_) => outcome = Some(ReadError::Unavailable),
         }
     }
+    if let Some(ReadError::Lost(chunk)) = outcome {
+        // Every gateway must learn of it, also while repair is paused (B15).
+        let (recorder, id) = (Arc::clone(replicator), blob.chunk_id(chunk));
+        replicator.tasks.spawn(async move { drop(recorder.record_if_lost(id).await) });
+    }
     Err(outcome.unwrap_or(ReadError::Unavailable))
 }
 
@@ -479,20 +484,16 @@ async fn fetch_round(
     }
 }
 
-/// The zones that have a copy, best first. Copies of retired incarnations count as absent (B2). A zone that is due for a probe
+/// The zones that have a copy, best first. Copies of retired incarnations come last (B2). A zone that is due for a probe
 /// gets a background read, which the client does not wait for.
 pub(super) fn rank<'a>(
     replicator: &Arc<Replicator>,
     copies: impl Iterator<Item = (ZoneIndex, &'a Replica, ChunkId)>,
     span: &Span,
 ) -> Vec<ZoneIndex> {
-    let known = replicator.incarnations();
     let mut candidates = Vec::new();
-    for (zone, replica, id) in copies {
-        if known.get(zone.get()).is_some_and(|known| *known > replica.incarnation) {
-            continue;
-        }
-        let admission = replicator.zones.admit_read(zone);
+    for (zone, replica, id) in copies.filter(|(zone, replica, _)| replicator.is_source(*zone, replica)) {
+        let admission = if replicator.is_retired(zone, replica) { Admission::Skip } else { replicator.zones.admit_read(zone) };
         if admission == Admission::Probe {
             probe(replicator, zone, replica.clone(), id, span.clone());
         }

@@ -14,7 +14,7 @@ use futures::future::join_all;
 use super::copy::{self, CopyError};
 use super::read::ReadError;
 use super::shard_read::{ShardRead, complete};
-use crate::catalog_port::{Blob, BlobContent, Layout, Replica};
+use crate::catalog_port::{Blob, BlobContent, ChunkRecord, Layout, Replica};
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::{DisabledRule, Replicator};
 
@@ -54,7 +54,25 @@ fn encode(data: &[Bytes], shard_length: usize) -> Option<Vec<Vec<Bytes>>> {
     cairn_erasure::compute(&rest, &lost, shard_length)?.iter().zip(&shards).all(is_equal).then_some(shards)
 }
 
+/// The data of each of a chunk's slots in a layout. `None` if the parity does not give the data back.
+pub(crate) fn contents_of(layout: Layout, data: &[Bytes]) -> Option<Vec<Vec<Bytes>>> {
+    match layout {
+        Layout::ThreeCopies => Some(vec![data.to_vec(); ZONE_COUNT]),
+        Layout::ErasureCoded => {
+            encode(data, cairn_erasure::shard_length(data.iter().map(Bytes::len).sum::<usize>() as u32) as usize)
+        }
+    }
+}
+
 impl Replicator {
+    /// The copies of a replicated chunk in the order in which background jobs read them.
+    pub(crate) fn sources<'a>(&self, record: &'a ChunkRecord) -> Vec<(ZoneIndex, &'a Replica)> {
+        let copies = self.config.preference.into_iter().filter_map(|zone| Some((zone, record.replicas[zone.get()].as_ref()?)));
+        let mut copies: Vec<_> = copies.filter(|(zone, replica)| self.is_source(*zone, replica)).collect();
+        copies.sort_by_cached_key(|(zone, replica)| (!self.zones.serves_reads(*zone), self.is_retired(*zone, replica)));
+        copies
+    }
+
     /// The number of independent disks that accept writes in each zone.
     #[must_use]
     pub fn disk_counts(&self) -> [usize; ZONE_COUNT] {
@@ -133,10 +151,8 @@ impl Replicator {
                 .await;
         }
         let shape = blob.shape(record).map_err(|error| ReadError::Record(error.to_string()))?;
-        let (incarnations, mut error) = (self.incarnations(), ReadError::Lost(chunk));
-        let mut zones = self.config.preference;
-        zones.sort_by_key(|zone| !self.zones.serves_reads(*zone));
-        for (zone, replica) in zones.into_iter().filter_map(|zone| Some((zone, record.replica(zone, &incarnations)?))) {
+        let mut error = ReadError::Lost(chunk);
+        for (zone, replica) in self.sources(record) {
             match copy::read_span(&self.zones, zone, replica, blob.chunk_id(chunk), shape, &shape.whole()).await {
                 Ok((_, data)) => return Ok(data),
                 Err(CopyError::Corrupt(_)) => faults.push(blob.report(chunk, zone, replica)),
@@ -158,17 +174,12 @@ impl Replicator {
         let slots = target.content.layout.slots(chunk);
         let first = slots.first().and_then(|(ordinal, _)| target.chunk(*ordinal)).ok_or("the blob has no such chunk")?;
         let shape = target.shape(first).map_err(|error| error.to_string())?;
-        let contents = match target.content.layout {
-            Layout::ThreeCopies => vec![data; ZONE_COUNT],
-            Layout::ErasureCoded => {
-                encode(&data, shape.data_length() as usize).ok_or("the parity does not give the data back")?
-            }
-        };
+        let contents = contents_of(target.content.layout, &data).ok_or("the parity does not give the data back")?;
         let (blob, slots, contents) = (&*target, &slots, &contents);
         let write_zone = |zone: ZoneIndex| async move {
             let (mut written, mut used) = (Vec::new(), None);
             for (&(ordinal, _), data) in slots.iter().zip(contents).filter(|(slot, _)| slot.1 == zone) {
-                if blob.content.replica(ordinal, zone).is_some() {
+                if blob.content.replica(ordinal, zone).is_some_and(|replica| !self.is_retired(zone, replica)) {
                     continue;
                 }
                 let (id, used) =

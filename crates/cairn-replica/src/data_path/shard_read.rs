@@ -96,18 +96,17 @@ impl<'a> ShardRead<'a> {
         self.shards(wanted, 0..self.lengths()?.1, faults).await
     }
 
-    /// Shards of retired incarnations count as absent (B2).
     fn sources(self) -> Vec<Source<'a>> {
-        let known = self.replicator.incarnations();
         let source = |(index, (ordinal, zone)): (usize, (u32, ZoneIndex))| {
-            let replica = self.blob.content.replica(ordinal, zone).filter(|replica| replica.incarnation >= known[zone.get()])?;
+            let replica = self.blob.content.replica(ordinal, zone).filter(|replica| self.replicator.is_source(zone, replica))?;
             Some(Source { index, ordinal, zone, replica })
         };
         Layout::ErasureCoded.slots(self.chunk).into_iter().enumerate().filter_map(source).collect()
     }
 
+    /// Shards of retired incarnations come last (B2).
     fn is_healthy(self, source: &Source<'_>) -> bool {
-        self.replicator.zones.serves_reads(source.zone)
+        self.replicator.zones.serves_reads(source.zone) && !self.replicator.is_retired(source.zone, source.replica)
     }
 
     /// The shards in the order in which they are tried. Decoding is cheaper than reading from another datacentre.

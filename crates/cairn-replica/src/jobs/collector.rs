@@ -6,7 +6,7 @@
 //!    has passed.
 //! 2. List a page of a zone whose incarnation is the catalog's current one, both before and after the listing.
 //! 3. Ask the catalog which copies are referenced by their exact locator, among those *whose session is closed in that view*.
-//! 4. Delete the others, by locator and chunk ID (B7). After a catalog restore, [`super::salvage`] keeps some of them (B12).
+//! 4. Delete the others, by locator and chunk ID (B7). [`super::salvage`] keeps those that may be last copies (B12, B14).
 //!
 //! A catalog that has lost acknowledged commits (P5) has a new *generation*. Views and sweeps of earlier generations are dropped.
 //! The collector reads the generation after the references, so it never deletes based on a response that is newer than its view.
@@ -26,7 +26,6 @@ use cairn_types::{CatalogTime, ChunkId, Incarnation, Locator, SessionId, ZoneInd
 use cairn_zone::{Found, ZoneError};
 
 use crate::catalog_port::{PerZone, PortResult, Replica, with_timeout};
-use crate::jobs::salvage::Salvage;
 use crate::jobs::sweep_note::{Position, Progress, SweepNote, ZoneProgress};
 use crate::jobs::sweep_plan::{Scope, SweepHistory, ViewHistory};
 use crate::replicator::{DisabledRule, Replicator};
@@ -136,7 +135,6 @@ pub fn job(replicator: &Arc<Replicator>, config: CollectorConfig) -> Registratio
         generation: 0,
         zones: PerZone::default(),
         note: SweepNote::default(),
-        salvage: Salvage::default(),
         next_check: Duration::ZERO,
     });
     registration.lease("collect").busy_delay(page_pause).progress(ORPHANS_DELETED).pausable()
@@ -151,7 +149,6 @@ struct Collector {
     generation: u64,
     zones: PerZone<ZoneState>,
     note: SweepNote,
-    salvage: Salvage,
     /// When the sessions are checked even though a sweep is running.
     next_check: Duration,
 }
@@ -322,8 +319,9 @@ impl Collector {
             return Ok(PageGarbage::AllGone);
         }
         let count = candidates.len();
-        if self.generation > 0 && !self.replicator.disables(DisabledRule::Salvage) {
-            let recovered = self.salvage.keep_needed(&self.replicator, (zone, incarnation), &mut candidates).await?;
+        if !self.replicator.disables(DisabledRule::Salvage) && !self.replicator.disables(DisabledRule::ReferenceCheck) {
+            let (salvage, is_restored) = (&self.replicator.salvage, self.generation > 0);
+            let recovered = salvage.keep_needed(&self.replicator, (zone, incarnation), &mut candidates, is_restored).await?;
             self.context.add(CHUNKS_RECOVERED, recovered);
         }
         // Generations only increase. If this one matches after the query, it also matched during the query.

@@ -7,19 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use cairn_catalog::{ConvertBlob, ListNoteEntries, NoteEntries, SaveNote, SaveNoteEntries};
+use cairn_catalog::{ConvertBlob, ListNoteEntries, NoteEntries};
 use cairn_types::{BlobId, SessionId, ZoneIndex};
 use futures::{StreamExt as _, stream};
 
-use crate::catalog_port::{Blob, BlobCatalog, Layout, PortError, PortResult};
+use crate::catalog_port::{Blob, BlobCatalog, Layout, PortResult};
 pub use crate::data_path::rewrite::{DISKS_NEEDED, Spread};
 use crate::replicator::Replicator;
 use crate::runner::{Context, Counter, Job, Registration, Round};
 
 /// The note whose entries are the tasks, by blob ID. Its text identifies the current settings of the storage classes.
 const QUEUE_NOTE: &str = "conversions";
-/// How often a change of the queue is tried, when other gateways change it at the same time.
-const ATTEMPTS_MAX: usize = 32;
 
 /// Limits and timing of conversion.
 #[derive(Debug, Clone)]
@@ -78,7 +76,7 @@ impl Replicator {
     /// settings.
     pub async fn queue_conversions(&self, settings: &[u8], tasks: &[(BlobId, Task)]) -> PortResult<()> {
         let entries = tasks.iter().map(|(blob, task)| (Bytes::copy_from_slice(&blob.encode()), Some(task.encode(settings))));
-        self.catalog.change_queue(Some(settings), entries.collect()).await
+        self.catalog.change_entries(QUEUE_NOTE, Some(settings), entries.collect()).await
     }
 }
 
@@ -86,22 +84,6 @@ impl BlobCatalog {
     async fn queue(&self, from: Bytes, limit: u32) -> PortResult<NoteEntries> {
         self.call(self.catalog.note_entries(ListNoteEntries { name: QUEUE_NOTE.to_owned(), prefix: Bytes::new(), from, limit }))
             .await
-    }
-
-    async fn change_queue(&self, settings: Option<&[u8]>, changes: Vec<(Bytes, Option<Bytes>)>) -> PortResult<()> {
-        for _ in 0..ATTEMPTS_MAX {
-            let (revision, old) = self.note(QUEUE_NOTE).await?;
-            let text = settings.map_or_else(|| old.clone(), Bytes::copy_from_slice);
-            if changes.is_empty() && text == old {
-                return Ok(());
-            }
-            let note = SaveNote { name: QUEUE_NOTE.to_owned(), revision, text };
-            let request = SaveNoteEntries { note, generation: None, changes: changes.clone() };
-            if self.call(self.catalog.save_note_entries(request)).await? {
-                return Ok(());
-            }
-        }
-        Err(PortError("other gateways keep changing the queue of conversions".to_owned()))
     }
 }
 
@@ -165,7 +147,7 @@ impl Conversion {
         let done: Vec<_> = stream::iter(own).map(run).buffer_unordered(self.config.blobs_at_once.max(1)).collect().await;
         let done: Vec<_> = done.into_iter().flatten().collect();
         let has_more = next.is_some() || !done.is_empty();
-        self.replicator.catalog.change_queue(None, done).await?;
+        self.replicator.catalog.change_entries(QUEUE_NOTE, None, done).await?;
         self.from = next.unwrap_or_default();
         Ok(has_more)
     }

@@ -53,6 +53,11 @@ impl CorruptionQueue {
         if self.counted.len() < self.most { self.counted.insert(report) } else { !self.counted.contains(&report) }
     }
 
+    /// Whether [`CorruptionQueue::report`] would add this report.
+    pub(crate) fn would_queue(&self, report: &CorruptionReport) -> bool {
+        self.order.len() < self.most && !self.waiting.contains(report)
+    }
+
     /// Whether this copy is remembered as reported.
     pub(crate) fn knows(&self, report: &CorruptionReport) -> bool {
         self.counted.contains(report)

@@ -2,17 +2,19 @@
 //!
 //! Each zone is handled independently: its copies are durably deleted, and the deletion is then confirmed in the catalog. An
 //! offline zone keeps its part of the queue for as long as it is offline, and does not delay the others. Copies of retired
-//! incarnations were lost with the zone's data and need no delete.
+//! incarnations go with their retired contents and need no delete.
 //!
 //! While a zone has spare space, deletes are rate-limited to leave disk bandwidth for clients (ADR 22).
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_types::{BlobId, ChunkId, Incarnation, Locator, ZoneIndex};
 use cairn_zone::ZoneError;
 
 use crate::catalog_port::{Blob, DuePage, PendingDeletionPosition, PortResult};
+use crate::jobs::salvage::may_delete_replaced;
 use crate::rate_limit::RisingRateLimiter;
 use crate::replicator::Replicator;
 use crate::runner::{Context, Counter, Job, Registration, Round};
@@ -130,7 +132,8 @@ impl Deletion {
         }
         self.from = page.next;
         self.context.set(DELETION_OVERDUE_SECONDS, overdue.as_secs());
-        let blobs: Vec<&Blob> = page.blobs.iter().filter(|blob| blob.pending_deletion).map(Arc::as_ref).collect();
+        let blobs =
+            self.without_needed(page.blobs.iter().filter(|blob| blob.pending_deletion).map(Arc::as_ref).collect()).await?;
         let listed = Listed { generation, at: self.replicator.zones.now(), overdue };
         let gone = self.delete(incarnation, &blobs, listed).await;
         let confirmed: Vec<&Blob> = blobs.iter().zip(gone).filter_map(|(blob, gone)| gone.then_some(*blob)).collect();
@@ -147,7 +150,22 @@ impl Deletion {
         }
         self.context.advance(BLOBS_DELETED, count);
         // Other zones' confirmations move blobs behind the cursor, so an empty later page does not mean that the queue is empty.
-        Ok(self.from.is_some() || count > 0 || (has_resumed && blobs.is_empty()))
+        Ok(self.from.is_some() || count > 0 || (has_resumed && page.blobs.is_empty()))
+    }
+
+    /// Leaves out the replaced copies of blobs whose new form is unreadable (B14).
+    async fn without_needed<'a>(&self, blobs: Vec<&'a Blob>) -> PortResult<Vec<&'a Blob>> {
+        let is_replaced = |blob: &Blob| blob.id != blob.id.original() && holds(Rule::B14Replaced);
+        if !blobs.iter().any(|blob| is_replaced(blob)) {
+            return Ok(blobs);
+        }
+        let (losses, mut unneeded) = (self.replicator.losses().await?, Vec::new());
+        for blob in blobs.into_iter().take_while(|_| !self.context.should_stop()) {
+            if !is_replaced(blob) || may_delete_replaced(&self.replicator, blob, &losses).await? {
+                unneeded.push(blob);
+            }
+        }
+        Ok(unneeded)
     }
 
     /// Deletes a zone's copies of these blobs. Each delete costs a sync, so batches span blobs and are as large as the rate limit

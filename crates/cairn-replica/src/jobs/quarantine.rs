@@ -34,7 +34,7 @@
 //! | The catalog may have lost commits and is unreviewed (P5). | It reports no newest session. Volumes are scanned but not released. |
 //! | The lease moves to another gateway. | The scan restarts, because the volume may have been released and quarantined again. |
 //! | The job is paused. | The same. |
-//! | A chunk has no good copy in any zone. | The volume stays referenced and quarantined until an administrator intervenes. |
+//! | A chunk has no good copy in any zone. | The volume stays referenced and quarantined until an administrator accepts the loss (B15). |
 //!
 //! While no volume is quarantined, the job sends no requests, not even for a lease.
 
@@ -51,7 +51,7 @@ use cairn_types::{Incarnation, ZoneIndex};
 use cairn_zone::VolumeTask;
 use futures::future::BoxFuture;
 
-use crate::catalog_port::{Blob, PortResult};
+use crate::catalog_port::{Blob, Layout, PortResult};
 use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::{DisabledRule, Replicator};
@@ -283,7 +283,8 @@ impl Quarantine {
                 let report = CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
                 // The page may be minutes old. If the catalog is unavailable, the copy counts as unchecked.
                 let fresh = self.replicator.catalog.blob(blob.id).await?;
-                if self.replicator.report_if_referenced(fresh.as_deref(), vec![report]) {
+                let is_accepted = self.replicator.loss(blob.chunk_id(Layout::of_stored(ordinal).1)).await? == Some(true);
+                if !is_accepted && self.replicator.report_if_referenced(fresh.as_deref(), vec![report]) {
                     self.context.advance(QUARANTINED_COPIES_CORRUPT, 1);
                     tracker.found(volume, ScanResult::Corrupt);
                 }

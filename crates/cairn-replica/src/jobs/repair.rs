@@ -10,22 +10,24 @@
 //! This job removes a copy from its record only just after another copy of the chunk has been read and verified in full. A zone
 //! that wrongly reports every chunk as missing therefore causes extra work but no data loss.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_types::{BlobId, ChunkId, ZoneIndex};
+use cairn_zone::RetiredContents;
 use futures::stream::{self, StreamExt};
-use parking_lot::Mutex;
 
 use crate::catalog_port::{
-    AddLocators, AddOutcome, Blob, ClearLocators, Incarnations, IncompletePosition, Layout, PortResult, Replica, ZoneSet,
+    AddLocators, AddOutcome, Blob, ClearLocators, Incarnations, IncompletePosition, Layout, MoveLocator, PerZone, PortResult,
+    Replica, ZoneSet,
 };
 use crate::data_path::copy::{self, CopyError};
 use crate::data_path::rewrite::{Spread, frame};
 use crate::data_path::shard_read::ShardRead;
 use crate::jobs::corruption_queue::CorruptionReport;
+use crate::losses::FIRST;
 use crate::replicator::Replicator;
 use crate::runner::{Context, Counter, Job, Registration, Round};
 use crate::writer_session::WriterSession;
@@ -41,7 +43,7 @@ pub struct RepairConfig {
     pub page: usize,
     /// The number of corruption reports that one round handles.
     pub reports_per_round: usize,
-    /// The interval between rechecks of chunks without a good copy. A zone that was offline may have one.
+    /// The interval between rechecks of the known losses, unless a zone changes first.
     pub lost_pause: Duration,
     /// How long a blob may be incomplete before it is repaired, so that repair does not race with stragglers.
     pub settle: Duration,
@@ -78,24 +80,11 @@ pub const REPAIRS_FAILED: Counter = Counter("repairs_failed");
 pub const CORRUPT_COPIES_CLEARED: Counter = Counter("corrupt_copies_cleared");
 /// Corruption reports that a second read did not confirm.
 pub const REPORTS_UNCONFIRMED: Counter = Counter("reports_unconfirmed");
-/// Distinct chunks that had no good copy at the last check. Any value above 0 needs an administrator.
+/// The known losses at this gateway's last check (B15), and those that it has recorded since.
 pub const CHUNKS_WITHOUT_COPY: Counter = Counter("chunks_without_copy");
 
 /// The recent rate of all gateways together, estimated from this gateway's share.
 pub const REPAIR_BYTES_PER_SECOND: Counter = Counter("repair_bytes_per_second");
-
-/// The result of checking a copy that was reported as corrupt.
-enum CheckResult {
-    /// The copy is good, is no longer referenced, or has been replaced.
-    Settled,
-    /// Its zone does not respond.
-    Unknown,
-    /// It is corrupt, and no other copy is readable.
-    Lost,
-}
-
-/// The maximum number of corrupt copies that are remembered for rechecking.
-const LOST_MAX: usize = 16_384;
 
 /// The maximum number of blobs whose first sighting is remembered. Further blobs are repaired without delay.
 const FIRST_SEEN_MAX: usize = 16_384;
@@ -108,7 +97,6 @@ const OTHERS_PAUSE: Duration = Duration::from_millis(50);
 /// The repair job. Each gateway handles its own corruption reports and its share of the incomplete blobs.
 pub fn job(replicator: &Arc<Replicator>, config: RepairConfig) -> Registration {
     let (replicator, rate) = (Arc::clone(replicator), config.bytes_per_second);
-    let lost = Arc::default();
     let registration = Registration::new("repair", config.idle_pause, move |context| Repair {
         context,
         replicator: Arc::clone(&replicator),
@@ -118,8 +106,7 @@ pub fn job(replicator: &Arc<Replicator>, config: RepairConfig) -> Registration {
         member_count: 1,
         rate_window: (Duration::ZERO, 0),
         first_seen: BTreeMap::new(),
-        lost: Arc::clone(&lost),
-        lost_checked: (Duration::ZERO, None),
+        recheck: Recheck::default(),
     });
     registration.lease("repair").rate_limit(rate, rate).progress(COPIES_REPAIRED).pausable()
 }
@@ -137,10 +124,18 @@ struct Repair {
     rate_window: (Duration, u64),
     /// When each recent incomplete blob was first seen.
     first_seen: BTreeMap<BlobId, Duration>,
-    /// Corrupt copies of chunks that have no other readable copy. They outlive a panic, as their counter does.
-    lost: Arc<Mutex<BTreeSet<CorruptionReport>>>,
-    /// The time of the last recheck of those copies, and its cursor.
-    lost_checked: (Duration, Option<CorruptionReport>),
+    recheck: Recheck,
+}
+
+/// A pass over the known losses.
+#[derive(Default)]
+struct Recheck {
+    began: Duration,
+    /// The state of each zone when it began.
+    zones: PerZone<(bool, Option<u64>, Option<u64>)>,
+    /// `None` once it has ended.
+    next: Option<ChunkId>,
+    still_lost: u64,
 }
 
 impl Job for Repair {
@@ -160,8 +155,7 @@ impl Repair {
         let Some(session) = self.replicator.session().filter(|session| session.is_open()) else {
             return Ok(false);
         };
-        let more_reports = self.handle_reports(&session).await?;
-        self.recheck_lost(&session).await?;
+        let more_reports = self.handle_reports(&session).await? | self.recheck_losses().await?;
         let rebuilding = self.context.has_lease().await? && self.replicator.catalog.advance_rebuilds(self.config.page).await?;
         let available = self.available(&incarnations);
         if available.is_empty() {
@@ -265,8 +259,11 @@ impl Repair {
             if targets.is_empty() {
                 continue;
             }
-            let Some(restored) = self.restore(blob, &targets, incarnations, ZoneSet::EMPTY).await else {
+            let Some(restored) = self.restore(blob, &targets, ZoneSet::EMPTY).await else {
                 self.context.add(REPAIRS_FAILED, targets.len() as u64);
+                if let Err(error) = self.record_if_lost(blob.chunk_id(chunk)).await {
+                    self.context.record_error(format_args!("cannot record a loss: {error}"));
+                }
                 continue;
             };
             let mut disks = BTreeMap::new();
@@ -290,20 +287,14 @@ impl Repair {
 
     /// The stored form for each of these slots of one chunk, from verified copies or shards (B1). It reads no copy in the zones
     /// `except`. Returns `None` if too few are readable.
-    async fn restore(
-        &self,
-        blob: &Blob,
-        slots: &[(u32, ZoneIndex)],
-        incarnations: &Incarnations,
-        except: ZoneSet,
-    ) -> Option<Vec<Vec<Bytes>>> {
+    async fn restore(&self, blob: &Blob, slots: &[(u32, ZoneIndex)], except: ZoneSet) -> Option<Vec<Vec<Bytes>>> {
         let first = slots.first()?.0;
         let (stored, (layout, chunk)) = (blob.chunk(first)?, Layout::of_stored(first));
         let shape = blob.shape(stored).ok()?;
         self.context.throttle(shape.stored_length() * layout.needed() as u64).await;
         let mut faults = Vec::new();
         let restored = if layout == Layout::ThreeCopies {
-            let pieces = self.good_copy(blob, chunk, stored.present(incarnations).difference(except), &mut faults).await;
+            let pieces = self.good_copy(blob, chunk, except, &mut faults).await;
             pieces.map(|pieces| vec![pieces; slots.len()])
         } else {
             let all = layout.slots(chunk);
@@ -321,18 +312,16 @@ impl Repair {
         restored
     }
 
-    /// Reads a verified copy of a chunk from one of these zones (B1). Corrupt copies are added to `faults`.
+    /// Reads a verified copy of a chunk from a zone that is not in `except` (B1). Corrupt copies are added to `faults`.
     async fn good_copy(
         &self,
         blob: &Blob,
         ordinal: u32,
-        among: ZoneSet,
+        except: ZoneSet,
         faults: &mut Vec<CorruptionReport>,
     ) -> Option<Vec<Bytes>> {
-        let mut sources: Vec<ZoneIndex> = among.iter().collect();
-        sources.sort_by_key(|zone| !self.replicator.zones.serves_reads(*zone));
-        for zone in sources {
-            let (chunk, replica) = (blob.chunk(ordinal)?, blob.content.replica(ordinal, zone)?);
+        let chunk = blob.chunk(ordinal)?;
+        for (zone, replica) in self.replicator.sources(chunk).into_iter().filter(|(zone, _)| !except.contains(*zone)) {
             match copy::read_stored(&self.replicator.zones, zone, replica, blob, ordinal, chunk).await {
                 Ok(pieces) => return Some(pieces),
                 Err(CopyError::Corrupt(_)) => faults.push(blob.report(ordinal, zone, replica)),
@@ -410,7 +399,7 @@ impl Repair {
             let result = self.check_reported_copy(&report, session).await;
             // Dequeue it even after an error, so that an unreadable row blocks nothing. The scrub or a read finds the copy again.
             self.replicator.corruption.lock().done(&report);
-            self.record(report, &result?);
+            result?;
             if self.context.should_stop() {
                 break;
             }
@@ -418,92 +407,77 @@ impl Repair {
         Ok(self.replicator.corruption.lock().len() > 0)
     }
 
-    /// Periodically rechecks chunks that had no good copy. The blob may have been deleted, or another zone may be back.
-    async fn recheck_lost(&mut self, session: &Arc<WriterSession>) -> PortResult<()> {
-        let now = self.replicator.zones.now();
-        let (seen_at, from) = &self.lost_checked;
-        if now.saturating_sub(*seen_at) < self.config.lost_pause && from.is_none() {
-            return Ok(());
+    /// Checks some known losses again, because the blob may have been deleted or a zone may be back. Returns whether more remain.
+    async fn recheck_losses(&mut self) -> PortResult<bool> {
+        let (replicator, zones) = (&self.replicator, &self.replicator.zones);
+        let state = |zone| {
+            (zones.serves_reads(zone), zones.fault_signature(zone), zones.retired(zone).and_then(RetiredContents::signature))
+        };
+        let (now, states) = (zones.now(), ZoneIndex::ALL.map(state));
+        if self.recheck.next.is_none() && (now >= self.recheck.began + self.config.lost_pause || states != self.recheck.zones) {
+            // They are still checked if this fails.
+            let _ = replicator.flush_losses().await;
+            let is_mine = self.context.has_lease().await? || !replicator.local_losses.lock().is_empty();
+            self.recheck = Recheck { began: now, zones: states, next: is_mine.then_some(FIRST), still_lost: 0 };
         }
-        let is_next = |report: &&CorruptionReport| from.as_ref().is_none_or(|from| *report > from);
-        let reports: Vec<CorruptionReport> =
-            self.lost.lock().iter().filter(is_next).take(self.config.reports_per_round).cloned().collect();
-        let has_more = reports.len() == self.config.reports_per_round;
-        self.lost_checked = (now, reports.last().filter(|_| has_more).cloned());
-        for report in reports {
+        let Some(from) = self.recheck.next else { return Ok(false) };
+        let (losses, next) = replicator.loss_page(from, self.config.reports_per_round).await?;
+        for id in losses.into_keys().take_while(|_| !self.context.should_stop()) {
             // An unreadable row must not block the others.
-            if let Ok(seen) = self.check_reported_copy(&report, session).await {
-                self.record(report, &seen);
-            }
+            self.recheck.still_lost += u64::from(replicator.forget_if_settled(id).await != Ok(true));
         }
+        self.recheck.next = next;
+        if next.is_none() {
+            self.context.set(CHUNKS_WITHOUT_COPY, self.recheck.still_lost);
+        }
+        Ok(next.is_some())
+    }
+
+    async fn record_if_lost(&self, id: ChunkId) -> PortResult<()> {
+        self.context.add(CHUNKS_WITHOUT_COPY, self.replicator.record_if_lost(id).await?.into());
         Ok(())
     }
 
-    fn record(&mut self, report: CorruptionReport, result: &CheckResult) {
-        let mut lost = self.lost.lock();
-        let count_before = lost.len();
-        match result {
-            CheckResult::Settled => drop(lost.remove(&report)),
-            CheckResult::Unknown => {}
-            CheckResult::Lost if lost.contains(&report) || lost.len() >= LOST_MAX => {}
-            CheckResult::Lost => {
-                tracing::error!(chunk = ?report.id, zone = %report.zone, "a chunk is corrupt and no zone has a readable good copy");
-                lost.insert(report);
-            }
-        }
-        if lost.len() != count_before {
-            let chunks: BTreeSet<_> =
-                lost.iter().map(|report| (report.id.blob, Layout::of_stored(report.id.ordinal).1)).collect();
-            self.context.set(CHUNKS_WITHOUT_COPY, chunks.len() as u64);
-        }
-    }
-
-    async fn check_reported_copy(&self, report: &CorruptionReport, session: &Arc<WriterSession>) -> PortResult<CheckResult> {
-        let incarnations = self.replicator.incarnations();
-        let Some(blob) = self.replicator.catalog.blob(report.id.blob).await? else {
-            return Ok(CheckResult::Settled);
+    async fn check_reported_copy(&self, report: &CorruptionReport, session: &Arc<WriterSession>) -> PortResult<()> {
+        let Some(blob) = self.replicator.catalog.blob(report.id.blob).await?.filter(|blob| !blob.pending_deletion) else {
+            return Ok(());
         };
-        let Some(chunk) = blob.chunk(report.id.ordinal) else {
-            return Ok(CheckResult::Settled);
-        };
-        let (replica, slot) = (report.replica(), [(report.id.ordinal, report.zone)]);
-        if blob.pending_deletion {
-            return Ok(CheckResult::Settled);
-        }
-        if chunk.replica(report.zone, &incarnations) != Some(&replica) {
-            // The copy is no longer referenced, perhaps because its disk was replaced. If it was the last one, the chunk is still
-            // lost.
-            let was_lost = self.lost.lock().contains(report);
-            let is_lost = was_lost && self.restore(&blob, &slot, &incarnations, ZoneSet::EMPTY).await.is_none();
-            return Ok(if is_lost { CheckResult::Lost } else { CheckResult::Settled });
+        let Some(chunk) = blob.chunk(report.id.ordinal) else { return Ok(()) };
+        let (replica, zone, id) = (report.replica(), report.zone, blob.chunk_id(Layout::of_stored(report.id.ordinal).1));
+        // The blob is incomplete if the copy is retired, and its repair records a loss.
+        if chunk.replica(zone, &self.replicator.incarnations()) != Some(&replica) {
+            return Ok(());
         }
         // Read it again, because a bit may have flipped in transit.
-        let zones = &self.replicator.zones;
-        match copy::read_stored(zones, report.zone, &replica, &blob, report.id.ordinal, chunk).await {
+        match copy::read_stored(&self.replicator.zones, zone, &replica, &blob, report.id.ordinal, chunk).await {
             Ok(_) => {
                 self.context.advance(REPORTS_UNCONFIRMED, 1);
-                return Ok(CheckResult::Settled);
+                return Ok(());
             }
             Err(CopyError::Corrupt(_)) => {}
             // The state is unknown. The scrub or a read finds the copy again.
-            Err(CopyError::Unavailable(_) | CopyError::Record(_)) => return Ok(CheckResult::Unknown),
+            Err(CopyError::Unavailable(_) | CopyError::Record(_)) => return Ok(()),
         }
-        let itself: ZoneSet = [report.zone].into_iter().collect();
-        let Some(pieces) = self.restore(&blob, &slot, &incarnations, itself).await.and_then(|mut all| all.pop()) else {
-            return Ok(CheckResult::Lost);
-        };
-        let clearance = ClearLocators { blob: blob.id, zone: report.zone, replicas: vec![(report.id.ordinal, replica.clone())] };
+        let restored = self.restore(&blob, &[(report.id.ordinal, zone)], ZoneSet::EMPTY.with(zone)).await;
+        let Some(pieces) = restored.and_then(|mut all| all.pop()) else { return self.record_if_lost(id).await };
+        let clearance = ClearLocators { blob: blob.id, zone, replicas: vec![(report.id.ordinal, replica.clone())] };
+        let used = &mut self.replicator.disks_beside(&blob.content, report.id.ordinal, zone);
         // After this commit the missing copy is recorded (invariant 5), even if this gateway crashes.
-        let cleared = self.replicator.catalog.clear_locators(vec![clearance]).await?;
-        if cleared != [true] {
-            return Ok(CheckResult::Settled);
+        if self.replicator.catalog.clear_locators(vec![clearance]).await? == [true] {
+            self.context.advance(CORRUPT_COPIES_CLEARED, 1);
+            self.replicator.queue_delete(zone, replica, report.id);
+            if let Some((new, bytes)) = self.write_copy(session, report.id, zone, pieces, used).await {
+                self.register_copies(session, blob.id, zone, vec![(report.id.ordinal, new, bytes)]).await;
+            }
+        } else if blob.content.margin(id.ordinal, &self.replicator.incarnations()).is_none_or(|margin| margin == 0)
+            && let Some((to, _)) = self.write_copy(session, report.id, zone, pieces, used).await
+        {
+            // The good copies are retired, so the record keeps the corrupt locator until another replaces it (B11).
+            let replacement = MoveLocator { chunk: report.id, zone, from: replica.clone(), to: to.clone() };
+            let is_moved = self.replicator.catalog.move_locators(session.id(), vec![replacement]).await? == [true];
+            self.context.advance(CORRUPT_COPIES_CLEARED, is_moved.into());
+            self.replicator.queue_delete(zone, if is_moved { replica } else { to }, report.id);
         }
-        self.context.advance(CORRUPT_COPIES_CLEARED, 1);
-        self.replicator.queue_delete(report.zone, replica, report.id);
-        let used = &mut self.replicator.disks_beside(&blob.content, report.id.ordinal, report.zone);
-        if let Some((replica, bytes)) = self.write_copy(session, report.id, report.zone, pieces, used).await {
-            self.register_copies(session, blob.id, report.zone, vec![(report.id.ordinal, replica, bytes)]).await;
-        }
-        Ok(CheckResult::Settled)
+        Ok(())
     }
 }

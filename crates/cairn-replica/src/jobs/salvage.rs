@@ -1,29 +1,35 @@
-//! Keeps the garbage collector from deleting the only form of a chunk after a catalog restore (B12).
+//! Keeps the garbage collector and the deletion job from deleting the only form of a chunk (B12, B14).
 //!
 //! A restored record can reference copies or shards that a conversion or a move has since deleted. Their replacements look like
-//! orphans. An orphan of a live blob is therefore garbage only if everything that the record references for its chunk verifies.
-//! Otherwise it is kept, and the chunk is written again as soon as enough of it has been found.
+//! orphans. After a restore, an orphan of a live blob is therefore garbage only if everything that the record references for its
+//! chunk verifies. Otherwise it is kept, and the chunk is written again as soon as enough of it has been found.
+//!
+//! Without a restore, an orphan is kept while its chunk is not safe without it. It may be from another history, so only
+//! [`crate::recovery`] uses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
+use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_types::{ChunkId, Incarnation, ZoneIndex};
 use cairn_zone::Found;
 
 use crate::catalog_port::{AddLocators, Blob, Layout, MoveLocator, PortResult, Replica};
 use crate::data_path::copy::{self, CopyError};
 use crate::data_path::rewrite::Spread;
+use crate::redundancy::{Condition, Losses};
 use crate::replicator::Replicator;
 
 /// The most chunks whose orphans are remembered. The lowest IDs stay, so that each sweep recovers at least this many.
 const CHUNKS_MAX: usize = 100_000;
 
 /// The orphans of one chunk, by stored ordinal and zone.
-type Orphans = BTreeMap<(u32, ZoneIndex), Replica>;
+pub(crate) type Orphans = BTreeMap<(u32, ZoneIndex), Replica>;
 
 /// The orphans of chunks that are not recovered yet.
 #[derive(Default)]
-pub(super) struct Salvage(parking_lot::Mutex<BTreeMap<ChunkId, Orphans>>);
+pub(crate) struct Salvage(parking_lot::Mutex<BTreeMap<ChunkId, Orphans>>);
 
 impl Salvage {
     /// Removes the orphans that must be kept from `orphans`. Returns the number of chunks that were recovered.
@@ -32,6 +38,7 @@ impl Salvage {
         replicator: &Arc<Replicator>,
         (zone, incarnation): (ZoneIndex, Incarnation),
         orphans: &mut Vec<Found>,
+        is_restored: bool,
     ) -> PortResult<u64> {
         let chunk_of = |found: &Found| ChunkId { ordinal: Layout::of_stored(found.id.ordinal).1, ..found.id };
         let (mut needed, mut recovered) = (BTreeSet::new(), 0);
@@ -41,8 +48,14 @@ impl Salvage {
                 self.0.lock().remove(&id);
                 continue;
             };
-            let good = verified(replicator, &blob, id.ordinal).await;
-            if good.as_ref().is_some_and(|good| good.content.vacant(id.ordinal, &replicator.incarnations()).is_empty()) {
+            let good = if is_restored { verified(replicator, &blob, id.ordinal).await } else { None };
+            let is_intact = |good: &Blob| good.content.vacant(id.ordinal, &replicator.incarnations()).is_empty();
+            let is_garbage = if is_restored {
+                good.as_ref().is_some_and(is_intact)
+            } else {
+                !holds(Rule::B14Orphans) || replicator.is_safe_elsewhere(id).await?
+            };
+            if is_garbage {
                 self.0.lock().remove(&id);
                 continue;
             }
@@ -51,7 +64,7 @@ impl Salvage {
             let found = of_chunk.map(|found| ((found.id.ordinal, zone), Replica { incarnation, locator: found.locator.clone() }));
             let found = self.remember(id, found);
             if let Some(good) = good
-                && recover(replicator, &blob, good, id.ordinal, found).await?
+                && recover(replicator, &blob, good, id.ordinal, &found).await?
             {
                 self.0.lock().remove(&id);
                 recovered += 1;
@@ -59,6 +72,16 @@ impl Salvage {
         }
         orphans.retain(|found| !needed.contains(&chunk_of(found)));
         Ok(recovered)
+    }
+
+    /// The orphans that are kept for a chunk.
+    pub fn of(&self, id: ChunkId) -> Orphans {
+        self.0.lock().get(&id).cloned().unwrap_or_default()
+    }
+
+    /// The number of orphans that are kept.
+    pub fn count(&self) -> usize {
+        self.0.lock().values().map(Orphans::len).sum()
     }
 
     /// Returns everything that was found for the chunk so far.
@@ -74,12 +97,35 @@ impl Salvage {
     }
 }
 
+/// Whether the copies or shards that a conversion replaced may be deleted (B14). A chunk that is lost in the new form is first
+/// written again from them.
+pub(super) async fn may_delete_replaced(replicator: &Arc<Replicator>, replaced: &Blob, losses: &Losses) -> PortResult<bool> {
+    let Some(blob) = replicator.catalog.blob(replaced.id.original()).await?.filter(|blob| !blob.pending_deletion) else {
+        return Ok(true);
+    };
+    let mut may_delete = true;
+    for chunk in blob.content.ordinals() {
+        let (id, condition) = (blob.chunk_id(chunk), replicator.condition(&blob, chunk, losses));
+        if condition == Condition::Healthy || replicator.forget_if_settled(id).await? {
+            continue;
+        }
+        let slots = replaced.content.layout.slots(chunk).into_iter();
+        let found = slots.filter_map(|slot| Some((slot, replaced.content.replica(slot.0, slot.1)?.clone()))).collect();
+        let is_recovered = match verified(replicator, &blob, chunk).await {
+            Some(good) => recover(replicator, &blob, good, chunk, &found).await? && replicator.forget_if_settled(id).await?,
+            None => false,
+        };
+        may_delete &= is_recovered || condition == Condition::Accepted;
+    }
+    Ok(may_delete)
+}
+
 /// The blob without this chunk's missing and corrupt locators. `None` if a zone does not respond.
-async fn verified(replicator: &Replicator, blob: &Blob, chunk: u32) -> Option<Blob> {
+pub(crate) async fn verified(replicator: &Replicator, blob: &Blob, chunk: u32) -> Option<Blob> {
     let mut good = blob.clone();
     for (ordinal, zone) in blob.content.layout.slots(chunk) {
         let stored = blob.chunk(ordinal)?;
-        let read = match stored.replica(zone, &replicator.incarnations()) {
+        let read = match blob.content.replica(ordinal, zone).filter(|replica| replicator.is_source(zone, replica)) {
             Some(replica) => copy::read_stored(&replicator.zones, zone, replica, blob, ordinal, stored).await,
             None => Err(CopyError::Corrupt(String::new())),
         };
@@ -92,20 +138,33 @@ async fn verified(replicator: &Replicator, blob: &Blob, chunk: u32) -> Option<Bl
     Some(good)
 }
 
-/// Writes what `good` lacks of a chunk, and registers it in place of the stale locators (B4). Returns whether that succeeded.
-async fn recover(replicator: &Arc<Replicator>, blob: &Blob, mut good: Blob, chunk: u32, found: Orphans) -> PortResult<bool> {
-    let Some(session) = replicator.session().filter(|session| session.is_open()) else { return Ok(false) };
-    let mut data = None;
+/// Reads a chunk from the locators in `good` and those that were found, in either layout.
+pub(crate) async fn read_with(replicator: &Arc<Replicator>, good: &Blob, chunk: u32, found: &Orphans) -> Option<Vec<Bytes>> {
     for layout in [Layout::ThreeCopies, Layout::ErasureCoded] {
         let mut content = if layout == good.content.layout { good.content.clone() } else { good.content.unplaced(layout) };
-        for ((ordinal, zone), replica) in &found {
+        for ((ordinal, zone), replica) in found {
             content.slot_mut(*ordinal, *zone).map(|slot| slot.get_or_insert_with(|| replica.clone()));
         }
-        if data.is_none() && content.margin(chunk, &replicator.incarnations()).is_some() {
-            data = replicator.read_chunk(&Blob { content, ..good }, chunk, &mut Vec::new()).await.ok();
+        if let Ok(data) = replicator.read_chunk(&Blob { content, ..*good }, chunk, &mut Vec::new()).await {
+            return Some(data);
         }
     }
-    let Some(data) = data else { return Ok(false) };
+    None
+}
+
+async fn recover(replicator: &Arc<Replicator>, blob: &Blob, good: Blob, chunk: u32, found: &Orphans) -> PortResult<bool> {
+    let Some(data) = read_with(replicator, &good, chunk, found).await else { return Ok(false) };
+    write_again(replicator, blob, good, (chunk, data)).await
+}
+
+/// Writes what `good` lacks of a chunk, and registers it in place of the stale locators (B4). Returns whether that succeeded.
+pub(crate) async fn write_again(
+    replicator: &Replicator,
+    blob: &Blob,
+    mut good: Blob,
+    (chunk, data): (u32, Vec<Bytes>),
+) -> PortResult<bool> {
+    let Some(session) = replicator.session().filter(|session| session.is_open()) else { return Ok(false) };
     let is_filled = replicator.fill(session.id(), &mut good, (chunk, data), Spread::Preferred).await.is_ok();
     let new = good.content.without(&blob.content);
     if !is_filled {

@@ -77,7 +77,7 @@ pub(super) async fn inspect_all(
     found.into_iter().collect()
 }
 
-async fn inspect(slot: u32, file: Arc<dyn File>, owner: Owner) -> Result<Inspected, OpenError> {
+pub(super) async fn inspect(slot: u32, file: Arc<dyn File>, owner: Owner) -> Result<Inspected, OpenError> {
     let length = file.metadata().await?.length;
     let first = file.read_at(0, BLOCK_BYTES as usize).await?;
     let (header, header_lost) = match SegmentHeader::parse_block(&first) {

@@ -7,8 +7,8 @@
 //!   failed sync is never retried: the zone goes offline until it is reopened.
 //! - Corruption is distinguished from a torn tail (L5). Every record carries its file's generation and nonce and the position
 //!   that was durable when it was written. Corruption affects only the chunks that it hits; see [`Corruption`].
-//! - A directory that is behind the position recorded in the catalog (L7), or that belongs to another store, zone or incarnation,
-//!   is refused and left unchanged.
+//! - A directory that is behind the position recorded in the catalog serves what it has, and continues after that position (L7).
+//!   One without segments, or of another store, zone or incarnation, is refused and left unchanged.
 //! - A locator resolves to its own chunk or to nothing (B7), even after its file was reused or the incarnation changed.
 //! - Corrupt bytes on disk never cause a panic.
 //!
@@ -43,12 +43,14 @@ mod read;
 mod recent_reads;
 mod recovery;
 mod reserve;
+mod retired;
 mod scan;
 mod segment;
 mod settings;
 mod shared;
 mod writer;
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -59,15 +61,16 @@ use futures::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
-use crate::{Capabilities, Page, Placed, Usage, Zone, ZoneError};
+use crate::{Capabilities, CopyState, Page, Placed, Usage, Zone, ZoneError};
 use format::RecordAddress;
 use maintenance::{Deletion, Maintenance, Task};
 use open::Start;
-use shared::Shared;
+use shared::{Shared, file_name};
 use writer::{Purpose, Request, Writer};
 
 pub use error::{Corruption, OpenError};
 pub use open::Opening;
+pub use retired::Retired;
 pub use settings::Settings;
 pub use shared::Presence;
 
@@ -81,7 +84,7 @@ pub enum Opened {
         /// records are reported at every open until the zone is rebuilt.
         corruption: Vec<Corruption>,
     },
-    /// The zone has lost acknowledged writes (L7). Nothing was changed.
+    /// The zone has lost all its segments (L7). Nothing was changed.
     Behind {
         /// The position found.
         position: u64,
@@ -96,6 +99,8 @@ pub enum Opened {
 /// directory must not be reopened before the workers have stopped, and only `close` waits for that.
 pub struct EmbeddedZone {
     shared: Arc<Shared>,
+    /// Random, because any file may have vanished before this opening (B16).
+    fault_signature: u64,
     /// `None` once closed.
     senders: Mutex<Option<Senders>>,
     queue_permits: Arc<Semaphore>,
@@ -136,6 +141,7 @@ impl EmbeddedZone {
             deletion_permits: Arc::new(Semaphore::new(shared.settings.delete_queue_max)),
             senders: Mutex::new(Some(Senders { requests, tasks })),
             workers: Mutex::default(),
+            fault_signature: shared.environment.random.next_u64(),
             shared,
         };
         zone.spawn("seg-write", writer.run());
@@ -175,6 +181,15 @@ impl EmbeddedZone {
     #[must_use]
     pub fn watch_position(&self) -> watch::Receiver<u64> {
         self.shared.watch_position()
+    }
+
+    /// The name of a segment file that has vanished since the zone was opened. Its open descriptor hides that from reads.
+    pub async fn vanished_file(&self) -> Option<String> {
+        let (shared, before) = (self.shared.clone(), self.shared.table.read().segments.clone());
+        let listing = async move { shared.environment.disk.read_directory(&shared.directory).await };
+        let names: BTreeSet<String> = self.shared.blocking(listing).await.ok()?.ok()?.into_iter().collect();
+        let mut files = before.values().filter(|segment| !segment.inner.lock().retired).map(|segment| file_name(segment.slot));
+        files.find(|name| !names.contains(name))
     }
 
     fn stop(&self) {
@@ -306,6 +321,20 @@ impl Zone for EmbeddedZone {
             self.shared.blocking(listing::sparse(self.shared.clone(), from, count_max)).await?
         }
         .boxed()
+    }
+
+    fn copy_state(&self, locator: &Locator) -> CopyState {
+        let holds = |address: RecordAddress| {
+            let segment = self.shared.segment(address.generation);
+            segment.is_some_and(|segment| {
+                self.shared.may_be_in(&segment, &address) && segment.inner.lock().has_record(address.offset)
+            })
+        };
+        if RecordAddress::decode(locator).is_some_and(holds) { CopyState::Present } else { CopyState::Missing }
+    }
+
+    fn fault_signature(&self) -> Option<u64> {
+        Some(self.fault_signature)
     }
 
     fn usage(&self) -> BoxFuture<'_, Result<Usage, ZoneError>> {

@@ -16,7 +16,7 @@ use cairn_types::{Incarnation, StoreId, ZoneIndex};
 
 use super::format::{BLOCK_BYTES, SegmentState};
 use super::inspect::{Candidate, Content, Inspected, inspect_all};
-use super::recovery::{Behind, Kept, Recovered, recover};
+use super::recovery::{Kept, Recovered, recover};
 use super::scan::read_intact;
 use super::segment::{Index, Inner, Segment, Table};
 use super::settings::Settings;
@@ -27,6 +27,14 @@ use super::{Corruption, OpenError, index_file};
 const COUNT_MAX: u64 = u64::MAX / 2;
 /// The same limit for file numbers.
 const SLOT_MAX: u32 = u32::MAX / 2;
+
+/// The most file numbers that are left unused for missing files.
+const SLOTS_SKIPPED_MAX: u64 = 1 << 16;
+
+/// The zone has no segments, although the catalog has recorded a position (L7).
+pub(super) struct Behind {
+    pub(super) position: u64,
+}
 
 /// The state that opening hands to the workers.
 pub(super) struct Start {
@@ -42,7 +50,7 @@ pub(super) struct Start {
     pub(super) unpunched: VecDeque<Arc<Segment>>,
 }
 
-/// Opens the segments. The inner error means that the zone has lost acknowledged writes.
+/// Opens the segments. The inner error means that the zone has lost all its segments.
 pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, OpenError> {
     let Opening { environment, directory, store, zone, incarnation, recorded_position, presence, settings } = opening;
     settings.check().map_err(OpenError::Refused)?;
@@ -105,11 +113,15 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
     if directory_found(&environment, &directory).await? != found {
         return Err(replaced(&directory));
     }
-    let recovered = match recovered {
-        Ok(recovered) => recovered,
-        Err(behind) => return Ok(Err(behind)),
-    };
-    let Recovered { position, mut corruption, kept } = recovered;
+    let Recovered { position, mut corruption, kept, lost_records } = recovered;
+    if lost_records > 0 && candidates.is_empty() {
+        return Ok(Err(Behind { position: position - lost_records }));
+    }
+    // The files with those records may be put back, so their generations and numbers are not used again.
+    let (generation_max, slot_max) = (
+        generation_max.saturating_add(lost_records),
+        slot_max.map(|slot| slot.saturating_add(lost_records.min(SLOTS_SKIPPED_MAX) as u32)),
+    );
     if position > COUNT_MAX {
         return Err(OpenError::Refused(format!("implausible position {position}")));
     }
@@ -216,6 +228,7 @@ async fn adopt(shared: &Shared, candidate: &Candidate, kept: Option<Kept>) -> Re
                 live: *live,
                 active: false,
                 is_corrupt: false,
+                cut_record: None,
                 retired: false,
             }));
         }
@@ -235,7 +248,9 @@ async fn adopt(shared: &Shared, candidate: &Candidate, kept: Option<Kept>) -> Re
     }
     shared.sync(&**file).await?;
     let generation = (header.generation, header.nonce, header.base_position);
-    let mut inner = Inner::from_entries(kept.entries, kept.data_end);
+    let cut = kept.entries.last().filter(|last| kept.is_corrupt && last.payload_end() > candidate.length);
+    let cut_record = cut.map(|entry| entry.offset);
+    let mut inner = Inner { cut_record, ..Inner::from_entries(kept.entries, kept.data_end) };
     inner.is_corrupt = kept.is_corrupt;
     if let Index::Memory(entries) = &inner.index
         && !kept.is_corrupt

@@ -9,7 +9,7 @@
 //!   first bad record starts the torn tail, which is truncated.
 //! - A record above the base of a later generation is invalid, because the zone continued without it.
 //! - If the files end before the recorded position and show no trace of the missing records, the zone has lost acknowledged
-//!   writes.
+//!   writes. They are reported as corruption, and the zone continues after the recorded position (L7).
 
 use std::ops::RangeInclusive;
 
@@ -27,6 +27,8 @@ pub(super) struct Recovered {
     pub(super) corruption: Vec<Corruption>,
     /// What to keep of each candidate, in order. `None` for indexed segments, which stay unchanged.
     pub(super) kept: Vec<Option<Kept>>,
+    /// The number of records between the end of the files and the recorded position.
+    pub(super) lost_records: u64,
 }
 
 /// What to keep of a segment without an index.
@@ -41,18 +43,13 @@ pub(super) struct Kept {
     pub(super) unsynced: Vec<Entry>,
 }
 
-/// The zone is behind the position recorded in the catalog (L7).
-pub(super) struct Behind {
-    pub(super) position: u64,
-}
-
 /// Runs recovery. `candidates` are sorted by generation. `unreadable` says whether any file could not be read.
 pub(super) async fn recover(
     candidates: &[Box<Candidate>],
     recorded: u64,
     unreadable: bool,
     chunk_bytes_max: usize,
-) -> Result<Result<Recovered, Behind>, OpenError> {
+) -> Result<Recovered, OpenError> {
     let known = candidates.iter().map(|candidate| candidate.known_durable()).max().unwrap_or(0).max(recorded);
     let mut corruption = Vec::new();
     let mut kept = Vec::new();
@@ -125,13 +122,16 @@ pub(super) async fn recover(
         let is_corrupt = corruption.len() > reported_before;
         kept.push(Some(Kept { entries, data_end, is_corrupt, unsynced }));
     }
-    if found < recorded {
-        if !unreadable {
-            return Ok(Err(Behind { position: found }));
+    let lost_records = if unreadable { 0 } else { recorded.saturating_sub(found) };
+    if let Some(last) = candidates.last().filter(|_| lost_records > 0) {
+        let missing = found.saturating_add(1)..=recorded;
+        corruption.push(last.corruption(last.length, "the records that followed it are missing", Some(missing)));
+        // Its tail may hold what is left of them.
+        if let Some(Some(kept)) = kept.last_mut() {
+            kept.is_corrupt = true;
         }
-        found = recorded;
     }
-    Ok(Ok(Recovered { position: found, corruption, kept }))
+    Ok(Recovered { position: found.max(recorded), corruption, kept, lost_records })
 }
 
 fn up_to(range: &RangeInclusive<u64>, most: u64) -> Option<RangeInclusive<u64>> {

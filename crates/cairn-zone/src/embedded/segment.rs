@@ -40,6 +40,8 @@ pub(super) struct Inner {
     pub(super) active: bool,
     /// Some records are unreadable. The file is left unchanged, so that every open reports it again.
     pub(super) is_corrupt: bool,
+    /// The offset of the record within which the file ends.
+    pub(super) cut_record: Option<u64>,
     /// The segment was retired. A reader that still holds it finds nothing.
     pub(super) retired: bool,
 }
@@ -123,7 +125,17 @@ impl Inner {
             live,
             active: false,
             is_corrupt: false,
+            cut_record: None,
             retired: false,
+        }
+    }
+
+    /// Whether the segment may have a live record at this offset, without reading the file.
+    pub(super) fn has_record(&self, offset: u64) -> bool {
+        match &self.index {
+            Index::Memory(entries) => super::index_file::find(entries, offset)
+                .is_some_and(|(_, entry)| entry.state != RecordState::Dead && Some(offset) != self.cut_record),
+            Index::Stored(index) => offset < index.offset,
         }
     }
 

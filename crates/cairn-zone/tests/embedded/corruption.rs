@@ -11,7 +11,7 @@ use cairn_types::{Incarnation, Locator, SessionId, StoreId, ZoneIndex};
 use cairn_zone::embedded::format::record::RECORD_HEADER_BYTES;
 use cairn_zone::embedded::format::{BLOCK_BYTES, RecordAddress};
 use cairn_zone::embedded::{Corruption, EmbeddedZone, OpenError, Opened, Opening, Settings};
-use cairn_zone::{Zone, ZoneError};
+use cairn_zone::{CopyState, Zone, ZoneError};
 use proptest::prelude::*;
 
 type Chunks = BTreeMap<u64, (Locator, Bytes)>;
@@ -375,32 +375,38 @@ fn an_unreadable_file_is_kept_and_reported() {
 }
 
 #[test]
-fn a_zone_behind_its_record_is_not_touched() {
+fn l7_a_zone_behind_its_record_serves_what_it_has_and_continues_after_the_record() {
     simulate(async {
         let mut machine = Machine::new(7);
         let zone = machine.open(no_reserve()).await;
-        fill(&zone, 0..4).await;
+        let stored = fill(&zone, 0..4).await;
         let backup_position = zone.position();
         machine.disk = machine.disk.crash();
         let unsealed = machine.disk.backup(Path::new("/data/gland"));
         let zone = machine.open(no_reserve()).await;
         zone.close().await;
         let sealed = machine.disk.backup(Path::new("/data/gland"));
-        let empty = BTreeMap::from([(PathBuf::from("identity"), vec![1])]);
-        for (what, files, position) in
-            [("unsealed", &unsealed, backup_position), ("sealed", &sealed, backup_position), ("empty", &empty, 0)]
-        {
+        let recorded = backup_position + 7;
+        for (what, files) in [("unsealed", &unsealed), ("sealed", &sealed)] {
             machine.disk.restore(Path::new("/data/gland"), files);
-            let before = machine.disk.backup(Path::new("/data"));
-            let opened = machine.try_open(no_reserve(), backup_position + 7).await.expect("a response");
-            match opened {
-                Opened::Behind { position: found, recorded } => {
-                    assert_eq!((found, recorded), (position, backup_position + 7), "{what}");
-                }
-                Opened::Ready { .. } => panic!("{what}: a zone restored from an old backup serves"),
+            let Ok(Opened::Ready { zone, corruption }) = machine.try_open(no_reserve(), recorded).await else {
+                panic!("{what}: the zone gives up its chunks");
+            };
+            let missing: Vec<_> = corruption.into_iter().map(|found| found.missing).collect();
+            assert_eq!(missing, [Some(backup_position + 1..=recorded)], "{what}");
+            for (number, (locator, bytes)) in &stored {
+                expect(&zone, locator, chunk_id(*number), bytes).await;
             }
-            assert_eq!(before, machine.disk.backup(Path::new("/data")), "{what}: nothing is changed");
+            let new = put(&zone, chunk_id(9), &payload(9, 100)).await;
+            assert_eq!(address(&new).sequence, recorded + 1, "{what}");
+            let lost = RecordAddress { sequence: recorded, offset: 1 << 20, ..address(&stored[&3].0) }.encode();
+            assert_eq!([&stored[&3].0, &lost].map(|locator| zone.copy_state(locator)), [CopyState::Present, CopyState::Missing]);
+            zone.close().await;
         }
+        machine.disk.restore(Path::new("/data/gland"), &BTreeMap::from([(PathBuf::from("identity"), vec![1])]));
+        let before = machine.disk.backup(Path::new("/data"));
+        assert!(matches!(machine.try_open(no_reserve(), recorded).await, Ok(Opened::Behind { position: 0, .. })));
+        assert_eq!(before, machine.disk.backup(Path::new("/data")), "a zone without segments is not changed");
     });
 }
 

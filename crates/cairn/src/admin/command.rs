@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use cairn_admin_api::{Failure, FailureCode};
 use cairn_admin_client::commands::{
-    account, audit, bucket, catalog, encryption, explain, key, lifecycle, migrate, role, tenant, upgrade, usage, zone,
+    account, audit, bucket, catalog, encryption, explain, key, lifecycle, loss, migrate, role, tenant, upgrade, usage, zone,
 };
 use cairn_admin_client::commands::{changes, console, domain, import, job, public_access, remote, storage_class, usage_history};
 use cairn_admin_client::endpoint::{Endpoint, EndpointFiles, TOKEN_VARIABLE};
@@ -107,6 +107,9 @@ pub enum AdminCommand {
     /// List, pause and resume background jobs
     #[command(subcommand)]
     Job(job::JobCommand),
+    /// List the objects that cannot be read, and accept their loss
+    #[command(subcommand)]
+    Loss(loss::LossCommand),
     /// Preview lifecycle rules and show their progress (set rules through S3)
     #[command(subcommand)]
     Lifecycle(lifecycle::LifecycleCommand),
@@ -273,6 +276,7 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
         AdminCommand::Replication(command) => changes::replication(&client, output, command).await,
         AdminCommand::Import(command) => import::run(&client, output, command).await,
         AdminCommand::StorageClass(command) => storage_class::run(&client, output, command).await,
+        AdminCommand::Loss(command) => loss::run(&client, output, command).await,
         AdminCommand::Job(command) => job::run(&client, output, command).await,
         AdminCommand::Lifecycle(command) => lifecycle::run(&client, output, command).await,
         AdminCommand::Access(command) => explain::run(&client, output, command).await,

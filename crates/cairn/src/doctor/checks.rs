@@ -407,24 +407,7 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
             )
         });
     }
-    let repair = &status.repair;
-    if repair.chunks_without_copy > 0 {
-        findings.push(Finding::problem(
-            "repair",
-            format!("{} chunks have no intact copy in any online zone.", repair.chunks_without_copy),
-            "Reads of the objects that contain them fail.",
-            "Bring the offline zones back, or restore one from a backup. Do not delete anything.",
-        ));
-    } else if !repair.known || repair.is_at_work() {
-        findings.push(Finding::warning(
-            "repair",
-            "Some chunks are under-replicated, or their state is not known yet.",
-            "Repair is running. Until it finishes, losing a zone may lose data.",
-            "Wait. Do not take a zone offline until `cairn admin zone status` shows nothing to repair.",
-        ));
-    } else {
-        findings.push(Finding::good("repair", "Nothing needs repair."));
-    }
+    findings.push(super::redundancy::data(&status));
     findings.extend(status.erasure_coding.as_ref().map(super::redundancy::erasure_coding));
     // An older gateway lacks this route, and a catalog that is unavailable is reported above.
     if status.reason.is_none()

@@ -1,5 +1,6 @@
 //! The checks that the console repeats: what would keep the store from surviving the loss of a zone, although all are healthy.
 
+use cairn_admin_api::{DataState, StoreStatus};
 use cairn_catalog::postgres::{PostgresSettings, Replication, inspect};
 use cairn_console::WeakPoints;
 use cairn_disk::Environment;
@@ -29,6 +30,31 @@ pub fn weak_points(environment: &Environment, foundation: &Foundation) -> WeakPo
                 Box::pin(async move { checks.await.into_iter().flatten().collect() })
             })
         }
+    }
+}
+
+/// The verdict on the stored data (B16).
+pub(super) fn data(status: &StoreStatus) -> Finding {
+    let figures = status.verdict.as_ref().map(cairn_admin_client::verdict_sentences).unwrap_or_default();
+    let found = |summary: &str| [&[summary.to_owned()][..], &figures].concat().join(" ");
+    let wait = "Do not take a zone offline until `cairn admin zone wait` succeeds.";
+    match status.data_state() {
+        DataState::Healthy => Finding::good("repair", found("Nothing needs repair.")),
+        DataState::Unreadable => Finding::problem(
+            "repair",
+            found(&format!("{} chunks have no intact copy in any online zone.", status.repair.chunks_without_copy)),
+            "Reads of the objects that contain them fail. `cairn admin loss list` names those objects.",
+            "Bring back any zone, server or disk that is offline, or restore the objects. Do not delete any zone's files.",
+        ),
+        DataState::Unknown => {
+            Finding::warning("repair", found("The state of the data is not known yet."), "Some data may be unreadable.", wait)
+        }
+        DataState::Degraded | DataState::AtRisk => Finding::warning(
+            "repair",
+            found("Some chunks are under-replicated."),
+            "Until repair has finished, losing a zone may lose data.",
+            wait,
+        ),
     }
 }
 

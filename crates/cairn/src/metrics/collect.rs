@@ -76,6 +76,9 @@ pub async fn collect(
                 text.single(&CATALOG_TIME_LAG, lag);
             }
             repair(&mut text, &status.repair);
+            if let Some(found) = status.verdict {
+                verdict(&mut text, found);
+            }
             jobs(&mut text, open);
             storage_classes(&mut text, open, status.erasure_coding.unwrap_or_default());
             data_path(&mut text, open, &stores);
@@ -351,6 +354,22 @@ fn repair(text: &mut Exposition, repair: &api::Repair) {
     text.single(&DAMAGE_FOUND, repair.damage_found);
     text.single(&DAMAGE_WAITING, repair.damage_waiting);
     text.single(&DAMAGE_CLEARED, repair.damage_cleared);
+}
+
+fn verdict(text: &mut Exposition, verdict: api::Verdict) {
+    use api::DataState::{AtRisk, Degraded, Healthy, Unknown, Unreadable};
+    let mut samples = text.family(&DATA_STATE);
+    for (name, state) in
+        [("healthy", Healthy), ("degraded", Degraded), ("at_risk", AtRisk), ("unknown", Unknown), ("unreadable", Unreadable)]
+    {
+        samples.sample(&[name], u8::from(state == verdict.state));
+    }
+    let Some(api::Figures { unreadable, at_risk, degraded, accepted }) = verdict.figures else { return };
+    let mut samples = text.family(&DATA_BYTES);
+    for (name, amount) in [("unreadable", unreadable), ("at_risk", at_risk), ("degraded", degraded), ("accepted", accepted)] {
+        samples.sample(&[name], amount.bytes);
+    }
+    text.single(&DATA_AGE, verdict.age_seconds);
 }
 
 fn storage_classes(text: &mut Exposition, open: &Database, coding: api::ErasureCoding) {

@@ -123,7 +123,13 @@ families! {
         "Estimated time until all chunks have three copies; absent while this gateway copies nothing.";
     REPAIR_COPIES = "cairn_repair_copies_total" Counter ["result"] "Copy attempts by repair, by result: made or failed.";
     REPAIR_BYTES = "cairn_repair_copied_bytes_total" Counter [] "Stored bytes copied by repair.";
-    WITHOUT_COPY = "cairn_chunks_without_copy" Gauge [] "Chunks with no valid copy. Any value above 0 needs an administrator.";
+    WITHOUT_COPY = "cairn_chunks_without_copy" Gauge []
+        "Chunks that are known to be unreadable, apart from accepted losses. Any value above 0 needs an administrator.";
+    DATA_STATE = "cairn_data_state" Gauge ["state"]
+        "1 for the verdict on the stored data, and 0 for the other states: healthy, degraded, at_risk, unknown or unreadable.";
+    DATA_BYTES = "cairn_data_bytes" Gauge ["condition"]
+        "Data that is not fully protected: unreadable, at_risk, degraded or accepted (as lost). Absent while unknown.";
+    DATA_AGE = "cairn_data_figures_age_seconds" Gauge [] "The age of cairn_data_bytes. Absent while unknown.";
     DAMAGE_FOUND = "cairn_damage_found_total" Counter [] "Corrupt copies detected, each counted once.";
     DAMAGE_WAITING = "cairn_damage_waiting" Gauge [] "Corrupt copies waiting for repair.";
     DAMAGE_CLEARED = "cairn_damage_cleared_total" Counter [] "Corrupt copies removed from the catalog's records.";

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{Failure, FailureCode, StoreStatus, ZonePhase};
+use cairn_admin_api::{DataState, Failure, FailureCode, StoreStatus, ZonePhase};
 use tokio::time::Instant;
 
 use crate::output::Output;
@@ -63,8 +63,10 @@ fn remaining(status: &StoreStatus) -> (String, Option<u64>) {
             _ => (format!("Waiting for zone {name}; see `cairn admin zone status`."), None),
         };
     }
-    let repair = &status.repair;
-    if repair.chunks_without_copy > 0 || !repair.is_at_work() {
+    if status.data_state() == DataState::Unknown {
+        return ("Waiting for the survey of the stored data.".to_owned(), None);
+    }
+    if !matches!(status.data_state(), DataState::Degraded | DataState::AtRisk) {
         return ("The store is not healthy; see `cairn admin zone status`.".to_owned(), None);
     }
     // The gateway stops counting under-replicated blobs at 1,000, so the zones' sizes are the better measure.

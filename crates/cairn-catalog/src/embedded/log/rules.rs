@@ -18,12 +18,16 @@ pub enum Rule {
     L6,
     /// A zone behind its recorded position has lost data.
     L7,
+    /// A chunk store that is behind its recorded position keeps its incarnation.
+    L7Chunks,
     /// Nothing is acknowledged until all three zones are initialized.
     L8,
     /// A foreign or unmounted zone is refused.
     L9,
     /// A committed batch is never discarded in favour of another history.
     L12,
+    /// A blob keeps the locators of retired incarnations.
+    B2,
     /// A blob's commit counts only the copies of current incarnations.
     B3,
     /// Locators are added and moved only under an open session.
@@ -34,6 +38,18 @@ pub enum Rule {
     B10,
     /// A locator is removed only while its chunk stays readable.
     B11,
+    /// A copy that was found by its ID is used only after a proof.
+    B13,
+    /// Retired contents are deleted only if nothing needs them.
+    B14,
+    /// The copies that a conversion replaced are deleted only while the new form is readable.
+    B14Replaced,
+    /// An orphan of a live blob is deleted only if its chunk is safe without it.
+    B14Orphans,
+    /// Known losses are stored in the catalog.
+    B15,
+    /// After a fault, the verdict covers all blobs.
+    B16,
     /// A version is committed only under an open session.
     S2,
     /// The commit that applies a lifecycle action decides again.

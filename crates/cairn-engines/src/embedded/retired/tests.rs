@@ -13,8 +13,8 @@ use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_engine::SimEngine;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
-use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BucketId, ETag, Incarnation, ObjectMetadata, TenantId};
+use cairn_zone::Zone as _;
 
 use super::*;
 use crate::embedded::{EngineSettings, Engines};
@@ -29,14 +29,6 @@ fn path(zone: usize) -> PathBuf {
 
 fn gland() -> ZoneName {
     NAMES[1].parse().unwrap()
-}
-
-#[test]
-fn retired_contents_stay_until_the_zone_is_replicated_or_space_is_short() {
-    assert_eq!(decide(false, 100, 100), Removal::Kept);
-    assert_eq!(decide(false, 99, 100), Removal::SpaceShort);
-    assert_eq!(decide(true, 100, 100), Removal::Replicated);
-    assert_eq!(decide(true, 99, 100), Removal::Replicated);
 }
 
 /// A zone's directory in its third incarnation, with retired contents of 1,000 and 2,000 bytes.
@@ -63,24 +55,22 @@ async fn third_incarnation(store: StoreId) -> (SimDisk, Environment) {
     (disk, environment)
 }
 
-async fn prune_all(environment: &Environment, is_replicated: bool, free_bytes_min: u64) -> Vec<String> {
-    let retired = zone_directory::retired(&*environment.disk, &path(1)).await.unwrap();
-    let left = prune(&*environment.disk, &path(1), (STORE, &gland()), retired, is_replicated, free_bytes_min).await.unwrap();
-    assert_eq!(left, zone_directory::retired(&*environment.disk, &path(1)).await.unwrap());
-    left
+/// Tries to delete all retired directories, and returns those that are left.
+async fn remove_all(environment: &Environment, inode_offset: u64) -> Vec<String> {
+    let disk = &*environment.disk;
+    for name in zone_directory::retired(disk, &path(1)).await.unwrap() {
+        let inode = disk.metadata(&path(1).join(&name)).await.unwrap().inode + inode_offset;
+        let _ = remove(disk, &path(1), (STORE, &gland()), &(name, inode), Removal::Everything).await;
+    }
+    zone_directory::retired(disk, &path(1)).await.unwrap()
 }
 
 #[test]
-fn the_oldest_go_first_and_no_more_than_needed() {
+fn b14_a_directory_that_was_replaced_since_the_verdict_is_not_deleted() {
     simulate(async {
-        let (disk, environment) = third_incarnation(STORE).await;
-        assert_eq!(prune_all(&environment, false, 500).await, ["retired-9-0", "retired-10-0"], "there is space");
-        disk.set_capacity(&path(1), Some(100_000));
-        let before = disk.free_bytes(&path(1)).await.unwrap();
-        assert_eq!(prune_all(&environment, false, before + 800).await, ["retired-10-0"], "the older was enough");
-        assert_eq!(prune_all(&environment, false, before + 800).await, ["retired-10-0"]);
-        assert_eq!(prune_all(&environment, true, 0).await, Vec::<String>::new(), "the zone is whole");
-        assert_eq!(prune_all(&environment, true, 0).await, Vec::<String>::new());
+        let (_, environment) = third_incarnation(STORE).await;
+        assert_eq!(remove_all(&environment, 1).await, ["retired-9-0", "retired-10-0"]);
+        assert_eq!(remove_all(&environment, 0).await, Vec::<String>::new());
     });
 }
 
@@ -88,9 +78,7 @@ fn the_oldest_go_first_and_no_more_than_needed() {
 fn l9_another_stores_directory_is_not_touched() {
     simulate(async {
         let (_, environment) = third_incarnation(StoreId(8)).await;
-        for (is_replicated, free_bytes_min) in [(true, 0), (false, u64::MAX)] {
-            assert_eq!(prune_all(&environment, is_replicated, free_bytes_min).await.len(), 2);
-        }
+        assert_eq!(remove_all(&environment, 0).await.len(), 2);
     });
 }
 
@@ -103,7 +91,7 @@ fn a_zone_without_an_identity_is_not_wedged() {
         let identity = disk.backup(&path(1)).remove(Path::new("identity")).unwrap();
         disk.write_inside(&path(1), &BTreeMap::from([(PathBuf::from("retired-9-0/identity"), identity)]));
         environment.disk.remove_file(&path(1).join("identity")).await.unwrap();
-        assert_eq!(prune_all(&environment, false, u64::MAX).await, ["retired-10-0"]);
+        assert_eq!(remove_all(&environment, 0).await, ["retired-10-0"]);
     });
 }
 
@@ -156,6 +144,7 @@ impl Running {
             keys: KeyRing::new(MasterKey::generate(&*environment.random)),
             config,
         });
+        engines.serve(&store);
         let root = Credentials::existing("root", "a secret of root").unwrap();
         let owner = store.ensure_root(&"default".parse().unwrap(), "root", &root).await.unwrap();
         let request = CreateBucket {

@@ -1,0 +1,132 @@
+//! The verdict on health, and lost objects.
+
+use std::ops::Add;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Some chunks of object data.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Amount {
+    /// The number of chunks.
+    pub chunks: u64,
+    /// Their size in bytes, without copies or parity.
+    pub bytes: u64,
+}
+
+impl Add for Amount {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self { chunks: self.chunks + other.chunks, bytes: self.bytes + other.bytes }
+    }
+}
+
+/// The data that is not fully protected.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Figures {
+    /// Data that cannot be read, apart from accepted losses.
+    pub unreadable: Amount,
+    /// Data that the loss of one more zone would make unreadable. It is a part of `degraded`.
+    pub at_risk: Amount,
+    /// Readable data that lacks a copy or a shard.
+    pub degraded: Amount,
+    /// Losses that an administrator has accepted.
+    pub accepted: Amount,
+}
+
+impl Add for Figures {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            unreadable: self.unreadable + other.unreadable,
+            at_risk: self.at_risk + other.at_risk,
+            degraded: self.degraded + other.degraded,
+            accepted: self.accepted + other.accepted,
+        }
+    }
+}
+
+/// The state of the stored data, best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum DataState {
+    /// Nothing is unreadable or awaits repair, apart from accepted losses.
+    Healthy,
+    /// Some data lacks a copy or a shard, and all data survives the loss of one more zone.
+    Degraded,
+    /// The loss of one more zone would make some data unreadable.
+    AtRisk,
+    /// The catalog does not respond, or the blobs have not been surveyed since the last fault.
+    Unknown,
+    /// Some data cannot be read.
+    Unreadable,
+}
+
+/// The verdict on the stored data. It covers the corruption that a read, the scrub or an audit has found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Verdict {
+    /// The worst state of any data.
+    pub state: DataState,
+    /// How much data is in each state. Absent while that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub figures: Option<Figures>,
+    /// The age of the figures in seconds.
+    pub age_seconds: u64,
+}
+
+/// Why a version cannot be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum LossState {
+    /// It needs a zone or a volume server that is offline.
+    Unavailable,
+    /// Too many of its copies or shards are corrupt or missing.
+    Lost,
+    /// It is lost, and an administrator has accepted that.
+    Accepted,
+}
+
+/// An object version that cannot be read in full.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LostObject {
+    /// The tenant's name.
+    pub tenant: String,
+    /// The bucket's name.
+    pub bucket: String,
+    /// The bucket's ID in the trash, if it is there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trash_id: Option<String>,
+    /// The object key.
+    pub key: String,
+    /// The version ID, which is `null` for an object that was written without versioning.
+    pub version_id: String,
+    /// The version's size in bytes.
+    pub bytes: u64,
+    /// Why it cannot be read.
+    pub state: LossState,
+}
+
+/// A request to accept the chunks that are lost now.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AcceptLosses {
+    /// Whether to accept them. If `false`, the request is a dry run.
+    #[serde(default)]
+    pub confirm: bool,
+}
+
+/// The losses that were accepted, or that a dry run found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AcceptedLosses {
+    /// `false` after a dry run.
+    pub done: bool,
+    /// The lost data that had not been accepted before.
+    pub lost: Amount,
+}

@@ -1,0 +1,54 @@
+//! `cairn admin loss`.
+
+use cairn_admin_api::{AcceptLosses, AcceptedLosses, LossState, LostObject};
+use clap::Subcommand;
+
+use crate::output::Output;
+use crate::render::verdict::amount;
+use crate::render::{bytes, printable, row, table_of};
+use crate::{Client, ClientResult};
+
+/// The subcommands of `cairn admin loss`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum LossCommand {
+    /// List the object versions that cannot be read, by bucket, key and version
+    ///
+    /// The gateway reads the catalog and no object data. It knows the corruption that a read, the scrub or an audit has found.
+    List,
+    /// Accept the data that is lost now, so that `zone wait` and the alerts ignore it
+    ///
+    /// Nothing is deleted, and data that returns is used again. Without --confirm, this is a dry run.
+    Accept {
+        /// Accept the losses instead of doing a dry run
+        #[arg(long)]
+        confirm: bool,
+    },
+}
+
+/// Runs the command.
+pub async fn run(client: &Client, output: Output, command: LossCommand) -> ClientResult<()> {
+    let LossCommand::Accept { confirm } = command else { return output.list(client.list("/v1/losses").await?, objects) };
+    let result: AcceptedLosses = client.post("/v1/losses/accept", &AcceptLosses { confirm }).await?;
+    output.result(&result, || match (amount(result.lost), result.done) {
+        _ if result.lost.chunks == 0 => {
+            "There is no new loss to accept. Data that only waits for an offline zone or server is not lost.\n".to_owned()
+        }
+        (lost, true) => format!("Accepted the loss of {lost}. Its objects stay unreadable until you overwrite or delete them.\n"),
+        (lost, false) => format!(
+            "Dry run: --confirm accepts the loss of {lost}. `cairn admin loss list` names its objects. Nothing was changed.\n"
+        ),
+    })
+}
+
+fn objects(items: &[LostObject]) -> String {
+    let none = "No object version is known to be unreadable.\n";
+    table_of(items, none, ["TENANT", "BUCKET", "KEY", "VERSION", "SIZE", "STATE"], |object| {
+        let state = match object.state {
+            LossState::Unavailable => "unavailable",
+            LossState::Lost => "lost",
+            LossState::Accepted => "lost, accepted",
+        };
+        let bucket = object.bucket.clone() + &object.trash_id.as_ref().map(|id| format!(" ({id})")).unwrap_or_default();
+        row([&object.tenant, &bucket, &printable(&object.key), &object.version_id, &bytes(object.bytes), state])
+    })
+}

@@ -1,0 +1,71 @@
+//! The verdict on the stored data, in the words that `zone status`, `doctor` and the console share.
+
+use cairn_admin_api::{Amount, DataState, Verdict};
+
+use super::{bytes, count, span};
+
+/// Formats an amount: `6.0 MiB in 3 chunks`.
+pub fn amount(amount: Amount) -> String {
+    format!("{} in {}", bytes(amount.bytes), count(amount.chunks, "chunk", "chunks"))
+}
+
+/// The state in one or two words.
+pub fn state(state: DataState) -> &'static str {
+    match state {
+        DataState::Healthy => "healthy",
+        DataState::Degraded => "degraded",
+        DataState::AtRisk => "AT RISK",
+        DataState::Unknown => "unknown",
+        DataState::Unreadable => "UNREADABLE",
+    }
+}
+
+/// The figures, one sentence for each that is not zero.
+pub fn sentences(verdict: &Verdict) -> Vec<String> {
+    let Some(figures) = verdict.figures else {
+        return vec![
+            "The figures are unknown until the catalog responds and the job survey has read the blob records.".to_owned(),
+        ];
+    };
+    let all = [
+        ("Cannot be read", figures.unreadable),
+        ("Unreadable if one more zone fails", figures.at_risk),
+        ("Lacks a copy or a shard", figures.degraded),
+        ("Accepted as lost", figures.accepted),
+    ];
+    let mut sentences: Vec<String> =
+        all.into_iter().filter(|(_, some)| some.chunks > 0).map(|(what, some)| format!("{what}: {}.", amount(some))).collect();
+    if sentences.is_empty() && verdict.state == DataState::Healthy {
+        sentences.push("Every chunk has all its copies or shards.".to_owned());
+    } else if sentences.is_empty() {
+        sentences.push("Corrupt copies wait for repair.".to_owned());
+    }
+    match verdict.age_seconds {
+        0 => {}
+        age @ ..120 => sentences.push(format!("These figures are {age} s old.")),
+        age => sentences.push(format!("These figures are {} old.", span(age))),
+    }
+    sentences
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_admin_api::Figures;
+
+    use super::*;
+
+    #[test]
+    fn b16_the_figures_have_their_age_or_are_unknown() {
+        let some = |chunks| Amount { chunks, bytes: chunks << 20 };
+        let figures = Figures { unreadable: some(1), at_risk: some(2), degraded: some(5), accepted: some(0) };
+        let verdict = Verdict { state: DataState::Unreadable, figures: Some(figures), age_seconds: 600 };
+        let expected = [
+            "Cannot be read: 1.0 MiB in 1 chunk.",
+            "Unreadable if one more zone fails: 2.0 MiB in 2 chunks.",
+            "Lacks a copy or a shard: 5.0 MiB in 5 chunks.",
+            "These figures are 10 minutes old.",
+        ];
+        assert_eq!(sentences(&verdict), expected);
+        assert!(sentences(&Verdict { figures: None, ..verdict })[0].starts_with("The figures are unknown"));
+    }
+}

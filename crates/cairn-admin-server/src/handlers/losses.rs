@@ -1,0 +1,151 @@
+//! The verdict on health, the list of lost objects, and the acceptance of losses (B15, B16).
+
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::time::Duration;
+
+use cairn_admin_api::{self as api, AcceptLosses, AcceptedLosses, DataState, List, LossState, LostObject};
+use cairn_store::losses::{Amount, Condition, Cursor, Figures, UnreadableVersion, Verdict};
+use cairn_types::BucketId;
+use tokio::time::Instant;
+
+use crate::Database;
+use crate::call::{Call, WithBody};
+use crate::error::{ApiError, ApiResult};
+use crate::parameters::{NoParameters, Page};
+use crate::router::{Routes, operation};
+
+/// A request for a page of lost objects scans for about this long.
+const SCAN_TIME: Duration = Duration::from_secs(2);
+
+/// Adds the routes of losses.
+pub fn routes(routes: Routes) -> Routes {
+    routes
+        .get(
+            "/v1/losses",
+            operation("listLosses", "List the object versions that cannot be read. It reads only the catalog."),
+            async |call: Call<NoParameters, Page>| {
+                list(call.admin.open()?, call.query.after.as_deref(), call.query.limit.0).await
+            },
+        )
+        .post(
+            "/v1/losses/accept",
+            operation("acceptLosses", "Accept the data that is lost now, so that the store can be healthy. Nothing is deleted."),
+            "accept losses",
+            async |call: WithBody<AcceptLosses>| accept(call.admin.open()?, call.body).await,
+        )
+}
+
+fn amount(Amount { chunks, bytes }: Amount) -> api::Amount {
+    api::Amount { chunks, bytes }
+}
+
+/// The API's form of the figures.
+pub fn figures(Figures { unreadable, at_risk, degraded, accepted }: Figures) -> api::Figures {
+    let [unreadable, at_risk, degraded, accepted] = [unreadable, at_risk, degraded, accepted].map(amount);
+    api::Figures { unreadable, at_risk, degraded, accepted }
+}
+
+/// The API's form of one database's verdict.
+pub fn verdict(verdict: &Verdict) -> api::Verdict {
+    let state = match verdict.figures {
+        _ if verdict.unreadable_chunks() > 0 => DataState::Unreadable,
+        None => DataState::Unknown,
+        Some(figures) if figures.at_risk.chunks > 0 => DataState::AtRisk,
+        Some(_) if verdict.is_healthy() => DataState::Healthy,
+        Some(_) => DataState::Degraded,
+    };
+    api::Verdict { state, figures: verdict.figures.map(figures), age_seconds: verdict.age.as_secs() }
+}
+
+/// The verdict on two databases together.
+pub fn merge(one: api::Verdict, other: api::Verdict) -> api::Verdict {
+    api::Verdict {
+        state: one.state.max(other.state),
+        figures: one.figures.zip(other.figures).map(|(one, other)| one + other),
+        age_seconds: one.age_seconds.max(other.age_seconds),
+    }
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
+fn unavailable(error: impl ToString) -> ApiError {
+    ApiError::unavailable(error.to_string())
+}
+
+/// A position is the database's number, `c` or `n` for the table, and the last row in hexadecimal, with dots between them.
+fn position(number: usize, Cursor { is_noncurrent, after }: &Cursor) -> String {
+    format!("{number}.{}.{}", if *is_noncurrent { 'n' } else { 'c' }, hex::encode(after.as_deref().unwrap_or_default()))
+}
+
+fn parse_position(text: &str) -> Option<(usize, Cursor)> {
+    let [number, table @ ("c" | "n"), after] = text.split('.').collect::<Vec<_>>()[..] else { return None };
+    let after = Some(hex::decode(after).ok()?.into()).filter(|_| !after.is_empty());
+    Some((number.parse().ok()?, Cursor { is_noncurrent: table == "n", after }))
+}
+
+async fn list(open: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LostObject>> {
+    let invalid = || ApiError::invalid("`after` must be the `next` of the previous page");
+    let (first, mut cursor) = after.map_or(Ok((0, Cursor::default())), |after| parse_position(after).ok_or_else(invalid))?;
+    let (deadline, mut items, mut names) = (Instant::now() + SCAN_TIME, Vec::new(), BTreeMap::new());
+    for (number, database) in open.databases().enumerate().skip(first) {
+        let replicator = database.store.replicator();
+        let (verdict, losses) = (replicator.verdict().await, replicator.losses().await.map_err(unavailable)?);
+        // Older figures may be out of date.
+        let has_none = |figures: Figures| figures.unreadable.chunks + figures.accepted.chunks == 0 && verdict.age.is_zero();
+        let mut next = Some(std::mem::take(&mut cursor)).filter(|_| !verdict.figures.is_some_and(has_none));
+        while let Some(from) = next {
+            let room = limit as usize - items.len();
+            let versions;
+            (versions, next) = database.store.unreadable_versions(from, &losses).await?;
+            for version in versions.iter().take(room) {
+                items.extend(lost_object(open, version, &mut names).await?);
+            }
+            if let Some(last) = versions.get(room - 1) {
+                return Ok(List { items, next: Some(position(number, &last.cursor)) });
+            }
+            if let Some(next) = next.as_ref().filter(|_| Instant::now() >= deadline) {
+                return Ok(List { items, next: Some(position(number, next)) });
+            }
+        }
+    }
+    Ok(List { items, next: None })
+}
+
+/// A bucket's tenant, name and ID in the trash. `None` if it was deleted meanwhile.
+type BucketNames = Option<(String, String, Option<String>)>;
+
+async fn lost_object(
+    open: &Database,
+    found: &UnreadableVersion,
+    names: &mut BTreeMap<BucketId, BucketNames>,
+) -> ApiResult<Option<LostObject>> {
+    if let Entry::Vacant(entry) = names.entry(found.bucket) {
+        entry.insert(bucket_names(open, found.bucket).await.map_err(unavailable)?);
+    }
+    let state = match found.condition {
+        Condition::Accepted => LossState::Accepted,
+        Condition::Unavailable => LossState::Unavailable,
+        _ => LossState::Lost,
+    };
+    let (key, version_id, bytes) = (found.key.clone(), found.version.summary.id.to_string(), found.version.summary.length);
+    let object = |(tenant, bucket, trash_id)| LostObject { tenant, bucket, trash_id, key, version_id, bytes, state };
+    Ok(names[&found.bucket].clone().map(object))
+}
+
+async fn bucket_names(open: &Database, bucket: BucketId) -> cairn_catalog::CatalogResult<BucketNames> {
+    let holder = open.databases().nth(bucket.database()).unwrap_or(open);
+    let Some(record) = holder.catalog.bucket(bucket).await?.map(|found| found.record) else { return Ok(None) };
+    let (tenant, name, trash_id) = match record.trashed {
+        Some(trashed) => (trashed.tenant, trashed.name, Some(record.name.to_string())),
+        None => (record.tenant, record.name, None),
+    };
+    let tenant = open.catalog.tenant(tenant).await?.map_or_else(|| tenant.0.to_string(), |found| found.record.name.to_string());
+    Ok(Some((tenant, name.to_string(), trash_id)))
+}
+
+async fn accept(open: &Database, AcceptLosses { confirm }: AcceptLosses) -> ApiResult<AcceptedLosses> {
+    let mut lost = api::Amount::default();
+    for database in open.databases() {
+        lost = lost + amount(database.store.replicator().accept_losses(!confirm).await.map_err(unavailable)?);
+    }
+    Ok(AcceptedLosses { done: confirm, lost })
+}

@@ -1,0 +1,148 @@
+//! The known losses: chunks that could not be read because copies are corrupt or missing (B15).
+//!
+//! They are the entries of a catalog note. The key is the chunk ID, and the value is one byte: 1 if an administrator has accepted
+//! the loss, and otherwise 0. A gateway keeps a loss in memory while the catalog cannot store it, as in store formats 1 and 2.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_catalog::ListNoteEntries;
+use cairn_catalog::embedded::log::rules::{Rule, holds};
+use cairn_types::{BlobId, ChunkId, SessionId};
+
+use crate::catalog_port::PortResult;
+use crate::data_path::read::ReadError;
+use crate::replicator::Replicator;
+
+const NOTE: &str = "losses";
+/// The entries in one query or commit.
+const PAGE: usize = 1_000;
+/// The most losses that a gateway holds in memory.
+const IN_MEMORY_MAX: usize = 1_000_000;
+/// The lowest chunk ID.
+pub(crate) const FIRST: ChunkId = ChunkId { blob: BlobId { session: SessionId(0), counter: 0 }, ordinal: 0 };
+
+/// Lost chunks, and whether an administrator has accepted each loss.
+pub type Losses = BTreeMap<ChunkId, bool>;
+
+/// The result of reading a chunk by its current record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ChunkCheck {
+    /// It is readable, or no version needs it.
+    Settled,
+    /// It is unreadable, and some copies are corrupt or missing.
+    Lost,
+    /// Its copies are unavailable, or its record changed during the read.
+    Unknown,
+}
+
+fn entry((id, accepted): (ChunkId, Option<bool>)) -> (Bytes, Option<Bytes>) {
+    (Bytes::copy_from_slice(&id.encode()), accepted.map(|accepted| vec![u8::from(accepted)].into()))
+}
+
+impl Replicator {
+    /// Up to `limit` losses from this chunk on, and the start of the next page.
+    pub(crate) async fn loss_page(&self, from: ChunkId, limit: usize) -> PortResult<(Losses, Option<ChunkId>)> {
+        let (prefix, first) = (Bytes::new(), Bytes::copy_from_slice(&from.encode()));
+        let request = ListNoteEntries { name: NOTE.to_owned(), prefix, from: first, limit: limit.min(PAGE) as u32 };
+        let found = self.catalog.call(self.catalog.catalog.note_entries(request)).await?;
+        let decode = |(key, value): (Bytes, Bytes)| Some((ChunkId::decode(key.as_ref().try_into().ok()?), value[..] == [1]));
+        let mut losses: Losses = found.page.entries.into_iter().filter_map(decode).collect();
+        let mut end = losses.keys().next_back().copied().filter(|_| found.page.is_truncated);
+        let local = self.local_losses.lock();
+        let own = local.range(from..).take_while(|(id, _)| end.is_none_or(|end| **id <= end)).take(limit + 1);
+        losses.extend(own.map(|(id, accepted)| (*id, *accepted)));
+        if let Some(rest) = losses.keys().nth(limit).copied() {
+            losses.split_off(&rest);
+            end = losses.keys().next_back().copied();
+        }
+        Ok((losses, end.map(|end| ChunkId { ordinal: end.ordinal.saturating_add(1), ..end })))
+    }
+
+    /// The known losses. Beyond [`IN_MEMORY_MAX`], the rest is left out.
+    pub async fn losses(&self) -> PortResult<Losses> {
+        let (mut all, mut next) = (Losses::new(), Some(FIRST));
+        while let Some(from) = next.filter(|_| all.len() < IN_MEMORY_MAX) {
+            let page;
+            (page, next) = self.loss_page(from, PAGE).await?;
+            all.extend(page);
+        }
+        Ok(all)
+    }
+
+    /// Whether the loss of this chunk is accepted. `None` if it is not a known loss.
+    pub(crate) async fn loss(&self, id: ChunkId) -> PortResult<Option<bool>> {
+        Ok(self.loss_page(id, 1).await?.0.get(&id).copied())
+    }
+
+    /// Records losses, or removes them for `None`.
+    pub(crate) async fn change_losses(&self, changes: Vec<(ChunkId, Option<bool>)>) -> PortResult<()> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let stored = self.store_losses(&changes).await;
+        let mut local = self.local_losses.lock();
+        for (id, accepted) in changes {
+            match accepted.filter(|_| stored != Ok(true) && (local.len() < IN_MEMORY_MAX || local.contains_key(&id))) {
+                Some(accepted) => local.insert(id, accepted),
+                None => local.remove(&id),
+            };
+        }
+        stored.map(drop)
+    }
+
+    /// Returns `false` if the store's format has no entries.
+    async fn store_losses(&self, changes: &[(ChunkId, Option<bool>)]) -> PortResult<bool> {
+        let request = ListNoteEntries { name: NOTE.to_owned(), prefix: Bytes::new(), from: Bytes::new(), limit: 0 };
+        let is_supported = self.catalog.call(self.catalog.catalog.note_entries(request)).await?.is_supported && holds(Rule::B15);
+        for some in changes.chunks(PAGE).filter(|_| is_supported) {
+            self.catalog.change_entries(NOTE, None, some.iter().copied().map(entry).collect()).await?;
+        }
+        Ok(is_supported)
+    }
+
+    /// Moves the losses in memory to the catalog, if it can store them now.
+    pub(crate) async fn flush_losses(&self) -> PortResult<()> {
+        let local = self.local_losses.lock().iter().map(|(id, accepted)| (*id, Some(*accepted))).collect();
+        self.change_losses(local).await
+    }
+
+    /// Removes a chunk from the known losses if it is readable or unreferenced. Returns whether it is.
+    pub(crate) async fn forget_if_settled(self: &Arc<Self>, id: ChunkId) -> PortResult<bool> {
+        let is_settled = self.check_chunk(id).await? == ChunkCheck::Settled;
+        if is_settled && self.loss(id).await?.is_some() {
+            self.change_losses(vec![(id, None)]).await?;
+        }
+        Ok(is_settled)
+    }
+
+    /// Reads a chunk by its current record. Corrupt copies of a readable chunk are reported to repair.
+    pub(crate) async fn check_chunk(self: &Arc<Self>, id: ChunkId) -> PortResult<ChunkCheck> {
+        let blob = self.catalog.blob(id.blob).await?;
+        let Some(blob) = blob.filter(|blob| !blob.pending_deletion && blob.content.ordinals().contains(&id.ordinal)) else {
+            return Ok(ChunkCheck::Settled);
+        };
+        let mut faults = Vec::new();
+        let read = self.read_chunk(&blob, id.ordinal, &mut faults).await;
+        let fresh = self.catalog.blob(id.blob).await?;
+        Ok(match read {
+            Ok(_) => {
+                self.report_if_referenced(fresh.as_deref(), faults);
+                ChunkCheck::Settled
+            }
+            Err(_) if fresh.as_ref() != Some(&blob) => ChunkCheck::Unknown,
+            Err(error) if matches!(error, ReadError::Lost(_)) || !faults.is_empty() => ChunkCheck::Lost,
+            Err(_) => ChunkCheck::Unknown,
+        })
+    }
+
+    /// Records a chunk as lost if another read confirms that. Returns whether the loss is new.
+    pub(crate) async fn record_if_lost(self: &Arc<Self>, id: ChunkId) -> PortResult<bool> {
+        if self.loss(id).await?.is_some() || self.check_chunk(id).await? != ChunkCheck::Lost {
+            return Ok(false);
+        }
+        tracing::error!(chunk = ?id, "a chunk is unreadable: too many of its copies or shards are corrupt or missing");
+        self.change_losses(vec![(id, Some(false))]).await.map(|()| true)
+    }
+}

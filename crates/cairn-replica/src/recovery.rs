@@ -1,0 +1,189 @@
+//! Finds copies of unreadable chunks by their IDs, and adopts them after the caller has proved their data (B13).
+//!
+//! The copies are in retired contents, or are orphans that the garbage collector has kept. Another history may have written them
+//! for other data, so nothing here uses the chunk cache or reports corruption.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_types::ids::ZONE_COUNT;
+use cairn_types::{ChunkId, Incarnation, ZoneIndex};
+
+use crate::catalog_port::{AddLocators, Blob, Layout, MoveLocator, PortResult, Replica};
+use crate::data_path::copy;
+use crate::data_path::rewrite::contents_of;
+use crate::jobs::salvage;
+use crate::replicator::Replicator;
+
+/// The name of the contents that orphans belong to.
+const CURRENT: &str = "segments";
+/// The most combinations of contents that are tried for one body.
+const SELECTIONS_MAX: usize = 128;
+
+/// A copy or shard that has the ID of a chunk.
+#[derive(Debug, Clone)]
+pub struct Candidate {
+    slot: (u32, ZoneIndex),
+    contents: String,
+    replica: Replica,
+}
+
+/// For each zone, the contents that candidates are taken from. `None` takes from any, and an empty name from none.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Selection([Option<String>; ZONE_COUNT]);
+
+impl Selection {
+    /// The selections that are worth trying for these candidates, the widest first.
+    pub fn all<'a>(candidates: impl IntoIterator<Item = &'a Candidate>) -> Vec<Self> {
+        let mut names: [BTreeSet<&str>; ZONE_COUNT] = Default::default();
+        for candidate in candidates {
+            names[candidate.slot.1.get()].insert(&candidate.contents);
+        }
+        let mut all = vec![Self::default()];
+        for (zone, names) in names.iter().enumerate().filter(|(_, names)| !names.is_empty()) {
+            let named = names.iter().filter(|_| names.len() > 1).map(|name| Some((*name).to_owned()));
+            let choices: Vec<_> = std::iter::once(None).chain(named).chain([Some(String::new())]).collect();
+            let with = |earlier: &Self, choice: &Option<String>| {
+                let mut selection = earlier.clone();
+                selection.0[zone].clone_from(choice);
+                selection
+            };
+            all = all.iter().flat_map(|earlier| choices.iter().map(|choice| with(earlier, choice))).collect();
+        }
+        // The last selection takes nothing.
+        all.pop();
+        all.truncate(SELECTIONS_MAX);
+        all
+    }
+
+    fn takes(&self, candidate: &Candidate) -> bool {
+        self.0[candidate.slot.1.get()].as_ref().is_none_or(|name| *name == candidate.contents)
+    }
+}
+
+impl Replicator {
+    /// Changes when the set of candidates may have changed. `None` if there are none for any chunk.
+    #[must_use]
+    pub fn candidates_signature(&self) -> Option<([Option<u64>; ZONE_COUNT], usize)> {
+        let retired = ZoneIndex::ALL.map(|zone| self.zones.retired(zone)?.signature());
+        Some((retired, self.salvage.count())).filter(|signature| *signature != Default::default())
+    }
+
+    /// The copies and shards with this chunk's ID, in both layouts.
+    pub async fn candidates(&self, id: ChunkId) -> Vec<Candidate> {
+        let orphans = self.salvage.of(id).into_iter();
+        let mut found: Vec<_> =
+            orphans.map(|(slot, replica)| Candidate { slot, contents: CURRENT.to_owned(), replica }).collect();
+        for slot in [Layout::ThreeCopies, Layout::ErasureCoded].into_iter().flat_map(|layout| layout.slots(id.ordinal)) {
+            let Some(retired) = self.zones.retired(slot.1) else { continue };
+            for copy in retired.find(ChunkId { ordinal: slot.0, ..id }).await.unwrap_or_default() {
+                // Another history's incarnation can have any number. Incarnation 0 is never current.
+                let replica = Replica { incarnation: Incarnation(0), locator: copy.locator };
+                found.push(Candidate { slot, contents: copy.contents, replica });
+            }
+        }
+        found
+    }
+
+    /// The data of a chunk by its record.
+    pub async fn read_recorded(self: &Arc<Self>, blob: &Blob, chunk: u32) -> Option<Vec<Bytes>> {
+        self.read_chunk(blob, chunk, &mut Vec::new()).await.ok()
+    }
+
+    /// What the selected candidates give for a chunk, with its intact recorded shards. The data is not proved.
+    pub async fn read_candidates(
+        self: &Arc<Self>,
+        (blob, chunk): (&Blob, u32),
+        candidates: &[Candidate],
+        selection: &Selection,
+    ) -> Option<Vec<Bytes>> {
+        let mut found = BTreeMap::new();
+        for candidate in candidates.iter().filter(|candidate| selection.takes(candidate)) {
+            if !found.contains_key(&candidate.slot) && self.read_slot(blob, candidate.slot, &candidate.replica).await.is_some() {
+                found.insert(candidate.slot, candidate.replica.clone());
+            }
+        }
+        salvage::read_with(self, &self.intact(blob, chunk).await, chunk, &found).await
+    }
+
+    /// The verified data of one copy or shard, in either layout.
+    async fn read_slot(&self, blob: &Blob, (ordinal, zone): (u32, ZoneIndex), replica: &Replica) -> Option<Vec<u8>> {
+        let (layout, chunk) = Layout::of_stored(ordinal);
+        let length = blob.content.chunks.get(chunk as usize)?.data_length;
+        let length = if layout == Layout::ErasureCoded { cairn_erasure::shard_length(length) } else { length };
+        let shape = blob.shape_of(length.into()).ok()?;
+        Some(copy::read_span(&self.zones, zone, replica, blob.chunk_id(ordinal), shape, &shape.whole()).await.ok()?.1.concat())
+    }
+
+    /// The blob without those locators of a chunk that cannot be read now.
+    async fn intact(&self, blob: &Blob, chunk: u32) -> Blob {
+        let mut intact = blob.clone();
+        for slot in blob.content.layout.slots(chunk) {
+            let Some(replica) = blob.content.replica(slot.0, slot.1) else { continue };
+            if self.read_slot(blob, slot, replica).await.is_none() {
+                intact.content.slot_mut(slot.0, slot.1).map(Option::take);
+            }
+        }
+        intact
+    }
+
+    /// Makes a chunk readable, given its proved data. Retired candidates that match the data are recorded, which needs no space.
+    /// If they do not suffice, the chunk is written again. Returns whether it is readable now.
+    pub async fn adopt(
+        self: &Arc<Self>,
+        (blob, chunk): (&Blob, u32),
+        candidates: &[Candidate],
+        data: Vec<Bytes>,
+    ) -> PortResult<bool> {
+        let Some(session) = self.session().filter(|session| session.is_open()) else { return Ok(false) };
+        let Some(good) = salvage::verified(self, blob, chunk).await else { return Ok(false) };
+        let (layout, intact) = (blob.content.layout, self.intact(blob, chunk).await);
+        let (mut moves, mut additions, mut count) = (Vec::new(), Vec::new(), 0);
+        for (slot, expected) in layout.slots(chunk).into_iter().zip(contents_of(layout, &data).unwrap_or_default()) {
+            let (ordinal, zone) = slot;
+            if intact.content.replica(ordinal, zone).is_some() {
+                count += 1;
+                continue;
+            }
+            for Candidate { replica, .. } in candidates.iter().filter(|found| found.slot == slot && found.contents != CURRENT) {
+                if self.read_slot(blob, slot, replica).await == Some(expected.concat()) {
+                    match blob.content.replica(ordinal, zone).filter(|from| !self.is_retired(zone, from)).cloned() {
+                        Some(from) => moves.push(MoveLocator { chunk: blob.chunk_id(ordinal), zone, from, to: replica.clone() }),
+                        None => additions.push(AddLocators { blob: blob.id, zone, replicas: vec![(ordinal, replica.clone())] }),
+                    }
+                    count += 1;
+                    break;
+                }
+            }
+        }
+        if count >= layout.needed() {
+            self.catalog.move_locators(session.id(), moves).await?;
+            self.catalog.add_locators(session.id(), additions).await?;
+        } else {
+            salvage::write_again(self, blob, good, (chunk, data)).await?;
+        }
+        self.forget_if_settled(blob.chunk_id(chunk)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_types::Locator;
+
+    use super::*;
+
+    #[test]
+    fn b13_every_combination_of_contents_is_tried_once() {
+        let replica = Replica { incarnation: Incarnation(0), locator: Locator::new(Bytes::new()).unwrap() };
+        let found = [(0, "retired-1-0"), (0, "diverged-2-0"), (2, "retired-1-0")].map(|(zone, name)| Candidate {
+            slot: (0, ZoneIndex(zone)),
+            contents: name.to_owned(),
+            replica: replica.clone(),
+        });
+        let taken = |selection: &Selection| found.each_ref().map(|candidate| u8::from(selection.takes(candidate)));
+        let tried: Vec<_> = Selection::all(&found).iter().map(taken).collect();
+        assert_eq!(tried, [[1, 1, 1], [1, 1, 0], [0, 1, 1], [0, 1, 0], [1, 0, 1], [1, 0, 0], [0, 0, 1]]);
+        assert_eq!(Selection::all([]), []);
+    }
+}

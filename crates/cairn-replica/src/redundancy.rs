@@ -1,0 +1,315 @@
+//! The verdict on health: how much data is unreadable, at risk or degraded (B16, ADR 50).
+//!
+//! The verdict reads blob records and no chunks. [`crate::jobs::survey`] computes it where one page of blobs does not suffice.
+
+mod figures;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_catalog::embedded::log::rules::{Rule, holds};
+use cairn_types::{BlobId, CatalogTime, Incarnation, ZoneIndex};
+pub use cairn_zone::CopyState;
+use serde::{Deserialize, Serialize};
+
+pub use self::figures::{Amount, Condition, Figures};
+use crate::catalog_port::{Blob, IncompletePosition, PortResult, Replica, ZoneSet};
+use crate::losses::FIRST;
+pub use crate::losses::Losses;
+use crate::replicator::Replicator;
+
+/// The note with the last [`Survey`], as JSON. Any other text means that there is none.
+pub(crate) const SURVEY_NOTE: &str = "survey-1";
+
+/// The health of the data in one catalog database.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Verdict {
+    /// `None` while they are unknown: a survey has not finished since the last fault.
+    pub figures: Option<Figures>,
+    /// The time since their computation began.
+    pub age: Duration,
+    /// The chunks that are known losses and not accepted, up to one page. It is a lower bound while the figures are unknown.
+    pub known_lost: u64,
+    /// The corrupt copies that this gateway has found, and that repair has not checked yet.
+    pub reports: u64,
+}
+
+impl Verdict {
+    /// Whether it is known that nothing is unreadable or awaits repair, apart from accepted losses.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        self.reports == 0 && self.figures.is_some_and(|figures| figures.is_healthy())
+    }
+
+    /// The chunks that are known to be unreadable, apart from accepted losses.
+    #[must_use]
+    pub fn unreadable_chunks(&self) -> u64 {
+        self.figures.map_or(self.known_lost, |figures| figures.unreadable.chunks)
+    }
+}
+
+/// What can make a copy unusable without a change to its blob's record.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Faults {
+    generation: u64,
+    zones: Vec<ZoneFaults>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct ZoneFaults {
+    incarnation: Incarnation,
+    /// The zone is offline, or its rebuild cursor exists.
+    is_absent: bool,
+    /// See [`cairn_zone::Zone::fault_signature`].
+    signature: Option<u64>,
+}
+
+/// A finished scan of the blobs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Survey {
+    /// The faults during the whole scan.
+    pub faults: Faults,
+    pub figures: Figures,
+    /// The number of blobs that it read.
+    pub blobs: u64,
+    /// Whether every chunk that is not healthy is a known loss, or is in the index of incomplete blobs.
+    pub is_indexed: bool,
+    /// In catalog time.
+    pub began: u64,
+}
+
+/// Where a scan continues.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Position {
+    /// It reads all blobs, after this one.
+    All(Option<BlobId>),
+    /// It reads the index of incomplete blobs from here, and then the blobs with known losses.
+    Incomplete(Option<IncompletePosition>),
+    /// It reads the blobs with known losses from here.
+    Lost(BlobId),
+}
+
+impl Position {
+    /// The start of a scan that finds every chunk that is not healthy.
+    pub(crate) fn first(faults: &Faults, last: Option<&Survey>) -> Self {
+        let is_cleared = last.is_some_and(|last| last.is_indexed && last.faults == *faults);
+        let has_fault = |zone: &ZoneFaults| zone.is_absent || (zone.signature.is_some() && !is_cleared);
+        if faults.zones.iter().any(has_fault) && holds(Rule::B16) { Self::All(None) } else { Self::Incomplete(None) }
+    }
+}
+
+impl Replicator {
+    /// What is known of a copy without reading it.
+    #[must_use]
+    pub fn copy_state(&self, zone: ZoneIndex, replica: &Replica) -> CopyState {
+        self.zones.copy_state(zone, replica, self.incarnations()[zone.get()])
+    }
+
+    /// Whether a read may use this copy. One of a retired incarnation counts only if the zone may have kept it (B2, B13).
+    #[must_use]
+    pub fn is_source(&self, zone: ZoneIndex, replica: &Replica) -> bool {
+        !self.is_retired(zone, replica) || self.copy_state(zone, replica) != CopyState::Missing
+    }
+
+    pub(crate) fn is_retired(&self, zone: ZoneIndex, replica: &Replica) -> bool {
+        replica.incarnation < self.incarnations()[zone.get()]
+    }
+
+    /// The condition of one chunk.
+    #[must_use]
+    pub fn condition(&self, blob: &Blob, chunk: u32, losses: &Losses) -> Condition {
+        self.condition_without(blob, chunk, losses, |_, _| false)
+    }
+
+    fn condition_without(
+        &self,
+        blob: &Blob,
+        chunk: u32,
+        losses: &Losses,
+        is_excluded: impl Fn(ZoneIndex, &Replica) -> bool,
+    ) -> Condition {
+        let state = |(ordinal, zone)| {
+            let replica = blob.content.replica(ordinal, zone).filter(|replica| !is_excluded(zone, replica));
+            (zone, replica.map_or(CopyState::Missing, |replica| self.copy_state(zone, replica)))
+        };
+        let copies: Vec<_> = blob.content.layout.slots(chunk).into_iter().map(state).collect();
+        Condition::of(&copies, blob.content.layout.needed(), losses.get(&blob.chunk_id(chunk)).copied())
+    }
+
+    pub(crate) fn add_blob(&self, figures: &mut Figures, blob: &Blob, losses: &Losses) {
+        for (chunk, record) in (0..).zip(&blob.content.chunks) {
+            figures.add(self.condition(blob, chunk, losses), record.data_length);
+        }
+    }
+
+    pub(crate) async fn faults(&self) -> PortResult<Faults> {
+        let view = self.catalog.call(self.catalog.catalog.zones()).await?;
+        self.learn_incarnations(view.incarnations());
+        let zones = ZoneIndex::ALL.into_iter().zip(&view.zones).map(|(zone, record)| ZoneFaults {
+            incarnation: record.incarnation,
+            is_absent: record.rebuild.is_some() || self.zones.incarnation(zone) != Some(record.incarnation),
+            signature: self.zones.fault_signature(zone),
+        });
+        Ok(Faults { generation: view.generation, zones: zones.collect() })
+    }
+
+    /// The revision of the note, and its survey.
+    pub(crate) async fn last_survey(&self) -> PortResult<(u64, Option<Survey>)> {
+        let (revision, text) = self.catalog.note(SURVEY_NOTE).await?;
+        Ok((revision, serde_json::from_slice(&text).ok()))
+    }
+
+    /// One page of a scan, and the position of the next.
+    pub(crate) async fn scan_page(&self, from: Position, losses: &Losses) -> PortResult<(Vec<Arc<Blob>>, Option<Position>)> {
+        let (limit, incarnations) = (self.config.survey_page, self.incarnations());
+        match from {
+            Position::All(after) => {
+                let page = self.catalog.blobs(after, limit).await?;
+                Ok((page.blobs, page.next.map(|next| Position::All(Some(next)))))
+            }
+            Position::Incomplete(from) => {
+                let page = self.catalog.incomplete(ZoneSet::ALL, from, limit).await?;
+                let lost = losses.keys().next().map(|first| Position::Lost(first.blob));
+                Ok((page.blobs, page.next.map(|next| Position::Incomplete(Some(next))).or(lost)))
+            }
+            Position::Lost(blob) => {
+                let mut ids: Vec<BlobId> = Vec::new();
+                let mut rest = losses.range(cairn_types::ChunkId { blob, ordinal: 0 }..).map(|(id, _)| id.blob);
+                let next = rest.find(|id| {
+                    let is_new = ids.last() != Some(id);
+                    let is_full = is_new && ids.len() == limit;
+                    ids.extend((is_new && !is_full).then_some(*id));
+                    is_full
+                });
+                let blobs = self.catalog.blobs_by_id(ids).await?.into_iter().flatten();
+                let unindexed = blobs.filter(|blob| !blob.pending_deletion && blob.content.missing(&incarnations).is_empty());
+                Ok((unindexed.collect(), next.map(Position::Lost)))
+            }
+        }
+    }
+
+    /// The figures, if the scan from `first` has only one page.
+    pub(crate) async fn figures_at_once(&self, first: Position, losses: &Losses) -> PortResult<Option<Figures>> {
+        let (mut blobs, mut next) = self.scan_page(first, losses).await?;
+        if let Some(lost @ Position::Lost(_)) = next {
+            let more;
+            (more, next) = self.scan_page(lost, losses).await?;
+            blobs.extend(more);
+        }
+        let mut figures = Figures::default();
+        for blob in &blobs {
+            self.add_blob(&mut figures, blob, losses);
+        }
+        Ok(next.is_none().then_some(figures))
+    }
+
+    /// The verdict. It is unknown if the catalog does not respond.
+    pub async fn verdict(&self) -> Verdict {
+        // A report leaves the queue only after the catalog has recorded its result, so it is counted first.
+        let reports = self.corruption_reports();
+        Verdict { reports: reports.max(self.corruption_reports()), ..self.compute_verdict().await.unwrap_or_default() }
+    }
+
+    async fn compute_verdict(&self) -> PortResult<Verdict> {
+        let page = self.config.survey_page;
+        let (faults, (_, last), (losses, more)) =
+            futures::try_join!(self.faults(), self.last_survey(), self.loss_page(FIRST, page))?;
+        let known_lost = losses.values().filter(|accepted| !**accepted).count() as u64;
+        let first = Position::first(&faults, last.as_ref());
+        let last = last.filter(|last| last.faults == faults && last.blobs > page as u64);
+        let is_large = more.is_some() || (last.is_some() && matches!(first, Position::All(_)));
+        let mut verdict = Verdict { known_lost, ..Verdict::default() };
+        if !is_large {
+            verdict.figures = self.figures_at_once(first, &losses).await?;
+        }
+        // A survey without a finding does not explain why one page no longer suffices.
+        let explains = |last: &Survey| last.figures != Figures::default() && last.figures.unreadable.chunks >= known_lost.min(1);
+        if let Some(last) = last.filter(|last| verdict.figures.is_none() && explains(last)) {
+            (verdict.figures, verdict.age) = (Some(last.figures), self.catalog.time().await?.since(CatalogTime(last.began)));
+        }
+        if self.faults().await? != faults {
+            verdict.figures = None;
+        }
+        Ok(verdict)
+    }
+
+    /// The figures of the chunks that have a copy in these volumes of a zone, as if those copies were missing. `None` selects the
+    /// whole zone.
+    pub async fn figures_without(&self, zone: ZoneIndex, volumes: Option<&[u32]>) -> PortResult<Figures> {
+        let (incarnation, losses) = (self.refresh_incarnations().await?[zone.get()], self.losses().await?);
+        let is_excluded = |own: ZoneIndex, replica: &Replica| {
+            let is_in = |volumes: &[u32]| self.catalog.volume_of(replica).is_some_and(|volume| volumes.contains(&volume));
+            own == zone && replica.incarnation == incarnation && volumes.is_none_or(is_in)
+        };
+        let candidates = match volumes {
+            Some(volumes) => self.catalog.candidates(zone, incarnation, volumes).await?,
+            None => crate::volume_index::Candidates::default(),
+        };
+        let (mut figures, mut after) = (Figures::default(), None);
+        loop {
+            let page = self.catalog.blobs(candidates.skip(after), self.config.survey_page).await?;
+            for blob in &page.blobs {
+                for (chunk, record) in (0..).zip(&blob.content.chunks) {
+                    let is_hit = |(ordinal, own)| blob.content.replica(ordinal, own).is_some_and(|copy| is_excluded(own, copy));
+                    if blob.content.layout.slots(chunk).into_iter().any(is_hit) {
+                        figures.add(self.condition_without(blob, chunk, &losses, is_excluded), record.data_length);
+                    }
+                }
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(figures);
+            }
+        }
+    }
+
+    /// Accepts every chunk that is lost now, and returns their amount. A dry run only counts them.
+    pub async fn accept_losses(&self, is_dry_run: bool) -> PortResult<Amount> {
+        let (faults, (_, last), losses) = futures::try_join!(self.faults(), self.last_survey(), self.losses())?;
+        let (mut next, mut accepted) = (Some(Position::first(&faults, last.as_ref())), Figures::default());
+        while let Some(from) = next {
+            let (blobs, mut changes);
+            ((blobs, next), changes) = (self.scan_page(from, &losses).await?, Vec::new());
+            for blob in blobs {
+                for (chunk, record) in (0..).zip(&blob.content.chunks) {
+                    if self.condition(&blob, chunk, &losses) == Condition::Lost {
+                        accepted.add(Condition::Accepted, record.data_length);
+                        changes.extend((!is_dry_run).then_some((blob.chunk_id(chunk), Some(true))));
+                    }
+                }
+            }
+            self.change_losses(changes).await?;
+        }
+        Ok(accepted.accepted)
+    }
+
+    /// Whether every referenced chunk has all its current copies, and no backup reads deleted blobs (B14, S5).
+    pub async fn needs_no_retired_copy(&self) -> bool {
+        let verdict = self.verdict().await;
+        verdict.is_healthy() && verdict.figures == Some(Figures::default()) && !self.is_held()
+    }
+
+    /// Whether a retired copy of this stored chunk or shard may be deleted to free space (B14). Its chunk must be unreferenced,
+    /// or enough current copies to survive one more loss must pass a read now.
+    pub async fn is_safe_elsewhere(&self, id: cairn_types::ChunkId) -> PortResult<bool> {
+        let incarnations = self.refresh_incarnations().await?;
+        let chunk = crate::catalog_port::Layout::of_stored(id.ordinal).1;
+        let blob = self.catalog.blob(id.blob).await?;
+        let Some(blob) = blob.filter(|blob| blob.content.ordinals().contains(&chunk)) else { return Ok(true) };
+        if blob.pending_deletion && !self.is_held() {
+            return Ok(true);
+        }
+        if blob.content.margin(chunk, &incarnations).is_none_or(|margin| margin == 0) {
+            return Ok(false);
+        }
+        let mut good = 0;
+        for (ordinal, zone) in blob.content.layout.slots(chunk) {
+            let Some(stored) = blob.chunk(ordinal).filter(|_| good <= blob.content.layout.needed()) else { break };
+            if let Some(replica) = stored.replica(zone, &incarnations) {
+                let read = crate::data_path::copy::read_stored(&self.zones, zone, replica, &blob, ordinal, stored).await;
+                good += usize::from(read.is_ok());
+            }
+        }
+        Ok(good > blob.content.layout.needed())
+    }
+}

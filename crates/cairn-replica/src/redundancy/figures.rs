@@ -1,0 +1,142 @@
+//! Classifies chunks by the states of their copies, and adds them up (B16). No I/O.
+
+use cairn_types::ZoneIndex;
+use cairn_zone::CopyState;
+use serde::{Deserialize, Serialize};
+
+/// How well a chunk is protected, best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Condition {
+    /// Every copy or shard is present.
+    Healthy,
+    /// It lacks a copy or a shard, and survives the loss of any zone.
+    Degraded,
+    /// The loss of one more zone makes it unreadable.
+    AtRisk,
+    /// It is lost, and an administrator has accepted that.
+    Accepted,
+    /// It is unreadable until an offline zone or server returns.
+    Unavailable,
+    /// It is unreadable, because copies are corrupt or missing.
+    Lost,
+}
+
+impl Condition {
+    /// `copies` has one state for each slot of the layout, of which a read takes `needed`. `loss` says whether the chunk's known
+    /// loss is accepted, if it has one.
+    #[must_use]
+    pub fn of(copies: &[(ZoneIndex, CopyState)], needed: usize, loss: Option<bool>) -> Self {
+        let count = |counts: &dyn Fn(ZoneIndex, CopyState) -> bool| copies.iter().filter(|copy| counts(copy.0, copy.1)).count();
+        let survives = |lost| count(&|zone, state| zone != lost && matches!(state, CopyState::Present | CopyState::Retired));
+        match loss {
+            Some(true) => Self::Accepted,
+            Some(false) => Self::Lost,
+            None if count(&|_, state| state == CopyState::Present) == copies.len() => Self::Healthy,
+            None if count(&|_, state| state != CopyState::Missing) < needed => Self::Lost,
+            None if count(&|_, state| !matches!(state, CopyState::Missing | CopyState::Unavailable)) < needed => {
+                Self::Unavailable
+            }
+            None if ZoneIndex::ALL.into_iter().any(|zone| survives(zone) < needed) => Self::AtRisk,
+            None => Self::Degraded,
+        }
+    }
+
+    /// Whether a read of the chunk fails.
+    #[must_use]
+    pub fn is_unreadable(self) -> bool {
+        self >= Self::Accepted
+    }
+}
+
+/// Some chunks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Amount {
+    /// Their number.
+    pub chunks: u64,
+    /// Their data bytes, each counted once.
+    pub bytes: u64,
+}
+
+impl Amount {
+    fn add(&mut self, bytes: u32) {
+        self.chunks += 1;
+        self.bytes += u64::from(bytes);
+    }
+}
+
+/// The data that is not fully protected.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Figures {
+    /// What cannot be read now, apart from accepted losses.
+    pub unreadable: Amount,
+    /// What the loss of one more zone would make unreadable. It is a part of `degraded`.
+    pub at_risk: Amount,
+    /// What can be read, and lacks a copy or a shard.
+    pub degraded: Amount,
+    /// The losses that an administrator has accepted.
+    pub accepted: Amount,
+}
+
+impl Figures {
+    pub(crate) fn add(&mut self, condition: Condition, bytes: u32) {
+        match condition {
+            Condition::Healthy => {}
+            Condition::Degraded => self.degraded.add(bytes),
+            Condition::AtRisk => {
+                self.degraded.add(bytes);
+                self.at_risk.add(bytes);
+            }
+            Condition::Accepted => self.accepted.add(bytes),
+            Condition::Unavailable | Condition::Lost => self.unreadable.add(bytes),
+        }
+    }
+
+    /// Whether nothing is unreadable or awaits repair, apart from accepted losses.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        self.unreadable.chunks == 0 && self.degraded.chunks == 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One letter for each copy, and one word for each zone.
+    fn condition(zones: &str, loss: Option<bool>) -> Condition {
+        let state = |letter| match letter {
+            'p' => CopyState::Present,
+            'q' => CopyState::Unverified,
+            'r' => CopyState::Retired,
+            'u' => CopyState::Unavailable,
+            _ => CopyState::Missing,
+        };
+        let words = ZoneIndex::ALL.into_iter().zip(zones.split(' '));
+        let copies: Vec<_> = words.flat_map(|(zone, word)| word.chars().map(move |letter| (zone, state(letter)))).collect();
+        Condition::of(&copies, if copies.len() == 3 { 1 } else { 5 }, loss)
+    }
+
+    #[test]
+    fn b16_each_layout_is_classified_by_what_a_read_needs() {
+        use Condition::{Accepted, AtRisk, Degraded, Healthy, Lost, Unavailable};
+        for (zones, expected) in [
+            ("p p p", Healthy),
+            ("p p u", Degraded),
+            ("r r r", Degraded),
+            ("p q q", AtRisk),
+            ("- r u", AtRisk),
+            ("u - u", Unavailable),
+            ("- - -", Lost),
+            ("ppp ppp ppp", Healthy),
+            ("ppp ppp pp-", Degraded),
+            ("ppp pp- pp-", AtRisk),
+            ("uuu ppp pp-", AtRisk),
+            ("uuu ppp p--", Unavailable),
+            ("--- ppp p--", Lost),
+            ("--- ppp rrr", AtRisk),
+        ] {
+            assert_eq!(condition(zones, None), expected, "{zones}");
+        }
+        assert_eq!([false, true].map(|accepted| condition("p p p", Some(accepted))), [Lost, Accepted]);
+    }
+}

@@ -1,0 +1,220 @@
+//! The job that makes lost chunks readable again, from copies that it finds by ID and proves with their version (B13).
+//!
+//! Plaintext is proved by the ETag of its object or part. Ciphertext is proved by the authentication of every frame (C3). Only
+//! the chunks that lie wholly within the proved body are adopted.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_catalog::embedded::log::rules::{Rule, holds};
+use cairn_replica::recovery::{Candidate, Selection};
+use cairn_replica::runner::{Context, Counter, Job, JobError, Registration, Round};
+use cairn_types::frame::FRAME_DATA_LENGTH;
+use cairn_types::ids::ZONE_COUNT;
+use cairn_types::{ChunkId, ETag};
+use md5::{Digest as _, Md5};
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{Cursor, Figures, Losses, Piece, StoredBody, UnreadableVersion};
+use crate::encryption::frames::FrameKey;
+use crate::encryption::{DataKey, EncryptionMode, KeyService as _, record_of};
+use crate::store::Store;
+
+/// Chunks that are readable again.
+const CHUNKS_ADOPTED: Counter = Counter("chunks_adopted");
+/// Objects or parts whose candidates failed the proof, or that cannot be proved.
+const BODIES_UNPROVED: Counter = Counter("bodies_unproved");
+/// Pages of versions that were examined.
+const PAGES_EXAMINED: Counter = Counter("version_pages_examined");
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The delay between pages, which leaves catalog capacity for clients.
+const PAGE_PAUSE: Duration = Duration::from_millis(10);
+/// The pause before a pass is repeated although nothing has changed. It doubles each time.
+const RETRY_MIN: Duration = Duration::from_secs(10);
+const RETRY_MAX: Duration = Duration::from_hours(6);
+
+/// What a pass began with: the candidates, and the number of unreadable chunks.
+type Inputs = (([Option<u64>; ZONE_COUNT], usize), u64);
+
+pub(crate) fn job(store: &Arc<Store>) -> Registration {
+    let store = Arc::downgrade(store);
+    let create = move |context| Recovery { context, store: store.clone(), running: None, last: None };
+    Registration::new("recovery", INTERVAL, create).busy_delay(PAGE_PAUSE).progress(CHUNKS_ADOPTED).pausable().cancellable()
+}
+
+struct Recovery {
+    context: Arc<Context>,
+    store: Weak<Store>,
+    running: Option<(Cursor, Losses)>,
+    /// The inputs of the last pass, when it is repeated, and the pause before that.
+    last: Option<(Inputs, Instant, Duration)>,
+}
+
+impl Job for Recovery {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(self.step())
+    }
+}
+
+impl Recovery {
+    async fn step(&mut self) -> Result<bool, JobError> {
+        let Some(store) = self.store.upgrade() else { return Ok(false) };
+        if self.running.is_none() && self.is_due(&store).await {
+            self.running = Some((Cursor::default(), store.replicator().losses().await?));
+        }
+        let Some((cursor, losses)) = self.running.take() else { return Ok(false) };
+        let (versions, next) = store.unreadable_versions(cursor, &losses).await?;
+        for version in &versions {
+            for body in &version.bodies {
+                // One version must not keep the others from being recovered.
+                if let Err(error) = self.recover(&store, version, body, &losses).await {
+                    self.context.record_error(format_args!("cannot recover a version of bucket {}: {error}", version.bucket.0));
+                }
+            }
+        }
+        self.context.advance(PAGES_EXAMINED, 1);
+        self.running = next.map(|next| (next, losses));
+        Ok(self.running.is_some())
+    }
+
+    /// A pass is due if there are candidates and unreadable chunks, and either has changed or the pause has ended.
+    async fn is_due(&mut self, store: &Store) -> bool {
+        let Some(candidates) = store.replicator().candidates_signature() else { return false };
+        let verdict = store.replicator().verdict().await;
+        let Figures { unreadable, accepted, .. } = verdict.figures.unwrap_or_default();
+        let inputs = (candidates, (unreadable.chunks + accepted.chunks).max(verdict.known_lost));
+        let pause = match self.last {
+            _ if inputs.1 == 0 => return false,
+            Some((last, until, _)) if last == inputs && Instant::now() < until => return false,
+            Some((last, _, pause)) if last == inputs => (pause * 2).min(RETRY_MAX),
+            _ => RETRY_MIN,
+        };
+        self.last = Some((inputs, Instant::now() + pause, pause));
+        true
+    }
+
+    async fn recover(
+        &self,
+        store: &Store,
+        version: &UnreadableVersion,
+        body: &StoredBody,
+        losses: &Losses,
+    ) -> Result<(), JobError> {
+        let (replicator, mut candidates) = (store.replicator(), Candidates::new());
+        for piece in &body.pieces {
+            if let Piece::Chunk(blob, chunk, _) = piece
+                && replicator.condition(blob, *chunk, losses).is_unreadable()
+            {
+                candidates.insert(blob.chunk_id(*chunk), replicator.candidates(blob.chunk_id(*chunk)).await);
+            }
+        }
+        let selections = Selection::all(candidates.values().flatten());
+        if selections.is_empty() {
+            return Ok(());
+        }
+        let key = match record_of(&version.version.details.metadata)? {
+            None => None,
+            Some(record) if record.mode == EncryptionMode::Customer => {
+                self.context.add(BODIES_UNPROVED, 1);
+                return Ok(());
+            }
+            Some(record) => Some(store.unwrap_key(record).await?),
+        };
+        for selection in selections {
+            let proof = Proof::new(body, key.as_ref())?;
+            let Some(proved) = self.prove(store, body, (&candidates, &selection), proof).await else { continue };
+            for piece in &body.pieces {
+                let Piece::Chunk(blob, chunk, _) = piece else { continue };
+                let id = blob.chunk_id(*chunk);
+                let Some((digest, found)) = proved.get(&id).zip(candidates.get(&id)) else { continue };
+                let data = replicator.read_candidates((blob, *chunk), found, &selection).await;
+                if let Some(data) = data.filter(|data| xxh3_128(&data.concat()) == *digest) {
+                    self.context.advance(CHUNKS_ADOPTED, replicator.adopt((blob, *chunk), found, data).await?.into());
+                }
+            }
+            return Ok(());
+        }
+        self.context.add(BODIES_UNPROVED, 1);
+        Ok(())
+    }
+
+    /// Reads a body with the selected candidates. If that gives the version's data, returns the digest of each chunk that came
+    /// from them and lies wholly within the body.
+    async fn prove(
+        &self,
+        store: &Store,
+        body: &StoredBody,
+        (candidates, selection): (&Candidates, &Selection),
+        mut proof: Proof,
+    ) -> Option<BTreeMap<ChunkId, u128>> {
+        let (replicator, mut digests) = (store.replicator(), BTreeMap::new());
+        for piece in &body.pieces {
+            let data = match piece {
+                Piece::Inline(bytes) => bytes.clone(),
+                Piece::Chunk(blob, chunk, range) => {
+                    let (id, found) = (blob.chunk_id(*chunk), candidates.get(&blob.chunk_id(*chunk)));
+                    let data = match found {
+                        Some(found) => replicator.read_candidates((blob, *chunk), found, selection).await,
+                        None => replicator.read_recorded(blob, *chunk).await,
+                    };
+                    let data = Bytes::from(data?.concat());
+                    digests.extend((found.is_some() && *range == (0..data.len())).then(|| (id, xxh3_128(&data))));
+                    data.slice(range.clone())
+                }
+            };
+            self.context.record_progress();
+            if !proof.add(&data) && holds(Rule::B13) {
+                return None;
+            }
+        }
+        (proof.holds() || !holds(Rule::B13)).then_some(digests)
+    }
+}
+
+type Candidates = BTreeMap<ChunkId, Vec<Candidate>>;
+
+/// Checks that a body's stored bytes are those that its version was written with.
+enum Proof {
+    Plaintext(Md5, ETag),
+    /// The key, the index of the next frame, and the bytes from that frame on.
+    Ciphertext(Box<FrameKey>, u64, Vec<u8>),
+}
+
+impl Proof {
+    fn new(body: &StoredBody, key: Option<&DataKey>) -> Result<Self, JobError> {
+        Ok(match key {
+            Some(key) => Self::Ciphertext(Box::new(key.frame_key(body.name)?), 0, Vec::new()),
+            None => Self::Plaintext(Md5::new(), body.etag),
+        })
+    }
+
+    /// Returns `false` if the proof has already failed.
+    fn add(&mut self, data: &[u8]) -> bool {
+        match self {
+            Self::Plaintext(digest, _) => digest.update(data),
+            Self::Ciphertext(key, index, pending) => {
+                pending.extend_from_slice(data);
+                // The last frame is authenticated differently, so one stays until more data follows.
+                let whole = pending.len().saturating_sub(1) / FRAME_DATA_LENGTH * FRAME_DATA_LENGTH;
+                for frame in pending[..whole].chunks(FRAME_DATA_LENGTH) {
+                    if key.open(frame, *index, false).is_err() {
+                        return false;
+                    }
+                    *index += 1;
+                }
+                pending.drain(..whole);
+            }
+        }
+        true
+    }
+
+    fn holds(self) -> bool {
+        match self {
+            Self::Plaintext(digest, etag) => ETag::of_bytes(digest.finalize().into()) == etag,
+            Self::Ciphertext(key, index, last) => key.open(&last, index, true).is_ok(),
+        }
+    }
+}
