@@ -13,6 +13,10 @@ tests:
         values: 0+0x119 1+0x120
       - series: 'cairn_chunks_without_copy{job="cairn"}'
         values: 0+0x119 1+0x120
+      - series: 'cairn_data_bytes{job="cairn", condition="at_risk"}'
+        values: 0+0x59 9+0x9 0+0x49 9+0x120
+      - series: 'cairn_data_state{job="cairn", state="unknown"}'
+        values: 0+0x59 1+0x29 0+0x29 1+0x120
       - series: 'cairn_zone_state{job="cairn", zone="a", state="serving"}'
         values: 1+0x119 0+0x120
       - series: 'cairn_zone_state{job="cairn", zone="a", state="voting"}'
@@ -113,6 +117,8 @@ tests:
           - {labels: '{alertname="CairnDataWithoutCopy"}', value: 1}
           - {labels: '{alertname="CairnZoneNotVoting"}', value: 1}
           - {labels: '{alertname="CairnZoneLostItsMemory"}', value: 1}
+          - {labels: '{alertname="CairnDataAtRisk"}', value: 1}
+          - {labels: '{alertname="CairnDataStateUnknown"}', value: 1}
           - {labels: '{alertname="CairnRepairStuck"}', value: 1}
           - {labels: '{alertname="CairnDamageFound"}', value: 1}
           - {labels: '{alertname="CairnSpaceShort"}', value: 1}

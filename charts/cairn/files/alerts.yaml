@@ -17,6 +17,16 @@ groups:
         expr: cairn_chunks_without_copy{job="cairn"} > 0
         labels: {severity: page}
         annotations: {summary: "Some chunks have no valid copy. Bring offline zones back and delete nothing."}
+      - alert: CairnDataAtRisk
+        expr: max by (namespace, job) (cairn_data_bytes{job="cairn", condition="at_risk"}) > 0
+        for: 15m
+        labels: {severity: page}
+        annotations: {summary: "Some data would be unreadable after the loss of one more zone."}
+      - alert: CairnDataStateUnknown
+        expr: cairn_data_state{job="cairn", state="unknown"} == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations: {summary: "The gateway does not know whether all data is readable."}
       - alert: CairnZoneNotVoting
         expr: sum by (namespace, job, instance, zone) (cairn_zone_state{job="cairn", state=~"voting|serving"}) == 0
         for: 5m

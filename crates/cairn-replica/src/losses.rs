@@ -71,6 +71,11 @@ impl Replicator {
         Ok(all)
     }
 
+    /// A number that increases with each change of the losses in the catalog.
+    pub(crate) async fn losses_revision(&self) -> PortResult<u64> {
+        Ok(self.catalog.note(NOTE).await?.0)
+    }
+
     /// Whether the loss of this chunk is accepted. `None` if it is not a known loss.
     pub(crate) async fn loss(&self, id: ChunkId) -> PortResult<Option<bool>> {
         Ok(self.loss_page(id, 1).await?.0.get(&id).copied())

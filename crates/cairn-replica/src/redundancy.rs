@@ -74,6 +74,8 @@ pub(crate) struct Survey {
     pub blobs: u64,
     /// Whether every chunk that is not healthy is a known loss, or is in the index of incomplete blobs.
     pub is_indexed: bool,
+    /// The revision of the known losses when it began.
+    pub losses_revision: u64,
     /// In catalog time.
     pub began: u64,
 }
@@ -222,8 +224,12 @@ impl Replicator {
         if !is_large {
             verdict.figures = self.figures_at_once(first, &losses).await?;
         }
-        // A survey without a finding does not explain why one page no longer suffices.
-        let explains = |last: &Survey| last.figures != Figures::default() && last.figures.unreadable.chunks >= known_lost.min(1);
+        // A survey without a finding does not explain why one page no longer suffices, and an older one misses the newest losses.
+        let revision = if last.is_some() { self.losses_revision().await? } else { 0 };
+        let explains = |last: &Survey| match last.figures {
+            figures if figures.is_healthy() => figures.accepted.chunks > 0 && last.losses_revision == revision && known_lost == 0,
+            figures => figures.unreadable.chunks > 0 || (last.losses_revision == revision && known_lost == 0),
+        };
         if let Some(last) = last.filter(|last| verdict.figures.is_none() && explains(last)) {
             (verdict.figures, verdict.age) = (Some(last.figures), self.catalog.time().await?.since(CatalogTime(last.began)));
         }

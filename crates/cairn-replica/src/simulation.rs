@@ -30,6 +30,7 @@ mod quarantine;
 mod rate_limits;
 mod scale;
 mod sweeps;
+mod verdict;
 mod whole_reads;
 mod world;
 mod zone;

@@ -17,7 +17,7 @@ use cairn_types::codec::Record as _;
 use cairn_types::records::{Body, Extent, ManifestId, Salt, VersionRecord, VersionRow};
 use cairn_types::{BlobId, BucketId, ETag};
 
-pub(crate) use self::recovery::job;
+pub(crate) use self::recovery::{job, recover_with_key};
 use crate::api::{StoreError, StoreResult};
 use crate::core::Core;
 use crate::encryption::frames::WHOLE_OBJECT;

@@ -79,9 +79,9 @@ impl Salvage {
         self.0.lock().get(&id).cloned().unwrap_or_default()
     }
 
-    /// The number of orphans that are kept.
+    /// The number of chunks whose orphans are kept.
     pub fn count(&self) -> usize {
-        self.0.lock().values().map(Orphans::len).sum()
+        self.0.lock().len()
     }
 
     /// Returns everything that was found for the chunk so far.

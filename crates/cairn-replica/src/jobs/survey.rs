@@ -99,8 +99,9 @@ impl Surveyor {
         {
             return Ok(None);
         }
-        let (began, losses) = futures::try_join!(replicator.catalog.time(), replicator.losses())?;
-        Ok(Some(Scan { survey: Survey { faults, began: began.0, is_indexed: true, ..Survey::default() }, position, losses }))
+        let (began, losses_revision) = futures::try_join!(replicator.catalog.time(), replicator.losses_revision())?;
+        let survey = Survey { faults, began: began.0, losses_revision, is_indexed: true, ..Survey::default() };
+        Ok(Some(Scan { survey, position, losses: replicator.losses().await? }))
     }
 }
 

@@ -8,7 +8,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_catalog::FoundExtents;
 use cairn_catalog::embedded::log::rules::{Rule, holds};
+use cairn_replica::Replicator;
+use cairn_replica::catalog_port::PortError;
 use cairn_replica::recovery::{Candidate, Selection};
 use cairn_replica::runner::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_types::frame::FRAME_DATA_LENGTH;
@@ -18,14 +21,16 @@ use md5::{Digest as _, Md5};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Cursor, Figures, Losses, Piece, StoredBody, UnreadableVersion};
+use super::{Cursor, Figures, Losses, Piece, StoredBody, UnreadableVersion, by_id, pieces};
+use crate::api::{StoreError, StoreResult};
+use crate::core::Core;
 use crate::encryption::frames::FrameKey;
-use crate::encryption::{DataKey, EncryptionMode, KeyService as _, record_of};
+use crate::encryption::{DataKey, EncryptionMode, KeyService as _, Salt, record_of};
 use crate::store::Store;
 
 /// Chunks that are readable again.
 const CHUNKS_ADOPTED: Counter = Counter("chunks_adopted");
-/// Objects or parts whose candidates failed the proof, or that cannot be proved.
+/// Objects or parts that no candidates could make readable.
 const BODIES_UNPROVED: Counter = Counter("bodies_unproved");
 /// Pages of versions that were examined.
 const PAGES_EXAMINED: Counter = Counter("version_pages_examined");
@@ -68,11 +73,9 @@ impl Recovery {
         let Some((cursor, losses)) = self.running.take() else { return Ok(false) };
         let (versions, next) = store.unreadable_versions(cursor, &losses).await?;
         for version in &versions {
-            for body in &version.bodies {
-                // One version must not keep the others from being recovered.
-                if let Err(error) = self.recover(&store, version, body, &losses).await {
-                    self.context.record_error(format_args!("cannot recover a version of bucket {}: {error}", version.bucket.0));
-                }
+            // One version must not keep the others from being recovered.
+            if let Err(error) = self.recover(&store, version, &losses).await {
+                self.context.record_error(format_args!("cannot recover a version in bucket {}: {error}", version.bucket.0));
             }
         }
         self.context.advance(PAGES_EXAMINED, 1);
@@ -96,82 +99,98 @@ impl Recovery {
         true
     }
 
-    async fn recover(
-        &self,
-        store: &Store,
-        version: &UnreadableVersion,
-        body: &StoredBody,
-        losses: &Losses,
-    ) -> Result<(), JobError> {
-        let (replicator, mut candidates) = (store.replicator(), Candidates::new());
-        for piece in &body.pieces {
-            if let Piece::Chunk(blob, chunk, _) = piece
-                && replicator.condition(blob, *chunk, losses).is_unreadable()
-            {
-                candidates.insert(blob.chunk_id(*chunk), replicator.candidates(blob.chunk_id(*chunk)).await);
-            }
-        }
-        let selections = Selection::all(candidates.values().flatten());
-        if selections.is_empty() {
-            return Ok(());
-        }
+    async fn recover(&self, store: &Store, version: &UnreadableVersion, losses: &Losses) -> StoreResult<()> {
         let key = match record_of(&version.version.details.metadata)? {
             None => None,
-            Some(record) if record.mode == EncryptionMode::Customer => {
-                self.context.add(BODIES_UNPROVED, 1);
-                return Ok(());
-            }
+            // The next read with the customer's key recovers it.
+            Some(record) if record.mode == EncryptionMode::Customer => return Ok(()),
             Some(record) => Some(store.unwrap_key(record).await?),
         };
-        for selection in selections {
-            let proof = Proof::new(body, key.as_ref())?;
-            let Some(proved) = self.prove(store, body, (&candidates, &selection), proof).await else { continue };
-            for piece in &body.pieces {
-                let Piece::Chunk(blob, chunk, _) = piece else { continue };
-                let id = blob.chunk_id(*chunk);
-                let Some((digest, found)) = proved.get(&id).zip(candidates.get(&id)) else { continue };
-                let data = replicator.read_candidates((blob, *chunk), found, &selection).await;
-                if let Some(data) = data.filter(|data| xxh3_128(&data.concat()) == *digest) {
-                    self.context.advance(CHUNKS_ADOPTED, replicator.adopt((blob, *chunk), found, data).await?.into());
-                }
+        for body in &version.bodies {
+            match recover(store.replicator(), body, key.as_ref(), losses).await? {
+                Some(adopted) => self.context.advance(CHUNKS_ADOPTED, adopted),
+                None => self.context.advance(BODIES_UNPROVED, 1),
             }
-            return Ok(());
         }
-        self.context.add(BODIES_UNPROVED, 1);
         Ok(())
     }
+}
 
-    /// Reads a body with the selected candidates. If that gives the version's data, returns the digest of each chunk that came
-    /// from them and lies wholly within the body.
-    async fn prove(
-        &self,
-        store: &Store,
-        body: &StoredBody,
-        (candidates, selection): (&Candidates, &Selection),
-        mut proof: Proof,
-    ) -> Option<BTreeMap<ChunkId, u128>> {
-        let (replicator, mut digests) = (store.replicator(), BTreeMap::new());
+/// Recovers a body that is about to be read with a customer's key, which the job does not have.
+pub(crate) async fn recover_with_key(core: &Core, found: &FoundExtents, name: (u32, Salt), key: &DataKey) -> StoreResult<()> {
+    if core.replicator.candidates_signature().is_none() {
+        return Ok(());
+    }
+    let losses = core.replicator.losses().await.map_err(unavailable)?;
+    let pieces = pieces(&found.extents, &by_id(found.blobs.clone()), found.inline.clone());
+    recover(&core.replicator, &StoredBody { etag: ETag::of_bytes([0; 16]), name, pieces }, Some(key), &losses).await.map(drop)
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
+fn unavailable(error: PortError) -> StoreError {
+    StoreError::Unavailable(error.to_string())
+}
+
+/// Returns the number of chunks that are readable again, or `None` if no candidates give the body's data.
+async fn recover(
+    replicator: &Arc<Replicator>,
+    body: &StoredBody,
+    key: Option<&DataKey>,
+    losses: &Losses,
+) -> StoreResult<Option<u64>> {
+    let mut candidates = Candidates::new();
+    for piece in &body.pieces {
+        if let Piece::Chunk(blob, chunk, _) = piece
+            && replicator.condition(blob, *chunk, losses).is_unreadable()
+        {
+            candidates.insert(blob.chunk_id(*chunk), replicator.candidates(blob.chunk_id(*chunk)).await);
+        }
+    }
+    for selection in Selection::all(candidates.values().flatten()) {
+        let Some(proved) = prove(replicator, body, (&candidates, &selection), Proof::new(body, key)?).await else { continue };
+        let mut adopted = 0;
         for piece in &body.pieces {
-            let data = match piece {
-                Piece::Inline(bytes) => bytes.clone(),
-                Piece::Chunk(blob, chunk, range) => {
-                    let (id, found) = (blob.chunk_id(*chunk), candidates.get(&blob.chunk_id(*chunk)));
-                    let data = match found {
-                        Some(found) => replicator.read_candidates((blob, *chunk), found, selection).await,
-                        None => replicator.read_recorded(blob, *chunk).await,
-                    };
-                    let data = Bytes::from(data?.concat());
-                    digests.extend((found.is_some() && *range == (0..data.len())).then(|| (id, xxh3_128(&data))));
-                    data.slice(range.clone())
-                }
-            };
-            self.context.record_progress();
-            if !proof.add(&data) && holds(Rule::B13) {
-                return None;
+            let Piece::Chunk(blob, chunk, _) = piece else { continue };
+            let id = blob.chunk_id(*chunk);
+            let Some((digest, found)) = proved.get(&id).zip(candidates.get(&id)) else { continue };
+            let data = replicator.read_candidates((blob, *chunk), found, &selection).await;
+            if let Some(data) = data.filter(|data| xxh3_128(&data.concat()) == *digest) {
+                adopted += u64::from(replicator.adopt((blob, *chunk), found, data).await.map_err(unavailable)?);
             }
         }
-        (proof.holds() || !holds(Rule::B13)).then_some(digests)
+        return Ok(Some(adopted));
     }
+    Ok(None)
+}
+
+/// Reads a body with the selected candidates. If that gives the version's data, returns the digest of each chunk that came from
+/// them and lies wholly within the body.
+async fn prove(
+    replicator: &Arc<Replicator>,
+    body: &StoredBody,
+    (candidates, selection): (&Candidates, &Selection),
+    mut proof: Proof,
+) -> Option<BTreeMap<ChunkId, u128>> {
+    let mut digests = BTreeMap::new();
+    for piece in &body.pieces {
+        let data = match piece {
+            Piece::Inline(bytes) => bytes.clone(),
+            Piece::Chunk(blob, chunk, range) => {
+                let (id, found) = (blob.chunk_id(*chunk), candidates.get(&blob.chunk_id(*chunk)));
+                let data = match found {
+                    Some(found) => replicator.read_candidates((blob, *chunk), found, selection).await,
+                    None => replicator.read_recorded(blob, *chunk).await,
+                };
+                let data = Bytes::from(data?.concat());
+                digests.extend((found.is_some() && *range == (0..data.len())).then(|| (id, xxh3_128(&data))));
+                data.slice(range.clone())
+            }
+        };
+        if !proof.add(&data) && holds(Rule::B13) {
+            return None;
+        }
+    }
+    (proof.holds() || !holds(Rule::B13)).then_some(digests)
 }
 
 type Candidates = BTreeMap<ChunkId, Vec<Candidate>>;
@@ -184,7 +203,7 @@ enum Proof {
 }
 
 impl Proof {
-    fn new(body: &StoredBody, key: Option<&DataKey>) -> Result<Self, JobError> {
+    fn new(body: &StoredBody, key: Option<&DataKey>) -> StoreResult<Self> {
         Ok(match key {
             Some(key) => Self::Ciphertext(Box::new(key.frame_key(body.name)?), 0, Vec::new()),
             None => Self::Plaintext(Md5::new(), body.etag),

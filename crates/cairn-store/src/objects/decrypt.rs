@@ -14,7 +14,7 @@ use super::read::{self, mismatch};
 use crate::api::{EncryptedContent, ObjectContent, ObjectHead, ObjectReader, StoreResult, range_error};
 use crate::core::Core;
 use crate::encryption::frames::{self, WHOLE_OBJECT};
-use crate::encryption::{DataKey, Salt, record_of};
+use crate::encryption::{DataKey, EncryptionMode, Salt, record_of};
 
 type Pieces = BoxStream<'static, StoreResult<Bytes>>;
 
@@ -26,7 +26,9 @@ pub(super) fn open(
     content: FoundContent,
     began: Instant,
 ) -> StoreResult<ObjectContent> {
-    let (length, is_encrypted) = (head.length, record_of(&head.metadata)?.is_some());
+    let (length, record) = (head.length, record_of(&head.metadata)?);
+    let (is_encrypted, has_customer_key) =
+        (record.is_some(), record.is_some_and(|record| record.mode == EncryptionMode::Customer));
     let stored = match &content {
         FoundContent::Inline(bytes) => Some(bytes.len() as u64),
         FoundContent::Extents(extents) => Some(stored_length(extents)),
@@ -37,7 +39,10 @@ pub(super) fn open(
         return Err(mismatch());
     }
     Ok(if is_encrypted {
-        ObjectContent::Encrypted(Box::new((Version { core: Arc::clone(core), name: version, length, began }, content)))
+        ObjectContent::Encrypted(Box::new((
+            Version { core: Arc::clone(core), name: version, length, began, has_customer_key },
+            content,
+        )))
     } else {
         read::open(core, version, length, content, began)
     })
@@ -52,6 +57,7 @@ struct Version {
     name: SourceVersion,
     length: u64,
     began: Instant,
+    has_customer_key: bool,
 }
 
 impl EncryptedContent for (Version, FoundContent) {
@@ -116,7 +122,11 @@ impl Reader {
         let within = range.start.checked_sub(own.start).ok_or_else(mismatch)?..range.end.min(own.end) - own.start;
         range.start = own.end;
         let length = own.end - own.start;
-        let Version { core, name: version, began, .. } = &self.version;
+        let Version { core, name: version, began, has_customer_key, .. } = &self.version;
+        if let (FoundContent::Extents(found), true) = (&content, has_customer_key) {
+            // The read reloads the blob records if this changes them (B13).
+            Box::pin(crate::losses::recover_with_key(core, found, name, &self.key)).await?;
+        }
         let ciphertext = read::open(core, version.clone(), encrypted_length(length), content, *began);
         Ok(frames::decrypt(self.key.frame_key(name)?, length, within, |stored| ciphertext.stream(stored)))
     }
