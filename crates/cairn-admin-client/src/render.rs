@@ -296,8 +296,9 @@ pub fn lost_chunks(chunks: u64) -> String {
         return String::new();
     }
     format!(
-        "ATTENTION: {} no intact copy in any reachable zone. `cairn admin loss list` names the objects.\n\
-         Bring back any zone, server or disk that is offline, or restore the objects. Do not delete any zone's files.\n",
+        "ATTENTION: {} no intact copy in any reachable zone.\n\
+         `cairn admin loss list` names the objects, and says whether they wait for an offline zone or server.\n\
+         Do not delete any zone's files.\n",
         count(chunks, "chunk has", "chunks have")
     )
 }

@@ -104,6 +104,8 @@ pub fn step(zone: &Zone, status: &StoreStatus) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use cairn_admin_api::{Amount, Figures, Rebuild, Verdict};
+
     use super::*;
     use crate::render::tests::{status, voting};
 
@@ -118,6 +120,22 @@ mod tests {
         let mut repairing = status(vec![voting("geneva", 1, 1), voting("gland", 0, 0), voting("lucerne", 1, 1)]);
         repairing.repair.incomplete_blobs = 1000;
         assert!(steps(&repairing).starts_with("Do not take any zone offline until repair has finished"));
+    }
+
+    /// B14, B16.
+    #[test]
+    fn a_rebuild_that_cannot_finish_gets_no_reassurance() {
+        let advice = |zone: Zone, state| {
+            let figures = Some(Figures { degraded: Amount { chunks: 1, bytes: 5 << 20 }, ..Figures::default() });
+            steps(&StoreStatus { verdict: Some(Verdict { state, figures, age_seconds: 0 }), ..status(vec![zone]) })
+        };
+        let rebuilding = || Zone { rebuild: Some(Rebuild::default()), ..voting("gland", 1, 1) };
+        assert!(advice(rebuilding(), DataState::Degraded).contains("No action is needed."));
+        for state in [DataState::Unknown, DataState::Unreadable] {
+            assert!(!advice(rebuilding(), state).contains("No action"), "{state:?}");
+        }
+        let full = Zone { is_full: true, kept_aside: vec!["retired-1-0".to_owned()], ..rebuilding() };
+        assert!(advice(full, DataState::AtRisk).contains("its rebuild has stopped. It needs up to 5.0 MiB more space"));
     }
 
     #[test]

@@ -109,6 +109,7 @@ fn only_requests_reject_unknown_fields() {
             "RestoreBucket",
             "Quota",
             "SetVersioning",
+            "AcceptLosses",
         ]
         .contains(&name.as_str());
         assert_eq!(schema["additionalProperties"] == Value::Bool(false), is_request, "{name}");

@@ -53,7 +53,7 @@ fn problems_are_rendered() {
         "PROBLEMS FOUND.",
         "ATTENTION: 2 objects refer to missing data.",
         "ATTENTION: 1 chunk has no intact copy in any reachable zone.",
-        "Bring offline zones back, or restore a zone from a backup. Do not delete any zone's files.",
+        "Do not delete any zone's files.",
         "geneva   1,200, 4.0 MiB  0        1 (3 replaced)  0         none         none",
         "gland    1,200, 4.0 MiB  1        0               0         none         1, 512 B",
         "lucerne  1,200, 4.0 MiB  0        0               0         none         not listed",
