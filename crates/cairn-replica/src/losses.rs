@@ -11,7 +11,8 @@ use cairn_catalog::ListNoteEntries;
 use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_types::{BlobId, ChunkId, SessionId};
 
-use crate::catalog_port::PortResult;
+use crate::catalog_port::{Blob, PortResult, ZoneSet};
+use crate::data_path::copy::{self, CopyError};
 use crate::data_path::read::ReadError;
 use crate::replicator::Replicator;
 
@@ -117,9 +118,33 @@ impl Replicator {
     pub(crate) async fn forget_if_settled(self: &Arc<Self>, id: ChunkId) -> PortResult<bool> {
         let is_settled = self.check_chunk(id).await? == ChunkCheck::Settled;
         if is_settled && self.loss(id).await?.is_some() {
+            // The loss stands for its corrupt and missing copies, and a read stops as soon as it has enough good ones.
+            if let Some(blob) = self.catalog.blob(id.blob).await?.filter(|blob| !blob.pending_deletion) {
+                self.check_copies(&blob, id.ordinal, ZoneSet::ALL).await?;
+            }
             self.change_losses(vec![(id, None)]).await?;
         }
         Ok(is_settled)
+    }
+
+    /// Reads a chunk's current copies or shards in these zones, and reports the corrupt ones to repair. Returns whether all of
+    /// them are intact.
+    pub(crate) async fn check_copies(&self, blob: &Blob, chunk: u32, zones: ZoneSet) -> PortResult<bool> {
+        let (incarnations, mut are_intact, mut faults) = (self.incarnations(), true, Vec::new());
+        for (ordinal, zone) in blob.content.layout.slots(chunk).into_iter().filter(|(_, zone)| zones.contains(*zone)) {
+            let found = blob.chunk(ordinal).and_then(|stored| Some((stored, stored.replica(zone, &incarnations)?)));
+            let Some((stored, replica)) = found else {
+                are_intact = false;
+                continue;
+            };
+            let read = copy::read_stored(&self.zones, zone, replica, blob, ordinal, stored).await;
+            are_intact &= read.is_ok();
+            faults.extend(matches!(read, Err(CopyError::Corrupt(_))).then(|| blob.report(ordinal, zone, replica)));
+        }
+        if !faults.is_empty() {
+            self.report_if_referenced(self.catalog.blob(blob.id).await?.as_deref(), faults);
+        }
+        Ok(are_intact)
     }
 
     /// Reads a chunk by its current record. Corrupt copies of a readable chunk are reported to repair.

@@ -153,7 +153,7 @@ impl Deletion {
         Ok(self.from.is_some() || count > 0 || (has_resumed && page.blobs.is_empty()))
     }
 
-    /// Leaves out the replaced copies of blobs whose new form is unreadable (B14).
+    /// Leaves out the replaced copies of blobs whose new form is not safe (B14).
     async fn without_needed<'a>(&self, blobs: Vec<&'a Blob>) -> PortResult<Vec<&'a Blob>> {
         let is_replaced = |blob: &Blob| blob.id != blob.id.original() && holds(Rule::B14Replaced);
         if !blobs.iter().any(|blob| is_replaced(blob)) {
@@ -161,9 +161,10 @@ impl Deletion {
         }
         let (losses, mut unneeded) = (self.replicator.losses().await?, Vec::new());
         for blob in blobs.into_iter().take_while(|_| !self.context.should_stop()) {
-            if !is_replaced(blob) || may_delete_replaced(&self.replicator, blob, &losses).await? {
+            if !is_replaced(blob) || may_delete_replaced(&self.replicator, (blob, self.zone), &losses).await? {
                 unneeded.push(blob);
             }
+            self.context.record_progress();
         }
         Ok(unneeded)
     }

@@ -15,7 +15,7 @@ use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_types::{ChunkId, Incarnation, ZoneIndex};
 use cairn_zone::Found;
 
-use crate::catalog_port::{AddLocators, Blob, Layout, MoveLocator, PortResult, Replica};
+use crate::catalog_port::{AddLocators, Blob, Layout, MoveLocator, PortResult, Replica, ZoneSet};
 use crate::data_path::copy::{self, CopyError};
 use crate::data_path::rewrite::Spread;
 use crate::redundancy::{Condition, Losses};
@@ -97,16 +97,27 @@ impl Salvage {
     }
 }
 
-/// Whether the copies or shards that a conversion replaced may be deleted (B14). A chunk that is lost in the new form is first
-/// written again from them.
-pub(super) async fn may_delete_replaced(replicator: &Arc<Replicator>, replaced: &Blob, losses: &Losses) -> PortResult<bool> {
+/// Whether a zone may delete the copies or shards that a conversion replaced (B14). Each zone reads its own part of the new form,
+/// so a healthy chunk is read only once. A chunk that is lost in the new form is first written again from the old one.
+pub(super) async fn may_delete_replaced(
+    replicator: &Arc<Replicator>,
+    (replaced, zone): (&Blob, ZoneIndex),
+    losses: &Losses,
+) -> PortResult<bool> {
     let Some(blob) = replicator.catalog.blob(replaced.id.original()).await?.filter(|blob| !blob.pending_deletion) else {
         return Ok(true);
     };
     let mut may_delete = true;
     for chunk in blob.content.ordinals() {
         let (id, condition) = (blob.chunk_id(chunk), replicator.condition(&blob, chunk, losses));
-        if condition == Condition::Healthy || replicator.forget_if_settled(id).await? {
+        let is_intact =
+            condition == Condition::Healthy && replicator.check_copies(&blob, chunk, ZoneSet::EMPTY.with(zone)).await?;
+        if is_intact || replicator.is_safe_elsewhere(id).await? {
+            continue;
+        }
+        if replicator.forget_if_settled(id).await? {
+            // It would not survive another loss, so the old form stays until repair has caught up.
+            may_delete = false;
             continue;
         }
         let slots = replaced.content.layout.slots(chunk).into_iter();
