@@ -1,0 +1,138 @@
+//! What can happen to a zone's disk.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use cairn_disk::Disk;
+use rand::Rng;
+
+use super::objects::COPY;
+use super::oracle::{RECORD_HEADER_BYTES, Record, Scan};
+use super::site::Site;
+use crate::settings::path;
+
+/// The free space of a disk that is short of it. A new catalog fits, but a second copy of the chunks does not.
+const SHORT_FREE_BYTES: u64 = 300 << 10;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    /// An empty disk replaces the zone's.
+    Replaced,
+    /// The zone is restored from an older copy.
+    Restored,
+    /// Only its `segments` directory is restored from that copy.
+    SegmentsRestored,
+    /// The sector with the header of its last record is zeroed.
+    ZeroedHeader,
+    /// A bit flips in its copy, or in each of its shards, of the site's target chunk.
+    CorruptPayload,
+    /// The segment files with that copy or those shards are removed.
+    MissingSegment,
+    LostIdentity,
+    CorruptLog,
+    /// The zone is restored from a copy of the store that has written other data under the same chunk IDs.
+    Diverged,
+    /// The same, and the administrator chooses that copy's history.
+    DivergedAndChosen,
+    ShortOfSpace,
+}
+
+impl Fault {
+    pub fn costs_vote(self) -> bool {
+        matches!(self, Self::Replaced | Self::Restored | Self::LostIdentity | Self::CorruptLog) || self.needs_diverged_copy()
+    }
+
+    pub fn needs_diverged_copy(self) -> bool {
+        matches!(self, Self::Diverged | Self::DivergedAndChosen)
+    }
+}
+
+impl Site {
+    /// Applies a fault, unless it would destroy the last catalog.
+    pub async fn inject(&mut self, fault: Fault, zone: usize) -> Result<(), String> {
+        let has_other_catalog = (0..3).any(|other| other != zone && self.zones[other].has_catalog);
+        if fault.costs_vote() && !has_other_catalog && fault != Fault::DivergedAndChosen {
+            return Ok(());
+        }
+        let scan = self.check_disks()?;
+        tracing::info!("{fault:?} in zone {zone}");
+        match fault {
+            Fault::Replaced => self.install(zone, &BTreeMap::new()),
+            Fault::Restored => self.install(zone, &self.engine.backup(&self.older, &path(zone))),
+            Fault::Diverged | Fault::DivergedAndChosen => {
+                let copy = self.diverged.as_ref().ok_or("the site has no diverged copy")?;
+                self.install(zone, &self.engine.backup(&copy.disk, &path(zone)));
+            }
+            // The segments of another incarnation are refused.
+            Fault::SegmentsRestored if self.zones[zone].may_be_rebuilt => {}
+            Fault::SegmentsRestored => {
+                let segments = path(zone).join("segments");
+                self.disk.restore(&segments, &self.older.backup(&segments));
+            }
+            Fault::ZeroedHeader => self.zero_last_header(&scan, zone),
+            Fault::CorruptPayload => {
+                for record in self.targets(&scan, zone) {
+                    let byte = record.offset + RECORD_HEADER_BYTES + self.random.random_range(0..512);
+                    self.disk.flip_bit(&record.file, byte as u64 * 8);
+                    self.silent.extend(record.holds.map(|(chunk, piece)| (chunk, zone, piece)));
+                }
+            }
+            Fault::MissingSegment => self.targets(&scan, zone).iter().for_each(|record| self.disk.remove_tree(&record.file)),
+            Fault::LostIdentity => self.disk.remove_tree(&path(zone).join("identity")),
+            Fault::CorruptLog => self.corrupt_log(zone),
+            Fault::ShortOfSpace => {
+                self.disk.set_capacity(&path(zone), Some(u64::from(u32::MAX)));
+                let used = u64::from(u32::MAX) - self.disk.free_bytes(&path(zone)).await.map_err(|error| error.to_string())?;
+                self.disk.set_capacity(&path(zone), Some(used + SHORT_FREE_BYTES));
+                self.zones[zone].is_short = true;
+            }
+        }
+        self.zones[zone].has_catalog &= !fault.costs_vote();
+        self.zones[zone].may_be_rebuilt |= fault.costs_vote();
+        if let Some(copy) = self.diverged.as_ref().filter(|_| fault == Fault::DivergedAndChosen) {
+            self.objects = copy.objects.clone();
+            self.accept_damage();
+            return self.choose_history(zone).await;
+        }
+        self.accept_damage();
+        Ok(())
+    }
+
+    /// Mounts another disk with these files.
+    pub fn install(&mut self, zone: usize, files: &BTreeMap<PathBuf, Vec<u8>>) {
+        self.disk.unmount(&path(zone));
+        self.disk.mount(&path(zone));
+        self.disk.write_inside(&path(zone), files);
+        self.zones[zone].is_short = false;
+        self.silent.retain(|silent| silent.1 != zone);
+    }
+
+    /// The zone's current shards of the target chunk or, if it has none, its copies. Faults in several zones hit the same chunk.
+    fn targets<'scan>(&self, scan: &'scan Scan, zone: usize) -> Vec<&'scan Record> {
+        let is_target = |record: &&Record| record.holds.is_some_and(|(chunk, _)| chunk == self.target);
+        let records = scan.records.iter().filter(|record| record.zone == zone && record.is_current).filter(is_target);
+        let (copies, shards): (Vec<_>, Vec<_>) = records.partition(|record| record.holds.is_some_and(|holds| holds.1 == COPY));
+        if shards.is_empty() { copies } else { shards }
+    }
+
+    fn zero_last_header(&mut self, scan: &Scan, zone: usize) {
+        let records = scan.records.iter().filter(|record| record.zone == zone && record.is_current);
+        let Some(record) = records.max_by_key(|record| record.sequence) else { return };
+        let files = self.disk.backup(record.file.parent().unwrap());
+        let sector = &files[Path::new(record.file.file_name().unwrap())][record.offset..][..512];
+        for bit in (0..512 * 8).filter(|bit| sector[bit / 8] >> (bit % 8) & 1 == 1) {
+            self.disk.flip_bit(&record.file, (record.offset * 8 + bit) as u64);
+        }
+        self.silent.extend(record.holds.filter(|_| record.is_sealed).map(|(chunk, piece)| (chunk, zone, piece)));
+    }
+
+    /// Flips a bit in each of the first sectors of the current log's files.
+    fn corrupt_log(&mut self, zone: usize) {
+        let log = format!("{}/log-", path(zone).display());
+        for (file, _) in self.disk.files(&path(zone)).iter().filter(|(file, _)| file.to_string_lossy().starts_with(&log)) {
+            for sector in 0..32 {
+                self.disk.flip_bit(file, (sector * 512 + self.random.random_range(16..48)) * 8);
+            }
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Runs a sequence of faults, and checks the state in which the store settles.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
+use cairn_store::jobs::scrub::SCRUB_SCANS;
+use cairn_testkit::sim_environment::simulate;
+use tokio::time::{Instant, sleep};
+
+use super::faults::Fault;
+use super::oracle::{Scan, files_aside};
+use super::site::{CHECK_INTERVAL, End, Gateway, Pace, Site, Stored};
+
+/// The time that a running gateway has to notice that a zone's directory has changed.
+const NOTICE_WITHIN: Duration = Duration::from_secs(2);
+
+/// Faults while the store is stopped, and then one run of the process.
+#[derive(Debug, Clone)]
+pub struct Stage {
+    pub faults: Vec<(Fault, usize)>,
+    pub pace: Pace,
+    pub length: Duration,
+    /// A fault halfway through the run.
+    pub while_serving: Option<(Fault, usize)>,
+    /// Whether a client reads every object, and writes a new one.
+    pub has_clients: bool,
+    /// Whether the run leaves the catalog as release 0.3.0 does: without retired locators.
+    pub drops_locators: bool,
+    pub end: End,
+}
+
+impl Stage {
+    /// The faulty zones get their votes back, but none of their chunks.
+    pub fn stalled(faults: &[(Fault, usize)]) -> Self {
+        let (faults, length) = (faults.to_vec(), Duration::from_secs(4));
+        let (pace, end) = (Pace::Stalled, End::PowerLoss);
+        Self { faults, pace, length, while_serving: None, has_clients: false, drops_locators: false, end }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct Schedule {
+    pub seed: u64,
+    /// The layout of the older copy, and that of the store.
+    pub stored: [Stored; 2],
+    pub stages: Vec<Stage>,
+    /// Whether the job `recovery` is paused throughout.
+    pub pauses_recovery: bool,
+}
+
+impl Schedule {
+    /// Runs the schedule without one rule, or with all. Returns the number of objects that the faults destroyed.
+    pub fn run(&self, without: Option<Rule>) -> Result<usize, String> {
+        let mut faults = self.stages.iter().flat_map(|stage| stage.faults.iter().chain(&stage.while_serving));
+        let mut site = Site::filled(self.seed, self.stored, faults.any(|(fault, _)| fault.needs_diverged_copy()))?;
+        let result = self.run_stages(&mut site, without);
+        disable_rule(None);
+        result
+    }
+
+    fn run_stages(&self, site: &mut Site, without: Option<Rule>) -> Result<usize, String> {
+        for (number, stage) in self.stages.iter().enumerate() {
+            disable_rule(if stage.drops_locators { Some(Rule::B2) } else { without });
+            for (fault, zone) in &stage.faults {
+                simulate(site.inject(*fault, *zone)).map_err(|reason| format!("before stage {number}: {reason}"))?;
+            }
+            let serving = async |site: &mut Site, gateway: &Gateway| {
+                // Without a quorum the job stays as it is.
+                let _ = gateway.set_paused("recovery", self.pauses_recovery || stage.drops_locators).await;
+                serve(site, gateway, stage).await
+            };
+            site.run(stage.pace, stage.end, serving).map_err(|reason| format!("stage {number}: {reason}"))?;
+        }
+        disable_rule(without);
+        let lost = site.run(Pace::Fast, End::PowerLoss, async |site, gateway| self.settle(site, gateway).await)?;
+        if !lost.is_empty() {
+            site.run(Pace::Stalled, End::Kill, remembers_losses).map_err(|reason| format!("after a restart: {reason}"))?;
+            site.run(Pace::Fast, End::Kill, async |site, gateway| {
+                for number in &lost {
+                    site.delete(gateway, *number).await?;
+                }
+                becomes_healthy(site, gateway).await
+            })?;
+        }
+        Ok(lost.len())
+    }
+
+    /// Waits until Cairn has repaired what it can and reports the rest. Returns the lost objects.
+    async fn settle(&self, site: &mut Site, gateway: &Gateway) -> Result<BTreeSet<usize>, String> {
+        let resumes = async |_: &mut Site, _: &Scan| Ok(gateway.set_paused("recovery", self.pauses_recovery).await.is_ok());
+        site.wait(gateway, "the catalog accepts a write", resumes).await?;
+        site.wait(gateway, "the scrub has finished a scan, or a disk is short of space", async |site, _| {
+            Ok(gateway.client.store.jobs().counts()[SCRUB_SCANS] >= 2 || site.silent.is_empty() || is_short(site))
+        })
+        .await?;
+        if is_short(site) {
+            // Long enough for Cairn to delete what it considers safe.
+            watch(site, gateway, Duration::from_secs(25)).await?;
+        } else {
+            site.silent.clear();
+        }
+        site.wait(gateway, "every object with enough copies is readable", async |site, scan| read_all(site, gateway, scan).await)
+            .await?;
+        site.add_space();
+        for number in std::mem::take(&mut site.uncertain) {
+            site.wait(gateway, "a deletion succeeds", async |_, _| Ok(gateway.client.delete(number).await.is_ok())).await?;
+        }
+        let lost = lost_objects(&site.check(gateway).await?);
+        if lost.is_empty() {
+            return becomes_healthy(site, gateway).await.map(|()| lost);
+        }
+        site.wait(gateway, "the losses are reported and the other objects are repaired", async |site, scan| {
+            let is_repaired = scan.incomplete(&BTreeSet::new()).iter().all(|(number, _)| lost.contains(number));
+            Ok(is_repaired && reports_losses(site, gateway, scan).await)
+        })
+        .await?;
+        // Recovery now finds candidates, some of which belong to another history.
+        watch(site, gateway, Duration::from_secs(12)).await?;
+        site.wait(gateway, "the other objects are readable", async |site, scan| read_all(site, gateway, scan).await).await?;
+        Ok(lost)
+    }
+}
+
+fn is_short(site: &Site) -> bool {
+    site.zones.iter().any(|zone| zone.is_short)
+}
+
+fn lost_objects(scan: &Scan) -> BTreeSet<usize> {
+    scan.lost().into_iter().map(|(number, _)| number).collect()
+}
+
+async fn serve(site: &mut Site, gateway: &Gateway, stage: &Stage) -> Result<(), String> {
+    watch(site, gateway, stage.length / 2).await?;
+    if stage.has_clients {
+        let scan = site.check(gateway).await?;
+        read_all(site, gateway, &scan).await?;
+        site.write(gateway).await;
+        sleep(CHECK_INTERVAL).await;
+    }
+    // A store without a quorum is restarted, which the next stage covers.
+    let keeps_quorum = |zone: usize| (0..3).all(|other| other == zone || site.zones[other].has_catalog);
+    if let Some((fault, zone)) = stage.while_serving.filter(|(_, zone)| keeps_quorum(*zone)) {
+        site.inject(fault, zone).await?;
+        sleep(NOTICE_WITHIN).await;
+    }
+    watch(site, gateway, stage.length / 2).await
+}
+
+/// Checks the store for this long.
+async fn watch(site: &mut Site, gateway: &Gateway, length: Duration) -> Result<(), String> {
+    let end = Instant::now() + length;
+    while Instant::now() < end {
+        site.check(gateway).await?;
+        sleep(CHECK_INTERVAL.min(end - Instant::now())).await;
+    }
+    Ok(())
+}
+
+/// Reads every object, and fails at a wrong byte. Returns whether each object that has enough copies was readable.
+async fn read_all(site: &Site, gateway: &Gateway, scan: &Scan) -> Result<bool, String> {
+    let (lost, mut are_readable) = (lost_objects(scan), true);
+    for (number, object) in &site.objects {
+        match (gateway.client.read(*number, object).await?, lost.contains(number)) {
+            (Ok(()), true) => return Err(format!("object {number} is readable, although the oracle counts it as lost")),
+            (Err(error), false) => {
+                tracing::info!("cannot read object {number}: {error}");
+                are_readable = false;
+            }
+            _ => {}
+        }
+    }
+    Ok(are_readable)
+}
+
+/// Whether the verdict counts every lost chunk. It may count the other chunks of those objects too, since no ETag can prove them.
+async fn reports_losses(site: &Site, gateway: &Gateway, scan: &Scan) -> bool {
+    let most = lost_objects(scan).iter().map(|number| site.objects[number].chunks.len() as u64).sum();
+    let figures = gateway.verdict().await.figures;
+    figures.is_some_and(|figures| (scan.lost().len() as u64..=most).contains(&figures.unreadable.chunks))
+}
+
+/// B15: the first figures after a restart have every loss, although nothing has read the chunks again.
+async fn remembers_losses(site: &mut Site, gateway: &Gateway) -> Result<(), String> {
+    site.wait(gateway, "the zones are open and the verdict is known", async |_, _| {
+        let are_open = gateway.engines.zones().iter().all(|zone| zone.incarnation().is_some());
+        Ok(are_open && gateway.verdict().await.figures.is_some())
+    })
+    .await?;
+    let scan = site.check(gateway).await?;
+    if reports_losses(site, gateway, &scan).await {
+        return Ok(());
+    }
+    Err(format!("the loss of {:?} is forgotten: {:?}", scan.lost(), gateway.verdict().await))
+}
+
+async fn becomes_healthy(site: &mut Site, gateway: &Gateway) -> Result<(), String> {
+    site.wait(gateway, "the store is healthy and has no retired contents", async |site, scan| {
+        let has_retired = (0..3).any(|zone| !files_aside(&site.disk, zone, "retired-").is_empty());
+        Ok(!has_retired && scan.incomplete(&BTreeSet::new()).is_empty() && gateway.verdict().await.is_healthy())
+    })
+    .await?;
+    let scan = site.check(gateway).await?;
+    if read_all(site, gateway, &scan).await? { Ok(()) } else { Err("a healthy store failed a read".to_owned()) }
+}
