@@ -136,6 +136,9 @@ pub fn store_status(status: &StoreStatus) -> String {
     let rows: Vec<_> = status.zones.iter().map(zone).collect();
     let mut text = table(&rows);
     text.push('\n');
+    if let Some(found) = &status.verdict {
+        let _ = writeln!(text, "Data: {}. {}", verdict::state(found.state), verdict::sentences(found).join(" "));
+    }
     match &status.reason {
         None => text.push_str("Writes are accepted.\n"),
         Some(reason) => {
@@ -144,9 +147,6 @@ pub fn store_status(status: &StoreStatus) -> String {
     }
     for notice in &status.notices {
         let _ = writeln!(text, "{notice}.");
-    }
-    if let Some(found) = &status.verdict {
-        let _ = writeln!(text, "Data: {}. {}", verdict::state(found.state), verdict::sentences(found).join(" "));
     }
     let is_online = |zone: &Zone| zone.phase.is_online() && zone.chunks.is_some();
     text.push_str(&repair(&status.repair, status.zones.iter().all(is_online)));

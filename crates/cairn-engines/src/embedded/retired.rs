@@ -20,7 +20,6 @@ use cairn_replica::runner::{Job, JobError, Round};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{StoreId, ZoneIndex, ZoneName};
 use cairn_zone::embedded::Retired;
-use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -59,16 +58,6 @@ impl Job for RetiredContents {
                 // An offline zone may have no directory, and is reported elsewhere.
                 Err(error) if self.statuses[self.zone.get()].borrow().directory.is_some() => Err(error),
                 _ => Ok(false),
-            }
-        })
-    }
-
-    fn wait_for_work(&mut self) -> BoxFuture<'_, ()> {
-        Box::pin(async {
-            let status = &mut self.statuses[self.zone.get()];
-            let before = std::mem::discriminant(&status.borrow().phase);
-            if status.wait_for(|status| std::mem::discriminant(&status.phase) != before).await.is_err() {
-                std::future::pending::<()>().await;
             }
         })
     }

@@ -52,8 +52,8 @@ mod writer;
 
 use std::collections::BTreeSet;
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
@@ -100,7 +100,7 @@ pub enum Opened {
 pub struct EmbeddedZone {
     shared: Arc<Shared>,
     /// Random, because any file may have vanished before this opening (B16).
-    fault_signature: u64,
+    fault_signature: OnceLock<u64>,
     /// `None` once closed.
     senders: Mutex<Option<Senders>>,
     queue_permits: Arc<Semaphore>,
@@ -141,7 +141,7 @@ impl EmbeddedZone {
             deletion_permits: Arc::new(Semaphore::new(shared.settings.delete_queue_max)),
             senders: Mutex::new(Some(Senders { requests, tasks })),
             workers: Mutex::default(),
-            fault_signature: shared.environment.random.next_u64(),
+            fault_signature: OnceLock::new(),
             shared,
         };
         zone.spawn("seg-write", writer.run());
@@ -334,7 +334,7 @@ impl Zone for EmbeddedZone {
     }
 
     fn fault_signature(&self) -> Option<u64> {
-        Some(self.fault_signature)
+        Some(*self.fault_signature.get_or_init(|| self.shared.environment.random.next_u64()))
     }
 
     fn usage(&self) -> BoxFuture<'_, Result<Usage, ZoneError>> {

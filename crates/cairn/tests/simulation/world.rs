@@ -326,6 +326,7 @@ impl World {
             keys,
             config: settings::store(),
         });
+        engines.serve(&store);
         let (account, plain, versioned) = set_up(&store).await.map_err(|error| error.to_string())?;
         let (history, disk) = (self.history.clone(), self.disk.clone());
         let front = StoreHandle { store: store.clone(), account, plain, versioned, history, disk };
