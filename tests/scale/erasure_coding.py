@@ -275,10 +275,11 @@ class Clustered(Coded):
         )
         eventually(
             "all is repaired",
-            lambda: gateway.run("zone wait --timeout 10s").returncode == 0,
+            lambda: "Shards share a disk." in gateway.run("zone status").stdout,
             400,
         )
-        self.assert_whole(gateway)
+        self.assertEqual(gateway.run("zone wait --timeout 1s").returncode, 1)
+        self.assert_readable(gateway)
 
         eventually(
             "shared disks are reported",

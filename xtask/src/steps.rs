@@ -402,6 +402,15 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "clustered-faults",
+        what: "pairs of faults on SeaweedFS lose nothing that is left, and no command abandons data without consent",
+        needs: e2e::own_servers::TOOLS,
+        load: Load::Light,
+        minutes_max: 15,
+        run: e2e::own_servers::clustered_faults,
+        ..SUITE
+    },
+    Step {
         name: "erasure-coding",
         what: "objects are converted, and survive a zone and a corrupt shard; --long adds 1 GiB, SeaweedFS and a catalog restore",
         needs: e2e::own_servers::TOOLS,

@@ -198,7 +198,27 @@ impl StoreStatus {
     #[must_use]
     pub fn is_fully_replicated(&self) -> bool {
         let is_repaired = self.data_state() == DataState::Healthy;
-        self.ready && self.notices.is_empty() && is_repaired && self.zones.iter().all(Zone::is_healthy)
+        self.ready
+            && self.notices.is_empty()
+            && is_repaired
+            && self.zones.iter().all(Zone::is_healthy)
+            && self.placement_wait().is_none()
+    }
+
+    /// What must still happen on the volume servers before another one may fail, in one sentence.
+    #[must_use]
+    pub fn placement_wait(&self) -> Option<&'static str> {
+        if self.zones.iter().flat_map(|zone| &zone.drains).any(|drain| !drain.done) {
+            return Some("A volume server is being drained.");
+        }
+        let coding = self.erasure_coding?;
+        if coding.unaccepted_bytes > 0 {
+            return Some(
+                "Shards share a disk. Give each zone three volume servers with free space, or accept it with `cairn admin \
+                 storage-class set CLASS --layout erasure-coded --accept-shared-disks`.",
+            );
+        }
+        coding.outdated.then_some("A scan is checking whether shards share a disk.")
     }
 }
 
@@ -250,6 +270,12 @@ pub struct Zone {
     /// The SeaweedFS volume servers that are being drained, or have been.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub drains: Vec<Drain>,
+    /// The SeaweedFS volumes that no server has or can read. They can be declared lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_volumes: Vec<u32>,
+    /// The SeaweedFS volumes that have lost data and are being verified.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub quarantined_volumes: Vec<u32>,
 }
 
 /// The progress of a zone's rebuild, estimated from the sizes of the zones.
@@ -381,6 +407,9 @@ pub struct ReplaceZone {
     /// Whether to replace the zone. If `false`, the request is a dry run.
     #[serde(default)]
     pub confirm: bool,
+    /// Proceeds even if chunks become unreadable, or another zone is offline or has unverified volumes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_data_loss: bool,
 }
 
 /// A request to declare SeaweedFS volumes permanently lost.
@@ -389,6 +418,24 @@ pub struct ReplaceZone {
 pub struct GiveUpVolumes {
     /// The volume IDs.
     pub volumes: Vec<u32>,
+    /// Runs all checks, and changes nothing. A gateway that does not know this field rejects the request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
+    /// Proceeds even if chunks become unreadable.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_data_loss: bool,
+}
+
+/// The result of declaring volumes lost, or of a dry run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LostVolumes {
+    /// Whether nothing was changed.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// The state in which this leaves the data that has a copy there. Absent if counting it takes too long.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub impact: Option<Figures>,
 }
 
 /// The result of replacing a zone, or of a dry run.
@@ -403,6 +450,9 @@ pub struct ZoneReplacement {
     pub before: u64,
     /// The new incarnation.
     pub next: u64,
+    /// The state in which this leaves the data that has a copy there. Absent if counting it takes too long.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub impact: Option<Figures>,
 }
 
 // -- the catalog ----------------------------------------------------------------------------------------------------------------

@@ -82,6 +82,12 @@ pub struct ErasureCoding {
     pub shared_disk_bytes: u64,
     /// The part of that in classes that do not accept shared disks.
     pub unaccepted_bytes: u64,
+    /// The time since the scan began. Absent while the catalog does not respond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub age_seconds: Option<u64>,
+    /// Whether a drain or a repair has moved shards since, so that more of them may share a disk. Another scan follows.
+    #[serde(default)]
+    pub outdated: bool,
     /// The data that waits for conversion.
     pub waiting_bytes: u64,
 }

@@ -157,6 +157,8 @@ logged_inputs! {
     cancel = "/cancel",
     layout = "/layout",
     accept_shared_disks = "/acceptSharedDisks",
+    accept_unhealthy_zones = "/acceptUnhealthyZones",
+    accept_data_loss = "/acceptDataLoss",
 }
 
 impl Entry {

@@ -198,6 +198,18 @@ impl Backend {
         drains.into_iter().map(convert).collect()
     }
 
+    /// Whether some of a zone's SeaweedFS volumes can be read, and may have lost data.
+    pub fn has_unverified_volumes(&self, zone: ZoneIndex) -> bool {
+        let Mode::Clusters { states, .. } = &self.form else { return false };
+        states[zone.get()].zone().is_some_and(|zone| zone.has_unverified_volumes())
+    }
+
+    /// A zone's missing and its quarantined SeaweedFS volumes.
+    pub fn unhealthy_volumes(&self, zone: ZoneIndex) -> (Vec<u32>, Vec<u32>) {
+        let Mode::Clusters { states, .. } = &self.form else { return Default::default() };
+        (Vec::from_iter(states[zone.get()].missing()), Vec::from_iter(states[zone.get()].quarantined()))
+    }
+
     /// Problems with a zone's SeaweedFS volumes, one sentence each.
     pub fn notices(&self, zone: ZoneIndex) -> Vec<String> {
         match &self.form {

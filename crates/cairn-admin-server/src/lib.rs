@@ -126,6 +126,7 @@ pub struct Admin {
     console: OnceLock<std::sync::Weak<dyn LinkIssuer>>,
     /// Held during each mutation, so that what it has read is still true when it writes.
     changing: tokio::sync::Mutex<()>,
+    slow_count: parking_lot::Mutex<Option<handlers::impact::Count>>,
 }
 
 impl Admin {
@@ -138,6 +139,7 @@ impl Admin {
             stopping: AtomicBool::new(false),
             vault_wait: parking_lot::Mutex::default(),
             migration: parking_lot::Mutex::default(),
+            slow_count: parking_lot::Mutex::default(),
             load_destination,
             backups: Backups::default(),
             oidc_issuers: OnceLock::new(),

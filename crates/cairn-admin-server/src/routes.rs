@@ -54,7 +54,7 @@ fn zone_routes(routes: Routes) -> Routes {
             "/v1/zones/{name}/replace",
             operation(
                 "replaceZone",
-                "Rebuild a zone whose SeaweedFS cluster is permanently lost. The other two must be healthy.",
+                "Rebuild a zone whose SeaweedFS cluster is permanently lost. It refuses to leave a chunk unreadable.",
             )
             .fails(&[NotFound, InUse]),
             "replace a zone",
@@ -73,10 +73,10 @@ fn zone_routes(routes: Routes) -> Routes {
         )
         .post(
             "/v1/zones/{name}/drain",
-            operation("drainServer", "Move all chunks off a SeaweedFS volume server, or cancel that.").fails(&[NotFound]),
+            operation("drainServer", "Move all chunks off a SeaweedFS volume server, or cancel that.").fails(&[NotFound, InUse]),
             "drain a volume server",
             async |call: Call<ZonePath, NoParameters, DrainServer>| {
-                clusters::drain(&call.admin, call.admin.open()?, &call.path.name, call.body).await
+                crate::handlers::drains::drain(&call.admin, &call.path.name, call.body).await
             },
         )
         .get(

@@ -34,6 +34,7 @@ pub mod recovery;
 pub mod redundancy;
 pub mod replicator;
 pub mod runner;
+pub mod shared_disks;
 pub mod tasks;
 mod volume_index;
 mod writer_session;

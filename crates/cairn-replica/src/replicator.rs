@@ -172,6 +172,8 @@ pub struct Replicator {
     pub(crate) corruption: Mutex<CorruptionQueue>,
     /// The known losses that the catalog does not store (B15).
     pub(crate) local_losses: Mutex<Losses>,
+    /// When this gateway last recorded that a shard may share a disk.
+    pub(crate) shared_disk_noted: Mutex<Option<Duration>>,
     pub(crate) salvage: Salvage,
     /// The expiry of each [`crate::Hold`].
     pub(crate) holds: Mutex<Vec<Weak<tokio::time::Instant>>>,
@@ -219,6 +221,7 @@ impl Replicator {
             deletes,
             corruption,
             local_losses: Mutex::default(),
+            shared_disk_noted: Mutex::default(),
             salvage: Salvage::default(),
             holds: Mutex::default(),
             queues: Runner::default(),

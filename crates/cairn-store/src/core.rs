@@ -70,6 +70,19 @@ impl Core {
         RetryBudget::new(&self.config)
     }
 
+    /// Whether the zones know that too few copies of the chunk at this offset are reachable, and the shorter wait is over. A
+    /// server takes longer to return than a client should wait.
+    pub(crate) fn is_read_hopeless(&self, retries: &RetryBudget, blob: &cairn_replica::catalog_port::Blob, offset: u64) -> bool {
+        let mut end = 0;
+        let chunk = (0..).zip(&blob.content.chunks).find(|(_, chunk)| {
+            end += u64::from(chunk.data_length);
+            offset < end
+        });
+        let losses = cairn_replica::redundancy::Losses::default();
+        Instant::now() >= retries.until_without_quorum
+            && chunk.is_some_and(|(chunk, _)| self.replicator.condition(blob, chunk, &losses).is_unreadable())
+    }
+
     /// Runs a query with retries.
     pub(crate) async fn query<'a, T>(&'a self, query: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> StoreResult<T> {
         match self.with_retries(query).await {

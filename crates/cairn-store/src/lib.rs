@@ -24,6 +24,7 @@ mod core;
 pub mod encryption;
 mod error;
 mod identity;
+mod impact;
 pub mod jobs;
 pub mod losses;
 pub mod metering;

@@ -118,6 +118,24 @@ impl ClassReport {
     pub fn age(&self, now: CatalogTime) -> Duration {
         now.since(CatalogTime(self.began))
     }
+
+    /// Whether it finds a class's shards on separate disks, although a drain or a repair has moved shards since.
+    async fn is_outdated(&self, core: &Core) -> PortResult<bool> {
+        let is_spread = |usage: &ClassUsage| usage.shared_disk_bytes == 0 && usage.erasure_coded_bytes + usage.waiting_bytes > 0;
+        Ok(self.usage.iter().any(is_spread) && core.replicator.shared_disks().await?.outdates(CatalogTime(self.began)))
+    }
+}
+
+/// The last scan of a database, and what has changed since.
+pub struct CurrentReport {
+    /// The layouts that apply now.
+    pub layouts: Layouts,
+    /// The scan's result.
+    pub report: ClassReport,
+    /// The time since it began.
+    pub age: Duration,
+    /// Whether more shards may share a disk than it says.
+    pub is_outdated: bool,
 }
 
 /// What a store shares with its scan.
@@ -176,6 +194,15 @@ impl Store {
         let Some(report) = scan::load(&self.core).await.map_err(unavailable)?.1.finished else { return Ok(None) };
         let age = report.age(self.core.query(|catalog| catalog.time()).await?);
         Ok(Some((report, age)))
+    }
+
+    /// Like [`Store::class_report`], with what has changed since.
+    pub async fn current_class_report(&self) -> StoreResult<Option<CurrentReport>> {
+        let (layouts, Some((report, age))) = futures::try_join!(self.class_layouts(), self.class_report())? else {
+            return Ok(None);
+        };
+        let is_outdated = report.is_outdated(&self.core).await.map_err(unavailable)?;
+        Ok(Some(CurrentReport { layouts, report, age, is_outdated }))
     }
 
     /// The layouts and the report of a few seconds ago. Does no I/O.

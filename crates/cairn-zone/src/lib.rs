@@ -79,6 +79,8 @@ pub enum VolumeTask {
     Verify,
     /// The volume was declared lost, so they are restored from the other zones.
     Replace,
+    /// The volume was declared lost and can be read, so they move to other volumes.
+    Recover,
     /// The volume's server is being drained, so they move to other volumes.
     Drain,
 }

@@ -98,6 +98,11 @@ pub fn large_repairs(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, "tests/scale", "test*.py", &[])
 }
 
+/// Loses zones, volume servers and sectors in pairs, and checks the commands that can abandon data.
+pub fn clustered_faults(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    run(context, "tests/clustered_faults", "test*.py", &[])
+}
+
 /// Measures a zone with 20,000 volumes beside one with 200.
 pub fn volume_benchmark(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, "tests/scale", "benchmark.py", &[])

@@ -79,8 +79,11 @@ pub fn classes(items: &[StorageClass]) -> String {
 /// Describes the protection that erasure-coded data has.
 pub fn protection(coding: &ErasureCoding) -> String {
     let (all, shared) = (bytes(coding.bytes), bytes(coding.shared_disk_bytes));
-    let protection = if coding.shared_disk_bytes == 0 {
-        format!("{all} are erasure-coded, with each shard of a chunk on its own disk.")
+    let protection = if coding.shared_disk_bytes == 0 && coding.outdated {
+        format!("{all} are erasure-coded. Shards have moved since the last scan, so it is unknown whether they share a disk.")
+    } else if coding.shared_disk_bytes == 0 {
+        let age = coding.age_seconds.map(|seconds| format!(" about {} ago", crate::render::span(seconds))).unwrap_or_default();
+        format!("{all} are erasure-coded, with each shard of a chunk on its own disk at the last scan{age}.")
     } else {
         format!(
             "{all} are erasure-coded. {shared} have shards that share a disk, and do not survive the loss of a zone and that disk."

@@ -4,7 +4,9 @@ mod wait;
 
 use std::time::Duration;
 
-use cairn_admin_api::{DrainServer, Empty, GiveUpVolumes, ReplaceZone, StoreStatus, ZoneReplacement};
+use cairn_admin_api::{
+    Amount, DrainServer, DrainedServer, Figures, GiveUpVolumes, LostVolumes, ReplaceZone, StoreStatus, ZoneReplacement,
+};
 use clap::Subcommand;
 
 use crate::output::Output;
@@ -23,22 +25,36 @@ pub enum ZoneCommand {
     },
     /// Rebuild a zone whose SeaweedFS cluster is permanently lost
     ///
-    /// Cairn discards its record of the zone's contents and copies all data from the other two zones, which must be healthy.
-    /// Without --confirm, this is a dry run.
+    /// Cairn copies all data to the zone again. The command refuses if a chunk would become unreadable, or if another zone is
+    /// offline or has quarantined volumes. Without --confirm, this is a dry run.
     Replace {
         /// The zone's name
         name: String,
         /// Replace the zone instead of doing a dry run
         #[arg(long)]
         confirm: bool,
+        /// Show how much data would be affected, and change nothing. This is the default
+        #[arg(long, conflicts_with = "confirm")]
+        dry_run: bool,
+        /// Proceed even if objects become unreadable
+        #[arg(long)]
+        accept_data_loss: bool,
     },
     /// Declare SeaweedFS volumes permanently lost, so that Cairn restores their chunks from the other zones
+    ///
+    /// The command refuses if a chunk would become unreadable. If a volume returns, Cairn reads what it still needs from it.
     GiveUpVolume {
         /// The zone's name
         name: String,
         /// The IDs of volumes that `cairn admin zone status` reports as missing
         #[arg(required = true, value_name = "VOLUME")]
         volumes: Vec<u32>,
+        /// Show how much data would be affected, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+        /// Proceed even if objects become unreadable
+        #[arg(long)]
+        accept_data_loss: bool,
     },
     /// Move all chunks off a SeaweedFS volume server, so that it can be turned off
     ///
@@ -51,6 +67,15 @@ pub enum ZoneCommand {
         /// Let the server take writes again
         #[arg(long)]
         cancel: bool,
+        /// Show how much data would be affected, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+        /// Proceed even if shards of a chunk have to share a disk. The erasure-coded classes then accept shared disks
+        #[arg(long, conflicts_with = "cancel")]
+        accept_shared_disks: bool,
+        /// Proceed even if another zone is not healthy
+        #[arg(long, conflicts_with = "cancel")]
+        accept_unhealthy_zones: bool,
     },
 }
 
@@ -66,52 +91,104 @@ pub async fn run(client: &Client, output: Output, command: ZoneCommand) -> Clien
             output.result(&status, || render::store_status(&status))
         }
         ZoneCommand::Wait { timeout } => wait::run(client, output, timeout).await,
-        ZoneCommand::Replace { name, confirm } => replace(client, output, &name, confirm).await,
-        ZoneCommand::GiveUpVolume { name, volumes } => decommission(client, output, &name, volumes).await,
-        ZoneCommand::Drain { name, server, cancel } => drain(client, output, &name, DrainServer { server, cancel }).await,
+        ZoneCommand::Replace { name, confirm, accept_data_loss, .. } => {
+            replace(client, output, &name, ReplaceZone { life: None, confirm, accept_data_loss }).await
+        }
+        ZoneCommand::GiveUpVolume { name, volumes, dry_run, accept_data_loss } => {
+            decommission(client, output, &name, GiveUpVolumes { volumes, dry_run, accept_data_loss }).await
+        }
+        ZoneCommand::Drain { name, server, cancel, dry_run, accept_shared_disks, accept_unhealthy_zones } => {
+            drain(client, output, &name, DrainServer { server, cancel, dry_run, accept_shared_disks, accept_unhealthy_zones })
+                .await
+        }
     }
 }
 
-async fn replace(client: &Client, output: Output, name: &str, confirm: bool) -> ClientResult<()> {
+fn amount(amount: Amount) -> String {
+    if amount.chunks == 0 { "none".to_owned() } else { render::verdict::amount(amount) }
+}
+
+/// The state in which a command leaves the data.
+fn impact(figures: Option<Figures>) -> String {
+    let Some(figures) = figures else { return "The gateway has not counted the affected data.\n".to_owned() };
+    let rows = [
+        ("Unreadable:", figures.unreadable),
+        ("Under-replicated until repair has finished:", figures.degraded),
+        ("Of that, unreadable if one more zone fails:", figures.at_risk),
+    ];
+    render::table(&rows.map(|(label, data)| vec![label.to_owned(), amount(data)]))
+}
+
+async fn replace(client: &Client, output: Output, name: &str, request: ReplaceZone) -> ClientResult<()> {
     let path = format!("/v1/zones/{}/replace", encode(name));
     // The dry run returns the current incarnation. Sending it back makes the real request safe to retry.
-    let mut replacement: ZoneReplacement = client.post(&path, &ReplaceZone::default()).await?;
-    if confirm {
-        replacement = client.post(&path, &ReplaceZone { life: Some(replacement.before), confirm }).await?;
+    let mut replacement: ZoneReplacement = client.post(&path, &ReplaceZone { confirm: false, ..request }).await?;
+    if request.confirm {
+        replacement = client.post(&path, &ReplaceZone { life: Some(replacement.before), ..request }).await?;
     }
     output.result(&replacement, || {
-        let ZoneReplacement { name, before, next, done } = &replacement;
+        let ZoneReplacement { name, before, next, done, .. } = &replacement;
+        let impact = impact(replacement.impact);
         if *done {
             format!(
-                "Replacing zone {name}: incarnation {before} is discarded, and Cairn is copying all data to incarnation {next}.\n\
-                 Follow the progress with `cairn admin zone wait`. Do not take another zone offline until it has finished.\n"
+                "Replacing zone {name}: incarnation {before} is retired, and Cairn is copying all data to incarnation {next}.\n\
+                 {impact}Follow the progress with `cairn admin zone wait`. Do not take another zone offline until it has finished.\n"
             )
         } else {
             format!(
-                "Dry run: zone {name} can be replaced, because the other two zones are healthy. Nothing was changed.\n\
-                 With --confirm, Cairn discards the zone's contents (incarnation {before}) and copies all data to it again.\n\
+                "Dry run: zone {name} can be replaced. Nothing was changed.\n{impact}\
+                 With --confirm, Cairn retires the zone's contents (incarnation {before}) and copies all data to it again.\n\
                  Do this only if its SeaweedFS cluster is permanently lost. If the cluster can come back, wait for it.\n"
             )
         }
     })
 }
 
-async fn decommission(client: &Client, output: Output, name: &str, volumes: Vec<u32>) -> ClientResult<()> {
-    let path = format!("/v1/zones/{}/give-up-volumes", encode(name));
-    let done: Empty = client.post(&path, &GiveUpVolumes { volumes }).await?;
-    output.result(&done, || {
-        format!("The volumes of {name} are marked as lost, and Cairn is restoring their chunks. See `cairn admin zone status`.\n")
+async fn decommission(client: &Client, output: Output, name: &str, request: GiveUpVolumes) -> ClientResult<()> {
+    let lost: LostVolumes = client.post(&format!("/v1/zones/{}/give-up-volumes", encode(name)), &request).await?;
+    output.result(&lost, || {
+        let impact = impact(lost.impact);
+        if lost.dry_run {
+            format!("Dry run: the volumes of {name} can be declared lost. Nothing was changed.\n{impact}")
+        } else if lost.impact.is_some_and(|figures| figures.unreadable.chunks > 0) {
+            format!(
+                "The volumes of {name} are marked as lost.\n{impact}\
+                 Cairn restores the unreadable chunks if these volumes or other copies return. See `cairn admin zone status`.\n"
+            )
+        } else {
+            format!(
+                "The volumes of {name} are marked as lost, and Cairn is restoring their chunks. See `cairn admin zone status`.\n{impact}"
+            )
+        }
     })
 }
 
 async fn drain(client: &Client, output: Output, name: &str, request: DrainServer) -> ClientResult<()> {
-    let done: Empty = client.post(&format!("/v1/zones/{}/drain", encode(name)), &request).await?;
-    let DrainServer { server, cancel } = request;
-    output.result(&done, || {
-        if cancel {
-            format!("Cancelled the drain of {server}. It takes writes again, except in the volumes that were already drained.\n")
-        } else {
-            format!("Draining {server}. Keep it running until `cairn admin zone status` says that it can be turned off.\n")
+    let drained: DrainedServer = client.post(&format!("/v1/zones/{}/drain", encode(name)), &request).await?;
+    let server = &request.server;
+    output.result(&drained, || {
+        let first = match (request.cancel, drained.dry_run) {
+            (true, true) => return format!("Dry run: the drain of {server} can be cancelled. Nothing was changed.\n"),
+            (true, false) => {
+                return format!(
+                    "Cancelled the drain of {server}. It takes writes again, except in the volumes that were already drained.\n"
+                );
+            }
+            (false, true) => {
+                format!("Dry run: {server} can be drained, and holds {}. Nothing was changed.", render::bytes(drained.bytes))
+            }
+            (false, false) => {
+                format!("Draining {server}. Keep it running until `cairn admin zone status` says that it can be turned off.")
+            }
+        };
+        let mut lines = vec![first];
+        lines
+            .push(format!("Shards that have to share a disk: {}", drained.shared_disks.map_or("not counted".to_owned(), amount)));
+        for (label, names) in
+            [("Classes set to accept shared disks", &drained.accepting_classes), ("Unhealthy zones", &drained.unhealthy_zones)]
+        {
+            lines.extend((!names.is_empty()).then(|| format!("{label}: {}", names.join(", "))));
         }
+        lines.join("\n") + "\n"
     })
 }

@@ -20,6 +20,8 @@ pub fn steps(status: &StoreStatus) -> String {
         );
     } else if status.verdict.is_some_and(|verdict| verdict.state == DataState::Unknown) {
         text.push_str("Do not take any zone offline until the state of the data is known.\n");
+    } else if let Some(reason) = status.placement_wait() {
+        let _ = writeln!(text, "{reason} Do not take a zone offline until `cairn admin zone wait` succeeds.");
     }
     text
 }

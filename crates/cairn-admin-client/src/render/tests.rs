@@ -16,6 +16,8 @@ pub fn voting(name: &str, count: u64, bytes: u64) -> Zone {
         is_full: false,
         rebuild: None,
         drains: Vec::new(),
+        missing_volumes: Vec::new(),
+        quarantined_volumes: Vec::new(),
     }
 }
 

@@ -7,12 +7,12 @@ use std::time::Duration;
 use cairn_catalog::{Generations, RetireIncarnation};
 use cairn_engines::clustered::{ClusterState, Phase, take_over};
 use cairn_types::{Incarnation, ZoneIndex};
-use cairn_zone::ZoneError;
 
+use super::impact;
 use crate::error::{ApiError, ApiResult};
 use crate::{Admin, Database, Mode};
 use cairn_admin_api::{
-    self as api, CatalogStatus, DrainServer, Empty, FailureCode, GiveUpVolumes, ReplaceZone, RestoredCatalog, ReviewedCatalog,
+    self as api, CatalogStatus, FailureCode, GiveUpVolumes, LostVolumes, ReplaceZone, RestoredCatalog, ReviewedCatalog,
     ZonePhase, ZoneReplacement,
 };
 
@@ -104,7 +104,7 @@ fn failed(error: cairn_catalog::CatalogError) -> ApiError {
 const OUTAGE_MIN: Duration = Duration::from_secs(60);
 
 /// Finds a zone and its cluster by name.
-fn find<'a>(admin: &Admin, open: &'a Database, name: &str) -> ApiResult<(ZoneIndex, &'a ClusterState)> {
+pub(super) fn find<'a>(admin: &Admin, open: &'a Database, name: &str) -> ApiResult<(ZoneIndex, &'a ClusterState)> {
     let zone =
         ZoneIndex::ALL.into_iter().zip(&admin.zone_locations).find_map(|(zone, (own, _))| (own.as_str() == name).then_some(zone));
     let zone = zone.ok_or_else(|| ApiError::not_found(format!("there is no zone {name:?}")))?;
@@ -116,54 +116,65 @@ fn find<'a>(admin: &Admin, open: &'a Database, name: &str) -> ApiResult<(ZoneInd
     }
 }
 
-fn refused<T>(message: &str) -> ApiResult<T> {
+pub(super) fn refused<T>(message: &str) -> ApiResult<T> {
     Err(ApiError::new(FailureCode::InUse, format!("{message}. Nothing was changed.")))
 }
 
-/// `POST /v1/zones/{name}/replace`: starts a new incarnation of the zone in all databases. Fails if any chunk could lose its last
-/// copy.
+/// `POST /v1/zones/{name}/replace`: starts a new incarnation of the zone in all databases.
 pub async fn replace(admin: &Admin, open: &Database, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
-    if open.additional.is_empty() {
-        return replace_in(admin, open, name, request).await;
-    }
     let (zone, _) = find(admin, open, name)?;
     let mut incarnations = Vec::new();
     for database in open.databases() {
         incarnations.push(database.catalog.zones().await.map_err(failed)?.zones[zone.get()].incarnation.0);
     }
     // An interruption or a restore can leave a database on an older incarnation. Only such databases advance.
-    let before = request.life.or_else(|| incarnations.iter().min().copied());
-    let of = |confirm| ReplaceZone { life: before, confirm };
-    let behind = || {
-        open.databases().zip(&incarnations).filter(|(_, incarnation)| Some(**incarnation) <= before).map(|(database, _)| database)
-    };
-    let mut response = None;
-    for database in behind() {
-        response = Some(replace_in(admin, database, name, of(false)).await?);
-    }
-    if request.confirm {
-        for database in behind() {
-            response = Some(replace_in(admin, database, name, of(true)).await?);
-        }
-    }
-    let before = before.unwrap_or_default();
-    Ok(response.unwrap_or_else(|| ZoneReplacement { name: name.to_owned(), done: true, before, next: before + 1 }))
-}
-
-async fn replace_in(admin: &Admin, open: &Database, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
-    let (zone, state) = find(admin, open, name)?;
-    let view = open.catalog.zones().await.map_err(failed)?;
-    let present = view.zones[zone.get()].incarnation;
-    let before = Incarnation(request.life.unwrap_or(present.0));
-    let next = Incarnation(before.0 + 1);
-    let response = |done| ZoneReplacement { name: name.to_owned(), done, before: before.0, next: next.0 };
+    let present = incarnations.iter().min().copied().unwrap_or_default();
+    let before = request.life.unwrap_or(present);
+    let next = before.saturating_add(1);
+    let response = |impact| ZoneReplacement { name: name.to_owned(), done: request.confirm, before, next, impact };
     if present == next && request.confirm {
         // This is a retry of a request that succeeded.
-        return Ok(response(true));
+        return Ok(response(None));
     }
     if present != before {
-        return refused(&format!("zone {name} is at incarnation {}, not {}", present.0, before.0));
+        return refused(&format!("zone {name} is at incarnation {present}, not {before}"));
     }
+    let behind = open.databases().zip(incarnations).filter(|(_, incarnation)| *incarnation == before);
+    let losses: Vec<impact::Loss<'_>> = behind.map(|(database, _)| (database, None)).collect();
+    for is_refreshed in [false, true] {
+        for (database, _) in &losses {
+            check_outage(admin, database, name).await?;
+        }
+        if !is_refreshed {
+            impact::refresh(open).await?;
+        }
+    }
+    let impact = impact::check(admin, zone, &losses, request.accept_data_loss).await?;
+    for other in ZoneIndex::ALL.into_iter().filter(|other| *other != zone && !request.accept_data_loss) {
+        // The figures cannot know what a quarantined volume has lost. With two zones offline, this gateway may be cut off.
+        let is_doubtful = |(database, _): &impact::Loss<'_>| {
+            database.below.phase(other) != ZonePhase::Serving || database.below.has_unverified_volumes(other)
+        };
+        if losses.iter().any(is_doubtful) {
+            let (other, _) = &admin.zone_locations[other.get()];
+            return refused(&format!(
+                "zone {other} is not healthy, so Cairn cannot confirm that it has its copies. See `cairn admin zone status`, and \
+                 wait until it is online and has no quarantined volume. If that is impossible, repeat with --accept-data-loss"
+            ));
+        }
+    }
+    for (database, _) in losses.iter().filter(|_| request.confirm) {
+        // Without figures, the commit itself checks that the other zones are complete.
+        let spares_last_copies = impact.is_none() && !request.accept_data_loss;
+        let retire = RetireIncarnation { zone, incarnation: Incarnation(next), spares_last_copies };
+        database.catalog.retire_incarnation(retire).await.map_err(failed)?;
+    }
+    Ok(response(impact))
+}
+
+/// Checks that the zone has been unavailable for long enough, and that the catalog can be trusted.
+async fn check_outage(admin: &Admin, open: &Database, name: &str) -> ApiResult<()> {
+    let (_, state) = find(admin, open, name)?;
     match state.phase() {
         Phase::Unreachable(_) | Phase::Unproven(_) if state.lasts() >= OUTAGE_MIN => {}
         Phase::Serving => {
@@ -179,30 +190,19 @@ async fn replace_in(admin: &Admin, open: &Database, name: &str, request: Replace
             ));
         }
     }
-    for other in ZoneIndex::ALL.into_iter().filter(|other| *other != zone) {
-        if open.below.phase(other) != ZonePhase::Serving || !open.below.notices(other).is_empty() {
-            let (other, _) = &admin.zone_locations[other.get()];
-            return refused(&format!(
-                "zone {other} is not healthy and would hold the only copies; see `cairn admin zone status`"
-            ));
-        }
-    }
     if open.catalog.generations().await.map_err(failed)?.has_unreviewed_loss() {
         return refused("the catalog may have lost writes and must be reviewed first; see `cairn admin catalog status`");
     }
-    if request.confirm {
-        // The commit itself checks for last copies, so it covers concurrent writes through other gateways.
-        let retire = RetireIncarnation { zone, incarnation: next, spares_last_copies: true };
-        open.catalog.retire_incarnation(retire).await.map_err(failed)?;
-    }
-    Ok(response(request.confirm))
+    Ok(())
 }
 
 /// `POST /v1/zones/{name}/give-up-volumes`. Each volume belongs to one database.
-pub async fn decommission(admin: &Admin, open: &Database, name: &str, request: GiveUpVolumes) -> ApiResult<Empty> {
+pub async fn decommission(admin: &Admin, open: &Database, name: &str, request: GiveUpVolumes) -> ApiResult<LostVolumes> {
     if request.volumes.is_empty() {
         return Err(ApiError::invalid("at least one volume is required"));
     }
+    let (zone, _) = find(admin, open, name)?;
+    impact::refresh(open).await?;
     let mut volumes: BTreeSet<u32> = request.volumes.into_iter().collect();
     let mut by_database = Vec::new();
     for database in open.databases() {
@@ -210,13 +210,16 @@ pub async fn decommission(admin: &Admin, open: &Database, name: &str, request: G
         let missing = state.missing();
         let (own_volumes, others) = volumes.into_iter().partition::<BTreeSet<u32>, _>(|volume| missing.contains(volume));
         volumes = others;
-        by_database.push((state, own_volumes));
+        by_database.extend((!own_volumes.is_empty()).then_some((database, state, own_volumes)));
     }
     if let Some(volume) = volumes.first() {
         return refused(&format!("volume {volume} is not missing; `cairn admin zone status` lists the missing volumes"));
     }
+    let losses: Vec<_> =
+        by_database.iter().map(|(database, _, volumes)| (*database, Some(volumes.iter().copied().collect()))).collect();
+    let impact = impact::check(admin, zone, &losses, request.accept_data_loss).await?;
     let mut done = Vec::new();
-    for (state, volumes) in by_database.into_iter().filter(|(_, volumes)| !volumes.is_empty()) {
+    for (_, state, volumes) in by_database.into_iter().filter(|_| !request.dry_run) {
         match state.decommission(&volumes).await {
             Ok(()) => done.extend(volumes.iter().map(u32::to_string)),
             Err(why) if done.is_empty() => return refused(&why),
@@ -228,22 +231,5 @@ pub async fn decommission(admin: &Admin, open: &Database, name: &str, request: G
             }
         }
     }
-    Ok(Empty {})
-}
-
-/// `POST /v1/zones/{name}/drain`, for all databases. A request that fails part of the way can be repeated.
-pub async fn drain(admin: &Admin, open: &Database, name: &str, request: DrainServer) -> ApiResult<Empty> {
-    let server = request.server.trim().trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/');
-    let mut is_changed = false;
-    for database in open.databases() {
-        let (_, state) = find(admin, database, name)?;
-        let zone = state.zone().ok_or_else(|| ApiError::unavailable(format!("the cluster of zone {name} is not open")))?;
-        let changed =
-            if request.cancel { zone.cancel_drain(server).await } else { zone.start_drain(server).await.map(|()| true) };
-        is_changed |= changed.map_err(|error| match error {
-            ZoneError::Refused(why) => ApiError::invalid(why),
-            other => ApiError::unavailable(other.to_string()),
-        })?;
-    }
-    if is_changed { Ok(Empty {}) } else { Err(ApiError::not_found(format!("{server} is not being drained in zone {name}"))) }
+    Ok(LostVolumes { dry_run: request.dry_run, impact })
 }

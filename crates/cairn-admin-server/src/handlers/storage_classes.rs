@@ -1,5 +1,7 @@
 //! Lists the storage classes and sets their layouts.
 
+use std::time::Duration;
+
 use cairn_admin_api::FailureCode::NotFound;
 use cairn_admin_api::{self as api, ClassLayout, List, SetStorageClass, StorageClassChange};
 use cairn_store::storage_classes::DISKS_NEEDED;
@@ -10,6 +12,9 @@ use crate::error::{ApiError, ApiResult};
 use crate::parameters::{ClassPath, NoParameters};
 use crate::router::{Routes, operation};
 use crate::{Admin, Database};
+
+/// The deadline for the catalog to return the last scan's report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Adds the routes.
 pub fn routes(routes: Routes) -> Routes {
@@ -81,10 +86,22 @@ async fn set(admin: &Admin, name: &str, request: SetStorageClass) -> ApiResult<S
     Ok(StorageClassChange { name: class.name().to_owned(), changed, zones_with_too_few_disks })
 }
 
-/// The sums over all databases, if any data is erasure-coded or waits for conversion. Does no I/O.
-pub fn erasure_coding(open: &Database) -> Option<api::ErasureCoding> {
+/// Whether a database had erasure-coded data at its last scan, or was about to. Does no I/O.
+pub fn may_have_shards(database: &Database) -> bool {
+    let report = database.store.recent_class_report().1;
+    report.is_some_and(|report| report.usage.iter().any(|usage| usage.erasure_coded_bytes + usage.waiting_bytes > 0))
+}
+
+/// The sums over all databases, if any data is erasure-coded or waits for conversion.
+pub async fn erasure_coding(open: &Database) -> Option<api::ErasureCoding> {
     let mut sum = api::ErasureCoding::default();
-    for (layouts, report) in open.databases().map(|database| database.store.recent_class_report()) {
+    for database in open.databases().filter(|database| may_have_shards(database)) {
+        let (mut layouts, mut report) = database.store.recent_class_report();
+        if let Ok(Ok(Some(current))) = tokio::time::timeout(REPORT_TIMEOUT, database.store.current_class_report()).await {
+            (layouts, report) = (current.layouts, Some(current.report));
+            sum.age_seconds = sum.age_seconds.max(Some(current.age.as_secs()));
+            sum.outdated |= current.is_outdated;
+        }
         for (class, usage) in StorageClass::ALL.into_iter().zip(report.into_iter().flat_map(|report| report.usage)) {
             sum.bytes += usage.erasure_coded_bytes;
             sum.shared_disk_bytes += usage.shared_disk_bytes;

@@ -35,7 +35,7 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
         let reason = (!additional.is_ready()).then(|| why_not_ready(admin, additional));
         merge(&mut status, number, status_of(admin, additional, reason).await);
     }
-    status.erasure_coding = super::storage_classes::erasure_coding(open);
+    status.erasure_coding = super::storage_classes::erasure_coding(open).await;
     let total_bytes = largest_size(&status.zones);
     for zone in status.zones.iter_mut().filter(|zone| zone.rebuild.is_some()) {
         let copied_bytes = zone.chunks.map_or(0, |chunks| chunks.bytes);
@@ -87,6 +87,8 @@ fn merge(all: &mut api::StoreStatus, number: usize, additional: api::StoreStatus
         zone.takes_reads &= other.takes_reads;
         zone.is_full |= other.is_full;
         zone.rebuild = zone.rebuild.or(other.rebuild);
+        zone.missing_volumes.extend(other.missing_volumes);
+        zone.quarantined_volumes.extend(other.quarantined_volumes);
         merge_drains(&mut zone.drains, other.drains);
     }
     let lags = all.catalog_time_lag_seconds.into_iter().chain(additional.catalog_time_lag_seconds);
@@ -122,6 +124,7 @@ async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> ap
         if free_bytes.is_some_and(|free| free == 0 || (health.is_full && free < FREE_BYTES_MIN)) {
             full = full.with(index);
         }
+        let (missing_volumes, quarantined_volumes) = open.below.unhealthy_volumes(index);
         zones.push(api::Zone {
             name: name.to_string(),
             path: path.clone(),
@@ -136,6 +139,8 @@ async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> ap
             is_full: is_open && (health.is_full || full.contains(index)),
             rebuild: None,
             drains: open.below.drains(index),
+            missing_volumes,
+            quarantined_volumes,
         });
     }
     let verdict = async { tokio::time::timeout(CATALOG_TIMEOUT, open.store.replicator().verdict()).await.unwrap_or_default() };

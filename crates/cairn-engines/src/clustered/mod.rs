@@ -8,6 +8,7 @@ mod cluster_record;
 mod identity;
 mod membership;
 mod ownership;
+mod retired;
 pub mod settings;
 mod supervisor;
 mod takeover;
@@ -145,8 +146,9 @@ impl Engines {
         let (jobs, incarnations) = (Runner::default(), watch::Sender::new(incarnations_of(&view)));
         let poll = IncarnationPoll { catalog: catalog.clone(), incarnations: incarnations.clone() };
         jobs.start(Registration::new("incarnations", INCARNATION_POLL_INTERVAL, move |_| poll.clone()).cancellable());
-        let slots = ZoneIndex::ALL.map(|_| Arc::new(ZoneSlot::new(chunks.chunk_bytes_max, Some(seaweedfs::volume_of))));
         let states = ZoneIndex::ALL.map(|_| Arc::new(ClusterState::new(settings.is_backup_test)));
+        let slot = || ZoneSlot::new(chunks.chunk_bytes_max, Some(seaweedfs::volume_of));
+        let slots = states.clone().map(|state| Arc::new(slot().with_retired(state)));
         let supervisor = {
             let (environment, catalog, slots, states) = (environment.clone(), catalog.clone(), slots.clone(), states.clone());
             let (clusters, chunks, probe_interval) =

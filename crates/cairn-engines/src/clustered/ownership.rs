@@ -152,6 +152,7 @@ mod tests {
             began: start + Duration::from_secs(10 * step),
             unverified: None,
             missing: BTreeSet::new(),
+            unreadable: BTreeSet::new(),
             unknown: one_if(*volume == Volume::Unchecked).into_iter().map(|volume| (volume, String::new())).collect(),
             quarantined_volumes: BTreeSet::new(),
             ahead: one_if(*volume == Volume::Ahead),

@@ -47,8 +47,8 @@ pub enum Phase {
     Unproven(String),
 }
 
-/// The state of a zone's cluster, shared with the admin API.
-pub struct ClusterState(pub(super) RwLock<Observation>, Notify);
+/// The state of a zone's cluster, shared with the admin API. It also has the request for a probe, and when the last one began.
+pub struct ClusterState(pub(super) RwLock<Observation>, Notify, watch::Sender<Option<Instant>>);
 
 pub(super) struct Observation {
     pub ownership: Ownership,
@@ -62,6 +62,7 @@ pub(super) struct Observation {
     since: Instant,
     notices: Vec<String>,
     missing: BTreeSet<u32>,
+    quarantined: BTreeSet<u32>,
     zone: Option<SeaweedZone>,
 }
 
@@ -76,9 +77,17 @@ impl ClusterState {
             since: Instant::now(),
             notices: Vec::new(),
             missing: BTreeSet::new(),
+            quarantined: BTreeSet::new(),
             zone: None,
         };
-        Self(RwLock::new(observation), Notify::new())
+        Self(RwLock::new(observation), Notify::new(), watch::Sender::default())
+    }
+
+    /// Requests a probe, and waits for its result. A failure to open the cluster counts as a result.
+    pub async fn refresh(&self) {
+        let requested = Instant::now();
+        self.1.notify_one();
+        let _ = self.2.subscribe().wait_for(|began| *began >= Some(requested)).await;
     }
 
     pub(super) fn request(&self, takeover: Takeover) {
@@ -106,7 +115,12 @@ impl ClusterState {
         self.0.read().notices.clone()
     }
 
-    /// Volumes that are on no server.
+    /// Volumes that have lost data and are being verified.
+    pub fn quarantined(&self) -> BTreeSet<u32> {
+        self.0.read().quarantined.clone()
+    }
+
+    /// Volumes that are on no server, or whose server cannot read their seals.
     pub fn missing(&self) -> BTreeSet<u32> {
         self.0.read().missing.clone()
     }
@@ -121,7 +135,7 @@ impl ClusterState {
         self.0.read().zone.clone()
     }
 
-    /// Abandons missing volumes permanently. Fails if one of them is not missing.
+    /// Declares missing volumes lost. Fails if one of them is not missing.
     pub async fn decommission(&self, volumes: &BTreeSet<u32>) -> Result<(), String> {
         let (zone, missing) = {
             let seen = self.0.read();
@@ -141,8 +155,9 @@ impl ClusterState {
         let mut seen = self.0.write();
         let phase = match probe {
             Ok(probe) => {
-                seen.notices = notices(&probe);
-                (seen.missing, seen.unchecked) = (probe.missing, probe.unchecked);
+                seen.notices = notices(zone, &probe);
+                (seen.missing, seen.quarantined) = (&probe.missing | &probe.unreadable, probe.quarantined_volumes);
+                seen.unchecked = probe.unchecked;
                 probe.unverified.map_or(Phase::Serving, Phase::Unproven)
             }
             Err(error) => Phase::Unreachable(error.to_string()),
@@ -162,8 +177,8 @@ impl ClusterState {
 }
 
 /// Describes the volume problems that an administrator must know about.
-fn notices(probe: &ProbeResult) -> Vec<String> {
-    let ProbeResult { missing, unknown, quarantined_volumes, ahead, .. } = probe;
+fn notices(zone: &ZoneName, probe: &ProbeResult) -> Vec<String> {
+    let ProbeResult { missing, unreadable, unknown, quarantined_volumes, ahead, .. } = probe;
     let mut all = Vec::new();
     let mut add_notice = |volumes: Vec<u32>, message: &str| {
         if volumes.is_empty() {
@@ -175,22 +190,27 @@ fn notices(probe: &ProbeResult) -> Vec<String> {
         let (noun, verb) = if volumes.len() == 1 { ("volume", "is") } else { ("volumes", "are") };
         all.push(format!("{noun} {}{more} {verb} {message}", listed.join(", ")));
     };
-    add_notice(missing.iter().copied().collect(), "on no reachable server: reads use the other zones in the meantime");
+    let give_up = format!("If the disk is lost, run `cairn admin zone give-up-volume {zone} VOLUME...`");
+    add_notice(missing.iter().copied().collect(), &format!("on no reachable server. Start the server. {give_up}"));
+    add_notice(
+        unreadable.iter().copied().collect(),
+        &format!("unreadable, although the server responds. Check the server's log and its disk. {give_up}"),
+    );
     add_notice(
         quarantined_volumes.iter().copied().collect(),
-        "quarantined after losing acknowledged writes: every chunk is being verified, and new writes go elsewhere",
+        "quarantined after losing acknowledged writes. Keep the server running while Cairn verifies and repairs the chunks",
     );
     add_notice(
         ahead.iter().copied().collect(),
         "newer than the catalog's record: was the catalog restored from a backup? See `cairn admin catalog status`",
     );
     let mut reasons: BTreeMap<&str, u32> = BTreeMap::new();
-    for why in unknown.values() {
+    for why in unknown.values().filter(|why| !why.ends_with(" is quarantined")) {
         *reasons.entry(why).or_default() += 1;
     }
     all.extend(reasons.into_iter().take(VOLUMES_LISTED_MAX).map(|(why, count)| match count {
-        1 => why.to_owned(),
-        count => format!("{why} ({count} volumes)"),
+        1 => format!("{why}. If this persists, check the volume server"),
+        count => format!("{why} ({count} volumes). If this persists, check the volume server"),
     }));
     all
 }
@@ -229,8 +249,10 @@ impl ClusterSupervisor {
         self.close("its supervisor is restarting");
         let mut incarnations = self.incarnations.clone();
         let incarnation = incarnations.borrow_and_update()[self.zone.get()];
+        let began = Instant::now();
         let (zone, memory) = self.open(incarnation).await.inspect_err(|error| {
             self.state.record_probe(&self.name, Err(error.clone()));
+            self.state.2.send_replace(Some(began));
             self.slot.clear(error.to_string());
         })?;
         self.start_observing(&zone);
@@ -284,7 +306,7 @@ impl ClusterSupervisor {
         let mut has_renewed = false;
         loop {
             self.context.record_progress();
-            let takeover = self.state.0.read().takeover;
+            let (began, takeover) = (Instant::now(), self.state.0.read().takeover);
             if let Some(takeover) = takeover {
                 self.take_over(zone, takeover).await;
             }
@@ -301,6 +323,7 @@ impl ClusterSupervisor {
                 self.state.record_probe(&self.name, probe);
             }
             self.slot.fill(Arc::new(zone.clone()));
+            self.state.2.send_replace(Some(began));
             if takeover.is_some() {
                 self.state.0.write().takeover = None;
             }
@@ -390,17 +413,19 @@ mod tests {
             began: Instant::now(),
             unverified: None,
             missing: BTreeSet::from([7]),
-            unknown: BTreeMap::from([(3, why()), (4, why())]),
+            unreadable: BTreeSet::from([20]),
+            unknown: BTreeMap::from([(3, why()), (4, why()), (5, "volume 5 is quarantined".to_owned())]),
             quarantined_volumes: (1..=12).collect(),
             ahead: BTreeSet::new(),
             unsealed: BTreeSet::new(),
             sizes: BTreeMap::new(),
             unchecked: 0,
         };
-        let notices = notices(&probe);
-        assert_eq!(notices.len(), 3, "{notices:?}");
+        let notices = notices(&"gland".parse().unwrap(), &probe);
+        assert_eq!(notices.len(), 4, "{notices:?}");
         assert!(notices[0].starts_with("volume 7 is on no reachable server"), "{notices:?}");
-        assert!(notices[1].starts_with("volumes 1, 2, 3, 4, 5, 6, 7, 8, 9, 10 and 2 more are quarantined"), "{notices:?}");
-        assert_eq!(notices[2], "10.0.0.1:8080 has not answered in this look (2 volumes)");
+        assert!(notices[1].starts_with("volume 20 is unreadable") && notices[1].contains("give-up-volume gland"), "{notices:?}");
+        assert!(notices[2].starts_with("volumes 1, 2, 3, 4, 5, 6, 7, 8, 9, 10 and 2 more are quarantined"), "{notices:?}");
+        assert!(notices[3].starts_with("10.0.0.1:8080 has not answered in this look (2 volumes)."), "{notices:?}");
     }
 }

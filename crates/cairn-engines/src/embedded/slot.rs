@@ -31,7 +31,7 @@ impl ZoneSlot {
     }
 
     /// The same slot with the contents of the zone's earlier incarnations.
-    pub(super) fn with_retired(self, retired: Arc<dyn RetiredContents>) -> Self {
+    pub(crate) fn with_retired(self, retired: Arc<dyn RetiredContents>) -> Self {
         Self { retired: Some(retired), ..self }
     }
 

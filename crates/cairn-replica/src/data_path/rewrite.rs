@@ -133,6 +133,7 @@ impl Replicator {
             if spread == Spread::Required {
                 return Err(error);
             }
+            self.note_shared_disk().await;
         }
         self.zones.write(zone, session, id, pieces).await.map(replica)
     }

@@ -34,6 +34,7 @@
 //! | The catalog may have lost commits and is unreviewed (P5). | It reports no newest session. Volumes are scanned but not released. |
 //! | The lease moves to another gateway. | The scan restarts, because the volume may have been released and quarantined again. |
 //! | The job is paused. | The same. |
+//! | A volume is declared lost, returns or is drained. | It leaves the scan, and the next scan starts without a backoff. |
 //! | A chunk has no good copy in any zone. | The volume stays referenced and quarantined until an administrator accepts the loss (B15). |
 //!
 //! While no volume is quarantined, the job sends no requests, not even for a lease.
@@ -56,7 +57,8 @@ use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::{DisabledRule, Replicator};
 use crate::runner::{Context, Counter, Job, Registration, Round};
-use tracker::{ScanLimits, ScanResult, Scope, Tracker};
+use crate::volume_index::Candidates;
+use tracker::{ScanLimits, ScanResult, Tracker};
 
 /// Limits and timing of the scans of quarantined volumes.
 #[derive(Debug, Clone)]
@@ -188,6 +190,7 @@ impl Quarantine {
             }
             tracker.begin(&quarantined_volumes, &view, zones.now(), &self.limits());
         }
+        tracker.assign(|volume| zones.volume_task(zone, volume));
         Ok(tracker.is_scanning() && self.scan(tracker, zone, incarnation).await?)
     }
 
@@ -196,11 +199,11 @@ impl Quarantine {
         if self.replicator.corruption.lock().len() >= self.config.reports_max {
             return Ok(false);
         }
-        let scope = self.scope(tracker, zone, incarnation).await?;
-        let page = self.replicator.catalog.blobs(scope.candidates.skip(tracker.after()), self.config.page).await?;
+        let candidates = self.candidates(tracker, zone, incarnation).await?;
+        let page = self.replicator.catalog.blobs(candidates.skip(tracker.after()), self.config.page).await?;
         self.context.throttle(SCAN_COST_BYTES * page.blobs.len() as u64).await;
         let Some(found) = self.copies_in_volumes(tracker, zone, incarnation, &page.blobs) else { return Ok(false) };
-        let mut rest = self.evacuate(tracker, &scope, found).await?.into_iter().peekable();
+        let mut rest = self.evacuate(tracker, found).await?.into_iter().peekable();
         for blob in &page.blobs {
             while let Some(FoundCopy { ordinal, volume, .. }) = rest.next_if(|copy| copy.blob.id == blob.id) {
                 if tracker.reads(volume) && !self.verify_copy(tracker, zone, volume, blob, ordinal).await? {
@@ -217,23 +220,21 @@ impl Quarantine {
         // Generations only increase. If this one matches after the last page, it matched for all pages.
         let generation = self.replicator.catalog.generation().await?;
         self.context.add(QUARANTINE_SCANS, is_last.into());
+        tracker.assign(|volume| self.replicator.zones.volume_task(zone, volume));
         for volume in tracker.end(generation, self.replicator.zones.now(), &self.limits()) {
-            self.release(tracker, zone, volume, scope.drained.contains(&volume)).await;
+            self.release(tracker, zone, volume).await;
         }
         Ok(false)
     }
 
-    /// The scope of the current scan.
-    async fn scope(&self, tracker: &mut Tracker, zone: ZoneIndex, incarnation: Incarnation) -> PortResult<Arc<Scope>> {
-        if let Some(scope) = tracker.scope() {
-            return Ok(scope);
+    /// The blobs that the current scan visits.
+    async fn candidates(&self, tracker: &mut Tracker, zone: ZoneIndex, incarnation: Incarnation) -> PortResult<Arc<Candidates>> {
+        if let Some(candidates) = tracker.candidates() {
+            return Ok(candidates);
         }
-        let volumes = tracker.volumes();
-        let candidates = self.replicator.catalog.candidates(zone, incarnation, &volumes).await?;
-        let drained = volumes.into_iter().filter(|volume| self.replicator.zones.volume_task(zone, *volume) == VolumeTask::Drain);
-        let scope = Arc::new(Scope { candidates, drained: drained.collect() });
-        tracker.set_scope(Arc::clone(&scope));
-        Ok(scope)
+        let candidates = Arc::new(self.replicator.catalog.candidates(zone, incarnation, &tracker.volumes()).await?);
+        tracker.set_candidates(Arc::clone(&candidates));
+        Ok(candidates)
     }
 
     /// The blobs' copies in the scanned volumes, in order. Returns `None` if the zone may have been offline, because it then
@@ -277,6 +278,8 @@ impl Quarantine {
             return Ok(false);
         }
         match copy::read_stored(zones, zone, replica, blob, ordinal, chunk).await {
+            // The volume has just returned. Its release would abandon this copy.
+            Ok(_) if tracker.task(volume) == Some(VolumeTask::Replace) => tracker.found(volume, ScanResult::Unread),
             Ok(_) => self.context.advance(QUARANTINED_COPIES_GOOD, 1),
             Err(CopyError::Corrupt(_)) => {
                 let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
@@ -302,8 +305,13 @@ impl Quarantine {
         Ok(true)
     }
 
-    async fn release(&self, tracker: &mut Tracker, zone: ZoneIndex, volume: u32, is_drained: bool) {
-        let zones = &self.replicator.zones;
+    async fn release(&self, tracker: &mut Tracker, zone: ZoneIndex, volume: u32) {
+        let (zones, task) = (&self.replicator.zones, tracker.task(volume));
+        // The releases before this one take time.
+        if task != Some(zones.volume_task(zone, volume)) {
+            return;
+        }
+        let is_drained = task == Some(VolumeTask::Drain);
         let released =
             if is_drained { zones.retire_volume(zone, volume).await } else { zones.release_quarantine(zone, volume).await };
         match released {

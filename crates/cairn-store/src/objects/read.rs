@@ -184,7 +184,7 @@ impl Reading {
             None => Err(StoreError::Corrupt("a blob is shorter than its record says".to_owned())),
             Some(Err(error @ ReadError::Unavailable)) => {
                 let retries = current.retries.get_or_insert_with(|| self.core.retry_budget());
-                if !retries.pause().await {
+                if self.core.is_read_hopeless(retries, &current.blob, current.range.start) || !retries.pause().await {
                     return Err(read_error(error));
                 }
                 // A repair or rebuild may have moved the copies meanwhile.

@@ -165,8 +165,12 @@ impl Scan {
                 config.pause_min,
             )
         };
+        let factor = match &progress.finished {
+            Some(report) if report.is_outdated(&self.core).await? => 0,
+            _ => PAUSE_FACTOR,
+        };
         let is_recent = |(began, ended)| {
-            let pause = CatalogTime(ended).since(CatalogTime(began)) * PAUSE_FACTOR;
+            let pause = CatalogTime(ended).since(CatalogTime(began)) * factor;
             now.since(CatalogTime(ended)) < pause.min(PAUSE_MAX).max(pause_min)
         };
         if progress.running.is_none() && last.is_some_and(is_recent) {

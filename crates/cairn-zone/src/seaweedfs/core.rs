@@ -8,18 +8,19 @@ use std::time::Duration;
 use cairn_disk::Environment;
 use cairn_types::{Incarnation, SessionId, StoreId, ZoneIndex};
 use http::{HeaderMap, HeaderValue, Method, header};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use super::access::Access;
 use super::assignments::Assignments;
 use super::connect::Failures;
+use super::copy_states::Observed;
 use super::format::{self, Fid};
 use super::grpc::{CallError, GrpcClient};
 use super::http_client::{HttpClient, HttpError, HttpRequest, HttpResponse, Pieces};
 use super::index::Scans;
-use super::masters::{Masters, Node, Server};
+use super::masters::{Masters, Node, RetiredVolumes, Server};
 use super::record::{ClusterRecord, ClusterRecordStore, RecordCache};
 use super::schedule::Schedule;
 use super::settings::{Cluster, Settings, SigningKeys};
@@ -58,6 +59,10 @@ pub struct Core {
     pub record_cache: Arc<RecordCache>,
     /// Which volumes are verified for writing.
     pub trust: Trust,
+    /// Which volumes can be read.
+    pub observed: RwLock<Observed>,
+    /// The volumes of earlier incarnations at the last listing.
+    pub retired: RwLock<RetiredVolumes>,
     pub access: Mutex<Access>,
     /// Set once probing has stopped.
     pub closed: AtomicBool,
@@ -133,6 +138,8 @@ impl Core {
             failures,
             record_cache,
             trust: Trust::default(),
+            observed: RwLock::default(),
+            retired: RwLock::default(),
             unreadable_needles: AtomicU64::new(0),
             closed: AtomicBool::new(false),
             probe_requested: Notify::new(),

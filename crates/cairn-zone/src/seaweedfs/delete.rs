@@ -70,7 +70,7 @@ impl Core {
 
     /// Deletes needles of one volume at its cached location. On failure, retries with a fresh lookup.
     async fn remove_from_volume(&self, volume: u32, fids: &[Fid]) -> Vec<Result<(), ZoneError>> {
-        // A volume that was declared lost is never read again.
+        // A volume that was declared lost keeps its chunks, and takes no new ones.
         if self.volumes.is_declared_lost(volume) {
             return vec![Ok(()); fids.len()];
         }

@@ -10,6 +10,8 @@ use super::record::{ClusterRecord, FORMAT_ENTRIES};
 use super::wire::{VolumeMarkReadonlyRequest, VolumeMarkWritableRequest};
 use crate::ZoneError;
 
+const NEEDS_FORMAT_3: &str = "a drain needs store format 3. Run `cairn admin upgrade finalize` first";
+
 /// The progress of a drain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Drain {
@@ -19,6 +21,19 @@ pub struct Drain {
     pub volumes_left: u64,
     /// Their size, including deleted and moved chunks.
     pub bytes_left: u64,
+}
+
+/// What a drain would move.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DrainPlan {
+    /// The server's volumes that are in use.
+    pub volumes: Vec<u32>,
+    /// Their size.
+    pub bytes: u64,
+    /// How many of the zone's other servers take writes.
+    pub servers_left: usize,
+    /// Whether the drain has started already.
+    pub is_running: bool,
 }
 
 /// Whether an assigned volume is on a server that is being drained.
@@ -40,26 +55,32 @@ impl SeaweedZone {
         seen.record.draining.iter().map(progress).collect()
     }
 
-    /// Starts to drain the server with this HTTP address. Repeating the call changes nothing.
+    /// Checks that the server with this HTTP address can be drained. Changes nothing.
     ///
     /// # Errors
     /// [`ZoneError::Refused`] with the cause and the next step; [`ZoneError::Offline`] if the cluster or the record is
     /// unavailable.
-    pub async fn start_drain(&self, address: &str) -> Result<(), ZoneError> {
+    pub async fn plan_drain(&self, address: &str) -> Result<DrainPlan, ZoneError> {
         let refuse = |why: String| Err(ZoneError::Refused(why));
         let (recorded, listing) = (self.core.record_cache.load().await?, self.core.volumes.list_cluster().await?);
-        if recorded.record.draining.contains(address) {
-            return Ok(());
-        }
-        if !listing.servers.iter().any(|server| server.http == address) {
-            let known: Vec<&str> = listing.servers.iter().map(|server| server.http.as_str()).collect();
-            return refuse(format!("the master knows no volume server {address}. It knows {}", known.join(", ")));
-        }
         // The record can be a cycle of probes behind a `volume.move`.
         let is_here = |volume: &u32| {
             listing.volumes.get(volume).is_some_and(|found| found.servers.iter().any(|server| server.http == address))
         };
         let own = || recorded.record.expected().filter(|(volume, _)| is_here(volume));
+        let plan = DrainPlan {
+            volumes: own().map(|(volume, _)| volume).collect(),
+            bytes: own().map(|(_, known)| known.mark.bytes).sum(),
+            servers_left: self.core.disks().iter().filter(|disk| *disk != address).count(),
+            is_running: recorded.record.draining.contains(address),
+        };
+        if plan.is_running {
+            return Ok(plan);
+        }
+        if !listing.servers.iter().any(|server| server.http == address) {
+            let known: Vec<&str> = listing.servers.iter().map(|server| server.http.as_str()).collect();
+            return refuse(format!("the master knows no volume server {address}. It knows {}", known.join(", ")));
+        }
         if let Some((volume, _)) = own().find(|(_, known)| known.copies > 1) {
             return refuse(format!(
                 "volume {volume} has replicas on other servers, so {address} needs no drain. Stop it, and run SeaweedFS's \
@@ -74,17 +95,28 @@ impl SeaweedZone {
                 slots.free.saturating_mul(listing.volume_bytes_max).saturating_add(unfilled)
             })
             .fold(0, u64::saturating_add);
-        let needed: u64 = own().map(|(_, known)| known.mark.bytes).sum();
+        let needed = plan.bytes;
         if room <= needed {
             return refuse(format!(
                 "the other volume servers have room for {room} bytes, and {address} holds {needed}. Add a server first"
             ));
         }
+        if !self.core.record_cache.takes_entries().await {
+            return refuse(NEEDS_FORMAT_3.to_owned());
+        }
+        Ok(plan)
+    }
+
+    /// Starts a drain that [`SeaweedZone::plan_drain`] has checked. Repeating the call changes nothing.
+    ///
+    /// # Errors
+    /// [`ZoneError::Refused`] in a store of format 1 or 2; [`ZoneError::Offline`] if the record is unavailable.
+    pub async fn start_drain(&self, address: &str, plan: &DrainPlan) -> Result<(), ZoneError> {
         let start = |record: &mut ClusterRecord| {
             (record.format == FORMAT_ENTRIES).then(|| {
-                for (volume, _) in own() {
+                for volume in &plan.volumes {
                     if let Some(known) =
-                        record.volumes.edit(volume).filter(|known| known.servers.iter().all(|server| server != address))
+                        record.volumes.edit(*volume).filter(|known| known.servers.iter().all(|server| server != address))
                     {
                         known.servers.push(address.to_owned());
                     }
@@ -95,7 +127,7 @@ impl SeaweedZone {
         if self.core.record_cache.update(start).await?.is_some() {
             Ok(())
         } else {
-            refuse("a drain needs store format 3. Run `cairn admin upgrade finalize` first".to_owned())
+            Err(ZoneError::Refused(NEEDS_FORMAT_3.to_owned()))
         }
     }
 

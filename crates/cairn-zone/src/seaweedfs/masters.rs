@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use cairn_types::Incarnation;
 use parking_lot::Mutex;
 
 use super::grpc::{CallError, GrpcClient};
@@ -103,6 +104,9 @@ pub struct Slots {
     pub volume_sizes: Vec<u64>,
 }
 
+/// The servers of the volumes in the collections of a zone's other incarnations.
+pub type RetiredVolumes = BTreeMap<(Incarnation, u32), Vec<Server>>;
+
 /// The master's view of one collection and of the cluster's capacity.
 #[derive(Debug, Clone, Default)]
 pub struct Listing {
@@ -118,6 +122,8 @@ pub struct Listing {
     pub volume_bytes_max: u64,
     /// The names of all collections in the response.
     pub collections: BTreeSet<String>,
+    /// What the response has of the zone's other incarnations.
+    pub retired: RetiredVolumes,
 }
 
 impl Listing {
@@ -383,6 +389,7 @@ fn refused(message: String) -> AssignError {
 pub(super) fn listing(response: VolumeListResponse, collection: &str) -> Listing {
     let volume_bytes_max = response.volume_size_limit_mb.saturating_mul(1 << 20);
     let mut listing = Listing { volume_bytes_max, ..Listing::default() };
+    let zone_prefix = collection.trim_end_matches(|letter: char| letter.is_ascii_digit());
     let centers = response.topology_info.map(|topology| topology.data_center_infos).unwrap_or_default();
     let nodes = centers.into_iter().flat_map(|center| center.rack_infos).flat_map(|rack| rack.data_node_infos);
     for node in nodes {
@@ -394,6 +401,11 @@ pub(super) fn listing(response: VolumeListResponse, collection: &str) -> Listing
             listing.disk_free_bytes = listing.disk_free_bytes.saturating_add(disk.disk_free_bytes);
             listing.collections.extend(disk.volume_infos.iter().map(|found| found.collection.clone()));
             listing.collections.extend(disk.ec_shard_infos.iter().map(|found| found.collection.clone()));
+            for found in disk.volume_infos.iter().filter(|found| found.collection != collection) {
+                if let Some(incarnation) = found.collection.strip_prefix(zone_prefix).and_then(|number| number.parse().ok()) {
+                    listing.retired.entry((Incarnation(incarnation), found.id)).or_default().push(server.clone());
+                }
+            }
             // Older masters ignore the collection filter.
             for found in disk.volume_infos.into_iter().filter(|found| found.collection == collection) {
                 add(listing.volumes.entry(found.id).or_default(), &found, &server);

@@ -14,6 +14,7 @@
 mod access;
 mod assignments;
 mod connect;
+mod copy_states;
 mod core;
 mod delete;
 mod disks;
@@ -30,6 +31,7 @@ mod probe;
 mod quarantine;
 mod read;
 pub mod record;
+mod retired;
 mod schedule;
 mod seal;
 mod settings;
@@ -58,7 +60,7 @@ use futures::future::{BoxFuture, FutureExt};
 
 pub use self::core::collection;
 pub use access::Access;
-pub use drain::Drain;
+pub use drain::{Drain, DrainPlan};
 pub use probe::ProbeResult;
 pub use settings::{Cluster, IndexSync, Settings, SigningKeys, Tls};
 pub use unsupported::KindsInUse;
@@ -68,7 +70,7 @@ use self::core::Core;
 use self::format::NeedleAddress;
 use self::http_client::joined;
 use self::record::ClusterRecordStore;
-use crate::{Capabilities, Page, Placed, Usage, VolumeFinder, VolumeTask, Zone, ZoneError};
+use crate::{Capabilities, CopyState, Page, Placed, Usage, VolumeFinder, VolumeTask, Zone, ZoneError};
 
 /// Parameters for opening a zone.
 pub struct Opening {
@@ -162,6 +164,16 @@ impl SeaweedZone {
         self.core.vacuum_reserves().await
     }
 
+    /// Whether some volume is [`CopyState::Unverified`]. Does no I/O.
+    #[must_use]
+    pub fn has_unverified_volumes(&self) -> bool {
+        let (seen, observed) = (self.core.record_cache.seen(), self.core.observed.read());
+        seen.closed_volumes
+            .iter()
+            .chain(&observed.unverified)
+            .any(|volume| observed.state(&seen.record, *volume) == CopyState::Unverified)
+    }
+
     /// The cause and the remedy for each unsupported volume server that the zone uses or has refused. Does no I/O.
     #[must_use]
     pub fn unsupported_servers(&self) -> Vec<String> {
@@ -241,6 +253,14 @@ impl Zone for SeaweedZone {
         self.core.versions.any_is_recent()
     }
 
+    fn copy_state(&self, locator: &Locator) -> CopyState {
+        self.core.copy_state(locator)
+    }
+
+    fn fault_signature(&self) -> Option<u64> {
+        self.core.fault_signature()
+    }
+
     fn volume_finder(&self) -> Option<VolumeFinder> {
         Some(volume_of)
     }
@@ -250,14 +270,7 @@ impl Zone for SeaweedZone {
     }
 
     fn volume_task(&self, volume: u32) -> VolumeTask {
-        let record = &self.core.record_cache.seen().record;
-        if record.declared_lost.contains(&volume) {
-            VolumeTask::Replace
-        } else if record.volumes.get(&volume).is_some_and(|known| record.is_draining(known)) {
-            VolumeTask::Drain
-        } else {
-            VolumeTask::Verify
-        }
+        self.core.volume_task(volume)
     }
 
     fn retire_volume(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {

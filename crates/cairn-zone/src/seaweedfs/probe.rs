@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::SeaweedZone;
+use super::copy_states::Observed;
 use super::core::{Core, incarnation_of};
 use super::masters::{AssignError, Listing};
 use super::record::{ClusterRecord, VersionedRecord};
@@ -34,6 +35,8 @@ pub struct ProbeResult {
     pub unverified: Option<String>,
     /// Volumes that no server has, except those declared lost. Their chunks are unavailable.
     pub missing: BTreeSet<u32>,
+    /// Volumes whose server responds but cannot read their seals, except those declared lost.
+    pub unreadable: BTreeSet<u32>,
     /// Volumes in an unknown state, with the reason: an unresponsive server, an offline replica or erasure coding.
     pub unknown: BTreeMap<u32, String>,
     /// Quarantined volumes.
@@ -129,7 +132,10 @@ impl Core {
             lists = !located.is_ok_and(|located| schedule.relocate(&recorded.record, &due, located));
         }
         if lists {
-            match self.list_own_cluster(&mut recorded).await? {
+            let mut listed = self.list_own_cluster(&mut recorded).await;
+            *self.retired.write() =
+                if let Ok(Ok(listing)) = &mut listed { std::mem::take(&mut listing.retired) } else { BTreeMap::new() };
+            match listed.inspect_err(|_| self.observed.write().is_online = false)? {
                 Ok(listing) => schedule.take_listing(listing, &recorded, has_lapsed),
                 Err(why) => return Ok(self.unverified(ProbeResult::empty(began), why)),
             }
@@ -138,7 +144,7 @@ impl Core {
         let seen = self.check_volumes(&schedule, &recorded.record, &due, renewal, lists).await;
         if let Some(why) = unverified_reason(&seen, &schedule.listing, &recorded.record) {
             for (volume, seen) in seen {
-                let finding = if let VolumeResult::Unknown(why, _) = seen { Finding::Unknown(why) } else { Finding::Missing };
+                let finding = if let VolumeResult::Unknown(why, _) = seen { Finding::Unavailable(why) } else { Finding::Missing };
                 schedule.record(volume, Some(finding));
             }
             return Ok(self.unverified(schedule.report(began, &recorded, lists), why));
@@ -151,6 +157,12 @@ impl Core {
             schedule.take_listing(self.volumes.list_cluster().await?, &self.record_cache.seen(), true);
             probed = schedule.report(began, &self.record_cache.seen(), true);
         }
+        // From the record that the findings refer to, so that a volume which was declared lost meanwhile stays unavailable.
+        let mut unavailable = self.absent_lost_volumes(&recorded).await;
+        unavailable.extend(schedule.unavailable());
+        let unverified = &probed.unsealed | &probed.unreadable;
+        let listed = recorded.record.declared_lost.iter().filter(|volume| schedule.listing.volumes.contains_key(volume));
+        *self.observed.write() = Observed { is_online: true, unavailable, unverified, listed_lost: listed.copied().collect() };
         if schedule.has_backlog() {
             self.probe_requested.notify_one();
         }
@@ -208,6 +220,7 @@ impl Core {
     }
 
     fn unverified(&self, probed: ProbeResult, why: String) -> ProbeResult {
+        self.observed.write().is_online = false;
         self.trust.set_verdict(Verdict::Not(why.clone()));
         ProbeResult { unverified: Some(why), ..probed }
     }
@@ -272,7 +285,8 @@ impl Core {
                     continue;
                 }
                 VolumeResult::Missing => Some(Finding::Missing),
-                VolumeResult::Unknown(why, _) => Some(Finding::Unknown(why)),
+                VolumeResult::Unreadable => Some(Finding::Unreadable),
+                VolumeResult::Unknown(why, has_seal) => Some(schedule.inconclusive(volume, why, has_seal)),
                 VolumeResult::Ahead => Some(Finding::Ahead(known.seal)),
                 // One miss can be transient, for example while a volume loads. Two in a row are not.
                 VolumeResult::Behind(why, is_conclusive) if is_conclusive || (has_full_access && missed.contains(&volume)) => {
@@ -338,8 +352,8 @@ impl ProbeResult {
     /// The result of a probe that has found nothing.
     #[must_use]
     pub fn empty(began: Instant) -> Self {
-        let (missing, unknown, quarantined_volumes, ahead, unsealed, sizes) = Default::default();
-        Self { began, unverified: None, missing, unknown, quarantined_volumes, ahead, unsealed, sizes, unchecked: 0 }
+        let (missing, unreadable, unknown, quarantined_volumes, ahead, unsealed, sizes) = Default::default();
+        Self { began, unverified: None, missing, unreadable, unknown, quarantined_volumes, ahead, unsealed, sizes, unchecked: 0 }
     }
 }
 

@@ -13,7 +13,7 @@ const VOLUMES_PER_UPDATE: usize = 2_000;
 
 impl SeaweedZone {
     /// Declares a volume permanently lost. Its chunks then read as missing and are repaired from other zones when they are next
-    /// checked. The volume need not be in the cluster record.
+    /// checked. If it returns while a blob references it, it is read again. The volume need not be in the cluster record.
     ///
     /// # Errors
     /// [`ZoneError::Offline`] if the record cannot be updated.
@@ -50,11 +50,15 @@ impl SeaweedZone {
     pub async fn release_quarantine(&self, volume: u32) -> Result<(), ZoneError> {
         let core = &self.core;
         core.access().require_full_access()?;
+        let was_lost = core.volumes.is_declared_lost(volume);
         let recorded = core.record_cache.load().await?;
         let Some(known) = recorded.record.volumes.get(&volume).filter(|known| known.quarantine.is_some()) else {
             return Err(ZoneError::Refused(format!("volume {volume} is not quarantined")));
         };
         if recorded.record.declared_lost.contains(&volume) {
+            if !was_lost {
+                return Err(ZoneError::Offline(format!("volume {volume} was declared lost after its copies were verified")));
+            }
             // Nothing references the volume any more, so only its entry in the list of lost volumes stays.
             return core.record_cache.update(|record| record.volumes.set(volume, None)).await;
         }
@@ -62,8 +66,19 @@ impl SeaweedZone {
         if servers.len() < known.copies {
             return Err(ZoneError::Offline(too_few_replicas(volume, &servers, known.copies)));
         }
-        if core.sealed(volume, &servers, &known.first_seal).await != Sealed::Everywhere {
+        let (first, latest) =
+            (core.sealed(volume, &servers, &known.first_seal).await, core.sealed(volume, &servers, &known.seal).await);
+        if first != Sealed::Everywhere && latest != Sealed::Everywhere {
             return Err(ZoneError::Offline(format!("not all replicas of volume {volume} have its first seal")));
+        }
+        if matches!(latest, Sealed::Unreadable(_))
+            && core.volumes.list_cluster().await?.volumes.get(&volume).is_some_and(|found| found.read_only)
+        {
+            // It will never accept a seal or a deletion again (trap 28).
+            self.decommission(volume).await?;
+            return Err(ZoneError::Offline(format!(
+                "volume {volume} is corrupt and read-only, so its chunks move to other volumes"
+            )));
         }
         let marks = core.marks(volume, &servers).await?;
         // A copy of the catalog that recorded one of these must not find the volume unchanged (P8). They are listed before the

@@ -8,7 +8,7 @@ use super::core::Core;
 use super::format::{HEADER_BYTES, NeedleAddress};
 use super::http_client::{HttpError, HttpResponse};
 use super::masters::{Server, too_few_replicas};
-use crate::ZoneError;
+use crate::{CopyState, ZoneError};
 
 /// One server's result for a read.
 enum ReadOutcome {
@@ -39,10 +39,14 @@ impl Core {
             )));
         }
         let volume = address.fid.volume;
-        if self.volumes.is_declared_lost(volume) {
-            return Err(ZoneError::NotFound);
-        }
         let mut contacted = Vec::new();
+        if self.volumes.is_declared_lost(volume) {
+            if self.volume_state(volume) != CopyState::Retired {
+                return Err(ZoneError::NotFound);
+            }
+            // Repair must not wait for a lost volume that has failed again.
+            return self.read_anywhere(address, offset, length, &mut contacted).await.map_err(|_| ZoneError::NotFound);
+        }
         let read = self.read_anywhere(address, offset, length, &mut contacted).await;
         read.map_err(|error| self.narrow_to_volume(error, &contacted))
     }
@@ -104,6 +108,22 @@ impl Core {
             }
             (_, second) => second,
         }
+    }
+
+    /// Reads from the first of these servers that has the bytes.
+    pub async fn read_from_any(
+        &self,
+        servers: &[Server],
+        address: NeedleAddress,
+        offset: u64,
+        length: usize,
+    ) -> Option<Vec<Bytes>> {
+        for server in servers {
+            if let ReadOutcome::Bytes(bytes) = self.read_from(server, address, offset, length).await {
+                return Some(bytes);
+            }
+        }
+        None
     }
 
     async fn read_from(&self, server: &Server, address: NeedleAddress, offset: u64, length: usize) -> ReadOutcome {

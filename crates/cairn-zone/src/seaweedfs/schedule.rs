@@ -23,6 +23,10 @@ const DRAIN_LISTING_PROBES: usize = 6;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
     Missing,
+    /// Its seals cannot be read.
+    Unreadable,
+    /// None of its servers responds for it, for this reason.
+    Unavailable(String),
     Unknown(String),
     /// It lacks this seal, for this reason.
     Behind(Seal, String),
@@ -209,6 +213,23 @@ impl Schedule {
         }
     }
 
+    /// The finding for a volume that could not be verified. It can be read if it has returned a seal, or if only some of its
+    /// replicas are offline.
+    pub fn inconclusive(&self, volume: u32, why: String, has_seal: bool) -> Finding {
+        let has_replica = |found: &Volume| (1..found.copies).contains(&(found.servers.len() as u64));
+        if has_seal || self.listing.volumes.get(&volume).is_some_and(has_replica) {
+            Finding::Unknown(why)
+        } else {
+            Finding::Unavailable(why)
+        }
+    }
+
+    /// The volumes that could not be read at their last check.
+    pub fn unavailable(&self) -> impl Iterator<Item = u32> {
+        let findings = self.findings.iter();
+        findings.filter(|(_, finding)| matches!(finding, Finding::Missing | Finding::Unavailable(_))).map(|(volume, _)| *volume)
+    }
+
     /// The state of the zone according to the latest checks.
     pub fn report(&self, began: Instant, recorded: &VersionedRecord, is_listing_current: bool) -> ProbeResult {
         let (record, mut probed) = (&recorded.record, ProbeResult::empty(began));
@@ -218,7 +239,10 @@ impl Schedule {
             let Some(known) = record.expected_volume(*volume) else { continue };
             match finding {
                 Finding::Missing => drop(probed.missing.insert(*volume)),
-                Finding::Unknown(why) | Finding::Behind(_, why) => drop(probed.unknown.insert(*volume, why.clone())),
+                Finding::Unreadable => drop(probed.unreadable.insert(*volume)),
+                Finding::Unavailable(why) | Finding::Unknown(why) | Finding::Behind(_, why) => {
+                    probed.unknown.insert(*volume, why.clone());
+                }
                 Finding::Ahead(_) => drop(probed.ahead.insert(*volume)),
             }
             // A seal is also missing if another gateway has replaced it since the check began.

@@ -1,6 +1,7 @@
 //! Tests of the engine against a scripted SeaweedFS, for responses that real processes give only in rare races.
 
 mod access;
+mod copy_states;
 mod fake;
 mod gateways;
 mod large;

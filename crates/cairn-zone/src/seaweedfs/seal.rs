@@ -6,7 +6,7 @@ use http::{Method, StatusCode, header};
 
 use super::core::Core;
 use super::format::{Fid, HEADER_BYTES, SealHeader, first_key, seal_key};
-use super::http_client::Pieces;
+use super::http_client::{HttpError, Pieces};
 use super::masters::{Server, Volume};
 use super::record::{Mark, Seal, VolumeRecord};
 use super::wire::ReadVolumeFileStatusRequest;
@@ -22,6 +22,8 @@ pub enum Checked {
     There,
     /// The server has the volume open, in the right collection, and lacks the needle.
     Gone,
+    /// The server has the volume open, and has failed twice to read the needle.
+    Unreadable(String),
     /// The state cannot be determined, for this reason.
     Unknown(String),
 }
@@ -33,6 +35,8 @@ pub enum Sealed {
     Everywhere,
     /// No replica holds it.
     Nowhere,
+    /// All replicas responded and none returned it, but at least one has it in its index.
+    Unreadable(String),
     /// Only some hold it, or not all responded. Carries the number that hold it and the reason.
     Partly(usize, String),
 }
@@ -95,14 +99,14 @@ impl Core {
         }
         let unknown = checks.iter().find_map(|check| match check {
             Checked::Unknown(why) => Some(why.clone()),
-            Checked::There | Checked::Gone => None,
+            _ => None,
         });
-        match unknown {
-            Some(why) => Sealed::Partly(there, why),
-            None if there == 0 && !servers.is_empty() => Sealed::Nowhere,
-            None => {
-                Sealed::Partly(there, format!("{there} of {} replicas of volume {volume} have its latest seal", servers.len()))
-            }
+        let unreadable = checks.into_iter().find_map(|check| if let Checked::Unreadable(why) = check { Some(why) } else { None });
+        match (unknown, unreadable) {
+            (None, Some(why)) if there == 0 => Sealed::Unreadable(why),
+            (Some(why), _) | (_, Some(why)) => Sealed::Partly(there, why),
+            _ if there == 0 && !servers.is_empty() => Sealed::Nowhere,
+            _ => Sealed::Partly(there, format!("{there} of {} replicas of volume {volume} have its latest seal", servers.len())),
         }
     }
 
@@ -117,7 +121,7 @@ impl Core {
         match self.sealed(volume, &servers, &known.first_seal).await {
             Sealed::Everywhere => true,
             Sealed::Partly(there, _) => there > 0,
-            Sealed::Nowhere => false,
+            Sealed::Nowhere | Sealed::Unreadable(_) => false,
         }
     }
 
@@ -129,26 +133,30 @@ impl Core {
     /// Checks that a needle exists. With `expected`, its bytes must match. Without, any content counts, even a deleted needle.
     pub async fn check(&self, volume: u32, server: &Server, fid: Fid, expected: Option<Bytes>) -> Checked {
         let (method, query) = if expected.is_some() { (Method::GET, "") } else { (Method::HEAD, "?readDeleted=true") };
-        for turn in 0..2 {
-            let response = match self.send(server, self.needle_read(method.clone(), server, fid, query)).await {
-                Ok(response) => response,
-                Err(error) => return Checked::Unknown(error.to_string()),
-            };
-            match response.status {
-                StatusCode::OK if expected.as_ref().is_none_or(|expected| response.body() == *expected) => return Checked::There,
-                StatusCode::OK => return Checked::Unknown(format!("{}: {fid} has unexpected content", server.http)),
-                StatusCode::NOT_FOUND => {}
-                _ => return Checked::Unknown(format!("{}: {fid}: {}", server.http, response.error())),
-            }
-            if turn == 1 {
-                return Checked::Gone;
-            }
-            // A server also returns 404 for a volume that is missing or not loaded.
-            if let Err(error) = self.mark(volume, server).await {
-                return Checked::Unknown(error.to_string());
-            }
+        let read = async || match self.send(server, self.needle_read(method.clone(), server, fid, query)).await {
+            Ok(response) => match response.status {
+                StatusCode::OK if expected.as_ref().is_none_or(|expected| response.body() == *expected) => Checked::There,
+                StatusCode::OK => Checked::Unreadable(format!("{}: {fid} has unexpected content", server.http)),
+                StatusCode::NOT_FOUND => Checked::Gone,
+                StatusCode::INTERNAL_SERVER_ERROR => Checked::Unreadable(format!("{}: {fid}: {}", server.http, response.error())),
+                _ => Checked::Unknown(format!("{}: {fid}: {}", server.http, response.error())),
+            },
+            // Trap 16.
+            Err(HttpError::Aborted(why)) => Checked::Unreadable(why),
+            Err(HttpError::Unreachable(why)) => Checked::Unknown(why),
+        };
+        let first = read().await;
+        if matches!(first, Checked::There | Checked::Unknown(_)) {
+            return first;
         }
-        Checked::Gone
+        // A server also fails for a volume that is missing or not loaded.
+        if let Err(error) = self.mark(volume, server).await {
+            return Checked::Unknown(error.to_string());
+        }
+        match (first, read().await) {
+            (Checked::Gone, Checked::Unreadable(why)) | (Checked::Unreadable(why), Checked::Gone) => Checked::Unknown(why),
+            (_, second) => second,
+        }
     }
 
     /// The write position of a server's replica. Fails if the server has not loaded this volume in this collection.
@@ -186,7 +194,8 @@ impl Core {
         match self.check_seal(volume, server, &known.first_seal).await {
             Checked::There => Ok(()),
             Checked::Gone => Err(format!("{}: volume {volume} is not the recorded volume", server.http)),
-            Checked::Unknown(why) => Err(why),
+            Checked::Unreadable(_) if self.check_seal(volume, server, &known.seal).await == Checked::There => Ok(()),
+            Checked::Unreadable(why) | Checked::Unknown(why) => Err(why),
         }
     }
 

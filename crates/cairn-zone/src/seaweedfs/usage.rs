@@ -104,7 +104,7 @@ impl Core {
             .into_iter()
             .filter_map(|status| status.volumes)
             .flatten()
-            .filter(|volume| volume.collection == self.collection)
+            .filter(|volume| volume.collection == self.collection && !recorded.record.declared_lost.contains(&volume.id))
         {
             let seals = recorded.record.volumes.get(&volume.id).map_or(0, VolumeRecord::seals);
             let (needles, bytes) = live(&volume);

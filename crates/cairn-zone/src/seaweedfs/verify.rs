@@ -141,7 +141,7 @@ impl Core {
         match self.sealed(volume, servers, &known.seal).await {
             Sealed::Everywhere => {}
             Sealed::Nowhere => return reject(format!("the latest seal of volume {volume} is missing")),
-            Sealed::Partly(_, why) => return reject(why),
+            Sealed::Partly(_, why) | Sealed::Unreadable(why) => return reject(why),
         }
         match self.check_recent_writes(volume, servers, &failures).await {
             Fresh::There => {}
@@ -167,7 +167,7 @@ impl Core {
             if let Some(Checked::Unknown(why)) = checks.iter().find(|check| matches!(check, Checked::Unknown(_))) {
                 return Fresh::Unknown(why.clone());
             }
-            if checks.iter().all(|check| *check == Checked::Gone) {
+            if !checks.contains(&Checked::There) {
                 return Fresh::Lost(format!("acknowledged chunk {fid} is missing after a server failure"));
             }
         }
@@ -230,7 +230,7 @@ impl Core {
         match self.sealed(volume, servers, &seal).await {
             Sealed::Everywhere => {}
             Sealed::Nowhere => return Err(ZoneError::Offline(format!("volume {volume} lost its first seal"))),
-            Sealed::Partly(_, why) => return Err(ZoneError::Offline(why)),
+            Sealed::Partly(_, why) | Sealed::Unreadable(why) => return Err(ZoneError::Offline(why)),
         }
         let mark = self
             .marks(volume, servers)

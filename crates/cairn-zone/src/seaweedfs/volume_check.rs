@@ -26,6 +26,8 @@ pub enum Renewal {
 /// A probe's result for one recorded volume.
 pub enum VolumeResult {
     Missing,
+    /// Its server responds, but cannot read its seals.
+    Unreadable,
     /// It holds at least the recorded data.
     Verified(Box<Verified>),
     /// It cannot be fully verified. Carries the reason and whether any replica returned a seal.
@@ -184,7 +186,15 @@ impl Core {
             // This is another volume with the same number, so the recorded one is missing.
             Sealed::Nowhere => return VolumeResult::Missing,
             Sealed::Partly(0, why) => return VolumeResult::Unknown(why, false),
+            Sealed::Unreadable(_) => return VolumeResult::Unreadable,
             Sealed::Everywhere | Sealed::Partly(..) => {}
+        }
+        // Another catalog deletes seals, but cannot make one unreadable (P8).
+        if let Sealed::Unreadable(why) = sealed {
+            return match known.quarantine {
+                Some(_) => VolumeResult::Unknown(format!("volume {volume} is quarantined"), true),
+                None => VolumeResult::Behind(format!("its latest seal is unreadable: {why}"), true),
+            };
         }
         match self.has_newer_seals(volume).await {
             Ok(true) => VolumeResult::Ahead,

@@ -53,7 +53,7 @@ impl Volumes {
         Self { masters, record_cache, settings, locations, properties, listing_again }
     }
 
-    /// Whether an administrator has declared this volume lost. It is ignored even if it returns.
+    /// Whether an administrator has declared this volume lost. If it returns, it is only read.
     pub fn is_declared_lost(&self, volume: u32) -> bool {
         self.record_cache.seen().record.declared_lost.contains(&volume)
     }

@@ -396,7 +396,9 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
     for zone in &status.zones {
         let is_healthy =
             zone.phase.is_online() && zone.chunks.is_some() && zone.takes_writes && zone.takes_reads && zone.rebuild.is_none();
-        findings.push(if is_healthy {
+        findings.push(if let Some(volumes) = super::redundancy::volumes(zone).filter(|_| zone.phase.is_online()) {
+            volumes
+        } else if is_healthy {
             Finding::good("zoneState", format!("Zone {} is online and accepts reads and writes.", zone.name))
         } else {
             Finding::warning(

@@ -58,9 +58,21 @@ pub(super) fn data(status: &StoreStatus) -> Finding {
     }
 }
 
+/// The problems with a zone's SeaweedFS volumes, if it has any.
+pub(super) fn volumes(zone: &cairn_admin_api::Zone) -> Option<Finding> {
+    let report = if zone.missing_volumes.is_empty() { Finding::warning } else { Finding::problem };
+    let found = || format!("Zone {}: {}.", zone.name, zone.notices.join("; "));
+    let remedy = "Do not take another zone offline until `cairn admin zone wait` succeeds.";
+    (!zone.notices.is_empty()).then(|| report("zoneState", found(), "Some copies in the zone may be unreadable.", remedy))
+}
+
 /// Whether erasure-coded data survives the loss of a zone and one more disk.
 pub(super) fn erasure_coding(coding: &cairn_admin_api::ErasureCoding) -> Finding {
     let found = cairn_admin_client::commands::storage_class::protection(coding);
+    if coding.shared_disk_bytes == 0 && coding.outdated {
+        let means = "Erasure-coded data may not survive the loss of a zone and one more disk.";
+        return Finding::warning("erasureCoding", found, means, "Run `cairn admin zone wait`, which waits for the next scan.");
+    }
     if coding.shared_disk_bytes == 0 {
         return Finding::good("erasureCoding", found);
     }

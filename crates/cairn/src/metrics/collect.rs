@@ -286,6 +286,11 @@ fn zones(text: &mut Exposition, open: &Database, status: &api::StoreStatus, stor
     for (index, zone) in ZoneIndex::ALL.into_iter().zip(zones) {
         samples.sample(&[&zone.name], open.below.unsupported_servers(index) as u64);
     }
+    let mut samples = text.family(&ZONE_VOLUMES);
+    for zone in zones {
+        samples.sample(&[&zone.name, "missing"], zone.missing_volumes.len() as u64);
+        samples.sample(&[&zone.name, "quarantined"], zone.quarantined_volumes.len() as u64);
+    }
     let Some(log) = open.below.log() else { return };
     let statistics = log.statistics();
     let mut samples = text.family(&ZONE_LAG);

@@ -91,6 +91,8 @@ families! {
     ZONE_UNANSWERED = "cairn_zone_unanswered_write_bytes" Gauge ["zone"] "Bytes of chunk writes in flight to the zone.";
     ZONE_UNSUPPORTED = "cairn_zone_unsupported_servers" Gauge ["zone"]
         "SeaweedFS volume servers of an unsupported kind that the zone uses or has refused.";
+    ZONE_VOLUMES = "cairn_zone_unhealthy_volumes" Gauge ["zone", "state"]
+        "SeaweedFS volumes that no server has or can read (missing), or that have lost data and are being verified (quarantined).";
     ZONE_LAG = "cairn_zone_catalog_lag_batches" Gauge ["zone"]
         "Catalog log batches that are not yet known to be durable in the zone.";
     ZONE_SYNCS = "cairn_zone_catalog_sync_seconds" Histogram ["zone"] "Latency of fdatasync on the zone's catalog log.";

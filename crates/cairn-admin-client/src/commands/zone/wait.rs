@@ -63,6 +63,9 @@ fn remaining(status: &StoreStatus) -> (String, Option<u64>) {
             _ => (format!("Waiting for zone {name}; see `cairn admin zone status`."), None),
         };
     }
+    if let Some(reason) = status.placement_wait().filter(|_| status.data_state() == DataState::Healthy) {
+        return (reason.to_owned(), None);
+    }
     if status.data_state() == DataState::Unknown {
         return ("Waiting for the survey of the stored data.".to_owned(), None);
     }

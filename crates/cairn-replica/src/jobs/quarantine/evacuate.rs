@@ -1,19 +1,20 @@
 //! Removes the references to volumes that were declared lost or are being drained.
 //!
-//! A copy in a lost volume is removed from its record, so that all gateways share its repair. A copy in a drained volume is
-//! written to another volume of the zone (B4). The old copy is not deleted, because its server is about to be turned off.
+//! A copy in a lost volume is removed from its record, so that all gateways share its repair. A copy in a drained volume, or in a
+//! lost one that has returned, is written to another volume of the zone (B4). The old copy is never deleted.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cairn_types::ZoneIndex;
-use cairn_zone::VolumeTask;
+use cairn_zone::{CopyState, VolumeTask};
 use futures::{StreamExt as _, stream};
 
-use super::tracker::{ScanResult, Scope, Tracker};
+use super::tracker::{ScanResult, Tracker};
 use super::{BYTES_DRAINED, FoundCopy, LOST_COPIES_CLEARED, QUARANTINED_COPIES_UNREAD, Quarantine};
 use crate::catalog_port::{Blob, ClearLocators, Layout, MoveLocator, PortError, PortResult, Replica};
 use crate::data_path::copy::{self, CopyError};
-use crate::data_path::rewrite::Spread;
+use crate::data_path::rewrite::{DISKS_NEEDED, Spread};
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::writer_session::WriterSession;
 
@@ -30,29 +31,20 @@ impl FoundCopy {
 
 impl Quarantine {
     /// Handles the copies that need not be verified in place, and returns the others in order.
-    pub(super) async fn evacuate(
-        &self,
-        tracker: &mut Tracker,
-        scope: &Scope,
-        found: Vec<FoundCopy>,
-    ) -> PortResult<Vec<FoundCopy>> {
-        let (drained, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|copy| scope.drained.contains(&copy.volume));
-        for some in drained.chunks(CHANGES_MAX) {
+    pub(super) async fn evacuate(&self, tracker: &mut Tracker, found: Vec<FoundCopy>) -> PortResult<Vec<FoundCopy>> {
+        let is_moved = |copy: &FoundCopy| matches!(tracker.task(copy.volume), Some(VolumeTask::Drain | VolumeTask::Recover));
+        let (moved, others): (Vec<_>, Vec<_>) = found.into_iter().partition(is_moved);
+        for some in moved.chunks(CHANGES_MAX) {
             self.move_copies(tracker, some).await?;
         }
-        let closed = ZoneIndex::ALL.map(|zone| self.replicator.zones.quarantined_volumes(zone));
         let is_sound = |blob: &Blob, (ordinal, zone): (u32, ZoneIndex)| {
-            let replica = blob.content.replica(ordinal, zone);
-            replica
-                .filter(|replica| Some(replica.incarnation) == self.replicator.zones.incarnation(zone))
-                .and_then(|replica| self.replicator.catalog.volume_of(replica))
-                .is_some_and(|volume| !closed[zone.get()].contains(&volume))
+            blob.content.replica(ordinal, zone).is_some_and(|other| self.replicator.copy_state(zone, other) == CopyState::Present)
         };
         // Unless the others survive one more loss, repair must read them before the record forgets where this one was.
         let (lost, mut rest): (Vec<_>, Vec<_>) = others.into_iter().partition(|copy| {
             let (layout, chunk) = Layout::of_stored(copy.ordinal);
             let others = layout.slots(chunk).into_iter().filter(|slot| *slot != (copy.ordinal, self.zone));
-            self.replicator.zones.volume_task(self.zone, copy.volume) == VolumeTask::Replace
+            tracker.task(copy.volume) == Some(VolumeTask::Replace)
                 && others.filter(|slot| is_sound(&copy.blob, *slot)).count() > layout.needed()
         });
         for some in lost.chunks(CHANGES_MAX) {
@@ -74,7 +66,15 @@ impl Quarantine {
         let session = self.replicator.session().filter(|session| session.is_open());
         let session = &session.ok_or_else(|| PortError("the gateway has no session".to_owned()))?;
         let wanted: Vec<FoundCopy> = copies.iter().filter(|copy| tracker.reads(copy.volume)).cloned().collect();
-        let write = |copy: FoundCopy| async move { (copy.volume, self.write_elsewhere(session, &copy).await) };
+        let mut accepted = BTreeSet::new();
+        if wanted.iter().any(|copy| copy.blob.content.layout == Layout::ErasureCoded) {
+            accepted = self.replicator.note_moved_shards().await?.accepted_drains;
+        }
+        let (tasks, accepted) = (&*tracker, &accepted);
+        let write = |copy: FoundCopy| async move {
+            let spread = self.spread(&copy, tasks.task(copy.volume), accepted);
+            (copy.volume, self.write_elsewhere(session, &copy, spread).await)
+        };
         let (mut moves, mut bytes) = (Vec::new(), 0);
         for (volume, written) in stream::iter(wanted).map(write).buffer_unordered(MOVES_AT_ONCE).collect::<Vec<_>>().await {
             match written {
@@ -104,8 +104,24 @@ impl Quarantine {
         Ok(())
     }
 
+    /// A drain waits instead of leaving a chunk's shards on fewer disks, unless an administrator has accepted that.
+    fn spread(&self, copy: &FoundCopy, task: Option<VolumeTask>, accepted: &BTreeSet<String>) -> Spread {
+        let zones = &self.replicator.zones;
+        let server = copy.replica(self.zone).and_then(|replica| zones.disk_of(self.zone, replica));
+        let disks_before = self.replicator.disks_used(&copy.blob.content, Layout::of_stored(copy.ordinal).1, self.zone);
+        let may_share = task != Some(VolumeTask::Drain)
+            || server.is_none_or(|server| accepted.contains(&server))
+            || disks_before < DISKS_NEEDED && disks_before <= zones.disks(self.zone).len();
+        if may_share { Spread::Preferred } else { Spread::Required }
+    }
+
     /// Reads and verifies a copy (B1), and writes it to another volume. Returns the move and its stored bytes.
-    async fn write_elsewhere(&self, session: &Arc<WriterSession>, copy: &FoundCopy) -> Result<(MoveLocator, u64), ScanResult> {
+    async fn write_elsewhere(
+        &self,
+        session: &Arc<WriterSession>,
+        copy: &FoundCopy,
+        spread: Spread,
+    ) -> Result<(MoveLocator, u64), ScanResult> {
         let (zones, zone, id) = (&self.replicator.zones, self.zone, copy.blob.chunk_id(copy.ordinal));
         let shape = copy.blob.chunk(copy.ordinal).and_then(|chunk| copy.blob.shape(chunk).ok());
         let (from, shape) = copy.replica(zone).cloned().zip(shape).ok_or(ScanResult::Unread)?;
@@ -116,6 +132,10 @@ impl Quarantine {
         let pieces = match copy::read_shaped(zones, zone, &from, id, shape).await {
             Ok(pieces) => pieces,
             Err(CopyError::Corrupt(_)) => {
+                if self.replicator.loss(copy.blob.chunk_id(Layout::of_stored(copy.ordinal).1)).await == Ok(Some(true)) {
+                    // An accepted loss does not keep the volume in use (B15).
+                    return Err(ScanResult::Good);
+                }
                 let report = CorruptionReport { id, zone, incarnation: from.incarnation, locator: from.locator };
                 self.replicator.report_corruption_unless_moved(report).await;
                 return Err(ScanResult::Corrupt);
@@ -123,11 +143,10 @@ impl Quarantine {
             Err(_) => return Err(ScanResult::Unread),
         };
         let used = &mut self.replicator.disks_beside(&copy.blob.content, copy.ordinal, zone);
-        let to =
-            self.replicator.write_stored((zone, session.id(), id), pieces, used, Spread::Preferred).await.map_err(|error| {
-                self.context.record_error(format_args!("cannot move a chunk off a volume server: {error}"));
-                ScanResult::Unread
-            })?;
+        let to = self.replicator.write_stored((zone, session.id(), id), pieces, used, spread).await.map_err(|error| {
+            self.context.record_error(format_args!("cannot move a chunk off a volume server: {error}"));
+            ScanResult::Unread
+        })?;
         Ok((MoveLocator { chunk: id, zone, from, to }, shape.stored_length()))
     }
 }

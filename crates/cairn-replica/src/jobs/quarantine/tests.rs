@@ -105,3 +105,19 @@ fn state_is_reset_by_a_new_quarantine_incarnation_or_generation() {
     assert!(update(&mut tracker, &[7], &view(&[6], 6), 4));
     assert_eq!(tracker.end(1, at(5), &LIMITS), [7]);
 }
+
+/// B14.
+#[test]
+fn a_scan_counts_only_for_the_task_that_it_began_with() {
+    let (mut tracker, closed) = (Tracker::default(), view(&[], 5));
+    assert!(update(&mut tracker, &[7, 8], &closed, 0));
+    tracker.assign(|_| VolumeTask::Verify);
+    tracker.assign(|volume| if volume == 7 { VolumeTask::Replace } else { VolumeTask::Verify });
+    assert_eq!(tracker.end(1, at(1), &LIMITS), [8], "the good copies of volume 7 are lost now");
+    assert!(update(&mut tracker, &[7], &closed, 2));
+    tracker.found(7, ScanResult::Corrupt);
+    assert_eq!(tracker.end(1, at(3), &LIMITS), [0; 0]);
+    assert!(!update(&mut tracker, &[7], &closed, 4));
+    tracker.assign(|_| VolumeTask::Recover);
+    assert!(update(&mut tracker, &[7], &closed, 5), "a volume that has returned does not wait for the backoff");
+}

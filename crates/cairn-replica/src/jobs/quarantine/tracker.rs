@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_types::{Backoff, BlobId, Incarnation, SessionId};
+use cairn_zone::VolumeTask;
 
 use crate::catalog_port::SessionView;
 use crate::volume_index::Candidates;
@@ -35,6 +36,8 @@ struct VolumeState {
     /// The newest session when the quarantine was first seen, or `None` while the catalog cannot report it (P5). Every lost copy
     /// was written under this session or an earlier one.
     newest: Option<SessionId>,
+    /// What the scans do with its copies.
+    task: Option<VolumeTask>,
     /// Whether the last scan read every referenced copy.
     is_read: bool,
     /// The earliest time of the next scan.
@@ -43,20 +46,12 @@ struct VolumeState {
     pause: Duration,
 }
 
-/// What a scan reads and does.
-#[derive(Debug)]
-pub(super) struct Scope {
-    pub(super) candidates: Candidates,
-    /// The volumes whose copies are moved. A drain that starts during the scan needs another scan.
-    pub(super) drained: BTreeSet<u32>,
-}
-
 #[derive(Debug)]
 struct Scan {
     /// The last blob that was checked.
     after: Option<BlobId>,
     /// `None` until the scan has read the index.
-    scope: Option<Arc<Scope>>,
+    candidates: Option<Arc<Candidates>>,
     /// When the current blob first failed to be read.
     failing_since: Option<Duration>,
     /// For each volume: whether all its writers' sessions were closed when the scan began, and the result so far.
@@ -113,7 +108,7 @@ impl Tracker {
         });
         let volumes: BTreeMap<u32, (bool, ScanResult)> = due.take(limits.volumes_max.max(1)).collect();
         if !volumes.is_empty() {
-            self.scan = Some(Scan { after: None, scope: None, failing_since: None, volumes });
+            self.scan = Some(Scan { after: None, candidates: None, failing_since: None, volumes });
         }
     }
 
@@ -126,14 +121,33 @@ impl Tracker {
         self.scan.iter().flat_map(|scan| scan.volumes.keys().copied()).collect()
     }
 
-    pub(super) fn scope(&self) -> Option<Arc<Scope>> {
-        self.scan.as_ref()?.scope.clone()
+    pub(super) fn candidates(&self) -> Option<Arc<Candidates>> {
+        self.scan.as_ref()?.candidates.clone()
     }
 
-    pub(super) fn set_scope(&mut self, scope: Arc<Scope>) {
+    pub(super) fn set_candidates(&mut self, candidates: Arc<Candidates>) {
         if let Some(scan) = &mut self.scan {
-            scan.scope = Some(scope);
+            scan.candidates = Some(candidates);
         }
+    }
+
+    /// Updates the tasks. What a scan has found for another task does not count, so such a volume is scanned again at once.
+    pub(super) fn assign(&mut self, task_of: impl Fn(u32) -> VolumeTask) {
+        for (volume, state) in &mut self.known {
+            let task = task_of(*volume);
+            if state.task.replace(task).is_some_and(|before| before != task) {
+                *state = VolumeState { newest: state.newest, task: state.task, ..VolumeState::default() };
+                if let Some(scan) = &mut self.scan {
+                    scan.volumes.remove(volume);
+                }
+            }
+        }
+        self.scan.take_if(|scan| scan.volumes.is_empty());
+    }
+
+    /// The volume's task at the last [`Tracker::assign`].
+    pub(super) fn task(&self, volume: u32) -> Option<VolumeTask> {
+        self.known.get(&volume)?.task
     }
 
     /// The last blob that the scan has checked.

@@ -475,6 +475,9 @@ async fn serve_http(state: Arc<State>, mut request: Request<Incoming>) -> Result
         }
         return Ok(response(StatusCode::INTERNAL_SERVER_ERROR, "", Bytes::new()));
     }
+    if !is_chunk && parsed(fid).is_some_and(|(key, _)| state.corrupt.lock().contains(&key)) {
+        return Ok(response(StatusCode::INTERNAL_SERVER_ERROR, "", Bytes::new()));
+    }
     let deleted_too = request.uri().query() == Some("readDeleted=true");
     let volumes = state.volumes.lock();
     let found = volumes.get(&volume).filter(|volume| !volume.lost && !volume.closed);

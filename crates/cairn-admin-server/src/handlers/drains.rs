@@ -1,0 +1,127 @@
+//! Drains a SeaweedFS volume server, unless that would weaken the protection of data without the administrator's consent.
+
+use std::sync::Arc;
+
+use cairn_admin_api::{Amount, DrainServer, DrainedServer};
+use cairn_store::storage_classes::DISKS_NEEDED;
+use cairn_types::ZoneIndex;
+use cairn_types::records::{Layout, StorageClass, StorageClassRecord};
+use cairn_zone::ZoneError;
+use cairn_zone::seaweedfs::{DrainPlan, SeaweedZone};
+
+use super::clusters::{find, refused};
+use super::impact;
+use crate::error::{ApiError, ApiResult};
+use crate::{Admin, Database};
+
+fn failed(error: ZoneError) -> ApiError {
+    match error {
+        ZoneError::Refused(why) => ApiError::invalid(why),
+        other => ApiError::unavailable(other.to_string()),
+    }
+}
+
+/// `POST /v1/zones/{name}/drain`, for all databases. A request that fails part of the way can be repeated.
+pub async fn drain(admin: &Arc<Admin>, name: &str, request: DrainServer) -> ApiResult<DrainedServer> {
+    let server = request.server.trim().trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/');
+    let open = admin.open()?;
+    let (zone, mut clusters) = (find(admin, open, name)?.0, Vec::new());
+    for database in open.databases() {
+        let cluster = find(admin, database, name)?.1.zone();
+        clusters
+            .push((database, cluster.ok_or_else(|| ApiError::unavailable(format!("the cluster of zone {name} is not open")))?));
+    }
+    let mut response = DrainedServer { dry_run: request.dry_run, ..DrainedServer::default() };
+    if request.cancel {
+        let was_draining = cancel(&clusters, server, request.dry_run).await?;
+        return was_draining
+            .then_some(response)
+            .ok_or_else(|| ApiError::not_found(format!("{server} is not being drained in zone {name}")));
+    }
+    impact::refresh(open).await?;
+    let mut plans = Vec::new();
+    for (database, cluster) in &clusters {
+        plans.push((*database, cluster.plan_drain(server).await.map_err(failed)?));
+    }
+    response.bytes = plans.iter().map(|(_, plan)| plan.bytes).sum();
+    response.shared_disks = crowded(zone, &plans).await?;
+    let others = super::zones::status(admin).await?.zones.into_iter().filter(|other| other.name != name);
+    response.unhealthy_zones = others.filter(|other| !other.is_healthy()).map(|other| other.name).collect();
+    let is_new = plans.iter().any(|(_, plan)| !plan.is_running);
+    if let Some(objections) = objections(name, &request, &response).filter(|_| is_new) {
+        return refused(&objections);
+    }
+    let is_accepted = request.accept_shared_disks && plans.iter().any(|(_, plan)| plan.servers_left < DISKS_NEEDED);
+    if is_accepted {
+        response.accepting_classes = accept_in_classes(open, request.dry_run).await?;
+    }
+    for ((database, plan), (_, cluster)) in plans.iter().zip(&clusters).filter(|_| !request.dry_run) {
+        if is_accepted {
+            database.store.accept_shared_disks(server, true).await?;
+        }
+        cluster.start_drain(server, plan).await.map_err(failed)?;
+    }
+    Ok(response)
+}
+
+/// Returns whether the server was being drained.
+async fn cancel(clusters: &[(&Database, SeaweedZone)], server: &str, is_dry_run: bool) -> ApiResult<bool> {
+    let mut was_draining = false;
+    for (database, cluster) in clusters {
+        if is_dry_run {
+            was_draining |= cluster.drains().iter().any(|drain| drain.server == server);
+        } else {
+            database.store.accept_shared_disks(server, false).await?;
+            was_draining |= cluster.cancel_drain(server).await.map_err(failed)?;
+        }
+    }
+    Ok(was_draining)
+}
+
+/// The data whose shards would end up on fewer disks. `None` if counting it takes too long.
+async fn crowded(zone: ZoneIndex, plans: &[(&Database, DrainPlan)]) -> ApiResult<Option<Amount>> {
+    let count = async {
+        let mut sum = Amount::default();
+        for (database, plan) in plans.iter().filter(|(_, plan)| plan.servers_left < DISKS_NEEDED) {
+            let amount = database.store.crowded_without(zone, &plan.volumes, plan.servers_left).await?;
+            sum = sum + Amount { chunks: amount.chunks, bytes: amount.bytes };
+        }
+        Ok(sum)
+    };
+    let has_shards = plans.iter().any(|(database, _)| super::storage_classes::may_have_shards(database));
+    // Without a known shard the drain may start, because it moves none to a shared disk without consent.
+    let unknown = |_| Ok((!has_shards).then(Amount::default));
+    tokio::time::timeout(impact::WAIT_MAX / 2, count).await.map_or_else(unknown, |sum: ApiResult<Amount>| sum.map(Some))
+}
+
+/// The risks that the request has not accepted.
+fn objections(name: &str, request: &DrainServer, found: &DrainedServer) -> Option<String> {
+    let mut objections = Vec::new();
+    if found.shared_disks.is_none_or(|amount| amount.chunks > 0) && !request.accept_shared_disks {
+        objections.push(format!(
+            "Zone {name} would keep fewer than {DISKS_NEEDED} volume servers with free space. The shards of {} would share a disk, \
+             and would not survive the loss of a zone and that disk. Add a server first, or repeat with --accept-shared-disks",
+            found.shared_disks.map_or_else(|| "the erasure-coded data".to_owned(), impact::describe)
+        ));
+    }
+    if !found.unhealthy_zones.is_empty() && !request.accept_unhealthy_zones {
+        objections.push(format!(
+            "Another zone is not healthy: {}. Run `cairn admin zone wait` first, or repeat with --accept-unhealthy-zones",
+            found.unhealthy_zones.join(", ")
+        ));
+    }
+    (!objections.is_empty()).then(|| objections.join(". "))
+}
+
+/// Lets the erasure-coded classes accept shared disks, so that `zone wait` does too. Returns those that did not yet.
+async fn accept_in_classes(open: &Database, is_dry_run: bool) -> ApiResult<Vec<String>> {
+    let (layouts, mut changed) = (open.store.class_layouts().await?, Vec::new());
+    let strict = StorageClassRecord { layout: Layout::ErasureCoded, accepts_shared_disks: false };
+    for class in StorageClass::ALL.into_iter().filter(|class| layouts.get(*class) == strict) {
+        if !is_dry_run {
+            open.store.set_class_layout(class, StorageClassRecord { accepts_shared_disks: true, ..strict }).await?;
+        }
+        changed.push(class.name().to_owned());
+    }
+    Ok(changed)
+}

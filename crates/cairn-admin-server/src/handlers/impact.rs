@@ -1,0 +1,140 @@
+//! Counts the data that the loss of a zone or of some volumes would affect, before a command declares that loss (ADR 50).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_admin_api::{Amount, FailureCode, Figures};
+use cairn_catalog::ListIncomplete;
+use cairn_store::Store;
+use cairn_types::ZoneIndex;
+use cairn_types::records::ZoneSet;
+use cairn_zone::Zone as _;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use crate::error::{ApiError, ApiResult};
+use crate::{Admin, Database, Mode};
+
+/// How long a request waits for the probes, and then for a count. Other changes wait meanwhile.
+pub const WAIT_MAX: Duration = Duration::from_secs(20);
+/// How long the result of a slower count stays valid, unless a zone's faults change.
+const VALID_FOR: Duration = Duration::from_mins(10);
+
+/// What one catalog database would lose in a zone: these volumes, or all.
+pub type Loss<'a> = (&'a Database, Option<Vec<u32>>);
+
+/// What a count depends on: the zone, and for each database the volumes, and each zone's incarnation and faults.
+type Inputs = (ZoneIndex, Vec<(Option<Vec<u32>>, Vec<(u64, Option<u64>)>)>);
+
+/// A count that has outlasted its request. A repeated request continues to wait for it.
+pub struct Count {
+    inputs: Inputs,
+    task: JoinHandle<()>,
+    result: watch::Receiver<Option<(Instant, Result<Figures, String>)>>,
+}
+
+impl Drop for Count {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Count {
+    fn start(inputs: Inputs, stores: Vec<Arc<Store>>) -> Self {
+        let ((sender, result), (zone, databases)) = (watch::channel(None), inputs.clone());
+        let count = async move {
+            let mut sum = Figures::default();
+            for (store, (volumes, _)) in stores.iter().zip(databases) {
+                let figures = store.figures_without(zone, volumes.as_deref()).await.map_err(|error| error.to_string())?;
+                sum = sum + super::losses::figures(figures);
+            }
+            Ok(sum)
+        };
+        let task = tokio::spawn(async move {
+            let figures = count.await;
+            sender.send_replace(Some((Instant::now(), figures)));
+        });
+        Self { inputs, task, result }
+    }
+}
+
+/// Probes every cluster, so that a decision covers the failures of the last seconds.
+pub async fn refresh(open: &Database) -> ApiResult<()> {
+    let states = open.databases().flat_map(|database| match &database.below.form {
+        Mode::Clusters { states, .. } => &states[..],
+        Mode::Directories(_) => &[],
+    });
+    let probes = futures::future::join_all(states.map(|state| state.refresh()));
+    let late = |_| ApiError::unavailable("the probe of a zone has not finished. Nothing was changed. Repeat the command");
+    tokio::time::timeout(WAIT_MAX, probes).await.map(drop).map_err(late)
+}
+
+/// The figures of the data that has a copy in what is lost. `None` if the count needs more time.
+async fn count(admin: &Admin, zone: ZoneIndex, losses: &[Loss<'_>]) -> ApiResult<Option<Figures>> {
+    let inputs_of = |(database, volumes): &Loss<'_>| {
+        let faults = |zone: ZoneIndex| (database.below.incarnation(zone), database.below.slots[zone.get()].fault_signature());
+        (volumes.clone(), ZoneIndex::ALL.map(faults).to_vec())
+    };
+    let inputs = (zone, losses.iter().map(inputs_of).collect());
+    let is_valid = |count: &Count| {
+        count.inputs == inputs && count.result.borrow().as_ref().is_none_or(|(ended, _)| ended.elapsed() < VALID_FOR)
+    };
+    let earlier = admin.slow_count.lock().take().filter(is_valid);
+    let is_slow = earlier.is_some();
+    let stores = || losses.iter().map(|(database, _)| Arc::clone(&database.store)).collect();
+    let mut count = earlier.unwrap_or_else(|| Count::start(inputs, stores()));
+    let _ = tokio::time::timeout(WAIT_MAX, count.result.changed()).await;
+    let result = count.result.borrow().clone();
+    let figures = result.map(|(_, figures)| figures).transpose().map_err(ApiError::unavailable)?;
+    if is_slow || figures.is_none() {
+        *admin.slow_count.lock() = Some(count);
+    }
+    Ok(figures)
+}
+
+/// Whether the other two zones hold all their copies, so that nothing depends on this one.
+async fn is_redundant(zone: ZoneIndex, database: &Database) -> bool {
+    let zones: ZoneSet = ZoneIndex::ALL.into_iter().filter(|other| *other != zone).collect();
+    let incomplete = database.catalog.incomplete_blobs(ListIncomplete { zones, from: None, limit: 1 });
+    let Ok((view, incomplete)) = futures::try_join!(database.catalog.zones(), incomplete) else { return false };
+    let is_sound = |other: ZoneIndex| {
+        database.below.is_online(other)
+            && view.zones[other.get()].rebuild.is_none()
+            && database.below.slots[other.get()].fault_signature().is_none()
+    };
+    incomplete.blobs.is_empty() && zones.iter().all(is_sound)
+}
+
+/// Refuses a loss that would leave a chunk unreadable, unless that `is_accepted`. Returns the figures, if they are known.
+pub async fn check(admin: &Admin, zone: ZoneIndex, losses: &[Loss<'_>], is_accepted: bool) -> ApiResult<Option<Figures>> {
+    let figures = count(admin, zone, losses).await?;
+    match figures {
+        _ if is_accepted => {}
+        Some(Figures { unreadable, .. }) if unreadable.chunks > 0 => {
+            let message = format!(
+                "{} would be unreadable, because too few other copies or shards are reachable. Bring offline zones and volume \
+                 servers back, and wait for repair. If they are permanently lost, repeat with --accept-data-loss. Nothing was changed.",
+                describe(unreadable)
+            );
+            return Err(ApiError::new(FailureCode::InUse, message));
+        }
+        Some(_) => {}
+        None => {
+            for (database, _) in losses {
+                if !is_redundant(zone, database).await {
+                    return Err(ApiError::unavailable(
+                        "the gateway is still counting the data that would be lost. Nothing was changed. Repeat the command on \
+                         this gateway in a few minutes",
+                    ));
+                }
+            }
+        }
+    }
+    Ok(figures)
+}
+
+/// Formats an amount for an error message.
+pub fn describe(Amount { chunks, bytes }: Amount) -> String {
+    format!("{chunks} {} ({bytes} bytes)", if chunks == 1 { "chunk" } else { "chunks" })
+}

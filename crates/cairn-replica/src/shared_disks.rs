@@ -1,0 +1,126 @@
+//! What drains and repairs do to the separation of a chunk's shards (ADR 42).
+//!
+//! The scan that reports shared disks can be hours old. A gateway therefore records in a note when it places a shard outside a
+//! conversion's guarantees, and the figures of an earlier scan then count as unknown.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cairn_types::{CatalogTime, ZoneIndex};
+use serde::{Deserialize, Serialize};
+
+use crate::catalog_port::{BlobContent, Layout, PortError, PortResult};
+use crate::redundancy::Amount;
+use crate::replicator::Replicator;
+
+/// The note with the [`SharedDisks`], as JSON. Any other text counts as the default.
+const NOTE: &str = "shared-disks";
+/// How often the note is renewed while shards move.
+const RENEWAL: Duration = Duration::from_secs(5);
+/// The time that a moved shard has to be registered.
+const REGISTRATION: Duration = Duration::from_secs(5);
+/// The most attempts to save the note beside other gateways.
+const ATTEMPTS_MAX: usize = 8;
+
+/// What the gateways of one catalog database share.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SharedDisks {
+    /// Shards may have moved until this catalog time.
+    moved_until: u64,
+    /// The volume servers whose drain may put two shards of a chunk on one disk.
+    pub(crate) accepted_drains: BTreeSet<String>,
+}
+
+impl SharedDisks {
+    /// Whether a scan that began at this time may have missed a shard that shares a disk.
+    #[must_use]
+    pub fn outdates(&self, began: CatalogTime) -> bool {
+        began.0 < self.moved_until
+    }
+}
+
+impl Replicator {
+    /// Reads the note.
+    pub async fn shared_disks(&self) -> PortResult<SharedDisks> {
+        self.change_shared_disks(|_| ()).await
+    }
+
+    /// Records whether the drain of a server may put two shards of a chunk on one disk.
+    pub async fn accept_shared_disks(&self, server: &str, is_accepted: bool) -> PortResult<()> {
+        let change = |note: &mut SharedDisks| {
+            note.accepted_drains.retain(|other| other != server);
+            note.accepted_drains.extend(is_accepted.then(|| server.to_owned()));
+        };
+        self.change_shared_disks(change).await.map(drop)
+    }
+
+    /// Call it before a shard is written to any disk. An embedded zone has only one, which every scan reports.
+    pub(crate) async fn note_shared_disk(&self) {
+        let now = self.zones.now();
+        let is_recent = self.shared_disk_noted.lock().is_some_and(|noted| now < noted + REGISTRATION / 2);
+        // After a failure, the next shard or the next regular scan reports it.
+        if self.catalog.volume_finder.is_some() && !is_recent && self.note_moved_shards().await.is_ok() {
+            *self.shared_disk_noted.lock() = Some(now);
+        }
+    }
+
+    /// Call it before shards move to other disks.
+    pub(crate) async fn note_moved_shards(&self) -> PortResult<SharedDisks> {
+        let registered = self.catalog.time().await?.after(REGISTRATION);
+        let renew = |note: &mut SharedDisks| {
+            if !note.outdates(registered) {
+                note.moved_until = registered.after(RENEWAL).0;
+            }
+        };
+        self.change_shared_disks(renew).await
+    }
+
+    async fn change_shared_disks(&self, change: impl Fn(&mut SharedDisks)) -> PortResult<SharedDisks> {
+        for _ in 0..ATTEMPTS_MAX {
+            let (revision, text) = self.catalog.note(NOTE).await?;
+            let before: SharedDisks = serde_json::from_slice(&text).unwrap_or_default();
+            let mut note = before.clone();
+            change(&mut note);
+            let text = serde_json::to_vec(&note).map_err(|error| PortError(error.to_string()))?;
+            if note == before || self.catalog.save_note(NOTE, revision, text.into()).await? {
+                return Ok(note);
+            }
+        }
+        Err(PortError("other gateways keep changing the note on shared disks".to_owned()))
+    }
+
+    /// The number of a zone's disks that hold a shard of this chunk.
+    pub(crate) fn disks_used(&self, content: &BlobContent, chunk: u32, zone: ZoneIndex) -> usize {
+        let own = content.layout.slots(chunk).into_iter().filter(|slot| slot.1 == zone);
+        let disks = own.filter_map(|(ordinal, _)| self.zones.disk_of(zone, content.replica(ordinal, zone)?));
+        disks.collect::<BTreeSet<_>>().len()
+    }
+
+    /// The erasure-coded chunks that have a shard in these volumes, and use more of the zone's disks than `disks_left`.
+    pub async fn crowded_without(&self, zone: ZoneIndex, volumes: &[u32], disks_left: usize) -> PortResult<Amount> {
+        let incarnation = self.refresh_incarnations().await?[zone.get()];
+        let candidates = self.catalog.candidates(zone, incarnation, volumes).await?;
+        let (volumes, mut crowded, mut after) = (BTreeSet::from_iter(volumes), Amount::default(), None);
+        loop {
+            let page = self.catalog.blobs(candidates.skip(after), self.config.survey_page).await?;
+            for content in page.blobs.iter().map(|blob| &blob.content).filter(|content| content.layout == Layout::ErasureCoded) {
+                let is_moved = |(ordinal, own): (u32, ZoneIndex)| {
+                    let shard = content.replica(ordinal, own).filter(|shard| own == zone && shard.incarnation == incarnation);
+                    shard.and_then(|shard| self.catalog.volume_of(shard)).is_some_and(|volume| volumes.contains(&volume))
+                };
+                for (chunk, record) in (0..).zip(&content.chunks) {
+                    if content.layout.slots(chunk).into_iter().any(is_moved) && self.disks_used(content, chunk, zone) > disks_left
+                    {
+                        crowded.chunks += 1;
+                        crowded.bytes += u64::from(record.data_length);
+                    }
+                }
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(crowded);
+            }
+        }
+    }
+}

@@ -1,0 +1,270 @@
+"""Pairs and triples of faults in clustered mode, and the commands that can abandon data (ADR 50)."""
+
+import os
+import shutil
+import time
+import unittest
+from typing import Any
+
+from servers import BUCKET, eventually
+from zones import SIZES, Concurrent, Server, Store
+
+
+def load_tests(_loader: unittest.TestLoader, found: Any, _pattern: str | None) -> unittest.TestSuite:
+    return Concurrent(test for suite in found for test in suite)
+
+
+class Pairs(Store):
+    def test_a_zone_and_a_volume_server_are_lost(self) -> None:
+        self.start()
+        self.fill(inline=2, replicated=12, multipart=1, coded=4)
+        server = self.geneva.server_of("replicated-0")
+        self.lucerne.erase()
+        server.erase()
+        self.assert_readable()
+        volumes = self.missing(self.geneva)
+        server.start()
+
+        impact = self.gateway.admin(f"zone give-up-volume geneva {volumes} --dry-run")["impact"]
+        self.assertEqual(impact["unreadable"]["chunks"], 0)
+        self.assertGreaterEqual(impact["atRisk"]["bytes"], 4 * SIZES["coded"] + SIZES["replicated"])
+        self.assertEqual(self.missing(self.geneva), volumes, "the dry run has declared volumes lost")
+        self.assertIn("unreadable if one more zone fails", self.succeeds(f"zone give-up-volume geneva {volumes}"))
+        self.replace(self.lucerne)
+        self.assert_recovered()
+
+    def test_a_zone_is_lost_and_a_sector_is_bad(self) -> None:
+        self.start()
+        self.fill(replicated=4, coded=2)
+        self.lucerne.erase()
+        self.geneva.corrupt("replicated-0")
+        self.gland.corrupt("coded-0")
+        self.assert_readable()
+        self.replace(self.lucerne)
+        self.assert_recovered()
+        self.assertGreaterEqual(self.status()["repair"]["damageCleared"], 2)
+
+    def test_a_zone_is_lost_and_a_volume_server_is_rolled_back(self) -> None:
+        self.start()
+        self.fill(replicated=2)
+        server, snapshot = self.gland.server_of("replicated-0"), self.directory / "snapshot"
+        shutil.copytree(server.directory, snapshot)
+        self.fill(replicated=8, coded=3)
+        self.lucerne.erase()
+        server.erase()
+        shutil.copytree(snapshot, server.directory, dirs_exist_ok=True)
+        server.start()
+        self.assert_readable()
+        eventually("the rollback is noticed", lambda: self.state(self.gland).get("quarantinedVolumes"))
+        if self.state(self.gland).get("missingVolumes"):
+            self.succeeds(f"zone give-up-volume gland {self.missing(self.gland)}")
+        # The option saves the two minutes until the volumes are released.
+        self.replace(self.lucerne, "--accept-data-loss")
+        eventually("lucerne is rebuilt", lambda: self.state(self.lucerne).get("chunks", {}).get("count", 0) >= 10 + 3 * 3)
+        self.assert_readable()
+        if "CAIRN_LONG" in os.environ:
+            self.assert_recovered()
+
+    def test_two_zones_are_offline_and_return(self) -> None:
+        self.start()
+        self.fill(inline=2, replicated=4, coded=2)
+        self.gland.stop()
+        self.lucerne.stop()
+        self.assert_readable(self.named("inline") + self.named("replicated"))
+        self.assertFalse(self.is_readable("coded-0"))
+        self.fails("zone wait --timeout 1s")
+        self.gland.start()
+        self.lucerne.start()
+        self.assert_recovered()
+
+    def test_a_zone_and_two_volume_servers_are_lost_and_one_returns(self) -> None:
+        self.start()
+        self.fill(inline=2, replicated=12, multipart=1, coded=4)
+        erased, stopped = self.geneva.server_of("replicated-0"), self.gland.server_of("replicated-0")
+        self.lucerne.erase()
+        self.succeeds("job pause repair")
+        self.replace(self.lucerne)
+        erased.erase()
+        volumes = self.missing(self.geneva)
+        erased.start()
+        self.succeeds(f"zone give-up-volume geneva {volumes}")
+        stopped.stop()
+        checksums, command = stopped.checksums(), f"zone give-up-volume gland {self.missing(self.gland)}"
+        self.assertNotIn("reads use the other zones", self.status_text())
+
+        for option in ["", "--dry-run"]:
+            self.fails(f"{command} {option}", "would be unreadable", "--accept-data-loss", "Nothing was changed")
+        impact = self.gateway.admin(f"{command} --dry-run --accept-data-loss")["impact"]
+        self.assertGreaterEqual(impact["unreadable"]["bytes"], 4 * SIZES["coded"] + SIZES["replicated"])
+        self.assertNotIn("is restoring", self.succeeds(f"{command} --accept-data-loss"))
+        self.succeeds("job resume repair")
+        self.assertEqual([self.is_readable(key) for key in ["inline-0", "replicated-0", "coded-0"]], [True, False, False])
+        eventually("the loss is reported", lambda: self.status()["repair"]["chunksWithoutCopy"] > 0)
+        eventually("lucerne is being rebuilt", lambda: self.state(self.lucerne)["phase"] == "serving")
+        self.assertNotRegex(self.status_text(), r"No action is needed|left, about|Bring (the )?offline zones back")
+        self.assertEqual(stopped.checksums(), checksums)
+
+        stopped.start()
+        eventually("the last copies are read", lambda: self.is_readable("replicated-0") and self.is_readable("coded-0"))
+        self.assert_recovered()
+        stopped.erase()
+        self.assert_readable()
+
+    def test_the_cluster_of_a_replaced_zone_returns_with_last_copies(self) -> None:
+        self.start(servers=1)
+        self.fill(replicated=4)
+        self.lucerne.stop()
+        self.geneva.corrupt("replicated-0")
+        self.gland.corrupt("replicated-0")
+        self.geneva.stop()
+        eventually("a minute has passed", lambda: "geneva is not healthy" in self.gateway.run("zone replace lucerne").stderr)
+        self.gland.stop()
+        self.fails("zone replace lucerne --confirm", "4 chunks (1200000 bytes) would be unreadable", "--accept-data-loss")
+        self.geneva.start()
+        self.gland.start()
+        old = self.lucerne.servers.pop()
+        self.lucerne.erase()
+        self.replace(self.lucerne)
+        Server(self.lucerne)
+        eventually("the loss is reported", lambda: self.status()["repair"]["chunksWithoutCopy"] == 1)
+        self.assertFalse(self.is_readable("replicated-0"))
+
+        checksums = old.checksums()
+        old.start()
+        eventually("the last copy is read", lambda: self.is_readable("replicated-0"))
+        self.assert_recovered()
+        self.assertLessEqual(checksums.items(), old.checksums().items())
+
+
+class Volumes(Store):
+    def test_rolled_back_and_truncated_volumes_are_quarantined_and_released_while_a_zone_is_lost(self) -> None:
+        self.start()
+        collection = f"cairn-{self.status()['store']}-1-1"
+        for server in self.gland.servers:
+            self.gland.request(f"/vol/grow?collection={collection}&dataNode={server.http}&count=2")
+        restored, short_index, truncated = self.gland.servers
+        while not all(server.files() for server in self.gland.servers):
+            self.fill(replicated=7)
+        shutil.copytree(restored.directory, self.directory / "snapshot")
+        before = restored.checksums()
+        while all(restored.checksums()[path] == checksum for path, checksum in before.items()):
+            self.fill(replicated=7)
+
+        def is_sealed() -> bool:
+            """Whether each volume ends with a seal, which is a needle of less than 200 bytes."""
+            indexes = [path.with_suffix(".idx").read_bytes() for server in self.gland.servers for path in server.files()]
+            return all(0 < int.from_bytes(index[-4:]) < 200 for index in indexes)
+
+        eventually("the volumes are sealed", is_sealed)
+        # The catalog records the seals before the next probe ends, which any dry run waits for.
+        self.fails("zone give-up-volume gland 9999 --dry-run", "is not missing")
+        self.lucerne.erase()
+        for server in self.gland.servers:
+            server.stop()
+        shutil.copytree(self.directory / "snapshot", restored.directory, dirs_exist_ok=True)
+        for path in short_index.files():
+            os.truncate(path.with_suffix(".idx"), path.with_suffix(".idx").stat().st_size - 32)
+        numbers = {int(path.stem.rsplit("_", 1)[1]) for path in truncated.files()}
+        for path in truncated.files():
+            os.truncate(path, path.stat().st_size - 100_000)
+        for server in self.gland.servers:
+            server.start()
+
+        eventually("the volumes are quarantined", lambda: numbers <= set(self.state(self.gland).get("quarantinedVolumes", [])))
+        self.assertRegex(self.status_text(), rf"gland: volumes? .*\b{min(numbers)}\b.* quarantined .* Keep the server running")
+        self.assertRegex(self.doctor().stdout, r"Zone gland: .*volumes? [\d, ]+ (is|are)\s+quarantined")
+        self.assertGreaterEqual(self.metric('cairn_zone_unhealthy_volumes{zone="gland",state="quarantined"}'), len(numbers))
+        self.assert_readable()
+        eventually("a minute has passed", lambda: "gland is not healthy" in self.gateway.run("zone replace lucerne").stderr)
+        self.replace(self.lucerne)
+        self.assert_recovered()
+
+    def test_every_gateway_reports_a_loss_until_its_object_is_deleted(self) -> None:
+        self.start(servers=1, gateways=2)
+        self.fill(replicated=2)
+        for zone in self.zones:
+            zone.corrupt("replicated-0")
+        self.assertFalse(self.is_readable("replicated-0"))
+        eventually("the loss is recorded", lambda: self.metric("cairn_chunks_without_copy") == 1)
+        self.gateway.stop()
+        self.gateways[0] = self.gateway = self.start_gateway("geneva")
+        for zone, gateway in zip(self.gateway_ports, self.gateways, strict=True):
+            gateway.wait_for("serving")
+            self.assertEqual(gateway.run("zone wait --timeout 2s").returncode, 1, zone)
+            self.assertEqual(self.doctor(zone).returncode, 1, zone)
+            self.assertEqual(self.metric("cairn_chunks_without_copy", zone), 1, zone)
+        self.gateway.s3.delete_object(Bucket=BUCKET, Key="replicated-0")
+        self.assertEqual(self.gateways[1].run("zone wait --timeout 150s").returncode, 0)
+
+
+class Drains(Store):
+    def test_a_drain_keeps_the_spare_shard_during_a_zone_outage(self) -> None:
+        self.start()
+        self.fill(coded=4)
+        self.geneva.stop()
+        drained, stopped, _ = self.lucerne.servers
+        command = f"zone drain lucerne {drained.http}"
+        self.fails(command, "4 chunks (6000000 bytes) would share a disk", "Another zone is not healthy: geneva")
+        self.fails(f"{command} --accept-shared-disks", "--accept-unhealthy-zones")
+        self.fails(f"{command} --accept-unhealthy-zones --dry-run", "--accept-shared-disks")
+        command += " --accept-shared-disks --accept-unhealthy-zones"
+        self.assertEqual(self.gateway.admin(f"{command} --dry-run")["sharedDisks"], {"chunks": 4, "bytes": 6_000_000})
+        self.assertNotIn("drains", self.state(self.lucerne))
+        self.assertFalse(any(each["acceptsSharedDisks"] for each in self.gateway.admin("storage-class list")["items"]))
+
+        stopped.stop()
+        self.assert_readable()
+        self.gland.servers[0].stop()
+        volumes = self.missing(self.lucerne)
+        self.assertGreater(self.metric('cairn_zone_unhealthy_volumes{zone="lucerne",state="missing"}'), 0)
+        self.assertRegex(self.doctor().stdout, r"PROBLEM +Zone lucerne: .* on no reachable")
+        self.fails(f"zone give-up-volume lucerne {volumes}", "4 chunks (6000000 bytes) would be unreadable")
+        started = time.monotonic()
+        self.assertFalse(self.is_readable("coded-0"))
+        self.assertLess(time.monotonic() - started, 25, "the read has waited for the whole request timeout")
+
+        # The offline zone's shards must not count when Cairn decides whether it can forget these.
+        self.gland.servers[0].start()
+        eventually("gland is complete", lambda: self.gland.is_up() and "notices" not in self.state(self.gland))
+        self.succeeds("job pause repair")
+        self.succeeds(f"zone give-up-volume lucerne {volumes}")
+        eventually("the lost volumes are scanned", lambda: self.job("quarantine")["counts"].get("quarantine_scans"))
+        self.gland.servers[0].stop()
+        stopped.start()
+        eventually("the returned shards are read", lambda: all(map(self.is_readable, self.keys)))
+
+    def test_zone_wait_fails_during_a_drain_and_while_shards_share_a_disk(self) -> None:
+        self.start()
+        self.fill(coded=4)
+        self.assertRegex(self.status_text(), "on its own disk at the last scan about .* ago")
+        for job in ["storage-classes", "conversion"]:
+            self.succeeds(f"job pause {job}")
+        command = f"zone drain gland {self.gland.servers[0].http}"
+        self.assertIn("Classes set to accept shared disks: GLACIER", self.succeeds(f"{command} --accept-shared-disks"))
+        self.fails("zone wait --timeout 1s", "is being drained")
+        eventually("the shards have moved", lambda: self.job("quarantine")["counts"].get("bytes_drained", 0) >= 4 * 300_000)
+        self.succeeds(f"{command} --cancel")
+        self.fails("zone wait --timeout 1s", "it is unknown whether they share a disk")
+        self.succeeds("job resume storage-classes")
+        self.assertIn("have shards that share a disk", self.succeeds("zone wait --timeout 90s"))
+        self.succeeds("storage-class set GLACIER --layout erasure-coded")
+        self.fails("zone wait --timeout 1s", "Shards share a disk")
+        self.succeeds("job resume conversion")
+        self.assertIn("on its own disk", self.succeeds("zone wait --timeout 120s"))
+        self.assert_readable()
+
+    def test_a_drain_waits_if_its_spare_server_fails(self) -> None:
+        self.start()
+        self.fill(coded=2)
+        spare = Server(self.gland)
+        eventually("the master knows the server", self.gland.is_up)
+        self.succeeds("job pause quarantine")
+        command = f"zone drain gland {self.gland.servers[0].http}"
+        self.assertIn("Shards that have to share a disk: none", self.succeeds(command))
+        spare.stop()
+        self.succeeds("job resume quarantine")
+        eventually("the drain waits", lambda: "cannot move a chunk" in str(self.job("quarantine")))
+        self.assertEqual(self.job("quarantine")["counts"].get("bytes_drained", 0), 0)
+        self.succeeds(f"{command} --accept-shared-disks")
+        eventually("the drain continues", lambda: self.job("quarantine")["counts"].get("bytes_drained"))
+        self.assert_readable()
