@@ -25,6 +25,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::config::ZoneSettings;
+use crate::data_directory::last_store::BOOKKEEPING;
 use crate::data_directory::{DataDirectory, configured_locations, parse_zone};
 use crate::master_key::options::VaultOptions;
 use crate::master_key::{KeyFile, unwrap_once};
@@ -205,7 +206,7 @@ async fn restore(
     // A gateway may have created a store before the lock was taken.
     check_empty(&directories, &options.directory)?;
     let zones = configured_locations(&locked.path, &options.zones, file_zones).map_err(Failure::invalid)?;
-    let damage = fill(&backup, &zones, (&keys, &file), options.skip_damaged, output).await.map_err(|failure| {
+    let damage = fill(&backup, (&locked, &zones), (&keys, &file), options.skip_damaged, output).await.map_err(|failure| {
         failed(format!(
             "The restore failed: {}. Empty {} and the zones' directories before you try again. `cairn backup verify` lists \
              damaged files, and --skip-damaged restores the rest.",
@@ -233,7 +234,8 @@ fn check_empty(directories: &[&Path], backup: &Path) -> ClientResult<()> {
         };
         for entry in entries {
             let path = entry.map_err(failed)?.path();
-            if !(path.ends_with("lost+found") || path.ends_with("lock") || directories.contains(&path.as_path())) {
+            let is_bookkeeping = BOOKKEEPING.iter().any(|name| path.ends_with(name));
+            if !(path.ends_with("lost+found") || is_bookkeeping || directories.contains(&path.as_path())) {
                 return Err(refused("is not empty. Move its contents away, or name other directories with --data and --zone"));
             }
         }
@@ -261,7 +263,7 @@ impl Clock for ResumedClock {
 /// Creates a store in empty zones and fills it.
 async fn fill(
     backup: &Backup,
-    zones: &[ZoneLocation; ZONE_COUNT],
+    (data, zones): (&DataDirectory, &[ZoneLocation; ZONE_COUNT]),
     (keys, file): (&[MasterKey], &FileKeys),
     skips_damage: bool,
     output: Output,
@@ -272,6 +274,7 @@ async fn fill(
     let engines = Engines::open(&environment, zones, EngineSettings::default()).await.map_err(failed)?;
     let filled = async {
         Backup::begin_restore(&*engines.catalog).await.map_err(failed)?;
+        data.record_store(Some((engines.log.store(), zones))).map_err(failed)?;
         engines.key_shares.install(keys, file).await.map_err(failed)?;
         let store = Store::start(StoreParts {
             catalog: engines.catalog.clone(),

@@ -1,5 +1,7 @@
 //! The data directory and the zones' directories. The data directory is created with mode 0700 and locked by one process (L10).
 
+pub mod last_store;
+
 use std::path::{Path, PathBuf};
 
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
@@ -10,6 +12,7 @@ use cairn_types::{ZoneIndex, ZoneName};
 
 use crate::config::ZoneSettings;
 
+const LOCK: &str = "lock";
 /// The zone names when none are configured.
 const DEFAULT_ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
 
@@ -41,7 +44,8 @@ impl DataDirectory {
         };
         disk.create_directory(path).await.map_err(failed)?;
         let absolute = std::fs::canonicalize(path).map_err(failed)?;
-        let lock = disk.lock(&absolute.join("lock")).await.map_err(|error| match error.kind() {
+        last_store::mark_if_unused(&absolute).map_err(failed)?;
+        let lock = disk.lock(&absolute.join(LOCK)).await.map_err(|error| match error.kind() {
             std::io::ErrorKind::WouldBlock => ServeError(format!(
                 "another process is using {}. Stop it first, or set another directory with {option}.",
                 absolute.display()

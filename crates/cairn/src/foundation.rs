@@ -24,6 +24,7 @@ use cairn_zone::Zone;
 
 use crate::admin::choose;
 use crate::cli::ServeOptions;
+use crate::data_directory::{DataDirectory, last_store};
 use crate::{clustered_options, data_directory, memory};
 
 /// The disk space that an empty zone needs, mostly for preallocated log files.
@@ -81,6 +82,31 @@ impl Foundation {
                 settings.zones.each_ref().map(|zone| (zone.name.clone(), format!("SeaweedFS at {}", zone.masters)))
             }
         }
+    }
+
+    /// Like [`Foundation::open`], but never in the place of the store that the data directory has served (L9).
+    pub async fn open_to_serve(
+        self,
+        environment: &Environment,
+        file: FileKeys,
+        data: &DataDirectory,
+    ) -> Result<Engines, ServeError> {
+        if let Self::Directories(locations, _) = &self {
+            last_store::check(&*environment.disk, &data.path, locations).await?;
+        }
+        self.open_in(environment, file, data).await
+    }
+
+    /// Like [`Foundation::open`], and records the store in the data directory.
+    pub async fn open_in(self, environment: &Environment, file: FileKeys, data: &DataDirectory) -> Result<Engines, ServeError> {
+        let locations = if let Self::Directories(locations, _) = &self { Some(locations.clone()) } else { None };
+        let engines = self.open(environment, file).await?;
+        let store = if let Engines::Directories(engines, _) = &engines { Some(engines.log.store()) } else { None };
+        if let Err(error) = data.record_store(store.zip(locations.as_ref())) {
+            engines.close().await;
+            return Err(error);
+        }
+        Ok(engines)
     }
 
     /// Opens the store, or creates it if there is none. `file` holds the unwrapped keys of the master key file.

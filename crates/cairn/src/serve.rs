@@ -90,7 +90,10 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let admin_tokens = admin_api.as_ref().and_then(|settings| settings.tokens.clone());
     let telemetry = Telemetry::start(&admin, &certificates, metrics);
     let administration = Listeners::start(&admin, &data.path, health, admin_api.zip(admin_listener)).map_err(ServeError)?;
-    let engines = async { foundation.open(&environment, master_key::unwrap_or_wait(key_file.as_ref(), &admin).await?).await };
+    let engines = async {
+        let file = master_key::unwrap_or_wait(key_file.as_ref(), &admin).await?;
+        Box::pin(foundation.open_to_serve(&environment, file, &data)).await
+    };
     let engines = match engines.await {
         Ok(engines) => engines,
         Err(error) => {

@@ -51,7 +51,11 @@ impl Destination for ConfiguredDestination {
                 Foundation::Directories(..) => Some(DataDirectory::open(&self.data, "data").await.map_err(|error| error.0)?),
                 Foundation::Clusters(_) => None,
             };
-            let engines = self.foundation.open(&environment, keys).await.map_err(|error| error.0)?;
+            let engines = match &directory {
+                Some(directory) => self.foundation.open_in(&environment, keys, directory).await,
+                None => self.foundation.open(&environment, keys).await,
+            };
+            let engines = engines.map_err(|error| error.0)?;
             Ok(Box::new(OpenDestination { environment, engines, directory }) as _)
         })
     }

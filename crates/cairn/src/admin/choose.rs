@@ -89,7 +89,7 @@ pub fn advice(zones: &[ZoneLocation; ZONE_COUNT], histories: &[History]) -> Stri
 }
 
 /// One word for a POSIX shell.
-fn quoted(word: &str) -> String {
+pub fn quoted(word: &str) -> String {
     let is_plain = word.chars().all(|character| character.is_alphanumeric() || "/._-=:+,@".contains(character));
     if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }

@@ -18,6 +18,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use super::finding::Finding;
 use super::{certificate, clusters, disk};
 use crate::cli::ServeOptions;
+use crate::data_directory::last_store;
 use crate::foundation::Foundation;
 use crate::tls::{Certificates, Files, Purpose};
 
@@ -48,7 +49,15 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
         }
         Ok(Foundation::Directories(locations, _)) => {
             findings.push(same_disk(&environment, &locations).await);
-            findings.extend(zones(&environment, &locations).await);
+            match last_store::check(&*environment.disk, &data, &locations).await {
+                Ok(()) => findings.extend(zones(&environment, &locations).await),
+                Err(error) => findings.push(Finding::problem(
+                    "zone",
+                    error.0.replace('\n', " "),
+                    "`cairn serve` does not start, so that clients do not get another store in the place of theirs (L9).",
+                    "Check the mounts. If the disks are lost, restore a backup (docs/operations/backup-and-restore.md).",
+                )),
+            }
             for location in &locations {
                 findings.push(space(&environment, location).await);
                 findings.push(disk_speed(location));

@@ -1,0 +1,122 @@
+//! What a data directory remembers of its store, so that unmounted disks do not become a new, empty store (L9).
+//!
+//! | Files | Meaning |
+//! |---|---|
+//! | `new-store`, or no other | The next start may create a store, or open any. A start removes the file before it serves. |
+//! | `last-store` | It names the embedded store that was opened last, and the zones' directories. |
+//! | Only `lock` | A clustered gateway or a release before 0.4.0 has used the directory. |
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use cairn_catalog::embedded::log::replicated::ZoneLocation;
+use cairn_disk::Disk;
+use cairn_disk::zone_directory::{self, Inspection, ZoneState};
+use cairn_engines::ServeError;
+use cairn_types::StoreId;
+use cairn_types::ids::ZONE_COUNT;
+use serde::{Deserialize, Serialize};
+
+use super::{DataDirectory, LOCK};
+use crate::admin::choose::quoted;
+
+const NEW_STORE: &str = "new-store";
+const LAST_STORE: &str = "last-store";
+const TEMPORARY: &str = "last-store.new";
+/// The files that hold no data of a store.
+pub const BOOKKEEPING: [&str; 4] = [LOCK, NEW_STORE, LAST_STORE, TEMPORARY];
+
+/// The contents of [`LAST_STORE`], as JSON.
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+struct LastStore {
+    store: String,
+    directories: [String; ZONE_COUNT],
+}
+
+fn directories(zones: &[ZoneLocation; ZONE_COUNT]) -> [String; ZONE_COUNT] {
+    zones.each_ref().map(|zone| zone.path.components().collect::<PathBuf>().display().to_string())
+}
+
+fn read(data: &Path) -> Option<LastStore> {
+    serde_json::from_slice(&std::fs::read(data.join(LAST_STORE)).ok()?).ok()
+}
+
+fn is_unused(data: &Path) -> bool {
+    [LOCK, LAST_STORE].iter().all(|name| matches!(data.join(name).try_exists(), Ok(false)))
+}
+
+/// Call it before the lock file is created. A first start that is interrupted then does not count as having served.
+pub(super) fn mark_if_unused(data: &Path) -> io::Result<()> {
+    if is_unused(data) {
+        File::create(data.join(NEW_STORE))?;
+        File::open(data)?.sync_all()?;
+    }
+    Ok(())
+}
+
+/// Fails if a start would put another store in the place of the one that the data directory has served. Changes nothing.
+pub async fn check(disk: &dyn Disk, data: &Path, zones: &[ZoneLocation; ZONE_COUNT]) -> Result<(), ServeError> {
+    if is_unused(data) || data.join(NEW_STORE).exists() {
+        return Ok(());
+    }
+    let (last, now, mut empty, mut stores) = (read(data), directories(zones), 0, Vec::new());
+    for zone in zones {
+        match zone_directory::inspect(disk, &zone.path).await {
+            Ok(Inspection::Empty { .. }) => empty += 1,
+            // Without a record, this is the first start of an earlier release, which was interrupted.
+            Ok(Inspection::Identity(identity)) if identity.state == ZoneState::Forming => empty += usize::from(last.is_some()),
+            Ok(Inspection::Identity(identity)) => stores.push(identity.store.to_string()),
+            // Startup reports these.
+            Ok(Inspection::NoIdentity(_) | Inspection::Foreign(_)) | Err(_) => {}
+        }
+    }
+    let served = match &last {
+        Some(last) => format!("last served the store {}, in {}", last.store, last.directories.join(", ")),
+        None => "has been used before".to_owned(),
+    };
+    let (found, wanted) = if empty == ZONE_COUNT {
+        (format!("The zone directories {} are all empty or missing", now.join(", ")), "create a new, empty store")
+    } else {
+        // An administrator who configures other directories means the store that is in them.
+        let is_replaced = |store: &&String| last.as_ref().is_some_and(|last| last.directories == now && last.store != **store);
+        let has_quorum = |store: &&String| stores.iter().filter(|other| other == store).count() >= 2;
+        let Some(other) = stores.iter().filter(is_replaced).find(has_quorum) else { return Ok(()) };
+        (format!("The zone directories hold another store, {other}"), "serve the other store")
+    };
+    Err(ServeError(format!(
+        "{found}, but the data directory {} {served}. Nothing was changed.\nMount the zones' disks or correct the configuration, \
+         and start Cairn again.\nTo {wanted} instead, first run: touch {}",
+        data.display(),
+        quoted(&data.join(NEW_STORE).to_string_lossy()),
+    )))
+}
+
+impl DataDirectory {
+    /// Records that the directory has a store, before that store accepts a write. `embedded` is `None` in clustered mode.
+    pub fn record_store(&self, embedded: Option<(StoreId, &[ZoneLocation; ZONE_COUNT])>) -> Result<(), ServeError> {
+        let last = embedded.map(|(store, zones)| LastStore { store: store.to_string(), directories: directories(zones) });
+        // A store on a full disk must start. The lock file alone still protects it.
+        if let Some(last) = last.filter(|last| read(&self.path).as_ref() != Some(last))
+            && let Err(error) = self.write(&last)
+        {
+            tracing::warn!(%error, data = %self.path.display(), "cannot record the store's ID in the data directory");
+            let _ = std::fs::remove_file(self.path.join(LAST_STORE));
+        }
+        let marker = self.path.join(NEW_STORE);
+        match std::fs::remove_file(&marker) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed
+                .and_then(|()| File::open(&self.path)?.sync_all())
+                .map_err(|error| ServeError(format!("cannot remove {}: {error}. Remove it, and try again.", marker.display()))),
+        }
+    }
+
+    fn write(&self, last: &LastStore) -> io::Result<()> {
+        let mut file = File::create(self.path.join(TEMPORARY))?;
+        file.write_all((serde_json::to_string_pretty(last)? + "\n").as_bytes())?;
+        file.sync_all()?;
+        std::fs::rename(self.path.join(TEMPORARY), self.path.join(LAST_STORE))?;
+        File::open(&self.path)?.sync_all()
+    }
+}
