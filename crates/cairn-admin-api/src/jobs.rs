@@ -35,6 +35,9 @@ pub struct Job {
     pub last_error: Option<String>,
     /// The age of that error.
     pub last_error_age_seconds: Option<u64>,
+    /// Why it cannot do the work that it has. It continues by itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<String>,
 }
 
 /// What a job is doing.

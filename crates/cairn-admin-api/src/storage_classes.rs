@@ -34,8 +34,11 @@ pub struct StorageClass {
     pub layout: ClassLayout,
     /// Whether the shards of a chunk may share a disk.
     pub accepts_shared_disks: bool,
-    /// What it stores, in all tenants. Absent until a layout has been set and the first scan has finished.
+    /// What it stores, in all tenants. Absent until a scan has finished in a store that has a layout or erasure-coded data.
     pub usage: Option<ClassUsage>,
+    /// Why the conversion of its data waits. It continues by itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conversion_waiting: Option<String>,
 }
 
 /// What a storage class stored at the last scan of the versions.

@@ -34,7 +34,7 @@ pub use lease::Leaseholder;
 #[cfg(test)]
 pub(crate) use manual::Manual;
 pub use members::Members;
-pub use status::{Counter, Counts, JobState, JobStatus};
+pub use status::{Counter, Counts, JobState, JobStatus, Wait};
 
 /// The first delay after a failed round. It doubles up to the job's interval.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);

@@ -585,8 +585,13 @@ impl Zones {
 
     /// The stored bytes of the largest zone that reports them.
     pub(crate) async fn largest_size(&self) -> Option<u64> {
+        self.usages().await.into_iter().flatten().map(|usage| usage.bytes).max()
+    }
+
+    /// The used and free capacity of each zone.
+    pub(crate) async fn usages(&self) -> Vec<Result<cairn_zone::Usage, ZoneError>> {
         let usages = self.members.iter().map(|member| deadline(self.config.read_deadline, member.zone.usage()));
-        futures::future::join_all(usages).await.into_iter().flatten().map(|usage| usage.bytes).max()
+        futures::future::join_all(usages).await
     }
 
     /// Releases a volume from quarantine after all its copies were verified.

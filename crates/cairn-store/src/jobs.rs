@@ -150,7 +150,9 @@ impl Jobs {
                 Some(Report { status, .. }) => {
                     // This gateway knows of a pause or its end before the holder's next report.
                     let state = if [own.state, status.state].contains(&JobState::Paused) { own.state } else { status.state };
-                    ListedJob { status: JobStatus { state, ..status.clone() }, holder, is_standby: false }
+                    // Gateways that share a job have different work, so any of them may be the one that waits.
+                    let wait = own.wait.or_else(|| status.wait.clone()).filter(|_| state != JobState::Paused);
+                    ListedJob { status: JobStatus { state, wait, ..status.clone() }, holder, is_standby: false }
                 }
                 None => ListedJob { is_standby: own.state != JobState::Paused, status: own, holder },
             }

@@ -1,6 +1,8 @@
 //! Selects the engines for the configured deployment mode. Everything above them is the same in both modes.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +23,7 @@ use cairn_store::{Store, StoreConfig};
 use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_zone::Zone;
+use cairn_zone::embedded::Settings as Segments;
 
 use crate::admin::choose;
 use crate::cli::ServeOptions;
@@ -29,6 +32,11 @@ use crate::{clustered_options, data_directory, memory};
 
 /// The disk space that an empty zone needs, mostly for preallocated log files.
 const NEW_ZONE_BYTES: u64 = 100 << 20;
+
+/// What conversion and spare segments leave to the clients of an embedded zone, besides the rest of its active segment.
+const CLIENT_BYTES_MIN: u64 = 32 << 20;
+/// The free space that conversion leaves in a SeaweedFS cluster.
+const CLUSTERED_CONVERSION_RESERVE_BYTES: u64 = 256 << 20;
 
 /// A session is closed by other gateways after it has been silent for the primary wait plus this margin. No heartbeat gets
 /// through during a failover, so the limit must outlast one.
@@ -65,7 +73,8 @@ impl Foundation {
             ..usual
         };
         let key_value = Arc::new(LsmTreeEngine::new(rows));
-        let settings = EngineSettings { key_value, limits, reads, ..EngineSettings::default() };
+        let segments = Segments { prewrite_free_bytes_min: background_free_bytes_min(1), ..Segments::default() };
+        let settings = EngineSettings { key_value, limits, reads, segments, ..EngineSettings::default() };
         Ok(Self::Directories(
             data_directory::configured_locations(data, &options.zones, &options.file_zones)?,
             Box::new(settings),
@@ -162,7 +171,13 @@ impl Engines {
     /// The store's settings for this deployment mode.
     pub fn store_config(&self) -> StoreConfig {
         match self {
-            Self::Directories(..) => StoreConfig::default(),
+            Self::Directories(engines, _) => {
+                let mut config = StoreConfig::default();
+                // A zone does not report the space that it keeps free.
+                let unreported = Segments::default().keep_free_bytes;
+                config.conversion.free_bytes_min = background_free_bytes_min(zones_on_one_disk(engines)) - unreported;
+                config
+            }
             Self::Clusters(engines, _) => clustered_store_config(engines.primary_wait),
         }
     }
@@ -210,6 +225,19 @@ impl Engines {
     }
 }
 
+/// The free space that background work needs on a disk with this many zones. Each may allocate a segment, and clients are
+/// refused at the deletion reserve.
+fn background_free_bytes_min(zones: usize) -> u64 {
+    embedded::DELETION_RESERVE_BYTES + CLIENT_BYTES_MIN + zones as u64 * Segments::default().segment_bytes
+}
+
+/// The most zones that may share a file system.
+fn zones_on_one_disk(engines: &embedded::Engines) -> usize {
+    let paths = engines.log.zones().each_ref().map(|zone| zone.borrow().directory.as_ref().map(|zone| zone.path().to_owned()));
+    let devices: BTreeSet<u64> = paths.iter().flatten().filter_map(|path| Some(path.metadata().ok()?.dev())).collect();
+    ZONE_COUNT + 1 - devices.len().max(1)
+}
+
 /// Derives the store's deadlines from the primary wait. The S3 layer has no deadline of its own for the store, and readiness
 /// lasts as long as the writer session is in use.
 pub(crate) fn clustered_store_config(primary_wait: Duration) -> StoreConfig {
@@ -219,6 +247,7 @@ pub(crate) fn clustered_store_config(primary_wait: Duration) -> StoreConfig {
     config.replicator.chunk_cache_memory = memory::for_chunks(memory::usable());
     // Each copy waits for several round trips between datacentres.
     config.repair.blobs_at_once = 16;
+    config.conversion.free_bytes_min = CLUSTERED_CONVERSION_RESERVE_BYTES;
     config
 }
 

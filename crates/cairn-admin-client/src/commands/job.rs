@@ -45,7 +45,9 @@ pub async fn run(client: &Client, output: Output, command: JobCommand) -> Client
 }
 
 fn jobs(items: &[Job]) -> String {
-    table_of(items, "No jobs.\n", ["JOB", "ZONE", "STATE", "HOLDER", "PROGRESS", "LAST ERROR"], |job| {
+    let reasons = items.iter().filter_map(|job| Some((&job.name, job.waiting.as_ref()?.replace(char::is_control, " "))));
+    let reasons: Vec<String> = reasons.map(|(name, reason)| format!("\nThe job {name} waits: {reason}.\n")).collect();
+    let table = table_of(items, "No jobs.\n", ["JOB", "ZONE", "STATE", "HOLDER", "PROGRESS", "LAST ERROR"], |job| {
         let name = if job.database == 0 { job.name.clone() } else { format!("{} (database {})", job.name, job.database) };
         let progress = job
             .progress
@@ -58,11 +60,13 @@ fn jobs(items: &[Job]) -> String {
         let [zone, holder, progress, error] =
             [&job.zone, &job.holder, &progress, &error].map(|cell| cell.as_deref().unwrap_or("-"));
         row([&name, zone, &state(job), holder, progress, error])
-    })
+    });
+    table + &reasons.concat()
 }
 
 fn state(job: &Job) -> String {
     let state = match job.state {
+        JobState::Idle | JobState::Running | JobState::Standby if job.waiting.is_some() => "waiting",
         JobState::Idle => "idle",
         JobState::Running => "running",
         JobState::Failing => "failing",

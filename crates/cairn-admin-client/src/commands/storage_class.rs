@@ -73,7 +73,15 @@ pub fn classes(items: &[StorageClass]) -> String {
         Some(usage) if usage.age_seconds < 60 => "Counted within the last minute.".to_owned(),
         Some(usage) => format!("Counted {} ago.", span(usage.age_seconds)),
     };
-    format!("{table}\n{remark}\n")
+    let mut lines = vec![table, remark];
+    for class in items.iter().filter(|class| class.layout == ClassLayout::Replicated) {
+        if let Some(coded) = class.usage.map(|usage| usage.erasure_coded_bytes).filter(|coded| *coded > 0) {
+            lines.push(format!("{} still has {} of erasure-coded data, which Cairn converts back.", class.name, bytes(coded)));
+        }
+    }
+    let waiting = items.iter().find_map(|class| class.conversion_waiting.as_ref());
+    lines.extend(waiting.map(|reason| format!("Conversion waits: {}.", reason.replace(char::is_control, " "))));
+    lines.join("\n") + "\n"
 }
 
 /// Describes the protection that erasure-coded data has.

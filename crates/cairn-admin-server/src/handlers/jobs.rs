@@ -32,7 +32,7 @@ pub fn routes(routes: Routes) -> Routes {
         )
 }
 
-async fn list(admin: &Admin) -> ApiResult<List<Job>> {
+pub(super) async fn list(admin: &Admin) -> ApiResult<List<Job>> {
     let listings: Vec<_> = admin.open()?.databases().map(|database| database.store.jobs().list()).collect();
     let mut items = Vec::new();
     for (database, listed) in futures::future::join_all(listings).await.into_iter().enumerate() {
@@ -63,6 +63,10 @@ fn view(admin: &Admin, database: usize, ListedJob { status, holder, is_standby }
         panics: status.panics,
         last_error,
         last_error_age_seconds: age.map(|age| age.as_secs()),
+        waiting: status.wait.map(|wait| match wait.zone.and_then(|zone| admin.zone_locations.get(zone)) {
+            Some((name, _)) => format!("zone {name}: {}", wait.reason),
+            None => wait.reason,
+        }),
     }
 }
 

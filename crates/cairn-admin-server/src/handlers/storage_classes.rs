@@ -22,7 +22,7 @@ pub fn routes(routes: Routes) -> Routes {
         .get(
             "/v1/storage-classes",
             operation("getStorageClasses", "List the storage classes with their layouts and usage. The list has one page."),
-            async |call: Call| list(call.admin.open()?).await,
+            async |call: Call| list(&call.admin).await,
         )
         .post(
             "/v1/storage-classes/{name}",
@@ -32,7 +32,9 @@ pub fn routes(routes: Routes) -> Routes {
         )
 }
 
-async fn list(open: &Database) -> ApiResult<List<api::StorageClass>> {
+async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
+    let (open, jobs) = (admin.open()?, super::jobs::list(admin).await?.items);
+    let waiting = jobs.into_iter().filter(|job| job.name == "conversion").find_map(|job| job.waiting);
     let layouts = open.store.class_layouts().await?;
     let reports = futures::future::try_join_all(open.databases().map(|database| database.store.class_report())).await?;
     // A sum without one database would look complete.
@@ -55,7 +57,8 @@ async fn list(open: &Database) -> ApiResult<List<api::StorageClass>> {
         });
         let StorageClassRecord { layout, accepts_shared_disks } = layouts.get(class);
         let layout = if layout == Layout::ErasureCoded { ClassLayout::ErasureCoded } else { ClassLayout::Replicated };
-        api::StorageClass { name: class.name().to_owned(), layout, accepts_shared_disks, usage }
+        let conversion_waiting = waiting.clone().filter(|_| usage.is_none_or(|usage| !usage.current || usage.waiting_bytes > 0));
+        api::StorageClass { name: class.name().to_owned(), layout, accepts_shared_disks, usage, conversion_waiting }
     };
     Ok(List { items: StorageClass::ALL.into_iter().enumerate().map(view).collect(), next: None })
 }

@@ -1,20 +1,25 @@
 //! Converts blobs between three copies and erasure coding, and spreads shards that share a disk (B9, ADR 42).
 //!
 //! The work is a queue in the entries of a catalog note, which the store's scan of versions fills. The queue is only a hint: a
-//! task that fails is dropped, and the next scan adds it again. All gateways share the queue.
+//! task that fails is dropped, and the next scan adds it again. All gateways share the queue. A task that lacks
+//! [`space`] stays in it.
+
+mod space;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use cairn_catalog::{ConvertBlob, ListNoteEntries, NoteEntries};
+use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BlobId, SessionId, ZoneIndex};
 use futures::{StreamExt as _, stream};
 
-use crate::catalog_port::{Blob, BlobCatalog, Layout, PortResult};
+use self::space::Space;
+use crate::catalog_port::{Blob, BlobCatalog, BlobContent, Layout, PortResult};
 pub use crate::data_path::rewrite::{DISKS_NEEDED, Spread};
 use crate::replicator::Replicator;
-use crate::runner::{Context, Counter, Job, Registration, Round};
+use crate::runner::{Context, Counter, Job, Registration, Round, Wait};
 
 /// The note whose entries are the tasks, by blob ID. Its text identifies the current settings of the storage classes.
 const QUEUE_NOTE: &str = "conversions";
@@ -30,11 +35,13 @@ pub struct ConversionConfig {
     pub page: u32,
     /// The polling interval when the queue is empty.
     pub idle_pause: Duration,
+    /// The free space that conversion leaves in each zone, in addition to a share of the zone's stored bytes.
+    pub free_bytes_min: u64,
 }
 
 impl Default for ConversionConfig {
     fn default() -> Self {
-        Self { bytes_per_second: 64 << 20, blobs_at_once: 4, page: 128, idle_pause: Duration::from_secs(5) }
+        Self { bytes_per_second: 64 << 20, blobs_at_once: 4, page: 128, idle_pause: Duration::from_secs(5), free_bytes_min: 0 }
     }
 }
 
@@ -95,6 +102,7 @@ pub fn job(replicator: &Arc<Replicator>, config: ConversionConfig) -> Registrati
         replicator: Arc::clone(&replicator),
         config: config.clone(),
         from: Bytes::new(),
+        space: Space::new(config.free_bytes_min),
     });
     registration.lease("conversion").rate_limit(rate, rate).progress(BLOBS_CONVERTED).pausable()
 }
@@ -105,24 +113,40 @@ struct Conversion {
     config: ConversionConfig,
     /// The cursor in the queue.
     from: Bytes,
+    space: Space,
+}
+
+/// The bytes of the copies or shards that have no locator yet.
+fn unwritten_bytes(content: &BlobContent) -> u64 {
+    let copies = if content.layout == Layout::ThreeCopies { ZONE_COUNT } else { 1 };
+    let lacking = content.stored().map(|(_, stored)| (stored.data_length, copies - stored.replicas.iter().flatten().count()));
+    lacking.map(|(length, count)| u64::from(length) * count as u64).sum()
 }
 
 impl Job for Conversion {
     fn round(&mut self) -> Round<'_> {
-        Box::pin(async { Ok(self.convert_page().await?) })
+        Box::pin(async {
+            let (has_more, wait) = self.convert_page().await?;
+            self.context.set_wait(wait);
+            Ok(has_more)
+        })
     }
 }
 
 impl Conversion {
-    /// Runs this gateway's share of one page of tasks. Returns whether more work is ready.
-    async fn convert_page(&mut self) -> PortResult<bool> {
+    /// Runs this gateway's share of one page of tasks. Returns whether more work is ready, and what other tasks wait for.
+    async fn convert_page(&mut self) -> PortResult<(bool, Option<Wait>)> {
         let (catalog, zones) = (&self.replicator.catalog, &self.replicator.zones);
         let NoteEntries { note, page, .. } = catalog.queue(std::mem::take(&mut self.from), self.config.page).await?;
-        let Some(note) = note.filter(|_| !page.entries.is_empty()) else { return Ok(false) };
+        let Some(note) = note.filter(|_| !page.entries.is_empty()) else { return Ok((false, None)) };
         // The commits would be refused, and nothing would collect what was written for them (P5).
-        let is_unreviewed = catalog.sessions().await?.newest == SessionId(0);
-        if is_unreviewed || !ZoneIndex::ALL.into_iter().all(|zone| zones.takes_writes(zone)) {
-            return Ok(false);
+        if catalog.sessions().await?.newest == SessionId(0) {
+            let reason = "the catalog awaits review. Run `cairn admin catalog status`".to_owned();
+            return Ok((false, Some(Wait { zone: None, reason })));
+        }
+        if let Some(zone) = ZoneIndex::ALL.into_iter().find(|zone| !zones.takes_writes(*zone)) {
+            let reason = "it is offline or full, and conversion needs all three zones. Run `cairn admin zone status`".to_owned();
+            return Ok((false, Some(Wait { zone: Some(zone.get()), reason })));
         }
         // The lease only selects the gateway whose status administrators see.
         self.context.has_lease().await?;
@@ -135,39 +159,62 @@ impl Conversion {
         });
         let job = &*self;
         let run = |(key, blob, task): (Bytes, BlobId, Option<Task>)| async move {
-            if let Some(task) = task
-                && let Err(error) = job.convert(blob, task).await
-            {
-                job.context.add(CONVERSIONS_FAILED, 1);
-                job.context.record_error(format_args!("cannot convert blob {blob:?}: {error}"));
+            let Some(task) = task else { return Ok(Some((key, None))) };
+            match job.convert(blob, task).await {
+                Ok(None) => {}
+                Ok(Some(wait)) => return Err(wait),
+                Err(error) => {
+                    job.context.add(CONVERSIONS_FAILED, 1);
+                    job.context.record_error(format_args!("cannot convert blob {blob:?}: {error}"));
+                }
             }
-            (!job.context.should_stop()).then_some((key, None))
+            Ok((!job.context.should_stop()).then_some((key, None)))
         };
         let own: Vec<_> = own.collect();
         let done: Vec<_> = stream::iter(own).map(run).buffer_unordered(self.config.blobs_at_once.max(1)).collect().await;
-        let done: Vec<_> = done.into_iter().flatten().collect();
-        let has_more = next.is_some() || !done.is_empty();
+        let wait = if done.is_empty() {
+            // Administrators see the lease holder's status, even if the tasks belong to other gateways.
+            self.space.reserve(&self.replicator.zones, 0).await.err()
+        } else {
+            done.iter().find_map(|result| result.as_ref().err().cloned())
+        };
+        let done: Vec<_> = done.into_iter().flatten().flatten().collect();
+        let has_more = (next.is_some() && wait.is_none()) || !done.is_empty();
         self.replicator.catalog.change_entries(QUEUE_NOTE, None, done).await?;
         self.from = next.unwrap_or_default();
-        Ok(has_more)
+        Ok((has_more, wait))
     }
 
-    async fn convert(&self, id: BlobId, task: Task) -> Result<(), String> {
+    /// Runs a task, or returns what it waits for.
+    async fn convert(&self, id: BlobId, task: Task) -> Result<Option<Wait>, String> {
         let (replicator, catalog) = (&self.replicator, &self.replicator.catalog);
         if self.context.should_stop() {
-            return Ok(());
+            return Ok(None);
         }
-        let Some(source) = catalog.blob(id).await.map_err(|error| error.to_string())? else { return Ok(()) };
-        let Some(mut target) = self.plan(&source, task) else { return Ok(()) };
+        let Some(source) = catalog.blob(id).await.map_err(|error| error.to_string())? else { return Ok(None) };
+        let Some(target) = self.plan(&source, task) else { return Ok(None) };
         if catalog.blob(id.superseded(source.content.layout)).await.map_err(|error| error.to_string())?.is_some() {
-            return Ok(());
+            return Ok(None);
         }
         if task.spread == Spread::Required && replicator.disk_counts().iter().any(|count| *count < DISKS_NEEDED) {
             return Err(format!("a zone has fewer than {DISKS_NEEDED} volume servers with free space"));
         }
+        let bytes = unwritten_bytes(&target.content);
+        if let Err(wait) = self.space.reserve(&replicator.zones, bytes).await {
+            return Ok(Some(wait));
+        }
+        self.context.set_wait(None);
+        let replaced = self.replace(&source, target, task).await;
+        self.space.release(bytes).await;
+        replaced.map(|()| None)
+    }
+
+    /// Writes and commits the new form.
+    async fn replace(&self, source: &Blob, mut target: Blob, task: Task) -> Result<(), String> {
+        let (replicator, catalog, id) = (&self.replicator, &self.replicator.catalog, source.id);
         // Holding the session keeps the garbage collector away from what is written (S1).
         let session = replicator.session().filter(|session| session.is_open()).ok_or("the gateway has no session")?;
-        let written = self.write(session.id(), &source, &mut target, task.spread).await;
+        let written = self.write(session.id(), source, &mut target, task.spread).await;
         let new = target.content.without(&source.content);
         if written != Ok(true) {
             replicator.discard(id, &new);

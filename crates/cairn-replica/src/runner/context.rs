@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::lease::{Lease, LeaseName, Leaseholder};
 use super::members::{Members, Membership};
-use super::status::{Counter, Counts, JobState, JobStatus};
+use super::status::{Counter, Counts, JobState, JobStatus, Wait};
 use crate::catalog_port::{PortError, PortResult};
 use crate::rate_limit::RateLimiter;
 
@@ -66,6 +66,7 @@ struct Activity {
     panics: u64,
     last_error: Option<(String, Instant)>,
     last_logged: Option<Instant>,
+    wait: Option<Wait>,
 }
 
 impl Context {
@@ -158,6 +159,11 @@ impl Context {
         tracing::warn!(job = self.settings.name, zone, error, "a background job failed; retrying");
     }
 
+    /// Shows administrators what the job waits for, or that it no longer waits.
+    pub fn set_wait(&self, wait: Option<Wait>) {
+        self.activity.lock().wait = wait;
+    }
+
     /// The job's status.
     pub fn status(&self) -> JobStatus {
         let Settings { name, progress, is_pausable, .. } = self.settings;
@@ -175,6 +181,7 @@ impl Context {
             errors: activity.errors,
             panics: activity.panics,
             last_error: activity.last_error.as_ref().map(|(error, at)| (error.clone(), at.elapsed())),
+            wait: activity.wait.clone().filter(|_| matches!(activity.state, JobState::Idle | JobState::Running)),
         }
     }
 

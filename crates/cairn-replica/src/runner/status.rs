@@ -47,6 +47,15 @@ pub enum JobState {
     Paused,
 }
 
+/// Why a job cannot do the work that it has. It continues by itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Wait {
+    /// The index of the zone that the reason describes.
+    pub zone: Option<usize>,
+    /// The cause and the next step, for administrators.
+    pub reason: String,
+}
+
 /// The status of a job on one gateway. Gateways exchange it through the catalog, so fields may only be added.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -75,4 +84,6 @@ pub struct JobStatus {
     pub panics: u64,
     /// The last error and its age.
     pub last_error: Option<(String, Duration)>,
+    /// What it waits for.
+    pub wait: Option<Wait>,
 }

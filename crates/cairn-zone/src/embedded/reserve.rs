@@ -54,7 +54,8 @@ async fn back_off(shared: &Shared) {
 async fn step(shared: &Shared, zeros: &Bytes) -> io::Result<bool> {
     let segment_bytes = shared.settings.segment_bytes;
     let free = shared.environment.disk.free_bytes(&shared.directory).await?;
-    let has_space = free >= shared.settings.keep_free_bytes.saturating_add(segment_bytes.saturating_mul(2));
+    let has_space = free >= shared.settings.keep_free_bytes.saturating_add(segment_bytes.saturating_mul(2))
+        && free >= shared.settings.prewrite_free_bytes_min;
     let (retired, wanted) = {
         let mut pool = shared.pool.lock();
         let held: u64 = pool.ready.iter().map(|(_, length)| length).sum();

@@ -29,6 +29,8 @@ pub struct Settings {
     /// commit per sync (measured: 0.28 ms instead of 0.53 ms). It pays off for small writes under light load. Under heavier load
     /// or large writes, the writer uses files that are only allocated.
     pub prewrite_bytes_per_second: u64,
+    /// No spare file is prepared with less free space, so that it does not take what the catalog needs. Default 0.
+    pub prewrite_free_bytes_min: u64,
     /// Free space to leave on the file system, bytes. Default 64 MiB. No segment is created below this, so that deletions and the
     /// catalog still work in a full zone. Compaction may use half of it.
     pub keep_free_bytes: u64,
@@ -65,6 +67,7 @@ impl Default for Settings {
             delete_queue_max: 256,
             reserve_bytes: 64 * MEBIBYTE,
             prewrite_bytes_per_second: 64 * MEBIBYTE,
+            prewrite_free_bytes_min: 0,
             keep_free_bytes: 64 * MEBIBYTE,
             open_files_max: 128,
             header_cache_max: 65_536,
