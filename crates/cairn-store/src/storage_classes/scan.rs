@@ -1,5 +1,6 @@
 //! The job that reads every version of a database with its blobs, and queues the blobs that need conversion. In a store
-//! without any layout, it reads no blobs and only counts the classes of each bucket.
+//! without any layout, it reads no blobs and only counts the classes of each bucket. Even there the first scan reads the blobs,
+//! because a restore or a migration keeps erasure-coded data but not the options that selected its layout.
 //!
 //! The scan is not a snapshot. A version that moves during it can be counted twice or not at all, and its blob can get the wrong
 //! layout until the next scan. Either layout is safe for any blob.
@@ -50,6 +51,9 @@ pub(super) struct Progress {
     /// When the last scan that only counted began and ended, in catalog time.
     #[serde(default)]
     counted: Option<(u64, u64)>,
+    /// Whether a scan has found no erasure-coded data, and no class has had a layout since.
+    #[serde(default)]
+    is_all_replicated: bool,
 }
 
 /// A running scan. It reads the current versions first.
@@ -116,14 +120,19 @@ impl Scan {
         let (core, running) = (Arc::clone(&self.core), self.running.take());
         let ((layouts, has_setting), (revision, mut progress)) = futures::try_join!(core.layouts(), load(&core))?;
         *core.classes.seen.lock() = (layouts, progress.finished.clone());
-        let only_counts = !has_setting && layouts == Layouts::default() && progress.finished.is_none();
+        let has_layout = has_setting || layouts != Layouts::default() || progress.finished.is_some();
+        let only_counts = !has_layout && progress.is_all_replicated;
         if !self.context.has_lease().await? {
             return Ok(false);
+        }
+        // Saved before the first task is queued, because the layout may come from an option that the next start lacks.
+        if has_layout && std::mem::take(&mut progress.is_all_replicated) {
+            return self.save(revision, &progress).await;
         }
         let continues = |running: &Running| running.revision == revision && running.position.continues(layouts, only_counts);
         let mut running = match running.filter(continues) {
             Some(running) => running,
-            None => match self.begin(layouts, only_counts, &progress).await? {
+            None => match self.begin(layouts, (has_layout, only_counts), &progress).await? {
                 Some(position) => {
                     let tally = Mutex::new(Tally::new(layouts, &position.usage));
                     Running { revision, saved: Instant::now(), position, tally }
@@ -137,11 +146,11 @@ impl Scan {
             progress.running = (!is_finished).then(|| Position { usage, ..running.position.clone() });
             if is_finished {
                 let ended = self.query(core.catalog.time()).await?.0;
-                progress.counted = only_counts.then_some((began, ended));
-                progress.finished = (!only_counts).then_some(ClassReport { layouts, began, ended, usage });
+                progress.is_all_replicated = !has_layout && usage.iter().all(|class| class.erasure_coded_bytes == 0);
+                progress.counted = progress.is_all_replicated.then_some((began, ended));
+                progress.finished = (!progress.is_all_replicated).then_some(ClassReport { layouts, began, ended, usage });
             }
-            let text = serde_json::to_vec(&progress)?.into();
-            if !self.query(core.catalog.save_note(SaveNote { name: NOTE.to_owned(), revision, text })).await? {
+            if !self.save(revision, &progress).await? {
                 return Ok(false);
             }
             (running.revision, running.saved) = (revision + 1, Instant::now());
@@ -151,8 +160,19 @@ impl Scan {
         Ok(!is_finished)
     }
 
+    /// Returns `false` if another gateway has changed the note.
+    async fn save(&self, revision: u64, progress: &Progress) -> Result<bool, JobError> {
+        let text = serde_json::to_vec(progress)?.into();
+        Ok(self.query(self.core.catalog.save_note(SaveNote { name: NOTE.to_owned(), revision, text })).await?)
+    }
+
     /// Where to scan from. `None` if no scan is due.
-    async fn begin(&self, layouts: Layouts, only_counts: bool, progress: &Progress) -> Result<Option<Position>, JobError> {
+    async fn begin(
+        &self,
+        layouts: Layouts,
+        (has_layout, only_counts): (bool, bool),
+        progress: &Progress,
+    ) -> Result<Option<Position>, JobError> {
         if let Some(position) = progress.running.as_ref().filter(|position| position.continues(layouts, only_counts)) {
             return Ok(Some(position.clone()));
         }
@@ -177,7 +197,7 @@ impl Scan {
             return Ok(None);
         }
         let is_finalized = self.query(self.core.catalog.format_status()).await?.format >= StoreFormat::V3;
-        if only_counts {
+        if !has_layout {
             return Ok(is_finalized.then(|| Position { layouts, began: now.0, only_counts, ..Position::default() }));
         }
         if !is_finalized {
