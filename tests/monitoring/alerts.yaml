@@ -9,6 +9,10 @@ tests:
         values: 1+0x240
       - series: 'cairn_ready{job="cairn"}'
         values: 1+0x119 0+0x120
+      - series: 'cairn_vault_unwrap_failing{job="cairn", cause="rejected"}'
+        values: 0+0x119 1+0x120
+      - series: 'cairn_vault_unwrap_failing{job="cairn", cause="unavailable"}'
+        values: 0+0x59 1+0x9 0+0x49 1+0x120
       - series: 'cairn_vault_waiting{job="cairn"}'
         values: 0+0x119 1+0x120
       - series: 'cairn_chunks_without_copy{job="cairn"}'
@@ -114,6 +118,8 @@ tests:
         exp_samples:
           - {labels: '{alertname="CairnDown"}', value: 1}
           - {labels: '{alertname="CairnWaitingForVault"}', value: 1}
+          - {labels: '{alertname="CairnVaultRejectsMasterKey"}', value: 1}
+          - {labels: '{alertname="CairnVaultUnavailable"}', value: 1}
           - {labels: '{alertname="CairnDataWithoutCopy"}', value: 1}
           - {labels: '{alertname="CairnZoneNotVoting"}', value: 1}
           - {labels: '{alertname="CairnZoneLostItsMemory"}', value: 1}

@@ -41,7 +41,13 @@ class Clustered(WithVault):
         starting.wait_for("200 ready")
         self.assertEqual(files_with(self, keys), [])
 
-        self.vault.master_key("unwrap wrapped plain")
+        self.vault.delete_key()
+        eventually("the periodic check fails", lambda: second.admin("master-key status")["vault"]["state"] == "rejected")
+        self.vault.call("transit/keys/cairn")
+        second.admin("master-key rewrap new --vault-token-file admin-token")
+        self.assertEqual(self.vault.keys_of("new"), keys)
+
+        self.vault.master_key("unwrap new plain")
         self.vault.kill()
         third = serve("third", "--master-key-file plain")
         self.assertTrue(third.has("old") and third.has("new"))

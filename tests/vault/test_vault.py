@@ -1,6 +1,8 @@
 """An embedded store whose master keys a real Vault wraps (K1, C5)."""
 
+import re
 import shutil
+import urllib.request
 from pathlib import Path
 
 from servers import eventually, stop
@@ -25,7 +27,9 @@ class Embedded(WithVault):
         put_encrypted(gateway, "new")
         self.assertTrue(gateway.has("old") and gateway.has("new"))
         assert_fails(self, f"cairn doctor --data store {self.wrapped}", "cannot reach Vault", "Running gateways keep serving")
-        self.output("cairn backup --data store create backup; cairn admin --data store master-key export exported")
+        self.output("cairn backup --data store create backup")
+        assert_fails(self, "cairn admin --data store master-key export exported", "Wrote exported, but it is unknown whether")
+        self.assertEqual(gateway.admin("master-key status")["vault"]["state"], "unavailable")
         gateway.stop()
 
         write_secret(self, "gateway-token", "expired")
@@ -51,6 +55,71 @@ class Embedded(WithVault):
         gateway = self.serve(f"--master-key-file exported {self.vault.options()}", "restored")
         self.assertTrue(gateway.has("old") and gateway.has("new"))
         self.assertEqual(files_with(self, keys), [])
+
+    def test_the_running_gateway_wraps_its_key_again_after_vault_has_lost_the_transit_key(self) -> None:
+        self.vault.master_key("add wrapped")
+        keys, port = self.vault.keys_of("wrapped"), self.ports.pop()
+        gateway = self.serve(f"{self.wrapped} --metrics-listen 127.0.0.1:{port}")
+        put_encrypted(gateway, "old")
+        admin, other_server = "cairn admin --data store master-key", self.vault.options("admin")
+
+        def failing() -> list[str]:
+            with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=60) as response:
+                return re.findall(r'cairn_vault_unwrap_failing\{cause="(\w+)"\} 1', response.read().decode())
+
+        assert_fails(self, f"{admin} rewrap new {other_server}", "still unwraps the keys")
+        self.vault.call("transit/keys/cairn/rotate")
+        self.vault.call("transit/keys/cairn/config", min_decryption_version=2)
+        assert_fails(self, f"{admin} export exported", "can no longer unwrap", "do not stop it")
+        self.vault.call("transit/keys/cairn/config", min_decryption_version=1)
+        self.output(f"{admin} export earlier")
+        self.assertEqual(failing(), [])
+
+        self.vault.delete_key()
+        eventually("the periodic check fails", lambda: failing() == ["rejected"])
+        assert_fails(self, "cairn doctor --data store", "may hold the last copy", "master-key rewrap")
+        self.vault.kill()
+        assert_fails(self, f"{admin} export exported", "encryption key not found")
+        self.assertEqual(failing(), ["rejected"])
+        self.vault.start()
+        self.vault.unseal()
+        # Another key of the same name does not help.
+        self.vault.call("transit/keys/cairn")
+        for command in ["export exported", "confirm-backup", "rotate"]:
+            assert_fails(self, f"{admin} {command}", "message authentication failed")
+        assert_fails(self, f"{admin} rewrap new", "permission denied", "--vault-token-file")
+        assert_fails(self, f"{admin} rewrap new --vault-token-file admin-token --vault-transit-key ../x", "invalid transit key")
+        assert_fails(self, f"{admin} rewrap wrapped --vault-token-file admin-token", "Name a new file")
+        self.assertFalse((self.directory / "exported").exists() or (self.directory / "new").exists())
+
+        self.output(f"{admin} rewrap new --vault-token-file admin-token; {admin} rewrap elsewhere {other_server}")
+        self.assertEqual([self.vault.keys_of(file) for file in ["new", "elsewhere"]], [keys, keys])
+        self.output("cairn backup --data store create backup")
+        self.output(f"cairn backup verify backup --master-key-file new {self.vault.options()}")
+        gateway.stop()
+        gateway = self.serve(f"--master-key-file new {self.vault.options()}")
+        self.assertTrue(gateway.has("old"))
+        self.output(f"{admin} export exported")
+        new = (self.directory / "new").read_text()
+        eventually("the zones have the new ciphertext", lambda: all(copy.read_text() in new for copy in self.copies()))
+        self.assertEqual(files_with(self, keys), [])
+        self.assertEqual(files_with(self, [(self.directory / "admin-token").read_bytes()]), ["admin-token"])
+
+    def test_shares_stay_while_vault_cannot_unwrap_their_key(self) -> None:
+        gateway = self.serve()
+        put_encrypted(gateway, "old")
+        gateway.admin("master-key export plain")
+        gateway.stop()
+        self.vault.master_key("wrap plain wrapped")
+        self.output("mv store/gland away; touch store/gland")
+        gateway = self.serve(self.wrapped)
+        self.vault.delete_key()
+        assert_fails(self, "cairn admin --data store master-key export exported", "can no longer unwrap")
+        self.output("rm store/gland; mv away store/gland")
+        eventually("the job has seen all three shares", lambda: stored_as(gateway) == [("current", "wrapped", 3)])
+        gateway.admin("audit --settle-seconds 3")
+        gateway.stop()
+        self.assertTrue(self.serve().has("old"))
 
     def test_a_store_moves_to_vault_and_back_and_survives_mistakes(self) -> None:
         gateway = self.serve()

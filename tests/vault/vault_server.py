@@ -61,8 +61,13 @@ class Vault:
         self.process.kill()
         self.process.wait()
 
-    def call(self, path: str, **fields: Any) -> Any:
-        request = urllib.request.Request(f"{self.address}/v1/{path}", json.dumps(fields).encode(), {"X-Vault-Token": self.token})
+    def delete_key(self) -> None:
+        self.call("transit/keys/cairn/config", deletion_allowed=True)
+        self.call("transit/keys/cairn", "DELETE")
+
+    def call(self, path: str, method: str = "POST", **fields: Any) -> Any:
+        url, headers = f"{self.address}/v1/{path}", {"X-Vault-Token": self.token}
+        request = urllib.request.Request(url, json.dumps(fields).encode(), headers, method=method)
         context = ssl.create_default_context(cafile=self.machine.directory / "ca.pem")
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         with urllib.request.urlopen(request, timeout=60, context=context) as response:
@@ -80,7 +85,7 @@ class Vault:
 
     def keys_of(self, file: str) -> list[bytes]:
         """Unwraps a master key file without Cairn."""
-        lines = (self.machine.directory / file).read_text().splitlines()
+        lines = [line for line in (self.machine.directory / file).read_text().splitlines() if not line.startswith("#")]
         responses = [self.call("transit/decrypt/cairn", ciphertext=line.split()[0]) for line in lines]
         return [base64.b64decode(response["data"]["plaintext"]) for response in responses]
 

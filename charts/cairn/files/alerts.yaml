@@ -13,6 +13,15 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations: {summary: "A gateway cannot start until Vault unwraps its master key. Do not restart the others."}
+      - alert: CairnVaultRejectsMasterKey
+        expr: cairn_vault_unwrap_failing{job="cairn", cause="rejected"} == 1
+        labels: {severity: page}
+        annotations: {summary: "Vault can no longer unwrap the master key. Running gateways hold the last copy: do not stop them."}
+      - alert: CairnVaultUnavailable
+        expr: cairn_vault_unwrap_failing{job="cairn", cause="unavailable"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "Vault is unreachable, sealed or denies access. A gateway that stops cannot start again."}
       - alert: CairnDataWithoutCopy
         expr: cairn_chunks_without_copy{job="cairn"} > 0
         labels: {severity: page}

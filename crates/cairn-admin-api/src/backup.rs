@@ -77,12 +77,15 @@ pub struct ExportedMasterKey {
     pub key: Secret,
 }
 
-/// The master keys of an embedded store.
+/// The contents of a master key file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExportedMasterKeys {
     /// The ID of the store.
     pub store: String,
-    /// The current key, then the others.
+    /// The keys. An export has the current one first.
     pub keys: Vec<ExportedMasterKey>,
+    /// Why Vault could not confirm that it unwraps the wrapped keys. If this is present, they may be useless.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unverified: Option<String>,
 }

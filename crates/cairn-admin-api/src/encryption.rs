@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Secret;
+
 /// The state of server-side encryption.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -15,6 +17,58 @@ pub struct EncryptionStatus {
     pub master_key_backed_up: bool,
     /// The master keys that this gateway holds or that the catalog uses, the current one first.
     pub master_keys: Vec<MasterKey>,
+    /// Whether Vault still unwraps this gateway's master keys. Absent if none is wrapped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vault: Option<VaultCheck>,
+}
+
+/// A gateway's last attempt to unwrap the ciphertexts that it started with.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct VaultCheck {
+    /// The result.
+    pub state: VaultState,
+    /// Why it failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+    /// The age of the result.
+    pub age_seconds: u64,
+}
+
+/// Whether Vault unwraps the master keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum VaultState {
+    /// It unwraps all of them.
+    Unwraps,
+    /// It is unreachable or sealed, or it denies access. Whether it can unwrap them is unknown.
+    Unavailable,
+    /// It lacks the transit key, or that key no longer decrypts a ciphertext. Running gateways may hold the last copy.
+    Rejected,
+}
+
+/// Wraps the keys of the gateway's master key file again. Each absent field has the value of the gateway's configuration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RewrapMasterKeys {
+    /// A Vault token that may encrypt and decrypt with the transit key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<Secret>,
+    /// The URL of another Vault. It needs a token, and is accepted only while the gateway's Vault does not unwrap the keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vault_address: Option<String>,
+    /// The absolute path of a CA certificate on the gateway's machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
+    /// The Vault namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// The path at which the transit engine is mounted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transit_mount: Option<String>,
+    /// The name of the transit key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transit_key: Option<String>,
 }
 
 /// A master key, without its key material.

@@ -48,7 +48,10 @@ pub use buckets::{
 pub use changes::{Queue, ReplicationFailure, Rewind, RewindBucket};
 pub use console::ConsoleLink;
 pub use drains::*;
-pub use encryption::{EncryptionStatus, KmsKey, MasterKey, MasterKeyForm, MasterKeyState, NewKmsKey, SetEncryption};
+pub use encryption::{
+    EncryptionStatus, KmsKey, MasterKey, MasterKeyForm, MasterKeyState, NewKmsKey, RewrapMasterKeys, SetEncryption, VaultCheck,
+    VaultState,
+};
 pub use explain::AccessExplanation;
 pub use identity_imports::{IdentityImport, IdentityOutcome, IdentitySource, ImportedIdentity, NewIdentityImport};
 pub use imports::{CancelImport, Import, ImportPass, ImportPhase, ImportPlan, ImportedKey, NewImport, RemoteBuckets};

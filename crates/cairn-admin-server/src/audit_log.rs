@@ -135,6 +135,10 @@ logged_inputs! {
     restrict_public_buckets = "/restrictPublicBuckets",
     encrypt_new_objects = "/encryptNewObjects",
     kms_key = "/kmsKey",
+    vault_address = "/vaultAddress",
+    vault_namespace = "/namespace",
+    transit_mount = "/transitMount",
+    transit_key = "/transitKey",
     remote = "/remote",
     url = "/s3",
     region = "/region",
@@ -192,8 +196,10 @@ impl Entry {
             *claims = claims.to_string().into();
         }
         // A URL with a password is rejected, but its request is logged too.
-        if let Some(url) = inputs.get_mut("s3").filter(|url| url.as_str().is_some_and(|url| url.contains(['@', '?']))) {
-            *url = "(invalid)".into();
+        for name in ["s3", "vaultAddress"] {
+            if let Some(url) = inputs.get_mut(name).filter(|url| url.as_str().is_some_and(|url| url.contains(['@', '?']))) {
+                *url = "(invalid)".into();
+            }
         }
         // The path and the query of a webhook can hold a token.
         if let Some(url) = inputs.get_mut("webhook").filter(|url| url.is_string()) {

@@ -1,4 +1,5 @@
-//! What the admin server needs from the storage engines. The binary implements the traits for a migration's destination.
+//! What the admin server needs from the storage engines. The binary implements the traits for a migration's destination and
+//! for Vault.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -41,6 +42,16 @@ pub trait DestinationEngines: Send + Sync {
     fn start_store(&self) -> BoxFuture<'_, Result<Arc<Store>, String>>;
     /// Closes the engines and unlocks their directories.
     fn close(self: Box<Self>) -> BoxFuture<'static, ()>;
+}
+
+/// The Vault that wraps the gateway's master keys (K1).
+pub trait KeyVault: Send + Sync {
+    /// The result of the last check. Does no I/O.
+    fn last_check(&self) -> api::VaultCheck;
+    /// Asks Vault to unwrap every wrapped key.
+    fn check(&self) -> BoxFuture<'_, api::VaultCheck>;
+    /// Returns a new, verified ciphertext of each key of the master key file.
+    fn rewrap(&self, request: api::RewrapMasterKeys) -> BoxFuture<'_, Result<Vec<api::ExportedMasterKey>, String>>;
 }
 
 /// The storage engines of one catalog database.

@@ -54,6 +54,7 @@ const BODIES: &[fn(&str)] = &[
     round_trip::<api::RestoreBucket>,
     round_trip::<api::RestoredCatalog>,
     round_trip::<api::ReviewedCatalog>,
+    round_trip::<api::RewrapMasterKeys>,
     round_trip::<api::SetVersioning>,
     round_trip::<api::SizeQuota>,
     round_trip::<api::TenantQuota>,

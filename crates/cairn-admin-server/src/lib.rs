@@ -40,7 +40,7 @@ use cairn_types::{BucketId, ZoneName};
 use futures::future::BoxFuture;
 
 pub use self::authority::Authority;
-pub use self::backend::{Backend, Destination, DestinationEngines, LoadDestination, Mode};
+pub use self::backend::{Backend, Destination, DestinationEngines, KeyVault, LoadDestination, Mode};
 pub use self::endpoints::{Endpoints, PublicUrl};
 pub use self::error::{ApiError, ApiResult};
 pub use self::handlers::backup::{Backups, backup_contents};
@@ -115,6 +115,8 @@ pub struct Admin {
     stopping: AtomicBool,
     /// Why the starting gateway is waiting for Vault, while it is.
     vault_wait: parking_lot::Mutex<Option<String>>,
+    /// Set if Vault wraps a master key.
+    vault: OnceLock<Arc<dyn KeyVault>>,
     /// The most recent migration since the gateway started.
     migration: parking_lot::Mutex<Option<Arc<migration::Migration>>>,
     load_destination: LoadDestination,
@@ -138,6 +140,7 @@ impl Admin {
             region: OnceLock::new(),
             stopping: AtomicBool::new(false),
             vault_wait: parking_lot::Mutex::default(),
+            vault: OnceLock::new(),
             migration: parking_lot::Mutex::default(),
             slow_count: parking_lot::Mutex::default(),
             load_destination,
@@ -172,6 +175,16 @@ impl Admin {
     /// Whether the gateway cannot start until Vault unwraps its master keys.
     pub fn is_waiting_for_vault(&self) -> bool {
         self.vault_wait.lock().is_some()
+    }
+
+    /// Sets the Vault that has unwrapped the master keys.
+    pub fn set_vault(&self, vault: Arc<dyn KeyVault>) {
+        let _ = self.vault.set(vault);
+    }
+
+    /// Whether Vault still unwraps the master keys, if it wraps any. Does no I/O.
+    pub fn vault_check(&self) -> Option<cairn_admin_api::VaultCheck> {
+        self.vault.get().map(|vault| vault.last_check())
     }
 
     /// Why the store is not open yet.

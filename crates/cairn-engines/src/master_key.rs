@@ -381,7 +381,7 @@ impl ShareSupervisor {
         }
         self.update_copies(file, directories).await?;
         found.retain(|share| file.is_wrapped(share.key_id));
-        if !found.is_empty() {
+        if !found.is_empty() && !file.is_doubted() {
             self.remove(directories, &found).await?;
             self.holders.lock().retain(|id, _| !file.is_wrapped(*id));
             tracing::info!("removed the shares of the master keys that Vault wraps");

@@ -1,16 +1,11 @@
-//! The subcommands of `cairn backup` that need a running gateway, and `cairn admin master-key export`.
+//! The subcommands of `cairn backup` that need a running gateway.
 
-use std::fmt::Write as _;
-use std::fs::{File, OpenOptions};
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use cairn_admin_api::{Backup, BackupContents, BackupState, Empty, ExportedMasterKeys, Failure, FailureCode, NewBackup};
+use cairn_admin_api::{Backup, BackupContents, BackupState, Failure, FailureCode, NewBackup};
 use cairn_config::value::duration_in;
 use clap::Subcommand;
-use zeroize::Zeroizing;
 
 use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress, percent};
@@ -111,30 +106,4 @@ pub fn describe(contents: &BackupContents) -> String {
         bytes(contents.blob_bytes),
         contents.master_keys.join(", "),
     )
-}
-
-/// Writes the master keys to a new file, in the format of `--master-key-file`.
-pub(super) async fn export_master_keys(client: &Client, output: Output, file: &Path) -> ClientResult<()> {
-    let exported: ExportedMasterKeys = client.post("/v1/encryption/export-master-keys", &Empty {}).await?;
-    let mut text = Zeroizing::new(format!("# The master keys of the Cairn store {}. Keep them secret.\n", exported.store));
-    for key in &exported.keys {
-        let _ = writeln!(text, "{} # {}", key.key.0, key.id);
-    }
-    let write = || {
-        // An existing file may hold the only copy of a key that older backups need.
-        let mut created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
-        created.write_all(text.as_bytes())?;
-        created.sync_all()?;
-        File::open(std::path::absolute(file)?.parent().unwrap_or(file))?.sync_all()
-    };
-    write().map_err(|error| Failure::invalid(format!("Cannot write {}: {error}. Name a new file.", file.display())))?;
-    let ids: Vec<&str> = exported.keys.iter().map(|key| key.id.as_str()).collect();
-    output.result(&serde_json::json!({ "file": file.to_string_lossy(), "masterKeys": ids }), || {
-        format!(
-            "Wrote {} to {}.\nKeep the file apart from the store and its backups. Then run `cairn admin master-key \
-             confirm-backup`.\n",
-            count(ids.len() as u64, "master key", "master keys"),
-            file.display()
-        )
-    })
 }

@@ -1,9 +1,12 @@
 //! `cairn admin encryption`, `cairn admin master-key` and `cairn admin kms`.
 
-use cairn_admin_api::{Empty, EncryptionStatus, KmsKey, MasterKey, MasterKeyForm, MasterKeyState, NewKmsKey, SetEncryption};
+use cairn_admin_api::{
+    Empty, EncryptionStatus, KmsKey, MasterKey, MasterKeyForm, MasterKeyState, NewKmsKey, SetEncryption, VaultCheck, VaultState,
+};
 use clap::{Args, Subcommand};
 
 use super::filters;
+use super::key_file::{self, RewrapOptions};
 use crate::output::Output;
 use crate::{Client, ClientResult, encode, render};
 
@@ -33,11 +36,16 @@ pub enum MasterKeyCommand {
     /// Write the master keys of an embedded store to a new file, which `cairn backup restore` needs
     ///
     /// Run it on the gateway's machine, and again after each rotation. Keep the file apart from the store and its backups.
-    /// Keys that Vault wraps stay wrapped.
+    /// Keys that Vault wraps stay wrapped, and the command fails unless Vault can unwrap them.
     Export {
         /// The file to create; only its owner can read it
         file: std::path::PathBuf,
     },
+    /// Have Vault wrap the master keys in the gateway's memory, and write them to a new master key file
+    ///
+    /// Use it when Vault can no longer unwrap the gateway's file. Run it on the gateway's machine, and do not stop the gateway
+    /// before. The keys go only to Vault.
+    Rewrap(RewrapOptions),
     /// Record that the current master key is backed up, which ends the warnings
     ConfirmBackup,
     /// Destroy a retired master key of an embedded store; this cannot be undone
@@ -95,7 +103,8 @@ pub async fn run(client: &Client, output: Output, command: EncryptionCommand) ->
 pub async fn run_master_key(client: &Client, output: Output, command: MasterKeyCommand) -> ClientResult<()> {
     let (status, done): (EncryptionStatus, _) = match command {
         MasterKeyCommand::Status => (client.get("/v1/encryption").await?, ""),
-        MasterKeyCommand::Export { file } => return super::backup::export_master_keys(client, output, &file).await,
+        MasterKeyCommand::Export { file } => return key_file::export(client, output, &file).await,
+        MasterKeyCommand::Rewrap(options) => return key_file::rewrap(client, output, options).await,
         MasterKeyCommand::Rotate => (
             client.post("/v1/encryption/rotate-master-key", &Empty {}).await?,
             "Rotated the master key. Back up the new key and the catalog: earlier backups do not contain the new keys.\n\n",
@@ -133,7 +142,21 @@ fn master_keys(status: &EncryptionStatus) -> String {
         text += "\nWARNING: losing the master key loses every object that is encrypted with SSE-S3 or SSE-KMS.\n\
                  Back it up (docs/operations/backup-and-restore.md), then run `cairn admin master-key confirm-backup`.\n";
     }
-    text
+    text + &status.vault.as_ref().map(vault).unwrap_or_default()
+}
+
+fn vault(check: &VaultCheck) -> String {
+    let (age, problem) = (check.age_seconds, check.problem.as_deref().unwrap_or_default());
+    match check.state {
+        VaultState::Unwraps => format!("\nVault unwrapped the keys {age} s ago.\n"),
+        VaultState::Unavailable => {
+            format!("\nWARNING: it is unknown whether Vault can unwrap the keys. {age} s ago: {problem}.\n")
+        }
+        VaultState::Rejected => format!(
+            "\nWARNING: {problem}.\nThis gateway may hold the last copy, so do not stop it. Run `cairn admin master-key rewrap \
+             FILE` (docs/how-to/vault.md).\n"
+        ),
+    }
 }
 
 fn stored_as(key: &MasterKey) -> String {

@@ -15,6 +15,7 @@ pub mod import;
 pub mod import_users;
 pub mod job;
 pub mod key;
+mod key_file;
 pub mod lifecycle;
 pub mod limits;
 pub mod loss;

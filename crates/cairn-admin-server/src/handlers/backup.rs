@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use cairn_admin_api::FailureCode::{Exists, NotFound};
+use cairn_admin_api::FailureCode::{Exists, InUse, NotFound};
 use cairn_admin_api::{self as api, BackupState, Empty, ExportedMasterKey, ExportedMasterKeys, NewBackup, Secret};
 use cairn_catalog::CatalogError;
 use cairn_disk::Environment;
@@ -18,7 +18,7 @@ use super::directory::iso8601;
 use crate::call::{Call, WithBody};
 use crate::error::{ApiError, ApiResult};
 use crate::router::{Routes, operation};
-use crate::{Admin, Database, Mode};
+use crate::{Admin, Mode};
 
 const HOLD_DEFAULT: Duration = Duration::from_hours(6);
 const HOLD_MAX: Duration = Duration::from_hours(7 * 24);
@@ -51,9 +51,11 @@ pub fn routes(routes: Routes) -> Routes {
         )
         .post(
             "/v1/encryption/export-master-keys",
-            operation("exportMasterKeys", "Get the secret master keys of an embedded store. Admin socket only.").socket_only(),
+            operation("exportMasterKeys", "Get the secret master keys of an embedded store. Admin socket only.")
+                .fails(&[InUse])
+                .socket_only(),
             "export the master keys",
-            async |call: WithBody<Empty>| export(call.admin.open()?),
+            async |call: WithBody<Empty>| export(&call.admin).await,
         )
 }
 
@@ -180,7 +182,8 @@ fn check_location(path: &Path, own: &[PathBuf]) -> Result<(), String> {
     }
 }
 
-fn export(open: &Database) -> ApiResult<ExportedMasterKeys> {
+async fn export(admin: &Admin) -> ApiResult<ExportedMasterKeys> {
+    let (open, unverified) = (admin.open()?, super::vault::verify(admin).await?);
     if open.below.key_shares.is_none() {
         return Err(ApiError::invalid(
             "the master keys of a clustered store are in its --master-key-file. Copy that file instead.",
@@ -191,5 +194,9 @@ fn export(open: &Database) -> ApiResult<ExportedMasterKeys> {
         let text = open.below.file_keys.ciphertext(key.id()).map_or_else(|| hex::encode(key.expose()), str::to_owned);
         ExportedMasterKey { id: key.id().to_string(), key: Secret(text) }
     };
-    Ok(ExportedMasterKeys { store: open.below.store().to_string(), keys: open.store.key_ring().keys().map(exported).collect() })
+    Ok(ExportedMasterKeys {
+        store: open.below.store().to_string(),
+        keys: open.store.key_ring().keys().map(exported).collect(),
+        unverified,
+    })
 }

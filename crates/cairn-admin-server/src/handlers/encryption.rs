@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use cairn_admin_api::FailureCode::{Exists, InUse, NotFound};
-use cairn_admin_api::{Empty, EncryptionStatus, KmsKey, MasterKey, MasterKeyForm, MasterKeyState, NewKmsKey, SetEncryption};
+use cairn_admin_api::{
+    Empty, EncryptionStatus, KmsKey, MasterKey, MasterKeyForm, MasterKeyState, NewKmsKey, RewrapMasterKeys, SetEncryption,
+};
 use cairn_engines::clustered::record_master_key;
 use cairn_engines::master_key::WRAPPED_SINCE;
 use cairn_store::administration::Tenant;
@@ -11,7 +13,8 @@ use cairn_store::api::StoreSettings;
 use cairn_store::encryption::{NamedKey, StoreEncryptionRecord};
 
 use super::directory::{find_tenant, iso8601, list, wall_time};
-use crate::Database;
+use super::vault;
+use crate::Admin;
 use crate::call::{Call, WithBody};
 use crate::error::{ApiError, ApiResult};
 use crate::parameters::{BucketFilter, InTenant, KmsKeyPath, MasterKeyPath, NoParameters};
@@ -24,16 +27,15 @@ pub fn routes(routes: Routes) -> Routes {
         .get(
             "/v1/encryption",
             operation("getEncryption", "Get the store's encryption setting and its master keys."),
-            async |call: Call| status(call.admin.open()?).await,
+            async |call: Call| status(&call.admin).await,
         )
         .post(
             "/v1/encryption",
             operation("setEncryption", "Set whether every new object is encrypted.").fails(&[InUse]),
             "change the store's encryption",
             async |call: WithBody<SetEncryption>| {
-                let open = call.admin.open()?;
-                open.store.encrypt_new_objects(call.body.encrypt_new_objects).await?;
-                status(open).await
+                call.admin.open()?.store.encrypt_new_objects(call.body.encrypt_new_objects).await?;
+                status(&call.admin).await
             },
         )
         .post(
@@ -41,23 +43,30 @@ pub fn routes(routes: Routes) -> Routes {
             operation("rotateMasterKey", "Switch to a new master key and rewrap all keys. Repeat it after a failure.")
                 .fails(&[InUse]),
             "rotate the master key",
-            async |call: WithBody<Empty>| rotate(call.admin.open()?).await,
+            async |call: WithBody<Empty>| rotate(&call.admin).await,
+        )
+        .post(
+            "/v1/encryption/rewrap-master-keys",
+            operation("rewrapMasterKeys", "Have Vault wrap the master keys in the gateway's memory again. Admin socket only.")
+                .socket_only(),
+            "wrap the master keys again",
+            async |call: WithBody<RewrapMasterKeys>| vault::rewrap(&call.admin, call.body).await,
         )
         .post(
             "/v1/encryption/confirm-backup",
             operation("confirmMasterKeyBackup", "Record that the current master key is backed up.").fails(&[InUse]),
             "confirm a backup of the master key",
             async |call: WithBody<Empty>| {
-                let open = call.admin.open()?;
-                open.store.confirm_master_key_backup().await?;
-                status(open).await
+                vault::verify(&call.admin).await?;
+                call.admin.open()?.store.confirm_master_key_backup().await?;
+                status(&call.admin).await
             },
         )
         .delete(
             "/v1/master-keys/{id}",
             operation("destroyMasterKey", "Destroy an unused master key of an embedded store.").fails(&[NotFound, InUse]),
             "destroy a master key",
-            async |call: Call<MasterKeyPath>| destroy(call.admin.open()?, &call.path.id).await,
+            async |call: Call<MasterKeyPath>| destroy(&call.admin, &call.path.id).await,
         )
         .get(
             "/v1/kms-keys",
@@ -121,7 +130,8 @@ async fn enable(call: OfKmsKey, enabled: bool) -> ApiResult<KmsKey> {
     Ok(kms_key(store.enable_named_key(tenant.id, &call.path.name, enabled).await?, &tenant))
 }
 
-async fn status(open: &Database) -> ApiResult<EncryptionStatus> {
+async fn status(admin: &Admin) -> ApiResult<EncryptionStatus> {
+    let open = admin.open()?;
     let (store, file) = (&open.store, &open.below.file_keys);
     let keys = store.master_keys().await?;
     let setting: Option<StoreEncryptionRecord> = store.setting("").await?;
@@ -151,10 +161,14 @@ async fn status(open: &Database) -> ApiResult<EncryptionStatus> {
         objects_depend_on_master_key: keys.protect_objects(),
         master_key_backed_up: keys.is_backed_up,
         master_keys,
+        vault: admin.vault_check(),
     })
 }
 
-async fn rotate(open: &Database) -> ApiResult<EncryptionStatus> {
+async fn rotate(admin: &Admin) -> ApiResult<EncryptionStatus> {
+    // The store must not move to a key that no gateway can start with.
+    vault::verify(admin).await?;
+    let open = admin.open()?;
     let (store, file) = (&open.store, &open.below.file_keys);
     store.check_rotation().await?;
     let keys = store.master_keys().await?;
@@ -202,10 +216,11 @@ async fn rotate(open: &Database) -> ApiResult<EncryptionStatus> {
         }
     }
     store.rotate_master_key(to).await.map_err(|error| incomplete(error.into()))?;
-    status(open).await
+    status(admin).await
 }
 
-async fn destroy(open: &Database, id: &str) -> ApiResult<EncryptionStatus> {
+async fn destroy(admin: &Admin, id: &str) -> ApiResult<EncryptionStatus> {
+    let open = admin.open()?;
     let keys = open.store.master_keys().await?;
     let Some(id) = keys.held.iter().copied().find(|held| held.to_string().eq_ignore_ascii_case(id.trim())) else {
         return Err(ApiError::not_found("there is no such master key; `cairn admin master-key status` lists them"));
@@ -222,5 +237,5 @@ async fn destroy(open: &Database, id: &str) -> ApiResult<EncryptionStatus> {
         )));
     };
     shares.destroy_key(&open.store, id).await.map_err(|error| ApiError::unavailable(error.0))?;
-    status(open).await
+    status(admin).await
 }

@@ -30,4 +30,5 @@ pub mod space;
 pub mod storage_classes;
 pub mod trash;
 pub mod upgrade;
+pub mod vault;
 pub mod zones;

@@ -77,6 +77,7 @@ fn only_requests_reject_unknown_fields() {
             "NewDomain",
             "NewKmsKey",
             "SetEncryption",
+            "RewrapMasterKeys",
             "NewIdentityImport",
             "NewRemote",
             "KafkaTopic",

@@ -106,7 +106,11 @@ async fn a_migration_cannot_be_started_over_the_network() {
 async fn neither_a_backup_nor_the_master_keys_can_be_requested_over_the_network() {
     let credential = crate::caller::Credential::Token("operator".to_owned());
     let remote = Caller::Network { from: "127.0.0.1:1".parse().unwrap(), credential };
-    for (path, body) in [("/v1/backup", r#"{"directory":"/backup"}"#), ("/v1/encryption/export-master-keys", "{}")] {
+    for (path, body) in [
+        ("/v1/backup", r#"{"directory":"/backup"}"#),
+        ("/v1/encryption/rewrap-master-keys", "{}"),
+        ("/v1/encryption/export-master-keys", "{}"),
+    ] {
         for (caller, code) in [(remote.clone(), FailureCode::Forbidden), (LOCAL, ACCEPTED)] {
             assert_eq!(failure_of(respond(&Admin::unopened(), caller, request("POST", path, body)).await).await.code, code);
         }

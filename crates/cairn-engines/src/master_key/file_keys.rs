@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use cairn_disk::{Disk, OpenMode};
@@ -24,7 +25,10 @@ pub struct FileKey {
 
 /// The keys of the master key file, in its order. Empty if the gateway has no such file.
 #[derive(Debug, Clone, Default)]
-pub struct FileKeys(Arc<[FileKey]>);
+pub struct FileKeys {
+    keys: Arc<[FileKey]>,
+    is_doubted: Arc<AtomicBool>,
+}
 
 impl FromIterator<FileKey> for FileKeys {
     /// Keeps each key once. A key that also appears unwrapped does not count as wrapped.
@@ -37,14 +41,14 @@ impl FromIterator<FileKey> for FileKeys {
                 None => distinct.push(next),
             }
         }
-        Self(distinct.into())
+        Self { keys: distinct.into(), is_doubted: Arc::default() }
     }
 }
 
 impl FileKeys {
     /// The keys, in the file's order.
     pub fn keys(&self) -> impl Iterator<Item = &MasterKey> {
-        self.0.iter().map(|entry| &entry.key)
+        self.keys.iter().map(|entry| &entry.key)
     }
 
     /// A ring whose current key is the file's first.
@@ -73,8 +77,18 @@ impl FileKeys {
         self.wrapped().next().is_some()
     }
 
-    fn wrapped(&self) -> impl Iterator<Item = (MasterKeyId, &str)> {
-        self.0.iter().filter_map(|entry| Some((entry.key.id(), entry.ciphertext.as_deref()?)))
+    /// Records whether Vault has just failed to unwrap a key. Shares then stay, because they may be its last copy on a disk.
+    pub fn set_doubted(&self, is_doubted: bool) {
+        self.is_doubted.store(is_doubted, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_doubted(&self) -> bool {
+        self.is_doubted.load(Ordering::Relaxed)
+    }
+
+    /// The ID and the ciphertext of each wrapped key.
+    pub fn wrapped(&self) -> impl Iterator<Item = (MasterKeyId, &str)> {
+        self.keys.iter().filter_map(|entry| Some((entry.key.id(), entry.ciphertext.as_deref()?)))
     }
 
     /// Makes a zone's copy match the wrapped keys, atomically and durably. The copy is itself a valid master key file.

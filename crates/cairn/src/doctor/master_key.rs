@@ -1,13 +1,14 @@
 //! Checks that the master key file is usable, that the key is backed up once objects depend on it, and that no rotation or move
 //! to Vault is unfinished.
 
-use cairn_admin_api::{EncryptionStatus, MasterKeyForm, MasterKeyState};
+use cairn_admin_api::{EncryptionStatus, MasterKeyForm, MasterKeyState, VaultCheck, VaultState};
 
 use super::finding::Finding;
 use crate::cli::ServeOptions;
 use crate::master_key::{configured, unwrap_once};
 
 const CHECK: &str = "masterKey";
+const VAULT_CHECK: &str = "masterKeyVault";
 const FILE_CHECK: &str = "masterKeyFile";
 
 /// Reads the master key file as a starting gateway would, with one attempt at Vault.
@@ -22,13 +23,35 @@ pub async fn key_file(options: &ServeOptions) -> Option<Finding> {
             FILE_CHECK,
             error,
             "Gateways cannot start. Running gateways keep serving.",
-            "Fix the reported cause before you restart a gateway.",
+            "Fix the reported cause before you restart a gateway. If Vault has lost the transit key, run `cairn admin \
+             master-key rewrap` on a running gateway.",
         )),
     }
 }
 
+fn vault(check: &VaultCheck) -> Finding {
+    let problem = check.problem.as_deref().unwrap_or_default();
+    match check.state {
+        VaultState::Unwraps => {
+            Finding::good(VAULT_CHECK, format!("Vault unwrapped the running gateway's master keys {} s ago.", check.age_seconds))
+        }
+        VaultState::Unavailable => Finding::warning(
+            VAULT_CHECK,
+            format!("It is unknown whether Vault can unwrap the running gateway's master keys: {problem}."),
+            "The gateway keeps serving, but cannot start again.",
+            "Do not stop it. Start or unseal Vault, or replace the token.",
+        ),
+        VaultState::Rejected => Finding::problem(
+            VAULT_CHECK,
+            format!("{problem}."),
+            "The running gateways may hold the last copy. If they stop, every encrypted object and access key is lost.",
+            "Do not stop them. Restore the transit key, or run `cairn admin master-key rewrap FILE` (docs/how-to/vault.md).",
+        ),
+    }
+}
+
 pub fn findings(status: &EncryptionStatus) -> Vec<Finding> {
-    let mut findings = Vec::new();
+    let mut findings = Vec::from_iter(status.vault.as_ref().map(vault));
     let uses_vault = status.master_keys.iter().any(|key| key.in_file == Some(MasterKeyForm::Wrapped));
     for key in &status.master_keys {
         if uses_vault && (key.in_file == Some(MasterKeyForm::Plain) || key.shares.is_some_and(|zones| zones > 0)) {

@@ -1,9 +1,10 @@
 //! The master key file, whose keys Vault's transit engine may wrap (K1, ADR 47).
 //!
-//! A gateway calls Vault only while it starts, and then keeps the keys in memory.
+//! A gateway needs Vault only to start, and then keeps the keys in memory.
 
 pub mod command;
 mod file;
+pub mod monitor;
 pub mod options;
 mod vault;
 

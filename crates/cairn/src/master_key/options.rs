@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use cairn_admin_api::RewrapMasterKeys;
 use cairn_config::value::boolean;
 use cairn_http::{Origin, Server};
 use clap::{ArgAction, Args};
@@ -19,7 +20,7 @@ const VAULT: &str = "Master key in Vault";
 pub struct VaultOptions {
     /// URL of the Vault or OpenBao server that wraps the keys of the master key file
     ///
-    /// A gateway needs it only to start. Also set --vault-token-file or --vault-kubernetes-role.
+    /// A gateway needs it to start, and then checks every 30 s that it still could. Also set --vault-token-file or --vault-kubernetes-role.
     #[arg(id = "vault.address", long = "vault-address", env = "CAIRN_VAULT_ADDRESS", value_name = "URL")]
     #[arg(global = true, help_heading = VAULT, hide_short_help = true)]
     pub address: Option<String>,
@@ -82,6 +83,30 @@ impl VaultOptions {
     pub fn client(&self) -> Result<Option<Vault>, String> {
         let client = self.address.as_deref().map(|address| self.client_of(address.trim()));
         client.transpose().map_err(|reason| format!("invalid settings for Vault: {reason}"))
+    }
+
+    /// A client with the request's settings in the place of the gateway's.
+    pub(super) fn client_for(&self, request: RewrapMasterKeys) -> Result<Vault, String> {
+        let mut options = self.clone();
+        if request.vault_address.is_some() {
+            if request.token.is_none() {
+                return Err("another Vault needs a token, because it must not get the gateway's credentials".to_owned());
+            }
+            (options.address, options.ca, options.namespace) = (request.vault_address, request.ca.map(PathBuf::from), None);
+        } else if request.ca.is_some() {
+            return Err("a CA certificate needs the address of another Vault".to_owned());
+        }
+        let parsed = |name: &str, value: Option<String>, parse: fn(&str) -> Result<String, &'static str>| {
+            value.as_deref().map(parse).transpose().map_err(|reason| format!("invalid {name}: {reason}"))
+        };
+        options.namespace = parsed("namespace", request.namespace, parse_path)?.or(options.namespace);
+        options.transit_mount = parsed("transit mount", request.transit_mount, parse_path)?.unwrap_or(options.transit_mount);
+        options.transit_key = parsed("transit key", request.transit_key, parse_name)?.unwrap_or(options.transit_key);
+        let mut vault = options.client()?.ok_or(super::file::NO_VAULT)?;
+        if let Some(token) = request.token {
+            vault.login = Login::Given(token.0.into());
+        }
+        Ok(vault)
     }
 
     fn client_of(&self, address: &str) -> Result<Vault, String> {

@@ -47,6 +47,7 @@ impl From<VaultError> for String {
 /// How the client gets its token. The files are read for each session, because an agent or the kubelet replaces them.
 pub(super) enum Login {
     Token(PathBuf),
+    Given(Zeroizing<String>),
     Kubernetes { mount: String, role: String, jwt_file: PathBuf },
 }
 
@@ -64,7 +65,7 @@ pub struct Vault {
 /// A client that has a token.
 pub(super) struct Session<'a> {
     vault: &'a Vault,
-    token: HeaderValue,
+    pub token: HeaderValue,
 }
 
 /// Whether a line of a master key file is meant as a wrapped key. Vault decides whether it is a valid one.
@@ -80,6 +81,7 @@ impl Vault {
             Login::Token(file) => {
                 read_secret_line(file).map_err(|error| VaultError::temporary(format!("the Vault token {error}")))?
             }
+            Login::Given(token) => token.clone(),
             Login::Kubernetes { mount, role, jwt_file } => {
                 // Kubernetes mounts its default token readable by all users of the pod.
                 let jwt = read_text(jwt_file, JWT_BYTES_MAX)
@@ -92,6 +94,11 @@ impl Vault {
             .map_err(|_| VaultError::temporary("the Vault token has characters that no token has".to_owned()))?;
         token.set_sensitive(true);
         Ok(Session { vault: self, token })
+    }
+
+    /// Continues a session that began with a login. A token file is read again instead.
+    pub(super) fn resume(&self, token: HeaderValue) -> Option<Session<'_>> {
+        matches!(self.login, Login::Kubernetes { .. }).then_some(Session { vault: self, token })
     }
 
     /// Sends a request, and returns the string at `pointer` in the response.

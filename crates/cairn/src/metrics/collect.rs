@@ -53,6 +53,10 @@ pub async fn collect(
     text.family(&INFO).sample(&[env!("CARGO_PKG_VERSION")], 1);
     text.single(&READY, u8::from(admin.readiness().is_ok() && admin.space_shortage().is_none()));
     text.single(&VAULT_WAITING, u8::from(admin.is_waiting_for_vault()));
+    let vault = admin.vault_check().map(|check| check.state);
+    text.family(&VAULT_FAILING)
+        .sample(&["rejected"], u8::from(vault == Some(api::VaultState::Rejected)))
+        .sample(&["unavailable"], u8::from(vault == Some(api::VaultState::Unavailable)));
     if let Some(service) = service {
         requests(&mut text, service);
     }

@@ -21,6 +21,8 @@ families! {
     READY = "cairn_ready" Gauge [] "1 if the gateway can accept writes, otherwise 0.";
     VAULT_WAITING = "cairn_vault_waiting" Gauge []
         "1 while the starting gateway waits for Vault to unwrap its master keys, otherwise 0.";
+    VAULT_FAILING = "cairn_vault_unwrap_failing" Gauge ["cause"]
+        "1 if Vault no longer unwraps the running gateway's master keys, otherwise 0. The cause is rejected or unavailable.";
 
     S3_REQUESTS = "cairn_s3_requests_total" Counter ["operation", "status"]
         "Completed S3 requests by operation and status class; abandoned means that the client disconnected before the response.";
