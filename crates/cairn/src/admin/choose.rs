@@ -1,12 +1,14 @@
 //! `cairn admin zone choose-history`: resolves a conflict between the zone directories (L12). It works on the directories
 //! directly, so the gateway must be stopped (L10).
 
+mod cost;
+
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use cairn_admin_api::{Failure, FailureCode};
-use cairn_admin_client::ClientResult;
 use cairn_admin_client::output::Output;
+use cairn_admin_client::{ClientResult, bytes, count};
 use cairn_catalog::embedded::log::choose::examine;
 use cairn_catalog::embedded::log::divergence::History;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
@@ -19,6 +21,7 @@ use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
 use serde::Serialize;
 
+use self::cost::{Amount, Cost};
 use crate::data_directory::zone_locations;
 
 /// The output of the command.
@@ -29,6 +32,11 @@ struct Report {
     histories: Vec<Summary>,
     /// The directories that received the contents of the other zones.
     kept_aside: Vec<String>,
+    /// What the choice costs. Absent if no zone was named.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cost: Option<Cost>,
+    /// Whether the choice needs `--accept-data-loss`.
+    may_lose_data: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -84,8 +92,8 @@ pub fn advice(zones: &[ZoneLocation; ZONE_COUNT], histories: &[History]) -> Stri
             let _ = writeln!(text, "  To keep it: cairn admin zone choose-history {zone}{location} --confirm");
         }
     }
-    text + "The command sets the other zones' contents aside and deletes nothing. If a zone has the wrong directory, put the \
-            right one back instead.\n"
+    text + "The command sets the other zones' contents aside and deletes nothing. Without --confirm, it shows how much data \
+            the choice abandons. If a zone has the wrong directory, put the right one back instead.\n"
 }
 
 /// One word for a POSIX shell.
@@ -99,7 +107,7 @@ pub async fn run(
     data: &Path,
     zones: &[(ZoneName, PathBuf)],
     name: Option<ZoneName>,
-    confirm: bool,
+    (confirm, accepts_data_loss): (bool, bool),
     output: Output,
 ) -> ClientResult<()> {
     let zones = zone_locations(&std::path::absolute(data).map_err(Failure::invalid)?, zones).map_err(Failure::invalid)?;
@@ -108,7 +116,7 @@ pub async fn run(
     let histories = candidates.histories.clone();
     let chosen = name.map(|name| candidates.history_of(&name).cloned()).transpose().map_err(Failure::invalid)?;
     let summaries = histories.iter().map(|history| Summary::of(history, Some(history) == chosen.as_ref())).collect();
-    let mut report = Report { done: confirm, histories: summaries, kept_aside: Vec::new() };
+    let mut report = Report { done: confirm, histories: summaries, kept_aside: Vec::new(), cost: None, may_lose_data: false };
     let Some(chosen) = chosen else {
         return output.result(&report, || match &report.histories[..] {
             [only] if only.zones.len() > 1 => only.line() + "The zones agree, so there is nothing to choose.\n",
@@ -118,6 +126,15 @@ pub async fn run(
     if let [zone] = &chosen.zones[..] {
         check_recoverable(&environment, &zones, zone).await.map_err(Failure::invalid)?;
     }
+    let cost = cost::count(&candidates, &chosen, &zones, data).await;
+    report.may_lose_data = cost.may_lose_data();
+    if confirm && report.may_lose_data && !accepts_data_loss {
+        return Err(Failure::invalid(format!(
+            "This choice may lose data. Nothing was changed.\n{}To accept that, repeat the command with --accept-data-loss.",
+            describe(&cost)
+        )));
+    }
+    report.cost = Some(cost);
     if confirm {
         let kept = candidates.choose(&chosen).await.map_err(|error| {
             Failure::new(
@@ -130,19 +147,38 @@ pub async fn run(
     output.result(&report, || text(&report))
 }
 
+fn describe(cost: &Cost) -> String {
+    let amount = |amount: Amount| format!("{} ({})", count(amount.versions, "version", "versions"), bytes(amount.bytes));
+    let mut text = if cost.may_lose_data() { String::new() } else { "The choice abandons no version.\n".to_owned() };
+    for (label, figure) in [
+        ("Abandoned, because only a history that is set aside has them", cost.only_in_other_histories),
+        ("Unreadable, because the directories hold too few of their copies or shards", cost.unreadable),
+        ("  Of those, erasure-coded", cost.unreadable_erasure_coded),
+        ("Less protected until repair ends", cost.less_protected),
+    ] {
+        if figure.versions > 0 {
+            let _ = writeln!(text, "{label}: {}.", amount(figure));
+        }
+    }
+    for reason in &cost.unknown {
+        let _ = writeln!(text, "The amount of abandoned data is unknown: {reason}.");
+    }
+    text
+}
+
 fn text(report: &Report) -> String {
     let mut text = String::new();
     for history in &report.histories {
         let _ = write!(text, "{} {}", if history.chosen { "Keep:     " } else { "Set aside:" }, history.line());
     }
-    if report.histories.iter().any(|history| history.chosen && history.zones.len() == 1) {
-        text += "Only one zone holds the kept history. Cairn cannot restore the chunks that this zone lacks.\n";
-    }
+    text.extend(report.cost.as_ref().map(describe));
     for directory in &report.kept_aside {
         let _ = writeln!(text, "The old contents are in {directory}.");
     }
     text + if report.done {
         "Done. Start the gateway, which rebuilds the other zones. Then run `cairn admin zone wait` and `cairn admin audit`.\n"
+    } else if report.may_lose_data {
+        "Nothing was changed. To proceed, repeat the command with --confirm --accept-data-loss.\n"
     } else {
         "Nothing was changed. To proceed, repeat the command with --confirm.\n"
     }

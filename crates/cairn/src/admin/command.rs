@@ -171,7 +171,8 @@ pub enum ZoneCommand {
     /// Choose which history to keep when the zone directories disagree
     ///
     /// Zones disagree when some are from a backup or a copy of the store. The command sets the other zones' contents aside, and
-    /// the next start rebuilds those zones. Stop the gateway first. Without --confirm, this is a dry run.
+    /// the next start rebuilds those zones. Stop the gateway first. Without --confirm, this is a dry run that shows how much
+    /// data the choice abandons.
     #[command(mut_arg("confirm", |confirm| confirm.requires("name")))]
     ChooseHistory {
         /// A zone that holds the history to keep; omit it to list the histories
@@ -179,6 +180,9 @@ pub enum ZoneCommand {
         name: Option<ZoneName>,
         #[command(flatten)]
         options: OfflineOptions,
+        /// Proceed even if the choice abandons versions, or if that is unknown
+        #[arg(long, requires = "name")]
+        accept_data_loss: bool,
     },
 }
 
@@ -256,8 +260,8 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
         // A command aimed at another machine must not change this one.
         AdminCommand::Zone(ZoneCommand::AdoptDirectory { .. }) if admin_endpoint.is_some() => Err(only_local("adopt-directory")),
         AdminCommand::Zone(ZoneCommand::ChooseHistory { .. }) if admin_endpoint.is_some() => Err(only_local("choose-history")),
-        AdminCommand::Zone(ZoneCommand::ChooseHistory { name, options }) => {
-            choose::run(&data, &options.zones(&data, &file_zones), name, options.confirm, output).await
+        AdminCommand::Zone(ZoneCommand::ChooseHistory { name, options, accept_data_loss }) => {
+            choose::run(&data, &options.zones(&data, &file_zones), name, (options.confirm, accept_data_loss), output).await
         }
         AdminCommand::Zone(ZoneCommand::AdoptDirectory { names, options }) => {
             adopt::run(&data, &options.zones(&data, &file_zones), &names, options.confirm, output).await

@@ -14,6 +14,7 @@
 //! | [`leftovers`] | deletes the files of failed flushes and compactions |
 //! | [`scrub`] | verifies all files periodically, to find corruption early |
 //! | [`free_space`] | limits how many large values a compaction rewrites on a full disk |
+//! | [`view`] | opens a store without changing its files |
 //!
 //! Values of at least [`LsmTreeOptions::separation_bytes`] are stored in blob files, so compactions and scans of other tables do
 //! not touch them.
@@ -64,6 +65,7 @@ mod leftovers;
 mod reclaiming;
 mod scrub;
 mod tombstones;
+mod view;
 
 /// The key of the row that holds the applied position. No table has this first byte.
 const POSITION_KEY: [u8; 1] = [u8::MAX];
@@ -220,6 +222,16 @@ pub struct LsmTreeStore {
 
 impl LsmTreeStore {
     fn open(engine: &LsmTreeEngine, directory: &Path) -> Result<Self, KeyValueError> {
+        let mut store = Self::without_threads(engine, directory)?;
+        for (name, work) in [("keyvalue-merge", Inner::work as fn(&Inner)), ("keyvalue-scrub", Inner::scrub)] {
+            let inner = store.inner.clone();
+            let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || work(&inner));
+            store.threads.push(thread.map_err(|source| KeyValueError::io(directory, source))?);
+        }
+        Ok(store)
+    }
+
+    fn without_threads(engine: &LsmTreeEngine, directory: &Path) -> Result<Self, KeyValueError> {
         let io_error = |source| KeyValueError::io(directory, source);
         // Never create the parents: a zone that was moved away must find its path free when it is moved back.
         match std::fs::create_dir(directory) {
@@ -276,13 +288,7 @@ impl LsmTreeStore {
             changed: Condvar::new(),
             _lock: lock,
         });
-        let mut store = Self { inner, threads: Vec::new() };
-        for (name, work) in [("keyvalue-merge", Inner::work as fn(&Inner)), ("keyvalue-scrub", Inner::scrub)] {
-            let inner = store.inner.clone();
-            let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || work(&inner));
-            store.threads.push(thread.map_err(io_error)?);
-        }
-        Ok(store)
+        Ok(Self { inner, threads: Vec::new() })
     }
 }
 

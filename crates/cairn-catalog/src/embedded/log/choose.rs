@@ -8,6 +8,8 @@
 //!
 //! The chosen history loses no batch at any step, so an interrupted choice can be repeated.
 
+mod rows;
+
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -137,6 +137,16 @@ pub struct LogFound {
 }
 
 impl LogFound {
+    /// The index of the last trimmed batch.
+    pub fn base_index(&self) -> u64 {
+        self.files.front().map_or(0, |file| file.header.base.index)
+    }
+
+    /// Like [`ZoneLog::read`].
+    pub async fn read(&self, from: u64, bytes_max: u64) -> Result<Vec<Arc<Batch>>, OpenError> {
+        read_batches(&self.files, from, bytes_max).await
+    }
+
     /// The last batch, or the base if the log is empty.
     pub fn end(&self) -> Base {
         self.end
@@ -401,37 +411,7 @@ impl ZoneLog {
     /// Reads about `bytes_max` of batches starting at `from`, and at least one if any exists. Fails with [`OpenError::Trimmed`]
     /// if the log starts later.
     pub async fn read(&self, from: u64, bytes_max: u64) -> Result<Vec<Arc<Batch>>, OpenError> {
-        let mut batches = Vec::new();
-        if from <= self.base_index() {
-            return Err(OpenError::Trimmed { from, base: self.base_index() });
-        }
-        let mut bytes = 0;
-        for file in &self.files {
-            let first = file.header.base.index + 1;
-            let skip = usize::try_from(from.saturating_sub(first)).unwrap_or(usize::MAX);
-            for (number, start) in file.starts.iter().enumerate().skip(skip) {
-                if !batches.is_empty() && bytes >= bytes_max {
-                    return Ok(batches);
-                }
-                let offset = u64::from(*start) * FRAME_ALIGNMENT;
-                let header = file.file.read_at(offset, FRAME_HEADER_LENGTH).await?;
-                let batch = match FrameHeader::decode(&header, file.header.nonce) {
-                    Some(header) if header.generation == file.header.generation => {
-                        let encoded =
-                            file.file.read_at(offset + FRAME_HEADER_LENGTH as u64, header.batch_length as usize).await?;
-                        Batch::decode(&encoded).map_err(|error| error.to_string())
-                    }
-                    _ => Err("the frame's header cannot be read".to_owned()),
-                };
-                let batch = batch.map_err(|what| corruption(&file.name, offset, &what))?;
-                if batch.position.index != first + number as u64 {
-                    return Err(corruption(&file.name, offset, "the frame holds the wrong batch").into());
-                }
-                bytes += batch.frame_length();
-                batches.push(Arc::new(batch));
-            }
-        }
-        Ok(batches)
+        read_batches(&self.files, from, bytes_max).await
     }
 
     /// Durably truncates everything after `index`, because a divergent log won in `epoch` (L3).
@@ -575,6 +555,40 @@ impl ZoneLog {
         }
         Ok(())
     }
+}
+
+async fn read_batches(files: &VecDeque<LogFile>, from: u64, bytes_max: u64) -> Result<Vec<Arc<Batch>>, OpenError> {
+    let mut batches = Vec::new();
+    let base = files.front().map_or(0, |file| file.header.base.index);
+    if from <= base {
+        return Err(OpenError::Trimmed { from, base });
+    }
+    let mut bytes = 0;
+    for file in files {
+        let first = file.header.base.index + 1;
+        let skip = usize::try_from(from.saturating_sub(first)).unwrap_or(usize::MAX);
+        for (number, start) in file.starts.iter().enumerate().skip(skip) {
+            if !batches.is_empty() && bytes >= bytes_max {
+                return Ok(batches);
+            }
+            let offset = u64::from(*start) * FRAME_ALIGNMENT;
+            let header = file.file.read_at(offset, FRAME_HEADER_LENGTH).await?;
+            let batch = match FrameHeader::decode(&header, file.header.nonce) {
+                Some(header) if header.generation == file.header.generation => {
+                    let encoded = file.file.read_at(offset + FRAME_HEADER_LENGTH as u64, header.batch_length as usize).await?;
+                    Batch::decode(&encoded).map_err(|error| error.to_string())
+                }
+                _ => Err("the frame's header cannot be read".to_owned()),
+            };
+            let batch = batch.map_err(|what| corruption(&file.name, offset, &what))?;
+            if batch.position.index != first + number as u64 {
+                return Err(corruption(&file.name, offset, "the frame holds the wrong batch").into());
+            }
+            bytes += batch.frame_length();
+            batches.push(Arc::new(batch));
+        }
+    }
+    Ok(batches)
 }
 
 fn corruption(file: &str, offset: u64, what: &str) -> Corruption {

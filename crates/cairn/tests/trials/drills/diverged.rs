@@ -108,12 +108,17 @@ async fn two_zones_of_a_clone_need_a_choice() {
     ];
     fixture.assert_start_fails(&messages).await;
     assert!(fixture.home.admin("zone choose-history").contains("To keep it: cairn admin zone choose-history gland --data "));
-    assert!(fixture.home.admin("zone choose-history geneva").contains("Nothing was changed. To proceed"));
+    let (dry_run, refused) =
+        (fixture.home.admin("zone choose-history geneva"), fixture.home.run_admin("zone choose-history geneva --confirm"));
+    assert!(dry_run.contains("Nothing was changed. To proceed"), "{dry_run}");
+    for text in [&dry_run, &refused.error] {
+        assert!(text.contains("set aside has them: 1 version (1 B)") && text.contains("--accept-data-loss"), "{text}");
+    }
     let typo = fixture.home.run_admin("zone choose-history genvea --confirm");
     assert!(typo.error.contains("The store has no zone genvea"), "{typo:?}");
     assert!(contents(&fixture.home.data()) == before, "something was changed before the choice");
 
-    assert!(fixture.home.admin("zone choose-history geneva --confirm").contains("Done."));
+    assert!(fixture.home.admin("zone choose-history geneva --confirm --accept-data-loss").contains("Done."));
     let service = Service::start(&fixture.home).await;
     assert_rebuilt(fixture, service, &restored).await;
 }
@@ -130,7 +135,7 @@ async fn a_history_whose_master_key_is_lost_cannot_be_chosen() {
     let output = fixture.home.run_admin("zone choose-history geneva --confirm");
     assert!(output.error.contains("cannot be reconstructed"), "{output:?}");
     assert!(contents(&fixture.home.data()) == before);
-    fixture.home.admin("zone choose-history gland --confirm");
+    fixture.home.admin("zone choose-history gland --confirm --accept-data-loss");
     Service::start(&fixture.home).await.until_replicated([2, 1, 1]).await;
 }
 

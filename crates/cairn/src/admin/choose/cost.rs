@@ -1,0 +1,235 @@
+//! Counts the versions that a choice of history would abandon or leave less protected. It changes nothing in the zones.
+
+use std::path::Path;
+
+use cairn_catalog::embedded::keyvalue::Snapshot;
+use cairn_catalog::embedded::log::choose::Candidates;
+use cairn_catalog::embedded::log::divergence::History;
+use cairn_catalog::embedded::log::replicated::ZoneLocation;
+use cairn_catalog::state::reader::{record, rows_with_prefix};
+use cairn_catalog::state::tables::{self, BLOBS, CURRENT, NONCURRENT, PARTS};
+use cairn_disk::{Environment, zone_directory};
+use cairn_types::codec::Record as _;
+use cairn_types::ids::ZONE_COUNT;
+use cairn_types::records::{BlobRecord, Body, Extent, Layout, PartRecord, VersionRecord, VersionRow, VersionSummary};
+use cairn_types::{BlobId, BucketId, Locator, ZoneIndex};
+use cairn_zone::embedded::Retired;
+use cairn_zone::{CopyState, RetiredContents as _};
+use serde::Serialize;
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+type Rows = Box<dyn Snapshot>;
+
+/// A number of versions, and their size.
+#[derive(Debug, Default, Clone, Copy, Serialize)]
+pub struct Amount {
+    pub versions: u64,
+    pub bytes: u64,
+}
+
+impl Amount {
+    fn add(&mut self, version: &VersionRecord) {
+        self.versions += 1;
+        self.bytes += version.summary.length;
+    }
+}
+
+/// What a choice costs.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Cost {
+    /// The versions that only the other histories have.
+    pub only_in_other_histories: Amount,
+    /// The versions of the chosen history that have too few copies or shards in the three directories.
+    pub unreadable: Amount,
+    /// Those of them that are erasure-coded.
+    pub unreadable_erasure_coded: Amount,
+    /// The readable versions that lack a copy or a shard in the chosen zones.
+    pub less_protected: Amount,
+    /// Why the figures may be too low.
+    pub unknown: Vec<String>,
+}
+
+impl Cost {
+    pub fn may_lose_data(&self) -> bool {
+        self.only_in_other_histories.versions + self.unreadable.versions > 0 || !self.unknown.is_empty()
+    }
+}
+
+/// The state of a version's worst chunk.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum State {
+    Complete,
+    LessProtected,
+    Unreadable(Layout),
+}
+
+/// `data` is the data directory, for scratch files on a machine without a writable temporary directory.
+pub async fn count(candidates: &Candidates, chosen: &History, zones: &[ZoneLocation; ZONE_COUNT], data: &Path) -> Cost {
+    let mut cost = Cost::default();
+    if let Err(error) = count_into(&mut cost, candidates, chosen, zones, data).await {
+        cost.unknown.push(format!("cannot read the history in {}: {error}", names(chosen)));
+    }
+    cost
+}
+
+fn names(history: &History) -> String {
+    history.zones.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ")
+}
+
+async fn count_into(
+    cost: &mut Cost,
+    candidates: &Candidates,
+    chosen: &History,
+    zones: &[ZoneLocation; ZONE_COUNT],
+    data: &Path,
+) -> Result<()> {
+    let environment = Environment::real();
+    for zone in zones.iter().filter(|zone| !candidates.histories.iter().any(|history| history.zones.contains(&zone.name))) {
+        let files = environment.disk.read_directory(&zone.path).await.unwrap_or_default();
+        if files.iter().any(|name| name.starts_with("log-") || name.starts_with("checkpoint-")) {
+            cost.unknown.push(format!("zone {} has a catalog that cannot be read, and may have later writes", zone.name));
+        }
+    }
+    let scratch = tempfile::tempdir().or_else(|_| tempfile::tempdir_in(data))?;
+    let open = async |history: &History| -> Result<Rows> {
+        Ok(candidates.rows(history, &tempfile::tempdir_in(&scratch)?.keep()).await?.snapshot())
+    };
+    let (kept, mut others) = (open(chosen).await?, Vec::new());
+    for history in candidates.histories.iter().filter(|history| *history != chosen) {
+        let counted = async {
+            let (rows, shared) = (open(history).await?, candidates.shared_sequence(chosen, history).await?);
+            let known: Vec<&Rows> = others.iter().chain([&kept]).collect();
+            count_missing(&mut cost.only_in_other_histories, &rows, shared, &known)?;
+            Result::Ok(rows)
+        };
+        match counted.await {
+            Ok(rows) => others.push(rows),
+            Err(error) => cost.unknown.push(format!("cannot read the history in {}: {error}", names(history))),
+        }
+    }
+    let mut disks = Disks { zones: Vec::new(), others };
+    let store = candidates.store().ok_or("no zone has an identity")?;
+    for (index, ZoneLocation { name, path }) in ZoneIndex::ALL.into_iter().zip(zones) {
+        let disk = &*environment.disk;
+        let old = [zone_directory::retired(disk, path).await?, zone_directory::diverged(disk, path).await?].concat();
+        let (mut current, mut aside) = (Vec::new(), old.iter().map(|name| path.join(name)).collect::<Vec<_>>());
+        if chosen.zones.contains(name) { &mut current } else { &mut aside }.push(path.clone());
+        let contents = [(); 2].map(|()| Retired::new(environment.clone(), store, index));
+        futures::try_join!(contents[0].load(current), contents[1].load(aside))?;
+        disks.zones.push(contents);
+    }
+    for version in versions(&kept) {
+        let ((.., version), mut state) = (version?, State::Complete);
+        for blob in blobs(&kept, &version.details.body)? {
+            let record: BlobRecord = record(&kept, BLOBS, &tables::blob_key(blob))?.ok_or("a version's blob has no record")?;
+            state = state.max(disks.state(blob, &record).await);
+        }
+        match state {
+            State::Complete => {}
+            State::LessProtected => cost.less_protected.add(&version),
+            State::Unreadable(_) => cost.unreadable.add(&version),
+        }
+        if state == State::Unreadable(Layout::ErasureCoded) {
+            cost.unreadable_erasure_coded.add(&version);
+        }
+    }
+    Ok(())
+}
+
+/// Every current and noncurrent version, with its bucket and key.
+fn versions(rows: &Rows) -> impl Iterator<Item = Result<(BucketId, Vec<u8>, VersionRecord)>> {
+    let decode = |table, key: &[u8], value| -> Result<_> {
+        let VersionRow::Version(version) = VersionRow::decode(&value)? else { return Ok(None) };
+        Ok(Some(if table == CURRENT {
+            tables::read_current_key(key).map(|(bucket, key)| (bucket, key.to_vec(), version))?
+        } else {
+            tables::read_noncurrent_key(key).map(|(bucket, key, _)| (bucket, key, version))?
+        }))
+    };
+    [CURRENT, NONCURRENT].into_iter().flat_map(move |table| {
+        rows_with_prefix(rows, table, &[])
+            .filter_map(move |row| row.map_err(Into::into).and_then(|(key, value)| decode(table, &key, value)).transpose())
+    })
+}
+
+/// Counts the versions after the sequence number `shared` that none of the `known` catalogs has.
+fn count_missing(amount: &mut Amount, rows: &Rows, shared: u64, known: &[&Rows]) -> Result<()> {
+    // Two histories assign the same sequence numbers.
+    let identity = |version: &VersionSummary| (version.sequence, version.last_modified, version.length, version.etag);
+    'versions: for version in versions(rows) {
+        let (bucket, key, version) = version?;
+        let sequence = version.summary.sequence;
+        if sequence <= shared {
+            continue;
+        }
+        let places = [(CURRENT, tables::current_key(bucket, &key)), (NONCURRENT, tables::noncurrent_key(bucket, &key, sequence))];
+        for (rows, (table, key)) in known.iter().flat_map(|rows| places.iter().map(move |place| (*rows, place))) {
+            if let Some(VersionRow::Version(other)) = record::<VersionRow>(rows, *table, key)?
+                && identity(&other.summary) == identity(&version.summary)
+            {
+                continue 'versions;
+            }
+        }
+        amount.add(&version);
+    }
+    Ok(())
+}
+
+fn blobs(rows: &Rows, body: &Body) -> Result<Vec<BlobId>> {
+    let mut extents = Vec::new();
+    match body {
+        Body::Empty | Body::Inline(_) => {}
+        Body::Extents(own) => extents.clone_from(own),
+        Body::Manifest { id, .. } => {
+            for part in rows_with_prefix(rows, PARTS, &tables::owner_key(*id)) {
+                extents.extend(PartRecord::decode(&part?.1)?.extents);
+            }
+        }
+    }
+    Ok(extents.into_iter().filter_map(|extent| if let Extent::Blob { id, .. } = extent { Some(id) } else { None }).collect())
+}
+
+/// The segments as they would be after the choice.
+struct Disks {
+    /// Each zone's current contents, and those that are set aside or retired.
+    zones: Vec<[Retired; 2]>,
+    /// The catalogs of the histories that are set aside.
+    others: Vec<Rows>,
+}
+
+impl Disks {
+    async fn state(&self, id: BlobId, blob: &BlobRecord) -> State {
+        let (content, mut state) = (&blob.content, State::Complete);
+        for chunk in content.ordinals() {
+            let slots = content.layout.slots(chunk);
+            let placed =
+                slots.iter().filter_map(|&(ordinal, zone)| Some((ordinal, zone, &content.replica(ordinal, zone)?.locator)));
+            let (current, rest): (Vec<_>, Vec<_>) =
+                placed.partition(|(_, zone, locator)| self.zones[zone.get()][0].copy_state(locator) == CopyState::Retired);
+            let mut readable = current.len();
+            for copy in rest {
+                readable += usize::from(readable < content.layout.needed() && self.is_kept_aside(id, copy).await);
+            }
+            if readable < content.layout.needed() {
+                return State::Unreadable(content.layout);
+            }
+            if current.len() < slots.len() {
+                state = State::LessProtected;
+            }
+        }
+        state
+    }
+
+    /// Another history may have deleted the copy. Its catalog usually shows that it has not, which saves a read.
+    async fn is_kept_aside(&self, id: BlobId, (ordinal, zone, locator): (u32, ZoneIndex, &Locator)) -> bool {
+        let is_referenced = |rows: &Rows| {
+            let blob = record::<BlobRecord>(rows, BLOBS, &tables::blob_key(id)).ok().flatten();
+            let blob = blob.filter(|blob| blob.pending_deletion.is_none());
+            blob.is_some_and(|blob| blob.content.replica(ordinal, zone).is_some_and(|copy| copy.locator == *locator))
+        };
+        let aside = &self.zones[zone.get()][1];
+        aside.copy_state(locator) == CopyState::Retired
+            && ((!self.others.is_empty() && self.others.iter().all(is_referenced)) || aside.read(locator, 0, 1).await.is_ok())
+    }
+}
