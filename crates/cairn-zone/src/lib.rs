@@ -67,6 +67,8 @@ pub struct Usage {
     pub bytes: u64,
     /// Bytes that can still be written, or `None` if the engine cannot determine that.
     pub free_bytes: Option<u64>,
+    /// Bytes that the engine has allocated for its next writes. They are not part of `free_bytes`.
+    pub allocated_bytes: u64,
 }
 
 /// Returns the volume that a locator refers to.

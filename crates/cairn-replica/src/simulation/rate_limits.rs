@@ -47,7 +47,7 @@ async fn move_for(fixture: &Fixture, moves_per_second: u64, time: Duration) -> [
 
 fn set_space(fixture: &Fixture, stored_and_free_bytes: [(u64, Option<u64>); 3]) {
     for (zone, (bytes, free_bytes)) in fixture.zones.iter().zip(stored_and_free_bytes) {
-        zone.state.lock().usage = Usage { chunks: 0, bytes, free_bytes };
+        zone.state.lock().usage = Usage { bytes, free_bytes, ..Usage::default() };
     }
 }
 

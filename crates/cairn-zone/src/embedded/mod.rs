@@ -343,10 +343,17 @@ impl Zone for EmbeddedZone {
             let shared = self.shared.clone();
             let free = self.shared.blocking(async move { shared.free_bytes().await }).await??;
             let free_bytes = Some(free.saturating_sub(self.shared.settings.keep_free_bytes));
+            let newest = self.shared.table.read().segments.values().next_back().cloned();
+            let unused = newest.map_or(0, |segment| {
+                let inner = segment.inner.lock();
+                inner.capacity.saturating_sub(inner.data_end)
+            });
+            let spare: u64 = self.shared.pool.lock().ready.iter().map(|(_, length)| length).sum();
             Ok(Usage {
                 chunks: self.shared.chunks.load(Ordering::Relaxed),
                 bytes: self.shared.bytes.load(Ordering::Relaxed),
                 free_bytes,
+                allocated_bytes: unused + spare,
             })
         }
         .boxed()

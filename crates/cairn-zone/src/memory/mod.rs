@@ -199,6 +199,6 @@ impl Zone for MemoryZone {
     fn usage(&self) -> BoxFuture<'_, Result<Usage, ZoneError>> {
         let state = self.shared.lock();
         let free_bytes = (state.capacity_bytes != u64::MAX).then(|| state.capacity_bytes.saturating_sub(state.bytes));
-        ready(Ok(Usage { chunks: state.chunks.len() as u64, bytes: state.bytes, free_bytes })).boxed()
+        ready(Ok(Usage { chunks: state.chunks.len() as u64, bytes: state.bytes, free_bytes, allocated_bytes: 0 })).boxed()
     }
 }

@@ -124,7 +124,7 @@ impl Core {
         let disk_free_bytes = if listing.disk_free_bytes > 0 { listing.disk_free_bytes } else { reported_free_bytes };
         let free = left_in_volumes.saturating_add(unassigned_bytes / copies).min(disk_free_bytes / copies);
         let free_bytes = (disk_free_bytes > 0).then_some(free);
-        Ok(Usage { chunks, bytes, free_bytes })
+        Ok(Usage { chunks, bytes, free_bytes, allocated_bytes: 0 })
     }
 
     pub async fn status(&self, server: &Server) -> Result<Status, ZoneError> {

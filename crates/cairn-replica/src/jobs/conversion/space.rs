@@ -73,14 +73,19 @@ impl Space {
 /// The free space that a zone lacks for writing `bytes`. An engine that does not report free space lacks none.
 fn shortage(usage: &Usage, free_bytes_min: u64, bytes: u64) -> u64 {
     let needed = free_bytes_min.saturating_add(usage.bytes / STORED_PER_FREE_BYTE).saturating_add(bytes);
-    usage.free_bytes.map_or(0, |free| needed.saturating_sub(free))
+    usage.free_bytes.map_or(0, |free| needed.saturating_sub(free).saturating_sub(usage.allocated_bytes))
 }
 
 #[test]
 fn the_reserve_grows_with_the_zone() {
-    let usage = |bytes, free_bytes| Usage { chunks: 1, bytes, free_bytes };
+    let usage = |bytes, free_bytes| Usage { bytes, free_bytes, ..Usage::default() };
     assert_eq!(shortage(&usage(0, Some(110)), 100, 10), 0);
     assert_eq!(shortage(&usage(0, Some(109)), 100, 10), 1);
     assert_eq!(shortage(&usage(2000, Some(110)), 100, 10), 100);
     assert_eq!(shortage(&usage(2000, None), 100, 10), 0);
+    assert_eq!(
+        shortage(&Usage { allocated_bytes: 64, ..usage(0, Some(46)) }, 100, 10),
+        0,
+        "allocating a segment changes nothing"
+    );
 }
