@@ -20,7 +20,7 @@ const VAULT: &str = "Master key in Vault";
 pub struct VaultOptions {
     /// URL of the Vault or OpenBao server that wraps the keys of the master key file
     ///
-    /// A gateway needs it to start, and then checks every 30 s that it still could. Also set --vault-token-file or --vault-kubernetes-role.
+    /// A gateway needs it only to start. Also set --vault-token-file or --vault-kubernetes-role.
     #[arg(id = "vault.address", long = "vault-address", env = "CAIRN_VAULT_ADDRESS", value_name = "URL")]
     #[arg(global = true, help_heading = VAULT, hide_short_help = true)]
     pub address: Option<String>,
