@@ -27,12 +27,13 @@ use self::site::{End, Pace, Stored};
 const SEEDS: u64 = 16;
 const LONG_SEEDS: u64 = 1000;
 
-/// The faults of a stopped store. Those that lead to retired contents are listed twice.
-const FAULTS: [Fault; 13] = [
+/// The faults of a stopped store. Those that most often start a rebuild are listed twice.
+const FAULTS: [Fault; 14] = [
     Replaced,
     Restored,
     Restored,
     SegmentsRestored,
+    SegmentsDiverged,
     ZeroedHeader,
     CorruptPayload,
     MissingSegment,
@@ -77,6 +78,7 @@ fn random_schedule(seed: u64) -> Schedule {
                 while_serving: None,
                 has_clients: random.random_bool(0.4),
                 drops_locators,
+                operations_max: random.random_bool(0.4).then(|| random.random_range(1..300)),
                 end: *[End::PowerLoss, End::PowerLoss, End::Kill, End::Shutdown].choose(random).unwrap(),
             }),
         }

@@ -8,7 +8,7 @@ use rand::Rng;
 
 use super::objects::COPY;
 use super::oracle::{RECORD_HEADER_BYTES, Record, Scan};
-use super::site::Site;
+use super::site::{DELETED_BY_DIVERGED_COPY, Site};
 use crate::settings::path;
 
 /// The free space of a disk that is short of it. A new catalog fits, but a second copy of the chunks does not.
@@ -22,6 +22,8 @@ pub enum Fault {
     Restored,
     /// Only its `segments` directory is restored from that copy.
     SegmentsRestored,
+    /// Only that directory is restored from the diverged copy.
+    SegmentsDiverged,
     /// The sector with the header of its last record is zeroed.
     ZeroedHeader,
     /// A bit flips in its copy, or in each of its shards, of the site's target chunk.
@@ -39,11 +41,12 @@ pub enum Fault {
 
 impl Fault {
     pub fn costs_vote(self) -> bool {
-        matches!(self, Self::Replaced | Self::Restored | Self::LostIdentity | Self::CorruptLog) || self.needs_diverged_copy()
+        use Fault::{CorruptLog, Diverged, DivergedAndChosen, LostIdentity, Replaced, Restored};
+        matches!(self, Replaced | Restored | LostIdentity | CorruptLog | Diverged | DivergedAndChosen)
     }
 
     pub fn needs_diverged_copy(self) -> bool {
-        matches!(self, Self::Diverged | Self::DivergedAndChosen)
+        matches!(self, Self::Diverged | Self::DivergedAndChosen | Self::SegmentsDiverged)
     }
 }
 
@@ -64,10 +67,19 @@ impl Site {
                 self.install(zone, &self.engine.backup(&copy.disk, &path(zone)));
             }
             // The segments of another incarnation are refused.
-            Fault::SegmentsRestored if self.zones[zone].may_be_rebuilt => {}
+            Fault::SegmentsRestored | Fault::SegmentsDiverged if self.zones[zone].may_be_rebuilt => {}
             Fault::SegmentsRestored => {
                 let segments = path(zone).join("segments");
                 self.disk.restore(&segments, &self.older.backup(&segments));
+            }
+            Fault::SegmentsDiverged => {
+                let (copy, segments) =
+                    (self.diverged.as_ref().ok_or("the site has no diverged copy")?, path(zone).join("segments"));
+                self.disk.restore(&segments, &copy.disk.backup(&segments));
+                // Only a read shows that the other history has deleted a record of a segment that both have.
+                let held = scan.records.iter().filter(|record| record.zone == zone).filter_map(|record| record.holds);
+                let deleted = held.filter(|((number, _), _)| *number == DELETED_BY_DIVERGED_COPY);
+                self.silent.extend(deleted.map(|(chunk, piece)| (chunk, zone, piece)));
             }
             Fault::ZeroedHeader => self.zero_last_header(&scan, zone),
             Fault::CorruptPayload => {

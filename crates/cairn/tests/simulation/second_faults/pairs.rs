@@ -8,7 +8,7 @@ use std::time::Duration;
 use cairn_testkit::sim_environment::simulate;
 
 use super::faults::Fault::{self, *};
-use super::schedule::{Schedule, Stage};
+use super::schedule::{Schedule, Stage, becomes_healthy};
 use super::site::{End, Gateway, Pace, Site, Stored};
 use crate::settings::path;
 
@@ -58,7 +58,9 @@ rows! {
     two_lost_identities: [(LostIdentity, 0), (LostIdentity, 1)] => Survives, Survives;
     lost_identity_and_full_disk: [(LostIdentity, 0), (ShortOfSpace, 0)] => Survives, Survives;
     two_bad_sectors: [(ZeroedHeader, 0), (ZeroedHeader, 1)] => Survives, Survives;
+    three_bad_sectors: [(ZeroedHeader, 0), (ZeroedHeader, 1), (ZeroedHeader, 2)] => Loses, Survives;
     two_zones_of_a_diverged_copy: [(Diverged, 0), (Diverged, 1)] => Survives, Loses;
+    replaced_disk_and_diverged_segments: [(Replaced, 0)], [(SegmentsDiverged, 1)] => Survives, Loses;
     corrupt_chunk_in_every_zone: [(CorruptPayload, 0), (CorruptPayload, 1), (CorruptPayload, 2)] => Loses, Loses;
 }
 
@@ -99,6 +101,19 @@ pub fn last_copies_are_orphans() -> Schedule {
 fn a_full_disk_keeps_the_last_copies() {
     for stored in [Stored::Copies, Stored::Shards] {
         assert_outcome(&last_copies_on_a_full_disk(stored), &Outcome::Survives);
+    }
+}
+
+/// The rebuild needs the space of the retired segments, so it must delete those that are safe elsewhere (B14).
+#[test]
+fn a_rebuild_finishes_on_a_full_disk() {
+    super::trace_if_asked();
+    for stored in [Stored::Copies, Stored::Shards] {
+        let mut site = Site::filled(0, [stored; 2], false).unwrap();
+        for fault in [LostIdentity, ShortOfSpace] {
+            simulate(site.inject(fault, 0)).unwrap();
+        }
+        site.run(Pace::Fast, End::Kill, becomes_healthy).unwrap();
     }
 }
 

@@ -27,6 +27,8 @@ pub struct Stage {
     pub has_clients: bool,
     /// Whether the run leaves the catalog as release 0.3.0 does: without retired locators.
     pub drops_locators: bool,
+    /// The number of disk operations after which power is lost, if the run has that many.
+    pub operations_max: Option<u64>,
     pub end: End,
 }
 
@@ -35,7 +37,7 @@ impl Stage {
     pub fn stalled(faults: &[(Fault, usize)]) -> Self {
         let (faults, length) = (faults.to_vec(), Duration::from_secs(4));
         let (pace, end) = (Pace::Stalled, End::PowerLoss);
-        Self { faults, pace, length, while_serving: None, has_clients: false, drops_locators: false, end }
+        Self { faults, pace, length, while_serving: None, has_clients: false, drops_locators: false, operations_max: None, end }
     }
 }
 
@@ -64,6 +66,9 @@ impl Schedule {
             disable_rule(if stage.drops_locators { Some(Rule::B2) } else { without });
             for (fault, zone) in &stage.faults {
                 simulate(site.inject(*fault, *zone)).map_err(|reason| format!("before stage {number}: {reason}"))?;
+            }
+            if let Some(operations) = stage.operations_max {
+                site.disk.crash_after(operations);
             }
             let serving = async |site: &mut Site, gateway: &Gateway| {
                 // Without a quorum the job stays as it is.
@@ -194,7 +199,7 @@ async fn remembers_losses(site: &mut Site, gateway: &Gateway) -> Result<(), Stri
     Err(format!("the loss of {:?} is forgotten: {:?}", scan.lost(), gateway.verdict().await))
 }
 
-async fn becomes_healthy(site: &mut Site, gateway: &Gateway) -> Result<(), String> {
+pub async fn becomes_healthy(site: &mut Site, gateway: &Gateway) -> Result<(), String> {
     site.wait(gateway, "the store is healthy and has no retired contents", async |site, scan| {
         let has_retired = (0..3).any(|zone| !files_aside(&site.disk, zone, "retired-").is_empty());
         Ok(!has_retired && scan.incomplete(&BTreeSet::new()).is_empty() && gateway.verdict().await.is_healthy())

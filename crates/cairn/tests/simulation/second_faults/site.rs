@@ -32,6 +32,9 @@ pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The virtual time within which the store must reach a state that it is waited for.
 pub const DEADLINE: Duration = Duration::from_secs(200);
 
+/// The number of an object that only the original history keeps.
+pub const DELETED_BY_DIVERGED_COPY: usize = 1;
+
 /// How the objects are stored when the first fault happens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stored {
@@ -159,7 +162,7 @@ impl Site {
             (copy.engine, copy.next_object, copy.wall) = (site.engine.boot(&copy.disk), site.next_object, site.wall);
             (0..3).for_each(|zone| copy.install(zone, &site.engine.backup(&site.older, &path(zone))));
             copy.run(Pace::Fast, End::Shutdown, async |copy, gateway| {
-                copy.delete(gateway, 1).await?;
+                copy.delete(gateway, DELETED_BY_DIVERGED_COPY).await?;
                 copy.fill(gateway).await
             })?;
             site.diverged = Some(Box::new(copy));
@@ -227,7 +230,12 @@ impl Site {
     ) -> Result<T, String> {
         let result = simulate(Box::pin(async {
             let began = Instant::now();
-            let gateway = self.start(pace).await?;
+            let gateway = loop {
+                match self.start(pace).await {
+                    Err(_) if !self.disk.is_alive() => self.boot(End::PowerLoss),
+                    started => break started?,
+                }
+            };
             let result = work(self, &gateway).await;
             if end == End::Shutdown {
                 gateway.client.store.stop(Duration::from_secs(5)).await;
@@ -236,9 +244,13 @@ impl Site {
             self.wall += began.elapsed() + Duration::from_secs(1);
             result
         }));
+        self.boot(end);
+        result
+    }
+
+    fn boot(&mut self, end: End) {
         self.disk = if end == End::PowerLoss { self.disk.crash() } else { self.disk.kill() };
         self.engine.crash(|pending| self.random.random_range(0..=pending));
-        result
     }
 
     fn environment(&mut self) -> Environment {
@@ -254,6 +266,7 @@ impl Site {
             let (environment, settings) = (self.environment(), settings::engines(self.engine.boot(&self.disk)));
             let error = match Engines::open(&environment, &locations(), settings).await {
                 Ok(engines) => break (engines, environment),
+                Err(error) if !self.disk.is_alive() => return Err(error.to_string()),
                 Err(error) => error,
             };
             tracing::info!("the store did not start: {error}");
