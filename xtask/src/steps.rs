@@ -308,6 +308,14 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "second-faults",
+        what: "bad sectors, lost zones, full and unmounted disks: no last copy is given up, and no loss is reported as healthy",
+        needs: e2e::own_servers::TOOLS,
+        minutes_max: 20,
+        run: e2e::own_servers::second_faults,
+        ..SUITE
+    },
+    Step {
         name: "vault",
         what: "Vault wraps the master key: a store starts, rotates, outlasts an outage and moves back, with no key on its disks",
         needs: e2e::own_servers::VAULT_TOOLS,

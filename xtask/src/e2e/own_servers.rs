@@ -33,6 +33,11 @@ pub fn catalog_copies(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, "tests/catalog_copies", "test*.py", &[])
 }
 
+/// Gives embedded stores a second fault, and checks what they keep and what they report.
+pub fn second_faults(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    run(context, "tests/faults", "suite.py", &[])
+}
+
 /// Keeps an embedded store's master key in Vault.
 pub fn vault(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, "tests/vault", "test*.py", VAULT_TOOLS)
