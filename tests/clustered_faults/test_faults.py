@@ -114,14 +114,15 @@ class Pairs(Store):
         self.start(servers=1)
         self.fill(replicated=4)
         self.lucerne.stop()
-        self.geneva.corrupt("replicated-0")
-        self.gland.corrupt("replicated-0")
         self.geneva.stop()
         eventually("a minute has passed", lambda: "geneva is not healthy" in self.gateway.run("zone replace lucerne").stderr)
         self.gland.stop()
         self.fails("zone replace lucerne --confirm", "4 chunks (1200000 bytes) would be unreadable", "--accept-data-loss")
         self.geneva.start()
         self.gland.start()
+        eventually("two zones are back", lambda: self.gateway.phases()[:2] == ["serving"] * 2)
+        self.geneva.corrupt("replicated-0")
+        self.gland.corrupt("replicated-0")
         old = self.lucerne.servers.pop()
         self.lucerne.erase()
         self.replace(self.lucerne)
@@ -198,6 +199,9 @@ class Volumes(Store):
 
 
 class Drains(Store):
+    def bytes_drained(self) -> int:
+        return int(self.quarantine_job(self.geneva)["counts"].get("bytes_drained", 0))
+
     def test_a_drain_keeps_the_spare_shard_during_a_zone_outage(self) -> None:
         self.start()
         self.fill(coded=4)
@@ -228,7 +232,7 @@ class Drains(Store):
         eventually("gland is complete", lambda: self.gland.is_up() and "notices" not in self.state(self.gland))
         self.succeeds("job pause repair")
         self.succeeds(f"zone give-up-volume lucerne {volumes}")
-        eventually("the lost volumes are scanned", lambda: self.job("quarantine")["counts"].get("quarantine_scans"))
+        eventually("the lost volumes are scanned", lambda: self.quarantine_job(self.lucerne)["counts"].get("quarantine_scans"))
         self.gland.servers[0].stop()
         stopped.start()
         eventually("the returned shards are read", lambda: all(map(self.is_readable, self.keys)))
@@ -239,10 +243,10 @@ class Drains(Store):
         self.assertRegex(self.status_text(), "on its own disk at the last scan about .* ago")
         for job in ["storage-classes", "conversion"]:
             self.succeeds(f"job pause {job}")
-        command = f"zone drain gland {self.gland.servers[0].http}"
+        command = f"zone drain geneva {self.geneva.servers[0].http}"
         self.assertIn("Classes set to accept shared disks: GLACIER", self.succeeds(f"{command} --accept-shared-disks"))
         self.fails("zone wait --timeout 1s", "is being drained")
-        eventually("the shards have moved", lambda: self.job("quarantine")["counts"].get("bytes_drained", 0) >= 4 * 300_000)
+        eventually("the shards have moved", lambda: self.bytes_drained() >= 4 * 300_000)
         self.succeeds(f"{command} --cancel")
         self.fails("zone wait --timeout 1s", "it is unknown whether they share a disk")
         self.succeeds("job resume storage-classes")
@@ -256,15 +260,15 @@ class Drains(Store):
     def test_a_drain_waits_if_its_spare_server_fails(self) -> None:
         self.start()
         self.fill(coded=2)
-        spare = Server(self.gland)
-        eventually("the master knows the server", self.gland.is_up)
+        spare = Server(self.geneva)
+        eventually("the master knows the server", self.geneva.is_up)
         self.succeeds("job pause quarantine")
-        command = f"zone drain gland {self.gland.servers[0].http}"
+        command = f"zone drain geneva {self.geneva.servers[0].http}"
         self.assertIn("Shards that have to share a disk: none", self.succeeds(command))
         spare.stop()
         self.succeeds("job resume quarantine")
-        eventually("the drain waits", lambda: "cannot move a chunk" in str(self.job("quarantine")))
-        self.assertEqual(self.job("quarantine")["counts"].get("bytes_drained", 0), 0)
+        eventually("the drain waits", lambda: "cannot move a chunk" in str(self.quarantine_job(self.geneva)))
+        self.assertEqual(self.bytes_drained(), 0)
         self.succeeds(f"{command} --accept-shared-disks")
-        eventually("the drain continues", lambda: self.job("quarantine")["counts"].get("bytes_drained"))
+        eventually("the drain continues", lambda: self.bytes_drained() > 0)
         self.assert_readable()

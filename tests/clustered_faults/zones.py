@@ -198,8 +198,9 @@ class Store(Machine):
     def state(self, zone: Zone) -> Any:
         return self.status()["zones"][ZONES.index(zone.name)]
 
-    def job(self, name: str) -> Any:
-        return next(job for job in self.gateway.admin("job list")["items"] if job["name"] == name)
+    def quarantine_job(self, zone: Zone) -> Any:
+        jobs = self.gateway.admin("job list")["items"]
+        return next(job for job in jobs if (job["name"], job.get("zone")) == ("quarantine", zone.name))
 
     def doctor(self, zone: str = "geneva") -> subprocess.CompletedProcess[str]:
         return self.shell(f"cairn doctor --config gateway-{zone}.toml")

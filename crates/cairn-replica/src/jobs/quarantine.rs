@@ -135,7 +135,7 @@ pub fn job(replicator: &Arc<Replicator>, config: QuarantineConfig) -> Registrati
         zone,
         tracker: Tracker::default(),
     });
-    registration.local_lease("suspects").rate_limit(rate, rate).progress(VOLUMES_RELEASED).pausable()
+    registration.sticky_local_lease("suspects").rate_limit(rate, rate).progress(VOLUMES_RELEASED).pausable()
 }
 
 struct Quarantine {

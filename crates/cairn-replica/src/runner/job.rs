@@ -69,14 +69,22 @@ impl Registration {
     /// Names the lease for [`Context::has_lease`]. The name is stored in the catalog and must not change.
     #[must_use]
     pub fn lease(mut self, name: &'static str) -> Self {
-        self.settings.lease = Some(LeaseName { name, prefers_local: false });
+        self.settings.lease = Some(LeaseName { name, prefers_local: false, is_sticky: false });
         self
     }
 
     /// Like [`Registration::lease`], but prefers a gateway in the instance's zone, which avoids traffic between datacentres.
     #[must_use]
     pub fn local_lease(mut self, name: &'static str) -> Self {
-        self.settings.lease = Some(LeaseName { name, prefers_local: true });
+        self.settings.lease = Some(LeaseName { name, prefers_local: true, is_sticky: false });
+        self
+    }
+
+    /// Like [`Registration::local_lease`], for a job that waits for the rotation of sessions. While the job is active, a remote
+    /// gateway keeps the lease across a rotation. Otherwise it would start again each time.
+    #[must_use]
+    pub fn sticky_local_lease(mut self, name: &'static str) -> Self {
+        self.settings.lease = Some(LeaseName { name, prefers_local: true, is_sticky: true });
         self
     }
 

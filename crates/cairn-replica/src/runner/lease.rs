@@ -37,6 +37,7 @@ pub struct Leaseholder {
 pub(super) struct LeaseName {
     pub name: &'static str,
     pub prefers_local: bool,
+    pub is_sticky: bool,
 }
 
 /// The result of the last check of a lease.
@@ -53,13 +54,14 @@ struct Check {
 pub(super) struct Lease {
     pub name: String,
     preferred_zone: Option<ZoneIndex>,
+    is_sticky: bool,
     last: Mutex<Option<Check>>,
 }
 
 impl Lease {
-    pub fn new(LeaseName { name, prefers_local }: LeaseName, zone: Option<ZoneIndex>) -> Self {
+    pub fn new(LeaseName { name, prefers_local, is_sticky }: LeaseName, zone: Option<ZoneIndex>) -> Self {
         let name = zone.map_or_else(|| name.to_owned(), |zone| format!("{name} {zone}"));
-        Self { name, preferred_zone: zone.filter(|_| prefers_local), last: Mutex::default() }
+        Self { name, preferred_zone: zone.filter(|_| prefers_local), is_sticky, last: Mutex::default() }
     }
 
     /// Whether the gateway's current session held the lease at the last check. An idle job may not check for days.
@@ -95,7 +97,8 @@ impl Lease {
         }
         let is_local = self.preferred_zone.is_none_or(|zone| zone == holder.zone);
         // Local gateways get priority at startup and whenever a remote gateway has released the lease.
-        let since = if replaced.is_some() && !is_local { now } else { since };
+        let is_kept = |last: Check| self.is_sticky && session.is_some() && now - last.at < LOCAL_PRIORITY;
+        let since = if replaced.is_some_and(|last| !is_kept(last)) && !is_local { now } else { since };
         let is_held = match session {
             Some(session) if is_local || now - since >= LOCAL_PRIORITY => {
                 holder.catalog.take_lease(self.name.clone(), session).await?

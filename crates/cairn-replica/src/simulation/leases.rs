@@ -11,6 +11,7 @@ use super::gateway::{configuration, zones_configuration};
 use crate::jobs::collector::{self, COPIES_LISTED, CollectorConfig};
 use crate::jobs::compact::{self, CHUNKS_MOVED, CompactionConfig};
 use crate::jobs::deletion::{self, DeletionConfig};
+use crate::jobs::quarantine::{self, QuarantineConfig};
 use crate::jobs::repair::{self, RepairConfig};
 use crate::jobs::scrub::{self, ScrubConfig};
 use crate::replicator::{Replicator, ReplicatorConfig};
@@ -125,6 +126,23 @@ async fn a_zones_job_runs_on_a_local_gateway() {
     fixture.open_session(&other).await;
     assert!(!holds(&remote).await);
     assert!(holds(&local).await);
+}
+
+/// A volume is released only after a rotation, so a gateway that lost the lease then would never release one.
+#[tokio::test(start_paused = true)]
+async fn a_remote_gateway_keeps_the_lease_of_a_running_quarantine() {
+    let fixture = Fixture::new(configuration()).await;
+    fixture.catalog.conditions.lock().is_shared = true;
+    let other = another(&fixture, ZoneIndex::ALL[2]).await;
+    let job = Manual::new(other.leaseholder(), quarantine::job(&other, QuarantineConfig::default())).contexts.remove(1);
+    assert!(!holds(&job).await);
+    for (idle_seconds, is_kept) in [(10, true), (60, false)] {
+        pass(&fixture, 30, &[id(&other)]).await;
+        assert!(holds(&job).await);
+        pass(&fixture, idle_seconds, &[id(&other)]).await;
+        fixture.open_session(&other).await;
+        assert_eq!(holds(&job).await, is_kept);
+    }
 }
 
 /// The workers respect the leases: only one of two collectors and one of two compaction workers is active.

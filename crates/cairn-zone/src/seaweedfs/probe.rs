@@ -336,7 +336,7 @@ impl Core {
                 let _ = self.remove(&[seal.fid(volume)]).await;
             }
         }
-        for (volume, _, why) in behind {
+        for (volume, _, why) in behind.into_iter().filter(|(_, known, _)| known.quarantine.is_none()) {
             tracing::error!(
                 volume,
                 why,
