@@ -180,6 +180,26 @@ class Volumes(Store):
         self.replace(self.lucerne)
         self.assert_recovered()
 
+    def test_the_figures_cover_all_catalog_databases(self) -> None:
+        self.start(servers=1, is_sharded=True)
+        buckets: list[str] = []
+        blobs = f"psql '{self.additional}' -qAt -c 'SET search_path = cairn, public' -c 'SELECT count(*) FROM blobs'"
+        while not 0 < int(self.output(blobs)) < len(buckets):
+            buckets.append(f"bucket-{len(buckets)}")
+            self.gateway.s3.create_bucket(Bucket=buckets[-1])
+            self.gateway.put("key", buckets[-1])
+        self.succeeds("zone wait --timeout 120s")
+        self.lucerne.servers[0].erase()
+        eventually("the master has noticed", self.lucerne.is_up)
+        self.fails("zone give-up-volume lucerne 9999 --dry-run", "is not missing")
+        for command in [f"give-up-volume lucerne {self.missing(self.lucerne)}", "replace lucerne"]:
+            eventually("it is allowed", lambda command=command: self.gateway.run(f"zone {command} --dry-run").returncode == 0)
+            self.assertEqual(self.gateway.admin(f"zone {command} --dry-run")["impact"]["degraded"]["chunks"], len(buckets))
+        self.succeeds("zone replace lucerne --confirm")
+        self.lucerne.servers[0].start()
+        self.assert_recovered()
+        self.assertTrue(all(self.gateway.has("key", bucket) for bucket in buckets))
+
     def test_every_gateway_reports_a_loss_until_its_object_is_deleted(self) -> None:
         self.start(servers=1, gateways=2)
         self.fill(replicated=2)

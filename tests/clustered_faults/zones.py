@@ -133,12 +133,14 @@ class Zone(Process):
 class Store(Machine):
     number = 0
 
-    def start(self, servers: int = 3, gateways: int = 1) -> None:
+    def start(self, servers: int = 3, gateways: int = 1, is_sharded: bool = False) -> None:
         self.shared_ports, self.addresses, self.keys = self.ports[:SHARED_PORTS], 0, []
         self.ports = self.ports[SHARED_PORTS + self.number * PORTS_PER_TEST :][:PORTS_PER_TEST]
         self.zones = [Zone(self, name, servers) for name in ZONES]
         self.geneva, self.gland, self.lucerne = self.zones
-        self.database = Postgres(self, "postgres").create("cairn")
+        postgres = Postgres(self, "postgres")
+        self.database = postgres.create("cairn")
+        self.additional = postgres.create("second") if is_sharded else None
         self.environment["CAIRN_CHUNK_CACHE_SIZE"] = "0"
         self.gateway_ports = {zone: (self.ports.pop(), self.ports.pop()) for zone in ZONES[:gateways]}
         self.gateways = [self.start_gateway(zone) for zone in self.gateway_ports]
@@ -150,7 +152,8 @@ class Store(Machine):
         port, metrics = self.gateway_ports[zone]
         self.ports.append(port)
         self.environment |= {"CAIRN_OWN_ZONE": zone, "CAIRN_METRICS_LISTEN": f"127.0.0.1:{metrics}"}
-        gateway = Gateway.on(self, f"gateway-{zone}", self.database, self.zones)
+        more = f'[[additional_databases]]\nconnection = "{self.additional}"\n' if self.additional else ""
+        gateway = Gateway.on(self, f"gateway-{zone}", self.database, self.zones, more)
         del self.environment["CAIRN_METRICS_LISTEN"]
         return gateway
 

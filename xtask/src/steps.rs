@@ -413,7 +413,7 @@ pub const STEPS: &[Step] = &[
         name: "clustered-faults",
         what: "pairs of faults on SeaweedFS lose nothing that is left, and no command abandons data without consent",
         needs: e2e::own_servers::TOOLS,
-        load: Load::Light,
+        load: Load::Heavy,
         minutes_max: 15,
         run: e2e::own_servers::clustered_faults,
         ..SUITE
