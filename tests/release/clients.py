@@ -6,6 +6,8 @@ import http.client
 import json
 import os
 import socket
+import time
+from collections.abc import Callable
 from typing import Any
 
 import boto3
@@ -14,6 +16,7 @@ from botocore.config import Config
 
 ROOT = "root"
 ANONYMOUS = "anonymous"
+WAIT_SECONDS_MAX = 180
 
 
 def credentials(key: str) -> dict[str, str]:
@@ -58,3 +61,12 @@ def admin(method: str, path: str, body: Any = None) -> Any:
     if status != 200:
         raise AssertionError(f"{method} {path} returned {status}: {document}")
     return document
+
+
+def wait_for(what: str, condition: Callable[[], object]) -> None:
+    """Polls until a background job has made the condition true."""
+    deadline = time.monotonic() + WAIT_SECONDS_MAX
+    while not condition():
+        if time.monotonic() > deadline:
+            raise AssertionError(f"timed out waiting until {what}")
+        time.sleep(0.2)

@@ -60,6 +60,7 @@ BASELINES = {
     "admin": [("admin zone status", {}), ("admin zone status", REMOTE)],
     "admin key import": [("admin key import", {"CAIRN_ACCESS_KEY_ID": "A" * 20, "CAIRN_SECRET_ACCESS_KEY": "s" * 40})],
     "operator": [("operator", {**REMOTE, "CAIRN_S3_ENDPOINT": f"https://{ADDRESS}"})],
+    "cosi": [("cosi", {**REMOTE, "CAIRN_S3_ENDPOINT": f"https://{ADDRESS}", "CAIRN_COSI_SOCKET": "cairn-data/cosi.sock"})],
     "crd": [("crd", {})],
 }
 

@@ -1,7 +1,11 @@
-"""Adds the records that need store format 2 to the store that contents.py has filled."""
+"""Adds the records that need store format 2 to the store that contents.py has filled.
+
+Usage: contents_format_2.py before-restart|after-restart
+"""
 
 import base64
 import json
+import sys
 from pathlib import Path
 
 from clients import admin, credentials, customer_key, s3
@@ -174,7 +178,7 @@ def write_encryption() -> None:
     admin("POST", "/v1/encryption/confirm-backup", {})
 
 
-if __name__ == "__main__":
+if __name__ == "__main__" and sys.argv[1] == "before-restart":
     write_public_access()
     write_shared_bucket()
     write_redirects()

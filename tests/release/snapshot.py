@@ -51,6 +51,20 @@ FORMAT_2_ROUTES = (
     "/v1/public-access-block?tenant=acme",
     "/v1/roles",
 )
+HAS_FORMAT_3 = admin_request("GET", "/v1/buckets/archive")[0] == 200
+FORMAT_3_BUCKET_READS = ("get_bucket_notification_configuration", "get_bucket_replication")
+FORMAT_3_ROUTES = (
+    "/v1/buckets/archive/limits",
+    "/v1/imports",
+    "/v1/queues",
+    "/v1/remotes",
+    "/v1/storage-classes",
+    "/v1/tenants/outside/limits",
+)
+# Fields that change without a request: with the time, with a scan, or with an attempt to reach a remote.
+VOLATILE_FIELDS = {"/v1/queues": ("error", "lagSeconds"), "/v1/storage-classes": ("usage",)}
+if HAS_FORMAT_3:
+    TENANT_KEYS["outside"] = "outside"
 ATTRIBUTES = ["Checksum", "ETag", "ObjectParts", "ObjectSize", "StorageClass"]
 # A gateway forecasts the date of a deadline in catalog time from the latest commit, so the date is late by that commit's age.
 FORECAST_ERROR = timedelta(minutes=1)
@@ -90,7 +104,7 @@ def read_version(client: Any, size: int, *, locked: bool, **version: str) -> Ite
 
 
 def read_bucket(client: Any, bucket: str) -> Iterator[tuple[str, Any]]:
-    operations = BUCKET_READS + (FORMAT_2_BUCKET_READS if HAS_FORMAT_2 else ())
+    operations = BUCKET_READS + (FORMAT_2_BUCKET_READS if HAS_FORMAT_2 else ()) + (FORMAT_3_BUCKET_READS if HAS_FORMAT_3 else ())
     results = {operation: call(client, operation, Bucket=bucket) for operation in operations}
     yield from results.items()
     yield "folders", call(client, "list_objects", Bucket=bucket, Delimiter="/")
@@ -109,13 +123,16 @@ def read_store() -> Iterator[tuple[str, Any]]:
     # A zone that could not be opened would be rebuilt from the others under a new incarnation.
     yield "store", {"id": status["store"], "incarnations": [zone["incarnation"] for zone in status["zones"]]}
     routes = [f"/v1/{kind}?tenant={tenant}" for tenant in TENANT_KEYS for kind in ("accounts", "buckets", "keys")]
-    for route in ["/v1/tenants", "/v1/trash", *routes, *(FORMAT_2_ROUTES if HAS_FORMAT_2 else ())]:
+    routes += [*(FORMAT_2_ROUTES if HAS_FORMAT_2 else ()), *(FORMAT_3_ROUTES if HAS_FORMAT_3 else ())]
+    for route in ["/v1/tenants", "/v1/trash", *routes]:
         page = admin("GET", route)
         # Taking a snapshot uses the keys.
         for item in page.get("items", []):
             item.pop("lastUsed", None)
             # They contain the port of the gateway. The alias in them is a field of its own.
             item.pop("urls", None)
+            for field in VOLATILE_FIELDS.get(route, ()):
+                item.pop(field, None)
         yield route, page
     for tenant, key in TENANT_KEYS.items():
         listing = call(s3(key), "list_buckets")

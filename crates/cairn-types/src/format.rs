@@ -11,7 +11,7 @@ impl StoreFormat {
     pub const V1: Self = Self(1);
     /// What release 0.2.0 writes. Adds the bucket configuration table and the extended attributes of object versions.
     pub const V2: Self = Self(2);
-    /// Allows the records that release 0.2.0 cannot read, or would ignore.
+    /// What releases 0.3.0 and 0.4.0 write. Allows the records that release 0.2.0 cannot read, or would ignore.
     pub const V3: Self = Self(3);
     /// The newest format that this build supports.
     pub const CURRENT: Self = Self::V3;

@@ -16,14 +16,14 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use crate::clock;
-use crate::provision::{BOTO3, POSTGRESQL, SEAWEEDFS, Tool};
+use crate::provision::{BOTO3, FAKETIME, POSTGRESQL, SEAWEEDFS, Tool};
 use crate::steps::{Context, Counts};
 use crate::workspace::Workspace;
 pub use freeze::{Arguments as FreezeArguments, run as freeze};
 use store::{Mode, Store};
 
 /// The tools that the stores need.
-pub const STORE_TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS];
+pub const STORE_TOOLS: &[&Tool] = &[&BOTO3, &FAKETIME, &POSTGRESQL, &SEAWEEDFS];
 
 /// How long a server may take to reach a state, in seconds.
 const WAIT_SECONDS_MAX: u64 = 60;
@@ -31,15 +31,32 @@ const WAIT_SECONDS_MAX: u64 = 60;
 /// The files that hold one released store.
 struct Fixture {
     format: u32,
+    mode: Mode,
     archive: PathBuf,
     /// What the released binary returned for everything in the store.
     snapshot: PathBuf,
+    /// What it returned for the usage history, from format 3 on.
+    usage: Option<PathBuf>,
 }
 
 impl Fixture {
     fn new(workspace: &Workspace, format: u32, mode: Mode) -> Self {
         let stem = workspace.root().join(format!("tests/fixtures/format-{format}")).join(mode.name());
-        Self { format, archive: stem.with_extension("tar.xz"), snapshot: stem.with_extension("json") }
+        let usage = (format >= 3).then(|| stem.with_extension("usage.json"));
+        Self { format, mode, archive: stem.with_extension("tar.xz"), snapshot: stem.with_extension("json"), usage }
+    }
+
+    fn has_remotes(&self) -> bool {
+        self.format >= 3
+    }
+
+    /// The number of chunks that `contents_format_3.py` leaves erasure-coded. Chunks are smaller in clustered mode.
+    fn coded_chunks(&self) -> u64 {
+        match self.mode {
+            _ if self.format < 3 => 0,
+            Mode::Embedded => 4,
+            Mode::Clustered => 6,
+        }
     }
 }
 
@@ -85,7 +102,7 @@ fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direc
     checks.run("everything reads back as recorded", |context| {
         context.run(gateway.script(context, "snapshot.py").arg("verify").arg(&fixture.snapshot))
     })?;
-    checks.run("a full audit is clean", |_| gateway.audit())?;
+    checks.run("a full audit is clean", |_| gateway.audit(fixture.coded_chunks()))?;
     checks
         .run("locks, keys and quotas hold; the upload completes, the trashed bucket is restored, writes succeed", |context| {
             context.run(&mut gateway.script(context, "test_store.py"))
@@ -96,6 +113,10 @@ fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direc
         Ok(())
     })?;
     let gateway = checks.run("old and new data survive finalizing the upgrade and a restart", |context| {
+        if fixture.has_remotes() {
+            context.run(&mut gateway.script(context, "remotes.py"))?;
+            store.deliver_changes();
+        }
         context.run(gateway.script(context, "snapshot.py").args(["record", "changed.json"]))?;
         gateway.finalize_upgrade()?;
         gateway.stop()?;
@@ -105,7 +126,15 @@ fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direc
     })?;
     checks.run("the format's access rules and other settings apply, and a full audit is clean", |context| {
         context.run(&mut gateway.script(context, &format!("test_format_{}.py", fixture.format)))?;
-        gateway.audit()?;
+        gateway.audit(fixture.coded_chunks())?;
+        gateway.stop()
+    })?;
+    let Some(usage) = &fixture.usage else { return Ok(()) };
+    checks.run("the usage history reads back as recorded", |context| {
+        let recorded: serde_json::Value = serde_json::from_slice(&std::fs::read(usage)?)?;
+        store.set_clock_to_end_of(recorded["to"].as_str().context("the usage history has no last day")?)?;
+        let gateway = store.serve(context, &binary)?;
+        context.run(gateway.script(context, "usage_history.py").arg("verify").arg(usage))?;
         gateway.stop()
     })
 }

@@ -29,6 +29,7 @@ use super::plan::{Name, Place, Zone, ports};
 use super::stack::{Programs, Shape, Stack, gateway, patroni, seaweedfs};
 use super::{database, http, lose, namespaces, status, wire};
 use crate::clock;
+use crate::e2e::release::upgrade::{PREVIOUS, SECOND};
 use crate::provision;
 use crate::steps::{Context, Counts};
 use database::Target;
@@ -142,7 +143,11 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     if long {
         suite.check("`down` cleans up after `up` and its guard are killed", |suite| suite.killed_up(Killed::UpAndGuard))?;
         suite.check("reads are served while more writers wait than a gateway admits", Suite::waiting_writers)?;
-        suite.check("a rolling upgrade fails no request, and finalizing locks a paused gateway out", Suite::rolling_upgrade)?;
+        let title = format!("a rolling upgrade from {} fails no request", PREVIOUS.version);
+        suite.check(&title, |suite| suite.rolling_upgrade(&PREVIOUS))?;
+        let title =
+            format!("a rolling upgrade from {} fails no request, and finalizing locks a paused gateway out", SECOND.version);
+        suite.check(&title, |suite| suite.rolling_upgrade(&SECOND))?;
         for (build, weed) in [("standard", &provision::SEAWEEDFS), ("large-disk", &provision::SEAWEEDFS_LARGE_DISK)] {
             let title = format!("six gateways write to 8 volume slots of the {build} build without filling them");
             suite.check(&title, |suite| suite.six_gateways(weed))?;

@@ -15,7 +15,10 @@ const VARIABLES: &str = "RELEASE=clusters NAMESPACE=upgraded CHART=chart";
 /// Runs every scenario.
 pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("releases of chart 0.1.0 upgrade with their old values", |suite| from_released(fixture, suite))?;
-    suite.check("releases of chart 0.2.0 upgrade with their old values", |suite| from_previous(fixture, suite))?;
+    for version in ["0.2.0", "0.3.0"] {
+        let title = format!("releases of chart {version} upgrade with their old values");
+        suite.check(&title, |suite| from_later(fixture, suite, version))?;
+    }
     suite.check("a new Cluster gets the pinned image, and an upgrade keeps an existing one's", |suite| images(fixture, suite))?;
     suite.check("the documented restore switches to a recovered catalog", |suite| restore(fixture, suite))?;
     suite.check("a CloudNativePG without failoverQuorum is refused", |suite| {
@@ -60,21 +63,22 @@ fn from_released(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
     Ok(())
 }
 
-/// The archive is the chart of release 0.2.0, which calls itself 0.1.0.
-fn from_previous(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let archive = suite.context.workspace.root().join("crates/cairn-operator/fixtures/chart-0.2.0.tgz");
-    let previous = suite.directory("previous")?;
+/// Upgrades the chart of a release after the first. That of 0.2.0 calls itself 0.1.0.
+fn from_later(fixture: &Fixture, suite: &mut Suite<'_, '_>, version: &str) -> anyhow::Result<()> {
+    let archive = suite.context.workspace.root().join(format!("crates/cairn-operator/fixtures/chart-{version}.tgz"));
+    let name = format!("from-{}", version.replace('.', "-"));
+    let previous = suite.directory(&name)?;
     suite.output(suite.command("tar".as_ref()).arg("-xzf").arg(archive).current_dir(previous))?;
-    fixture.shell(suite, "kubectl create namespace previous")?;
+    fixture.shell(suite, &format!("kubectl create namespace {name}"))?;
     for (example, values) in [("clusters", "--reuse-values"), ("directories", "--reset-then-reuse-values")] {
         let script = format!(
-            "helm install previous-{example} previous/cairn --namespace previous --values previous/cairn/ci/{example}-values.yaml --set crd.install=false
-             helm upgrade previous-{example} chart --namespace previous {values}"
+            "helm install {name}-{example} {name}/cairn --namespace {name} --values {name}/cairn/ci/{example}-values.yaml --set crd.install=false
+             helm upgrade {name}-{example} chart --namespace {name} {values}"
         );
         fixture.shell(suite, &script)?;
     }
     for example in ["existing", "trial"] {
-        Manifests::render(fixture, suite, &format!("--values previous/cairn/ci/{example}-values.yaml"))?;
+        Manifests::render(fixture, suite, &format!("--values {name}/cairn/ci/{example}-values.yaml"))?;
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, ensure};
 use clap::Args;
 
+use super::gateway::Gateway;
 use super::store::{Mode, Store};
 use super::{Fixture, STORE_TOOLS};
 use crate::steps::Context;
@@ -45,16 +46,16 @@ fn write(context: &mut Context<'_>, binary: &Path, mode: Mode, fixture: &Fixture
     let directory = context.workspace.target().join("e2e").join(context.name).join(mode.name());
     let mut store = Store::create(context, mode, &directory)?;
     let gateway = store.serve(context, binary)?;
-    context.run(gateway.script(context, "contents.py").arg("before-restart"))?;
-    for format in 2..=fixture.format {
-        context.run(&mut gateway.script(context, &format!("contents_format_{format}.py")))?;
-    }
+    fill(context, &gateway, fixture.format, "before-restart")?;
     gateway.wait_until_healthy()?;
     gateway.stop()?;
     let gateway = store.serve(context, binary)?;
-    context.run(gateway.script(context, "contents.py").arg("after-restart"))?;
-    gateway.audit()?;
+    fill(context, &gateway, fixture.format, "after-restart")?;
+    gateway.audit(fixture.coded_chunks())?;
     context.run(gateway.script(context, "snapshot.py").arg("record").arg(&fixture.snapshot))?;
+    if let Some(usage) = &fixture.usage {
+        context.run(gateway.script(context, "usage_history.py").arg("record").arg(usage))?;
+    }
     match mode {
         // Killing the gateway leaves the newest rows only in the catalog log, so the fixture covers log replay too.
         Mode::Embedded => drop(gateway),
@@ -62,4 +63,10 @@ fn write(context: &mut Context<'_>, binary: &Path, mode: Mode, fixture: &Fixture
     }
     store.pack(context, &fixture.archive)?;
     Ok(std::fs::remove_dir_all(directory)?)
+}
+
+/// Runs one stage of the contents of each format up to `newest`.
+fn fill(context: &mut Context<'_>, gateway: &Gateway, newest: u32, stage: &str) -> anyhow::Result<()> {
+    context.run(gateway.script(context, "contents.py").arg(stage))?;
+    (2..=newest).try_for_each(|format| context.run(gateway.script(context, &format!("contents_format_{format}.py")).arg(stage)))
 }

@@ -23,6 +23,15 @@ pub struct Gateway {
     data: String,
     s3_port: u16,
     metrics_port: u16,
+    webhook_port: u16,
+}
+
+/// What a store's gateways have in common besides their configuration file.
+pub(super) struct Options {
+    /// Additional environment variables.
+    pub variables: Vec<(&'static str, String)>,
+    /// The port that is reserved for the scripts' webhook.
+    pub webhook_port: u16,
 }
 
 impl Gateway {
@@ -33,6 +42,7 @@ impl Gateway {
         directory: &Path,
         data: &str,
         name: &str,
+        options: &Options,
     ) -> anyhow::Result<Self> {
         let (s3_port, health_port, metrics_port) = (ports::port(), ports::port(), ports::port());
         let mut command = Command::new(binary);
@@ -44,6 +54,7 @@ impl Gateway {
         // A binary without roles would reject the flags, but ignores the variables.
         create_issuer_keys(directory)?;
         command.env("CAIRN_OIDC_ISSUER", ISSUER).env("CAIRN_OIDC_JWKS_FILE", ISSUER_KEYS);
+        command.envs(options.variables.iter().cloned());
         let log = directory.join(format!("{name}.log"));
         context.say(&format!("$ {}", process::shown(&command)))?;
         let mut running = Running::start(&mut command, Streams::to_log(&File::create(&log)?)?)?;
@@ -56,6 +67,7 @@ impl Gateway {
             data: data.to_owned(),
             s3_port,
             metrics_port,
+            webhook_port: options.webhook_port,
         })
     }
 
@@ -83,6 +95,7 @@ impl Gateway {
             .env("AWS_ACCESS_KEY_ID", Keys::ACCESS_KEY_ID)
             .env("AWS_SECRET_ACCESS_KEY", Keys::SECRET_ACCESS_KEY)
             .env("CAIRN_TEST_ADMIN_SOCKET", format!("{}/admin.sock", self.data))
+            .env("CAIRN_TEST_WEBHOOK_PORT", self.webhook_port.to_string())
             .env("CAIRN_TEST_METRICS", format!("http://127.0.0.1:{}/metrics", self.metrics_port));
         command
     }
@@ -103,13 +116,15 @@ impl Gateway {
         .with_context(|| status.to_string())
     }
 
-    /// Runs a full audit. Fails unless every chunk has a good copy in every zone and no copy is orphaned.
-    pub fn audit(&self) -> anyhow::Result<()> {
+    /// Runs a full audit. Fails if a copy is orphaned, or unless each zone has three good shards of `coded_chunks` chunks and a
+    /// good copy of every other chunk.
+    pub fn audit(&self, coded_chunks: u64) -> anyhow::Result<()> {
         self.wait_until_healthy()?;
         let audit = self.admin("audit --settle-seconds 1 --mebibytes-per-second 4096")?;
         ensure!(audit["whole"] == true && audit["chunks"] != 0, "{audit}");
+        let good = audit["chunks"].as_u64().context("the audit has no chunks")? + 2 * coded_chunks;
         for zone in audit["zones"].as_array().context("the audit has no zones")? {
-            ensure!(zone["good"] == audit["chunks"] && zone["replaced"] == 0 && zone["leftOver"] == 0, "{audit}");
+            ensure!(zone["good"] == good && zone["replaced"] == 0 && zone["leftOver"] == 0, "{audit}");
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use super::gateway::Gateway;
+use super::gateway::{Gateway, Options};
 use super::wait_until;
 use crate::e2e::postgresql::Postgresql;
 use crate::e2e::{fresh_directory, random_token};
@@ -26,6 +26,7 @@ use crate::{http, ports};
 
 const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
 const DUMP: &str = "catalog.sql";
+const DELIVER_CHANGES: &str = "CAIRN_DELIVER_CHANGES";
 const MASTER_KEY: &str = "master-key";
 
 /// A deployment mode.
@@ -56,6 +57,7 @@ pub struct Store {
     /// Only in clustered mode.
     backends: Option<Backends>,
     gateways_started: u32,
+    options: Options,
 }
 
 struct Backends {
@@ -77,11 +79,13 @@ impl Store {
         Self::start(context, mode, directory)
     }
 
-    /// Restores the store in `archive` to `directory`, deleting what was there.
+    /// Restores the store in `archive` to `directory`, deleting what was there. Its remotes have the addresses of another
+    /// machine, so its gateways deliver no changes.
     pub fn unpack(context: &mut Context<'_>, mode: Mode, archive: &Path, directory: &Path) -> anyhow::Result<Self> {
         fresh_directory(directory)?;
         context.run(Command::new("tar").args(["--extract", "--no-same-owner", "--file"]).arg(archive).current_dir(directory))?;
         let mut store = Self::start(context, mode, directory)?;
+        store.options.variables.push((DELIVER_CHANGES, "false".to_owned()));
         if let Some(backends) = &mut store.backends {
             let streams = Streams { input: Some(File::open(directory.join(DUMP))?), ..Streams::to_log(&context.log)? };
             process::run_with(&mut backends.postgresql.psql(), streams, context.deadline)?;
@@ -104,7 +108,27 @@ impl Store {
             backends = Some(Backends { postgresql, seaweedfs, needs_review: false });
         }
         std::fs::write(directory.join("cairn.toml"), configuration)?;
-        Ok(Self { directory: directory.to_owned(), backends, gateways_started: 0 })
+        let options = Options { variables: Vec::new(), webhook_port: ports::port() };
+        Ok(Self { directory: directory.to_owned(), backends, gateways_started: 0, options })
+    }
+
+    /// Lets the next gateways deliver changes.
+    pub fn deliver_changes(&mut self) {
+        self.options.variables.retain(|(name, _)| *name != DELIVER_CHANGES);
+    }
+
+    /// Starts the wall clock of the next gateways in the last hour of this day in UTC, which has the form `2027-01-31`.
+    pub fn set_clock_to_end_of(&mut self, day: &str) -> anyhow::Result<()> {
+        // The program faketime would stay the gateway's parent, and does not forward signals.
+        let library = process::capture(Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]))?;
+        self.options.variables.extend([
+            ("LD_PRELOAD", library.trim().to_owned()),
+            ("FAKETIME", format!("@{day} 23:00:00")),
+            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
+            ("NO_FAKE_STAT", "1".to_owned()),
+            ("TZ", "UTC".to_owned()),
+        ]);
+        Ok(())
     }
 
     /// Starts a gateway with `binary` and waits until all three zones are healthy. A clustered store can have several at once.
@@ -112,7 +136,7 @@ impl Store {
         self.gateways_started += 1;
         let name = format!("gateway-{}", self.gateways_started);
         let data = if self.backends.is_some() { &name } else { "data" };
-        let gateway = Gateway::start(context, binary, &self.directory, data, &name)?;
+        let gateway = Gateway::start(context, binary, &self.directory, data, &name, &self.options)?;
         if let Some(Backends { needs_review: needs_review @ true, .. }) = &mut self.backends {
             // The last step of the documented restore. Garbage collection is paused until then.
             let status = gateway.admin("catalog status")?;

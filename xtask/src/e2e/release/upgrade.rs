@@ -23,8 +23,8 @@ pub struct Release {
     pub format: u32,
     /// The environment variable that can name its binary.
     variable: &'static str,
-    /// Part of its message when the PostgreSQL schema requires a newer release.
-    schema_refusal: &'static str,
+    /// Part of its message when the PostgreSQL schema requires a newer release. `None` if it supports the latest format.
+    schema_refusal: Option<&'static str>,
 }
 
 /// The first release.
@@ -33,16 +33,19 @@ pub const FIRST: Release = Release {
     commit: "704e3a1",
     format: 1,
     variable: "CAIRN_FIRST_BINARY",
-    schema_refusal: "schema is of version",
+    schema_refusal: Some("schema is of version"),
 };
-/// The latest release.
-pub const PREVIOUS: Release = Release {
+/// The latest release that finalizing locks out.
+pub const SECOND: Release = Release {
     version: "0.2.0",
     commit: "e982850",
     format: 2,
-    variable: PREVIOUS_BINARY,
-    schema_refusal: "needs a Cairn that knows version 7; this one knows 6",
+    variable: "CAIRN_SECOND_BINARY",
+    schema_refusal: Some("needs a Cairn that knows version 7; this one knows 6"),
 };
+/// The latest release.
+pub const PREVIOUS: Release =
+    Release { version: "0.3.0", commit: "a7fb70c", format: 3, variable: PREVIOUS_BINARY, schema_refusal: None };
 
 impl Release {
     /// The release's binary. Unless its variable names one, the first call builds it from this repository's history.
@@ -72,9 +75,9 @@ impl Release {
 /// Upgrades from each release in both deployment modes. A release may serve an older format that was never finalized.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let only = std::env::var(ONLY).ok();
-    let releases = [FIRST, PREVIOUS];
+    let releases = [FIRST, SECOND, PREVIOUS];
     let chosen: Vec<_> = releases.iter().filter(|release| only.as_ref().is_none_or(|only| only == release.version)).collect();
-    ensure!(!chosen.is_empty(), "{ONLY} must be {} or {}", FIRST.version, PREVIOUS.version);
+    ensure!(!chosen.is_empty(), "{ONLY} must be one of {}", releases.each_ref().map(|release| release.version).join(", "));
     let mut counts = Counts::default();
     for release in chosen {
         let binary = release.binary(context)?;
@@ -103,29 +106,38 @@ fn check(
         let gateway = store.serve(context, &current)?;
         context.run(&mut gateway.script(context, "test_store.py"))?;
         context.run(gateway.script(context, "snapshot.py").args(["record", "upgraded.json"]))?;
+        // The audit leaves a note, which the released binary must ignore.
+        gateway.audit(fixture.coded_chunks())?;
         gateway.stop()
     })?;
-    checks.run("after a rollback, the released binary reads all of that", |context| {
+    let roll_back = |store: &mut Store, context: &mut Context<'_>| {
         let gateway = store.serve(context, previous)?;
         context.run(gateway.script(context, "snapshot.py").args(["verify-rollback", "upgraded.json"]))?;
-        gateway.audit()?;
+        gateway.audit(fixture.coded_chunks())?;
         gateway.stop()
-    })?;
+    };
+    checks.run("after a rollback, the released binary reads all of that", |context| roll_back(&mut store, context))?;
     checks.run("the upgrade is finalized", |context| {
         let gateway = store.serve(context, &current)?;
         gateway.finalize_upgrade()?;
         gateway.stop()
     })?;
-    checks.run("the released binary refuses to start", |context| {
-        let Err(error) = store.serve(context, previous) else { bail!("it serves a finalized store") };
-        let cause = if mode == Mode::Embedded { "a newer version of Cairn wrote it" } else { release.schema_refusal };
-        ensure!(format!("{error:#}").contains(cause), "{error:#}");
-        Ok(())
-    })?;
-    checks.run("the refused start changed nothing", |context| {
+    if let Some(schema_refusal) = release.schema_refusal {
+        checks.run("the released binary refuses to start", |context| {
+            let Err(error) = store.serve(context, previous) else { bail!("it serves a finalized store") };
+            let cause = if mode == Mode::Embedded { "a newer version of Cairn wrote it" } else { schema_refusal };
+            ensure!(format!("{error:#}").contains(cause), "{error:#}");
+            Ok(())
+        })?;
+    } else {
+        checks.run("the released binary has the latest format, and still reads everything", |context| {
+            roll_back(&mut store, context)
+        })?;
+    }
+    checks.run("the released binary changed nothing", |context| {
         let gateway = store.serve(context, &current)?;
         context.run(gateway.script(context, "snapshot.py").args(["verify", "upgraded.json"]))?;
-        gateway.audit()?;
+        gateway.audit(fixture.coded_chunks())?;
         gateway.stop()
     })
 }

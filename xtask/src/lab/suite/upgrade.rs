@@ -1,4 +1,4 @@
-//! A rolling upgrade from the previous release under load, on a sharded catalog (U1, U2).
+//! A rolling upgrade from an earlier release under load, on a sharded catalog (U1, U2).
 
 use std::fs::File;
 use std::path::Path;
@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use super::gateways::wait_for_first_write;
 use super::{Programs, RECOVERY_SECONDS_MAX, ROUND_TRIP_MS, Shape, Suite};
 use crate::clock;
-use crate::e2e::release::upgrade::PREVIOUS;
+use crate::e2e::release::upgrade::Release;
 use crate::lab::component::State;
 use crate::lab::life;
 use crate::lab::plan::{Zone, ports};
@@ -22,7 +22,7 @@ use crate::provision::AWS_CLI_1;
 const LOAD: Duration = Duration::from_secs(100);
 /// Enough that both databases get a bucket.
 const BUCKETS: usize = 4;
-/// The zone whose gateway is rolled back, and is paused while the upgrade is finalized.
+/// The zone whose gateway is rolled back, and still has the old binary while the upgrade is finalized.
 const STRAGGLER: Zone = Zone::Lucerne;
 
 /// Points the path that gateways are started from at another binary. Running gateways are not affected.
@@ -33,16 +33,16 @@ fn install(binary: &Path, link: &Path) -> anyhow::Result<()> {
 }
 
 impl Suite<'_, '_> {
-    /// Runs in a separate lab that starts with the previous release.
-    pub fn rolling_upgrade(&mut self) -> anyhow::Result<()> {
-        let (previous, link) = (PREVIOUS.binary(self.context)?, self.context.workspace.target().join("xtask/lab-cairn"));
+    /// Runs in a separate lab that starts with `release`.
+    pub fn rolling_upgrade(&mut self, release: &Release) -> anyhow::Result<()> {
+        let (previous, link) = (release.binary(self.context)?, self.context.workspace.target().join("xtask/lab-cairn"));
         install(&previous, &link)?;
         let shape = Shape { databases: 2, round_trip_ms: ROUND_TRIP_MS, ..Shape::default() };
         let programs = Programs { cairn: link.clone(), ..Programs::of(self.context) };
-        self.in_new_lab("roll", shape, &programs, |suite| suite.upgrade_under_load(&previous, &link))
+        self.in_new_lab("roll", shape, &programs, |suite| suite.upgrade_under_load(release.format, &previous, &link))
     }
 
-    fn upgrade_under_load(&mut self, previous: &Path, link: &Path) -> anyhow::Result<()> {
+    fn upgrade_under_load(&mut self, format: u32, previous: &Path, link: &Path) -> anyhow::Result<()> {
         let file = self.scratch("object")?;
         std::fs::write(&file, "written by the previous release")?;
         for number in 0..BUCKETS {
@@ -62,23 +62,33 @@ impl Suite<'_, '_> {
         install(previous, link)?;
         self.restart_gateway(STRAGGLER)?;
         let status = self.administer(Zone::Geneva, &["upgrade", "status"])?;
+        let is_older = status["latestFormat"] != format;
         ensure!(
-            status["format"] == PREVIOUS.format && status["canRollBack"] == true && status["olderGateways"] == true,
+            status["format"] == format && status["canRollBack"] == is_older && status["olderGateways"] == is_older,
             "{status}"
         );
-
-        // The kernel queues these requests while the gateway is paused, so they are the first thing that it sees afterwards.
-        self.lab()?.hang(STRAGGLER, Some(gateway::NAME))?;
-        let mut requests = self.requests_to_straggler("queued")?;
-        let status = self.administer(Zone::Geneva, &["upgrade", "finalize"])?;
-        ensure!(status["finalized"] == true && status["databases"].as_array().is_some_and(|all| all.len() == 2), "{status}");
-        self.lab()?.heal(STRAGGLER)?;
-        let took = began.elapsed();
-        ensure!(took < LOAD, "the load ended before the upgrade, which took {took:?}");
-        requests.extend(self.requests_to_straggler("resumed")?);
-        Self::expect_refusals(requests)?;
+        let ensure_load_runs = || {
+            let took = began.elapsed();
+            ensure!(took < LOAD, "the load ended before the upgrade, which took {took:?}");
+            Ok(())
+        };
         install(&current, link)?;
-        self.restart_gateway(STRAGGLER)?;
+        if is_older {
+            // The kernel queues these requests while the gateway is paused, so they are the first thing that it sees afterwards.
+            self.lab()?.hang(STRAGGLER, Some(gateway::NAME))?;
+            let mut requests = self.requests_to_straggler("queued")?;
+            self.finalize_upgrade()?;
+            self.lab()?.heal(STRAGGLER)?;
+            ensure_load_runs()?;
+            requests.extend(self.requests_to_straggler("resumed")?);
+            Self::expect_refusals(requests)?;
+            self.restart_gateway(STRAGGLER)?;
+        } else {
+            // The straggler has the latest format, so it keeps serving its share of the load.
+            self.finalize_upgrade()?;
+            self.restart_gateway(STRAGGLER)?;
+            ensure_load_runs()?;
+        }
 
         let deadline = clock::now() + LOAD + Duration::from_secs(RECOVERY_SECONDS_MAX);
         let report = Self::client_report(client, &output, deadline)?;
@@ -91,6 +101,12 @@ impl Suite<'_, '_> {
         let (writes, gap) = (&report["writes"], &report["longest_gap_s"]);
         self.context.say(&format!("       {writes} writes acknowledged, no request failed, longest gap {gap} s"))?;
         self.audit()
+    }
+
+    fn finalize_upgrade(&self) -> anyhow::Result<()> {
+        let status = self.administer(Zone::Geneva, &["upgrade", "finalize"])?;
+        ensure!(status["finalized"] == true && status["databases"].as_array().is_some_and(|all| all.len() == 2), "{status}");
+        Ok(())
     }
 
     /// Drains a gateway, stops it, starts the installed binary, and waits until the load balancer uses it.
@@ -133,14 +149,14 @@ impl Suite<'_, '_> {
             .collect()
     }
 
-    /// The previous release waits 45 s for the catalog, for one request after another. So most requests time out before their
+    /// Release 0.2.0 waits 45 s for the catalog, for one request after another. So most requests time out before their
     /// 503.
     fn expect_refusals(requests: Vec<(Running, std::path::PathBuf)>) -> anyhow::Result<()> {
         for (mut request, output) in requests {
             let status = request.wait(clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
             let output = std::fs::read_to_string(output)?;
             let is_refused = ["(503)", "(ServiceUnavailable)", "Read timeout"].iter().any(|text| output.contains(text));
-            ensure!(!status.success() && is_refused, "a gateway of the previous release served a request: {output}");
+            ensure!(!status.success() && is_refused, "a gateway that is locked out served a request: {output}");
         }
         Ok(())
     }
