@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewAudit {
-    /// The read rate limit for all zones together. Defaults to 64 MiB per second.
+    /// The read rate limit for all zones and gateways together. By default, each gateway reads 64 MiB per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub bytes_per_second: Option<u64>,
@@ -37,16 +37,27 @@ pub enum AuditState {
     Failed,
 }
 
-/// The running audit, or the most recent one since the gateway started.
+/// The running audit, or the most recent one. All gateways share it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[allow(clippy::struct_excessive_bools, reason = "each is an independent field of the JSON document")]
 pub struct Audit {
     /// The current step, or the outcome.
     pub state: AuditState,
     /// Why the audit failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The elapsed time in seconds.
+    /// When the audit started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started: Option<String>,
+    /// Whether the audit waits because the job `audit` is paused.
+    #[serde(default)]
+    pub paused: bool,
+    /// Whether the catalog awaited review, so that unreferenced copies could not be counted. `waiting` and `leftOver` are then
+    /// incomplete, and garbage collection may recover damaged objects after the review.
+    #[serde(default)]
+    pub awaits_review: bool,
+    /// The elapsed time in seconds, without the time in which no gateway ran.
     pub seconds: u64,
     /// Whether the audit is complete and found all data intact in all three zones.
     pub whole: bool,

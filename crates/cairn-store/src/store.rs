@@ -16,7 +16,7 @@ use cairn_zone::Zone;
 use parking_lot::Mutex;
 
 use crate::api::StoreResult;
-use crate::audit::{AuditConfig, AuditReport, AuditRun, Audits};
+use crate::audit::Audits;
 use crate::config::StoreConfig;
 use crate::core::Core;
 use crate::identity::settings_cache::SettingsCache;
@@ -48,7 +48,7 @@ pub struct Store {
     pub(crate) changing_secrets: tokio::sync::Mutex<()>,
     jobs: Arc<Jobs>,
     sessions: Arc<SessionSupervisor>,
-    audits: Audits,
+    audits: Arc<Audits>,
     /// The permanent write freeze of a store that has been migrated.
     write_freeze: Mutex<Option<WriteFreeze>>,
 }
@@ -109,15 +109,16 @@ impl Store {
         });
         let store = Arc::new(Self {
             jobs: Jobs::new(&core, &sessions),
+            audits: Audits::new(&core),
             core,
             settings,
             changing_secrets: tokio::sync::Mutex::new(()),
             sessions,
-            audits: Audits::default(),
             write_freeze: Mutex::default(),
         });
         if store.core.config.runs_jobs {
             store.jobs.start(crate::losses::job(&store));
+            store.jobs.start(crate::audit::job(&store.audits));
         }
         store
     }
@@ -126,7 +127,6 @@ impl Store {
     /// start need not wait for its expiry (S1). Drain requests before calling this.
     pub async fn stop(&self, at_most: Duration) {
         self.core.stopping.store(true, Ordering::Relaxed);
-        self.audits.stop();
         self.jobs.stop(tokio::time::Instant::now() + at_most).await;
     }
 
@@ -192,20 +192,10 @@ impl Store {
         ZoneIndex::ALL.map(|zone| self.core.replicator.zones().operation_counts(zone))
     }
 
-    /// Starts an audit; returns `false` if one is already running.
-    pub fn start_audit(&self, config: AuditConfig) -> bool {
-        self.audits.start(AuditRun::new(Arc::clone(&self.core), config))
-    }
-
-    /// Stops the running audit, if any.
-    pub fn stop_audit(&self) {
-        self.audits.stop();
-    }
-
-    /// The report of the running or most recent audit since start-up.
+    /// The control of audits.
     #[must_use]
-    pub fn audit(&self) -> Option<AuditReport> {
-        self.audits.report()
+    pub fn audits(&self) -> &Audits {
+        &self.audits
     }
 
     /// Changes something that [`SettingsCache`] holds. The next request through this store sees it, whatever the result.
@@ -231,7 +221,6 @@ impl Drop for InvalidateOnDrop<'_> {
 
 impl Drop for Store {
     fn drop(&mut self) {
-        self.audits.stop();
         self.jobs.abort();
     }
 }

@@ -15,14 +15,15 @@ use cairn_admin_api::{Audit, AuditState, AuditedZone, Failure, FailureCode, NewA
 /// The options of `cairn admin audit`.
 #[derive(Debug, Clone, Args)]
 pub struct AuditOptions {
-    /// Read rate limit per second for all zones together, such as 200MB or 1GiB; a bare number is MiB [default: 64MiB]
+    /// Read rate limit per second for all zones and gateways together, such as 200MB or 1GiB; a bare number is MiB. By default,
+    /// each gateway reads 64MiB
     #[arg(long = "mebibytes-per-second", value_name = "SIZE", value_parser = parse_rate)]
     pub bytes_per_second: Option<u64>,
     /// Wait before findings are rechecked, such as 90s or 5m; a bare number is seconds. A short wait can report writes in
     /// progress as problems [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = parse_settle)]
     pub settle_seconds: Option<u64>,
-    /// Start the audit and exit; it continues in the gateway
+    /// Start the audit and exit; the gateways continue it, also after a restart
     #[arg(long)]
     pub no_wait: bool,
     /// Show the running or most recent audit instead of starting one
@@ -96,6 +97,7 @@ fn progress(audit: &Audit) -> String {
     let read: u64 = audit.zones.iter().map(|zone| zone.good_bytes).sum();
     let versions = count(audit.objects.versions, "object", "objects");
     match audit.state {
+        _ if audit.paused => "It waits until you run `cairn admin job resume audit`.".to_owned(),
         AuditState::Objects => format!("Checking objects: {versions} so far."),
         AuditState::Copies => {
             format!("Reading copies: {} read, {} so far.", bytes(read), count(audit.chunks, "chunk", "chunks"))
@@ -105,13 +107,14 @@ fn progress(audit: &Audit) -> String {
     }
 }
 
-fn zone(zone: &AuditedZone) -> Vec<String> {
+fn zone(zone: &AuditedZone, awaits_review: bool) -> Vec<String> {
     let damaged = match zone.replaced {
         0 => number(zone.damaged),
         replaced => format!("{} ({} replaced)", number(zone.damaged), number(replaced)),
     };
+    let unreferenced = |count, size| if awaits_review { "unknown".to_owned() } else { count_and_size(count, size) };
     let listed = match zone.listed {
-        Some(_) => count_and_size(zone.left_over, zone.left_over_bytes),
+        Some(_) => unreferenced(zone.left_over, zone.left_over_bytes),
         None => "not listed".to_owned(),
     };
     row([
@@ -120,7 +123,7 @@ fn zone(zone: &AuditedZone) -> Vec<String> {
         &number(zone.absent),
         &damaged,
         &number(zone.unread),
-        &count_and_size(zone.waiting, zone.waiting_bytes),
+        &unreferenced(zone.waiting, zone.waiting_bytes),
         &listed,
     ])
 }
@@ -148,6 +151,9 @@ pub fn text(audit: &Audit) -> String {
         count(audit.chunks, "chunk", "chunks"),
         number(audit.seconds)
     );
+    if let Some(started) = &audit.started {
+        let _ = writeln!(text, "The audit started at {started}.");
+    }
     if objects.broken > 0 {
         let broken = count(objects.broken, "object refers", "objects refer");
         let _ = writeln!(text, "ATTENTION: {broken} to missing data.");
@@ -155,8 +161,12 @@ pub fn text(audit: &Audit) -> String {
     text += &lost_chunks(audit.chunks_without_copy);
     text.push('\n');
     let mut rows = vec![row(["ZONE", "INTACT", "MISSING", "CORRUPT", "NOT READ", "UNCOMMITTED", "ORPHANED"])];
-    rows.extend(audit.zones.iter().map(zone));
+    rows.extend(audit.zones.iter().map(|each| zone(each, audit.awaits_review)));
     text += &table(&rows);
+    if audit.awaits_review {
+        text +=
+            "\nThe audit cannot count unreferenced copies while the catalog awaits review; see `cairn admin catalog status`.\n";
+    }
     if !audit.findings.is_empty() {
         text.push('\n');
         for finding in &audit.findings {
@@ -180,6 +190,17 @@ fn damaged_objects(audit: &Audit) -> String {
     }));
     let damaged = count(audit.damaged_object_count, "object version", "object versions");
     let mut text = format!("\n{damaged} cannot be read in full:\n{}", table(&rows));
+    // B12: a restored catalog may reference the old form of a chunk, while the zones hold the new one as orphans.
+    let has_orphans = audit.zones.iter().any(|zone| zone.left_over > 0);
+    if audit.chunks_without_copy > 0 && (audit.awaits_review || has_orphans) {
+        let incomplete = if audit.damaged_objects_truncated { "The list is incomplete.\n" } else { "" };
+        let first = if audit.awaits_review { "Review the catalog, wait" } else { "Wait" };
+        return format!(
+            "{text}{incomplete}Delete nothing yet: after a catalog restore, Cairn may recover these objects from unreferenced \
+             copies. {first} for the next sweep of the job `orphans`, and run the audit again \
+             (docs/operations/clustered-backup.md).\n"
+        );
+    }
     if audit.damaged_objects_truncated {
         text.push_str("The list is incomplete. Restore or delete these versions, then run the audit again.\n");
     }

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use cairn_store::audit::{AuditConfig, AuditEnd, AuditReport, AuditStep, DAMAGED_LISTED_MAX, Problem, ZoneFindings};
+use cairn_store::audit::{AuditEnd, AuditOptions, AuditReport, AuditStep, DAMAGED_LISTED_MAX, JOB_NAME, Problem, ZoneFindings};
+use cairn_store::jobs::JobState;
+use cairn_types::TenantId;
+use futures::future::try_join_all;
 
-use super::directory::TenantNames;
+use super::directory::{TenantNames, iso8601, wall_time};
 use crate::error::{ApiError, ApiResult};
 use crate::{Admin, Database};
 use cairn_admin_api::{self as api, AuditState, FailureCode, NewAudit};
@@ -17,10 +20,10 @@ const NAMES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `POST /v1/audit`.
 pub async fn start(admin: &Admin, open: &Database, request: &NewAudit) -> ApiResult<api::Audit> {
-    let mut config = AuditConfig::default();
+    let mut config = AuditOptions::default();
     match request.bytes_per_second {
         Some(0) => return Err(ApiError::invalid("bytesPerSecond must be at least 1")),
-        Some(bytes) => config.bytes_per_second = bytes,
+        Some(bytes) => (config.bytes_per_second, config.is_rate_per_gateway) = (bytes, false),
         None => {}
     }
     match request.settle_seconds {
@@ -31,33 +34,51 @@ pub async fn start(admin: &Admin, open: &Database, request: &NewAudit) -> ApiRes
         None => {}
     }
     config.bytes_per_second = (config.bytes_per_second / (1 + open.additional.len() as u64)).max(1);
-    if open.databases().any(|database| database.store.audit().is_some_and(|report| report.end.is_none())) {
-        return Err(ApiError::new(FailureCode::Exists, "an audit is already running; wait for it or stop it"));
+    let running = || ApiError::new(FailureCode::Exists, "an audit is already running; wait for it or stop it");
+    if reports(open).await?.iter().flatten().any(|report| report.end.is_none()) {
+        return Err(running());
     }
+    let date = wall_time();
     for database in open.databases() {
-        database.store.start_audit(config.clone());
+        if !database.store.audits().start(config, date).await? {
+            return Err(running());
+        }
     }
     get(admin, open).await
 }
 
+/// The report of each catalog database.
+async fn reports(open: &Database) -> ApiResult<Vec<Option<AuditReport>>> {
+    Ok(try_join_all(open.databases().map(|database| database.store.audits().report())).await?)
+}
+
 /// `GET /v1/audit`.
 pub async fn get(admin: &Admin, open: &Database) -> ApiResult<api::Audit> {
-    let none = || ApiError::new(FailureCode::NotFound, "no audit has run since the gateway started");
+    let none = || ApiError::new(FailureCode::NotFound, "no audit has run yet; start one with `cairn admin audit`");
     let names: Vec<String> = admin.zone_locations.iter().map(|(name, _)| name.to_string()).collect();
-    let reports: Vec<_> = open.databases().filter_map(|database| database.store.audit()).collect();
+    let mut reports: Vec<_> = reports(open).await?.into_iter().flatten().collect();
+    // A database that was added later, or in which the start failed, has no part in the latest audit.
+    let latest = reports.iter().max_by_key(|report| (report.end.is_none(), report.started)).map(|report| report.started);
+    reports.retain(|report| Some(report.started) == latest);
     let mut summaries = reports.iter().map(|report| shown(report, &names));
     let mut all = summaries.next().ok_or_else(none)?;
     summaries.for_each(|additional| merge(&mut all, additional));
+    if all.state == AuditState::Done && reports.len() < open.databases().count() {
+        let reason = "it did not cover every catalog database. Run it again".to_owned();
+        (all.state, all.reason, all.whole) = (AuditState::Failed, Some(reason), false);
+    }
+    all.paused = reports.iter().any(|report| report.end.is_none())
+        && open.store.jobs().statuses().iter().any(|job| job.name == JOB_NAME && job.state == JobState::Paused);
     let (mut tenants, until) = (TenantNames::default(), tokio::time::Instant::now() + NAMES_TIMEOUT);
     for damaged in reports.into_iter().flat_map(|report| report.damaged).take(DAMAGED_LISTED_MAX) {
         // The report must stay readable while the catalog is unavailable.
-        let tenant = tokio::time::timeout_at(until, tenants.name(&open.store, damaged.tenant)).await;
+        let tenant = tokio::time::timeout_at(until, tenants.name(&open.store, TenantId(damaged.tenant))).await;
         all.damaged_objects.push(api::DamagedObject {
-            tenant: tenant.ok().and_then(Result::ok).unwrap_or_else(|| TenantNames::unknown(damaged.tenant)),
-            bucket: damaged.bucket.to_string(),
-            trash_id: damaged.trash_id.map(|id| id.to_string()),
-            key: damaged.key.to_string(),
-            version_id: damaged.version_id.to_string(),
+            tenant: tenant.ok().and_then(Result::ok).unwrap_or_else(|| TenantNames::unknown(TenantId(damaged.tenant))),
+            bucket: damaged.bucket,
+            trash_id: damaged.trash_id,
+            key: damaged.key,
+            version_id: damaged.version_id,
             problem: damaged.problem,
         });
     }
@@ -82,6 +103,7 @@ fn merge(all: &mut api::Audit, additional: api::Audit) {
     all.objects.broken += additional.objects.broken;
     all.damaged_object_count += additional.damaged_object_count;
     all.damaged_objects_truncated |= additional.damaged_objects_truncated;
+    all.awaits_review |= additional.awaits_review;
     all.chunks += additional.chunks;
     all.chunks_without_copy += additional.chunks_without_copy;
     all.findings.extend(additional.findings);
@@ -103,7 +125,7 @@ fn merge(all: &mut api::Audit, additional: api::Audit) {
 
 /// `DELETE /v1/audit`.
 pub async fn stop(admin: &Admin, open: &Database) -> ApiResult<api::Audit> {
-    open.databases().for_each(|database| database.store.stop_audit());
+    try_join_all(open.databases().map(|database| database.store.audits().stop())).await?;
     get(admin, open).await
 }
 
@@ -142,6 +164,9 @@ fn shown(report: &AuditReport, names: &[String]) -> api::Audit {
     api::Audit {
         state,
         reason,
+        started: Some(iso8601(report.started.0)),
+        paused: false,
+        awaits_review: report.copies.awaits_review,
         seconds: report.took.as_secs(),
         whole: report.is_whole(),
         objects: api::AuditedObjects {

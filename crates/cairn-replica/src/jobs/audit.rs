@@ -5,20 +5,24 @@
 //! straggler that is not registered yet. The audit therefore records anomalies and rechecks them after in-flight changes have
 //! finished. It reports only those that remain.
 //!
-//! The audit writes and deletes nothing. Like any reader, it reports corrupt copies to the repair worker. Memory is bounded:
-//! beyond the limit, chunks are counted by the result of their first check, and unreferenced copies are not counted.
+//! An [`Audit`] covers one part of the store, and its findings are added to those of the other parts. It writes and deletes
+//! nothing. Like any reader, it reports corrupt copies to the repair worker. Memory is bounded: beyond the limit, chunks
+//! are counted by the result of their first check.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_types::{BlobId, ChunkId, SessionId, ZoneIndex};
+use cairn_types::records::ChunkRecord;
+use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, ZoneIndex};
 use cairn_zone::{Found, ZoneError};
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
-use crate::catalog_port::{Blob, Layout, PerZone, PortResult, Replica, SessionView, with_timeout};
+use crate::catalog_port::{Blob, Layout, PerZone, PortResult, Replica, SessionView};
 use crate::data_path::copy::{self, CopyError};
 use crate::rate_limit::RateLimiter;
 use crate::replicator::Replicator;
@@ -26,7 +30,7 @@ use crate::replicator::Replicator;
 /// Limits and timing of an audit.
 #[derive(Debug, Clone)]
 pub struct AuditConfig {
-    /// The read rate limit in stored bytes, for all zones together.
+    /// The initial read rate limit in stored bytes, for all zones together.
     pub bytes_per_second: u64,
     /// The number of objects and chunks that are checked concurrently, which hides the latency of remote zones. Each chunk is
     /// held in memory.
@@ -65,7 +69,7 @@ impl Default for AuditConfig {
 }
 
 /// The results for one zone.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneFindings {
     /// Copies that passed verification.
     pub good: u64,
@@ -94,7 +98,7 @@ pub struct ZoneFindings {
 }
 
 /// The results of an audit.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditFindings {
     /// Referenced blobs.
     pub blobs: u64,
@@ -104,12 +108,14 @@ pub struct AuditFindings {
     pub without_copy: u64,
     /// The results for each zone.
     pub zones: PerZone<ZoneFindings>,
+    /// Whether unreferenced copies could not be counted. A catalog that awaits review reports every copy as referenced (P5).
+    pub awaits_review: bool,
     /// The first problems that were found.
     pub wrong: Vec<Problem>,
 }
 
 /// A problem that the audit found.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     /// The affected zone, if the problem is limited to one.
     pub zone: Option<ZoneIndex>,
@@ -118,7 +124,7 @@ pub struct Problem {
 }
 
 /// Why a chunk has no good copy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Loss {
     /// A zone that may have a good copy did not respond.
     Unreachable,
@@ -126,14 +132,79 @@ pub enum Loss {
     Corrupt,
 }
 
+/// The blobs after `after`, up to and including `last`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Blobs {
+    after: Option<BlobId>,
+    last: BlobId,
+}
+
+impl Blobs {
+    /// The blobs of all sessions in this view. Later ones are left out, because clients may write faster than the audit reads.
+    #[must_use]
+    pub fn all(view: &SessionView) -> Self {
+        let session = if awaits_review(view) { SessionId(u64::MAX) } else { view.newest };
+        Self { after: None, last: BlobId { session, counter: u64::MAX } }
+    }
+}
+
+/// A catalog that may have lost commits does not report its newest session (P5).
+fn awaits_review(view: &SessionView) -> bool {
+    view.newest == SessionId(0)
+}
+
+/// The progress of a zone's listing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listing {
+    zone: ZoneIndex,
+    /// The incarnation that is being listed, with its engine's cursor.
+    from: Option<(Incarnation, Vec<u8>)>,
+    copies: u64,
+    bytes: u64,
+}
+
+impl Listing {
+    /// A listing that has not started.
+    #[must_use]
+    pub fn of(zone: ZoneIndex) -> Self {
+        Self { zone, from: None, copies: 0, bytes: 0 }
+    }
+}
+
 /// The maximum length of [`AuditFindings::wrong`].
-const WRONG_MAX: usize = 100;
+pub const WRONG_MAX: usize = 100;
+/// The most blobs in the first result of [`Audit::split`].
+const PART_BLOBS_MAX: usize = 4_096;
 
 impl AuditFindings {
     /// Whether every chunk has a good copy in all three zones.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.without_copy == 0 && self.zones.iter().all(|zone| zone.absent + zone.damaged + zone.unread == 0)
+    }
+
+    /// Adds the findings of another part of the store.
+    pub fn add(&mut self, part: &Self) {
+        self.blobs += part.blobs;
+        self.chunks += part.chunks;
+        self.without_copy += part.without_copy;
+        self.awaits_review |= part.awaits_review;
+        self.wrong.extend(part.wrong.iter().take(WRONG_MAX.saturating_sub(self.wrong.len())).cloned());
+        for (zone, part) in self.zones.iter_mut().zip(&part.zones) {
+            zone.good += part.good;
+            zone.good_bytes += part.good_bytes;
+            zone.absent += part.absent;
+            zone.damaged += part.damaged;
+            zone.replaced += part.replaced;
+            zone.unread += part.unread;
+            // Only the part that ends a listing has its totals.
+            zone.listed = zone.listed.or(part.listed);
+            zone.listed_bytes += part.listed_bytes;
+            zone.waiting += part.waiting;
+            zone.waiting_bytes += part.waiting_bytes;
+            zone.left_over += part.left_over;
+            zone.left_over_bytes += part.left_over_bytes;
+        }
     }
 
     fn report(&mut self, zone: Option<ZoneIndex>, words: String) {
@@ -147,6 +218,8 @@ impl AuditFindings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CopyState {
     Good,
+    /// It is intact in the retired contents of its zone. It counts as absent, but keeps the chunk readable (B2).
+    Retired,
     Absent,
     Corrupt,
     Unread,
@@ -156,6 +229,8 @@ enum CopyState {
 struct Checked {
     layout: Layout,
     slots: Vec<(ZoneIndex, CopyState, u64)>,
+    /// The copies that were good, by their position in `slots`.
+    verified: Vec<(usize, Replica)>,
 }
 
 /// A copy that was unreferenced when it was listed.
@@ -165,11 +240,11 @@ struct Unreferenced {
     replica: Replica,
 }
 
-/// One pass over every copy.
+/// The checks of one part of the store, and their findings.
 pub struct Audit {
     replicator: Arc<Replicator>,
     config: AuditConfig,
-    limiter: Mutex<RateLimiter>,
+    limiter: Arc<Mutex<RateLimiter>>,
     findings: Mutex<AuditFindings>,
     /// Chunks that failed the first check in some zone, with its results.
     anomalies: Mutex<BTreeMap<ChunkId, Checked>>,
@@ -181,7 +256,7 @@ impl Audit {
     /// Creates an audit that has not started.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: AuditConfig) -> Self {
-        let limiter = Mutex::new(RateLimiter::new(config.bytes_per_second, config.bytes_per_second));
+        let limiter = Arc::new(Mutex::new(RateLimiter::new(config.bytes_per_second, config.bytes_per_second)));
         Self {
             replicator,
             config,
@@ -193,22 +268,33 @@ impl Audit {
         }
     }
 
+    /// Creates the audit of another part, which shares the rate limit of this one.
+    #[must_use]
+    pub fn next_part(&self) -> Self {
+        Self { limiter: Arc::clone(&self.limiter), ..Self::new(Arc::clone(&self.replicator), self.config.clone()) }
+    }
+
+    /// Changes the rate limit of all parts.
+    pub fn set_rate(&self, bytes_per_second: u64) {
+        self.limiter.lock().set_rate(bytes_per_second);
+    }
+
     /// The results so far.
     #[must_use]
     pub fn findings(&self) -> AuditFindings {
         self.findings.lock().clone()
     }
 
-    /// Takes the chunks that have no good copy, at most [`AuditConfig::anomalies_max`].
+    /// The chunks that have no good copy, at most [`AuditConfig::anomalies_max`].
     #[must_use]
-    pub fn take_lost_chunks(&self) -> BTreeMap<ChunkId, Loss> {
-        std::mem::take(&mut self.lost.lock())
+    pub fn lost_chunks(&self) -> BTreeMap<ChunkId, Loss> {
+        self.lost.lock().clone()
     }
 
-    /// Whether any anomaly awaits the recheck.
+    /// The number of anomalies that await the recheck.
     #[must_use]
-    pub fn has_anomalies(&self) -> bool {
-        !self.anomalies.lock().is_empty() || !self.unreferenced.lock().is_empty()
+    pub fn anomalies(&self) -> usize {
+        self.anomalies.lock().len() + self.unreferenced.lock().len()
     }
 
     /// Sends a request to the catalog, with a limited number of retries.
@@ -227,34 +313,52 @@ impl Audit {
     // -- referenced copies
     // ---------------------------------------------------------------------------------------------------------
 
-    /// Reads and verifies every referenced copy, except those of sessions that open meanwhile. Clients may write faster than the
-    /// audit reads.
-    pub async fn read_copies(&self) -> PortResult<()> {
-        let port = &self.replicator.catalog;
-        let view = self.with_retries(|| async { Ok(with_timeout(port.deadline, port.catalog.sessions()).await?) }).await?;
-        // A catalog that may have lost commits does not report its newest session (P5).
-        let last_session = if view.newest == SessionId(0) { SessionId(u64::MAX) } else { view.newest };
-        let mut after = None;
-        loop {
+    /// Returns the next page of a range, and the rest of the range.
+    async fn page(&self, range: Blobs) -> PortResult<(Vec<Arc<Blob>>, Option<Blobs>)> {
+        let mut page = self.with_retries(|| self.replicator.catalog.blobs(range.after, self.config.page)).await?;
+        let after = page.blobs.last().map(|blob| blob.id).filter(|id| page.next.is_some() && *id < range.last);
+        page.blobs.retain(|blob| blob.id <= range.last);
+        Ok((page.blobs, after.map(|after| Blobs { after: Some(after), ..range })))
+    }
+
+    /// Divides a range so that the first result has about this many stored bytes. Returns `None` if the range has no more.
+    pub async fn split(&self, range: Blobs, bytes: u64) -> PortResult<Option<(Blobs, Blobs)>> {
+        let (mut rest, mut count, mut sum, mut last) = (Some(range), 0, 0, None);
+        while let Some(range_left) = rest {
+            let blobs;
+            (blobs, rest) = self.page(range_left).await?;
+            for blob in blobs {
+                if let Some(last) = last.filter(|_| sum >= bytes || count >= PART_BLOBS_MAX) {
+                    return Ok(Some((Blobs { last, ..range }, Blobs { after: Some(last), ..range })));
+                }
+                let stored = |chunk: &ChunkRecord| u64::from(chunk.data_length) * chunk.replicas.iter().flatten().count() as u64;
+                sum += blob.numbered_chunks().map(|(_, chunk)| stored(chunk)).sum::<u64>();
+                (count, last) = (count + 1, Some(blob.id));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads and verifies every copy that these blobs reference.
+    pub async fn read_copies(&self, range: Blobs) -> PortResult<()> {
+        let mut rest = Some(range);
+        while let Some(range) = rest {
             self.with_retries(|| self.replicator.refresh_incarnations()).await?;
-            let mut page = self.with_retries(|| self.replicator.catalog.blobs(after, self.config.page)).await?;
-            page.blobs.retain(|blob| blob.id.session <= last_session);
-            let chunks = page.blobs.iter().flat_map(|blob| blob.content.ordinals().map(move |ordinal| (blob, ordinal)));
+            let blobs;
+            (blobs, rest) = self.page(range).await?;
+            let chunks = blobs.iter().flat_map(|blob| blob.content.ordinals().map(move |ordinal| (blob, ordinal)));
             let checks = stream::iter(chunks).for_each_concurrent(self.config.at_once, |(blob, ordinal)| async move {
                 self.findings.lock().chunks += 1;
                 self.first_check(blob, ordinal).await;
             });
             checks.await;
-            self.findings.lock().blobs += page.blobs.len() as u64;
-            after = page.blobs.last().map(|blob| blob.id);
-            if page.next.is_none() || page.blobs.is_empty() {
-                return Ok(());
-            }
+            self.findings.lock().blobs += blobs.len() as u64;
         }
+        Ok(())
     }
 
     async fn first_check(&self, blob: &Blob, ordinal: u32) {
-        let (id, first) = (blob.chunk_id(ordinal), self.check(blob, ordinal).await);
+        let (id, first) = (blob.chunk_id(ordinal), self.check(blob, ordinal, None).await);
         if first.slots.iter().any(|(_, state, _)| *state != CopyState::Good) {
             let mut anomalies = self.anomalies.lock();
             if anomalies.len() < self.config.anomalies_max {
@@ -265,19 +369,31 @@ impl Audit {
         self.count(id, &first, &first);
     }
 
-    /// Checks each copy or shard of a chunk.
-    async fn check(&self, blob: &Blob, chunk: u32) -> Checked {
-        let (layout, incarnations) = (blob.content.layout, self.replicator.incarnations());
+    /// Checks each copy or shard of a chunk. Those that were good in the `first` check are not read again, because a rebuild
+    /// would otherwise double the audit's work.
+    async fn check(&self, blob: &Blob, chunk: u32, first: Option<&Checked>) -> Checked {
+        let layout = blob.content.layout;
         let mut slots: Vec<_> = layout.slots(chunk).into_iter().map(|(_, zone)| (zone, CopyState::Absent, 0)).collect();
-        for ((ordinal, zone), (_, state, stored_bytes)) in layout.slots(chunk).into_iter().zip(&mut slots) {
+        let mut verified = Vec::new();
+        for (index, ((ordinal, zone), (_, state, stored_bytes))) in layout.slots(chunk).into_iter().zip(&mut slots).enumerate() {
             let Some(chunk) = blob.chunk(ordinal) else { continue };
-            let Some(replica) = chunk.replica(zone, &incarnations) else { continue };
+            let replica = blob.content.replica(ordinal, zone).filter(|replica| self.replicator.is_source(zone, replica));
+            let Some(replica) = replica else { continue };
+            let is_retired = self.replicator.is_retired(zone, replica);
             let bytes = blob.shape(chunk).map_or(0, cairn_types::frame::ChunkShape::stored_length);
+            if !is_retired && first.is_some_and(|first| first.verified.iter().any(|(at, good)| (*at, good) == (index, replica))) {
+                (*state, *stored_bytes) = (CopyState::Good, bytes);
+                continue;
+            }
             let pause = self.limiter.lock().take(self.replicator.zones.now(), bytes);
             tokio::time::sleep(pause).await;
             let read = copy::read_stored(&self.replicator.zones, zone, replica, blob, ordinal, chunk).await;
             (*state, *stored_bytes) = match read {
-                Ok(_) => (CopyState::Good, bytes),
+                Ok(_) if is_retired => (CopyState::Retired, 0),
+                Ok(_) => {
+                    verified.push((index, replica.clone()));
+                    (CopyState::Good, bytes)
+                }
                 Err(CopyError::Unavailable(_)) => (CopyState::Unread, 0),
                 Err(CopyError::Record(_)) => (CopyState::Corrupt, 0),
                 Err(CopyError::Corrupt(_)) => {
@@ -290,7 +406,7 @@ impl Audit {
                 }
             };
         }
-        Checked { layout, slots }
+        Checked { layout, slots, verified }
     }
 
     /// Adds a chunk's final results to the findings. `first` holds the results of its first check.
@@ -310,6 +426,10 @@ impl Audit {
                     of_zone.absent += 1;
                     if is_coded { "lacks a shard in this zone" } else { "has no copy in this zone" }
                 }
+                CopyState::Retired => {
+                    of_zone.absent += 1;
+                    "is only in this zone's retired contents, and awaits repair"
+                }
                 CopyState::Corrupt => {
                     of_zone.damaged += 1;
                     if is_coded { "has a corrupt shard in this zone" } else { "is corrupt in this zone" }
@@ -322,11 +442,12 @@ impl Audit {
             findings.report(Some(zone), format!("chunk {} {words}", chunk_name(id)));
         }
         let count = |state| checks.slots.iter().filter(|slot| slot.1 == state).count();
-        if count(CopyState::Good) < checks.layout.needed() {
+        let readable = count(CopyState::Good) + count(CopyState::Retired);
+        if readable < checks.layout.needed() {
             findings.without_copy += 1;
             let mut lost = self.lost.lock();
             if lost.len() < self.config.anomalies_max {
-                let is_unreachable = count(CopyState::Good) + count(CopyState::Unread) >= checks.layout.needed();
+                let is_unreachable = readable + count(CopyState::Unread) >= checks.layout.needed();
                 lost.insert(id, if is_unreachable { Loss::Unreachable } else { Loss::Corrupt });
             }
             findings.report(None, format!("chunk {} has NO GOOD COPY in any reachable zone", chunk_name(id)));
@@ -336,26 +457,17 @@ impl Audit {
     // -- listed copies
     // -------------------------------------------------------------------------------------------------------------
 
-    /// Lists each zone and checks that its copies are referenced.
-    pub async fn list_zones(&self) -> PortResult<()> {
-        for zone in ZoneIndex::ALL {
-            if let Some((listed, bytes)) = self.list_zone(zone).await?
-                && let Some(of_zone) = self.findings.lock().zones.get_mut(zone.get())
-            {
-                (of_zone.listed, of_zone.listed_bytes) = (Some(listed), bytes);
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the number of copies and their bytes, or `None` if the listing is incomplete.
-    async fn list_zone(&self, zone: ZoneIndex) -> PortResult<Option<(u64, u64)>> {
-        let zones = &self.replicator.zones;
-        let Some(incarnation) = zones.incarnation(zone) else { return Ok(None) };
-        let (mut listed, mut bytes, mut attempts) = (0, 0, 1);
-        let mut from: Option<Bytes> = None;
+    /// Continues a listing until about `deadline`, and checks that the copies are referenced. Returns the rest of the listing.
+    /// If a listing ends early, [`ZoneFindings::listed`] stays `None`.
+    pub async fn list_zone(&self, mut listing: Listing, deadline: Instant) -> PortResult<Option<Listing>> {
+        let (zones, zone) = (&self.replicator.zones, listing.zone);
+        let Some(incarnation) = listing.from.as_ref().map(|(of, _)| *of).or_else(|| zones.incarnation(zone)) else {
+            return Ok(None);
+        };
+        let (mut attempts, mut view) = (1, self.with_retries(|| self.replicator.catalog.sessions()).await?);
         loop {
-            let page = match zones.enumerate(zone, SessionId(0), from.clone(), self.config.listed_page).await {
+            let from = listing.from.as_ref().map(|(_, cursor)| Bytes::copy_from_slice(cursor));
+            let page = match zones.enumerate(zone, SessionId(0), from, self.config.listed_page).await {
                 Ok(page) if zones.incarnation(zone) == Some(incarnation) => page,
                 Err(ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_)) if attempts < self.config.attempts => {
                     attempts += 1;
@@ -369,23 +481,30 @@ impl Audit {
                 }
             };
             attempts = 1;
-            listed += page.found.len() as u64;
-            bytes += page.found.iter().map(|found| found.length).sum::<u64>();
-            let unreferenced = page.found.into_iter().map(|found| {
-                let replica = Replica { incarnation, locator: found.locator.clone() };
-                Unreferenced { zone, found, replica }
-            });
-            let unreferenced = self.filter_unreferenced(zone, unreferenced.collect()).await?;
-            {
-                let mut all = self.unreferenced.lock();
-                let room = self.config.anomalies_max.saturating_sub(all.len());
-                all.extend(unreferenced.into_iter().take(room));
+            listing.copies += page.found.len() as u64;
+            listing.bytes += page.found.iter().map(|found| found.length).sum::<u64>();
+            if !page.found.is_empty() {
+                let copies = page.found.into_iter().map(|found| {
+                    let replica = Replica { incarnation, locator: found.locator.clone() };
+                    Unreferenced { zone, found, replica }
+                });
+                let unreferenced = self.filter_unreferenced(zone, copies.collect()).await?;
+                self.unreferenced.lock().extend(unreferenced);
+                // A review may have become due, or have been given, during the query.
+                let before = std::mem::replace(&mut view, self.with_retries(|| self.replicator.catalog.sessions()).await?);
+                self.findings.lock().awaits_review |= awaits_review(&before) || awaits_review(&view);
             }
-            from = page.next;
-            if from.is_none() {
-                return Ok(Some((listed, bytes)));
-            }
+            let Some(next) = page.next else {
+                if let Some(of_zone) = self.findings.lock().zones.get_mut(zone.get()) {
+                    (of_zone.listed, of_zone.listed_bytes) = (Some(listing.copies), listing.bytes);
+                }
+                return Ok(None);
+            };
+            listing.from = Some((incarnation, next.to_vec()));
             tokio::time::sleep(self.config.listed_pause).await;
+            if Instant::now() >= deadline || self.anomalies() >= self.config.anomalies_max {
+                return Ok(Some(listing));
+            }
         }
     }
 
@@ -403,19 +522,16 @@ impl Audit {
     // -- the recheck
     // ---------------------------------------------------------------------------------------------------------------
 
-    /// Waits for in-flight changes to finish, then rechecks every anomaly.
-    pub async fn recheck<F: Future<Output = PortResult<SessionView>>>(&self, sessions: impl Fn() -> F) -> PortResult<()> {
-        if !self.has_anomalies() {
-            return Ok(());
-        }
-        tokio::time::sleep(self.config.settle).await;
+    /// Rechecks every anomaly. The caller first waits for [`AuditConfig::settle`], so that changes in flight finish. After an
+    /// error the findings are incomplete.
+    pub async fn recheck(&self) -> PortResult<()> {
         self.with_retries(|| self.replicator.refresh_incarnations()).await?;
         let anomalies = std::mem::take(&mut *self.anomalies.lock());
         for (id, first) in anomalies {
             let blob = self.with_retries(|| self.replicator.catalog.blob(id.blob)).await?;
             match blob.filter(|blob| !blob.pending_deletion) {
                 Some(blob) => {
-                    let checks = self.check(&blob, id.ordinal).await;
+                    let checks = self.check(&blob, id.ordinal, Some(&first)).await;
                     self.count(id, &first, &checks);
                 }
                 // The blob was deleted in the meantime.
@@ -424,8 +540,9 @@ impl Audit {
         }
         // Take the view first. A copy whose session is closed in it, and that is unreferenced afterwards, stays unreferenced
         // (S2).
-        let view = self.with_retries(&sessions).await?;
+        let view = self.with_retries(|| self.replicator.catalog.sessions()).await?;
         let unreferenced = std::mem::take(&mut *self.unreferenced.lock());
+        self.findings.lock().awaits_review |= awaits_review(&view) && !unreferenced.is_empty();
         let mut by_zone: PerZone<Vec<Unreferenced>> = Default::default();
         for copy in unreferenced {
             if let Some(copies) = by_zone.get_mut(copy.zone.get()) {

@@ -1,6 +1,5 @@
 //! Tests that an audit reports good, missing, corrupt and orphaned copies, and tolerates concurrent changes.
 
-use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use cairn_zone::Zone as _;
 use super::compaction::settle;
 use super::drivers::Fixture;
 use super::zone::Health;
-use crate::jobs::audit::{Audit, AuditConfig, AuditFindings};
+use crate::jobs::audit::{Audit, AuditConfig, AuditFindings, Blobs, Listing};
 use crate::jobs::compact::{self, CompactionConfig, OLD_COPIES_DELETED};
 use crate::jobs::repair::{self, RepairConfig};
 
@@ -18,10 +17,31 @@ fn audit(fixture: &Fixture, config: AuditConfig) -> Audit {
     Audit::new(Arc::clone(&fixture.replicator), config)
 }
 
+async fn read_copies(fixture: &Fixture, audit: &Audit) {
+    audit.read_copies(Blobs::all(&fixture.catalog.sessions())).await.unwrap();
+}
+
+/// Interrupts each listing after every page.
+async fn list_zones(audit: &Audit) {
+    for zone in ZoneIndex::ALL {
+        let mut rest = Some(Listing::of(zone));
+        while let Some(listing) = rest {
+            rest = audit.list_zone(listing, tokio::time::Instant::now()).await.unwrap();
+        }
+    }
+}
+
+async fn recheck(audit: &Audit) {
+    if audit.anomalies() > 0 {
+        tokio::time::sleep(AuditConfig::default().settle).await;
+        audit.recheck().await.unwrap();
+    }
+}
+
 async fn run(fixture: &Fixture, audit: &Audit) -> AuditFindings {
-    audit.read_copies().await.unwrap();
-    audit.list_zones().await.unwrap();
-    audit.recheck(|| ready(Ok(fixture.catalog.sessions()))).await.unwrap();
+    read_copies(fixture, audit).await;
+    list_zones(audit).await;
+    recheck(audit).await;
     audit.findings()
 }
 
@@ -78,10 +98,10 @@ async fn copies_repaired_during_the_audit_count_as_replaced() {
     fixture.corrupt_copies(second);
     let repair = fixture.job(repair::job, RepairConfig::default());
     let audit = audit(&fixture, AuditConfig::default());
-    audit.read_copies().await.unwrap();
+    read_copies(&fixture, &audit).await;
     while repair.tick().await.unwrap() {}
-    audit.list_zones().await.unwrap();
-    audit.recheck(|| ready(Ok(fixture.catalog.sessions()))).await.unwrap();
+    list_zones(&audit).await;
+    recheck(&audit).await;
     let found = audit.findings();
     assert!(found.is_whole(), "{found:?}");
     let zone = found.zones[second.get()];
@@ -118,8 +138,8 @@ async fn concurrent_changes_are_not_reported_as_problems() {
     // The rate is so low that all chunks are moved, and some objects are deleted, before most of a page is read.
     let audit = Arc::new(audit(&fixture, AuditConfig { bytes_per_second: 300, ..AuditConfig::default() }));
     let reading = {
-        let audit = Arc::clone(&audit);
-        tokio::spawn(async move { audit.read_copies().await })
+        let (audit, blobs) = (Arc::clone(&audit), Blobs::all(&fixture.catalog.sessions()));
+        tokio::spawn(async move { audit.read_copies(blobs).await })
     };
     tokio::time::sleep(Duration::from_secs(1)).await;
     settle(&worker).await;
@@ -130,9 +150,9 @@ async fn concurrent_changes_are_not_reported_as_problems() {
     settle(&worker).await;
     assert!(worker.counts()[OLD_COPIES_DELETED] > 0 && !reading.is_finished());
     reading.await.unwrap().unwrap();
-    audit.list_zones().await.unwrap();
-    assert!(audit.has_anomalies(), "the first check found no anomaly: nothing was tested");
-    audit.recheck(|| ready(Ok(fixture.catalog.sessions()))).await.unwrap();
+    list_zones(&audit).await;
+    assert!(audit.anomalies() > 0, "the first check found no anomaly: nothing was tested");
+    recheck(&audit).await;
     let found = audit.findings();
     assert!(found.is_whole() && found.wrong.is_empty(), "{found:?}");
     assert!(found.chunks >= 7, "{found:?}");
@@ -141,11 +161,11 @@ async fn concurrent_changes_are_not_reported_as_problems() {
     fixture.become_sparse();
     settle(&worker).await;
     let audit = self::audit(&fixture, AuditConfig::default());
-    audit.list_zones().await.unwrap();
-    assert!(audit.has_anomalies());
+    list_zones(&audit).await;
+    assert!(audit.anomalies() > 0);
     tokio::time::sleep(CompactionConfig::default().linger).await;
     settle(&worker).await;
-    audit.recheck(|| ready(Ok(fixture.catalog.sessions()))).await.unwrap();
+    recheck(&audit).await;
     assert_eq!(audit.findings().zones.map(|zone| zone.left_over + zone.waiting), [0; 3]);
 }
 
@@ -173,7 +193,7 @@ async fn blobs_of_later_sessions_are_not_read() {
             fixture.put(object, 1_900).await.unwrap();
         }
     };
-    futures::join!(audit.read_copies(), writing).0.unwrap();
+    futures::join!(read_copies(&fixture, &audit), writing);
     assert_eq!(audit.findings().blobs, 12);
 }
 
@@ -191,6 +211,26 @@ async fn a_long_listing_outlasts_many_short_outages() {
         }
         fixture.zones[0].set_health(Health::Healthy);
     };
-    futures::join!(audit.list_zones(), outages).0.unwrap();
+    futures::join!(list_zones(&audit), outages);
     assert_eq!(audit.findings().zones[0].listed, Some(30));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_parts_of_a_range_add_up_to_the_whole() {
+    let fixture = Fixture::filled(12, 1_900).await;
+    fixture.corrupt_copies(ZoneIndex::ALL[1]);
+    let whole = audit(&fixture, AuditConfig { page: 5, ..AuditConfig::default() });
+    read_copies(&fixture, &whole).await;
+    recheck(&whole).await;
+    for (bytes, expected_parts) in [(1, 12), (5 * 3 * 1_900, 3), (u64::MAX, 1)] {
+        let (mut sum, mut parts, mut rest) = (AuditFindings::default(), 0, Some(Blobs::all(&fixture.catalog.sessions())));
+        while let Some(range) = rest {
+            let (part, split) = (whole.next_part(), whole.split(range, bytes).await.unwrap());
+            part.read_copies(split.map_or(range, |(first, _)| first)).await.unwrap();
+            recheck(&part).await;
+            sum.add(&part.findings());
+            (parts, rest) = (parts + 1, split.map(|(_, rest)| rest));
+        }
+        assert_eq!((sum, parts), (whole.findings(), expected_parts));
+    }
 }

@@ -57,7 +57,7 @@ fn audit(service: &Service, code: i32) -> Value {
 #[tokio::test]
 async fn an_intact_store_passes() {
     let service = filled().await;
-    service.assert_fails("audit --show", 1, &["no audit has run since the gateway started"]);
+    service.assert_fails("audit --show", 1, &["no audit has run yet"]);
     let found = audit(&service, 0);
     assert_eq!(
         (&found["whole"], &found["state"], &found["chunks"]),
@@ -126,6 +126,83 @@ async fn a_lost_chunk_is_reported_and_fails_the_command() {
     assert!(outcome.output.starts_with("PROBLEMS FOUND."), "{outcome:?}");
     assert_contains(&outcome.output, &["ATTENTION: 1 chunk has no intact copy"]);
     assert!(outcome.output.contains("NO GOOD COPY") && outcome.error.contains("The audit found problems"), "{outcome:?}");
+}
+
+/// B2.
+#[tokio::test]
+async fn a_chunk_that_only_retired_contents_hold_is_under_replicated() {
+    let service = filled().await;
+    service.text("zone wait");
+    let shell = |data: &Path, script: &str| {
+        assert!(std::process::Command::new("sh").args(["-ec", script]).current_dir(data).status().unwrap().success());
+    };
+    let copy_catalog = |data: &Path| shell(data, "mkdir old; cp -a geneva/log-0 geneva/checkpoint-0 old");
+    let service = service.stop_and_restart(copy_catalog).unwrap_or_else(|(log, _)| panic!("{log}"));
+    service.text("zone wait");
+    service.text("job pause repair");
+    let lose_catalog_and_two_copies = |data: &Path| {
+        shell(data, "rm -r geneva/log-0 geneva/checkpoint-0; mv old/* geneva");
+        corrupt(&data.join("gland"), 1);
+        corrupt(&data.join("lucerne"), 1);
+    };
+    let service = service.stop_and_restart(lose_catalog_and_two_copies).unwrap_or_else(|(log, _)| panic!("{log}"));
+    for _ in 0..600 {
+        let zone = &service.json("zone status")["zones"][0];
+        if zone["incarnation"] == 2 && zone["takesReads"] == true {
+            break;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
+    let found = audit(&service, 1);
+    let counts =
+        [&found["chunksWithoutCopy"], &found["damagedObjectCount"], &found["zones"][0]["absent"], &found["zones"][1]["damaged"]];
+    assert_eq!(counts, [0, 0, OBJECTS, 1], "{found:#}");
+    assert_contains(&found["findings"].to_string(), &["geneva: chunk ", "only in this zone's retired contents"]);
+}
+
+/// Polls the audit until its report satisfies `condition`.
+async fn wait_for_report(service: &Service, condition: impl Fn(&Value) -> bool) -> Value {
+    let mut report = Value::Null;
+    for _ in 0..1200 {
+        report = serde_json::from_str(&service.run("audit --show --json").output).unwrap();
+        if condition(&report) {
+            return report;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
+    panic!("{report:#}");
+}
+
+#[tokio::test]
+async fn an_audit_resumes_after_a_crash_and_keeps_its_findings() {
+    let service = filled().await;
+    service.text("zone wait");
+    service.text("job pause scrub");
+    for zone in ZONES {
+        corrupt(&service.data.join(zone), 0);
+    }
+    // At this rate each object is a part of its own, and takes three seconds.
+    let started = service.json("audit --no-wait --mebibytes-per-second 160KB --settle-seconds 0");
+    wait_for_report(&service, |report| report["chunks"] != 0).await;
+    service.text("job pause audit");
+    let before = wait_for_report(&service, |report| report["paused"] == true || report["state"] == "done").await;
+    assert_eq!((&before["state"], &before["chunksWithoutCopy"]), (&json!("copies"), &json!(1)), "{before:#}");
+
+    let service = service.kill_and_restart();
+    service.text("job resume audit");
+    let found = wait_for_report(&service, |report| report["state"] == "done").await;
+    assert_eq!((&found["started"], &found["chunks"]), (&started["started"], &json!(OBJECTS)), "{found:#}");
+    assert_eq!(found["objects"]["versions"], OBJECTS + 1 + 3, "{found:#}");
+    assert_eq!(damaged_objects(&found), ["default films 0 null", "default films copy null"], "{found:#}");
+    for zone in found["zones"].as_array().unwrap() {
+        assert_eq!([&zone["good"], &zone["damaged"], &zone["listed"]], [OBJECTS - 1, 1, OBJECTS], "{found:#}");
+    }
+    let jobs = service.json("job list");
+    let job = jobs["items"].as_array().unwrap().iter().find(|job| job["name"] == "audit").unwrap();
+    assert_eq!(job["counts"]["chunks_audited"], OBJECTS - before["chunks"].as_u64().unwrap(), "nothing is read twice: {job:#}");
+
+    let service = service.kill_and_restart();
+    assert_eq!(wait_for_report(&service, |_| true).await, found);
 }
 
 /// Returns the tenant, bucket, key and version of each object that a report names.

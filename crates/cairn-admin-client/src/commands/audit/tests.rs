@@ -1,5 +1,5 @@
 use super::*;
-use cairn_admin_api::AuditedObjects;
+use cairn_admin_api::{AuditedObjects, DamagedObject};
 
 fn zone(name: &str) -> AuditedZone {
     let (good, good_bytes) = (1200, 4 << 20);
@@ -10,6 +10,9 @@ fn audit() -> Audit {
     Audit {
         state: AuditState::Done,
         reason: None,
+        started: None,
+        paused: false,
+        awaits_review: false,
         seconds: 61,
         whole: true,
         objects: AuditedObjects { buckets: 2, versions: 1500, bytes: 3 << 20, broken: 0 },
@@ -67,6 +70,22 @@ fn problems_are_rendered() {
         "{}",
         super::text(&running)
     );
+}
+
+/// P5, B12.
+#[test]
+fn damaged_objects_are_kept_until_the_sweep_if_copies_may_be_unreferenced() {
+    let [tenant, bucket, key, version_id, problem] = ["default", "films", "a", "null", "lost"].map(str::to_owned);
+    let damaged_objects = vec![DamagedObject { tenant, bucket, trash_id: None, key, version_id, problem }];
+    let mut audit = Audit { whole: false, chunks_without_copy: 1, damaged_object_count: 1, damaged_objects, ..audit() };
+    assert!(text(&audit).contains("upload these objects again"));
+    let unreviewed = text(&Audit { awaits_review: true, ..audit.clone() });
+    assert!(unreviewed.contains("0         unknown      unknown\n"), "{unreviewed}");
+    audit.zones[0].left_over = 3;
+    for (text, advice) in [(unreviewed, "Review the catalog, wait for the next sweep"), (text(&audit), "Wait for the next sweep")]
+    {
+        assert!(text.contains(advice) && !text.contains("upload these objects again"), "{text}");
+    }
 }
 
 #[test]

@@ -1,0 +1,260 @@
+//! The job `audit`, which does this gateway's share of the running audit.
+//!
+//! It works in parts of a few seconds, and saves each part's outcome. Anomalies are never saved: a part that has some stays in
+//! memory until they are rechecked, while the job continues with the next. A crash therefore repeats only the recent parts.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_replica::audit::{Audit, AuditConfig};
+use cairn_replica::runner::{Context, Counter, Job, JobError, Registration, Round, catch_panic};
+use cairn_types::{CatalogTime, ZoneIndex};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::objects::{LostChunks, Scan, Scanned};
+use super::plan::{Outcome, Run, Work};
+use super::{AuditEnd, Audits};
+
+/// The job's name.
+pub const NAME: &str = "audit";
+/// Chunks whose copies this gateway has checked.
+pub const CHUNKS_AUDITED: Counter = Counter("chunks_audited");
+
+/// How often an idle gateway checks for an audit.
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// How often a gateway that takes part checks its claims, and whether the audit still runs.
+const CLAIM_INTERVAL: Duration = Duration::from_secs(1);
+/// The intended duration of a part.
+const PART: Duration = Duration::from_secs(3);
+/// The audit fails if this many parts fail in a row, although the catalog responds.
+const FAILURES_MAX: u32 = 3;
+/// How long a gateway that starts during an audit waits for zones that are still opening.
+const OPENING_MAX: Duration = Duration::from_secs(60);
+
+pub(crate) fn job(audits: &Arc<Audits>) -> Registration {
+    let audits = Arc::clone(audits);
+    let create = move |context| Auditor {
+        context,
+        audits: Arc::clone(&audits),
+        opening_until: Some(Instant::now() + OPENING_MAX),
+        share: None,
+    };
+    Registration::new(NAME, POLL_INTERVAL, create).progress(CHUNKS_AUDITED).pausable().cancellable()
+}
+
+struct Auditor {
+    context: Arc<Context>,
+    audits: Arc<Audits>,
+    /// Set until the job has seen that no audit runs.
+    opening_until: Option<Instant>,
+    share: Option<Share>,
+}
+
+/// This gateway's work on one audit.
+struct Share {
+    run: u64,
+    worker: u64,
+    config: AuditConfig,
+    /// The template of the parts, which has their rate limit.
+    reader: Arc<Audit>,
+    /// The task in progress, with the work that follows its last part.
+    current: Option<(u64, Work)>,
+    /// The parts that are not saved yet, oldest first.
+    parts: VecDeque<Part>,
+    failures: u32,
+}
+
+struct Part {
+    task: u64,
+    work: Work,
+    rest: Option<Work>,
+    scanned: Scanned,
+    audit: Audit,
+    /// When its anomalies are rechecked.
+    due: Instant,
+}
+
+impl Job for Auditor {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let latest = self.audits.notes().load().await?.1;
+            let Some((run, now)) = latest.filter(|(run, _)| run.is_running()) else {
+                (self.share, self.opening_until) = (None, None);
+                return Ok(false);
+            };
+            // The copies of a zone that is still opening would count as not read.
+            let zones = self.audits.core.replicator.zones();
+            let is_opening = ZoneIndex::ALL.into_iter().any(|zone| zones.incarnation(zone).is_none());
+            if self.opening_until.is_some_and(|until| is_opening && Instant::now() < until) {
+                return Ok(false);
+            }
+            self.share.take_if(|share| share.run != run.id);
+            let share = self.share.get_or_insert_with(|| Share::new(&self.audits, &run));
+            share.step(&self.audits, &self.context, &run, now).await
+        })
+    }
+
+    fn wait_for_work(&mut self) -> BoxFuture<'_, ()> {
+        let delay = if self.share.is_some() { CLAIM_INTERVAL } else { POLL_INTERVAL };
+        Box::pin(async move { drop(tokio::time::timeout(delay, self.audits.started.notified()).await) })
+    }
+
+    fn stop(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            let Some(share) = self.share.take() else { return };
+            // If this fails, the claims expire.
+            let notes = self.audits.notes();
+            let release = notes.update(|run, now| run.keep_claims(share.worker, &BTreeSet::new(), None, now));
+            let _ = tokio::time::timeout(CLAIM_INTERVAL, release).await;
+        })
+    }
+}
+
+impl Share {
+    fn new(audits: &Audits, run: &Run) -> Self {
+        let (bytes_per_second, settle) = (run.options.bytes_per_second, run.options.settle);
+        let config = AuditConfig { bytes_per_second, settle, ..AuditConfig::default() };
+        let reader = Arc::new(Audit::new(Arc::clone(&audits.core.replicator), config.clone()));
+        let worker = audits.core.random.next_u64();
+        Self { run: run.id, worker, config, reader, current: None, parts: VecDeque::new(), failures: 0 }
+    }
+
+    /// The tasks of which something is in memory.
+    fn busy(&self) -> BTreeSet<u64> {
+        self.parts.iter().map(|part| part.task).chain(self.current.as_ref().map(|(task, _)| *task)).collect()
+    }
+
+    fn keep_only(&mut self, keeps: impl Fn(u64) -> bool) {
+        self.parts.retain(|part| keeps(part.task));
+        self.current.take_if(|(task, _)| !keeps(*task));
+    }
+
+    /// Saves a part, claims a task or does a part. Returns whether more can be done at once.
+    async fn step(&mut self, audits: &Audits, context: &Context, run: &Run, now: CatalogTime) -> Result<bool, JobError> {
+        let claimed = run.claimed_by(self.worker);
+        self.keep_only(|task| claimed.contains(&task));
+        let (id, worker, busy, reader) = (self.run, self.worker, self.busy(), Arc::clone(&self.reader));
+        let current = self.current.as_ref().map(|(task, _)| *task);
+        // Returns whether the audit still runs.
+        let keep_claims = || async {
+            let notes = audits.notes();
+            let kept = notes.update(|run, now| {
+                run.keep_claims(worker, &busy, current, now);
+                reader.set_rate(run.rate(worker, now));
+                run.id == id
+            });
+            kept.await.map(|is_same| is_same == Some(true))
+        };
+        // The parts of a task are saved in their order.
+        let mut seen = BTreeSet::new();
+        let is_ready = |part: &Part| seen.insert(part.task) && (part.audit.anomalies() == 0 || part.due <= Instant::now());
+        let ready = self.parts.iter().position(is_ready);
+        let has_memory = self.parts.iter().map(|part| part.audit.anomalies()).sum::<usize>() < self.config.anomalies_max;
+        if ready.is_none() && (current.is_none() || !has_memory) {
+            keep_claims().await?;
+            if !has_memory {
+                return Ok(false);
+            }
+        }
+        let until_it_ends = async {
+            loop {
+                tokio::time::sleep(CLAIM_INTERVAL).await;
+                // A part can take long at a low rate, and is not stalled while the catalog responds.
+                match keep_claims().await {
+                    Ok(true) => context.record_progress(),
+                    Ok(false) => return,
+                    Err(error) => context.record_error(error),
+                }
+            }
+        };
+        let work = async {
+            match (ready, self.current.clone()) {
+                (Some(index), _) => self.save(audits, context, index).await.map(|()| true),
+                (None, Some((task, work))) => self.do_part(audits, task, work).await.map(|()| true),
+                (None, None) => self.claim(audits, run, now).await,
+            }
+        };
+        // A claim that is being made is not among the busy ones yet, so renewing them would release it.
+        let is_claiming = ready.is_none() && current.is_none();
+        let result = tokio::select! {
+            biased;
+            result = catch_panic(work) => result.unwrap_or_else(|panic| Err(panic.into())),
+            () = until_it_ends, if !is_claiming => Ok(true),
+        };
+        if let Err(error) = &result {
+            self.fail(audits, error.to_string()).await?;
+        }
+        result
+    }
+
+    /// Counts a failure, unless the catalog is unavailable. The failed work is repeated from its saved position.
+    async fn fail(&mut self, audits: &Audits, cause: String) -> Result<(), JobError> {
+        self.keep_only(|_| false);
+        let (id, worker, failures) = (self.run, self.worker, self.failures + 1);
+        let release = |run: &mut Run, now| {
+            run.keep_claims(worker, &BTreeSet::new(), None, now);
+            if run.id == id && failures >= FAILURES_MAX {
+                run.finish(AuditEnd::Failed(cause.clone()), now);
+            }
+        };
+        audits.notes().update(release).await?;
+        self.failures = failures;
+        Ok(())
+    }
+
+    /// Tries to claim a task. Returns `false` if none is free.
+    async fn claim(&mut self, audits: &Audits, run: &Run, now: CatalogTime) -> Result<bool, JobError> {
+        let Some(task) = run.free_task(self.worker, &self.busy(), now, audits.core.catalog.is_shared()) else { return Ok(false) };
+        let rate = run.rate(self.worker, now);
+        self.reader.set_rate(rate);
+        let split = match task.work {
+            Work::Copies(blobs) => self.reader.split(blobs, rate.saturating_mul(PART.as_secs())).await?,
+            _ => None,
+        };
+        let (id, worker) = (self.run, self.worker);
+        let work =
+            audits.notes().update(|run, now| if run.id == id { run.claim(worker, task, split, now) } else { None }).await?;
+        self.current = work.flatten().map(|work| (task.id, work));
+        Ok(true)
+    }
+
+    async fn do_part(&mut self, audits: &Audits, task: u64, work: Work) -> Result<(), JobError> {
+        let lost = if matches!(work, Work::Naming(_)) { audits.notes().lost(self.run).await? } else { LostChunks::new() };
+        let scan = Scan { core: &audits.core, config: &self.config, lost: &lost, findings: Mutex::default() };
+        let (audit, deadline) = (self.reader.next_part(), Instant::now() + PART);
+        let rest = match work.clone() {
+            Work::Objects(position) => scan.run(position, deadline).await?.map(Work::Objects),
+            Work::Copies(blobs) => audit.read_copies(blobs).await.map(|()| None)?,
+            Work::Zone(listing) => audit.list_zone(listing, deadline).await?.map(Work::Zone),
+            Work::Naming(_) if lost.is_empty() => return Err("the catalog's list of lost chunks cannot be read".into()),
+            Work::Naming(position) => scan.run(position, deadline).await?.map(Work::Naming),
+        };
+        self.current = rest.clone().map(|rest| (task, rest));
+        let (scanned, due) = (scan.findings.into_inner(), Instant::now() + self.config.settle);
+        self.parts.push_back(Part { task, work, rest, scanned, audit, due });
+        Ok(())
+    }
+
+    /// Rechecks a part's anomalies and saves its outcome.
+    async fn save(&mut self, audits: &Audits, context: &Context, index: usize) -> Result<(), JobError> {
+        let Some(Part { task, work, rest, scanned, audit, .. }) = self.parts.remove(index) else { return Ok(()) };
+        if audit.anomalies() > 0 {
+            audit.recheck().await?;
+        }
+        let (id, notes) = (self.run, audits.notes());
+        notes.add_lost(id, &audit.lost_chunks()).await?;
+        notes.add_damaged(id, &scanned.damaged).await?;
+        let outcome =
+            Outcome { task, work, rest, objects: scanned.counts, object_problems: scanned.wrong, copies: audit.findings() };
+        if notes.update(|run, now| run.id == id && run.add(&outcome, now)).await? == Some(true) {
+            context.advance(CHUNKS_AUDITED, outcome.copies.chunks);
+        } else {
+            self.keep_only(|other| other != task);
+        }
+        self.failures = 0;
+        Ok(())
+    }
+}

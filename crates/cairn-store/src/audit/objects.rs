@@ -1,0 +1,306 @@
+//! The audit's scan of all versions. It checks their records, or names those that need a lost chunk.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use cairn_catalog::state::tables::{BUCKETS, read_number};
+use cairn_catalog::{
+    Catalog, CatalogError, CatalogFuture, CatalogResult, FoundContent, FoundExtents, GetVersion, ListEntry, ListRows, ListScope,
+    ListVersions, ListedRow, ListedVersion, ManifestParts, ManifestPosition, VersionPosition,
+};
+use cairn_replica::audit::{AuditConfig, Loss, Problem, WRONG_MAX};
+use cairn_replica::catalog_port::with_timeout;
+use cairn_types::codec::Record;
+use cairn_types::records::{BlobRecord, BucketRecord, Extent, ManifestId, ObjectEncryptionRecord, encrypted_length};
+use cairn_types::{BlobId, BucketId, ChunkId, VersionId};
+use futures::stream::{self, TryStreamExt};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::{DAMAGED_LISTED_MAX, DamagedVersion, ObjectFindings};
+use crate::core::Core;
+
+/// The page size for versions.
+const VERSIONS_PAGE: u32 = 500;
+/// The page size for parts.
+const PARTS_PAGE: u32 = 64;
+/// The page size for buckets.
+const BUCKETS_PAGE: u32 = 1000;
+
+/// The chunks without a good copy.
+pub(super) type LostChunks = BTreeMap<ChunkId, Loss>;
+
+/// Where a scan continues.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Position {
+    /// The last bucket that is complete.
+    after: Option<BucketId>,
+    /// The bucket that is in progress, with the key and the ID of its last version so far.
+    within: Option<(BucketId, String, String)>,
+}
+
+impl Position {
+    fn in_bucket(&self, bucket: BucketId) -> Option<VersionPosition> {
+        let (_, key, version) = self.within.as_ref().filter(|(id, ..)| *id == bucket)?;
+        Some(VersionPosition::Version(key.parse().ok()?, VersionId::parse_any(version)?))
+    }
+}
+
+/// What a part of a scan has found.
+#[derive(Default)]
+pub(super) struct Scanned {
+    pub counts: ObjectFindings,
+    pub wrong: Vec<Problem>,
+    pub damaged: Vec<DamagedVersion>,
+}
+
+/// One part of a scan.
+pub(super) struct Scan<'a> {
+    pub core: &'a Core,
+    pub config: &'a AuditConfig,
+    /// If it is empty, the scan checks and counts the versions. Otherwise it finds those that need one of these chunks.
+    pub lost: &'a LostChunks,
+    pub findings: Mutex<Scanned>,
+}
+
+impl Scan<'_> {
+    /// Runs a query, with a limited number of retries.
+    async fn query<'a, T>(&'a self, query: impl Fn(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> CatalogResult<T> {
+        let mut attempts = 1;
+        loop {
+            let result = with_timeout(self.core.config.catalog_deadline, query(&*self.core.catalog)).await;
+            let is_retryable =
+                matches!(result, Err(CatalogError::Busy(_) | CatalogError::Unavailable(_) | CatalogError::OutcomeUnknown(_)));
+            if !is_retryable || attempts >= self.config.attempts {
+                return result;
+            }
+            attempts += 1;
+            tokio::time::sleep(self.config.retry_pause).await;
+        }
+    }
+
+    /// Records a version whose records do not account for its data. The second scan does not count it again.
+    fn broken(&self, bucket: &BucketRecord, listed: &ListedVersion, problem: String) {
+        if !self.lost.is_empty() {
+            return;
+        }
+        let mut findings = self.findings.lock();
+        findings.counts.broken += 1;
+        if findings.wrong.len() < WRONG_MAX {
+            findings.wrong.push(Problem { zone: None, words: format!("object {}/{}: {problem}", bucket.name, listed.key) });
+        }
+        drop(findings);
+        self.report_corrupt(bucket, listed, problem);
+    }
+
+    fn report_corrupt(&self, bucket: &BucketRecord, listed: &ListedVersion, problem: String) {
+        let mut findings = self.findings.lock();
+        findings.counts.damaged += 1;
+        if findings.damaged.len() >= DAMAGED_LISTED_MAX {
+            return;
+        }
+        let (tenant, name, trash_id) = match &bucket.trashed {
+            Some(trashed) => (trashed.tenant, &trashed.name, Some(bucket.name.to_string())),
+            None => (bucket.tenant, &bucket.name, None),
+        };
+        let (key, version_id) = (listed.key.as_str().to_owned(), listed.row.version_id().to_string());
+        findings.damaged.push(DamagedVersion { tenant: tenant.0, bucket: name.to_string(), trash_id, key, version_id, problem });
+    }
+
+    /// Scans until about `deadline`. Returns where to continue, or `None` at the end.
+    pub async fn run(&self, mut position: Position, deadline: Instant) -> CatalogResult<Option<Position>> {
+        loop {
+            let after = position.after.map(|id| Bytes::copy_from_slice(&id.0.to_be_bytes()));
+            let page = self
+                .query(|catalog| catalog.rows(ListRows { table: BUCKETS, after: after.clone(), limit: BUCKETS_PAGE }))
+                .await?;
+            for (key, value) in &page.rows {
+                let (id, record) = (BucketId(read_number(key)?), BucketRecord::decode(value)?);
+                // The buckets of other databases are covered by those databases' audits.
+                let mut has_more = id.database() == self.core.config.database;
+                if has_more && position.in_bucket(id).is_none() {
+                    self.findings.lock().counts.buckets += u64::from(self.lost.is_empty());
+                }
+                while has_more {
+                    position.within = match self.versions(id, &record, position.in_bucket(id)).await {
+                        // The bucket was deleted meanwhile.
+                        Err(CatalogError::NoSuchBucket) => None,
+                        last => last?.map(|last| (id, last.key.as_str().to_owned(), last.row.version_id().to_string())),
+                    };
+                    has_more = position.within.is_some();
+                    if has_more {
+                        // Leaves catalog capacity for clients.
+                        tokio::time::sleep(self.config.listed_pause).await;
+                    } else {
+                        position.after = Some(id);
+                    }
+                    if Instant::now() >= deadline {
+                        return Ok(Some(position));
+                    }
+                }
+                position.after = Some(id);
+            }
+            if !page.is_truncated {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Checks a page of versions. Returns its last version if more follow.
+    async fn versions(
+        &self,
+        bucket: BucketId,
+        record: &BucketRecord,
+        after: Option<VersionPosition>,
+    ) -> CatalogResult<Option<ListedVersion>> {
+        let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit: VERSIONS_PAGE };
+        let request = ListVersions { scope, after };
+        let page = self.query(|catalog| catalog.list_versions(request.clone())).await?;
+        let mut listed = Vec::new();
+        for entry in page.entries {
+            // A listing without a delimiter has no common prefixes.
+            if let ListEntry::Item(version) = entry {
+                listed.push(version);
+            }
+        }
+        let checks = stream::iter(listed.iter().map(Ok).collect::<Vec<_>>());
+        checks.try_for_each_concurrent(self.config.at_once, |version| self.version(bucket, record, version)).await?;
+        Ok(listed.pop().filter(|_| page.is_truncated))
+    }
+
+    async fn version(&self, bucket: BucketId, record: &BucketRecord, listed: &ListedVersion) -> CatalogResult<()> {
+        let ListedRow::Version(summary) = &listed.row else { return Ok(()) };
+        let request =
+            GetVersion { bucket, key: listed.key.clone(), version_id: Some(summary.id), part_number: None, with_content: true };
+        let found = match self.query(|catalog| catalog.get_version(request.clone())).await {
+            Ok(found) => found,
+            // The version was deleted or replaced meanwhile.
+            Err(CatalogError::NoSuchKey | CatalogError::NoSuchVersion | CatalogError::IsDeleteMarker { .. }) => return Ok(()),
+            Err(CatalogError::Corrupt(why)) => {
+                self.broken(record, listed, format!("its record cannot be read: {why}"));
+                return Ok(());
+            }
+            Err(error) => return Err(error),
+        };
+        let length = found.version.summary.length;
+        // A manifest's parts are compared with their ciphertext one by one.
+        let is_ciphertext = !matches!(found.content, Some(FoundContent::Manifest(_)))
+            && found.version.details.metadata.attributes.get::<ObjectEncryptionRecord>() != Ok(None);
+        let expected = if is_ciphertext { encrypted_length(length) } else { length };
+        let mut loss = None;
+        let stored_bytes = match found.content {
+            None => Ok(0),
+            Some(FoundContent::Inline(bytes)) => Ok(bytes.len() as u64),
+            Some(FoundContent::Extents(extents)) => {
+                loss = worst_loss(&extents, &extents.blobs, self.lost);
+                stored_bytes(&extents, &extents.blobs)
+            }
+            Some(FoundContent::Manifest(manifest)) => match self.manifest(manifest, &mut loss).await {
+                Ok(stored_bytes) => stored_bytes,
+                // The manifest's last version was deleted meanwhile.
+                Err(CatalogError::NoSuchVersion) => return Ok(()),
+                Err(CatalogError::Corrupt(why)) => Err(why),
+                Err(error) => return Err(error),
+            },
+        };
+        if self.lost.is_empty() {
+            let objects = &mut self.findings.lock().counts;
+            objects.versions += 1;
+            objects.bytes += length;
+        }
+        match stored_bytes {
+            Ok(stored_bytes) if stored_bytes == expected => match loss {
+                None => {}
+                Some(Loss::Corrupt) => self.report_corrupt(record, listed, "a chunk has no intact copy".to_owned()),
+                Some(Loss::Unreachable) => {
+                    self.report_corrupt(record, listed, "a chunk has no intact copy in the zones that respond".to_owned());
+                }
+            },
+            Ok(stored_bytes) => {
+                self.broken(record, listed, format!("only {stored_bytes} of its {expected} bytes are stored"));
+            }
+            Err(why) => self.broken(record, listed, why),
+        }
+        Ok(())
+    }
+
+    /// The number of stored bytes in a manifest's parts, or the first problem. `loss` receives the parts' worst loss.
+    async fn manifest(&self, manifest: ManifestId, loss: &mut Option<Loss>) -> CatalogResult<Result<u64, String>> {
+        let (mut bytes, mut ordinal) = (0, 0);
+        loop {
+            let from = ManifestPosition::Ordinal(ordinal);
+            let page = self
+                .query(|catalog| catalog.manifest_parts(ManifestParts { manifest, from, limit: PARTS_PAGE, with_content: true }))
+                .await?;
+            for part in &page.parts {
+                ordinal = part.span.ordinal.saturating_add(1);
+                *loss = worst_loss(&part.content, &page.blobs, self.lost).max(*loss);
+                let expected = if part.salt.is_some() { encrypted_length(part.span.length) } else { part.span.length };
+                match stored_bytes(&part.content, &page.blobs) {
+                    Ok(stored_bytes) if stored_bytes == expected => bytes += part.span.length,
+                    Ok(stored_bytes) => {
+                        return Ok(Err(format!(
+                            "only {stored_bytes} of the {expected} bytes of part {} are stored",
+                            part.span.number
+                        )));
+                    }
+                    Err(why) => return Ok(Err(why)),
+                }
+            }
+            if !page.is_truncated || page.parts.is_empty() {
+                return Ok(Ok(bytes));
+            }
+        }
+    }
+}
+
+/// The number of stored bytes in these extents, or the first problem.
+fn stored_bytes(extents: &FoundExtents, blobs: &[(BlobId, BlobRecord)]) -> Result<u64, String> {
+    let blobs: BTreeMap<BlobId, &BlobRecord> = blobs.iter().map(|(id, record)| (*id, record)).collect();
+    let mut inline = extents.inline.iter();
+    let mut bytes: u64 = 0;
+    for extent in &extents.extents {
+        match extent {
+            Extent::Inline { length, .. } => {
+                let actual = inline.next().map(|bytes| bytes.len() as u64);
+                if actual != Some(*length) {
+                    return Err(format!("the catalog has {} of {length} inline bytes", actual.unwrap_or(0)));
+                }
+            }
+            Extent::Blob { id, offset, length } => {
+                let shown = || format!("blob {}.{}", id.session.0, id.counter);
+                let blob = blobs.get(id).ok_or_else(|| format!("{} is missing", shown()))?;
+                if blob.pending_deletion.is_some() {
+                    return Err(format!("{} is pending deletion", shown()));
+                }
+                let has = blob.content.length();
+                if offset.checked_add(*length).is_none_or(|end| end > has) {
+                    return Err(format!("{} has {has} bytes, but an extent needs {length} from offset {offset}", shown()));
+                }
+            }
+        }
+        bytes = bytes.saturating_add(extent.length());
+    }
+    Ok(bytes)
+}
+
+/// The worst loss among the chunks that these extents cover. A copied part may use only a range of its blob.
+fn worst_loss(extents: &FoundExtents, blobs: &[(BlobId, BlobRecord)], lost: &LostChunks) -> Option<Loss> {
+    let mut worst = None;
+    for extent in &extents.extents {
+        let Extent::Blob { id, offset, length } = *extent else { continue };
+        for (chunk, loss) in lost.range(ChunkId { blob: id, ordinal: 0 }..=ChunkId { blob: id, ordinal: u32::MAX }) {
+            let Some((_, blob)) = blobs.iter().find(|(other, _)| *other == id) else { break };
+            let mut lengths = blob.content.chunks.iter().map(|chunk| u64::from(chunk.data_length));
+            let start: u64 = lengths.by_ref().take(chunk.ordinal as usize).sum();
+            if start < offset.saturating_add(length) && offset < start + lengths.next().unwrap_or(0) {
+                worst = worst.max(Some(*loss));
+            }
+        }
+    }
+    worst
+}
+
+#[cfg(test)]
+mod tests;
