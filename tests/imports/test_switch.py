@@ -26,6 +26,10 @@ for _ in range(int(sys.argv[2])):
 print(deltalake.DeltaTable("s3://lake/table", storage_options=options).to_pyarrow_table().num_rows, flush=True)
 os._exit(0)  # PyArrow can abort while the interpreter shuts down.
 """
+# As in the Rust tests, the seed is new only with --long.
+SEED = int(os.environ.get("CAIRN_SEED", random.getrandbits(48) if LONG else 0))
+print(f"CAIRN_SEED={SEED}")
+random.seed(SEED)
 
 
 def etag(value: int) -> str:

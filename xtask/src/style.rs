@@ -28,6 +28,7 @@ const CHECKS: &[Check] = &[
     ("a Rust file has at most 800 lines", |tree| rust::long_files(&tree.sources)),
     ("a comment line has at most 130 columns", |tree| rust::long_comments(&tree.sources)),
     ("a module starts with a doc comment", |tree| rust::modules_without_docs(&tree.sources)),
+    ("a property test takes its seed from cairn-seeds", |tree| rust::unseeded_properties(&tree.sources)),
     ("dependencies between crates point downwards", |tree| layers::upward_dependencies(&tree.metadata)),
     ("every crate inherits the workspace's lints, which forbid unsafe code", missing_lints),
     ("a cited rule exists", |tree| rules::unknown(&tree.sources)),

@@ -1,12 +1,13 @@
 //! Runs every target on its seeds, its regressions and mutations of both. Checks its properties and its allocation limit.
 //!
-//! `CAIRN_FUZZ_ROUNDS` sets the number of mutations per cheap part (`CAIRN_LONG=1` raises the default). `CAIRN_FUZZ_SEED` sets
+//! `CAIRN_FUZZ_ROUNDS` sets the number of mutations per cheap part (`CAIRN_LONG=1` raises the default). `CAIRN_SEED` sets
 //! the seed, and `CAIRN_FUZZ_TARGET` selects one target.
 
 use std::alloc::System;
 
 use cairn_fuzz::exercise::exercise;
 use cairn_fuzz::{Target, all};
+use cairn_testkit::seeds;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
 #[global_allocator]
@@ -19,9 +20,8 @@ fn number(variable: &str) -> Option<u64> {
 // Keep this the only test, so that nothing else allocates while a target is measured.
 #[test]
 fn targets_hold_their_properties_within_their_memory_limits() {
-    let is_long = std::env::var("CAIRN_LONG").is_ok_and(|value| value == "1");
-    let rounds = number("CAIRN_FUZZ_ROUNDS").unwrap_or(if is_long { 30_000 } else { 3_000 });
-    let seed = number("CAIRN_FUZZ_SEED").unwrap_or(1);
+    let rounds = number("CAIRN_FUZZ_ROUNDS").unwrap_or(if seeds::is_long() { 30_000 } else { 3_000 });
+    let seed = seeds::first();
     let only = std::env::var("CAIRN_FUZZ_TARGET").ok();
     let targets: Vec<Target> = all().into_iter().filter(|target| only.as_ref().is_none_or(|name| name == target.name)).collect();
     assert!(!targets.is_empty(), "there is no target {only:?}");

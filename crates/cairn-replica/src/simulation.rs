@@ -62,26 +62,22 @@ fn run(seed: u64, setup: Setup) -> Outcome {
     outcome
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().and_then(|text| text.parse().ok())
-}
-
-fn seed_count() -> u64 {
-    number("CAIRN_SEEDS").unwrap_or(if number("CAIRN_LONG") == Some(1) { 100 } else { 3 })
+/// The seeds of a test that runs one in `share` of the usual number.
+fn some_seeds(share: u64) -> std::ops::Range<u64> {
+    let given = std::env::var("CAIRN_SEEDS").ok().and_then(|text| text.parse::<u64>().ok());
+    cairn_testkit::seeds::range(given.unwrap_or(3).div_ceil(share), given.unwrap_or(100).div_ceil(share))
 }
 
 #[test]
 fn seeds() {
-    let (first, count) = match number("CAIRN_SEED") {
-        Some(seed) => (seed, 1),
-        None => (0, seed_count()),
-    };
+    let seeds = some_seeds(1);
+    let count = seeds.end - seeds.start;
     let mut acknowledged = 0;
-    for seed in first..first + count {
+    for seed in seeds {
         let outcome = run(seed, Setup::default());
         assert!(outcome.problems.is_empty(), "seed {seed}: {:#?}", outcome.problems);
         acknowledged += outcome.acknowledged;
-        if number("CAIRN_SEED").is_some() {
+        if cairn_testkit::seeds::replayed().is_some() {
             println!("{outcome:#?}");
         }
     }
@@ -111,21 +107,23 @@ fn assert_some_seed_fails(first: u64, setup: &Setup) {
 /// a released volume.
 #[test]
 fn volumes_that_lose_data_are_repaired_before_release() {
-    let mut lost_copies = 0;
-    for seed in 0..seed_count() {
+    let (mut lost_copies, seeds) = (0, some_seeds(1));
+    let count = seeds.end - seeds.start;
+    for seed in seeds {
         let outcome = run(seed, Setup { volumes_lose_data: true, ..Setup::default() });
         assert!(outcome.problems.is_empty(), "seed {seed}: {:#?}", outcome.problems);
         lost_copies += outcome.lost_copies;
     }
-    assert!(lost_copies as u64 > 7 * seed_count(), "only {lost_copies} copies were lost: nothing was tested");
+    assert!(lost_copies as u64 > 7 * count, "only {lost_copies} copies were lost: nothing was tested");
 }
 
 /// B9, B10, B11. Blobs change their layout all the time, in addition to all other faults.
 #[test]
 fn conversions_lose_nothing_and_leave_nothing() {
     let mut converted = 0;
-    let count = seed_count().div_ceil(3);
-    for seed in 0..count {
+    let seeds = some_seeds(3);
+    let count = seeds.end - seeds.start;
+    for seed in seeds {
         let outcome = run(seed, Setup { converts: true, volumes_lose_data: seed % 3 == 0, ..Setup::default() });
         assert!(outcome.problems.is_empty(), "seed {seed}: {:#?}", outcome.problems);
         converted += outcome.erasure_coded;

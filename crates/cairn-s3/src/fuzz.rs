@@ -274,6 +274,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(cairn_testkit::seeds::properties())]
+
         #[test]
         fn properties_hold_for_any_bytes(data: Vec<u8>) {
             run_all(&data);

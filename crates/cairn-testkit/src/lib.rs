@@ -15,3 +15,5 @@ pub mod test_store;
 pub mod weed;
 pub mod zone_conformance;
 pub mod zone_identity;
+
+pub use cairn_seeds as seeds;

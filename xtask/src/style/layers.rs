@@ -17,7 +17,7 @@ const LAYERS: &[&[&str]] = &[
     &["cairn"],
 ];
 /// Only tests and this tool may depend on these crates. The test kit may depend on every crate except the binary.
-const FOR_TESTS: [&str; 2] = ["cairn-testkit", "cairn-fuzz"];
+const FOR_TESTS: [&str; 3] = ["cairn-seeds", "cairn-testkit", "cairn-fuzz"];
 /// Fuzzes the parsers of all crates, including the binary, and may use the test kit.
 const FUZZ: &str = "cairn-fuzz";
 /// The benchmark's load generator. It is independent of all other crates.
@@ -46,7 +46,7 @@ pub fn upward_dependencies(metadata: &Value) -> Vec<String> {
                 _ if on == name => of_tests,
                 _ if on == LOAD => false,
                 _ if name == FUZZ => true,
-                _ if FOR_TESTS.contains(&on) => of_tests || name == XTASK,
+                _ if FOR_TESTS.contains(&on) => of_tests || name == XTASK || on == "cairn-seeds" && FOR_TESTS.contains(&name),
                 (Some(from), Some(to)) => to < from,
                 (None, Some(to)) => name == XTASK || FOR_TESTS.contains(&name) && to + 1 < LAYERS.len(),
                 // A third-party crate.

@@ -39,6 +39,17 @@ pub fn modules_without_docs(sources: &Sources) -> Vec<String> {
         .collect()
 }
 
+/// Reports `proptest!` blocks with proptest's own configuration, which takes a new seed in every run.
+pub fn unseeded_properties(sources: &Sources) -> Vec<String> {
+    let mut findings = Vec::new();
+    for file in sources.rust() {
+        let pairs = file.text.lines().zip(file.text.lines().skip(1)).zip(1..);
+        let unseeded = pairs.filter(|((line, next), _)| line.trim() == "proptest! {" && !next.contains("seeds::"));
+        findings.extend(unseeded.map(|(_, number)| format!("{}:{number}", file.path)));
+    }
+    findings
+}
+
 /// Whether a file holds unit tests: `tests.rs`, `…_tests.rs`, or a file below a `tests` directory in `src`.
 pub fn is_unit_test(path: &str) -> bool {
     path.ends_with("/tests.rs") || path.ends_with("_tests.rs") || (path.contains("/src/") && path.contains("/tests/"))

@@ -27,15 +27,10 @@ use world::World;
 
 /// The seeds that a test runs: a few by default, and more with `CAIRN_LONG`.
 fn seeds(default: u64, long: u64) -> std::ops::Range<u64> {
-    let from = std::env::var("CAIRN_SEED").ok().and_then(|seed| seed.parse().ok());
-    match from {
-        Some(seed) => {
-            let _ = tracing_subscriber::fmt().without_time().with_max_level(tracing::Level::DEBUG).try_init();
-            seed..seed + 1
-        }
-        None if std::env::var_os("CAIRN_LONG").is_some() => 0..long,
-        None => 0..default,
+    if cairn_testkit::seeds::replayed().is_some() {
+        let _ = tracing_subscriber::fmt().without_time().with_max_level(tracing::Level::DEBUG).try_init();
     }
+    cairn_testkit::seeds::range(default, long)
 }
 
 #[test]

@@ -119,7 +119,7 @@ fn copies_of_a_completed_upload_refer_to_its_blobs_once() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+    #![proptest_config(cairn_testkit::seeds::cases(48))]
 
     #[test]
     fn random_operations_agree_with_the_reference(operations in operations(1..120), lag in 0_usize..4) {

@@ -186,10 +186,8 @@ fn random_setting(bucket: BucketId, random: &mut ChaCha8Rng) -> Command {
 #[ignore = "needs PostgreSQL"]
 async fn agrees_with_the_state_machine() {
     let _server = crate::server::server();
-    let seed = std::env::var("CAIRN_SEED").ok().map(|seed| seed.parse().unwrap());
-    let count = if std::env::var("CAIRN_LONG").is_ok_and(|long| long == "1") { 40 } else { 1 };
     let (mut accepted, mut declined) = ([0; 4], 0);
-    for seed in seed.map_or(0..count, |seed| seed..seed + 1) {
+    for seed in cairn_testkit::seeds::range(1, 40) {
         eprintln!("CAIRN_SEED={seed}");
         let (twins, random) = (Twins::new().await, &mut ChaCha8Rng::seed_from_u64(seed));
         let worlds = twins.populate().await;

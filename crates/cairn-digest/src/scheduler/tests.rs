@@ -34,7 +34,7 @@ fn start(threads: usize) -> DigestThreads {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
+    #![proptest_config(cairn_seeds::cases(24))]
 
     /// Many concurrent bodies of any length, in any pieces, with some cancelled in between.
     #[test]

@@ -255,7 +255,7 @@ mod tests {
 
     #[test]
     fn agrees_with_a_backtracking_matcher() {
-        let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(1);
+        let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(cairn_seeds::first());
         let mut draw = |alphabet: &[char]| -> Vec<char> {
             (0..random.random_range(0..8)).map(|_| alphabet[random.random_range(0..alphabet.len())]).collect()
         };

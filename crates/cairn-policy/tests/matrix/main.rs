@@ -25,9 +25,9 @@ const CASES: u64 = 100_000;
 
 #[test]
 fn the_decision_agrees_with_the_naive_model() {
-    let replayed = std::env::var("CAIRN_SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
+    let replayed = cairn_seeds::replayed();
     let (mut disagreements, mut allowed, mut allowed_anonymously) = (Vec::new(), 0, 0);
-    for seed in replayed.map_or(0..CASES, |seed| seed..seed + 1) {
+    for seed in cairn_seeds::range(CASES, CASES) {
         let case = Case::generate(&mut ChaCha8Rng::seed_from_u64(seed));
         let (decision, expected) = (decision(&case), case.is_allowed());
         if decision.is_allowed() != expected {

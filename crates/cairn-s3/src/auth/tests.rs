@@ -422,6 +422,8 @@ fn a_key_is_derived_again_when_its_secret_changes() {
 }
 
 proptest! {
+    #![proptest_config(cairn_testkit::seeds::properties())]
+
     #[test]
     fn parsers_never_panic(header: Vec<u8>, text in "AWS4-HMAC-SHA256 (Credential=|SignedHeaders=|Signature=|[a-z0-9/;,= ]){0,12}", query: String) {
         let _ = parse_authorization_header(&header);

@@ -57,6 +57,8 @@ fn etags_combine_as_s3_does() {
 }
 
 proptest! {
+    #![proptest_config(cairn_testkit::seeds::properties())]
+
     #[test]
     fn crc_combination_matches_the_library(first: u32, second: u32, length in 1_u64..=5 << 40) {
         for algorithm in [ChecksumAlgorithm::Crc32, ChecksumAlgorithm::Crc32c, ChecksumAlgorithm::Crc64Nvme] {

@@ -91,6 +91,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(cairn_testkit::seeds::properties())]
+
         #[test]
         fn a_resolved_range_lies_inside(text: Vec<u8>, first: u64, last: u64, length: u64) {
             for range in [RangeRequest::parse(&text), Some(RangeRequest::From(first, Some(last))), Some(RangeRequest::Last(last))].into_iter().flatten() {

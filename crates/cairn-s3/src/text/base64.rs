@@ -34,6 +34,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(cairn_testkit::seeds::properties())]
+
         #[test]
         fn round_trips(bytes: Vec<u8>) {
             prop_assert_eq!(decode(encode(&bytes).as_bytes()), Some(bytes));

@@ -198,6 +198,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(cairn_testkit::seeds::properties())]
+
         #[test]
         fn round_trips(seconds in 0..253_402_300_799_u64) {
             prop_assert_eq!(parse_iso8601(std::str::from_utf8(&iso8601(seconds * 1000)).unwrap()), Some(seconds * 1000));

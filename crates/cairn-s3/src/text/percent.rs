@@ -63,6 +63,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(cairn_testkit::seeds::properties())]
+
         #[test]
         fn round_trips(text: String, keep_slash: bool) {
             let encoded = encode(&text, keep_slash);

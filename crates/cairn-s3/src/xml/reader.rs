@@ -249,6 +249,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(cairn_testkit::seeds::properties())]
+
         #[test]
         fn never_panics(bytes: Vec<u8>, text in "(<[A-Za-z/!?]{0,3}>|&[a-z#0-9]{0,4};|[a-z ]|<!\\[CDATA\\[|\\]\\]>|<!--|-->){0,30}") {
             let _ = parse(&bytes, "A");

@@ -89,7 +89,7 @@ async fn copy_cuts(world: &World, name: &str, bytes: &Bytes, cuts: &[(f64, f64)]
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+    #![proptest_config(cairn_testkit::seeds::cases(48))]
 
     #[test]
     fn ranges_match_the_model(creation in creation(), cuts in prop::collection::vec((0.0..1.0, 0.0..1.0), 1..12)) {

@@ -377,7 +377,7 @@ impl Run {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+    #![proptest_config(cairn_testkit::seeds::cases(200))]
 
     #[test]
     fn the_store_agrees_with_the_model(steps in prop::collection::vec(step(), 1..60)) {

@@ -175,7 +175,8 @@ pub async fn run_all(make: &Make) {
         upgrade::keeps_a_new_kind_of_bucket_configuration;
         upgrade::keeps_extended_attributes;
     }
-    for seed in 0..24 {
+    for seed in crate::seeds::range(24, 24) {
+        println!("CAIRN_SEED={seed}");
         let subject = make().await;
         random::agrees_with_the_reference(&World::new(&*subject).await, &random::operations_of(seed, 60)).await;
         subject.close().await;

@@ -127,7 +127,7 @@ fn frames_out_of_place_do_not_verify() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
+    #![proptest_config(cairn_seeds::cases(64))]
 
     #[test]
     fn any_range_reads_back(length in 1_usize..300_000, piece in 1_usize..100_000, one: usize, other: usize) {

@@ -418,6 +418,8 @@ fn tenant_names_are_valid_in_host_names() {
 }
 
 proptest! {
+    #![proptest_config(cairn_seeds::properties())]
+
     #[test]
     fn decoding_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let mut row = vec![1];

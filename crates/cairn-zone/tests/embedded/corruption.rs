@@ -519,7 +519,7 @@ fn survives(seed: u64, sealed: bool, changes: &[(u64, u64, u8)]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(cairn_testkit::seeds::cases(60))]
 
     #[test]
     fn no_bytes_on_disk_make_it_panic(

@@ -358,12 +358,9 @@ fn run(seed: u64, options: Options) -> Result<(u64, u64), String> {
     })
 }
 
-fn seeds(usual: u64) -> Vec<u64> {
-    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
-    match number("CAIRN_SEED") {
-        Some(seed) => vec![seed],
-        None => (0..number("CAIRN_SEEDS").unwrap_or(usual)).collect(),
-    }
+fn seeds(usual: u64) -> std::ops::Range<u64> {
+    let count = std::env::var("CAIRN_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(usual);
+    cairn_testkit::seeds::range(count, count)
 }
 
 #[test]

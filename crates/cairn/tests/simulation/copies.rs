@@ -84,12 +84,7 @@ fn refuse_and_choose(world: &mut World, zone: usize) -> Result<(), String> {
 
 #[test]
 fn zones_of_a_started_copy_do_not_replace_the_store() {
-    let seeds = match std::env::var("CAIRN_SEED").ok().and_then(|seed| seed.parse().ok()) {
-        Some(seed) => seed..seed + 1,
-        None if std::env::var_os("CAIRN_LONG").is_some() => 0..300,
-        None => 0..9,
-    };
-    for seed in seeds {
+    for seed in cairn_testkit::seeds::range(9, 300) {
         run(seed).unwrap_or_else(|reason| panic!("seed {seed} (run it alone with CAIRN_SEED={seed}): {reason}"));
     }
 }

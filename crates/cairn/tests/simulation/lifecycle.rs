@@ -371,12 +371,7 @@ fn run(seed: u64, days: u32) -> Result<LifecycleCounts, String> {
 /// E1, E2, E3, T1.
 #[test]
 fn lifecycle_deletes_only_what_is_due_and_in_the_end_everything() {
-    let seeds = match std::env::var("CAIRN_SEED").ok().and_then(|seed| seed.parse().ok()) {
-        Some(seed) => seed..seed + 1,
-        None if std::env::var_os("CAIRN_LONG").is_some() => 0..200,
-        None => 0..1,
-    };
-    for seed in seeds {
+    for seed in cairn_testkit::seeds::range(1, 200) {
         let counts = run(seed, 2 * 365).unwrap_or_else(|violation| panic!("run it alone with CAIRN_SEED={seed}: {violation}"));
         println!("seed {seed}: {counts:?}");
         // Guards against a workload that never reaches an action or a race.

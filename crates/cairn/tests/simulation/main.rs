@@ -38,22 +38,22 @@ fn seconds() -> Duration {
 
 #[test]
 fn acknowledged_writes_are_intact_and_no_write_is_partial() {
-    if let Some(seed) = std::env::var("CAIRN_SEED").ok().and_then(|seed| seed.parse().ok()) {
+    if let Some(seed) = cairn_testkit::seeds::replayed() {
         let filter = tracing_subscriber::EnvFilter::try_from_env("CAIRN_LOG").unwrap_or_else(|_| "info".into());
         let _ = tracing_subscriber::fmt().without_time().with_env_filter(filter).try_init();
         let outcome = world::run(seed, None);
         println!("seed {seed}: {:?}", outcome.counts);
         return outcome.result.unwrap_or_else(|reason| panic!("seed {seed}: {reason}"));
     }
-    let is_long = std::env::var_os("CAIRN_LONG").is_some();
+    let (is_long, first) = (cairn_testkit::seeds::is_long(), cairn_testkit::seeds::first());
     let clock = SystemClock::new();
-    let next = AtomicU64::new(0);
+    let next = AtomicU64::new(first);
     let failed: Mutex<BTreeMap<u64, String>> = Mutex::default();
     let counts: Mutex<BTreeMap<&'static str, u64>> = Mutex::default();
     let work = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if if is_long { seed >= LONG } else { clock.monotonic() > seconds() } || failed.lock().len() >= 10 {
+            if if is_long { seed >= first + LONG } else { clock.monotonic() > seconds() } || failed.lock().len() >= 10 {
                 return;
             }
             let outcome = std::panic::catch_unwind(|| world::run(seed, None));

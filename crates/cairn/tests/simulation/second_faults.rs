@@ -92,10 +92,7 @@ fn random_schedule(seed: u64) -> Schedule {
 #[test]
 fn no_last_copy_is_given_up_and_no_loss_is_reported_as_healthy() {
     trace_if_asked();
-    let seeds = match std::env::var("CAIRN_SEED").ok().and_then(|seed| seed.parse().ok()) {
-        Some(seed) => seed..seed + 1,
-        None => 0..if std::env::var_os("CAIRN_LONG").is_some() { LONG_SEEDS } else { SEEDS },
-    };
+    let seeds = cairn_testkit::seeds::range(SEEDS, LONG_SEEDS);
     let has_failed = |seed: &u64| {
         let schedule = random_schedule(*seed);
         let result = schedule.run(None);

@@ -6,8 +6,8 @@
 //! `cargo test --test trials -- --nocapture --test-threads 1 crash::`
 //!
 //! - `CAIRN_TRIALS_BINARY`: the binary to test, in place of the one that cargo built.
-//! - `CAIRN_TRIALS_SEED`: replays a printed seed, with the same requests, bodies and delays. The machine's timing still differs.
-//! - `CAIRN_LONG=1`: runs at full size.
+//! - `CAIRN_SEED`: replays a printed seed, with the same requests, bodies and delays. The machine's timing still differs.
+//! - `CAIRN_LONG=1`: runs at full size, with a new seed.
 //! - `CAIRN_TRIALS_DIRECTORY`: where the stores are created. `CAIRN_TRIALS_KEEP=1` keeps them.
 //! - `CAIRN_TRIALS_ROUNDS`: the number of kills in `crash`. `CAIRN_TRIALS_VERBOSE=1` prints each round.
 //! - `CAIRN_TRIALS_SECONDS`: the duration of the load in `soak`.

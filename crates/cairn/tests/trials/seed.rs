@@ -1,27 +1,16 @@
 //! Derives a test's choices and bodies from one printed seed, so that a run can be repeated.
 
-use cairn_disk::Environment;
+pub use cairn_testkit::seeds::is_long;
 use rand::{RngCore, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 /// A deterministic random number generator.
 pub type Random = ChaCha8Rng;
 
-/// Returns and prints the seed from `CAIRN_TRIALS_SEED`, or a new one.
+/// Returns and prints the seed of a trial.
 pub fn of_run(trial: &str) -> u64 {
-    let given = std::env::var("CAIRN_TRIALS_SEED").ok().and_then(|text| text.parse().ok());
-    let seed = given.unwrap_or_else(|| {
-        let mut bytes = [0; 8];
-        Environment::real().random.fill(&mut bytes);
-        u64::from_le_bytes(bytes) >> 16
-    });
-    println!("{trial}: CAIRN_TRIALS_SEED={seed}");
-    seed
-}
-
-/// Whether to run at full size.
-pub fn is_long() -> bool {
-    std::env::var_os("CAIRN_LONG").is_some()
+    print!("{trial}: ");
+    cairn_testkit::seeds::first()
 }
 
 /// Whether to print each round and each failed connection.

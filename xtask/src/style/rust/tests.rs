@@ -1,4 +1,4 @@
-use super::{long_comments, long_files, modules_without_docs};
+use super::{long_comments, long_files, modules_without_docs, unseeded_properties};
 use crate::style::sources::Sources;
 
 #[test]
@@ -23,4 +23,10 @@ fn modules_open_with_docs_and_unit_tests_need_none() {
 fn a_comment_of_131_columns_is_too_long_unless_it_is_a_table_row() {
     let text = format!("// {}\n// {}\n//! | {} |\n", "é".repeat(127), "x".repeat(128), "x".repeat(200));
     assert_eq!(long_comments(&Sources::of(&[("a.rs", &text)])), ["a.rs:2"]);
+}
+
+#[test]
+fn a_property_test_without_the_shared_seed_is_reported() {
+    let text = "proptest! {\n    #![proptest_config(cairn_seeds::cases(9))]\n}\n    proptest! {\n    #[test]\n";
+    assert_eq!(unseeded_properties(&Sources::of(&[("a.rs", text)])), ["a.rs:4"]);
 }

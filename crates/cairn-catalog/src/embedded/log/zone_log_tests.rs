@@ -163,8 +163,8 @@ async fn run(seed: u64, rounds: usize) -> Result<(), String> {
 
 #[test]
 fn synced_batches_survive_crashes_and_stale_frames_never_return() {
-    let seeds = if std::env::var_os("CAIRN_LONG").is_some() { 2000 } else { 150 };
-    for seed in 0..seeds {
+    for seed in cairn_testkit::seeds::range(150, 2000) {
+        println!("CAIRN_SEED={seed}");
         simulate(run(seed, 12)).unwrap();
     }
 }

@@ -138,6 +138,8 @@ fn trailers_are_bounded() {
 }
 
 proptest! {
+    #![proptest_config(cairn_testkit::seeds::properties())]
+
     #[test]
     fn encoded_body_round_trips(sizes in prop::collection::vec(8192_usize..20_000, 0..3), last in 1_usize..100, piece in 1_usize..30_000) {
         let chunks: Vec<Vec<u8>> = sizes.into_iter().chain([last]).enumerate().map(|(index, size)| vec![index as u8; size]).collect();

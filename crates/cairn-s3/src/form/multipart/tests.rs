@@ -125,6 +125,8 @@ fn boundaries_are_read() {
 }
 
 proptest! {
+    #![proptest_config(cairn_testkit::seeds::properties())]
+
     #[test]
     fn result_is_independent_of_read_size(
         text in "(--xYzZY|\r\n|--|Content-Disposition: form-data; name=|\"file\"|\"a\"|; filename=\"b\"|\r\n\r\n|[a-zé\"]{1,4}){0,24}",

@@ -75,6 +75,8 @@ fn copy_sources_are_decoded_once() {
 }
 
 proptest! {
+    #![proptest_config(cairn_testkit::seeds::properties())]
+
     #[test]
     fn every_key_round_trips(key in "\\PC{1,200}") {
         let path = format!("/bucket/{}", percent::encode(&key, true));

@@ -135,6 +135,8 @@ fn a_hole_leaves_the_header_and_the_neighbours() {
 }
 
 proptest! {
+    #![proptest_config(cairn_testkit::seeds::properties())]
+
     #[test]
     fn locators_round_trip(incarnation: u64, tag: u32, generation: u64, blocks in 0..u64::from(u32::MAX), sequence: u64) {
         let address = RecordAddress { incarnation: Incarnation(incarnation), tag, generation, offset: blocks * BLOCK_BYTES, sequence };

@@ -9,6 +9,8 @@ fn ids() -> impl Strategy<Value = ChunkId> {
 }
 
 proptest! {
+    #![proptest_config(cairn_testkit::seeds::properties())]
+
     #[test]
     fn headers_round_trip_and_reject_corruption(
         (store, zone, incarnation, session) in any::<(u128, u8, u64, u64)>(), id in ids(), bit in 0..HEADER_BYTES * 8,

@@ -228,7 +228,7 @@ async fn acknowledged_writes_survive_kills_and_a_lost_zone() {
         let waited = before.elapsed();
         service = match run.round(service, &plan).await {
             Ok(service) => service,
-            Err(what) => panic!("round {} of CAIRN_TRIALS_SEED={seed}, {plan:?}:\n{what}", run.round),
+            Err(what) => panic!("round {} of CAIRN_SEED={seed}, {plan:?}:\n{what}", run.round),
         };
         removals += u64::from(plan.removal.is_some());
         if seed::is_verbose() {
