@@ -118,6 +118,24 @@ fn copies_of_a_completed_upload_refer_to_its_blobs_once() {
     }
 }
 
+/// R2: the marker has the key `a` and the ID of an older version of `a/b`, so it hides no version of `a`.
+#[test]
+fn a_version_marker_of_another_key_skips_no_version() {
+    let operations = [
+        Operation::Versioning(true),
+        Operation::Put { key: 2, size: 0, condition: 0 },
+        Operation::Put { key: 2, size: 0, condition: 0 },
+        Operation::Put { key: 0, size: 0, condition: 0 },
+        Operation::Copy { from: 0, version: 0, to: 0, condition: 0 },
+        Operation::Put { key: 1, size: 3, condition: 0 },
+        Operation::List { what: 1, prefix: 243, delimiter: 2, limit: 1, position: 102, number: 98 },
+    ];
+    simulate(async {
+        let subject = InMemory::new(0);
+        agrees_with_the_reference(&World::new(&subject).await, &operations).await;
+    });
+}
+
 proptest! {
     #![proptest_config(cairn_testkit::seeds::cases(48))]
 

@@ -125,7 +125,7 @@ impl Run {
     /// Selects the `null` version or one of the bucket's recent versions.
     fn version(&self, index: Option<usize>) -> Option<VersionId> {
         let mut ids: Vec<_> = self.model.made.iter().collect();
-        ids.sort_by_key(|(_, order)| Reverse(**order));
+        ids.sort_by_key(|(_, (_, order))| Reverse(*order));
         index.map(|index| index.checked_sub(1).and_then(|index| ids.get(index)).map_or(VersionId::Null, |(id, _)| **id))
     }
 

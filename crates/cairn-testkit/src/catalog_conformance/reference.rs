@@ -158,8 +158,8 @@ pub struct ReferenceBucket {
     pub keys: BTreeMap<String, Vec<Version>>,
     /// The open uploads, oldest first.
     pub uploads: Vec<Upload>,
-    /// The order of every version and marker that ever had a non-null id.
-    pub made: BTreeMap<VersionId, usize>,
+    /// The key and the order of every version and marker that ever had a non-null id.
+    pub made: BTreeMap<VersionId, (String, usize)>,
     /// The number of versions and markers ever created.
     pub count: usize,
 }
@@ -206,7 +206,7 @@ impl ReferenceBucket {
         if id == VersionId::Null {
             versions.retain(|version| version.id != VersionId::Null);
         } else {
-            let before = self.made.insert(id, self.count);
+            let before = self.made.insert(id, (key.to_owned(), self.count));
             assert_eq!(before, None, "a new version has a new id");
         }
         versions.push(Version { id, order: self.count, object });
@@ -340,9 +340,12 @@ impl ReferenceBucket {
                     let Some(version) = self.versions(name).iter().rev().nth(*row) else { return false };
                     let order = match id {
                         VersionId::Null => self.find(name, *id).map(|version| version.order),
-                        VersionId::Id(_) | VersionId::Foreign(_) => self.made.get(id).copied(),
+                        VersionId::Id(_) | VersionId::Foreign(_) => {
+                            self.made.get(id).filter(|(of, _)| of == name).map(|(_, order)| *order)
+                        }
                     };
-                    // A deleted null version gives no position, so all versions are listed.
+                    // In S3, a version ID marker names a version of the key marker. A deleted null version, or another key's
+                    // version, gives no position. All versions are then listed, because a listing must not skip any (R2).
                     order.is_none_or(|order| version.order < order)
                 }
                 line => Self::is_behind(line, &ListPosition::Key(key.as_str().to_owned())),
