@@ -117,7 +117,7 @@ impl Replicator {
     }
 
     /// The blob without those locators of a chunk that cannot be read now.
-    async fn intact(&self, blob: &Blob, chunk: u32) -> Blob {
+    pub(crate) async fn intact(&self, blob: &Blob, chunk: u32) -> Blob {
         let mut intact = blob.clone();
         for slot in blob.content.layout.slots(chunk) {
             let Some(replica) = blob.content.replica(slot.0, slot.1) else { continue };
@@ -137,7 +137,6 @@ impl Replicator {
         data: Vec<Bytes>,
     ) -> PortResult<bool> {
         let Some(session) = self.session().filter(|session| session.is_open()) else { return Ok(false) };
-        let Some(good) = salvage::verified(self, blob, chunk).await else { return Ok(false) };
         let (layout, intact) = (blob.content.layout, self.intact(blob, chunk).await);
         let (mut moves, mut additions, mut count) = (Vec::new(), Vec::new(), 0);
         for (slot, expected) in layout.slots(chunk).into_iter().zip(contents_of(layout, &data).unwrap_or_default()) {
@@ -161,7 +160,7 @@ impl Replicator {
             self.catalog.move_locators(session.id(), moves).await?;
             self.catalog.add_locators(session.id(), additions).await?;
         } else {
-            salvage::write_again(self, blob, good, (chunk, data)).await?;
+            salvage::write_again(self, blob, intact, (chunk, data)).await?;
         }
         self.forget_if_settled(blob.chunk_id(chunk)).await
     }

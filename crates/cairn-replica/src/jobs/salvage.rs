@@ -122,17 +122,17 @@ pub(super) async fn may_delete_replaced(
         }
         let slots = replaced.content.layout.slots(chunk).into_iter();
         let found = slots.filter_map(|slot| Some((slot, replaced.content.replica(slot.0, slot.1)?.clone()))).collect();
-        let is_recovered = match verified(replicator, &blob, chunk).await {
-            Some(good) => recover(replicator, &blob, good, chunk, &found).await? && replicator.forget_if_settled(id).await?,
-            None => false,
-        };
+        let writable = ZoneIndex::ALL.into_iter().filter(|zone| replicator.zones.takes_writes(*zone)).count();
+        let is_recovered = writable >= Layout::ThreeCopies.write_quorum()
+            && recover(replicator, &blob, replicator.intact(&blob, chunk).await, chunk, &found).await?
+            && replicator.forget_if_settled(id).await?;
         may_delete &= is_recovered || condition == Condition::Accepted;
     }
     Ok(may_delete)
 }
 
 /// The blob without this chunk's missing and corrupt locators. `None` if a zone does not respond.
-pub(crate) async fn verified(replicator: &Replicator, blob: &Blob, chunk: u32) -> Option<Blob> {
+async fn verified(replicator: &Replicator, blob: &Blob, chunk: u32) -> Option<Blob> {
     let mut good = blob.clone();
     for (ordinal, zone) in blob.content.layout.slots(chunk) {
         let stored = blob.chunk(ordinal)?;
@@ -169,6 +169,7 @@ async fn recover(replicator: &Arc<Replicator>, blob: &Blob, good: Blob, chunk: u
 }
 
 /// Writes what `good` lacks of a chunk, and registers it in place of the stale locators (B4). Returns whether that succeeded.
+/// If a zone is offline or full, what the others accepted is still registered where it makes the chunk readable.
 pub(crate) async fn write_again(
     replicator: &Replicator,
     blob: &Blob,
@@ -176,9 +177,14 @@ pub(crate) async fn write_again(
     (chunk, data): (u32, Vec<Bytes>),
 ) -> PortResult<bool> {
     let Some(session) = replicator.session().filter(|session| session.is_open()) else { return Ok(false) };
+    let is_readable = |Blob { content, .. }: &Blob| {
+        let held = content.layout.slots(chunk).into_iter().filter_map(|(ordinal, zone)| content.replica(ordinal, zone));
+        held.count() >= content.layout.needed()
+    };
+    let was_readable = is_readable(&good);
     let is_filled = replicator.fill(session.id(), &mut good, (chunk, data), Spread::Preferred).await.is_ok();
     let new = good.content.without(&blob.content);
-    if !is_filled {
+    if !is_filled && (was_readable || !is_readable(&good)) {
         replicator.discard(blob.id, &new);
         return Ok(false);
     }
@@ -192,5 +198,5 @@ pub(crate) async fn write_again(
     // What is refused becomes an orphan, and the next sweep checks the chunk again.
     let are_moved = replicator.catalog.move_locators(session.id(), moves).await?;
     replicator.catalog.add_locators(session.id(), additions).await?;
-    Ok(!are_moved.contains(&false))
+    Ok(is_filled && !are_moved.contains(&false))
 }

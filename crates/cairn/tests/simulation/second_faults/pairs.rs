@@ -168,3 +168,13 @@ fn a_loss_that_ends_leaves_no_corrupt_copy_unreported() {
     })
     .unwrap();
 }
+
+/// The copies that a conversion replaced are the last form of their chunks, and only two zones can take new shards (B14).
+#[test]
+fn a_chunk_is_written_again_while_a_zone_is_full() {
+    let stages: &[&[_]] = &[&[(Restored, 1)], &[(Diverged, 2), (ShortOfSpace, 2)]];
+    let mut schedule =
+        Schedule { seed: 295, stored: [Stored::Copies, Stored::JustConverted], ..schedule(Stored::Shards, stages) };
+    schedule.stages.iter_mut().for_each(|stage| (stage.length, stage.end) = (Duration::from_secs(2), End::Shutdown));
+    assert_outcome(&schedule, &Outcome::Survives);
+}
