@@ -1,5 +1,5 @@
-//! Finds out from the bytes on the disks which chunks still exist. It has its own parser, and recognizes a copy or a shard only by
-//! comparing it with what a client wrote. It uses no catalog, locator, chunk ID or index.
+//! Finds out from the bytes on the disks which chunks still exist. It has its own parser, and recognizes a copy or a shard only
+//! by comparing it with what a client wrote. It uses no catalog, locator, chunk ID or index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
