@@ -5,6 +5,7 @@
 mod figures;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_catalog::embedded::log::rules::{Rule, holds};
@@ -28,7 +29,7 @@ pub struct Verdict {
     pub figures: Option<Figures>,
     /// The time since their computation began.
     pub age: Duration,
-    /// The chunks that are known losses and not accepted, up to one page. It is a lower bound while the figures are unknown.
+    /// A lower bound of the unreadable chunks, for the time while the figures are unknown.
     pub known_lost: u64,
     /// The corrupt copies that this gateway has found, and that repair has not checked yet.
     pub reports: u64,
@@ -207,9 +208,19 @@ impl Replicator {
 
     /// The verdict. It is unknown if the catalog does not respond.
     pub async fn verdict(&self) -> Verdict {
+        self.verdict_within(self.catalog.deadline).await
+    }
+
+    /// Like [`Replicator::verdict`], with a timeout. An outage of the catalog does not hide the losses of the last verdict.
+    pub async fn verdict_within(&self, timeout: Duration) -> Verdict {
         // A report leaves the queue only after the catalog has recorded its result, so it is counted first.
         let reports = self.corruption_reports();
-        Verdict { reports: reports.max(self.corruption_reports()), ..self.compute_verdict().await.unwrap_or_default() }
+        let verdict = match tokio::time::timeout(timeout, self.compute_verdict()).await {
+            Ok(Ok(verdict)) => verdict,
+            _ => Verdict { known_lost: self.last_unreadable.load(Ordering::Relaxed), ..Verdict::default() },
+        };
+        self.last_unreadable.store(verdict.unreadable_chunks(), Ordering::Relaxed);
+        Verdict { reports: reports.max(self.corruption_reports()), ..verdict }
     }
 
     async fn compute_verdict(&self) -> PortResult<Verdict> {

@@ -174,6 +174,8 @@ pub struct Replicator {
     pub(crate) local_losses: Mutex<Losses>,
     /// When this gateway last recorded that a shard may share a disk.
     pub(crate) shared_disk_noted: Mutex<Option<Duration>>,
+    /// The unreadable chunks in the last verdict.
+    pub(crate) last_unreadable: AtomicU64,
     pub(crate) salvage: Salvage,
     /// The expiry of each [`crate::Hold`].
     pub(crate) holds: Mutex<Vec<Weak<tokio::time::Instant>>>,
@@ -222,6 +224,7 @@ impl Replicator {
             corruption,
             local_losses: Mutex::default(),
             shared_disk_noted: Mutex::default(),
+            last_unreadable: AtomicU64::new(0),
             salvage: Salvage::default(),
             holds: Mutex::default(),
             queues: Runner::default(),

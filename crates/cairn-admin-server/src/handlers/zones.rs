@@ -143,7 +143,7 @@ async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> ap
             quarantined_volumes,
         });
     }
-    let verdict = async { tokio::time::timeout(CATALOG_TIMEOUT, open.store.replicator().verdict()).await.unwrap_or_default() };
+    let verdict = open.store.replicator().verdict_within(CATALOG_TIMEOUT);
     let (backlog, verdict, catalog_time_lag_seconds) = tokio::join!(backlog(open), verdict, catalog_time_lag(open));
     // What is still in the index then is lost, and accepted.
     let settle = |backlog: Backlog| Backlog { refilling: ZoneSet::EMPTY, incomplete_blobs: 0, ..backlog };

@@ -113,6 +113,8 @@ async fn b15_every_gateway_reports_a_loss_until_it_is_accepted_or_deleted() {
         finish(&fixture, &job).await;
         assert_eq!(other.verdict().await.figures, Some(Figures { unreadable: amount(lost), ..Figures::default() }));
     }
+    let late = other.verdict_within(Duration::ZERO).await;
+    assert_eq!((late.figures, late.unreadable_chunks()), (None, 5), "a timeout does not end the alert");
     assert_eq!([other.accept_losses(true).await.unwrap(), other.accept_losses(false).await.unwrap()], [amount(5); 2]);
     finish(&fixture, &job).await;
     let verdict = other.verdict().await;
