@@ -237,8 +237,8 @@ pub trait Zone: Send + Sync + 'static {
         CopyState::Present
     }
 
-    /// `None` if every referenced copy is known to be [`CopyState::Present`]. Otherwise a value that changes whenever the state of
-    /// such a copy may have changed. Gateways that see the same faults return the same value. Does no I/O.
+    /// `None` if every referenced copy is known to be [`CopyState::Present`]. Otherwise a value that changes whenever the state
+    /// of such a copy may have changed. Gateways that see the same faults return the same value. Does no I/O.
     fn fault_signature(&self) -> Option<u64> {
         None
     }

@@ -161,7 +161,8 @@ impl Engines {
         Ok(Self { log, catalog, slots, key_shares, full_zones: full_zones.subscribe(), jobs, replicator })
     }
 
-    /// Adds the engines' jobs to the store's list, and lets them consult its verdict. Call it after [`crate::master_key::load_or_make`].
+    /// Adds the engines' jobs to the store's list, and lets them consult its verdict. Call it after
+    /// [`crate::master_key::load_or_make`].
     pub fn serve(&self, store: &Store) {
         store.jobs().attach(&self.jobs);
         *self.replicator.lock() = Arc::downgrade(store.replicator());

@@ -28,6 +28,8 @@ pub enum Fault {
     ZeroedHeader,
     /// A bit flips in its copy, or in each of its shards, of the site's target chunk.
     CorruptPayload,
+    /// A bit flips in its copy, or in one of its shards, of that chunk.
+    BadSector,
     /// The segment files with that copy or those shards are removed.
     MissingSegment,
     LostIdentity,
@@ -82,8 +84,9 @@ impl Site {
                 self.silent.extend(deleted.map(|(chunk, piece)| (chunk, zone, piece)));
             }
             Fault::ZeroedHeader => self.zero_last_header(&scan, zone),
-            Fault::CorruptPayload => {
-                for record in self.targets(&scan, zone) {
+            Fault::CorruptPayload | Fault::BadSector => {
+                let count = if fault == Fault::BadSector { 1 } else { usize::MAX };
+                for record in self.targets(&scan, zone).into_iter().take(count) {
                     let byte = record.offset + RECORD_HEADER_BYTES + self.random.random_range(0..512);
                     self.disk.flip_bit(&record.file, byte as u64 * 8);
                     self.silent.extend(record.holds.map(|(chunk, piece)| (chunk, zone, piece)));

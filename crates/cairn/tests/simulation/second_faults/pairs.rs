@@ -51,6 +51,7 @@ rows! {
     two_replaced_disks: [(Replaced, 0)], [(Replaced, 1)] => Survives, Loses;
     replaced_disk_and_older_copy: [(Replaced, 0)], [(Restored, 1)] => Survives, Loses;
     replaced_disk_and_bad_sector: [(Replaced, 0)], [(ZeroedHeader, 1)] => Survives, Survives;
+    replaced_disk_and_bad_sector_in_a_chunk: [(Replaced, 0)], [(BadSector, 1)] => Survives, Survives;
     replaced_disk_and_corrupt_chunk: [(Replaced, 0)], [(CorruptPayload, 1)] => Survives, Loses;
     replaced_disk_and_missing_segment: [(Replaced, 0)], [(MissingSegment, 1)] => Survives, Loses;
     replaced_disk_and_lost_identity: [(Replaced, 0)], [(LostIdentity, 1)] => Survives, Survives;

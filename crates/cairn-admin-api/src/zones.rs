@@ -1,0 +1,376 @@
+//! The status of the zones and of the catalog, and the requests that declare their losses.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{DataState, Drain, ErasureCoding, Figures, Verdict};
+
+/// The status of the store and its zones.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StoreStatus {
+    /// The store's ID, 32 hexadecimal digits.
+    pub store: String,
+    /// Whether the store accepts writes.
+    pub ready: bool,
+    /// Why the store does not accept writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// One sentence for each additional catalog database whose buckets do not accept writes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<String>,
+    /// The three zones.
+    pub zones: Vec<Zone>,
+    /// The progress of repair.
+    pub repair: Repair,
+    /// The verdict on the stored data. Gateways before 0.4.0 give none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<Verdict>,
+    /// How far catalog time is behind this gateway's clock, in seconds. Negative if it is ahead, and absent if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catalog_time_lag_seconds: Option<i64>,
+    /// Present if data is erasure-coded or waits for conversion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erasure_coding: Option<ErasureCoding>,
+}
+
+impl StoreStatus {
+    /// The verdict's state, or what the progress of repair shows of it if the gateway gives no verdict.
+    #[must_use]
+    pub fn data_state(&self) -> DataState {
+        match self.verdict {
+            Some(verdict) => verdict.state,
+            None if self.repair.chunks_without_copy > 0 => DataState::Unreadable,
+            None if !self.repair.known => DataState::Unknown,
+            None if self.repair.is_at_work() => DataState::Degraded,
+            None => DataState::Healthy,
+        }
+    }
+
+    /// Whether all three zones are healthy and repair has nothing to do, so that any one zone can go offline.
+    #[must_use]
+    pub fn is_fully_replicated(&self) -> bool {
+        let is_repaired = self.data_state() == DataState::Healthy;
+        self.ready
+            && self.notices.is_empty()
+            && is_repaired
+            && self.zones.iter().all(Zone::is_healthy)
+            && self.placement_wait().is_none()
+    }
+
+    /// What must still happen on the volume servers before another one may fail, in one sentence.
+    #[must_use]
+    pub fn placement_wait(&self) -> Option<&'static str> {
+        if self.zones.iter().flat_map(|zone| &zone.drains).any(|drain| !drain.done) {
+            return Some("A volume server is being drained.");
+        }
+        let coding = self.erasure_coding?;
+        if coding.unaccepted_bytes > 0 {
+            return Some(
+                "Shards share a disk. Give each zone three volume servers with free space, or accept it with `cairn admin \
+                 storage-class set CLASS --layout erasure-coded --accept-shared-disks`.",
+            );
+        }
+        coding.outdated.then_some("A scan is checking whether shards share a disk.")
+    }
+}
+
+impl Zone {
+    /// Whether the zone is online, serves reads and writes, is not being rebuilt, and reports no problem with its volumes.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        let is_online = self.phase.is_online() && self.chunks.is_some();
+        is_online && self.takes_writes && self.takes_reads && self.notices.is_empty() && self.rebuild.is_none()
+    }
+}
+
+/// The status of a zone.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Zone {
+    /// The zone's name.
+    pub name: String,
+    /// The zone's directory, or the masters of its SeaweedFS cluster.
+    pub path: String,
+    /// A number that increases each time the zone loses its data and is rebuilt.
+    pub incarnation: u64,
+    /// The zone's state.
+    #[serde(flatten)]
+    pub phase: ZonePhase,
+    /// The zone's chunk usage. Absent while its chunk store is unavailable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chunks: Option<Chunks>,
+    /// Why the chunk store is unavailable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chunks_reason: Option<String>,
+    /// Directories with the data of earlier incarnations. Cairn reads their chunks. It deletes `retired-N-M` when the store is
+    /// healthy again, and never deletes `diverged-N-M`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept_aside: Vec<String>,
+    /// Problems with the zone's SeaweedFS volumes, such as missing or quarantined ones. One sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<String>,
+    /// Whether the gateway sends writes to the zone.
+    pub takes_writes: bool,
+    /// Whether the gateway sends reads to the zone.
+    pub takes_reads: bool,
+    /// Whether the zone rejects writes for lack of space.
+    #[serde(default)]
+    pub is_full: bool,
+    /// Set while the zone is online and the chunks that it lost are being copied back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebuild: Option<Rebuild>,
+    /// The SeaweedFS volume servers that are being drained, or have been.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drains: Vec<Drain>,
+    /// The SeaweedFS volumes that no server has or can read. They can be declared lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_volumes: Vec<u32>,
+    /// The SeaweedFS volumes that have lost data and are being verified.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub quarantined_volumes: Vec<u32>,
+}
+
+/// The progress of a zone's rebuild, estimated from the sizes of the zones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Rebuild {
+    /// The bytes that the zone has.
+    pub copied_bytes: u64,
+    /// The bytes that the fullest zone has.
+    pub total_bytes: u64,
+    /// The share that is done, from 0 to 99.
+    pub percent: u64,
+}
+
+/// The state of a zone's catalog log (embedded mode) or of its SeaweedFS cluster (clustered mode).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "phase", rename_all = "camelCase")]
+pub enum ZonePhase {
+    /// The zone is being opened.
+    Opening,
+    /// The zone is replaying the batches that it missed from the other zones' logs.
+    CatchingUp {
+        /// The last batch that the zone has.
+        at: u64,
+        /// The last batch of the log.
+        of: u64,
+    },
+    /// The zone's catalog is being copied from another zone.
+    Rebuilding {
+        /// Why the zone is being rebuilt.
+        reason: String,
+        /// Rows copied so far.
+        rows: u64,
+    },
+    /// Online (embedded mode): the zone takes part in every commit.
+    Voting,
+    /// Offline (embedded mode). The gateway keeps retrying.
+    Away {
+        /// Why the zone is offline.
+        reason: String,
+    },
+    /// The directory is not this zone's, or its disk is not mounted. The gateway does not modify it.
+    Refused {
+        /// Why the directory was rejected.
+        reason: String,
+    },
+    /// Online (clustered mode): the cluster is verified and in use.
+    Serving,
+    /// Offline (clustered mode). The gateway keeps retrying.
+    Unreachable {
+        /// Why the cluster is unreachable.
+        reason: String,
+    },
+    /// The cluster responds but is not verified as this zone's. The gateway reads from it and does not write to it.
+    Unproven {
+        /// Why the cluster could not be verified.
+        reason: String,
+    },
+}
+
+impl ZonePhase {
+    /// Whether the zone is voting or serving.
+    #[must_use]
+    pub fn is_online(&self) -> bool {
+        matches!(self, Self::Voting | Self::Serving)
+    }
+}
+
+/// The chunk usage of a zone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Chunks {
+    /// The number of live chunks.
+    pub count: u64,
+    /// Their stored size in bytes.
+    pub bytes: u64,
+    /// Free space in bytes, if the storage engine reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub free_bytes: Option<u64>,
+}
+
+/// The progress of repair. Counters start at zero when the gateway starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Repair {
+    /// Whether the catalog responded. If it did not, `rebuilding` and `incompleteBlobs` are meaningless.
+    pub known: bool,
+    /// Whether blobs are still being scanned for the copies that a zone has lost.
+    pub rebuilding: bool,
+    /// The current number of blobs with fewer than three copies, counted up to 1,000.
+    pub incomplete_blobs: u64,
+    /// Copies created.
+    pub copies_made: u64,
+    /// Their stored size in bytes.
+    pub copied_bytes: u64,
+    /// Failed attempts to create a copy. They are retried.
+    pub copies_failed: u64,
+    /// Chunks that are known to be unreadable, apart from accepted losses. Any value above 0 needs an administrator.
+    pub chunks_without_copy: u64,
+    /// Corrupt copies found, each counted once.
+    pub damage_found: u64,
+    /// Corrupt copies that are currently waiting for repair.
+    pub damage_waiting: u64,
+    /// Corrupt copies that were removed from their blob's record.
+    pub damage_cleared: u64,
+    /// The bytes that are left to copy, estimated from the sizes of the zones. Absent while no blob lacks a copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_left: Option<u64>,
+    /// How long that takes at the recent rate of all gateways. Absent while this gateway copies nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seconds_left: Option<u64>,
+}
+
+impl Repair {
+    /// Whether repair has known work left. Until it is done, losing another zone can lose data.
+    #[must_use]
+    pub fn is_at_work(&self) -> bool {
+        self.rebuilding || self.incomplete_blobs > 0 || self.damage_waiting > 0
+    }
+}
+
+/// A request to replace a zone whose SeaweedFS cluster is permanently lost.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ReplaceZone {
+    /// The incarnation to end. Defaults to the current one. Setting it makes the request safe to retry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub life: Option<u64>,
+    /// Whether to replace the zone. If `false`, the request is a dry run.
+    #[serde(default)]
+    pub confirm: bool,
+    /// Proceeds even if chunks become unreadable, or another zone is offline or has unverified volumes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_data_loss: bool,
+}
+
+/// A request to declare SeaweedFS volumes permanently lost.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct GiveUpVolumes {
+    /// The volume IDs.
+    pub volumes: Vec<u32>,
+    /// Runs all checks, and changes nothing. A gateway that does not know this field rejects the request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
+    /// Proceeds even if chunks become unreadable.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_data_loss: bool,
+}
+
+/// The result of declaring volumes lost, or of a dry run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LostVolumes {
+    /// Whether nothing was changed.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// The state in which this leaves the data that has a copy there. Absent if counting it takes too long.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub impact: Option<Figures>,
+}
+
+/// The result of replacing a zone, or of a dry run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ZoneReplacement {
+    /// The zone's name.
+    pub name: String,
+    /// Whether the new incarnation has started. `false` after a dry run.
+    pub done: bool,
+    /// The old incarnation.
+    pub before: u64,
+    /// The new incarnation.
+    pub next: u64,
+    /// The state in which this leaves the data that has a copy there. Absent if counting it takes too long.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub impact: Option<Figures>,
+}
+
+// -- the catalog ----------------------------------------------------------------------------------------------------------------
+
+/// Whether the catalog may have lost acknowledged writes, through a restore or the promotion of a lagging standby.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CatalogStatus {
+    /// The verified PostgreSQL primary. Absent in embedded mode, or while there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary: Option<CatalogPrimary>,
+    /// Whether a possible loss awaits review. Until then, garbage collection is paused.
+    pub may_lack: bool,
+    /// The number of times that the catalog was rolled back.
+    pub generation: i64,
+    /// The last generation that an administrator has reviewed.
+    pub reviewed: i64,
+    /// The latest PostgreSQL timeline that no gateway could confirm to hold all acknowledged writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unattested: Option<i64>,
+    /// Whether a zone's SeaweedFS cluster does not match this catalog, because one of the two is a copy or was restored.
+    #[serde(default)]
+    pub zones_differ: bool,
+    /// Why reads could not use the standbys, and no early failover could start, if the PostgreSQL primary were lost now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby_reads_disabled: Option<String>,
+    /// Set if the status is unknown because the database is unavailable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+    /// The status of the additional catalog databases, starting with number 1.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub further: Vec<Self>,
+}
+
+/// A request to record that a catalog database was restored from a backup.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RestoredCatalog {
+    /// The number of the catalog database, from 0. Required if the store has several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database: Option<usize>,
+}
+
+/// A PostgreSQL server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CatalogPrimary {
+    /// The host, as in the connection string.
+    pub host: String,
+    /// The port.
+    pub port: u16,
+    /// The timeline that it is writing.
+    pub timeline: i64,
+}
+
+/// A request to record that an administrator has reviewed a possible loss of writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ReviewedCatalog {
+    /// The `generation` that was reviewed.
+    pub generation: i64,
+    /// The `unattested` timeline that was reviewed, if there was one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unattested: Option<i64>,
+    /// The number of the catalog database, from 0. Required if the store has several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database: Option<usize>,
+}
