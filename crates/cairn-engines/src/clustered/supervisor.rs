@@ -12,7 +12,7 @@ use cairn_disk::Environment;
 use cairn_replica::runner::{Context, Job, JobError, Round};
 use cairn_types::{Incarnation, StoreId, ZoneIndex, ZoneName};
 use cairn_zone::ZoneError;
-use cairn_zone::seaweedfs::{Access, Cluster, Opening, ProbeResult, SeaweedZone, Settings};
+use cairn_zone::seaweedfs::{Access, Cluster, Opening, ProbeResult, SEAL_MISSING, SeaweedZone, Settings};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
@@ -357,7 +357,7 @@ impl ClusterSupervisor {
             Decision::Refuse => self.pause_garbage_collection(&unsealed).await.map_err(|error| error.to_string()),
             Decision::Quarantine if !is_backup_test => {
                 tracing::error!(zone = %self.name, volumes = ?unsealed, "volumes have lost durable data and are quarantined: they take no writes until their chunks are verified");
-                zone.quarantine(&unsealed, "its latest seal is missing").await.map_err(|error| error.to_string())
+                zone.quarantine(&unsealed, SEAL_MISSING).await.map_err(|error| error.to_string())
             }
             _ => Ok(()),
         };

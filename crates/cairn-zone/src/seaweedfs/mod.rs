@@ -62,6 +62,7 @@ pub use self::core::collection;
 pub use access::Access;
 pub use drain::{Drain, DrainPlan};
 pub use probe::ProbeResult;
+pub use quarantine::SEAL_MISSING;
 pub use settings::{Cluster, IndexSync, Settings, SigningKeys, Tls};
 pub use unsupported::KindsInUse;
 pub use vacuum_reserve::VacuumReserve;

@@ -8,6 +8,8 @@ use super::record::ClusterRecord;
 use super::seal::Sealed;
 use crate::ZoneError;
 
+/// The reason for the quarantine of a volume that lacks its latest seal.
+pub const SEAL_MISSING: &str = "its latest seal is missing";
 /// Keeps an update far below the size limit of a commit.
 const VOLUMES_PER_UPDATE: usize = 2_000;
 
@@ -71,9 +73,13 @@ impl SeaweedZone {
         if first != Sealed::Everywhere && latest != Sealed::Everywhere {
             return Err(ZoneError::Offline(format!("not all replicas of volume {volume} have its first seal")));
         }
-        if matches!(latest, Sealed::Unreadable(_))
-            && core.volumes.list_cluster().await?.volumes.get(&volume).is_some_and(|found| found.read_only)
-        {
+        // A volume that a restored catalog does not know completely must stay listed, because its orphans may be needed (B12).
+        let is_damaged = match latest {
+            Sealed::Unreadable(_) => true,
+            Sealed::Nowhere => known.quarantine.as_deref() == Some(SEAL_MISSING) && !core.has_newer_seals(volume).await?,
+            Sealed::Everywhere | Sealed::Partly(..) => false,
+        };
+        if is_damaged && core.volumes.list_cluster().await?.volumes.get(&volume).is_some_and(|found| found.read_only) {
             // It will never accept a seal or a deletion again (trap 28).
             self.decommission(volume).await?;
             return Err(ZoneError::Offline(format!(

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use super::core::Core;
 use super::format::Fid;
 use super::masters::{Server, Volume, too_few_replicas};
+use super::quarantine::SEAL_MISSING;
 use super::record::{ClusterRecord, Mark, Seal, VolumeRecord};
 use super::seal::{Sealed, names};
 use super::trust::FailureCounts;
@@ -198,13 +199,13 @@ impl Core {
         }
         match self.has_newer_seals(volume).await {
             Ok(true) => VolumeResult::Ahead,
-            Ok(false) => VolumeResult::Behind("its latest seal is missing".to_owned(), false),
+            Ok(false) => VolumeResult::Behind(SEAL_MISSING.to_owned(), false),
             Err(error) => VolumeResult::Unknown(error.to_string(), true),
         }
     }
 
     /// Whether a volume has a seal that no gateway of this catalog can have written yet.
-    async fn has_newer_seals(&self, volume: u32) -> Result<bool, ZoneError> {
+    pub async fn has_newer_seals(&self, volume: u32) -> Result<bool, ZoneError> {
         let seals = self.seals_in(volume).await?;
         let next = self.record_cache.load().await?.next_seal_number();
         // Another gateway may be writing a seal for the next revision right now.
