@@ -18,7 +18,7 @@ use parking_lot::RwLock;
 use super::format::record::RECORD_HEADER_BYTES;
 use super::format::{BLOCK_BYTES, Entry, RecordAddress, RecordHeader, RecordState, SegmentHeader};
 use super::inspect::{Content, Inspected, inspect};
-use super::scan::scan;
+use super::scan::{entry_of, read_intact, scan};
 use super::shared::{Owner, run_blocking, slot_of};
 use super::{OpenError, index_file};
 use crate::{CopyState, RetiredContents, RetiredCopy, ZoneError};
@@ -204,7 +204,8 @@ async fn inspect_file(
     })
 }
 
-/// Reads a range of a record. A file in which the record's header is intact comes first, and one that deleted it is skipped.
+/// Reads a range of a record. Of several files, it takes the first in which the whole record is intact. It skips a file in which
+/// the record is deleted.
 async fn read(
     environment: Environment,
     holders: Vec<Arc<Segment>>,
@@ -212,7 +213,7 @@ async fn read(
     (offset, length): (u64, usize),
 ) -> Result<Bytes, ZoneError> {
     let (mut result, start) = (Err(ZoneError::NotFound), address.offset + RECORD_HEADER_BYTES as u64);
-    for segment in holders {
+    for segment in &holders {
         let attempt = async {
             let file = environment.disk.open(&segment.path, OpenMode::Read).await?;
             let header = RecordHeader::parse(&file.read_at(address.offset, RECORD_HEADER_BYTES).await?).ok();
@@ -222,8 +223,12 @@ async fn read(
             if header.is_some_and(is_other) {
                 return Ok(None);
             }
+            let is_best = match header {
+                Some((record, state)) if holders.len() > 1 => read_intact(&*file, &entry_of(&record, state)).await?.is_some(),
+                _ => false,
+            };
             let bytes = file.read_at(start.saturating_add(offset), length).await?;
-            io::Result::Ok((bytes.len() == length).then_some((bytes, header.is_some())))
+            io::Result::Ok((bytes.len() == length).then_some((bytes, is_best)))
         };
         match attempt.await {
             Ok(Some((bytes, true))) => return Ok(bytes),

@@ -10,8 +10,8 @@ use cairn_testkit::zone_conformance::{chunk_id, delete, expect, payload, put, sc
 use cairn_types::{Incarnation, Locator, SessionId, StoreId, ZoneIndex};
 use cairn_zone::embedded::format::record::RECORD_HEADER_BYTES;
 use cairn_zone::embedded::format::{BLOCK_BYTES, RecordAddress};
-use cairn_zone::embedded::{Corruption, EmbeddedZone, OpenError, Opened, Opening, Settings};
-use cairn_zone::{CopyState, Zone, ZoneError};
+use cairn_zone::embedded::{Corruption, EmbeddedZone, OpenError, Opened, Opening, Retired, Settings};
+use cairn_zone::{CopyState, RetiredContents as _, Zone, ZoneError};
 use proptest::prelude::*;
 
 type Chunks = BTreeMap<u64, (Locator, Bytes)>;
@@ -407,6 +407,30 @@ fn l7_a_zone_behind_its_record_serves_what_it_has_and_continues_after_the_record
         let before = machine.disk.backup(Path::new("/data"));
         assert!(matches!(machine.try_open(no_reserve(), recorded).await, Ok(Opened::Behind { position: 0, .. })));
         assert_eq!(before, machine.disk.backup(Path::new("/data")), "a zone without segments is not changed");
+    });
+}
+
+/// A zone that was restored twice from one backup has the same segment in two retired directories.
+#[test]
+fn b13_a_corrupt_retired_record_does_not_hide_an_intact_one() {
+    simulate(async {
+        let mut machine = Machine::new(7);
+        let zone = machine.open(no_reserve()).await;
+        let chunks = fill(&zone, 0..2).await;
+        zone.close().await;
+        let (files, file) = (machine.disk.backup(Path::new(DIRECTORY)), only_file(&machine));
+        let directories = ["/data/retired-1-0", "/data/retired-2-0"].map(PathBuf::from);
+        for (directory, (locator, _)) in directories.iter().zip(chunks.values()) {
+            machine.disk.write_inside(&directory.join("segments"), &files);
+            let copy = directory.join("segments").join(file.file_name().expect("a file"));
+            assert!(machine.disk.flip_bit(&copy, (address(locator).offset + 200) * 8));
+        }
+        let Opening { environment, store, zone, .. } = machine.opening(no_reserve());
+        let retired = Retired::new(environment, store, zone);
+        retired.load(directories.into()).await.expect("loaded");
+        for (locator, bytes) in chunks.values() {
+            assert_eq!(retired.read(locator, 0, bytes.len()).await.expect("read"), bytes);
+        }
     });
 }
 
