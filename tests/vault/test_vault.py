@@ -28,7 +28,7 @@ class Embedded(WithVault):
         self.assertTrue(gateway.has("old") and gateway.has("new"))
         assert_fails(self, f"cairn doctor --data store {self.wrapped}", "cannot reach Vault", "Running gateways keep serving")
         self.output("cairn backup --data store create backup")
-        assert_fails(self, "cairn admin --data store master-key export exported", "Wrote exported, but it is unknown whether")
+        self.assertIn("WARNING: it is unknown whether", self.output("cairn admin --data store master-key export exported"))
         self.assertEqual(gateway.admin("master-key status")["vault"]["state"], "unavailable")
         gateway.stop()
 

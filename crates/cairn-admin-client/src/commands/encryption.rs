@@ -36,7 +36,7 @@ pub enum MasterKeyCommand {
     /// Write the master keys of an embedded store to a new file, which `cairn backup restore` needs
     ///
     /// Run it on the gateway's machine, and again after each rotation. Keep the file apart from the store and its backups.
-    /// Keys that Vault wraps stay wrapped, and the command fails unless Vault can unwrap them.
+    /// Keys that Vault wraps stay wrapped, and the command fails if Vault rejects them.
     Export {
         /// The file to create; only its owner can read it
         file: std::path::PathBuf,

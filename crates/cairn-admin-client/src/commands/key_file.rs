@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use cairn_admin_api::{Empty, ExportedMasterKeys, Failure, FailureCode, RewrapMasterKeys, Secret};
+use cairn_admin_api::{Empty, ExportedMasterKeys, Failure, RewrapMasterKeys, Secret};
 use cairn_config::file::read_secret_line;
 use clap::Args;
 use zeroize::Zeroizing;
@@ -43,14 +43,12 @@ pub struct RewrapOptions {
 pub async fn export(client: &Client, output: Output, file: &Path) -> ClientResult<()> {
     let exported: ExportedMasterKeys = client.post("/v1/encryption/export-master-keys", &Empty {}).await?;
     write(file, &exported)?;
-    if let Some(reason) = exported.unverified {
-        let message = format!(
-            "Wrote {}, but it is unknown whether Vault can unwrap its keys: {reason}. Export again when Vault is available.",
-            file.display()
-        );
-        return Err(Failure::new(FailureCode::OutcomeUnknown, message));
-    }
-    let next = "Keep the file apart from the store and its backups. Then run `cairn admin master-key confirm-backup`.";
+    let next = match &exported.unverified {
+        Some(reason) => {
+            &format!("WARNING: it is unknown whether Vault can unwrap them: {reason}. Export again when Vault is available.")
+        }
+        None => "Keep the file apart from the store and its backups. Then run `cairn admin master-key confirm-backup`.",
+    };
     report(output, file, &exported, next)
 }
 
@@ -90,7 +88,8 @@ fn write(file: &Path, exported: &ExportedMasterKeys) -> ClientResult<()> {
 
 fn report(output: Output, file: &Path, exported: &ExportedMasterKeys, next: &str) -> ClientResult<()> {
     let ids: Vec<&str> = exported.keys.iter().map(|key| key.id.as_str()).collect();
-    output.result(&serde_json::json!({ "file": file.to_string_lossy(), "masterKeys": ids }), || {
+    let result = serde_json::json!({ "file": file.to_string_lossy(), "masterKeys": ids, "unverified": exported.unverified });
+    output.result(&result, || {
         format!("Wrote {} to {}.\n{next}\n", count(ids.len() as u64, "master key", "master keys"), file.display())
     })
 }
