@@ -285,7 +285,9 @@ mod tests {
             }
         }
         assert!(inputs.len() > 40, "{inputs:?}");
-        for input in inputs.into_iter().filter(|input| !["name", "id", "credentials", "export", "secret"].contains(input)) {
+        for input in
+            inputs.into_iter().filter(|input| !["name", "id", "credentials", "export", "secret", "token"].contains(input))
+        {
             assert!(POINTERS.iter().any(|pointer| pointer.split('/').nth(1) == Some(input)), "{input} is not logged");
         }
     }

@@ -37,8 +37,13 @@ impl Quarantine {
         for some in moved.chunks(CHANGES_MAX) {
             self.move_copies(tracker, some).await?;
         }
+        let closed = ZoneIndex::ALL.map(|zone| self.replicator.zones.quarantined_volumes(zone));
         let is_sound = |blob: &Blob, (ordinal, zone): (u32, ZoneIndex)| {
-            blob.content.replica(ordinal, zone).is_some_and(|other| self.replicator.copy_state(zone, other) == CopyState::Present)
+            let present =
+                blob.content.replica(ordinal, zone).filter(|other| self.replicator.copy_state(zone, other) == CopyState::Present);
+            present
+                .and_then(|other| self.replicator.catalog.volume_of(other))
+                .is_some_and(|volume| !closed[zone.get()].contains(&volume))
         };
         // Unless the others survive one more loss, repair must read them before the record forgets where this one was.
         let (lost, mut rest): (Vec<_>, Vec<_>) = others.into_iter().partition(|copy| {
