@@ -70,8 +70,8 @@ impl Core {
         RetryBudget::new(&self.config)
     }
 
-    /// Whether the zones know that too few copies of the chunk at this offset are reachable, and the shorter wait is over. A
-    /// server takes longer to return than a client should wait.
+    /// Whether the zones know that too few shards of the chunk at this offset are reachable, and the shorter wait is over. A
+    /// replicated chunk keeps the full wait, because the return of any one server ends it.
     pub(crate) fn is_read_hopeless(&self, retries: &RetryBudget, blob: &cairn_replica::catalog_port::Blob, offset: u64) -> bool {
         let mut end = 0;
         let chunk = (0..).zip(&blob.content.chunks).find(|(_, chunk)| {
@@ -79,7 +79,8 @@ impl Core {
             offset < end
         });
         let losses = cairn_replica::redundancy::Losses::default();
-        Instant::now() >= retries.until_without_quorum
+        blob.content.layout == cairn_types::records::Layout::ErasureCoded
+            && Instant::now() >= retries.until_without_quorum
             && chunk.is_some_and(|(chunk, _)| self.replicator.condition(blob, chunk, &losses).is_unreadable())
     }
 
