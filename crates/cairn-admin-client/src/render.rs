@@ -168,7 +168,7 @@ pub fn store_status(status: &StoreStatus) -> String {
             let _ = writeln!(
                 text,
                 "{name}: data from before the rebuild is kept in {} under {path}. It may hold last copies: do not delete \
-                 it. Cairn does so when the store is healthy.",
+                 it. Cairn does so when no chunk is lost or lacks a copy.",
                 retired.join(", ")
             );
         }

@@ -22,18 +22,21 @@ pub enum LossCommand {
         /// Accept the losses instead of doing a dry run
         #[arg(long)]
         confirm: bool,
+        /// Do a dry run, which is the default
+        #[arg(long, conflicts_with = "confirm")]
+        dry_run: bool,
     },
 }
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: LossCommand) -> ClientResult<()> {
-    let LossCommand::Accept { confirm } = command else { return output.list(client.list("/v1/losses").await?, objects) };
+    let LossCommand::Accept { confirm, .. } = command else { return output.list(client.list("/v1/losses").await?, objects) };
     let result: AcceptedLosses = client.post("/v1/losses/accept", &AcceptLosses { confirm }).await?;
     output.result(&result, || match (amount(result.lost), result.done) {
         _ if result.lost.chunks == 0 => {
             "There is no new loss to accept. Data that only waits for an offline zone or server is not lost.\n".to_owned()
         }
-        (lost, true) => format!("Accepted the loss of {lost}. Its objects stay unreadable until you overwrite or delete them.\n"),
+        (lost, true) => format!("Accepted the loss of {lost}. Its objects stay unreadable unless their data returns.\n"),
         (lost, false) => format!(
             "Dry run: --confirm accepts the loss of {lost}. `cairn admin loss list` names its objects. Nothing was changed.\n"
         ),
@@ -42,13 +45,19 @@ pub async fn run(client: &Client, output: Output, command: LossCommand) -> Clien
 
 fn objects(items: &[LostObject]) -> String {
     let none = "No object version is known to be unreadable.\n";
-    table_of(items, none, ["TENANT", "BUCKET", "KEY", "VERSION", "SIZE", "STATE"], |object| {
+    let table = table_of(items, none, ["TENANT", "BUCKET", "KEY", "VERSION", "SIZE", "STATE"], |object| {
         let state = match object.state {
             LossState::Unavailable => "unavailable",
             LossState::Lost => "lost",
-            LossState::Accepted => "lost, accepted",
+            LossState::Accepted => "accepted",
         };
         let bucket = object.bucket.clone() + &object.trash_id.as_ref().map(|id| format!(" ({id})")).unwrap_or_default();
         row([&object.tenant, &bucket, &printable(&object.key), &object.version_id, &bytes(object.bytes), state])
-    })
+    });
+    if items.iter().all(|object| object.state != LossState::Lost) {
+        return table;
+    }
+    table
+        + "\nIf `zone status` lists retired or diverged directories, Cairn may still recover these objects. Before you delete any,\n\
+           wait until the job recovery is idle, and read each object that has SSE-C once with its key.\n"
 }

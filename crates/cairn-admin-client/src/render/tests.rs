@@ -93,7 +93,7 @@ fn retired_directories_are_listed() {
     let kept = Zone { kept_aside: vec!["retired-1-0".to_owned(), "retired-2-0".to_owned()], ..voting("gland", 0, 0) };
     let text = store_status(&status(vec![voting("geneva", 0, 0), kept]));
     let message = "gland: data from before the rebuild is kept in retired-1-0, retired-2-0 under /srv/gland. It may hold last \
-                   copies: do not delete it. Cairn does so when the store is healthy.\n";
+                   copies: do not delete it. Cairn does so when no chunk is lost or lacks a copy.\n";
     assert!(text.ends_with(message), "{text}");
     assert!(!text.contains("geneva:"), "{text}");
 }

@@ -54,7 +54,7 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
                 Err(error) => findings.push(Finding::problem(
                     "zone",
                     error.0.replace('\n', " "),
-                    "`cairn serve` does not start, so that clients do not get another store in the place of theirs (L9).",
+                    "`cairn serve` does not start, so that clients do not get another store in the place of theirs.",
                     "Check the mounts. If the disks are lost, restore a backup (docs/operations/backup-and-restore.md).",
                 )),
             }
