@@ -9,9 +9,15 @@ from typing import Any
 from servers import BUCKET, eventually
 from zones import SIZES, Concurrent, Server, Store
 
+LONG = unittest.skipUnless("CAIRN_LONG" in os.environ, "runs with --long")
+
+
+def is_skipped(test: unittest.TestCase) -> bool:
+    return getattr(getattr(test, test.id().rsplit(".", 1)[1]), "__unittest_skip__", False)
+
 
 def load_tests(_loader: unittest.TestLoader, found: Any, _pattern: str | None) -> unittest.TestSuite:
-    return Concurrent(test for suite in found for test in suite)
+    return Concurrent(test for suite in found for test in suite if not is_skipped(test))
 
 
 class Pairs(Store):
@@ -178,8 +184,12 @@ class Volumes(Store):
         self.assert_readable()
         eventually("a minute has passed", lambda: "gland is not healthy" in self.gateway.run("zone replace lucerne").stderr)
         self.replace(self.lucerne)
+        # A volume that was still unused in the snapshot has lost its first seal too, so it counts as missing.
+        if self.state(self.gland).get("missingVolumes"):
+            self.succeeds(f"zone give-up-volume gland {self.missing(self.gland)}")
         self.assert_recovered()
 
+    @LONG
     def test_the_figures_cover_all_catalog_databases(self) -> None:
         self.start(servers=1, is_sharded=True)
         buckets: list[str] = []
@@ -277,6 +287,7 @@ class Drains(Store):
         self.assertIn("on its own disk", self.succeeds("zone wait --timeout 120s"))
         self.assert_readable()
 
+    @LONG
     def test_a_drain_waits_if_its_spare_server_fails(self) -> None:
         self.start()
         self.fill(coded=2)
