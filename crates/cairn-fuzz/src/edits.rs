@@ -17,7 +17,7 @@ const EDITS_MAX: usize = 24;
 const LENGTH_MAX: usize = 256 * 1024;
 
 /// The material for edits.
-pub struct Source<'a> {
+pub struct EditMaterial<'a> {
     /// The valid files.
     pub pristine: &'a Files,
     /// The same directory at an earlier time, as a lost write or a restored backup would leave it.
@@ -56,7 +56,7 @@ impl Edited {
 
 /// Applies the edits that the input describes.
 #[must_use]
-pub fn edit(source: &Source<'_>, input: &[u8]) -> Edited {
+pub fn edit(source: &EditMaterial<'_>, input: &[u8]) -> Edited {
     let mut edited = Edited { files: source.pristine.clone(), modified: BTreeMap::new(), removed: BTreeSet::new() };
     let mut reader = Reader::new(input);
     for _ in 0..EDITS_MAX {
@@ -80,7 +80,7 @@ fn offset(reader: &mut Reader<'_>, length: usize) -> usize {
     (unit * UNIT + within).min(length)
 }
 
-fn change(source: &Source<'_>, edited: &mut Edited, reader: &mut Reader<'_>) {
+fn change(source: &EditMaterial<'_>, edited: &mut Edited, reader: &mut Reader<'_>) {
     let (kind, number) = (reader.u8() % 12, reader.u8());
     let Some(path) = choose(&edited.files, number) else { return };
     let other = |reader: &mut Reader<'_>| {
@@ -157,7 +157,7 @@ fn change(source: &Source<'_>, edited: &mut Edited, reader: &mut Reader<'_>) {
     }
 }
 
-fn rename(source: &Source<'_>, edited: &mut Edited, path: &Path, which: u8, is_copy: bool) {
+fn rename(source: &EditMaterial<'_>, edited: &mut Edited, path: &Path, which: u8, is_copy: bool) {
     let names: Vec<PathBuf> = source.names.iter().map(PathBuf::from).chain(source.pristine.keys().cloned()).collect();
     let Some(name) = usize::from(which).checked_rem(names.len()).and_then(|at| names.get(at)) else { return };
     let content = if is_copy { edited.files.get(path).cloned() } else { edited.files.remove(path) };

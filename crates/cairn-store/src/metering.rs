@@ -24,7 +24,7 @@ use cairn_types::records::TenantLimitsRecord;
 use cairn_types::{BucketId, StoreFormat, TenantId, WallTime};
 use parking_lot::Mutex;
 
-pub use self::history::{BucketHistory, HistoryQuery, Step, Used};
+pub use self::history::{BucketHistory, HistoryQuery, PeriodUsage, Step};
 pub use self::quota::Reservation;
 pub use self::sizes::BucketSize;
 pub use self::throttle::{Pacer, Starved, Throttle};

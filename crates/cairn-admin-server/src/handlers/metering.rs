@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_admin_api::FailureCode::{InUse, NotFound};
 use cairn_admin_api::{BucketUsage, UsageHistory, UsagePeriod};
-use cairn_store::metering::{BucketHistory, HistoryQuery, Step, Used};
+use cairn_store::metering::{BucketHistory, HistoryQuery, PeriodUsage, Step};
 use cairn_types::records::{Hour, Resolution, StorageClass, Traffic};
 use cairn_types::{BucketId, TenantId, WallTime};
 use schemars::JsonSchema;
@@ -128,7 +128,7 @@ fn parse(filter: &UsageFilter, now: WallTime) -> ApiResult<HistoryQuery> {
 }
 
 fn view(tenant: TenantId, found: BucketHistory) -> BucketUsage {
-    let period = |(hour, Used { traffic, byte_hours }): (Hour, Used)| {
+    let period = |(hour, PeriodUsage { traffic, byte_hours }): (Hour, PeriodUsage)| {
         let Traffic { reads, writes, lists, deletes, bytes_in, bytes_out } = traffic;
         let classes = StorageClass::ALL.into_iter().zip(byte_hours).filter(|(_, byte_hours)| *byte_hours > 0);
         let byte_hours = classes.map(|(class, byte_hours)| (class.name().to_owned(), byte_hours)).collect();

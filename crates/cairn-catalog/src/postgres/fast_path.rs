@@ -45,7 +45,7 @@ pub(super) struct FastPath<'a> {
 
 /// A call of an SQL function, and what `check_fast_path` checks before it. A key that does not apply is empty.
 #[derive(Default)]
-struct Call {
+struct FunctionCall {
     function: &'static str,
     /// The function's parameters after the lane, the commit number, the stripe and the locks.
     parameters: Parameters,
@@ -123,10 +123,11 @@ impl FastPath<'_> {
         &self,
         connection: &PooledConnection,
         command: &Command,
-        call: Call,
+        call: FunctionCall,
         number: i64,
     ) -> Result<Option<Row>, Failure> {
-        let Call { function, parameters, bucket_key, target, source, upload_key, new_attributes, is_encrypted, change } = call;
+        let FunctionCall { function, parameters, bucket_key, target, source, upload_key, new_attributes, is_encrypted, change } =
+            call;
         let (ids, are_shared) = Locks::of(command, self.lock_seed).arguments();
         let format = i64::from(newest_kind(command).map_or(StoreFormat::V1, |kind| kind.since).0);
         let mut all = parameters![connection.lane, number, usage_stripe(connection.lane)];
@@ -165,29 +166,30 @@ impl FastPath<'_> {
     }
 
     /// Translates a command. This and the following methods return `None` to decline it. Their patterns must name every field.
-    fn call(&self, command: &Command) -> Option<Call> {
+    fn call(&self, command: &Command) -> Option<FunctionCall> {
         match command {
             Command::PutVersion(PutVersion { event, session, bucket, key, content, attributes, condition }) => {
-                let call = Call { is_encrypted: content.encryption().is_some(), ..self.key_call(*bucket, key, condition)? };
+                let call =
+                    FunctionCall { is_encrypted: content.encryption().is_some(), ..self.key_call(*bucket, key, condition)? };
                 self.version_call(call, *session, (*event, attributes), self.content(*session, content)?, None)
             }
             Command::CopyVersion(CopyVersion { session, source, bucket, key, attributes, condition }) => {
                 let is_encrypted = is_encrypted(&attributes.metadata).ok()?;
-                let call = Call { is_encrypted, ..self.key_call(*bucket, key, condition)? };
+                let call = FunctionCall { is_encrypted, ..self.key_call(*bucket, key, condition)? };
                 self.version_call(call, *session, (Event::Copy, attributes), Content::default(), Some(source))
             }
             // Only the deletion of a named version can bypass a retention.
             Command::DeleteVersion(DeleteVersion {
                 bucket,
                 target: DeleteTarget { key, version_id: None, condition, bypasses_governance: _ },
-            }) => Some(Call { function: "delete_key", ..self.key_call(*bucket, key, condition)? }),
+            }) => Some(FunctionCall { function: "delete_key", ..self.key_call(*bucket, key, condition)? }),
             Command::PutPart(request) => self.part_call(request),
             _ => None,
         }
     }
 
     /// The start of a call that writes or deletes a key.
-    fn key_call(&self, bucket: BucketId, key: &ObjectKey, condition: &WriteCondition) -> Option<Call> {
+    fn key_call(&self, bucket: BucketId, key: &ObjectKey, condition: &WriteCondition) -> Option<FunctionCall> {
         let (condition, etags): (i16, &[ETag]) = match condition {
             WriteCondition::None => (0, &[]),
             WriteCondition::Absent => (1, &[]),
@@ -203,18 +205,18 @@ impl FastPath<'_> {
         let (row, others) = (current_key(bucket, key.as_bytes()).to_vec(), rows_of_key(bucket, key.as_bytes()).to_vec());
         let (bucket_key, target) = (bucket_key(bucket).to_vec(), (row.clone(), others.clone()));
         let parameters = parameters![bucket_key.clone(), row, others, condition, etags, grace_ms, blobs_max, abandoned];
-        Some(Call { parameters, bucket_key, target, change: Some((key.clone(), None)), ..Call::default() })
+        Some(FunctionCall { parameters, bucket_key, target, change: Some((key.clone(), None)), ..FunctionCall::default() })
     }
 
     /// Completes a call of `put_version`, with new content or with the source of a copy.
     fn version_call(
         &self,
-        mut call: Call,
+        mut call: FunctionCall,
         session: SessionId,
         (event, version): (Event, &VersionAttributes),
         content: Content,
         source: Option<&SourceVersion>,
-    ) -> Option<Call> {
+    ) -> Option<FunctionCall> {
         let VersionAttributes { etag, checksum, metadata, tags, storage_class, lock: None } = version else { return None };
         let (attributes, checksum) = (attributes(metadata, tags), checksum.as_ref().map(encode));
         let Content { length, inline, extents, incarnations, blobs } = content;
@@ -235,10 +237,10 @@ impl FastPath<'_> {
         call.parameters.extend(parameters![kind, inline, incarnations, blobs.0, blobs.1, blobs.2, extents, signed(length)]);
         call.parameters.extend(from);
         let change = call.change.map(|(key, _)| (key, Some((event, *etag))));
-        Some(Call { function: "put_version", new_attributes: Some(attributes), change, ..call })
+        Some(FunctionCall { function: "put_version", new_attributes: Some(attributes), change, ..call })
     }
 
-    fn part_call(&self, request: &PutPart) -> Option<Call> {
+    fn part_call(&self, request: &PutPart) -> Option<FunctionCall> {
         let PutPart { session, upload: UploadName { bucket, key, upload_id }, part_number, content, etag, checksum } = request;
         let salt = content.encryption().map(|(_, salt)| salt);
         let Content { length, extents, incarnations, blobs, inline: _ } = self.content(*session, content)?;
@@ -252,7 +254,14 @@ impl FastPath<'_> {
         let mut parameters = parameters![bucket_key.clone(), upload_key.clone(), nonce.to_vec()];
         parameters.extend(self.session(*session));
         parameters.extend(parameters![part_key, signed(length), part, incarnations, blobs.0, blobs.1, blobs.2]);
-        Some(Call { function: "put_part", parameters, bucket_key, upload_key, is_encrypted: salt.is_some(), ..Call::default() })
+        Some(FunctionCall {
+            function: "put_part",
+            parameters,
+            bucket_key,
+            upload_key,
+            is_encrypted: salt.is_some(),
+            ..FunctionCall::default()
+        })
     }
 
     /// The session's key, and the lane that opened it.

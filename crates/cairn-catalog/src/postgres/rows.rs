@@ -19,7 +19,7 @@ use super::failure::Failure;
 use super::row_cache::{MissingRange, RowCache};
 use crate::state::quota::USAGE_BASE;
 use crate::state::reader::Table;
-use crate::state::tables::{Key, Layout};
+use crate::state::tables::{Key, SqlShape};
 use crate::state::{StateReader, tables};
 use crate::{CatalogError, CatalogResult};
 
@@ -53,42 +53,42 @@ pub(super) fn usage_stripe(lane: i64) -> i16 {
     i16::try_from(lane.rem_euclid(USAGE_STRIPES)).unwrap_or_default()
 }
 
-pub(super) fn layout(table: Table) -> CatalogResult<Layout> {
+pub(super) fn layout(table: Table) -> CatalogResult<SqlShape> {
     tables::layout(table).ok_or_else(|| CatalogError::Refused(format!("there is no table {}", table.number())))
 }
 
 /// Converts an SQL row to the state machine's key and value.
-fn read(layout: Layout, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
+fn read(layout: SqlShape, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
     let key = |column: usize| Bytes::copy_from_slice(row.get(column));
     Ok(match layout {
-        Layout::Plain(_) | Layout::Buckets | Layout::Meta | Layout::Uploads | Layout::Sessions | Layout::Zones => {
+        SqlShape::Plain(_) | SqlShape::Buckets | SqlShape::Meta | SqlShape::Uploads | SqlShape::Sessions | SqlShape::Zones => {
             (key(0), key(1))
         }
-        Layout::Manifests => {
+        SqlShape::Manifests => {
             let content = ManifestRecord::decode(&key(2))?;
             (key(0), ManifestRecord { references: unsigned(row.get(1)), ..content }.encode())
         }
-        Layout::Parts => {
+        SqlShape::Parts => {
             let written = Now { catalog: CatalogTime(unsigned(row.get(2))), wall: WallTime(unsigned(row.get(3))) };
             let content = PartRecord::decode(&key(5))?;
             let part = PartRecord { sequence: unsigned(row.get(1)), written, length: unsigned(row.get(4)), ..content };
             (key(0), part.encode())
         }
-        Layout::Versions(name) => {
+        SqlShape::Versions(name) => {
             let row_key = key(0);
             let (bucket, key) = object_of(name, &row_key)?;
             (row_key, VersionColumns::read(row).row(bucket, &key)?.encode())
         }
-        Layout::Blobs => (key(0), blob_record(row, 0)?.encode()),
-        Layout::Usage => {
+        SqlShape::Blobs => (key(0), blob_record(row, 0)?.encode()),
+        SqlShape::Usage => {
             let mut sums = [0; 8];
             for (index, sum) in sums.iter_mut().enumerate() {
                 *sum = unsigned(row.get::<_, i64>(index + 1).max(0));
             }
             (key(0), usage_record(sums).encode())
         }
-        Layout::Incomplete => (Key::of(&[zones_byte(row.get(0))?]).then(row.get(1)).bytes(), Bytes::new()),
-        Layout::PendingDeletion => {
+        SqlShape::Incomplete => (Key::of(&[zones_byte(row.get(0))?]).then(row.get(1)).bytes(), Bytes::new()),
+        SqlShape::PendingDeletion => {
             (Key::of(&[zones_byte(row.get(0))?]).then_number(unsigned(row.get(1))).then(row.get(2)).bytes(), Bytes::new())
         }
     })
@@ -99,21 +99,21 @@ fn zones_byte(bits: i16) -> CatalogResult<u8> {
 }
 
 /// The SQL columns and table of a layout.
-pub(super) fn source(layout: Layout) -> (String, &'static str) {
+pub(super) fn source(layout: SqlShape) -> (String, &'static str) {
     match layout {
-        Layout::Plain(name) => ("key, value".to_owned(), name),
-        Layout::Buckets => ("key, value".to_owned(), "buckets"),
-        Layout::Uploads => ("key, value".to_owned(), "uploads"),
-        Layout::Sessions => ("key, value".to_owned(), "sessions"),
-        Layout::Zones => ("key, value".to_owned(), "zones"),
-        Layout::Manifests => ("key, refs, content".to_owned(), "manifests"),
-        Layout::Parts => ("key, sequence, written_ms, modified_ms, length, content".to_owned(), "parts"),
-        Layout::Meta => ("key, value".to_owned(), "meta"),
-        Layout::Versions(name) => (VERSION.to_owned(), name),
-        Layout::Blobs => (BLOB.to_owned(), "blobs"),
-        Layout::Incomplete => ("missing, key".to_owned(), "blobs"),
-        Layout::PendingDeletion => ("remaining, due_ms, key".to_owned(), "blobs"),
-        Layout::Usage => (format!("key, {}", USAGE.map(|name| format!("sum({name})::bigint")).join(", ")), "usage_deltas"),
+        SqlShape::Plain(name) => ("key, value".to_owned(), name),
+        SqlShape::Buckets => ("key, value".to_owned(), "buckets"),
+        SqlShape::Uploads => ("key, value".to_owned(), "uploads"),
+        SqlShape::Sessions => ("key, value".to_owned(), "sessions"),
+        SqlShape::Zones => ("key, value".to_owned(), "zones"),
+        SqlShape::Manifests => ("key, refs, content".to_owned(), "manifests"),
+        SqlShape::Parts => ("key, sequence, written_ms, modified_ms, length, content".to_owned(), "parts"),
+        SqlShape::Meta => ("key, value".to_owned(), "meta"),
+        SqlShape::Versions(name) => (VERSION.to_owned(), name),
+        SqlShape::Blobs => (BLOB.to_owned(), "blobs"),
+        SqlShape::Incomplete => ("missing, key".to_owned(), "blobs"),
+        SqlShape::PendingDeletion => ("remaining, due_ms, key".to_owned(), "blobs"),
+        SqlShape::Usage => (format!("key, {}", USAGE.map(|name| format!("sum({name})::bigint")).join(", ")), "usage_deltas"),
     }
 }
 
@@ -127,11 +127,11 @@ pub(super) fn object_of(table: &str, row_key: &[u8]) -> CatalogResult<(cairn_typ
 }
 
 /// The locking clause. Rows with reference counts are locked, so that concurrent changes to a count do not get lost.
-fn locking(layout: Layout, purpose: Purpose) -> &'static str {
+fn locking(layout: SqlShape, purpose: Purpose) -> &'static str {
     match layout {
-        Layout::Blobs | Layout::Manifests if purpose == Purpose::Write => " FOR UPDATE",
+        SqlShape::Blobs | SqlShape::Manifests if purpose == Purpose::Write => " FOR UPDATE",
         // These tables are queues: each consumer skips the rows that another has locked.
-        Layout::Plain("abandoned" | "completed_due") if purpose == Purpose::Write => " FOR UPDATE SKIP LOCKED",
+        SqlShape::Plain("abandoned" | "completed_due") if purpose == Purpose::Write => " FOR UPDATE SKIP LOCKED",
         _ => "",
     }
 }
@@ -147,7 +147,7 @@ enum FetchTarget {
 /// A statement that fetches rows.
 struct Fetch {
     wanted: FetchTarget,
-    layout: Layout,
+    layout: SqlShape,
     text: String,
     parameters: Parameters,
 }
@@ -174,7 +174,7 @@ impl Fetches {
                 cache.store(table, key, Some(usage_record([USAGE_BASE; 8]).encode()));
             } else if let (tables::META, Some(text)) = (table, number_text(&key, purpose)) {
                 let text = text.to_owned();
-                fetches.push(Fetch { wanted: FetchTarget::Number(key), layout: Layout::Meta, text, parameters: Vec::new() });
+                fetches.push(Fetch { wanted: FetchTarget::Number(key), layout: SqlShape::Meta, text, parameters: Vec::new() });
             } else {
                 by_table.entry(table).or_default().push(key);
             }
@@ -182,7 +182,7 @@ impl Fetches {
         for (table, keys) in by_table {
             let layout = layout(table)?;
             let (columns, name) = source(layout);
-            let grouped = if matches!(layout, Layout::Usage) { " GROUP BY key" } else { " ORDER BY key" };
+            let grouped = if matches!(layout, SqlShape::Usage) { " GROUP BY key" } else { " ORDER BY key" };
             let text = format!("SELECT {columns} FROM {name} WHERE key = ANY($1){grouped}{}", locking(layout, purpose));
             let wanted: Vec<Vec<u8>> = keys.iter().map(|key| key.to_vec()).collect();
             fetches.push(Fetch { wanted: FetchTarget::Points(table, keys), layout, text, parameters: parameters![wanted] });
@@ -304,7 +304,7 @@ fn range(missing: MissingRange, purpose: Purpose) -> CatalogResult<Fetch> {
     let (columns, name) = source(layout);
     let (from, to, limit) = (&missing.from, &missing.span.to, missing.limit);
     let (text, parameters): (String, Parameters) = match layout {
-        Layout::Incomplete | Layout::PendingDeletion => {
+        SqlShape::Incomplete | SqlShape::PendingDeletion => {
             let (zones, rest) = index_position(from);
             // The range covers one zone set or all of them. With a row comparison as the upper bound, PostgreSQL would also scan
             // the whole next set.
@@ -313,7 +313,7 @@ fn range(missing: MissingRange, purpose: Purpose) -> CatalogResult<Fetch> {
                 None => false,
                 Some(_) => return Err(CatalogError::Refused("a range must cover one zone set or all".to_owned())),
             };
-            if matches!(layout, Layout::Incomplete) {
+            if matches!(layout, SqlShape::Incomplete) {
                 let bounds = if is_one_set { "missing = $1 AND key >= $2" } else { "(missing, key) >= ($1, $2)" };
                 let text = format!("SELECT {columns} FROM {name} WHERE missing <> 0 AND {bounds} ORDER BY missing, key LIMIT $3");
                 (text, parameters![zones, rest, limit])
@@ -332,7 +332,7 @@ fn range(missing: MissingRange, purpose: Purpose) -> CatalogResult<Fetch> {
         }
         _ => {
             let (group, locking) =
-                if matches!(layout, Layout::Usage) { (" GROUP BY key", "") } else { ("", locking(layout, purpose)) };
+                if matches!(layout, SqlShape::Usage) { (" GROUP BY key", "") } else { ("", locking(layout, purpose)) };
             let until = if to.is_some() { " AND key < $3" } else { "" };
             let text = format!("SELECT {columns} FROM {name} WHERE key >= $1{until}{group} ORDER BY key LIMIT $2{locking}");
             let mut parameters = parameters![from.clone(), limit];

@@ -19,7 +19,7 @@ use super::rows::{Parameters, Prepared, in_order_and_commit, layout, parameters,
 use crate::state::quota::USAGE_BASE;
 use crate::state::reader::Write;
 use crate::state::tables;
-use crate::state::tables::Layout;
+use crate::state::tables::SqlShape;
 use crate::{CatalogError, CatalogResult};
 
 /// The size of the block of sequence numbers that one `nextval` allocates.
@@ -41,13 +41,13 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ch
         match write {
             Write::Delete { table, key } => match layout(table)? {
                 // These are indexes on `blobs`.
-                Layout::Incomplete | Layout::PendingDeletion => {}
+                SqlShape::Incomplete | SqlShape::PendingDeletion => {}
                 layout => deletes.entry(source(layout).1).or_default().push(key.to_vec()),
             },
             Write::Put { table, key, value } => match layout(table)? {
-                Layout::Incomplete | Layout::PendingDeletion => {}
-                Layout::Plain(name) => puts.entry(name).or_default().push((key.to_vec(), value.to_vec())),
-                Layout::Meta => match key.as_ref() {
+                SqlShape::Incomplete | SqlShape::PendingDeletion => {}
+                SqlShape::Plain(name) => puts.entry(name).or_default().push((key.to_vec(), value.to_vec())),
+                SqlShape::Meta => match key.as_ref() {
                     tables::META_TIME => {}
                     tables::META_SEQUENCE => match numbers {
                         Some(before) => check_numbers(&value, before)?,
@@ -56,18 +56,18 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ch
                     },
                     _ => puts.entry("meta").or_default().push((key.to_vec(), value.to_vec())),
                 },
-                Layout::Blobs => blobs.push((key.to_vec(), blob_columns(BlobRecord::decode(&value)?))),
-                Layout::Buckets => all.put_bucket(&key, &value)?,
-                Layout::Parts => parts.push((key.to_vec(), PartRecord::decode(&value)?)),
-                Layout::Manifests => all.put_manifest(&key, ManifestRecord::decode(&value)?),
-                Layout::Uploads => all.put_with("uploads", "nonce", &key, UploadRecord::decode(&value)?.nonce.to_vec(), &value),
-                Layout::Sessions => all.put_session(&key, &value, lane),
-                Layout::Zones => {
+                SqlShape::Blobs => blobs.push((key.to_vec(), blob_columns(BlobRecord::decode(&value)?))),
+                SqlShape::Buckets => all.put_bucket(&key, &value)?,
+                SqlShape::Parts => parts.push((key.to_vec(), PartRecord::decode(&value)?)),
+                SqlShape::Manifests => all.put_manifest(&key, ManifestRecord::decode(&value)?),
+                SqlShape::Uploads => all.put_with("uploads", "nonce", &key, UploadRecord::decode(&value)?.nonce.to_vec(), &value),
+                SqlShape::Sessions => all.put_session(&key, &value, lane),
+                SqlShape::Zones => {
                     let incarnation = signed(ZoneRecord::decode(&value)?.incarnation.0);
                     all.put_with("zones", "incarnation", &key, incarnation, &value);
                 }
-                Layout::Usage => all.change_usage(&key, &UsageRecord::decode(&value)?, lane, checks_quota),
-                Layout::Versions(name) => {
+                SqlShape::Usage => all.change_usage(&key, &UsageRecord::decode(&value)?, lane, checks_quota),
+                SqlShape::Versions(name) => {
                     let (bucket, object) = super::rows::object_of(name, &key)?;
                     all.put_version(name, &key, VersionColumns::of(bucket, &object, &VersionRow::decode(&value)?));
                 }

@@ -27,7 +27,7 @@ pub enum Migration {
 
 /// How PostgreSQL stores a table. All but `Plain` put some fields into columns, so that SQL can evaluate them.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Layout {
+pub(crate) enum SqlShape {
     /// An SQL table of this name with opaque keys and values.
     Plain(&'static str),
     /// An SQL table of this name with one column for each field of a version or delete marker.
@@ -56,9 +56,9 @@ macro_rules! tables {
             &[$(TableSpec { table: $name, migration: Migration::$migration }),*];
 
         /// The PostgreSQL layout of a table. A duplicate table number is an unreachable pattern here.
-        pub(crate) fn layout(table: Table) -> Option<Layout> {
+        pub(crate) fn layout(table: Table) -> Option<SqlShape> {
             match table {
-                $($name => Some(Layout::$layout $(($sql))?),)*
+                $($name => Some(SqlShape::$layout $(($sql))?),)*
                 _ => None,
             }
         }

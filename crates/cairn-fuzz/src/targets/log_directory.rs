@@ -14,7 +14,7 @@ use cairn_testkit::zone_identity::identity;
 use cairn_types::{StoreId, crc};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::edits::{Edited, Files, Source, edit};
+use crate::edits::{EditMaterial, Edited, Files, edit};
 use crate::{Memory, Part, Target};
 
 pub(super) const TARGET: Target = Target { name: "log_directory", parts: PARTS, cost: 15 };
@@ -109,7 +109,7 @@ fn is_log(name: &Path) -> bool {
 /// After any loss, bit flip, torn write or move, opening either fails with a reason or yields the original batches without gaps,
 /// up to at least the synced index of an intact frame (L5).
 fn damaged(input: &[u8]) {
-    let source = Source { pristine: &PRISTINE.files, earlier: &PRISTINE.earlier, names: NAMES, reseal: None };
+    let source = EditMaterial { pristine: &PRISTINE.files, earlier: &PRISTINE.earlier, names: NAMES, reseal: None };
     let edited = edit(&source, input);
     simulate(async {
         let disk = disk_of(&edited);
@@ -139,7 +139,7 @@ fn damaged(input: &[u8]) {
 
 /// Forged contents cause no panic or hang, and later writes are kept.
 fn forged(input: &[u8]) {
-    let source = Source { pristine: &PRISTINE.files, earlier: &PRISTINE.earlier, names: NAMES, reseal: Some(reseal) };
+    let source = EditMaterial { pristine: &PRISTINE.files, earlier: &PRISTINE.earlier, names: NAMES, reseal: Some(reseal) };
     let edited = edit(&source, input);
     simulate(async {
         let disk = disk_of(&edited);

@@ -18,7 +18,7 @@ use cairn_zone::{Zone, ZoneError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use crate::edits::{Edited, Files, Source, edit};
+use crate::edits::{EditMaterial, Edited, Files, edit};
 use crate::{Memory, Part, Target};
 
 pub(super) const TARGET: Target = Target { name: "segment_directory", parts: PARTS, cost: 60 };
@@ -151,7 +151,7 @@ async fn make() -> Pristine {
 /// files are readable, and deleted ones are not. A read returns different bytes only if a file now holds them at the chunk's
 /// offset, which frame checksums detect (B1). Files are identified by their header, and short files are never padded.
 fn damaged(input: &[u8]) {
-    let source = Source { pristine: &PRISTINE.files, earlier: &PRISTINE.earlier, names: NAMES, reseal: None };
+    let source = EditMaterial { pristine: &PRISTINE.files, earlier: &PRISTINE.earlier, names: NAMES, reseal: None };
     let edited = edit(&source, input);
     simulate(async {
         let disk = disk_of(&edited);
@@ -180,7 +180,7 @@ fn damaged(input: &[u8]) {
 
 /// Forged contents cause no panic or hang, and later writes are kept.
 fn forged(input: &[u8]) {
-    let source = Source { pristine: &PRISTINE.files, earlier: &PRISTINE.earlier, names: NAMES, reseal: Some(reseal) };
+    let source = EditMaterial { pristine: &PRISTINE.files, earlier: &PRISTINE.earlier, names: NAMES, reseal: Some(reseal) };
     let edited = edit(&source, input);
     simulate(async {
         let disk = disk_of(&edited);

@@ -22,7 +22,7 @@ use crate::replicator::{Counters, Replicator};
 
 /// A shard that the blob's record references.
 #[derive(Clone, Copy)]
-struct Source<'a> {
+struct StoredShard<'a> {
     index: usize,
     ordinal: u32,
     zone: ZoneIndex,
@@ -96,21 +96,21 @@ impl<'a> ShardRead<'a> {
         self.shards(wanted, 0..self.lengths()?.1, faults).await
     }
 
-    fn sources(self) -> Vec<Source<'a>> {
+    fn sources(self) -> Vec<StoredShard<'a>> {
         let source = |(index, (ordinal, zone)): (usize, (u32, ZoneIndex))| {
             let replica = self.blob.content.replica(ordinal, zone).filter(|replica| self.replicator.is_source(zone, replica))?;
-            Some(Source { index, ordinal, zone, replica })
+            Some(StoredShard { index, ordinal, zone, replica })
         };
         Layout::ErasureCoded.slots(self.chunk).into_iter().enumerate().filter_map(source).collect()
     }
 
     /// Shards of retired incarnations come last (B2).
-    fn is_healthy(self, source: &Source<'_>) -> bool {
+    fn is_healthy(self, source: &StoredShard<'_>) -> bool {
         self.replicator.zones.serves_reads(source.zone) && !self.replicator.is_retired(source.zone, source.replica)
     }
 
     /// The shards in the order in which they are tried. Decoding is cheaper than reading from another datacentre.
-    fn order(self, wanted: &[usize], probe: &Span) -> Vec<Source<'a>> {
+    fn order(self, wanted: &[usize], probe: &Span) -> Vec<StoredShard<'a>> {
         let mut sources = self.sources();
         let first_in = |zone| sources.iter().find(|source| source.zone == zone);
         let copies = ZoneIndex::ALL.into_iter().filter_map(first_in);
@@ -141,7 +141,7 @@ impl<'a> ShardRead<'a> {
         let mut known: [Option<Vec<Bytes>>; SHARDS] = Default::default();
         let (mut unsent, mut reads) = (order, FuturesUnordered::new());
         // A read is overdue once other shards have been requested in its place.
-        let (mut pending, mut overdue): (Vec<Source<'_>>, Vec<Source<'_>>) = Default::default();
+        let (mut pending, mut overdue): (Vec<StoredShard<'_>>, Vec<StoredShard<'_>>) = Default::default();
         let (mut unavailable, mut last_sent, mut may_hedge) = (0, zones.now(), self.is_urgent);
         if self.is_urgent {
             self.replicator.earn_hedge();
@@ -161,7 +161,7 @@ impl<'a> ShardRead<'a> {
             }
             let delay = unsent.first().filter(|_| may_hedge).map_or(config.failover_after, |next| {
                 let latency = |zone| zones.with_read_latency(zone, span.stored_length(), Clone::clone);
-                let delay = |source: &Source<'_>| read_plan::hedge_after(config, &latency(source.zone), &latency(next.zone));
+                let delay = |source: &StoredShard<'_>| read_plan::hedge_after(config, &latency(source.zone), &latency(next.zone));
                 pending.iter().map(delay).max().unwrap_or_default()
             });
             let response = match unsent.first() {

@@ -70,7 +70,7 @@ impl HistoryQuery {
 
 /// What a bucket used in one period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Used {
+pub struct PeriodUsage {
     /// Its requests.
     pub traffic: Traffic,
     /// The byte-hours in the order of [`StorageClass::ALL`]. A year of a few petabytes exceeds 64 bits.
@@ -85,7 +85,7 @@ pub struct BucketHistory {
     /// The bucket's latest name in the range.
     pub bucket: String,
     /// The periods with any usage, by their first hour.
-    pub periods: BTreeMap<Hour, Used>,
+    pub periods: BTreeMap<Hour, PeriodUsage>,
 }
 
 impl BucketHistory {

@@ -23,7 +23,7 @@ use crate::core::{Core, RetryBudget};
 use crate::error::read_error;
 
 /// Where an object's data is.
-enum Layout {
+enum DataLocation {
     Extents(FoundExtents),
     Manifest(ManifestId),
 }
@@ -34,7 +34,7 @@ struct VersionReader {
     version: SourceVersion,
     length: u64,
     began: Instant,
-    layout: Layout,
+    layout: DataLocation,
 }
 
 /// Opens a version that was read from the catalog at `began`.
@@ -47,8 +47,8 @@ pub(crate) fn open(
 ) -> ObjectContent {
     let layout = match content {
         FoundContent::Inline(bytes) => return ObjectContent::Inline(bytes),
-        FoundContent::Extents(extents) => Layout::Extents(extents),
-        FoundContent::Manifest(manifest) => Layout::Manifest(manifest),
+        FoundContent::Extents(extents) => DataLocation::Extents(extents),
+        FoundContent::Manifest(manifest) => DataLocation::Manifest(manifest),
     };
     ObjectContent::Chunks(Box::new(VersionReader { core: Arc::clone(core), version, length, began, layout }))
 }
@@ -71,8 +71,8 @@ impl ObjectReader for VersionReader {
             current: None,
         };
         match layout {
-            Layout::Manifest(manifest) => reading.manifest = Some(manifest),
-            Layout::Extents(FoundExtents { extents, blobs, inline }) => {
+            DataLocation::Manifest(manifest) => reading.manifest = Some(manifest),
+            DataLocation::Extents(FoundExtents { extents, blobs, inline }) => {
                 let blobs = port_blobs(blobs);
                 if let Err(error) = reading.queue(&extents, &blobs, inline, 0) {
                     return stream::iter([Err(error)]).boxed();

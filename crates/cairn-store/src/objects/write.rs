@@ -20,7 +20,7 @@ use crate::encryption::BodyEncryption;
 use crate::error::write_error;
 
 /// The source of a body.
-pub(crate) enum Source<'a> {
+pub(crate) enum BodySource<'a> {
     /// A client.
     Client(&'a mut dyn ObjectBody),
     /// A client, whose first pieces have already been read.
@@ -29,7 +29,7 @@ pub(crate) enum Source<'a> {
     Version(BoxStream<'static, StoreResult<Bytes>>),
 }
 
-impl Source<'_> {
+impl BodySource<'_> {
     async fn next(&mut self) -> Option<StoreResult<Bytes>> {
         match self {
             Self::Client(body) => body.next().await.map(|bytes| bytes.map_err(StoreError::from)),
@@ -81,12 +81,12 @@ impl Core {
             return self.take_unsized_body(body).await;
         }
         if self.is_inline(length) {
-            let bytes = collect(Source::Client(&mut *body), length).await?;
+            let bytes = collect(BodySource::Client(&mut *body), length).await?;
             let digests = body.finish().await?;
             return Ok((StoredBody::Inline(bytes), digests));
         }
         // Dropping the writer, on an error or with the request, discards the stored chunks.
-        let writer = self.fill(Source::Client(&mut *body), length, true).await?;
+        let writer = self.fill(BodySource::Client(&mut *body), length, true).await?;
         let digests = body.finish().await?;
         Ok((StoredBody::Blobs(writer.finish().await.map_err(write_error)?), digests))
     }
@@ -97,7 +97,7 @@ impl Core {
         let mut size = 0;
         while self.is_inline(size) {
             let Some(bytes) = body.next().await.transpose()? else {
-                let bytes = collect(Source::Buffered(held, &mut *body), size).await?;
+                let bytes = collect(BodySource::Buffered(held, &mut *body), size).await?;
                 let digests = body.finish().await?;
                 return Ok((StoredBody::Inline(bytes), digests));
             };
@@ -105,7 +105,7 @@ impl Core {
             held.push_back(bytes);
         }
         let length = body.length();
-        let writer = self.fill(Source::Buffered(held, &mut *body), length, false).await?;
+        let writer = self.fill(BodySource::Buffered(held, &mut *body), length, false).await?;
         let digests = body.finish().await?;
         Ok((StoredBody::Blobs(writer.finish().await.map_err(write_error)?), digests))
     }
@@ -116,7 +116,7 @@ impl Core {
         stream: BoxStream<'static, StoreResult<Bytes>>,
         length: u64,
     ) -> StoreResult<StoredBody> {
-        let source = Source::Version(stream);
+        let source = BodySource::Version(stream);
         if self.is_inline(length) {
             return collect(source, length).await.map(StoredBody::Inline);
         }
@@ -129,7 +129,7 @@ impl Core {
     }
 
     /// Passes all of a source's data to a writer. The last chunks may still be in flight on return.
-    async fn fill(&self, mut source: Source<'_>, length: u64, is_exact: bool) -> StoreResult<BlobWriter> {
+    async fn fill(&self, mut source: BodySource<'_>, length: u64, is_exact: bool) -> StoreResult<BlobWriter> {
         let mut retries = self.retry_budget();
         self.wait_for_quorum(&mut retries).await?;
         drop(self.session(&mut retries).await?);
@@ -190,7 +190,7 @@ pub(super) fn with_encryption(content: NewContent, encryption: Option<BodyEncryp
     }
 }
 
-async fn collect(mut source: Source<'_>, length: u64) -> StoreResult<Bytes> {
+async fn collect(mut source: BodySource<'_>, length: u64) -> StoreResult<Bytes> {
     let mut count = Count { expected: length, is_exact: true, seen: 0 };
     // A body that arrives in one piece, as small ones do, is not copied.
     let mut first = Bytes::new();

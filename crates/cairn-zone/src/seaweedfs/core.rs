@@ -30,7 +30,7 @@ use super::unsupported::{KindsInUse, UnsupportedServers};
 use super::usage::UsageCache;
 use super::versions::Versions;
 use super::volumes::Volumes;
-use super::wire::{Call, CopyFileRequest};
+use super::wire::{CopyFileRequest, GrpcRequest};
 use crate::ZoneError;
 
 /// For this long after a volume server's response, its zone is considered online.
@@ -209,7 +209,7 @@ impl Core {
     }
 
     /// Calls a volume server.
-    pub async fn call<C: Call>(&self, server: &Server, call: &C) -> Result<C::Response, CallError> {
+    pub async fn call<C: GrpcRequest>(&self, server: &Server, call: &C) -> Result<C::Response, CallError> {
         let response = self.grpc.call(&server.grpc, call, self.settings.request_timeout).await;
         if matches!(response, Err(CallError::NoResponse(_))) {
             self.record_failure(server);

@@ -19,7 +19,7 @@ use prost::Message;
 use super::connect::{Connector, Failures};
 use super::http_client::{Pieces, described, next_frame};
 use super::settings::{Cluster, Settings};
-use super::wire::Call;
+use super::wire::GrpcRequest;
 use crate::ZoneError;
 
 /// Maximum message size, bytes. A list of 100,000 volumes takes about 10 MB.
@@ -69,7 +69,7 @@ impl GrpcClient {
     }
 
     /// Makes a unary call.
-    pub async fn call<C: Call>(&self, server: &str, call: &C, timeout: Duration) -> Result<C::Response, CallError> {
+    pub async fn call<C: GrpcRequest>(&self, server: &str, call: &C, timeout: Duration) -> Result<C::Response, CallError> {
         let calling = async {
             let mut stream = self.open(server, call).await?;
             let response = stream.next().await?;
@@ -81,7 +81,7 @@ impl GrpcClient {
     }
 
     /// Makes a streaming call. The caller sets a timeout for each message.
-    pub async fn stream<C: Call>(
+    pub async fn stream<C: GrpcRequest>(
         &self,
         server: &str,
         call: &C,
@@ -110,7 +110,7 @@ impl GrpcClient {
         response
     }
 
-    async fn open<C: Call>(&self, server: &str, call: &C) -> Result<ResponseStream<C::Response>, CallError> {
+    async fn open<C: GrpcRequest>(&self, server: &str, call: &C) -> Result<ResponseStream<C::Response>, CallError> {
         let no_response = |why: String| CallError::NoResponse(format!("{server}: {why}"));
         let length = call.encoded_len();
         let mut body = BytesMut::with_capacity(PREFIX_BYTES + length);

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::grpc::{CallError, GrpcClient};
 use super::settings::{Cluster, Settings};
 use super::wire::{
-    AssignRequest, Call, CollectionDeleteRequest, DataNodeInfo, Location, LookupVolumeRequest, VolumeGrowRequest,
+    AssignRequest, CollectionDeleteRequest, DataNodeInfo, GrpcRequest, Location, LookupVolumeRequest, VolumeGrowRequest,
     VolumeInformation, VolumeListRequest, VolumeListResponse,
 };
 
@@ -205,7 +205,7 @@ impl Masters {
     }
 
     /// Tries each master in turn, starting with the last one that responded, until the leader responds.
-    async fn call<C: Call>(&self, call: &C, timeout: Duration) -> Result<C::Response, CallError> {
+    async fn call<C: GrpcRequest>(&self, call: &C, timeout: Duration) -> Result<C::Response, CallError> {
         let first = self.current.load(Ordering::Relaxed);
         let mut failed = CallError::NoResponse("no master is configured".to_owned());
         for turn in 0..self.addresses.len() {

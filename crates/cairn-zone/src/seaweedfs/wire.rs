@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use prost::Message;
 
 /// A request message, with its method path and response type.
-pub trait Call: Message + Default + 'static {
+pub trait GrpcRequest: Message + Default + 'static {
     /// The path of the method.
     const PATH: &'static str;
     /// The response message, unary or streamed.
@@ -15,7 +15,7 @@ pub trait Call: Message + Default + 'static {
 
 macro_rules! calls {
     ($($request:ty => $response:ty, $path:literal;)*) => {
-        $(impl Call for $request {
+        $(impl GrpcRequest for $request {
             const PATH: &'static str = $path;
             type Response = $response;
         })*

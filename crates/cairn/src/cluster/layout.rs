@@ -27,7 +27,7 @@ const HIDDEN: [&str; 8] = ["/home", "/root", "/tmp", "/var/tmp", "/run", "/dev",
 
 /// The contents of a cluster file.
 #[derive(Debug, Serialize)]
-pub struct Layout {
+pub struct ClusterFile {
     /// In the order of the file. The first host of each zone runs etcd, PostgreSQL and the SeaweedFS master.
     pub hosts: Vec<Host>,
     /// The names and addresses under which clients reach S3, besides the hosts' addresses.
@@ -65,7 +65,7 @@ pub struct Disk {
     pub number: usize,
 }
 
-impl Layout {
+impl ClusterFile {
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         let table = DeTable::parse(text)
             .or_else(|error| error_at(error.span().map_or(0, |span| span.start), format!("invalid TOML: {}", error.message())))?;

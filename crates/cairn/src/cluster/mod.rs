@@ -15,7 +15,7 @@ use cairn_disk::Environment;
 use cairn_engines::ServeError;
 use clap::{Args, Subcommand};
 
-use self::layout::Layout;
+use self::layout::ClusterFile;
 use self::output::Output;
 use self::secrets::Secrets;
 use self::state::State;
@@ -64,7 +64,7 @@ pub fn run(ClusterCommand::Init(options): &ClusterCommand) -> Result<(), ServeEr
 fn init(options: &InitOptions, environment: &Environment) -> Result<String, String> {
     let text = cairn_config::file::read_text(&options.file, FILE_BYTES_MAX).map_err(|error| format!("{error}\n\n{EXAMPLE}"))?;
     let located = |error: ParseError| error.located(&options.file, &text);
-    let mut layout = Layout::parse(&text).map_err(located)?;
+    let mut layout = ClusterFile::parse(&text).map_err(located)?;
     let output = Output::open(options.output.clone().unwrap_or_else(|| default_output(&options.file)))?;
     let previous = output.state()?;
     let state = State::after(previous.as_ref(), &mut layout, options.allow_removal).map_err(located)?;
@@ -82,7 +82,7 @@ fn default_output(file: &Path) -> PathBuf {
 
 /// A fuzz target: every error has a valid position.
 pub fn fuzz(text: &str) {
-    let checked = Layout::parse(text).and_then(|layout| render::check_gateway_settings(&layout));
+    let checked = ClusterFile::parse(text).and_then(|layout| render::check_gateway_settings(&layout));
     if let Err(error) = checked {
         assert!(!error.message.is_empty() && text.is_char_boundary(error.offset), "{error:?}");
     }

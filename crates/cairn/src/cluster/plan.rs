@@ -1,6 +1,6 @@
 //! Tells the administrator what to do with the generated files: what to install, and what to restart in which order.
 
-use super::layout::{Host, Layout};
+use super::layout::{ClusterFile, Host};
 use super::output::{Files, HOSTS, Output};
 use super::render::{GATEWAY_FILE, Service, connections, services};
 use super::state::State;
@@ -10,7 +10,7 @@ const DOCTOR: &str = "sudo -u cairn cairn doctor --config /etc/cairn/cairn.toml"
 const PATRONICTL: &str = "sudo patronictl -c /etc/cairn/patroni";
 
 /// Compares the new files with those in the output directory, so it must run before they are written.
-pub fn describe(output: &Output, layout: &Layout, previous: Option<&State>, files: &Files) -> String {
+pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>, files: &Files) -> String {
     let directory = output.directory.display();
     let install = |host: &Host| {
         format!("Copy {directory}/{HOSTS}/{0} to {1}, and run there: sudo sh {0}/install.sh", host.name, host.address)

@@ -7,7 +7,7 @@ use minijinja::value::Serde;
 use minijinja::{AutoEscape, Environment, Error, UndefinedBehavior, Value, context};
 use serde::Serialize;
 
-use super::layout::{Host, Layout};
+use super::layout::{ClusterFile, Host};
 use super::output::{Files, HOSTS};
 use super::secrets::Secrets;
 use crate::config::values::{ParseError, error_at};
@@ -67,7 +67,7 @@ pub fn connections(hosts: usize) -> usize {
     100 + 40 * hosts.max(GATEWAYS_MIN)
 }
 
-fn environment(layout: &Layout) -> Result<Environment<'static>, Error> {
+fn environment(layout: &ClusterFile) -> Result<Environment<'static>, Error> {
     let mut environment = Environment::new();
     environment.set_syntax(SyntaxConfig::builder().trim_blocks(true).keep_trailing_newline(true).build()?);
     environment.set_auto_escape_callback(|_| AutoEscape::None);
@@ -81,13 +81,13 @@ fn environment(layout: &Layout) -> Result<Environment<'static>, Error> {
     Ok(environment)
 }
 
-fn of_host(layout: &Layout, host: &Host) -> Value {
+fn of_host(layout: &ClusterFile, host: &Host) -> Value {
     let first = layout.first_hosts().find(|first| first.zone == host.zone);
     context! { host => Serde(host), first => Serde(first), services => Serde(services(host)) }
 }
 
 /// Parses a gateway's file, and reports an error in the administrator's settings at its line in the cluster file.
-pub fn check_gateway_settings(layout: &Layout) -> Result<(), ParseError> {
+pub fn check_gateway_settings(layout: &ClusterFile) -> Result<(), ParseError> {
     let (Some(host), Some(start)) = (layout.hosts.first(), layout.gateway_settings_lines.first()) else { return Ok(()) };
     let text = environment(layout).and_then(|environment| environment.render_str(GATEWAY_TEMPLATE, of_host(layout, host)));
     let text = text.or_else(|error| error_at(*start, error.to_string()))?;
@@ -103,7 +103,7 @@ pub fn check_gateway_settings(layout: &Layout) -> Result<(), ParseError> {
 }
 
 /// Renders the files of all hosts, the load balancer and the clients.
-pub fn all(layout: &Layout, secrets: &Secrets, output: &Path) -> Result<Files, Error> {
+pub fn all(layout: &ClusterFile, secrets: &Secrets, output: &Path) -> Result<Files, Error> {
     let mut environment = environment(layout)?;
     let trimmed: std::collections::BTreeMap<_, _> = secrets.files.iter().map(|(name, text)| (name, text.trim())).collect();
     environment.add_global("secrets", Value::from(Serde(trimmed)));

@@ -10,7 +10,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
-use super::layout::{Host, Layout};
+use super::layout::{ClusterFile, Host};
 use super::output::Output;
 use crate::doctor::certificate::validity;
 use crate::root_key;
@@ -40,7 +40,7 @@ struct Loader<'a> {
 
 impl Secrets {
     /// Reads the secrets and generates the missing ones. An administrator may supply keys and passwords before the first run.
-    pub fn load(output: &Output, layout: &Layout, is_in_use: bool, environment: &Environment) -> Result<Self, String> {
+    pub fn load(output: &Output, layout: &ClusterFile, is_in_use: bool, environment: &Environment) -> Result<Self, String> {
         if !is_in_use && output.secret("cluster-id")?.is_some() {
             let directory = output.directory.display();
             return Err(format!(
@@ -135,7 +135,7 @@ impl Loader<'_> {
     }
 
     /// Keeps a host's certificate unless its names have changed or it expires soon. It serves as a client certificate too.
-    fn certify(&mut self, host: &Host, layout: &Layout, issuer: &Issuer<'_, KeyPair>) -> Result<(), String> {
+    fn certify(&mut self, host: &Host, layout: &ClusterFile, issuer: &Issuer<'_, KeyPair>) -> Result<(), String> {
         let wildcards = layout.domains().map(|domain| format!("*.{domain}"));
         let own = [host.address.to_string(), host.name.clone()];
         let names: Vec<_> = own.into_iter().chain(layout.endpoints.iter().cloned()).chain(wildcards).collect();

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
-use super::layout::{DISKS_MAX, Host, Layout};
+use super::layout::{ClusterFile, DISKS_MAX, Host};
 use crate::config::values::{ParseError, error_at};
 
 const REMOVAL: &str = "Move its volumes away (docs/operations/move-a-zone.md), and then run this with --allow-removal";
@@ -29,7 +29,7 @@ pub struct KnownHost {
 
 impl State {
     /// Checks the layout against the previous run, and gives its disks the numbers that they had then.
-    pub fn after(previous: Option<&Self>, layout: &mut Layout, allows_removal: bool) -> Result<Self, ParseError> {
+    pub fn after(previous: Option<&Self>, layout: &mut ClusterFile, allows_removal: bool) -> Result<Self, ParseError> {
         if let Some(previous) = previous {
             previous.check_first_hosts(layout)?;
             for known in &previous.hosts {
@@ -51,7 +51,7 @@ impl State {
     }
 
     /// etcd stores its members' names and URLs, and the store its zones' names and order.
-    fn check_first_hosts(&self, layout: &Layout) -> Result<(), ParseError> {
+    fn check_first_hosts(&self, layout: &ClusterFile) -> Result<(), ParseError> {
         let advice = "If no host is installed yet, delete the output directory and start again";
         if layout.tls != self.tls {
             return error_at(layout.tls_offset, format!("tls was {}, and cannot change in a running store. {advice}", self.tls));

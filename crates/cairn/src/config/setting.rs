@@ -37,17 +37,17 @@ impl Setting {
 
 /// Where each option of a command was set, by option id, so that errors use the name that the user wrote.
 #[derive(Debug, Clone, Default)]
-pub struct Sources(BTreeMap<String, Source>);
+pub struct Sources(BTreeMap<String, OptionOrigin>);
 
 #[derive(Debug, Clone)]
-struct Source {
+struct OptionOrigin {
     name: String,
     has_value: bool,
 }
 
 impl Sources {
     pub(super) fn record(&mut self, id: &str, name: String, has_value: bool) {
-        self.0.insert(id.to_owned(), Source { name, has_value });
+        self.0.insert(id.to_owned(), OptionOrigin { name, has_value });
     }
 
     /// The flag, variable or key that set the option; its flag if it is not set.

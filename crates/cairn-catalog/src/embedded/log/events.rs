@@ -120,7 +120,7 @@ pub(super) type Reply<T> = oneshot::Sender<T>;
 pub(super) type Copyable = Option<(View, Base)>;
 
 /// Which zone's state to copy.
-pub(super) enum Source {
+pub(super) enum CopyFrom {
     /// The zone that serves reads or, if there is none, the most advanced zone.
     Newest,
     /// Any zone except this one, which cannot be read.
@@ -181,7 +181,7 @@ pub(super) enum Event<M: Machine> {
     TakenOver(ZoneIndex, u64, u64),
     /// A read of this state hangs, or the state cannot be copied.
     ReadElsewhere(Arc<dyn KeyValue>),
-    Snapshot(Source, Reply<Copyable>),
+    Snapshot(CopyFrom, Reply<Copyable>),
     /// Stops logs from being trimmed above this index while a zone is copied. `None` releases the hold.
     Hold(ZoneIndex, Option<u64>),
     Stop(Reply<()>),

@@ -32,7 +32,7 @@ use super::batch::{Batch, Marks, Position};
 use super::catalog_time::CatalogTime;
 use super::ended::Ended;
 pub use super::events::{Context, Machine, SequencerSettings, Unavailable};
-use super::events::{Copyable, Event, History, IncarnationState, Linked, Linking, Reply, Shared, Source};
+use super::events::{CopyFrom, Copyable, Event, History, IncarnationState, Linked, Linking, Reply, Shared};
 use super::rules::{Rule, holds};
 use super::watchdog::{Done, Evaluate, Evaluated, Slot, Work, watch};
 use super::worker::{LogWorker, Report};
@@ -118,7 +118,7 @@ pub(super) struct Sequencer<M: Machine> {
     request_next: u64,
     waiting: VecDeque<Waiting<M>>,
     retirements: VecDeque<Retirement>,
-    snapshots: VecDeque<(Source, Reply<Copyable>)>,
+    snapshots: VecDeque<(CopyFrom, Reply<Copyable>)>,
     /// A lower limit on the commands of the next batch, after a batch turned out too large.
     commands_max: Option<usize>,
     /// Whether the epoch's first batch is committed.

@@ -140,12 +140,12 @@ pub(super) struct Slot<Sequencer> {
 struct Parked<Sequencer> {
     /// Increases with each call.
     ticket: u64,
-    waiting: Option<(Sequencer, Call)>,
+    waiting: Option<(Sequencer, WatchedCall)>,
 }
 
 /// A call in progress.
 #[derive(Clone, Copy)]
-struct Call {
+struct WatchedCall {
     began: Instant,
     /// When it was last seen making progress.
     worked: Instant,
@@ -160,7 +160,7 @@ impl<Sequencer> Slot<Sequencer> {
     /// Leaves the sequencer here until [`Slot::reclaim`].
     pub(super) fn park(&self, sequencer: Sequencer) -> u64 {
         let now = Instant::now();
-        let call = Call { began: now, worked: now, cpu: CpuMonitor::of_this_thread() };
+        let call = WatchedCall { began: now, worked: now, cpu: CpuMonitor::of_this_thread() };
         let mut inner = self.inner.lock();
         inner.ticket += 1;
         inner.waiting = Some((sequencer, call));

@@ -23,11 +23,10 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 use super::super::http_client::next_frame;
 use super::super::wire::{
-    AssignRequest, AssignResponse, BatchDeleteRequest, BatchDeleteResponse, Call, CopyFileRequest, CopyFileResponse,
-    DataCenterInfo, DataNodeInfo, DeleteResult, DiskInfo, EcShardInformation, Location, LookupVolumeRequest,
-    LookupVolumeResponse, RackInfo, ReadNeedleBlobRequest, ReadNeedleBlobResponse, ReadVolumeFileStatusRequest,
-    ReadVolumeFileStatusResponse, TopologyInfo, VolumeIdLocation, VolumeInformation, VolumeListRequest, VolumeListResponse,
-    VolumeMarkReadonlyRequest,
+    AssignRequest, AssignResponse, BatchDeleteRequest, BatchDeleteResponse, CopyFileRequest, CopyFileResponse, DataCenterInfo,
+    DataNodeInfo, DeleteResult, DiskInfo, EcShardInformation, GrpcRequest, Location, LookupVolumeRequest, LookupVolumeResponse,
+    RackInfo, ReadNeedleBlobRequest, ReadNeedleBlobResponse, ReadVolumeFileStatusRequest, ReadVolumeFileStatusResponse,
+    TopologyInfo, VolumeIdLocation, VolumeInformation, VolumeListRequest, VolumeListResponse, VolumeMarkReadonlyRequest,
 };
 
 /// The volume that the master assigns by default.

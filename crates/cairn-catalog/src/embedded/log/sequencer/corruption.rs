@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cairn_types::ZoneIndex;
 
-use super::{Ended, Machine, Sequencer, Source};
+use super::{CopyFrom, Ended, Machine, Sequencer};
 use crate::embedded::keyvalue::{KeyValue, KeyValueError};
 
 /// After a failed read, no zone is unlinked for corruption for this long. If all zones are corrupt, they would otherwise go
@@ -26,13 +26,13 @@ impl<M: Machine> Sequencer<M> {
     }
 
     /// The states that qualify as this source. `primary` is the one that serves reads.
-    pub(super) fn states_to_copy(&self, source: &Source, primary: Option<Arc<dyn KeyValue>>) -> Vec<Arc<dyn KeyValue>> {
+    pub(super) fn states_to_copy(&self, source: &CopyFrom, primary: Option<Arc<dyn KeyValue>>) -> Vec<Arc<dyn KeyValue>> {
         let linked = self.links.iter().flatten().map(|link| link.state.clone());
         match (source, primary) {
-            (Source::Newest, Some(primary)) => vec![primary],
+            (CopyFrom::Newest, Some(primary)) => vec![primary],
             // During startup a zone may have to be copied before there is a quorum.
-            (Source::Newest, None) => linked.collect(),
-            (Source::OtherThan(unreadable), _) => linked.filter(|state| !unreadable.ptr_eq(&Arc::downgrade(state))).collect(),
+            (CopyFrom::Newest, None) => linked.collect(),
+            (CopyFrom::OtherThan(unreadable), _) => linked.filter(|state| !unreadable.ptr_eq(&Arc::downgrade(state))).collect(),
         }
     }
 

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::task::{Failure, Old, ZonePhase, gone};
 use super::{Batch, Ended, Event, Machine, Supervisor, ZoneLog};
 use crate::embedded::keyvalue::{KeyValue, KeyValueError, Position, Table, Write};
-use crate::embedded::log::events::{Source, View};
+use crate::embedded::log::events::{CopyFrom, View};
 use crate::embedded::log::writes;
 use crate::embedded::log::zone_log::Base;
 
@@ -108,7 +108,7 @@ impl<M: Machine> Supervisor<M> {
     async fn snapshot(&self) -> Result<(View, Base), Failure> {
         let end = Instant::now() + self.settings.probe_timeout;
         while Instant::now() < end {
-            if let Some(taken) = self.request(|reply| Event::Snapshot(Source::Newest, reply)).await? {
+            if let Some(taken) = self.request(|reply| Event::Snapshot(CopyFrom::Newest, reply)).await? {
                 return Ok(taken);
             }
             // No linked zone has applied anything yet.
@@ -127,7 +127,7 @@ impl<M: Machine> Supervisor<M> {
     ) -> Result<Option<(View, Base)>, Failure> {
         let end = Instant::now() + self.settings.source_timeout;
         while Instant::now() < end {
-            match self.request(|reply| Event::Snapshot(Source::OtherThan(source.clone()), reply)).await? {
+            match self.request(|reply| Event::Snapshot(CopyFrom::OtherThan(source.clone()), reply)).await? {
                 Some((_, base)) if base.position.index < index => {}
                 taken => return Ok(taken),
             }
