@@ -13,7 +13,7 @@ use cairn_catalog::embedded::log::replicated::{Replicated, ZoneLocation};
 use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::ZoneDirectory;
-use cairn_replica::runner::{Job, Registration, Round};
+use cairn_jobs::{Job, Registration, Round};
 use cairn_store::Store;
 use cairn_store::encryption::master_keys_in_use;
 use cairn_store::key_shares::{KeyShare, read_shares, recover, removable, remove_share, split, write_share};

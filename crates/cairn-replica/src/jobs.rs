@@ -1,4 +1,4 @@
-//! Background jobs. A module's `job` function returns its registration for the [`crate::runner`].
+//! Background jobs. A module's `job` function returns its registration for the [`cairn_jobs::Runner`].
 //!
 //! | Purpose | Jobs |
 //! |---|---|

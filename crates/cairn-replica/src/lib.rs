@@ -15,7 +15,6 @@
 //! | [`jobs`] | Background jobs: repair, scrub, audit, compaction, garbage collection and session renewal. |
 //! | [`redundancy`] | The verdict on health, and the known losses. |
 //! | [`recovery`] | Finds lost chunks in retired contents. |
-//! | [`runner`] | Runs the background jobs of this crate and of the crates above it. |
 //! | [`zones`] | All zone I/O, with deadlines, circuit breakers and latency statistics. |
 //! | [`replicator`] | The state that these modules share in one gateway. |
 //! | [`catalog_port`] | The only interface to the catalog. |
@@ -28,12 +27,11 @@ pub mod catalog_port;
 pub mod data_path;
 mod hold;
 pub mod jobs;
+mod leaseholder;
 mod losses;
-pub mod rate_limit;
 pub mod recovery;
 pub mod redundancy;
 pub mod replicator;
-pub mod runner;
 pub mod shared_disks;
 pub mod tasks;
 mod volume_index;

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cairn_jobs::{Context, Leaseholder, Runner};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ChunkId, Incarnation, ZoneIndex};
 use parking_lot::Mutex;
@@ -18,8 +19,8 @@ use crate::data_path::read_plan::HedgeConfig;
 use crate::data_path::whole_reads::WholeReads;
 use crate::jobs::corruption_queue::{CorruptionQueue, CorruptionReport};
 use crate::jobs::salvage::Salvage;
+use crate::leaseholder::Gateway;
 use crate::losses::Losses;
-use crate::runner::{Context, Leaseholder, Runner};
 use crate::tasks::TaskGroup;
 use crate::writer_session::WriterSession;
 use crate::zones::Zones;
@@ -234,8 +235,9 @@ impl Replicator {
 
     /// This gateway as a holder of leases.
     #[must_use]
-    pub fn leaseholder(&self) -> Leaseholder {
-        Leaseholder { catalog: Arc::clone(&self.catalog), session: Arc::clone(&self.session), zone: self.config.preference[0] }
+    pub fn leaseholder(&self) -> Arc<dyn Leaseholder> {
+        let (catalog, session) = (Arc::clone(&self.catalog), Arc::clone(&self.session));
+        Arc::new(Gateway { catalog, session, zone: self.config.preference[0] })
     }
 
     /// The jobs that drain the replicator's queues.

@@ -8,13 +8,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_catalog::{CatalogResult, ChangeStoreSetting, ListStoreSettings, SaveNote, SettingCondition};
+use cairn_jobs::Runner;
+pub use cairn_jobs::{Context, Counter, Counts, Job, JobState, JobStatus, RateLimiter, Registration, Round, catch_panic};
 use cairn_replica::SessionSupervisor;
 use cairn_replica::catalog_port::with_timeout;
 use cairn_replica::data_path::probe;
 pub use cairn_replica::jobs::{collector, compact, conversion, deletion, indexer, quarantine, repair, scrub, survey};
-pub use cairn_replica::rate_limit::RateLimiter;
-use cairn_replica::runner::Runner;
-pub use cairn_replica::runner::{Context, Counter, Counts, Job, JobState, JobStatus, Registration, Round, catch_panic};
 use cairn_types::records::{KindChange, OfStore, PausedJobRecord, Registered};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

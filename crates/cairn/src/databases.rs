@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use cairn_admin_server::{Backend, Database};
 use cairn_disk::Environment;
+use cairn_jobs::{Context, Job, Registration, Round};
 use cairn_remote::{Imports, Remotes};
-use cairn_replica::runner::{Context, Job, Registration, Round};
 use cairn_store::api::ObjectStore;
 use cairn_store::metering::Metering;
 use cairn_store::secrets::KeyRing;

@@ -6,6 +6,7 @@ use serde_json::Value;
 const LAYERS: &[&[&str]] = &[
     &["cairn-erasure"],
     &["cairn-types", "cairn-metrics", "cairn-digest", "cairn-config", "cairn-http", "cairn-admin-api"],
+    &["cairn-jobs"],
     &["cairn-disk", "cairn-admin-client", "cairn-policy"],
     &["cairn-zone", "cairn-catalog"],
     &["cairn-replica"],

@@ -23,7 +23,7 @@ use cairn_catalog::postgres::{PostgresCatalog, PostgresMachine, migrate};
 use cairn_catalog::prelude::*;
 use cairn_catalog::{CatalogError, RetireIncarnation, ZoneView};
 use cairn_disk::Environment;
-use cairn_replica::runner::{Job, Registration, Round, Runner};
+use cairn_jobs::{Job, Registration, Round, Runner};
 use cairn_store::Store;
 use cairn_store::secrets::KeyRing;
 use cairn_types::ids::ZONE_COUNT;

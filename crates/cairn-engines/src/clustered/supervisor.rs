@@ -9,7 +9,7 @@ use cairn_catalog::CatalogResult;
 use cairn_catalog::postgres::PostgresCatalog;
 use cairn_catalog::prelude::*;
 use cairn_disk::Environment;
-use cairn_replica::runner::{Context, Job, JobError, Round};
+use cairn_jobs::{Context, Job, JobError, Round};
 use cairn_types::{Incarnation, StoreId, ZoneIndex, ZoneName};
 use cairn_zone::ZoneError;
 use cairn_zone::seaweedfs::{Access, Cluster, Opening, ProbeResult, SEAL_MISSING, SeaweedZone, Settings};

@@ -15,8 +15,8 @@ use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions}
 use cairn_catalog::embedded::log::replicated::{self, Replicated, StartError, ZoneLocation};
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
 use cairn_disk::Environment;
+use cairn_jobs::{Registration, Runner};
 use cairn_replica::Replicator;
-use cairn_replica::runner::{Registration, Runner};
 use cairn_store::Store;
 use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;

@@ -11,7 +11,7 @@ pub use cairn_catalog::embedded::keyvalue::lsm_tree::DELETION_RESERVE_BYTES;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_catalog::embedded::log::supervisor::{ZonePhase, ZoneStatus};
 use cairn_disk::Environment;
-use cairn_replica::runner::{Job, Round};
+use cairn_jobs::{Job, Round};
 use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::ZoneSet;

@@ -9,7 +9,7 @@ use cairn_catalog::embedded::log::supervisor::ZoneStatus;
 use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::ZoneDirectory;
-use cairn_replica::runner::{Context, Job, JobError, Round};
+use cairn_jobs::{Context, Job, JobError, Round};
 use cairn_types::{Incarnation, ZoneIndex, ZoneName};
 use cairn_zone::Zone;
 use cairn_zone::embedded::{EmbeddedZone, Opened, Opening, Settings};

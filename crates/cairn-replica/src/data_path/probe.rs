@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_jobs::{Job, Registration, Round};
 use cairn_types::records::Replica;
 use cairn_types::{ChunkId, ZoneIndex};
 
 use crate::replicator::Replicator;
-use crate::runner::{Job, Registration, Round};
 use crate::zones::circuit_breaker::Admission;
 
 /// The minimum size of a probe. It is not a valid frame.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cairn_jobs::{Job, Registration, Round};
 use cairn_types::{BlobId, ChunkId, Locator, SessionId, ZoneIndex};
 use futures::future::BoxFuture;
 use tokio::sync::{Mutex, mpsc};
@@ -12,7 +13,6 @@ use tokio::sync::{Mutex, mpsc};
 use crate::catalog_port::{AddLocators, AddOutcome, Replica};
 use crate::data_path::progress::Straggler;
 use crate::replicator::{Counters, Replicator};
-use crate::runner::{Job, Registration, Round};
 use crate::writer_session::WriterSession;
 
 /// The maximum number of stragglers per commit.

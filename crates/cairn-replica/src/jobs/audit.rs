@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_jobs::RateLimiter;
 use cairn_types::records::ChunkRecord;
 use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, ZoneIndex};
 use cairn_zone::{Found, ZoneError};
@@ -24,7 +25,6 @@ use tokio::time::Instant;
 
 use crate::catalog_port::{Blob, Layout, PerZone, PortResult, Replica, SessionView};
 use crate::data_path::copy::{self, CopyError};
-use crate::rate_limit::RateLimiter;
 use crate::replicator::Replicator;
 
 /// Limits and timing of an audit.

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_types::{CatalogTime, ChunkId, Incarnation, Locator, SessionId, ZoneIndex};
 use cairn_zone::{Found, ZoneError};
 
@@ -29,7 +30,6 @@ use crate::catalog_port::{PerZone, PortResult, Replica, with_timeout};
 use crate::jobs::sweep_note::{Position, Progress, SweepNote, ZoneProgress};
 use crate::jobs::sweep_plan::{Scope, SweepHistory, ViewHistory};
 use crate::replicator::{DisabledRule, Replicator};
-use crate::runner::{Context, Counter, Job, Registration, Round};
 
 /// Limits and timing of the garbage collector.
 #[derive(Debug, Clone)]

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_jobs::{Context, Counter, Job, Registration, RisingRateLimiter, Round};
 use cairn_types::frame::ChunkShape;
 use cairn_types::{BlobId, ChunkId, Incarnation, Locator, SessionId, ZoneIndex};
 use cairn_zone::{Found, ZoneError};
@@ -28,9 +29,7 @@ use cairn_zone::{Found, ZoneError};
 use crate::catalog_port::{Blob, MoveLocator, PortError, PortResult, Replica};
 use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
-use crate::rate_limit::RisingRateLimiter;
 use crate::replicator::{DisabledRule, Replicator};
-use crate::runner::{Context, Counter, Job, Registration, Round};
 use crate::writer_session::WriterSession;
 use crate::zones::circuit_breaker::Admission;
 

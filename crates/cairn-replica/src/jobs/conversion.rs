@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use cairn_catalog::{ConvertBlob, ListNoteEntries, NoteEntries};
+use cairn_jobs::{Context, Counter, Job, Registration, Round, Wait};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BlobId, SessionId, ZoneIndex};
 use futures::{StreamExt as _, stream};
@@ -19,7 +20,6 @@ use self::space::Space;
 use crate::catalog_port::{Blob, BlobCatalog, BlobContent, Layout, PortResult};
 pub use crate::data_path::rewrite::{DISKS_NEEDED, Spread};
 use crate::replicator::Replicator;
-use crate::runner::{Context, Counter, Job, Registration, Round, Wait};
 
 /// The note whose entries are the tasks, by blob ID. Its text identifies the current settings of the storage classes.
 const QUEUE_NOTE: &str = "conversions";

@@ -10,14 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::embedded::log::rules::{Rule, holds};
+use cairn_jobs::{Context, Counter, Job, Registration, RisingRateLimiter, Round};
 use cairn_types::{BlobId, ChunkId, Incarnation, Locator, ZoneIndex};
 use cairn_zone::ZoneError;
 
 use crate::catalog_port::{Blob, DuePage, PendingDeletionPosition, PortResult};
 use crate::jobs::salvage::may_delete_replaced;
-use crate::rate_limit::RisingRateLimiter;
 use crate::replicator::Replicator;
-use crate::runner::{Context, Counter, Job, Registration, Round};
 
 /// Limits and timing of the deletion job.
 #[derive(Debug, Clone)]

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::{SaveNote, SaveNoteEntries, VOLUME_INDEX_NOTE};
+use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_types::{BlobId, SessionId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::catalog_port::{BlobCatalog, PortResult, SessionView};
 use crate::replicator::Replicator;
-use crate::runner::{Context, Counter, Job, Registration, Round};
 use crate::volume_index::{Progress, decode_key, group_of, predecessor};
 
 /// Limits and timing of the index job.

@@ -47,6 +47,7 @@ mod tracker;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_types::frame::ChunkShape;
 use cairn_types::{Incarnation, ZoneIndex};
 use cairn_zone::VolumeTask;
@@ -56,7 +57,6 @@ use crate::catalog_port::{Blob, Layout, PortResult};
 use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::{DisabledRule, Replicator};
-use crate::runner::{Context, Counter, Job, Registration, Round};
 use crate::volume_index::Candidates;
 use tracker::{ScanLimits, ScanResult, Tracker};
 

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_types::{BlobId, ChunkId, ZoneIndex};
 use cairn_zone::RetiredContents;
 use futures::stream::{self, StreamExt};
@@ -29,7 +30,6 @@ use crate::data_path::shard_read::ShardRead;
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::losses::FIRST;
 use crate::replicator::Replicator;
-use crate::runner::{Context, Counter, Job, Registration, Round};
 use crate::writer_session::WriterSession;
 
 /// Limits and timing of repair.

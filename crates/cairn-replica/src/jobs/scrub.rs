@@ -16,6 +16,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_jobs::{Context, Counter, Job, RateLimiter, Registration, Round};
 use cairn_types::frame::ChunkShape;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BlobId, SessionId, ZoneIndex};
@@ -26,9 +27,7 @@ use parking_lot::Mutex;
 use crate::catalog_port::{Blob, PortResult, ZoneSet};
 use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
-use crate::rate_limit::RateLimiter;
 use crate::replicator::Replicator;
-use crate::runner::{Context, Counter, Job, Registration, Round};
 pub use plan::RATE_MIN;
 use plan::{BOOKMARK_NOTE, Claim, PLAN_NOTE, Plan, Scan};
 use skipped::{BlobRange, Skipped};

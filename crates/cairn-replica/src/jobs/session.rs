@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_jobs::{Job, Registration, Round};
 use cairn_types::{SessionId, ZoneIndex};
 use cairn_zone::VolumeTask;
 use futures::future::BoxFuture;
@@ -16,7 +17,6 @@ use tokio::time::Instant;
 
 use crate::catalog_port::{BlobCatalog, PortError, PortResult};
 use crate::replicator::Replicator;
-use crate::runner::{Job, Registration, Round};
 use crate::writer_session::WriterSession;
 
 /// Timing of heartbeats and session rotation.
@@ -70,13 +70,15 @@ pub struct SessionSupervisor {
     state: Mutex<State>,
 }
 
-impl Job for Arc<SessionSupervisor> {
+struct Heartbeat(Arc<SessionSupervisor>);
+
+impl Job for Heartbeat {
     fn round(&mut self) -> Round<'_> {
-        Box::pin(async { Ok(self.tick().await.map(|()| false)?) })
+        Box::pin(async { Ok(self.0.tick().await.map(|()| false)?) })
     }
 
     fn stop(&mut self) -> BoxFuture<'_, ()> {
-        Box::pin(self.close_all())
+        Box::pin(self.0.close_all())
     }
 }
 
@@ -103,7 +105,7 @@ impl SessionSupervisor {
     /// The heartbeat job, which closes its sessions at shutdown. The sessions outlive a panic, so running writes can commit.
     pub fn job(self: &Arc<Self>) -> Registration {
         let supervisor = Arc::clone(self);
-        Registration::new("heartbeat", self.config.heartbeat_interval, move |_| Arc::clone(&supervisor))
+        Registration::new("heartbeat", self.config.heartbeat_interval, move |_| Heartbeat(Arc::clone(&supervisor)))
     }
 
     /// Sends one round of heartbeats, and opens or rotates the session if that is due.

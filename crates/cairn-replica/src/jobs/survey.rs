@@ -5,13 +5,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_types::CatalogTime;
 
 use crate::catalog_port::{Blob, Layout, PortResult};
 use crate::losses::FIRST;
 use crate::redundancy::{CopyState, Faults, Losses, Position, SURVEY_NOTE, Survey};
 use crate::replicator::Replicator;
-use crate::runner::{Context, Counter, Job, Registration, Round};
 
 /// Blobs that were classified.
 pub const BLOBS_SURVEYED: Counter = Counter("blobs_surveyed");

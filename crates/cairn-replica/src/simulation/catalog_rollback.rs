@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cairn_jobs::Manual;
 use cairn_types::ZoneIndex;
 
 use super::compaction::settle;
 use super::drivers::Fixture;
 use crate::jobs::collector::{self, COPIES_LISTED, CollectorConfig, ORPHANS_DELETED};
 use crate::jobs::compact::{self, CHUNKS_MOVED, CompactionConfig, OLD_COPIES_DELETED};
-use crate::runner::Manual;
 
 const OBJECTS: u64 = 12;
 

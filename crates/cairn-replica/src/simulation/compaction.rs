@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cairn_jobs::Manual;
 use cairn_types::ZoneIndex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -23,7 +24,6 @@ use crate::jobs::compact::{
 use crate::jobs::deletion::{self, BLOBS_DELETED, CHUNKS_DELETED, DeletionConfig};
 use crate::jobs::repair::{self, CHUNKS_WITHOUT_COPY, CORRUPT_COPIES_CLEARED, RepairConfig};
 use crate::jobs::scrub::{self, COPIES_CORRUPT, ScrubConfig};
-use crate::runner::Manual;
 
 fn worker(fixture: &Fixture, config: CompactionConfig) -> Manual {
     fixture.job(compact::job, config)

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_jobs::{Counter, Manual, Registration};
 use cairn_types::{BlobId, ChunkId, SessionId, ZoneIndex};
 use cairn_zone::Zone;
 use tokio::time::Instant;
@@ -23,7 +24,6 @@ use crate::jobs::deletion::{self, BLOBS_DELETED, DeletionConfig};
 use crate::jobs::repair::{self, CHUNKS_WITHOUT_COPY, CORRUPT_COPIES_CLEARED, RepairConfig};
 use crate::jobs::scrub::{self, BLOBS_CHECKED, COPIES_CORRUPT, COPIES_GOOD, COPIES_SKIPPED, SCRUB_SCANS, ScrubConfig};
 use crate::replicator::{DisabledRule, Replicator, ReplicatorConfig};
-use crate::runner::{Counter, Manual, Registration};
 use crate::writer_session::WriterSession;
 use crate::zones::{Zones, ZonesConfig};
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
+use cairn_jobs::Manual;
 use cairn_types::{BlobId, ZoneIndex};
 
 use super::catalog::GRACE;
@@ -18,7 +19,6 @@ use crate::jobs::conversion::{self, BLOBS_CONVERTED, ConversionConfig, Spread, T
 use crate::jobs::deletion::{self, DeletionConfig};
 use crate::jobs::repair::{self, RepairConfig};
 use crate::replicator::{DisabledRule, ReplicatorConfig};
-use crate::runner::Manual;
 
 /// Three chunks.
 const LENGTH: usize = 5_000;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::embedded::log::rules::Rule;
+use cairn_jobs::Runner;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
 use cairn_zone::{Capabilities, Page, Placed, Usage, Zone, ZoneError};
 use futures::future::BoxFuture;
@@ -24,7 +25,6 @@ use crate::jobs::repair::{self, RepairConfig};
 use crate::jobs::scrub::{self, ScrubConfig};
 use crate::jobs::session::{SessionConfig, SessionSupervisor};
 use crate::replicator::{DisabledRule, Replicator, ReplicatorConfig};
-use crate::runner::Runner;
 use crate::tasks::TaskGroup;
 use crate::zones::circuit_breaker::CircuitBreakerConfig;
 use crate::zones::{Zones, ZonesConfig};

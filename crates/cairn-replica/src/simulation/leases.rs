@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_jobs::{Context, Manual};
 use cairn_types::{SessionId, ZoneIndex};
 use cairn_zone::Zone;
 
@@ -15,7 +16,6 @@ use crate::jobs::quarantine::{self, QuarantineConfig};
 use crate::jobs::repair::{self, RepairConfig};
 use crate::jobs::scrub::{self, ScrubConfig};
 use crate::replicator::{Replicator, ReplicatorConfig};
-use crate::runner::{Context, Manual};
 use crate::zones::Zones;
 
 /// Starts another gateway on the same catalog and zones, local to the zone `near`.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cairn_jobs::{Counts, Manual};
 use cairn_types::{SessionId, ZoneIndex};
 use cairn_zone::Zone as _;
 
@@ -19,7 +20,6 @@ use crate::jobs::quarantine::{
 use crate::jobs::repair::{self, RepairConfig};
 use crate::jobs::session::{SessionConfig, SessionSupervisor};
 use crate::replicator::DisabledRule;
-use crate::runner::{Counts, Manual};
 
 /// The zone whose volumes lose data.
 const ZONE: ZoneIndex = ZoneIndex::ALL[1];

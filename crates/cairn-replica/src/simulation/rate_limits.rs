@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cairn_jobs::Manual;
 use cairn_zone::Usage;
 use tokio::sync::watch;
 
@@ -10,7 +11,6 @@ use super::drivers::Fixture;
 use crate::jobs::compact::{self, CompactionConfig};
 use crate::jobs::deletion::{self, CHUNKS_DELETED, DELETION_OVERDUE_SECONDS, DeletionConfig};
 use crate::jobs::transfer::read_current;
-use crate::runner::Manual;
 
 const GIB: u64 = 1 << 30;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_jobs::{Counter, Manual, Registration};
 use cairn_types::{Incarnation, ZoneIndex};
 use cairn_zone::{Usage, VolumeTask, Zone as _};
 use futures::future::join_all;
@@ -20,7 +21,6 @@ use crate::jobs::quarantine::{self, BYTES_DRAINED, LOST_COPIES_CLEARED, QUARANTI
 use crate::jobs::repair::{self, COPIES_REPAIRED, REPAIR_BYTES_PER_SECOND, REPAIRS_REFUSED, RepairConfig};
 use crate::jobs::scrub::{self, COPIES_GOOD, SCRUB_ESTIMATE_SECONDS, SCRUB_SCANS, ScrubConfig};
 use crate::replicator::Replicator;
-use crate::runner::{Counter, Manual, Registration};
 
 const ZONE: ZoneIndex = ZoneIndex::ALL[1];
 const VOLUME: u32 = 2;

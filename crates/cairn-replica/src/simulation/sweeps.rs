@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use cairn_jobs::Manual;
 use cairn_types::{BlobId, ChunkId, ZoneIndex};
 
 use super::checker::body;
 use super::drivers::Fixture;
 use crate::jobs::collector::{self, COPIES_LISTED, CollectorConfig, FULL_SWEEPS, ORPHANS_DELETED, SWEEPS};
-use crate::runner::Manual;
 
 /// Each has one chunk. A full sweep lists two per second and zone.
 const OBJECTS: u64 = 100;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_jobs::Manual;
 use cairn_types::ZoneIndex;
 use cairn_zone::Zone;
 
@@ -14,7 +15,6 @@ use crate::jobs::repair::{self, RepairConfig};
 use crate::jobs::survey::{self, BLOBS_SURVEYED};
 use crate::redundancy::{Amount, Figures};
 use crate::replicator::{Replicator, ReplicatorConfig};
-use crate::runner::Manual;
 use crate::zones::Zones;
 
 const OBJECTS: u64 = 10;

@@ -7,8 +7,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round, catch_panic};
 use cairn_replica::audit::{Audit, AuditConfig};
-use cairn_replica::runner::{Context, Counter, Job, JobError, Registration, Round, catch_panic};
 use cairn_types::{CatalogTime, ZoneIndex};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

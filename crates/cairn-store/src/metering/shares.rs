@@ -9,8 +9,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_catalog::ExchangeDemand;
+use cairn_jobs::{Job, JobError, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
-use cairn_replica::runner::{Job, JobError, Registration, Round};
 use cairn_types::TenantId;
 use cairn_types::records::RateLimitRecord;
 use futures::future::BoxFuture;

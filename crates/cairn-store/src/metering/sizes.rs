@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_catalog::{ListMeters, METERED_BUCKETS_MAX, MeteredBucket};
-use cairn_replica::runner::{Context, Counter, Job, JobError, Registration, Round};
+use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_types::records::{ByClass, Hour, Resolution, SizeSample};
 use cairn_types::{BucketId, WallTime};
 

@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_catalog::{AddTraffic, METERED_BUCKETS_MAX, MeteredBucket};
+use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
-use cairn_replica::runner::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_types::records::{Hour, Traffic};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use cairn_catalog::{
     ApplyLifecycle, Catalog, CatalogError, CatalogResult, LifecycleBucket, LifecycleBuckets, ListAfter, ScanLifecycle,
 };
+use cairn_jobs::{Context, Job, JobError, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
-use cairn_replica::runner::{Context, Job, JobError, Registration, Round};
 use cairn_types::lifecycle::Day;
 use cairn_types::records::{LifecycleCounts, LifecycleCursor, LifecycleProgress, LifecycleRecord};
 use cairn_types::{BucketId, CatalogTime, WallTime};
@@ -69,7 +69,7 @@ impl Default for LifecycleConfig {
 
 /// The counters of the lifecycle job.
 pub mod counters {
-    use cairn_replica::runner::Counter;
+    use cairn_jobs::Counter;
 
     /// Versions, delete markers and uploads that were evaluated.
     pub const EXAMINED: Counter = Counter("entries_examined");

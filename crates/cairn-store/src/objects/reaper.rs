@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use cairn_catalog::Reap;
+use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
-use cairn_replica::runner::{Context, Counter, Job, Registration, Round};
 
 use crate::core::Core;
 

@@ -11,8 +11,8 @@ use cairn_catalog::{
     Catalog, CatalogError, CatalogResult, DeleteBucket, DeleteTarget, DeleteVersions, FoundBucket, ListBuckets, ListEntry,
     ListScope, ListUploads, ListVersions, VersionPosition, WriteCondition,
 };
+use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
-use cairn_replica::runner::{Context, Counter, Job, Registration, Round};
 use cairn_types::{BucketId, TenantId};
 
 use crate::core::Core;

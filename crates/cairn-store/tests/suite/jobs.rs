@@ -15,7 +15,7 @@ use crate::common::{World, limits, quick};
 /// Counts its rounds, and panics in the first one if asked to.
 struct Counting {
     rounds: Arc<AtomicU64>,
-    context: Arc<cairn_replica::runner::Context>,
+    context: Arc<cairn_jobs::Context>,
     panics: bool,
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cairn_admin_api::{ExportedMasterKey, RewrapMasterKeys, Secret, VaultCheck, VaultState};
 use cairn_admin_server::{Admin, KeyVault};
 use cairn_engines::master_key::FileKeys;
-use cairn_replica::runner::{Job, Registration, Round, Runner};
+use cairn_jobs::{Job, Registration, Round, Runner};
 use cairn_store::Store;
 use futures::future::BoxFuture;
 use http::HeaderValue;

@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
+use cairn_jobs::Wait;
 use cairn_types::ZoneIndex;
 use cairn_zone::{Usage, ZoneError};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::runner::Wait;
 use crate::zones::Zones;
 
 /// How long a measurement counts.

@@ -10,20 +10,19 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::lease::{Lease, LeaseName, Leaseholder};
-use super::members::{Members, Membership};
-use super::status::{Counter, Counts, JobState, JobStatus, Wait};
-use crate::catalog_port::{PortError, PortResult};
+use crate::lease::{Lease, LeaseError, LeaseName, LeaseResult, Leaseholder};
+use crate::members::{Members, Membership};
 use crate::rate_limit::RateLimiter;
+use crate::status::{Counter, Counts, JobState, JobStatus, Wait};
 
 /// An error that repeats is logged once in this interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The last error is cut to this many characters.
 const ERROR_LENGTH_MAX: usize = 500;
 
-/// See the methods of [`super::Registration`].
+/// See the methods of [`crate::Registration`].
 #[derive(Clone, Default)]
-pub(super) struct Settings {
+pub(crate) struct Settings {
     pub name: &'static str,
     pub interval: Duration,
     pub busy_delay: Duration,
@@ -37,18 +36,18 @@ pub(super) struct Settings {
 
 /// A job's lease, rate limit, counters and stop signal.
 pub struct Context {
-    pub(super) settings: Settings,
-    pub(super) zone: Option<ZoneIndex>,
+    pub(crate) settings: Settings,
+    pub(crate) zone: Option<ZoneIndex>,
     lease: Option<Lease>,
     membership: Membership,
-    leaseholder: Arc<OnceLock<Leaseholder>>,
-    pub(super) control: Mutex<Control>,
+    leaseholder: Arc<OnceLock<Arc<dyn Leaseholder>>>,
+    pub(crate) control: Mutex<Control>,
     control_changed: Notify,
     activity: Mutex<Activity>,
 }
 
 #[derive(Default)]
-pub(super) struct Control {
+pub(crate) struct Control {
     is_shut_down: bool,
     /// `None` until it is known.
     is_paused: Option<bool>,
@@ -70,28 +69,28 @@ struct Activity {
 }
 
 impl Context {
-    pub(super) fn new(settings: Settings, zone: Option<ZoneIndex>, leaseholder: Arc<OnceLock<Leaseholder>>) -> Self {
+    pub(crate) fn new(settings: Settings, zone: Option<ZoneIndex>, leaseholder: Arc<OnceLock<Arc<dyn Leaseholder>>>) -> Self {
         let lease = settings.lease.map(|name| Lease::new(name, zone));
         let (membership, control, activity) = Default::default();
         Self { settings, zone, lease, membership, leaseholder, control, control_changed: Notify::new(), activity }
     }
 
     /// Whether this gateway runs the job for all gateways. Acquires or confirms the lease if necessary.
-    pub async fn has_lease(&self) -> PortResult<bool> {
+    pub async fn has_lease(&self) -> LeaseResult<bool> {
         let (Some(lease), Some(holder)) = (&self.lease, self.leaseholder.get()) else { return Ok(false) };
-        lease.hold(holder).await
+        lease.hold(&**holder).await
     }
 
     /// The gateways that share the job's work. This gateway becomes one of them.
-    pub async fn members(&self) -> PortResult<Members> {
-        let holder = self.leaseholder.get().ok_or_else(|| PortError("the store is not open".to_owned()))?;
-        self.membership.members(self.settings.name, holder).await
+    pub async fn members(&self) -> LeaseResult<Members> {
+        let holder = self.leaseholder.get().ok_or_else(|| LeaseError("the store is not open".to_owned()))?;
+        self.membership.members(self.settings.name, &**holder).await
     }
 
     /// Leaves the job to the other gateways.
-    pub async fn release_lease(&self) -> PortResult<()> {
+    pub async fn release_lease(&self) -> LeaseResult<()> {
         let (Some(lease), Some(holder)) = (&self.lease, self.leaseholder.get()) else { return Ok(()) };
-        lease.release(holder).await
+        lease.release(&**holder).await
     }
 
     /// Whether the job is paused or the gateway is shutting down. The job then finishes its operation and starts no other.
@@ -174,7 +173,7 @@ impl Context {
             state: activity.state,
             is_pausable,
             lease: self.lease.as_ref().map(|lease| lease.name.clone()),
-            has_lease: self.lease.as_ref().zip(self.leaseholder.get()).is_some_and(|(lease, holder)| lease.is_held(holder)),
+            has_lease: self.lease.as_ref().zip(self.leaseholder.get()).is_some_and(|(lease, holder)| lease.is_held(&**holder)),
             progress: progress.map(|counter| counter.0.to_owned()),
             counts: Counts(activity.counters.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect()),
             stalled_for: activity.stalled_since.map(|since| since.elapsed()).unwrap_or_default(),
@@ -185,7 +184,7 @@ impl Context {
         }
     }
 
-    pub(super) fn begin_round(&self) {
+    pub(crate) fn begin_round(&self) {
         let mut activity = self.activity.lock();
         activity.stalled_since.get_or_insert_with(Instant::now);
         if activity.state != JobState::Failing {
@@ -193,7 +192,7 @@ impl Context {
         }
     }
 
-    pub(super) fn end_round(&self, result: &Result<bool, impl Display>) {
+    pub(crate) fn end_round(&self, result: &Result<bool, impl Display>) {
         match result {
             Ok(has_more) => self.set_state(if *has_more { JobState::Running } else { JobState::Idle }),
             Err(error) => {
@@ -203,7 +202,7 @@ impl Context {
         }
     }
 
-    pub(super) fn record_panic(&self, message: &str) {
+    pub(crate) fn record_panic(&self, message: &str) {
         self.activity.lock().panics += 1;
         self.end_round(&Err(message));
     }
@@ -213,7 +212,7 @@ impl Context {
         (activity.state, activity.stalled_since) = (state, None);
     }
 
-    pub(super) fn set_paused(&self, names: &BTreeSet<String>) {
+    pub(crate) fn set_paused(&self, names: &BTreeSet<String>) {
         let is_paused = self.settings.is_pausable && names.contains(self.settings.name);
         let mut control = self.control.lock();
         control.should_stop |= is_paused;
@@ -222,14 +221,14 @@ impl Context {
         }
     }
 
-    pub(super) fn shut_down(&self) {
+    pub(crate) fn shut_down(&self) {
         let mut control = self.control.lock();
         (control.is_shut_down, control.should_stop) = (true, true);
         self.control_changed.notify_waiters();
     }
 
     /// Waits while the job is paused or may be paused. Returns `false` at shutdown.
-    pub(super) async fn wait_until_active(&self) -> bool {
+    pub(crate) async fn wait_until_active(&self) -> bool {
         self.wait_for(|control| match control.is_paused {
             _ if control.is_shut_down => Some(false),
             None if self.settings.is_pausable => None,

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
+use cairn_types::records::ZoneSet;
 use cairn_types::{BlobId, SessionId, ZoneIndex};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::lease::{CHECK_INTERVAL, Leaseholder};
-use crate::catalog_port::{PortError, PortResult, ZoneSet};
+use crate::lease::{CHECK_INTERVAL, LeaseError, LeaseResult, Leaseholder};
 
 /// How often the shares rotate. A member that cannot do its share delays it by at most this long.
 const TURN: Duration = Duration::from_secs(300);
@@ -70,26 +70,25 @@ struct Check {
 
 /// One gateway's membership in one job.
 #[derive(Default)]
-pub(super) struct Membership(Mutex<Option<Check>>);
+pub(crate) struct Membership(Mutex<Option<Check>>);
 
 impl Membership {
     /// Joins the job if necessary, and returns its members.
-    pub async fn members(&self, job: &str, holder: &Leaseholder) -> PortResult<Members> {
-        if !holder.catalog.is_shared() {
-            return Ok(Members::alone(holder.zone));
+    pub async fn members(&self, job: &str, holder: &dyn Leaseholder) -> LeaseResult<Members> {
+        if !holder.is_shared() {
+            return Ok(Members::alone(holder.zone()));
         }
-        let session = holder.session.lock().as_ref().filter(|session| session.is_open()).map(|session| session.id());
-        let session = session.ok_or_else(|| PortError("the gateway has no session".to_owned()))?;
+        let session = holder.open_session().ok_or_else(|| LeaseError("the gateway has no session".to_owned()))?;
         let last = self.0.lock().clone();
         match last {
-            Some(last) if last.session != session => holder.catalog.release_lease(last.lease, last.session).await?,
+            Some(last) if last.session != session => holder.release_lease(last.lease, last.session).await?,
             Some(last) if last.at.elapsed() < CHECK_INTERVAL => return Ok(last.members),
             _ => {}
         }
         let prefix = |zone: ZoneIndex| format!("{job} member {} ", zone.0);
         let zone_of = |name: &str| ZoneIndex::ALL.into_iter().find(|zone| name.starts_with(&prefix(*zone)));
         for _ in 0..ATTEMPTS_MAX {
-            let (mut leases, now) = holder.catalog.live_leases().await?;
+            let (mut leases, now) = holder.live_leases().await?;
             leases.retain(|(name, _)| zone_of(name).is_some());
             if let Some((own, (lease, _))) = leases.iter().enumerate().find(|(_, (_, holder))| *holder == session) {
                 let zones = leases.iter().filter_map(|(name, _)| zone_of(name)).collect();
@@ -97,11 +96,11 @@ impl Membership {
                 *self.0.lock() = Some(Check { at: Instant::now(), session, lease: lease.clone(), members: members.clone() });
                 return Ok(members);
             }
-            let mut names = (0..=leases.len()).map(|number| format!("{}{number}", prefix(holder.zone)));
+            let mut names = (0..=leases.len()).map(|number| format!("{}{number}", prefix(holder.zone())));
             if let Some(free) = names.find(|name| leases.iter().all(|(taken, _)| taken != name)) {
-                holder.catalog.take_lease(free, session).await?;
+                holder.take_lease(free, session).await?;
             }
         }
-        Err(PortError(format!("cannot join the gateways that run the job {job}")))
+        Err(LeaseError(format!("cannot join the gateways that run the job {job}")))
     }
 }

@@ -7,34 +7,51 @@
 //! A lease belongs to the gateway's session and expires with it. When the session is rotated, the lease moves to the new session,
 //! so the gateway continues its scan.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_types::{SessionId, ZoneIndex};
+use cairn_types::{CatalogTime, SessionId, ZoneIndex};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::catalog_port::{BlobCatalog, PortResult};
-use crate::writer_session::WriterSession;
-
 /// The interval between lease checks, whether or not the lease is held.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a remote gateway leaves a zone's job to local gateways.
 const LOCAL_PRIORITY: Duration = Duration::from_secs(30);
 
-/// The gateway that takes leases.
-#[derive(Clone)]
-pub struct Leaseholder {
-    pub(crate) catalog: Arc<BlobCatalog>,
+/// The catalog did not respond to a request about a lease.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("the catalog is unavailable: {0}")]
+pub struct LeaseError(pub String);
+
+/// The result of a request about a lease.
+pub type LeaseResult<T> = Result<T, LeaseError>;
+
+/// The gateway that takes leases, and the catalog that stores them.
+pub trait Leaseholder: Send + Sync {
+    /// The gateway's own zone.
+    fn zone(&self) -> ZoneIndex;
+    /// Whether other gateways may use the catalog.
+    fn is_shared(&self) -> bool;
     /// The session for new writes.
-    pub(crate) session: Arc<Mutex<Option<Arc<WriterSession>>>>,
-    pub(crate) zone: ZoneIndex,
+    fn session(&self) -> Option<SessionId>;
+    /// The same, unless it is known to be closed.
+    fn open_session(&self) -> Option<SessionId>;
+    /// Acquires or confirms a lease. Returns whether the session holds it.
+    fn take_lease(&self, lease: String, session: SessionId) -> BoxFuture<'_, LeaseResult<bool>>;
+    /// Releases a lease, if the session holds it.
+    fn release_lease(&self, lease: String, session: SessionId) -> BoxFuture<'_, LeaseResult<()>>;
+    /// The leases that have not expired.
+    fn live_leases(&self) -> BoxFuture<'_, LeaseResult<LiveLeases>>;
 }
+
+/// The name and the holder of each lease, and the catalog time.
+pub type LiveLeases = (Vec<(String, SessionId)>, CatalogTime);
 
 /// The lease of a job, before the zone is added to its name.
 #[derive(Clone, Copy)]
-pub(super) struct LeaseName {
+pub(crate) struct LeaseName {
     pub name: &'static str,
     pub prefers_local: bool,
     pub is_sticky: bool,
@@ -51,7 +68,7 @@ struct Check {
 }
 
 /// The lease of one instance of a job.
-pub(super) struct Lease {
+pub(crate) struct Lease {
     pub name: String,
     preferred_zone: Option<ZoneIndex>,
     is_sticky: bool,
@@ -65,26 +82,25 @@ impl Lease {
     }
 
     /// Whether the gateway's current session held the lease at the last check. An idle job may not check for days.
-    pub fn is_held(&self, holder: &Leaseholder) -> bool {
-        let session = holder.session.lock().as_ref().map(|session| session.id());
+    pub fn is_held(&self, holder: &dyn Leaseholder) -> bool {
+        let session = holder.session();
         self.last.lock().is_some_and(|last| last.is_held && last.session == session)
     }
 
     /// Whether the gateway holds the lease. The only gateway of a catalog needs none.
-    pub async fn hold(&self, holder: &Leaseholder) -> PortResult<bool> {
-        if !holder.catalog.is_shared() {
+    pub async fn hold(&self, holder: &dyn Leaseholder) -> LeaseResult<bool> {
+        if !holder.is_shared() {
             return Ok(true);
         }
-        let session = holder.session.lock().as_ref().filter(|session| session.is_open()).map(|session| session.id());
-        self.check(holder, session).await
+        self.check(holder, holder.open_session()).await
     }
 
-    pub async fn release(&self, holder: &Leaseholder) -> PortResult<()> {
+    pub async fn release(&self, holder: &dyn Leaseholder) -> LeaseResult<()> {
         self.check(holder, None).await.map(drop)
     }
 
     /// Whether `session` holds the lease. Acquires or confirms it if the last check is too old.
-    async fn check(&self, holder: &Leaseholder, session: Option<SessionId>) -> PortResult<bool> {
+    async fn check(&self, holder: &dyn Leaseholder, session: Option<SessionId>) -> LeaseResult<bool> {
         let (before, now) = (*self.last.lock(), Instant::now());
         if let Some(last) = before.filter(|last| last.session == session && now - last.at < CHECK_INTERVAL) {
             return Ok(last.is_held);
@@ -93,16 +109,14 @@ impl Lease {
         // Release the previous session's lease. If that session has expired, another gateway may get the lease first.
         let replaced = before.filter(|last| last.is_held && last.session != session);
         if let Some(Check { session: Some(old), .. }) = replaced {
-            holder.catalog.release_lease(self.name.clone(), old).await?;
+            holder.release_lease(self.name.clone(), old).await?;
         }
-        let is_local = self.preferred_zone.is_none_or(|zone| zone == holder.zone);
+        let is_local = self.preferred_zone.is_none_or(|zone| zone == holder.zone());
         // Local gateways get priority at startup and whenever a remote gateway has released the lease.
         let is_kept = |last: Check| self.is_sticky && session.is_some() && now - last.at < LOCAL_PRIORITY;
         let since = if replaced.is_some_and(|last| !is_kept(last)) && !is_local { now } else { since };
         let is_held = match session {
-            Some(session) if is_local || now - since >= LOCAL_PRIORITY => {
-                holder.catalog.take_lease(self.name.clone(), session).await?
-            }
+            Some(session) if is_local || now - since >= LOCAL_PRIORITY => holder.take_lease(self.name.clone(), session).await?,
             _ => false,
         };
         if before.is_some_and(|last| last.is_held) != is_held {

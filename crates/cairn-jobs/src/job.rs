@@ -8,10 +8,10 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::context::{Context, Settings};
-use super::lease::LeaseName;
-use super::status::Counter;
+use crate::context::{Context, Settings};
+use crate::lease::LeaseName;
 use crate::rate_limit::RateLimiter;
+use crate::status::Counter;
 
 /// Why a round failed.
 pub type JobError = Box<dyn std::error::Error + Send + Sync>;
@@ -40,8 +40,8 @@ type Create = dyn Fn(Arc<Context>, ZoneIndex) -> Box<dyn Job> + Send + Sync;
 
 /// Describes a job to the runner.
 pub struct Registration {
-    pub(super) settings: Settings,
-    pub(super) is_per_zone: bool,
+    pub(crate) settings: Settings,
+    pub(crate) is_per_zone: bool,
     create: Box<Create>,
 }
 
@@ -123,7 +123,7 @@ impl Registration {
         self
     }
 
-    pub(super) fn create(&self, context: &Arc<Context>) -> Box<dyn Job> {
+    pub(crate) fn create(&self, context: &Arc<Context>) -> Box<dyn Job> {
         (self.create)(Arc::clone(context), context.zone.unwrap_or(ZoneIndex::ALL[0]))
     }
 }

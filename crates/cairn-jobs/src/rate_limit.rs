@@ -57,7 +57,7 @@ impl RateLimiter {
 
 /// A rate limiter for a queue that clients fill. The rate rises with the age of the backlog, so no load can outrun it (ADR 22).
 #[derive(Debug, Clone)]
-pub(crate) struct RisingRateLimiter {
+pub struct RisingRateLimiter {
     initial_per_second: u64,
     /// Its tokens are nanoseconds. An item costs fewer of them as the rate rises.
     time: RateLimiter,
@@ -68,20 +68,20 @@ impl RisingRateLimiter {
     const SECOND_NANOSECONDS: u64 = 1_000_000_000;
 
     /// Starts at this many items per second (at least 1), with a burst of one second.
-    pub(crate) fn new(initial_per_second: u64) -> Self {
+    pub fn new(initial_per_second: u64) -> Self {
         let time = RateLimiter::new(Self::SECOND_NANOSECONDS, Self::SECOND_NANOSECONDS);
         Self { initial_per_second: initial_per_second.max(1), time }
     }
 
     /// The rate for a backlog of this age. It doubles every seven minutes and rises linearly in between.
-    pub(crate) fn per_second(&self, waited: Duration) -> u64 {
+    pub fn per_second(&self, waited: Duration) -> u64 {
         let doublings = u32::try_from(waited.as_secs() / Self::DOUBLING_SECONDS).unwrap_or(u32::MAX);
         let doubled = self.initial_per_second.saturating_mul(2_u64.saturating_pow(doublings));
         doubled.saturating_add(doubled.saturating_mul(waited.as_secs() % Self::DOUBLING_SECONDS) / Self::DOUBLING_SECONDS)
     }
 
     /// Returns how long to wait before processing `items` that have been queued for `waited`.
-    pub(crate) fn take(&mut self, now: Duration, waited: Duration, items: u64) -> Duration {
+    pub fn take(&mut self, now: Duration, waited: Duration, items: u64) -> Duration {
         self.time.take(now, items.saturating_mul(Self::SECOND_NANOSECONDS) / self.per_second(waited))
     }
 }

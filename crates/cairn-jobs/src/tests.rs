@@ -1,8 +1,11 @@
 //! Tests of the runner with a scripted job.
 
-use tokio::time::sleep;
+use std::sync::Arc;
+use std::time::Duration;
 
-use super::*;
+use tokio::time::{Instant, sleep};
+
+use crate::*;
 
 const ROUNDS: Counter = Counter("rounds");
 const ITEMS: Counter = Counter("items");

@@ -7,10 +7,12 @@ use cairn_types::ZoneIndex;
 use futures::future::{join, join_all};
 use tokio::sync::{Mutex, watch};
 
-use super::context::Control;
-use super::{Context, Counter, Counts, Job, JobError, Leaseholder, Registration, Runner, supervise};
+use crate::context::Control;
+use crate::runner::supervise;
+use crate::{Context, Counter, Counts, Job, JobError, Leaseholder, Registration, Runner};
 
-pub(crate) struct Manual {
+/// The instances of one job.
+pub struct Manual {
     runner: Runner,
     registration: Registration,
     /// One context for each zone, or a single one.
@@ -19,7 +21,8 @@ pub(crate) struct Manual {
 }
 
 impl Manual {
-    pub fn new(leaseholder: Leaseholder, registration: Registration) -> Self {
+    /// Creates the instances, and runs no round.
+    pub fn new(leaseholder: Arc<dyn Leaseholder>, registration: Registration) -> Self {
         let runner = Runner::default();
         runner.use_leases(leaseholder);
         let contexts = runner.register(&registration);
@@ -33,6 +36,7 @@ impl Manual {
         rounds.into_iter().try_fold(false, |has_more, round| Ok(has_more | round?))
     }
 
+    /// Runs one round of a zone's instance.
     pub async fn tick_zone(&self, zone: ZoneIndex) -> Result<bool, JobError> {
         self.jobs[zone.get()].lock().await.round().await
     }
@@ -59,6 +63,7 @@ impl Manual {
         Counts::total(&self.contexts.iter().map(|context| context.status()).collect::<Vec<_>>())
     }
 
+    /// The counter of each zone's instance.
     pub fn by_zone(&self, counter: Counter) -> [u64; 3] {
         [0, 1, 2].map(|zone| self.contexts[zone].status().counts[counter])
     }

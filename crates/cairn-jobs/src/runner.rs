@@ -1,21 +1,4 @@
-//! Runs all background jobs of a gateway (ADR 38).
-//!
-//! A job implements [`Job::round`], which does a bounded amount of work, and has one [`Registration`]. The [`Runner`] owns the
-//! rest: the delay between rounds, backoff after an error, the restart after a panic, pausing and shutdown. A job uses its
-//! [`Context`] for its lease, its rate limit and its counters.
-//!
-//! After a panic the runner drops the job and creates a new one. For the data this equals a crash of the gateway, which every job
-//! must tolerate at any point.
-
-mod context;
-mod job;
-mod lease;
-#[cfg(test)]
-mod manual;
-mod members;
-mod status;
-#[cfg(test)]
-mod tests;
+//! Runs the rounds of each job, and restarts a job after a panic.
 
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
@@ -28,13 +11,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-pub use context::Context;
-pub use job::{Job, JobError, Registration, Round};
-pub use lease::Leaseholder;
-#[cfg(test)]
-pub(crate) use manual::Manual;
-pub use members::Members;
-pub use status::{Counter, Counts, JobState, JobStatus, Wait};
+use crate::{Context, Job, Leaseholder, Registration};
 
 /// The first delay after a failed round. It doubles up to the job's interval.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
@@ -44,7 +21,7 @@ const RESTART_BACKOFF: Backoff = Backoff { min: Duration::from_secs(1), max: Dur
 /// A group of jobs that stop together. Dropping it asks them to stop, and does not wait for them.
 #[derive(Default)]
 pub struct Runner {
-    leaseholder: Arc<OnceLock<Leaseholder>>,
+    leaseholder: Arc<OnceLock<Arc<dyn Leaseholder>>>,
     jobs: Mutex<Jobs>,
 }
 
@@ -58,7 +35,7 @@ struct Jobs {
 
 impl Runner {
     /// Lets the jobs take leases. Until then, no job has its lease.
-    pub fn use_leases(&self, leaseholder: Leaseholder) {
+    pub fn use_leases(&self, leaseholder: Arc<dyn Leaseholder>) {
         let _ = self.leaseholder.set(leaseholder);
     }
 
@@ -74,7 +51,7 @@ impl Runner {
     }
 
     /// Creates the context of each instance of a job.
-    fn register(&self, registration: &Registration) -> Vec<Arc<Context>> {
+    pub(crate) fn register(&self, registration: &Registration) -> Vec<Arc<Context>> {
         let zones = if registration.is_per_zone { ZoneIndex::ALL.map(Some).to_vec() } else { vec![None] };
         let create = |zone| Arc::new(Context::new(registration.settings.clone(), zone, Arc::clone(&self.leaseholder)));
         let contexts: Vec<Arc<Context>> = zones.into_iter().map(create).collect();
@@ -119,7 +96,7 @@ impl Runner {
         self.shut_down();
     }
 
-    fn shut_down(&self) -> Vec<JoinHandle<()>> {
+    pub(crate) fn shut_down(&self) -> Vec<JoinHandle<()>> {
         let mut jobs = self.jobs.lock();
         for context in &jobs.contexts {
             context.shut_down();
@@ -135,7 +112,7 @@ impl Drop for Runner {
 }
 
 /// Runs a job until shutdown, and replaces it after each panic.
-async fn supervise(registration: &Registration, context: &Arc<Context>, job: &mut Box<dyn Job>) {
+pub(crate) async fn supervise(registration: &Registration, context: &Arc<Context>, job: &mut Box<dyn Job>) {
     let mut delay = Duration::ZERO;
     while context.wait_until_active().await {
         let started = Instant::now();
