@@ -13,8 +13,8 @@ use cairn_types::records::{OfStore, Registered, RemoteGrant, RemoteRecord, Remot
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::changes::{Kafka, Webhook};
-use crate::source::Service;
+use crate::client::Service;
+use crate::delivery::{Kafka, Webhook};
 use crate::{ImportError, ImportResult};
 
 const NAME_LENGTH_MAX: usize = 63;
@@ -164,7 +164,7 @@ impl Remotes {
                 Client::Webhook(Webhook::new(url, *events_per_request, ca, secret, clock)?)
             }
             RemoteService::Kafka { brokers, topic, uses_tls, sasl } => {
-                let tls = uses_tls.then(|| crate::source::trusting(ca)).transpose()?;
+                let tls = uses_tls.then(|| crate::client::trusting(ca)).transpose()?;
                 Client::Kafka(Kafka::new(brokers, topic, tls, sasl.as_ref(), secret)?)
             }
         })

@@ -23,9 +23,10 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use parking_lot::{Mutex, RwLock};
 use tokio::time::{Instant, timeout_at};
 
-use crate::copy::IMPORTER;
-use crate::key::Known;
-use crate::{Import, ImportError, ImportResult, Imports};
+use crate::imports::copy::IMPORTER;
+use crate::imports::key::Known;
+use crate::imports::{Import, Imports};
+use crate::{ImportError, ImportResult};
 
 /// How long a request waits for the source or for its key to settle, before it gets `SlowDown`.
 const WAIT_MAX: Duration = Duration::from_secs(10);

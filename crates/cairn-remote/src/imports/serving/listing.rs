@@ -11,8 +11,9 @@ use cairn_types::{CatalogTime, ETag, ObjectKey};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::read::NO_SEQUENCE;
-use crate::source::{Entry, SourceVersion};
-use crate::{Import, ImportError, ImportResult};
+use crate::client::{Entry, SourceVersion};
+use crate::imports::Import;
+use crate::{ImportError, ImportResult};
 
 /// How many keys or common prefixes are checked on the source at once.
 const CHECKS_AT_ONCE: usize = 16;

@@ -12,9 +12,10 @@ use cairn_store::encryption::DefaultEncryption;
 use cairn_types::records::{ImportPass, ImportPhase, ImportProgress, ImportRecord, PausedJobRecord};
 use cairn_types::{AccountId, BucketId, BucketName, ObjectKey, TenantId, WallTime};
 
-use crate::configuration::Configuration;
-use crate::source::{Entry, Source, SourceVersion};
-use crate::{ImportError, ImportResult, Imports};
+use super::Imports;
+use super::configuration::Configuration;
+use crate::client::{Entry, Source, SourceVersion};
+use crate::{ImportError, ImportResult};
 
 const PAGE: u32 = 1000;
 /// The most notes that an import keeps.
@@ -307,7 +308,7 @@ impl Imports {
         let is_clean =
             finished.as_ref().is_some_and(|pass| pass.counts.failed + pass.counts.unreadable + pass.counts.changed == 0);
         let in_trash = (bucket.tenant == TenantId::TRASH).then(|| ("the bucket is in the trash".to_owned(), true));
-        let paused = self.front.setting::<PausedJobRecord>(crate::job::NAME).await?.filter(|_| !is_answered);
+        let paused = self.front.setting::<PausedJobRecord>(super::job::NAME).await?.filter(|_| !is_answered);
         let paused = paused.map(|_| ("the job is paused; run `cairn admin job resume import`".to_owned(), false));
         let (error, is_blocked) = in_trash.or(paused).or(progress.error).unzip();
         Ok(Some(api::Import {

@@ -8,8 +8,9 @@ use cairn_types::records::{ImportPhase, ImportedKeyRecord};
 use cairn_types::{ObjectKey, VersionId};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::source::SourceVersion;
-use crate::{Import, ImportError, ImportResult};
+use super::Import;
+use crate::client::SourceVersion;
+use crate::{ImportError, ImportResult};
 
 /// How often an import starts over because another gateway imports the same key. Each time, that gateway has made progress.
 const ATTEMPTS_MAX: u32 = 20;

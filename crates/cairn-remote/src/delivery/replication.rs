@@ -19,7 +19,7 @@ use super::counters;
 use super::destination::{Data, Destination};
 use super::events::not_allowed;
 use super::worker::{COMMIT_RETRY_DELAY, Delivered, Worker};
-use crate::source::text;
+use crate::client::text;
 use crate::{ImportError, ImportResult};
 
 const KEYS_AT_ONCE: usize = 16;

@@ -15,9 +15,10 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
-use crate::key::Known;
-use crate::source::Entry;
-use crate::{Import, ImportError, ImportResult, Imports, copy};
+use super::key::Known;
+use super::{Import, Imports, copy};
+use crate::client::Entry;
+use crate::{ImportError, ImportResult};
 
 /// The job's counters.
 pub mod counters {

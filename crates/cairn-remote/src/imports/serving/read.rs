@@ -11,8 +11,9 @@ use cairn_types::{ObjectKey, WallTime};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 
-use crate::source::{SourceVersion, content_range, text};
-use crate::{Import, ImportError, ImportResult};
+use crate::client::{SourceVersion, content_range, text};
+use crate::imports::Import;
+use crate::{ImportError, ImportResult};
 
 /// The sequence number of a version that is not in the catalog. A commit that expects it fails with `SourceChanged`.
 pub const NO_SEQUENCE: u64 = 0;

@@ -4,8 +4,9 @@ use cairn_admin_api::{ImportPlan, ImportedKey};
 use cairn_s3::xml::reader;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::source::{Entry, Source};
-use crate::{Destination, ImportError, ImportResult, Imports};
+use super::{Destination, Imports};
+use crate::client::{Entry, Source};
+use crate::{ImportError, ImportResult};
 
 const PAGE: u32 = 1000;
 const CHECKS_AT_ONCE: usize = 16;

@@ -16,8 +16,8 @@ use md5::{Digest as _, Md5};
 use tokio::sync::OnceCell;
 
 use super::events::iso8601;
+use crate::client::{Answer, Refusal, Service, Source, text};
 use crate::remotes::{REQUESTS_AT_ONCE, Remote};
-use crate::source::{Answer, Refusal, Service, Source, text};
 use crate::{ImportError, ImportResult};
 
 /// The gateway holds a request's body in memory. A larger object is sent in parts.

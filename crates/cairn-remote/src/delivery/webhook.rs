@@ -50,7 +50,7 @@ impl Webhook {
         let advice = "a signing secret is whsec_ and 24 to 64 bytes in Base64; omit it to get a new one";
         Ok(Self {
             key: key.ok_or_else(|| ImportError::Invalid(advice.to_owned()))?,
-            client: Client::new(Server::tcp(&origin, origin.is_https.then(|| crate::source::trusting(ca)).transpose()?), LIMITS),
+            client: Client::new(Server::tcp(&origin, origin.is_https.then(|| crate::client::trusting(ca)).transpose()?), LIMITS),
             host: origin.authority.to_str().unwrap_or_default().to_owned(),
             target: uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path())),
             clock,

@@ -15,8 +15,9 @@ use cairn_types::records::{AclRecord, OwnershipRecord, Permission, PolicyRecord}
 use cairn_types::{AccountId, WallTime};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::source::{Software, Source, parse, public_grants, text};
-use crate::{ImportError, ImportResult, policy};
+use super::policy;
+use crate::client::{Software, Source, parse, public_grants, text};
+use crate::{ImportError, ImportResult};
 
 /// One setting, with the name and the digest by which a change on the source is noticed.
 pub struct Setting {

@@ -19,8 +19,9 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::{HeaderMap, Response};
 
-use crate::source::{Described, SourceVersion, content_range};
-use crate::{Import, ImportError, ImportResult};
+use super::Import;
+use crate::client::{Described, SourceVersion, content_range};
+use crate::{ImportError, ImportResult};
 
 /// The initiator of the uploads through which multipart objects are copied. No account has this id.
 pub const IMPORTER: AccountId = AccountId([0; 32]);

@@ -1,0 +1,110 @@
+//! Imports buckets from a remote (ADR 40, rules I1 to I5).
+//!
+//! - `control` has the administrator's operations, `plan` their preview, and `configuration` translates a bucket's settings.
+//! - `key` makes one key equal to the source's, with `copy` for the data. The background `job` runs it for all keys.
+//! - `serving` answers S3 requests to a bucket during its import.
+
+mod configuration;
+mod control;
+mod copy;
+mod job;
+mod key;
+mod plan;
+mod policy;
+mod serving;
+
+use std::sync::Arc;
+
+use cairn_store::Store;
+use cairn_store::api::{Bucket, ObjectStore, StoreResult};
+use cairn_types::BucketId;
+use cairn_types::records::{ImportPhase, ImportRecord};
+use tokio::sync::Notify;
+
+pub use self::control::{Destination, StartOptions};
+pub use self::job::counters;
+use crate::client::Source;
+use crate::{ImportError, ImportResult, Remotes};
+
+/// The imports of a store.
+pub struct Imports {
+    /// The store across all catalog databases, without the checks of `serving`.
+    front: Arc<dyn ObjectStore>,
+    remotes: Arc<Remotes>,
+    /// Wakes this gateway's job. The job of another gateway polls.
+    work: Arc<Notify>,
+}
+
+impl Imports {
+    /// Starts the background job in the first catalog database.
+    pub fn start(remotes: Arc<Remotes>) -> Arc<Self> {
+        let imports = Arc::new(Self { front: remotes.front.clone(), remotes, work: Arc::default() });
+        if let Ok(first) = imports.store(0) {
+            first.jobs().start(job::registration(&imports));
+        }
+        imports
+    }
+
+    /// The store that S3 requests must use.
+    pub fn serving(self: &Arc<Self>) -> Arc<dyn ObjectStore> {
+        Arc::new(serving::ImportingStore::new(self.clone()))
+    }
+
+    fn store(&self, database: usize) -> StoreResult<&Arc<Store>> {
+        self.remotes.store(database)
+    }
+
+    /// The remotes.
+    pub fn remotes(&self) -> &Arc<Remotes> {
+        &self.remotes
+    }
+
+    /// Removes a remote, and closes its complete imports. It fails while an import or a bucket needs the remote.
+    pub async fn remove_remote(&self, name: &str) -> ImportResult<()> {
+        self.remotes.stored(name).await?;
+        self.remotes.check_unused(name).await?;
+        let mut complete = Vec::new();
+        for (id, _) in self.all().await? {
+            match self.stored(id).await?.filter(|(_, record)| record.remote == name) {
+                Some((bucket, record)) if matches!(record.phase, ImportPhase::Copying | ImportPhase::Switched) => {
+                    let advice = "wait for it, or cancel it";
+                    return Err(ImportError::Conflict(format!(
+                        "the import of {} needs the remote {name}; {advice}",
+                        bucket.name
+                    )));
+                }
+                Some((_, record)) if record.phase == ImportPhase::Complete => complete.push(id),
+                _ => {}
+            }
+        }
+        for id in complete {
+            self.advance(id, ImportPhase::Complete, ImportPhase::Closed).await?;
+        }
+        self.remotes.delete(name).await
+    }
+
+    /// Reads an import's bucket and record from the catalog. `None` if the bucket is gone or was not imported.
+    async fn stored(&self, id: BucketId) -> StoreResult<Option<(Arc<Bucket>, ImportRecord)>> {
+        let Some(bucket) = self.store(id.database())?.stored_bucket(id).await?.map(Bucket::from) else { return Ok(None) };
+        Ok(bucket.config.get::<ImportRecord>()?.cloned().map(|record| (Arc::new(bucket), record)))
+    }
+
+    /// Connects an import with its source.
+    async fn open(&self, bucket: Arc<Bucket>, record: ImportRecord) -> ImportResult<Import> {
+        let source = Source::new(self.remotes.service(&record.remote).await?, &record.source_bucket);
+        let store = self.store(bucket.id.database())?.clone();
+        Ok(Import { bucket, record, source, store, front: self.front.clone(), pacer: None })
+    }
+}
+
+/// One bucket's import, in the phase that `record` has.
+struct Import {
+    bucket: Arc<Bucket>,
+    record: ImportRecord,
+    source: Source,
+    /// The store of the bucket's database.
+    store: Arc<Store>,
+    front: Arc<dyn ObjectStore>,
+    /// Set for the background job. Requests of clients are not paced.
+    pacer: Option<job::Pacer>,
+}
