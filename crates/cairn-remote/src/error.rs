@@ -2,12 +2,12 @@
 
 use cairn_store::api::StoreError;
 
-/// The result of an import's operation.
-pub type ImportResult<T> = Result<T, ImportError>;
+/// The result of an operation that involves a remote.
+pub type RemoteResult<T> = Result<T, RemoteError>;
 
 /// Why an operation failed. The messages are for administrators, and may name the remote's address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ImportError {
+pub enum RemoteError {
     /// The remote did not respond or reported a fault of its own. A retry may succeed.
     #[error("{0}")]
     Unavailable(String),
@@ -16,7 +16,7 @@ pub enum ImportError {
     Invalid(String),
     /// One version cannot be transferred, although others can.
     #[error("{0}")]
-    Unreadable(String),
+    Untransferable(String),
     /// The remote or the import does not exist.
     #[error("{0}")]
     NotFound(String),
@@ -37,7 +37,7 @@ fn advice(error: &StoreError) -> String {
     }
 }
 
-impl ImportError {
+impl RemoteError {
     /// Whether the error may end without an administrator.
     pub(crate) fn is_transient(&self) -> bool {
         use StoreError::{Busy, OutcomeUnknown, PreconditionFailed, Unavailable};
@@ -58,7 +58,9 @@ impl ImportError {
         use StoreError::{Busy, NoSuchBucket, OutOfSpace, QuotaExceeded, Unavailable};
         match self {
             Self::Store(error @ (Busy(_) | Unavailable(_) | NoSuchBucket | OutOfSpace | QuotaExceeded)) => error,
-            Self::Unreadable(_) => StoreError::BucketState("The object is on the source of an import, and cannot be read there."),
+            Self::Untransferable(_) => {
+                StoreError::BucketState("The object is on the source of an import, and cannot be read there.")
+            }
             error => {
                 tracing::debug!(%error, "a request to an importing bucket failed");
                 Unavailable("The bucket is being imported, and its source is not available.".to_owned())
@@ -67,7 +69,7 @@ impl ImportError {
     }
 }
 
-impl From<cairn_types::codec::DecodeError> for ImportError {
+impl From<cairn_types::codec::DecodeError> for RemoteError {
     fn from(error: cairn_types::codec::DecodeError) -> Self {
         Self::Store(error.into())
     }

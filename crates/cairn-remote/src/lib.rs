@@ -12,6 +12,6 @@ mod remotes;
 
 pub use self::client::fuzz_listing;
 pub use self::delivery::{QueueStatus, counters as delivery_counters, new_secret};
-pub use self::error::{ImportError, ImportResult};
+pub use self::error::{RemoteError, RemoteResult};
 pub use self::imports::{Destination, Imports, StartOptions, counters as import_counters};
 pub use self::remotes::{Definition, Remotes};

@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 
 use crate::client::Service;
 use crate::delivery::{Kafka, Webhook};
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 const NAME_LENGTH_MAX: usize = 63;
 /// The most requests that one gateway sends to a remote at once. An upload counts once for every 4 MiB.
@@ -24,12 +24,12 @@ pub(crate) const REQUESTS_AT_ONCE: u32 = 64;
 /// The remotes of a store.
 pub struct Remotes {
     /// The store across all catalog databases, without the checks of `serving`.
-    pub(crate) front: Arc<dyn ObjectStore>,
+    pub(crate) objects: Arc<dyn ObjectStore>,
     /// The store of each database, in the order of their numbers.
     pub(crate) stores: Vec<Arc<Store>>,
     pub(crate) clock: Arc<dyn Clock>,
     /// Each remote, with the encoded record that it was made from.
-    opened: Mutex<HashMap<String, (Bytes, Arc<Remote>)>>,
+    clients: Mutex<HashMap<String, (Bytes, Arc<Remote>)>>,
 }
 
 /// A remote with its client.
@@ -66,9 +66,9 @@ fn context(name: &str, service: &RemoteService) -> String {
 }
 
 impl Remotes {
-    /// `front` routes requests to the `stores` of the catalog databases.
-    pub fn new(front: Arc<dyn ObjectStore>, stores: Vec<Arc<Store>>, clock: Arc<dyn Clock>) -> Arc<Self> {
-        Arc::new(Self { front, stores, clock, opened: Mutex::default() })
+    /// `objects` routes requests to the `stores` of the catalog databases.
+    pub fn new(objects: Arc<dyn ObjectStore>, stores: Vec<Arc<Store>>, clock: Arc<dyn Clock>) -> Arc<Self> {
+        Arc::new(Self { objects, stores, clock, clients: Mutex::default() })
     }
 
     pub(crate) fn store(&self, database: usize) -> StoreResult<&Arc<Store>> {
@@ -77,35 +77,35 @@ impl Remotes {
     }
 
     /// Checks a remote and stores it. Also returns why a webhook rejected the test event: its receiver may still need the secret.
-    pub async fn add(&self, name: &str, definition: Definition, replaces: bool) -> ImportResult<(RemoteRecord, Option<String>)> {
+    pub async fn add(&self, name: &str, definition: Definition, replaces: bool) -> RemoteResult<(RemoteRecord, Option<String>)> {
         let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         if !name.starts_with(|first: char| first.is_ascii_alphanumeric())
             || name.len() > NAME_LENGTH_MAX
             || !name.bytes().all(is_valid)
         {
             let rule = "letters, digits, '-', '_' and '.', and start with a letter or a digit";
-            return Err(ImportError::Invalid(format!("a remote's name must have at most {NAME_LENGTH_MAX} {rule}")));
+            return Err(RemoteError::Invalid(format!("a remote's name must have at most {NAME_LENGTH_MAX} {rule}")));
         }
-        let exists = || ImportError::Conflict(format!("the remote {name} exists; pass --replace to change it"));
+        let exists = || RemoteError::Conflict(format!("the remote {name} exists; pass --replace to change it"));
         let Definition { service, ca, secret, grants, backlog_max } = definition;
-        let old: Option<RemoteRecord> = self.front.setting(name).await?;
+        let old: Option<RemoteRecord> = self.objects.setting(name).await?;
         match &old {
             Some(_) if !replaces => return Err(exists()),
             Some(old) if matches!(old.service, RemoteService::S3 { .. }) != matches!(service, RemoteService::S3 { .. }) => {
-                return Err(ImportError::Conflict(format!("the remote {name} is of another kind; choose another name")));
+                return Err(RemoteError::Conflict(format!("the remote {name} is of another kind; choose another name")));
             }
             _ => {}
         }
-        let problem = match self.connect(&service, ca.as_deref(), &secret)? {
+        let problem = match self.new_client(&service, ca.as_deref(), &secret)? {
             Client::S3(service) => service.check().await.map(|()| None)?,
             Client::Kafka(kafka) => kafka.partitions().await.map(|_| None)?,
             Client::Webhook(webhook) => webhook.test().await.err().map(|error| error.to_string()),
         };
-        let key = NewKey::generate(EncryptionMode::Store, WrappingKey::Managed(self.front.key_service())).await?;
+        let key = NewKey::generate(EncryptionMode::Store, WrappingKey::Managed(self.objects.key_service())).await?;
         let secret = key.seal_secret(secret.as_bytes(), &context(name, &service))?;
         let record = RemoteRecord { service, ca, secret, grants, backlog_max };
         match self
-            .front
+            .objects
             .put_setting(name, &record, if replaces { SettingCondition::None } else { SettingCondition::Absent })
             .await
         {
@@ -114,47 +114,47 @@ impl Remotes {
         }
         if old.is_some_and(|old| old.service.address() != record.service.address()) {
             // The new address may be another server, which lacks the replicas.
-            self.front.wait_for_cache_expiry().await;
+            self.objects.wait_for_cache_expiry().await;
             self.compare_all(name).await?;
         }
         Ok((record, problem))
     }
 
     /// Lists the remotes by name.
-    pub async fn list(&self, after: Option<String>, limit: u32) -> ImportResult<Page<(String, RemoteRecord)>> {
+    pub async fn list(&self, after: Option<String>, limit: u32) -> RemoteResult<Page<(String, RemoteRecord)>> {
         Ok(self.store(0)?.list_settings::<RemoteRecord>("", after, limit).await?)
     }
 
     /// The signing secret of a webhook, if the remote exists and is one.
-    pub async fn webhook_secret(&self, name: &str) -> ImportResult<Option<String>> {
-        match self.front.setting::<RemoteRecord>(name).await? {
+    pub async fn webhook_secret(&self, name: &str) -> RemoteResult<Option<String>> {
+        match self.objects.setting::<RemoteRecord>(name).await? {
             Some(record) if matches!(record.service, RemoteService::Webhook { .. }) => self.secret(name, &record).await.map(Some),
             _ => Ok(None),
         }
     }
 
-    pub(crate) async fn delete(&self, name: &str) -> ImportResult<()> {
-        self.opened.lock().remove(name);
-        Ok(self.front.delete_setting::<RemoteRecord>(name, SettingCondition::None).await?)
+    pub(crate) async fn delete(&self, name: &str) -> RemoteResult<()> {
+        self.clients.lock().remove(name);
+        Ok(self.objects.delete_setting::<RemoteRecord>(name, SettingCondition::None).await?)
     }
 
-    pub(crate) async fn stored(&self, name: &str) -> ImportResult<Bytes> {
+    pub(crate) async fn stored(&self, name: &str) -> RemoteResult<Bytes> {
         let kind = <RemoteRecord as Registered<OfStore>>::KIND;
-        let mut stored = self.front.store_setting(kind, name).await?;
+        let mut stored = self.objects.store_setting(kind, name).await?;
         if stored.is_none() {
             // Another gateway may have added it within the lifetime of the cache.
-            self.front.wait_for_cache_expiry().await;
-            stored = self.front.store_setting(kind, name).await?;
+            self.objects.wait_for_cache_expiry().await;
+            stored = self.objects.store_setting(kind, name).await?;
         }
-        stored.ok_or_else(|| ImportError::NotFound(format!("there is no remote {name:?}; see `cairn admin remote list`")))
+        stored.ok_or_else(|| RemoteError::NotFound(format!("there is no remote {name:?}; see `cairn admin remote list`")))
     }
 
-    async fn secret(&self, name: &str, record: &RemoteRecord) -> ImportResult<String> {
-        let secret = DataKey::open_secret(&record.secret, &context(name, &record.service), self.front.key_service()).await?;
+    async fn secret(&self, name: &str, record: &RemoteRecord) -> RemoteResult<String> {
+        let secret = DataKey::open_secret(&record.secret, &context(name, &record.service), self.objects.key_service()).await?;
         Ok(String::from_utf8_lossy(&secret).into_owned())
     }
 
-    fn connect(&self, service: &RemoteService, ca: Option<&str>, secret: &str) -> ImportResult<Client> {
+    fn new_client(&self, service: &RemoteService, ca: Option<&str>, secret: &str) -> RemoteResult<Client> {
         let clock = self.clock.clone();
         Ok(match service {
             RemoteService::S3 { url, region, access_key_id } => {
@@ -171,28 +171,28 @@ impl Remotes {
     }
 
     /// A remote as it was defined at most a second ago (R3).
-    pub(crate) async fn open(&self, name: &str) -> ImportResult<Arc<Remote>> {
+    pub(crate) async fn connected(&self, name: &str) -> RemoteResult<Arc<Remote>> {
         let stored = self.stored(name).await?;
-        if let Some((_, remote)) = self.opened.lock().get(name).filter(|(known, _)| *known == stored) {
+        if let Some((_, remote)) = self.clients.lock().get(name).filter(|(known, _)| *known == stored) {
             return Ok(remote.clone());
         }
         let record = RemoteRecord::decode(&stored)?;
-        let client = self.connect(&record.service, record.ca.as_deref(), &self.secret(name, &record).await?)?;
+        let client = self.new_client(&record.service, record.ca.as_deref(), &self.secret(name, &record).await?)?;
         let remote = Arc::new(Remote { record, client, requests: Semaphore::new(REQUESTS_AT_ONCE as usize) });
-        self.opened.lock().insert(name.to_owned(), (stored, remote.clone()));
+        self.clients.lock().insert(name.to_owned(), (stored, remote.clone()));
         Ok(remote)
     }
 
     /// The client of an S3 remote.
-    pub(crate) async fn service(&self, name: &str) -> ImportResult<Arc<Service>> {
-        match &self.open(name).await?.client {
+    pub(crate) async fn service(&self, name: &str) -> RemoteResult<Arc<Service>> {
+        match &self.connected(name).await?.client {
             Client::S3(service) => Ok(service.clone()),
-            _ => Err(ImportError::Invalid(format!("the remote {name} is not an S3 service"))),
+            _ => Err(RemoteError::Invalid(format!("the remote {name} is not an S3 service"))),
         }
     }
 
     /// The names of the buckets that a remote's credentials can list.
-    pub async fn buckets(&self, name: &str) -> ImportResult<Vec<String>> {
+    pub async fn buckets(&self, name: &str) -> RemoteResult<Vec<String>> {
         self.service(name).await?.buckets().await
     }
 }

@@ -2,7 +2,7 @@
 
 use cairn_admin_api::FailureCode::{InUse, NotFound};
 use cairn_admin_api::{CancelImport, FailureCode, Import, NewImport};
-use cairn_remote::{Destination, ImportError, StartOptions};
+use cairn_remote::{Destination, RemoteError, StartOptions};
 use cairn_store::api::StoreError;
 use cairn_types::BucketId;
 use schemars::JsonSchema;
@@ -111,18 +111,18 @@ async fn start(open: &Database, request: NewImport) -> ApiResult<Import> {
     Ok(open.imports.start_import(&to, options).await?)
 }
 
-impl From<ImportError> for ApiError {
-    fn from(error: ImportError) -> Self {
+impl From<RemoteError> for ApiError {
+    fn from(error: RemoteError) -> Self {
         match error {
-            ImportError::Unavailable(why) => Self::unavailable(why),
-            ImportError::Invalid(why) | ImportError::Unreadable(why) => Self::invalid(why),
-            ImportError::NotFound(why) => Self::not_found(why),
-            ImportError::Conflict(why) => Self::new(InUse, why),
-            ImportError::Store(StoreError::QuotaExceeded) => Self::new(
+            RemoteError::Unavailable(why) => Self::unavailable(why),
+            RemoteError::Invalid(why) | RemoteError::Untransferable(why) => Self::invalid(why),
+            RemoteError::NotFound(why) => Self::not_found(why),
+            RemoteError::Conflict(why) => Self::new(InUse, why),
+            RemoteError::Store(StoreError::QuotaExceeded) => Self::new(
                 FailureCode::TooManyBuckets,
                 "the tenant has reached its bucket quota; raise it with `cairn admin tenant set-quota`",
             ),
-            ImportError::Store(error) => error.into(),
+            RemoteError::Store(error) => error.into(),
         }
     }
 }

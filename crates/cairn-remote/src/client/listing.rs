@@ -11,7 +11,7 @@ use http::StatusCode;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Software, Source, parse, text};
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 /// S3's largest page.
 const PAGE_MAX: u32 = 1000;
@@ -90,7 +90,7 @@ struct RawPage {
 
 impl Source {
     /// Lists the entries after a marker. A page may be empty and still have a successor.
-    pub async fn page(&self, prefix: &str, delimiter: Option<&str>, after: Option<&str>, limit: u32) -> ImportResult<SourcePage> {
+    pub async fn page(&self, prefix: &str, delimiter: Option<&str>, after: Option<&str>, limit: u32) -> RemoteResult<SourcePage> {
         let after = after.filter(|after| *after >= prefix);
         if after.is_some_and(|after| !after.starts_with(prefix)) {
             return Ok(SourcePage { entries: Vec::new(), through: None });
@@ -104,15 +104,15 @@ impl Source {
     }
 
     /// The versions of one key, newest first. It fails if the source serves an object that its listing lacks (I3).
-    pub async fn versions(&self, key: &ObjectKey) -> ImportResult<Vec<SourceVersion>> {
+    pub async fn versions(&self, key: &ObjectKey) -> RemoteResult<Vec<SourceVersion>> {
         let versions = self.listed_versions(key.as_str()).await?;
         if versions.first().is_none_or(|newest| newest.is_marker) && self.current_if_plain(key.as_str()).await?.is_some() {
-            return Err(ImportError::Unavailable("the source has the object, but does not list it".to_owned()));
+            return Err(RemoteError::Unavailable("the source has the object, but does not list it".to_owned()));
         }
         Ok(versions)
     }
 
-    async fn listed_versions(&self, key: &str) -> ImportResult<Vec<SourceVersion>> {
+    async fn listed_versions(&self, key: &str) -> RemoteResult<Vec<SourceVersion>> {
         let (mut versions, mut limit) = (Vec::<SourceVersion>::new(), LOOKUP_PAGE);
         loop {
             let marker = versions.last().and_then(|last| last.source_id.as_deref());
@@ -124,7 +124,7 @@ impl Source {
                 if found.last().is_some_and(|last| versions.iter().any(|known| known.id == last.id))
                     || (!is_complete && found.is_empty())
                 {
-                    return Err(ImportError::Invalid("the source's listing does not advance".to_owned()));
+                    return Err(RemoteError::Invalid("the source's listing does not advance".to_owned()));
                 }
                 versions.extend(found);
             }
@@ -141,7 +141,7 @@ impl Source {
                 return self.ordered(key, versions, page.may_skip).await;
             }
             if versions.len() > KEY_VERSIONS_MAX {
-                return Err(ImportError::Invalid(format!(
+                return Err(RemoteError::Invalid(format!(
                     "the key {key:?} has more than {KEY_VERSIONS_MAX} versions; delete some"
                 )));
             }
@@ -150,7 +150,7 @@ impl Source {
     }
 
     /// SeaweedFS lists a `null` version last, even if it was written while versioning was suspended and is the newest.
-    async fn ordered(&self, key: &str, mut versions: Vec<SourceVersion>, may_skip: bool) -> ImportResult<Vec<SourceVersion>> {
+    async fn ordered(&self, key: &str, mut versions: Vec<SourceVersion>, may_skip: bool) -> RemoteResult<Vec<SourceVersion>> {
         if may_skip
             && versions.len() > 1
             && let Some(null) = versions.pop_if(|last| last.id == VersionId::Null)
@@ -171,14 +171,14 @@ impl Source {
         delimiter: Option<&'a str>,
         after: Option<&'a str>,
         limit: u32,
-    ) -> BoxFuture<'a, ImportResult<(BTreeMap<String, Vec<SourceVersion>>, Option<String>)>> {
+    ) -> BoxFuture<'a, RemoteResult<(BTreeMap<String, Vec<SourceVersion>>, Option<String>)>> {
         Box::pin(async move {
             let RawPage { mut entries, is_truncated, may_skip } = self.request(prefix, delimiter, after, None, limit).await?;
             entries.retain(|name, _| name.starts_with(prefix));
             let mut through = None;
             if is_truncated {
                 let stuck =
-                    || ImportError::Unavailable("the source returned an empty page of a listing that has not ended".to_owned());
+                    || RemoteError::Unavailable("the source returned an empty page of a listing that has not ended".to_owned());
                 let last = entries.keys().next_back().ok_or_else(stuck)?.clone();
                 let skipped = if may_skip { self.first_skipped(prefix, after, &last).await? } else { None };
                 let end = skipped.as_ref().map_or(last, |(shared, _)| shared.clone());
@@ -212,7 +212,7 @@ impl Source {
 
     /// Finds the first name before `last` that a page in directory order may lack (ADR 40). Returns what it shares with `last`,
     /// and that with its next character.
-    async fn first_skipped(&self, prefix: &str, after: Option<&str>, last: &str) -> ImportResult<Option<(String, String)>> {
+    async fn first_skipped(&self, prefix: &str, after: Option<&str>, last: &str) -> RemoteResult<Option<(String, String)>> {
         for (index, _) in last.char_indices().filter(|(index, character)| *index >= prefix.len().max(1) && *character <= '/') {
             let (shared, bound) = (&last[..index], &last[..=index]);
             if after.is_some_and(|after| after >= bound) {
@@ -247,7 +247,7 @@ impl Source {
         after: Option<&str>,
         after_version: Option<&str>,
         limit: u32,
-    ) -> ImportResult<RawPage> {
+    ) -> RemoteResult<RawPage> {
         let (page, software) = self.request_once(prefix, delimiter, (after, after_version), "", limit).await?;
         if page.is_truncated || after.is_none() || !matches!(software, Software::Minio | Software::Unknown) {
             return Ok(page);
@@ -265,7 +265,7 @@ impl Source {
         (after, after_version): (Option<&str>, Option<&str>),
         marker_suffix: &str,
         limit: u32,
-    ) -> ImportResult<(RawPage, Software)> {
+    ) -> RemoteResult<(RawPage, Software)> {
         let (limit, marker) = (limit.to_string(), after.map(|after| format!("{after}{marker_suffix}")));
         let common =
             [("prefix", Some(prefix)), ("delimiter", delimiter), ("max-keys", Some(&*limit)), ("encoding-type", Some("url"))];
@@ -296,12 +296,12 @@ fn marker_after((name, versions): (&String, &Vec<SourceVersion>)) -> String {
     if versions.is_empty() { format!("{name}{}", char::MAX) } else { name.clone() }
 }
 
-fn object_key(name: &str) -> ImportResult<ObjectKey> {
-    name.parse().map_err(|error| ImportError::Invalid(format!("rename the key {name:?} on the source: {error}")))
+fn object_key(name: &str) -> RemoteResult<ObjectKey> {
+    name.parse().map_err(|error| RemoteError::Invalid(format!("rename the key {name:?} on the source: {error}")))
 }
 
-fn read_page(root: &Element) -> ImportResult<RawPage> {
-    let invalid = |what: &str| ImportError::Invalid(format!("an entry of the source's listing has no valid {what}"));
+fn read_page(root: &Element) -> RemoteResult<RawPage> {
+    let invalid = |what: &str| RemoteError::Invalid(format!("an entry of the source's listing has no valid {what}"));
     let is_encoded = root.child_text("EncodingType") == Some("url");
     let name = |element: &Element, field: &str| {
         let name = &element.child(field).ok_or_else(|| invalid(field))?.text;

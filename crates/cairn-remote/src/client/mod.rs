@@ -20,7 +20,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 
 pub use self::listing::{Entry, SourceVersion, fuzz_listing};
 pub use self::object::{Described, content_range, public_grants};
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 /// The largest XML document. A page of 1,000 versions with the longest keys has 4 MB.
 const DOCUMENT_BYTES_MAX: usize = 16 << 20;
@@ -76,7 +76,7 @@ pub struct Refusal {
     pub is_delete_marker: bool,
 }
 
-impl From<Refusal> for ImportError {
+impl From<Refusal> for RemoteError {
     fn from(Refusal { status, code, message, .. }: Refusal) -> Self {
         let advice = match code.as_str() {
             "InvalidAccessKeyId" | "SignatureDoesNotMatch" => " Check the remote's access key and secret.",
@@ -88,7 +88,7 @@ impl From<Refusal> for ImportError {
         if code == "InvalidObjectState" {
             Self::Invalid("it is archived; restore it on the source".to_owned())
         } else if status == StatusCode::BAD_REQUEST && message.to_ascii_lowercase().contains("encrypt") {
-            Self::Unreadable("it is encrypted with a customer's key (SSE-C)".to_owned())
+            Self::Untransferable("it is encrypted with a customer's key (SSE-C)".to_owned())
         } else if is_transient(status) {
             Self::Unavailable(answer)
         } else {
@@ -105,8 +105,8 @@ fn is_transient(status: StatusCode) -> bool {
 pub type Answer<T> = Result<T, Refusal>;
 
 /// Trusts a remote's CA certificates, or the system's.
-pub fn trusting(ca: Option<&str>) -> ImportResult<Arc<tokio_rustls::rustls::ClientConfig>> {
-    cairn_config::tls::trusting(ca).map(Arc::new).map_err(|cause| ImportError::Invalid(format!("the CA cannot be used: {cause}")))
+pub fn trusting(ca: Option<&str>) -> RemoteResult<Arc<tokio_rustls::rustls::ClientConfig>> {
+    cairn_config::tls::trusting(ca).map(Arc::new).map_err(|cause| RemoteError::Invalid(format!("the CA cannot be used: {cause}")))
 }
 
 /// An S3 endpoint with credentials.
@@ -122,9 +122,9 @@ pub struct Service {
 
 impl Service {
     /// `key` is the access key ID and its secret.
-    pub fn new(url: &str, region: &str, ca: Option<&str>, key: (&str, &str), clock: Arc<dyn Clock>) -> ImportResult<Self> {
+    pub fn new(url: &str, region: &str, ca: Option<&str>, key: (&str, &str), clock: Arc<dyn Clock>) -> RemoteResult<Self> {
         let invalid = |cause: &dyn std::fmt::Display| {
-            ImportError::Invalid(format!("the URL must look like https://minio.example:9000, but {cause}"))
+            RemoteError::Invalid(format!("the URL must look like https://minio.example:9000, but {cause}"))
         };
         let uri: Uri = url.parse().map_err(|_| invalid(&"it is not a URL"))?;
         let origin = Origin::of(&uri).map_err(|error| invalid(&error))?;
@@ -144,49 +144,49 @@ impl Service {
     }
 
     /// Fails unless the endpoint speaks S3 and knows the credentials. They need not be allowed to list the buckets.
-    pub async fn check(&self) -> ImportResult<()> {
+    pub async fn check(&self) -> RemoteResult<()> {
         match self.send(&Method::GET, "/", &[]).await? {
             Err(refusal) if refusal.code == "AccessDenied" => Ok(()),
             answer => self.bucket_names(answer?).await.map(drop),
         }
     }
 
-    pub async fn buckets(&self) -> ImportResult<Vec<String>> {
+    pub async fn buckets(&self) -> RemoteResult<Vec<String>> {
         self.bucket_names(self.send(&Method::GET, "/", &[]).await??).await
     }
 
-    async fn bucket_names(&self, response: Response<Body>) -> ImportResult<Vec<String>> {
+    async fn bucket_names(&self, response: Response<Body>) -> RemoteResult<Vec<String>> {
         let root = reader::parse(&self.read(response.into_body()).await?, "ListAllMyBucketsResult").map_err(|_| {
-            ImportError::Invalid(format!("{} is not an S3 endpoint. Use the port of the S3 API, not of a console", self.url))
+            RemoteError::Invalid(format!("{} is not an S3 endpoint. Use the port of the S3 API, not of a console", self.url))
         })?;
         let buckets = root.children_named("Buckets").flat_map(|buckets| buckets.children_named("Bucket"));
         Ok(buckets.filter_map(|bucket| bucket.child_text("Name")).map(str::to_owned).collect())
     }
 
-    async fn read(&self, body: Body) -> ImportResult<Bytes> {
+    async fn read(&self, body: Body) -> RemoteResult<Bytes> {
         body.collect(DOCUMENT_BYTES_MAX).await.map_err(|error| self.failure(&error))
     }
 
-    pub fn failure(&self, error: &cairn_http::Error) -> ImportError {
+    pub fn failure(&self, error: &cairn_http::Error) -> RemoteError {
         match error {
-            cairn_http::Error::Tls(cause) if cause.kind() == std::io::ErrorKind::InvalidData => ImportError::Invalid(format!(
+            cairn_http::Error::Tls(cause) if cause.kind() == std::io::ErrorKind::InvalidData => RemoteError::Invalid(format!(
                 "TLS with {} failed: {cause}. Give the remote its CA with --remote-ca, or use http:// if it has no TLS",
                 self.url
             )),
-            error => ImportError::Unavailable(format!("cannot reach {}: {error}", self.url)),
+            error => RemoteError::Unavailable(format!("cannot reach {}: {error}", self.url)),
         }
     }
 
     /// Sends a request, and repeats it after a failure that may be brief.
-    async fn send(&self, method: &Method, target: &str, headers: &[(&str, &str)]) -> ImportResult<Answer<Response<Body>>> {
+    async fn send(&self, method: &Method, target: &str, headers: &[(&str, &str)]) -> RemoteResult<Answer<Response<Body>>> {
         let mut delays = RETRY_DELAYS.into_iter();
         loop {
             let answer = self.send_once(method, target, headers, Bytes::new()).await;
-            let may_pass = match &answer {
+            let is_retryable = match &answer {
                 Ok(answer) => answer.as_ref().is_err_and(|refusal| is_transient(refusal.status)),
                 Err(error) => error.is_transient(),
             };
-            match delays.next().filter(|_| may_pass) {
+            match delays.next().filter(|_| is_retryable) {
                 Some(delay) => tokio::time::sleep(delay).await,
                 None => return answer,
             }
@@ -199,10 +199,10 @@ impl Service {
         target: &str,
         headers: &[(&str, &str)],
         body: Bytes,
-    ) -> ImportResult<Answer<Response<Body>>> {
+    ) -> RemoteResult<Answer<Response<Body>>> {
         let client = if body.len() > SMALL_BODY_BYTES { &self.uploads } else { &self.client };
         let request = self.signed(method, target, headers, body);
-        let request = request.map_err(|error| ImportError::Invalid(format!("cannot sign a request: {error}")))?;
+        let request = request.map_err(|error| RemoteError::Invalid(format!("cannot sign a request: {error}")))?;
         let response = client.stream(request).await.map_err(|error| self.failure(&error))?;
         if response.status().is_success() {
             return Ok(Ok(response));
@@ -275,16 +275,16 @@ impl Source {
         query: &[(&str, Option<&str>)],
         headers: &[(&str, &str)],
         body: Bytes,
-    ) -> ImportResult<Answer<(HeaderMap, Bytes)>> {
+    ) -> RemoteResult<Answer<(HeaderMap, Bytes)>> {
         self.read(self.service.send_once(method, &self.target(key, query), headers, body).await?).await
     }
 
     /// Reads a document of the bucket or of an object.
-    pub async fn document(&self, key: &str, query: &[(&str, Option<&str>)]) -> ImportResult<Answer<(HeaderMap, Bytes)>> {
+    pub async fn document(&self, key: &str, query: &[(&str, Option<&str>)]) -> RemoteResult<Answer<(HeaderMap, Bytes)>> {
         self.read(self.service.send(&Method::GET, &self.target(key, query), &[]).await?).await
     }
 
-    async fn read(&self, answer: Answer<Response<Body>>) -> ImportResult<Answer<(HeaderMap, Bytes)>> {
+    async fn read(&self, answer: Answer<Response<Body>>) -> RemoteResult<Answer<(HeaderMap, Bytes)>> {
         Ok(match answer {
             Ok(response) => {
                 let (head, body) = response.into_parts();
@@ -296,6 +296,6 @@ impl Source {
 }
 
 /// Parses a document that must have this root element.
-pub fn parse(document: &[u8], root: &str) -> ImportResult<Element> {
-    reader::parse(document, root).map_err(|_| ImportError::Invalid(format!("the source's response is not a valid {root}")))
+pub fn parse(document: &[u8], root: &str) -> RemoteResult<Element> {
+    reader::parse(document, root).map_err(|_| RemoteError::Invalid(format!("the source's response is not a valid {root}")))
 }

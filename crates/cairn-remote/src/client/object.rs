@@ -17,7 +17,7 @@ use http::{HeaderMap, Method, Response, StatusCode};
 
 use super::listing::VERSIONS_SUFFIX;
 use super::{Answer, Software, Source, SourceVersion, parse, text};
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 /// A version, as the source describes it.
 pub struct Described {
@@ -36,7 +36,7 @@ impl Source {
         (key, version): (&str, Option<&str>),
         part: Option<u32>,
         range: Option<&str>,
-    ) -> ImportResult<Answer<Response<Body>>> {
+    ) -> RemoteResult<Answer<Response<Body>>> {
         let part = part.map(|number| number.to_string());
         let target = self.target(key, &[("partNumber", part.as_deref()), ("versionId", version)]);
         let header = range.map_or(("x-amz-checksum-mode", "ENABLED"), |range| ("range", range));
@@ -44,7 +44,7 @@ impl Source {
     }
 
     /// The headers of a key's current version. `None` does not prove that it has none, because a HEAD has no error document.
-    pub async fn current(&self, key: &str) -> ImportResult<Option<HeaderMap>> {
+    pub async fn current(&self, key: &str) -> RemoteResult<Option<HeaderMap>> {
         match self.object(Method::HEAD, (key, None), None, None).await? {
             Ok(response) => Ok(Some(response.into_parts().0.headers)),
             Err(refusal) if matches!(refusal.status.as_u16(), 400 | 404 | 405) => Ok(None),
@@ -55,7 +55,7 @@ impl Source {
     /// Like [`Source::current`], for a key that the source has not listed. SeaweedFS answers for `a/b` when it is asked for
     /// `a//b` or `a\b`, which would bypass a policy, and with an empty object for a directory. Only a listing decides about such
     /// keys.
-    pub async fn current_if_plain(&self, key: &str) -> ImportResult<Option<HeaderMap>> {
+    pub async fn current_if_plain(&self, key: &str) -> RemoteResult<Option<HeaderMap>> {
         let is_special = |part: &str| matches!(part, "" | "." | ".." | ".uploads") || part.ends_with(VERSIONS_SUFFIX);
         if key.split('/').any(is_special) || key.contains(|character: char| character == '\\' || character.is_control()) {
             return Ok(None);
@@ -63,8 +63,8 @@ impl Source {
         Ok(self.current(key).await?.filter(|headers| text(headers, "content-length") != Some("0")))
     }
 
-    /// The headers of a version. Errors: [`ImportError::Unreadable`].
-    pub async fn head(&self, key: &str, version: Option<&str>) -> ImportResult<HeaderMap> {
+    /// The headers of a version. Errors: [`RemoteError::Untransferable`].
+    pub async fn head(&self, key: &str, version: Option<&str>) -> RemoteResult<HeaderMap> {
         let response = match self.object(Method::HEAD, (key, version), None, None).await? {
             Ok(response) => response,
             // Only the response to a GET says why.
@@ -73,19 +73,19 @@ impl Source {
         Ok(response.into_parts().0.headers)
     }
 
-    /// Opens a version, or one of its parts. Errors: [`ImportError::Unreadable`].
-    pub async fn get(&self, key: &str, version: Option<&str>, part: Option<u32>) -> ImportResult<Response<Body>> {
+    /// Opens a version, or one of its parts. Errors: [`RemoteError::Untransferable`].
+    pub async fn get(&self, key: &str, version: Option<&str>, part: Option<u32>) -> RemoteResult<Response<Body>> {
         Ok(self.object(Method::GET, (key, version), part, None).await??)
     }
 
-    /// Opens a range that is not empty. Errors: [`ImportError::Unreadable`].
-    pub async fn get_range(&self, key: &str, version: Option<&str>, range: &Range<u64>) -> ImportResult<Response<Body>> {
+    /// Opens a range that is not empty. Errors: [`RemoteError::Untransferable`].
+    pub async fn get_range(&self, key: &str, version: Option<&str>, range: &Range<u64>) -> RemoteResult<Response<Body>> {
         let header = format!("bytes={}-{}", range.start, range.end.saturating_sub(1));
         Ok(self.object(Method::GET, (key, version), None, Some(&header)).await??)
     }
 
     /// Why a version cannot be read, if it cannot.
-    pub async fn unreadable(&self, key: &str, version: &SourceVersion) -> ImportResult<Option<String>> {
+    pub async fn unreadable(&self, key: &str, version: &SourceVersion) -> RemoteResult<Option<String>> {
         let id = version.source_id.as_deref();
         let probe = match version.length {
             _ if version.is_marker => return Ok(None),
@@ -94,13 +94,13 @@ impl Source {
         };
         match probe {
             Ok(response) => Ok(response.into_body().collect(1).await.ok().and(None)),
-            Err(ImportError::Unreadable(why)) => Ok(Some(why)),
+            Err(RemoteError::Untransferable(why)) => Ok(Some(why)),
             Err(error) => Err(error),
         }
     }
 
     /// Fails unless the source confirms that a version which its listing lacks is gone (I4).
-    pub async fn confirm_gone(&self, key: &str, id: VersionId) -> ImportResult<()> {
+    pub async fn confirm_gone(&self, key: &str, id: VersionId) -> RemoteResult<()> {
         match self.object(Method::GET, (key, Some(&id.to_string())), None, Some("bytes=0-0")).await? {
             Err(refusal) if matches!(refusal.code.as_str(), "NoSuchKey" | "NoSuchVersion") && !refusal.is_delete_marker => Ok(()),
             // A directory has taken the key's place.
@@ -115,7 +115,7 @@ impl Source {
                 Ok(())
             }
             Err(refusal) if refusal.status.is_server_error() || refusal.status == StatusCode::FORBIDDEN => Err(refusal.into()),
-            _ => Err(ImportError::Unavailable(format!("the source does not list the version {id}, but has not deleted it"))),
+            _ => Err(RemoteError::Unavailable(format!("the source does not list the version {id}, but has not deleted it"))),
         }
     }
 
@@ -126,8 +126,8 @@ impl Source {
         (key, version): (&str, Option<&str>),
         headers: &HeaderMap,
         (reads_acl, reads_lock): (bool, bool),
-    ) -> ImportResult<Described> {
-        let invalid = |what: &str| ImportError::Invalid(format!("the source's response has {what}"));
+    ) -> RemoteResult<Described> {
+        let invalid = |what: &str| RemoteError::Invalid(format!("the source's response has {what}"));
         let (mut metadata, storage_class) = foreign::stored_headers(headers).map_err(|error| invalid(error.message()))?;
         let length =
             text(headers, "content-length").and_then(|length| length.parse().ok()).ok_or_else(|| invalid("no length"))?;

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::counters;
 use super::worker::{PAGE, Worker};
-use crate::ImportResult;
+use crate::RemoteResult;
 
 /// How often a busy queue is counted.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -87,7 +87,7 @@ impl Worker {
     ///
     /// `pages` holds the first and last sequence number of each full page that was counted, so that each change is read once. A
     /// page that was partly delivered no longer counts, so the count is never too high.
-    async fn apply_limit(&self, pages: &mut VecDeque<(u64, u64)>, error: &Mutex<Option<String>>) -> ImportResult<bool> {
+    async fn apply_limit(&self, pages: &mut VecDeque<(u64, u64)>, error: &Mutex<Option<String>>) -> RemoteResult<bool> {
         let head = self.store.changes(self.queue, 0, PAGE).await?;
         let oldest = head.oldest();
         let Some(queue) = head.queue else { return Ok(false) };
@@ -105,7 +105,7 @@ impl Worker {
         }
         // A remote that does not exist will receive nothing.
         let limit =
-            self.remotes.front.setting::<RemoteRecord>(&queue.remote).await?.map_or(u64::from(PAGE), |one| one.backlog_max);
+            self.remotes.objects.setting::<RemoteRecord>(&queue.remote).await?.map_or(u64::from(PAGE), |one| one.backlog_max);
         let first = head.changes.first().map(|change| change.record.time);
         let is_replication = queue.purpose == Purpose::Replication;
         let excess = self.backlogs.excess(self.queue, Backlog { remote: queue.remote, limit, length, is_replication, oldest });

@@ -13,7 +13,7 @@ use cairn_types::{BucketId, ObjectKey, TenantId, VersionId};
 
 use super::destination::Destination;
 use super::worker::PAGE;
-use crate::{ImportError, ImportResult, Remotes};
+use crate::{RemoteError, RemoteResult, Remotes};
 
 /// A queue as administrators see it.
 pub struct QueueStatus {
@@ -34,15 +34,15 @@ impl Remotes {
         if notifications.is_none() && replication.is_none() {
             return Ok(());
         }
-        let tenant = self.front.bucket_by_id(bucket).await?.ok_or(StoreError::NoSuchBucket)?.tenant;
+        let tenant = self.objects.bucket_by_id(bucket).await?.ok_or(StoreError::NoSuchBucket)?.tenant;
         for rule in notifications.iter().flat_map(|record| &record.rules) {
             self.check_grant(&rule.remote, tenant, None).await?;
         }
         let Some(ReplicationRecord { remote, bucket, .. }) = replication else { return Ok(()) };
         self.check_grant(&remote, tenant, Some(&bucket)).await?;
-        match async { Destination::open(self.open(&remote).await?, self.service(&remote).await?, &bucket).await }.await {
+        match async { Destination::connect(self.connected(&remote).await?, self.service(&remote).await?, &bucket).await }.await {
             Ok(destination) => destination.map(drop).map_err(StoreError::Destination),
-            Err(ImportError::Store(error)) => Err(error),
+            Err(RemoteError::Store(error)) => Err(error),
             // The cause names the remote's address, which only administrators may see.
             Err(error) => {
                 tracing::warn!(remote, %error, "cannot check the destination of a replication configuration");
@@ -55,7 +55,7 @@ impl Remotes {
     async fn check_grant(&self, name: &str, tenant: TenantId, bucket: Option<&str>) -> StoreResult<()> {
         match self.stored(name).await {
             Ok(stored) if RemoteRecord::decode(&stored)?.allows(tenant, bucket) => Ok(()),
-            Err(ImportError::Store(error)) => Err(error),
+            Err(RemoteError::Store(error)) => Err(error),
             _ => {
                 let purpose = bucket.map_or_else(|| "send events to".to_owned(), |bucket| format!("replicate to {bucket} on"));
                 Err(StoreError::Destination(format!(
@@ -70,7 +70,7 @@ impl Remotes {
         &self,
         (database, after): (usize, u64),
         limit: u32,
-    ) -> ImportResult<(Vec<QueueStatus>, Option<(usize, u64)>)> {
+    ) -> RemoteResult<(Vec<QueueStatus>, Option<(usize, u64)>)> {
         let store = self.store(database)?;
         let page = store.queues(Some(after), limit.min(100)).await?;
         let next = match page.entries.last().filter(|_| page.is_truncated) {
@@ -85,7 +85,7 @@ impl Remotes {
             let (state, length) = (&mut record.state, head.changes.len() as u64);
             state.backlog = if length < PAGE.into() { length } else { state.backlog.max(length) };
             state.error = state.error.take().filter(|_| oldest.is_some());
-            if let Some(bucket) = self.front.bucket_by_id(record.bucket).await? {
+            if let Some(bucket) = self.objects.bucket_by_id(record.bucket).await? {
                 record.bucket_name = bucket.name.clone();
             }
             all.push(QueueStatus { record, lag: oldest.map(|oldest| self.now().since(oldest)) });
@@ -94,7 +94,7 @@ impl Remotes {
     }
 
     /// The open queues of a remote, in all databases.
-    async fn queues_of(&self, remote: &str) -> ImportResult<Vec<(u64, QueueRecord)>> {
+    async fn queues_of(&self, remote: &str) -> RemoteResult<Vec<(u64, QueueRecord)>> {
         let mut found = Vec::new();
         for store in &self.stores {
             found.extend(store.queues_where(|queue| queue.remote == remote && !queue.is_closed).await?);
@@ -103,34 +103,34 @@ impl Remotes {
     }
 
     /// Fails if a bucket's configuration names the remote.
-    pub(crate) async fn check_unused(&self, remote: &str) -> ImportResult<()> {
+    pub(crate) async fn check_unused(&self, remote: &str) -> RemoteResult<()> {
         let Some((_, queue)) = self.queues_of(remote).await?.pop() else { return Ok(()) };
         let (bucket, kind) =
             (queue.bucket_name, if queue.purpose == Purpose::Replication { "replication" } else { "notification" });
-        Err(ImportError::Conflict(format!(
+        Err(RemoteError::Conflict(format!(
             "the bucket {bucket} uses the remote {remote}; see `cairn admin {kind} status`, and delete that configuration first"
         )))
     }
 
-    pub(crate) async fn compare_all(&self, remote: &str) -> ImportResult<()> {
+    pub(crate) async fn compare_all(&self, remote: &str) -> RemoteResult<()> {
         for (queue, record) in self.queues_of(remote).await? {
             self.request_comparison(record.bucket, queue).await?;
         }
         Ok(())
     }
 
-    async fn request_comparison(&self, bucket: BucketId, queue: u64) -> ImportResult<()> {
+    async fn request_comparison(&self, bucket: BucketId, queue: u64) -> RemoteResult<()> {
         let request = UpdateQueue { bucket, queue, remove: Vec::new(), update: Some(QueueUpdate::Compare) };
         Ok(self.store(bucket.database())?.update_queue(request).await?)
     }
 
-    async fn rules(&self, bucket: &Bucket) -> ImportResult<ReplicationRecord> {
-        let missing = || ImportError::NotFound(format!("the bucket {} has no replication configuration", bucket.name));
-        self.front.bucket_config(bucket.id).await?.get()?.cloned().ok_or_else(missing)
+    async fn rules(&self, bucket: &Bucket) -> RemoteResult<ReplicationRecord> {
+        let missing = || RemoteError::NotFound(format!("the bucket {} has no replication configuration", bucket.name));
+        self.objects.bucket_config(bucket.id).await?.get()?.cloned().ok_or_else(missing)
     }
 
     /// Requests a comparison of a bucket with its replica.
-    pub async fn compare(&self, bucket: &Bucket) -> ImportResult<()> {
+    pub async fn compare(&self, bucket: &Bucket) -> RemoteResult<()> {
         self.request_comparison(bucket.id, self.rules(bucket).await?.queue).await
     }
 
@@ -139,7 +139,7 @@ impl Remotes {
         &self,
         bucket: &Bucket,
         after: Option<(ObjectKey, u64)>,
-    ) -> ImportResult<Page<((ObjectKey, u64), Option<(VersionId, String)>)>> {
+    ) -> RemoteResult<Page<((ObjectKey, u64), Option<(VersionId, String)>)>> {
         let (rules, request) =
             (self.rules(bucket).await?, ScanVersions { bucket: bucket.id, prefix: String::new(), after, limit: 1000 });
         let failure = |key: &ObjectKey, row: &VersionRow| {

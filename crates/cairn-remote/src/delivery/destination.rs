@@ -18,7 +18,7 @@ use tokio::sync::OnceCell;
 use super::events::iso8601;
 use crate::client::{Answer, Refusal, Service, Source, text};
 use crate::remotes::{REQUESTS_AT_ONCE, Remote};
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 /// The gateway holds a request's body in memory. A larger object is sent in parts.
 const BODY_BYTES_MAX: u64 = 64 << 20;
@@ -45,21 +45,21 @@ pub struct Destination {
     encrypts: OnceCell<()>,
 }
 
-/// [`ImportError::Unreadable`] if a refusal concerns only this version. Any other error holds up the queue until it ends.
-fn refused(Refusal { status, code, message, .. }: Refusal) -> ImportError {
+/// [`RemoteError::Untransferable`] if a refusal concerns only this version. Any other error holds up the queue until it ends.
+fn refused(Refusal { status, code, message, .. }: Refusal) -> RemoteError {
     let answer = format!("the destination answered {} {code} {message:?}", status.as_u16());
-    let may_pass = ["RequestTimeout", "IncompleteBody", "BadDigest", "ExpiredToken", "AuthorizationHeaderMalformed", ""];
-    if matches!(status.as_u16(), 400 | 413 | 501) && !may_pass.contains(&code.as_str()) && !code.contains("Quota") {
-        ImportError::Unreadable(answer)
+    let transient_codes = ["RequestTimeout", "IncompleteBody", "BadDigest", "ExpiredToken", "AuthorizationHeaderMalformed", ""];
+    if matches!(status.as_u16(), 400 | 413 | 501) && !transient_codes.contains(&code.as_str()) && !code.contains("Quota") {
+        RemoteError::Untransferable(answer)
     } else {
-        ImportError::Unavailable(answer)
+        RemoteError::Unavailable(answer)
     }
 }
 
-fn version_id(headers: &HeaderMap) -> ImportResult<String> {
+fn version_id(headers: &HeaderMap) -> RemoteResult<String> {
     let id = text(headers, "x-amz-version-id").filter(|id| *id != "null" && id.len() <= 1024);
     id.map(str::to_owned)
-        .ok_or_else(|| ImportError::Invalid("the destination returned no version ID; enable its versioning".to_owned()))
+        .ok_or_else(|| RemoteError::Invalid("the destination returned no version ID; enable its versioning".to_owned()))
 }
 
 fn retention_of(head: &ObjectHead, now: WallTime) -> Option<Retention> {
@@ -75,7 +75,7 @@ fn document(root: &str, write: impl FnOnce(&mut XmlWriter)) -> Bytes {
 }
 
 /// The headers that give a replica the version's metadata, tags and lock.
-fn object_headers(head: &ObjectHead, rule: &ReplicationRule, now: WallTime) -> ImportResult<Headers> {
+fn object_headers(head: &ObjectHead, rule: &ReplicationRule, now: WallTime) -> RemoteResult<Headers> {
     let metadata = &head.metadata;
     let standard = [
         ("cache-control", &metadata.cache_control),
@@ -93,9 +93,9 @@ fn object_headers(head: &ObjectHead, rule: &ReplicationRule, now: WallTime) -> I
     });
     let as_text = |(name, value): (String, Bytes)| match String::from_utf8(value.to_vec()) {
         Ok(value) => Ok((name, value)),
-        Err(_) => Err(ImportError::Unreadable(format!("its header {name} is not UTF-8"))),
+        Err(_) => Err(RemoteError::Untransferable(format!("its header {name} is not UTF-8"))),
     };
-    let mut headers = standard.chain(user).map(as_text).collect::<ImportResult<Headers>>()?;
+    let mut headers = standard.chain(user).map(as_text).collect::<RemoteResult<Headers>>()?;
     let tags = head.tags.iter().map(|(name, value)| [name, value].map(|text| percent::encode(text, false)).join("="));
     let retention = retention_of(head, now);
     let optional = [
@@ -118,7 +118,7 @@ pub struct Data {
 }
 
 impl Data {
-    async fn take(&mut self, length: u64) -> ImportResult<Bytes> {
+    async fn take(&mut self, length: u64) -> RemoteResult<Bytes> {
         let mut body = BytesMut::with_capacity(length as usize);
         while (body.len() as u64) < length {
             if self.rest.is_empty() {
@@ -134,7 +134,7 @@ impl Data {
 impl Destination {
     /// Fails unless the bucket keeps versions. Otherwise a request could destroy the only replica. The inner error says why the
     /// bucket is unsuitable, and a tenant may see it.
-    pub async fn open(remote: Arc<Remote>, service: Arc<Service>, name: &str) -> ImportResult<Result<Self, String>> {
+    pub async fn connect(remote: Arc<Remote>, service: Arc<Service>, name: &str) -> RemoteResult<Result<Self, String>> {
         let bucket = Source::new(service, name);
         let (headers, versioning) = match bucket.document("", &[("versioning", Some(""))]).await? {
             Ok(response) => response,
@@ -156,7 +156,7 @@ impl Destination {
         query: &Query<'_>,
         headers: &Headers,
         body: Bytes,
-    ) -> ImportResult<Answer<(HeaderMap, Bytes)>> {
+    ) -> RemoteResult<Answer<(HeaderMap, Bytes)>> {
         let mut headers: Vec<(&str, &str)> = headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         let (length, digest);
         if [Method::PUT, Method::POST].contains(&method) {
@@ -176,12 +176,12 @@ impl Destination {
         query: &Query<'_>,
         headers: &Headers,
         body: Bytes,
-    ) -> ImportResult<(HeaderMap, Bytes)> {
+    ) -> RemoteResult<(HeaderMap, Bytes)> {
         self.send(method, key, query, headers, body).await?.map_err(refused)
     }
 
     /// The headers of a version, or of the current object. `None` if there is none.
-    pub async fn head(&self, key: &str, version_id: Option<&str>) -> ImportResult<Option<HeaderMap>> {
+    pub async fn head(&self, key: &str, version_id: Option<&str>) -> RemoteResult<Option<HeaderMap>> {
         let _permit = self.remote.requests.acquire().await;
         match self.send(Method::HEAD, key, &[("versionId", version_id)], &Vec::new(), Bytes::new()).await? {
             Ok((headers, _)) => Ok(Some(headers)),
@@ -193,7 +193,7 @@ impl Destination {
     }
 
     /// Adds a delete marker, unless the key has no current object.
-    pub async fn hide(&self, key: &str) -> ImportResult<()> {
+    pub async fn hide(&self, key: &str) -> RemoteResult<()> {
         if self.head(key, None).await?.is_some() {
             self.call(Method::DELETE, key, &[], &Vec::new(), Bytes::new()).await?;
         }
@@ -208,7 +208,7 @@ impl Destination {
         rule: &ReplicationRule,
         mut data: Data,
         now: WallTime,
-    ) -> ImportResult<String> {
+    ) -> RemoteResult<String> {
         let mut headers = object_headers(head, rule, now)?;
         if data.is_encrypted {
             let algorithm = if rule.kms_key.is_some() { "aws:kms" } else { "AES256" };
@@ -238,15 +238,15 @@ impl Destination {
         completed
     }
 
-    async fn create_upload(&self, key: &str, headers: &Headers) -> ImportResult<String> {
+    async fn create_upload(&self, key: &str, headers: &Headers) -> RemoteResult<String> {
         let (_, body) = self.call(Method::POST, key, &[("uploads", Some(""))], headers, Bytes::new()).await?;
         let root = reader::parse(&body, "InitiateMultipartUploadResult").unwrap_or_default();
         root.child_text("UploadId")
             .map(str::to_owned)
-            .ok_or_else(|| ImportError::Unavailable("the destination returned no upload ID".to_owned()))
+            .ok_or_else(|| RemoteError::Unavailable("the destination returned no upload ID".to_owned()))
     }
 
-    async fn upload_part(&self, key: &str, upload: &str, number: u64, body: Bytes) -> ImportResult<HeaderMap> {
+    async fn upload_part(&self, key: &str, upload: &str, number: u64, body: Bytes) -> RemoteResult<HeaderMap> {
         let number = number.to_string();
         Ok(self.call(Method::PUT, key, &[("partNumber", Some(&number)), ("uploadId", Some(upload))], &Vec::new(), body).await?.0)
     }
@@ -257,7 +257,7 @@ impl Destination {
         upload: &str,
         (length, part_length): (u64, u64),
         mut data: Data,
-    ) -> ImportResult<String> {
+    ) -> RemoteResult<String> {
         let mut etags = Vec::new();
         for index in 0..length.div_ceil(part_length) {
             let headers =
@@ -274,7 +274,7 @@ impl Destination {
         });
         let (headers, body) = self.call(Method::POST, key, &[("uploadId", Some(upload))], &Vec::new(), parts).await?;
         // S3 can report an error in a response with the status 200.
-        let failed = |_| ImportError::Unavailable("the destination could not complete a multipart upload".to_owned());
+        let failed = |_| RemoteError::Unavailable("the destination could not complete a multipart upload".to_owned());
         reader::parse(&body, "CompleteMultipartUploadResult").map_err(failed)?;
         version_id(&headers)
     }
@@ -284,16 +284,17 @@ impl Destination {
     }
 
     /// Sends one byte that is not the object's. A destination that ignores the header would store the object as plaintext (N5).
-    async fn check_encryption(&self, key: &str, encryption: &Headers) -> ImportResult<()> {
+    async fn check_encryption(&self, key: &str, encryption: &Headers) -> RemoteResult<()> {
         let upload = self.create_upload(key, encryption).await?;
         let part = self.upload_part(key, &upload, 1, Bytes::from_static(b"0")).await;
         self.abort(key, &upload).await;
-        let ignored = || ImportError::Unreadable("it is encrypted, and the destination does not confirm encryption".to_owned());
+        let ignored =
+            || RemoteError::Untransferable("it is encrypted, and the destination does not confirm encryption".to_owned());
         part?.get(ENCRYPTION).map(drop).ok_or_else(ignored)
     }
 
     /// Gives a replica the version's tags and legal hold, and extends its retention. Returns `false` if the replica is gone.
-    pub async fn update(&self, key: &str, id: &str, head: &ObjectHead, now: WallTime) -> ImportResult<bool> {
+    pub async fn update(&self, key: &str, id: &str, head: &ObjectHead, now: WallTime) -> RemoteResult<bool> {
         let Some(replica) = self.head(key, Some(id)).await? else { return Ok(false) };
         let tags = document("Tagging", |writer| {
             writer.open("TagSet");

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::worker::{Delivered, Worker};
 use crate::remotes::{Client, Remote};
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 /// The number of requests that one queue sends to a webhook at once.
 const WEBHOOK_LANES: usize = 32;
@@ -37,13 +37,13 @@ pub fn iso8601(time: WallTime) -> String {
     String::from_utf8_lossy(&date::iso8601(time.0)).into_owned()
 }
 
-pub fn not_allowed(remote: &str) -> ImportError {
-    ImportError::Invalid(format!("the remote {remote} no longer allows this bucket's tenant to use it"))
+pub fn not_allowed(remote: &str) -> RemoteError {
+    RemoteError::Invalid(format!("the remote {remote} no longer allows this bucket's tenant to use it"))
 }
 
 impl Worker {
-    pub async fn notify(&self, queue: &QueueRecord, rules: &[NotificationRule], changes: &[Change]) -> ImportResult<Delivered> {
-        let remote = self.remotes.open(&queue.remote).await?;
+    pub async fn notify(&self, queue: &QueueRecord, rules: &[NotificationRule], changes: &[Change]) -> RemoteResult<Delivered> {
+        let remote = self.remotes.connected(&queue.remote).await?;
         if !remote.record.allows(queue.tenant, None) {
             return Err(not_allowed(&queue.remote));
         }
@@ -52,10 +52,10 @@ impl Worker {
             _ => WEBHOOK_LANES,
         };
         // The bucket may have been restored from the trash under another name.
-        let bucket = self.remotes.front.bucket_by_id(queue.bucket).await?;
+        let bucket = self.remotes.objects.bucket_by_id(queue.bucket).await?;
         let name = bucket.as_ref().map_or(&queue.bucket_name, |bucket| &bucket.name);
         let tenant =
-            self.remotes.store(0)?.tenant(queue.tenant).await.map_err(|error| ImportError::Unavailable(error.to_string()))?;
+            self.remotes.store(0)?.tenant(queue.tenant).await.map_err(|error| RemoteError::Unavailable(error.to_string()))?;
         let mut record = json!({
             "eventVersion": "2.1",
             "eventSource": "aws:s3",
@@ -113,7 +113,7 @@ async fn send(remote: &Remote, lane: (usize, usize), events: &[Notification]) ->
         let sent = match &remote.client {
             Client::Webhook(webhook) => webhook.send(message(batch)).await,
             Client::Kafka(kafka) => kafka.send(lane, batch).await,
-            Client::S3(_) => Err(ImportError::Invalid("an S3 service cannot receive notifications".to_owned())),
+            Client::S3(_) => Err(RemoteError::Invalid("an S3 service cannot receive notifications".to_owned())),
         };
         if let Err(error) = sent {
             return Delivered { error: Some(error), ..delivered };

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::backlog::Backlogs;
 use super::worker::Worker;
-use crate::{ImportResult, Remotes};
+use crate::{RemoteResult, Remotes};
 
 /// The job's counters.
 pub mod counters {
@@ -129,7 +129,7 @@ impl Job for Delivery {
 
 impl Delivery {
     /// After a restore, the catalog may not know what the destinations hold (P5).
-    async fn compare_after_restore(&mut self, store: &Store) -> ImportResult<()> {
+    async fn compare_after_restore(&mut self, store: &Store) -> RemoteResult<()> {
         let generation = store.catalog_generations().await?.now.cast_unsigned();
         if self.generation != Some(generation) {
             let is_stale = |record: &QueueRecord| record.purpose == Purpose::Replication && record.state.generation != generation;

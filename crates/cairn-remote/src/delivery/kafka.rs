@@ -13,7 +13,7 @@ use rskafka::record::Record;
 use tokio_rustls::rustls::ClientConfig;
 
 use super::events::{Notification, message};
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 /// The deadline for connecting to all partitions, and for one batch.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -37,11 +37,11 @@ impl Kafka {
         tls: Option<Arc<ClientConfig>>,
         sasl: Option<&(String, String)>,
         password: &str,
-    ) -> ImportResult<Self> {
+    ) -> RemoteResult<Self> {
         let has_port =
             |broker: &str| broker.rsplit_once(':').is_some_and(|(host, port)| !host.contains('/') && port.parse::<u16>().is_ok());
         if !brokers.split(',').all(has_port) {
-            return Err(ImportError::Invalid("the brokers must look like kafka-1.example:9092,kafka-2.example:9092".to_owned()));
+            return Err(RemoteError::Invalid("the brokers must look like kafka-1.example:9092,kafka-2.example:9092".to_owned()));
         }
         let sasl = sasl.map(|(mechanism, user)| {
             let credentials = Credentials::new(user.clone(), password.to_owned());
@@ -49,7 +49,7 @@ impl Kafka {
                 "PLAIN" => Ok(SaslConfig::Plain(credentials)),
                 "SCRAM-SHA-256" => Ok(SaslConfig::ScramSha256(credentials)),
                 "SCRAM-SHA-512" => Ok(SaslConfig::ScramSha512(credentials)),
-                _ => Err(ImportError::Invalid("the SASL mechanism must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())),
+                _ => Err(RemoteError::Invalid("the SASL mechanism must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())),
             }
         });
         Ok(Self {
@@ -62,14 +62,14 @@ impl Kafka {
     }
 
     /// Connects if necessary. The result is never empty.
-    pub async fn partitions(&self) -> ImportResult<Arc<[PartitionClient]>> {
+    pub async fn partitions(&self) -> RemoteResult<Arc<[PartitionClient]>> {
         if let Some(partitions) = self.partitions.lock().clone() {
             return Ok(partitions);
         }
         let partitions: Arc<[_]> = self.attempt(Box::pin(self.connect())).await?.into();
         if partitions.is_empty() {
             let topic = &self.topic;
-            return Err(ImportError::Invalid(format!("Kafka has no topic {topic:?} that this user may see; create it first")));
+            return Err(RemoteError::Invalid(format!("Kafka has no topic {topic:?} that this user may see; create it first")));
         }
         Ok(self.partitions.lock().insert(partitions).clone())
     }
@@ -92,9 +92,9 @@ impl Kafka {
     }
 
     /// Appends the events to a partition, which the caller chose among `count`.
-    pub async fn send(&self, (partition, count): (usize, usize), events: &[Notification]) -> ImportResult<()> {
+    pub async fn send(&self, (partition, count): (usize, usize), events: &[Notification]) -> RemoteResult<()> {
         let partitions = self.partitions().await?;
-        let changed = || ImportError::Unavailable("the number of the topic's partitions has changed".to_owned());
+        let changed = || RemoteError::Unavailable("the number of the topic's partitions has changed".to_owned());
         let partition = partitions.get(partition).filter(|_| partitions.len() == count).ok_or_else(changed)?;
         let records = events.iter().map(|event| Record {
             key: Some(event.subject.clone().into_bytes()),
@@ -105,7 +105,7 @@ impl Kafka {
         self.attempt(Box::pin(partition.produce(records.collect(), Compression::NoCompression))).await.map(drop)
     }
 
-    async fn attempt<T>(&self, request: impl Future<Output = Result<T, rskafka::client::error::Error>>) -> ImportResult<T> {
+    async fn attempt<T>(&self, request: impl Future<Output = Result<T, rskafka::client::error::Error>>) -> RemoteResult<T> {
         let cause = match tokio::time::timeout(TIMEOUT, request).await {
             Ok(Ok(result)) => return Ok(result),
             Ok(Err(error)) => error.to_string(),
@@ -113,6 +113,6 @@ impl Kafka {
         };
         *self.partitions.lock() = None;
         let advice = "Check the brokers, and the remote's TLS and SASL options";
-        Err(ImportError::Unavailable(format!("Kafka at {} failed: {}. {advice}", self.brokers, cause.trim_end_matches('.'))))
+        Err(RemoteError::Unavailable(format!("Kafka at {} failed: {}. {advice}", self.brokers, cause.trim_end_matches('.'))))
     }
 }

@@ -20,7 +20,7 @@ use super::destination::{Data, Destination};
 use super::events::not_allowed;
 use super::worker::{COMMIT_RETRY_DELAY, Delivered, Worker};
 use crate::client::text;
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 const KEYS_AT_ONCE: usize = 16;
 /// How many rows of a key are searched for the version that a delete marker hides.
@@ -49,21 +49,21 @@ fn candidate<'a>(key: &'a ObjectKey, head: &'a ObjectHead) -> Candidate<'a> {
 }
 
 impl Worker {
-    pub async fn replication(&self, queue: &QueueRecord) -> ImportResult<Replication<'_>> {
+    pub async fn replication(&self, queue: &QueueRecord) -> RemoteResult<Replication<'_>> {
         let generations = self.store.catalog_generations().await?;
         if generations.has_unreviewed_loss() {
             let why = "replication waits because the catalog may have lost commits; see `cairn admin catalog status`";
-            return Err(ImportError::Unavailable(why.to_owned()));
+            return Err(RemoteError::Unavailable(why.to_owned()));
         }
         let bucket: Bucket = self.store.stored_bucket(queue.bucket).await?.ok_or(StoreError::NoSuchBucket)?.into();
         let rules = bucket.config.get::<ReplicationRecord>()?.filter(|rules| rules.queue == self.queue).cloned();
-        let rules = rules.ok_or_else(|| ImportError::Unavailable("the replication configuration has changed".to_owned()))?;
-        let remote = self.remotes.open(&queue.remote).await?;
+        let rules = rules.ok_or_else(|| RemoteError::Unavailable("the replication configuration has changed".to_owned()))?;
+        let remote = self.remotes.connected(&queue.remote).await?;
         if !remote.record.allows(queue.tenant, Some(&rules.bucket)) {
             return Err(not_allowed(&queue.remote));
         }
-        let destination = Destination::open(remote, self.remotes.service(&queue.remote).await?, &rules.bucket).await?;
-        Ok(Replication { worker: self, bucket, rules, destination: destination.map_err(ImportError::Invalid)? })
+        let destination = Destination::connect(remote, self.remotes.service(&queue.remote).await?, &rules.bucket).await?;
+        Ok(Replication { worker: self, bucket, rules, destination: destination.map_err(RemoteError::Invalid)? })
     }
 }
 
@@ -102,12 +102,12 @@ impl Replication<'_> {
         };
         match applied.await {
             Ok(()) => Delivered { sequences: changes.iter().map(|change| change.sequence).collect(), error: None },
-            Err(error) => Delivered { sequences: Vec::new(), error: Some(ImportError::Unavailable(format!("{key:?}: {error}"))) },
+            Err(error) => Delivered { sequences: Vec::new(), error: Some(RemoteError::Unavailable(format!("{key:?}: {error}"))) },
         }
     }
 
     /// Advances the comparison by one page of keys.
-    pub async fn compare(&self, state: &QueueState) -> ImportResult<()> {
+    pub async fn compare(&self, state: &QueueState) -> RemoteResult<()> {
         let Some((request, after)) = state.comparing.clone() else {
             self.update(QueueUpdate::StartComparison).await;
             return Ok(());
@@ -130,7 +130,7 @@ impl Replication<'_> {
     }
 
     /// `outstanding` has the newest version first.
-    async fn compare_key(&self, key: ObjectKey, outstanding: Vec<VersionId>) -> ImportResult<()> {
+    async fn compare_key(&self, key: ObjectKey, outstanding: Vec<VersionId>) -> RemoteResult<()> {
         let compared = async {
             let mut uploaded = None;
             for id in outstanding.into_iter().rev() {
@@ -139,7 +139,7 @@ impl Replication<'_> {
             let is_in_scope = self.rules.rules.iter().any(|rule| key.as_bytes().starts_with(rule.filter.key_prefix()));
             if is_in_scope { self.check_current(&key, uploaded).await } else { Ok(()) }
         };
-        compared.await.map_err(|error| ImportError::Unavailable(format!("{key:?}: {error}")))
+        compared.await.map_err(|error| RemoteError::Unavailable(format!("{key:?}: {error}")))
     }
 
     async fn update(&self, update: QueueUpdate) {
@@ -151,8 +151,8 @@ impl Replication<'_> {
     }
 
     /// The key's newest rows below a sequence number.
-    async fn rows(&self, key: &ObjectKey, below: u64) -> ImportResult<Vec<VersionRow>> {
-        let (prefix, after) = (key.to_string(), Some((key.clone(), below)));
+    async fn rows(&self, key: &ObjectKey, before_position: u64) -> RemoteResult<Vec<VersionRow>> {
+        let (prefix, after) = (key.to_string(), Some((key.clone(), before_position)));
         let page = self
             .worker
             .store
@@ -162,7 +162,7 @@ impl Replication<'_> {
     }
 
     /// Replicates the delete marker with this sequence number, unless it hides a replica.
-    async fn hide(&self, key: &ObjectKey, sequence: u64) -> ImportResult<()> {
+    async fn hide(&self, key: &ObjectKey, sequence: u64) -> RemoteResult<()> {
         if !self.rules.covers_marker(key.as_bytes(), sequence) {
             return Ok(());
         }
@@ -174,13 +174,13 @@ impl Replication<'_> {
         });
         match if hides_replica == Some(true) { Ok(()) } else { self.destination.hide(key.as_str()).await } {
             // The destination cannot have a key that it rejects.
-            Err(ImportError::Unreadable(_)) => Ok(()),
+            Err(RemoteError::Untransferable(_)) => Ok(()),
             other => other,
         }
     }
 
     /// Makes the destination's current object the source's. `uploaded` is the version that was last sent in this step.
-    async fn check_current(&self, key: &ObjectKey, uploaded: Option<VersionId>) -> ImportResult<()> {
+    async fn check_current(&self, key: &ObjectKey, uploaded: Option<VersionId>) -> RemoteResult<()> {
         let head = match self.worker.store.head_object(self.request(key, None, None)).await {
             Err(StoreError::IsDeleteMarker { .. }) => {
                 return match self.rows(key, u64::MAX).await?.first() {
@@ -198,7 +198,7 @@ impl Replication<'_> {
         }
         let current = match self.destination.head(key.as_str(), None).await {
             // The current object is one that the remote's key cannot read, so it is not the replica.
-            Err(ImportError::Unreadable(_)) => None,
+            Err(RemoteError::Untransferable(_)) => None,
             found => found?,
         };
         if current.is_some_and(|current| text(&current, "x-amz-version-id").unwrap_or("null") == replica) {
@@ -209,7 +209,7 @@ impl Replication<'_> {
     }
 
     /// Sends a version that is outstanding, or its tags and lock. Returns whether that added a version at the destination.
-    async fn replicate(&self, key: &ObjectKey, id: VersionId) -> ImportResult<bool> {
+    async fn replicate(&self, key: &ObjectKey, id: VersionId) -> RemoteResult<bool> {
         let head = match self.worker.store.head_object(self.request(key, Some(id), None)).await {
             Err(error) if is_gone(&error) => return Ok(false),
             found => found?,
@@ -234,7 +234,7 @@ impl Replication<'_> {
     }
 
     /// The ID of a version at the destination, if it was imported from there.
-    async fn original(&self, key: &ObjectKey, head: &ObjectHead) -> ImportResult<Option<String>> {
+    async fn original(&self, key: &ObjectKey, head: &ObjectHead) -> RemoteResult<Option<String>> {
         if !self.bucket.is_imported() || head.sequence > self.rules.queue {
             return Ok(None);
         }
@@ -248,15 +248,15 @@ impl Replication<'_> {
         Ok(is_same.then_some(id))
     }
 
-    async fn upload(&self, key: &ObjectKey, head: &ObjectHead, rule: &ReplicationRule) -> ImportResult<String> {
+    async fn upload(&self, key: &ObjectKey, head: &ObjectHead, rule: &ReplicationRule) -> RemoteResult<String> {
         let opened = self.worker.store.get_object(self.request(key, Some(head.version_id), Some(1))).await?;
         let encryption = head.metadata.attributes.get::<ObjectEncryptionRecord>()?;
         let content = match (opened.content, encryption) {
             (_, Some(ObjectEncryptionRecord { mode: EncryptionMode::Customer, .. })) => {
-                return Err(ImportError::Unreadable("it is encrypted with a customer's key (SSE-C)".to_owned()));
+                return Err(RemoteError::Untransferable("it is encrypted with a customer's key (SSE-C)".to_owned()));
             }
             (ObjectContent::Encrypted(content), Some(record)) => {
-                content.decrypt(DataKey::open(record, WrappingKey::Managed(self.worker.remotes.front.key_service())).await?)?
+                content.decrypt(DataKey::open(record, WrappingKey::Managed(self.worker.remotes.objects.key_service())).await?)?
             }
             (content, _) => content,
         };
@@ -268,14 +268,14 @@ impl Replication<'_> {
     }
 
     /// Stores the result of an attempt in the version. An error that is not about this version is returned instead.
-    async fn record(&self, key: &ObjectKey, head: &ObjectHead, sent: ImportResult<String>) -> ImportResult<()> {
+    async fn record(&self, key: &ObjectKey, head: &ObjectHead, sent: RemoteResult<String>) -> RemoteResult<()> {
         let version = candidate(key, head);
         let failed = |why| (self.rules.replica_id(&version).map(str::to_owned), Some(why));
         let (version_id, failure) = match sent {
             Ok(id) => (Some(id), None),
-            Err(ImportError::Store(error)) if is_gone(&error) => return Ok(()),
-            Err(ImportError::Unreadable(why)) => failed(why),
-            Err(ImportError::Store(error @ (StoreError::Key(_) | StoreError::Corrupt(_)))) => failed(error.to_string()),
+            Err(RemoteError::Store(error)) if is_gone(&error) => return Ok(()),
+            Err(RemoteError::Untransferable(why)) => failed(why),
+            Err(RemoteError::Store(error @ (StoreError::Key(_) | StoreError::Corrupt(_)))) => failed(error.to_string()),
             Err(error) => return Err(error),
         };
         if failure.is_some() {

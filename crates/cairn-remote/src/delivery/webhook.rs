@@ -13,7 +13,7 @@ use http::{Request, Uri};
 use sha2::Sha256;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 const SECRET_PREFIX: &str = "whsec_";
 const LIMITS: Limits =
@@ -39,9 +39,9 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    pub fn new(url: &str, events_per_request: u32, ca: Option<&str>, secret: &str, clock: Arc<dyn Clock>) -> ImportResult<Self> {
+    pub fn new(url: &str, events_per_request: u32, ca: Option<&str>, secret: &str, clock: Arc<dyn Clock>) -> RemoteResult<Self> {
         let invalid = |cause: &dyn std::fmt::Display| {
-            ImportError::Invalid(format!("the URL must look like https://events.example/cairn, but {cause}"))
+            RemoteError::Invalid(format!("the URL must look like https://events.example/cairn, but {cause}"))
         };
         let uri: Uri = url.parse().map_err(|_| invalid(&"it is not a URL"))?;
         let origin = Origin::of(&uri).map_err(|error| invalid(&error))?;
@@ -49,7 +49,7 @@ impl Webhook {
         let key = key.filter(|key| (24..=64).contains(&key.len())).and_then(|key| Hmac::new_from_slice(&key).ok());
         let advice = "a signing secret is whsec_ and 24 to 64 bytes in Base64; omit it to get a new one";
         Ok(Self {
-            key: key.ok_or_else(|| ImportError::Invalid(advice.to_owned()))?,
+            key: key.ok_or_else(|| RemoteError::Invalid(advice.to_owned()))?,
             client: Client::new(Server::tcp(&origin, origin.is_https.then(|| crate::client::trusting(ca)).transpose()?), LIMITS),
             host: origin.authority.to_str().unwrap_or_default().to_owned(),
             target: uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path())),
@@ -59,13 +59,13 @@ impl Webhook {
     }
 
     /// Sends the message with which AWS tests a destination.
-    pub async fn test(&self) -> ImportResult<()> {
+    pub async fn test(&self) -> RemoteResult<()> {
         let time = super::events::iso8601(WallTime(self.clock.wall().as_millis() as u64));
         self.send(serde_json::json!({ "Service": "Cairn", "Event": "s3:TestEvent", "Time": time }).to_string()).await
     }
 
     /// Succeeds if the receiver responds with a 2xx status.
-    pub async fn send(&self, message: String) -> ImportResult<()> {
+    pub async fn send(&self, message: String) -> RemoteResult<()> {
         // A message that is repeated has the same ID.
         let (id, timestamp) = (format!("msg_{:032x}", xxh3_128(message.as_bytes())), self.clock.wall().as_secs());
         let signature = self.key.clone().chain_update(format!("{id}.{timestamp}.")).chain_update(&message).finalize();
@@ -75,9 +75,9 @@ impl Webhook {
             .header("webhook-timestamp", timestamp)
             .header("webhook-signature", format!("v1,{}", base64::encode(&signature.into_bytes())))
             .body(Bytes::from(message))
-            .map_err(|error| ImportError::Invalid(format!("cannot build a request to the webhook: {error}")))?;
+            .map_err(|error| RemoteError::Invalid(format!("cannot build a request to the webhook: {error}")))?;
         let failed =
-            |cause: &dyn std::fmt::Display| ImportError::Unavailable(format!("the webhook at {} failed: {cause}", self.host));
+            |cause: &dyn std::fmt::Display| RemoteError::Unavailable(format!("the webhook at {} failed: {cause}", self.host));
         let (head, body) = self.client.stream(request).await.map_err(|error| failed(&error))?.into_parts();
         // Only the status counts. Reading the body lets the client use the connection again.
         let _ = tokio::time::timeout(LIMITS.timeout, body.collect(RESPONSE_BYTES_MAX)).await;

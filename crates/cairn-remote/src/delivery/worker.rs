@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::backlog::Backlogs;
 use super::counters;
-use crate::{ImportError, ImportResult, Remotes};
+use crate::{RemoteError, RemoteResult, Remotes};
 
 /// The most changes that one step reads.
 pub const PAGE: u32 = 500;
@@ -37,7 +37,7 @@ pub struct Delivered {
     /// The sequence numbers of those that arrived.
     pub sequences: Vec<u64>,
     /// Why the others did not.
-    pub error: Option<ImportError>,
+    pub error: Option<RemoteError>,
 }
 
 impl Delivered {
@@ -75,7 +75,7 @@ impl Worker {
     }
 
     /// Returns whether more work may follow. Progress resets `delay`, even if a part of the page fails.
-    async fn step(&self, delay: &mut Duration) -> ImportResult<bool> {
+    async fn step(&self, delay: &mut Duration) -> RemoteResult<bool> {
         let QueuePage { queue, changes } = self.store.changes(self.queue, 0, PAGE).await?;
         let Some(queue) = queue else { return Ok(false) };
         if changes.is_empty() && (queue.is_closed || !queue.state.needs_comparison()) {
@@ -111,7 +111,7 @@ impl Worker {
     /// Whether the configuration was removed, or both the bucket and the remote.
     async fn is_abandoned(&self, queue: &QueueRecord) -> bool {
         queue.purpose == Purpose::Discarded
-            || (queue.is_closed && matches!(self.remotes.stored(&queue.remote).await, Err(ImportError::NotFound(_))))
+            || (queue.is_closed && matches!(self.remotes.stored(&queue.remote).await, Err(RemoteError::NotFound(_))))
     }
 
     /// Retries until the catalog commits. A store that accepts no writes must not send the same page for ever.

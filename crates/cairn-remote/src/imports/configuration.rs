@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::policy;
 use crate::client::{Software, Source, parse, public_grants, text};
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 /// One setting, with the name and the digest by which a change on the source is noticed.
 pub struct Setting {
@@ -47,7 +47,7 @@ impl Configuration {
 
 impl Source {
     /// Reads one document of the bucket. `None` if it has none, or the source lacks the feature.
-    async fn subresource(&self, name: &str) -> ImportResult<Option<String>> {
+    async fn subresource(&self, name: &str) -> RemoteResult<Option<String>> {
         match self.document("", &[(name, Some(""))]).await? {
             // A source that does not know the parameter lists the bucket.
             Ok((_, document)) if reader::parse(&document, "ListBucketResult").is_ok() => Ok(None),
@@ -62,10 +62,10 @@ impl Source {
     }
 
     /// `block` is the Block Public Access of the destination's tenant.
-    pub async fn configuration(&self, name: &str, owner: AccountId, block: PublicAccessBlock) -> ImportResult<Configuration> {
+    pub async fn configuration(&self, name: &str, owner: AccountId, block: PublicAccessBlock) -> RemoteResult<Configuration> {
         let (headers, versioning) = match self.document("", &[("versioning", Some(""))]).await? {
             Err(refusal) if refusal.code == "NoSuchBucket" => {
-                return Err(ImportError::NotFound(format!("the source has no bucket {name:?}")));
+                return Err(RemoteError::NotFound(format!("the source has no bucket {name:?}")));
             }
             Err(refusal) if refusal.status.as_u16() == 501 => (http::HeaderMap::new(), Element::default()),
             answer => {
@@ -83,7 +83,7 @@ impl Source {
                 _ => Versioning::Unversioned,
             },
             lock: lock
-                .map_err(|error| ImportError::Invalid(format!("its Object Lock cannot be imported: {}", error.message())))?,
+                .map_err(|error| RemoteError::Invalid(format!("its Object Lock cannot be imported: {}", error.message())))?,
             settings: Vec::new(),
             notes: Vec::new(),
             reads_acls: false,
@@ -111,7 +111,7 @@ impl Source {
         (name, owner): (&str, AccountId),
         inherited: PublicAccessBlock,
         software: Software,
-    ) -> ImportResult<()> {
+    ) -> RemoteResult<()> {
         let everything = PublicAccessBlock {
             block_public_acls: true,
             ignore_public_acls: true,
@@ -153,7 +153,7 @@ impl Source {
         Ok(())
     }
 
-    async fn read_documents(&self, all: &mut Configuration) -> ImportResult<()> {
+    async fn read_documents(&self, all: &mut Configuration) -> RemoteResult<()> {
         let tags = self.subresource("tagging").await?.map(|text| parse_tagging(text.as_bytes(), TagTarget::Bucket)).transpose();
         let tags = tags.unwrap_or_else(|error| {
             all.notes.push(format!("The bucket's tags are left out: {}", error.message()));

@@ -15,7 +15,7 @@ use cairn_types::{AccountId, BucketId, BucketName, ObjectKey, TenantId, WallTime
 use super::Imports;
 use super::configuration::Configuration;
 use crate::client::{Entry, Source, SourceVersion};
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 const PAGE: u32 = 1000;
 /// The most notes that an import keeps.
@@ -43,13 +43,13 @@ pub struct StartOptions {
     pub ignores_etags: bool,
 }
 
-fn no_import() -> ImportError {
-    ImportError::NotFound("there is no such import; see `cairn admin import status`".to_owned())
+fn no_import() -> RemoteError {
+    RemoteError::NotFound("there is no such import; see `cairn admin import status`".to_owned())
 }
 
 impl Imports {
     /// Every import that has records, in the order of the buckets' ids.
-    pub(crate) async fn all(&self) -> ImportResult<Vec<(BucketId, ImportProgress)>> {
+    pub(crate) async fn all(&self) -> RemoteResult<Vec<(BucketId, ImportProgress)>> {
         let mut all = Vec::new();
         for store in &self.remotes.stores {
             let mut after = None;
@@ -66,7 +66,7 @@ impl Imports {
     }
 
     /// The import that has created a destination's bucket. It fails if the bucket exists for another reason.
-    pub(crate) async fn existing(&self, to: &Destination) -> ImportResult<Option<BucketId>> {
+    pub(crate) async fn existing(&self, to: &Destination) -> RemoteResult<Option<BucketId>> {
         let found = self.store(0)?.find_bucket(to.tenant, &to.name).await;
         let Some(entry) = found.map_err(|error| StoreError::Unavailable(error.to_string()))? else { return Ok(None) };
         let problem = match self.stored(entry.id).await?.map(|(_, record)| record) {
@@ -74,12 +74,12 @@ impl Imports {
             Some(record) if record.remote == to.remote && record.phase != ImportPhase::Closed => return Ok(Some(entry.id)),
             _ => "exists here, and an import creates its own; delete it, or choose another --tenant",
         };
-        Err(ImportError::Conflict(format!("the bucket {} {problem}", to.name)))
+        Err(RemoteError::Conflict(format!("the bucket {} {problem}", to.name)))
     }
 
-    pub(crate) async fn read_configuration(&self, to: &Destination) -> ImportResult<(Source, Configuration)> {
+    pub(crate) async fn read_configuration(&self, to: &Destination) -> RemoteResult<(Source, Configuration)> {
         let source = Source::new(self.remotes.service(&to.remote).await?, to.name.as_str());
-        let block = self.front.inherited_block(to.tenant).await?;
+        let block = self.objects.inherited_block(to.tenant).await?;
         let mut configuration = Box::pin(source.configuration(to.name.as_str(), to.owner, block)).await?;
         if let Some(DefaultEncryption::Kms(key)) = &configuration.default_encryption {
             let key = key.as_ref().map(|key| format!(" It needs the KMS key {key}: see `cairn admin kms`")).unwrap_or_default();
@@ -90,7 +90,7 @@ impl Imports {
     }
 
     /// Starts an import, or changes the options of a running one and requests another pass.
-    pub async fn start_import(&self, to: &Destination, options: StartOptions) -> ImportResult<api::Import> {
+    pub async fn start_import(&self, to: &Destination, options: StartOptions) -> RemoteResult<api::Import> {
         let id = match self.existing(to).await? {
             Some(id) => id,
             None => self.create(to).await?,
@@ -104,7 +104,7 @@ impl Imports {
         self.request_pass(id).await
     }
 
-    async fn create(&self, to: &Destination) -> ImportResult<BucketId> {
+    async fn create(&self, to: &Destination) -> RemoteResult<BucketId> {
         let (source, configuration) = self.read_configuration(to).await?;
         let sample: Vec<_> = source.page("", None, None, PAGE).await?.entries.into_iter().filter_map(Entry::into_key).collect();
         let record = ImportRecord {
@@ -129,7 +129,7 @@ impl Imports {
             lock: None,
         };
         loop {
-            let id = self.front.create_bucket(request.clone()).await?.id;
+            let id = self.objects.create_bucket(request.clone()).await?.id;
             let collides = |(key, versions): &(ObjectKey, Vec<SourceVersion>)| {
                 versions.iter().any(|version| derived_sequence(id, key.as_bytes(), version.id).is_some())
             };
@@ -137,28 +137,28 @@ impl Imports {
             if !sample.iter().any(collides) {
                 return Ok(id);
             }
-            self.front.delete_bucket(id).await?;
-            self.front.wait_for_cache_expiry().await;
+            self.objects.delete_bucket(id).await?;
+            self.objects.wait_for_cache_expiry().await;
         }
     }
 
     /// Applies what has changed in the source's configuration, and keeps an administrator's changes to the rest. Returns the
     /// source's time.
-    async fn refresh(&self, bucket: &Bucket, record: &ImportRecord) -> ImportResult<Option<WallTime>> {
+    async fn refresh(&self, bucket: &Bucket, record: &ImportRecord) -> RemoteResult<Option<WallTime>> {
         let name = record.source_bucket.parse().unwrap_or_else(|_| bucket.name.clone());
         let to = Destination { remote: record.remote.clone(), name, tenant: bucket.tenant, owner: bucket.owner };
         let (_, source) = self.read_configuration(&to).await?;
         if source.versioning != Versioning::Unversioned && source.versioning != bucket.versioning {
-            self.front.set_versioning(bucket.id, source.versioning).await?;
+            self.objects.set_versioning(bucket.id, source.versioning).await?;
         }
         if let Some(lock) = source.lock.filter(|lock| Some(*lock) != bucket.lock) {
-            self.front.configure_bucket(bucket.id, BucketSetting::ObjectLock(lock)).await?;
+            self.objects.configure_bucket(bucket.id, BucketSetting::ObjectLock(lock)).await?;
         }
         let documents: Vec<_> = source.settings.iter().map(|setting| (setting.name.to_owned(), setting.digest)).collect();
         for (setting, document) in source.settings.into_iter().zip(&documents) {
             let is_absent = matches!(&setting.change, BucketSetting::Config(change) if change.value.is_none());
             if !(record.documents.contains(document) || (is_absent && record.documents.is_empty())) {
-                self.front.configure_bucket(bucket.id, setting.change).await?;
+                self.objects.configure_bucket(bucket.id, setting.change).await?;
             }
         }
         self.change_record(bucket.id, ImportPhase::Copying, |record| {
@@ -169,7 +169,7 @@ impl Imports {
     }
 
     /// Requests a pass that starts after this call. After the switch, it is a comparison with the source.
-    pub async fn request_pass(&self, id: BucketId) -> ImportResult<api::Import> {
+    pub async fn request_pass(&self, id: BucketId) -> RemoteResult<api::Import> {
         let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
         if record.phase == ImportPhase::Copying {
             self.refresh(&bucket, &record).await?;
@@ -177,7 +177,7 @@ impl Imports {
         self.wake(id).await
     }
 
-    async fn wake(&self, id: BucketId) -> ImportResult<api::Import> {
+    async fn wake(&self, id: BucketId) -> RemoteResult<api::Import> {
         let request = |progress: &mut ImportProgress| (progress.requested, progress.error) = (progress.requested + 1, None);
         let progress = self.store(id.database())?.change_import(id, request).await?;
         self.work.notify_one();
@@ -185,14 +185,14 @@ impl Imports {
     }
 
     /// Hands the bucket to its clients. Nothing may write to the source any more.
-    pub async fn switch(&self, id: BucketId) -> ImportResult<api::Import> {
+    pub async fn switch(&self, id: BucketId) -> RemoteResult<api::Import> {
         let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
         match record.phase {
             ImportPhase::Copying => {
                 let now = self.refresh(&bucket, &record).await?.unwrap_or(WallTime(self.remotes.clock.wall().as_millis() as u64));
                 // Every gateway must have the final configuration before it admits a client (R3).
                 if self.stored(id).await?.is_none_or(|(refreshed, _)| refreshed != bucket) {
-                    self.front.wait_for_cache_expiry().await;
+                    self.objects.wait_for_cache_expiry().await;
                 }
                 let switch = |record: &mut ImportRecord| (record.phase, record.switched) = (ImportPhase::Switched, Some(now));
                 self.change_record(id, ImportPhase::Copying, switch).await?;
@@ -204,12 +204,12 @@ impl Imports {
     }
 
     /// Ends an import. Before the switch that deletes the bucket. After it, `force` gives up the keys that are not settled.
-    pub async fn cancel(&self, id: BucketId, force: bool) -> ImportResult<api::Import> {
+    pub async fn cancel(&self, id: BucketId, force: bool) -> RemoteResult<api::Import> {
         let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
         let (to, shown) = match record.phase {
             ImportPhase::Copying | ImportPhase::Cancelled => (ImportPhase::Cancelled, api::ImportPhase::Cancelled),
             ImportPhase::Switched if !force => {
-                return Err(ImportError::Conflict(format!(
+                return Err(RemoteError::Conflict(format!(
                     "clients use the bucket {}, and it still reads from the source. With --force it keeps only what has been \
                      copied, which may be outdated and lacks locks",
                     bucket.name
@@ -222,7 +222,7 @@ impl Imports {
         Ok(api::Import { phase: shown, ..status })
     }
 
-    pub(crate) async fn advance(&self, id: BucketId, from: ImportPhase, to: ImportPhase) -> ImportResult<()> {
+    pub(crate) async fn advance(&self, id: BucketId, from: ImportPhase, to: ImportPhase) -> RemoteResult<()> {
         self.change_record(id, from, |record| record.phase = to).await?;
         // The request ends the job's backoff. The job may already have deleted the progress.
         let _ = self.wake(id).await;
@@ -235,18 +235,18 @@ impl Imports {
         id: BucketId,
         phase: ImportPhase,
         change: impl Fn(&mut ImportRecord),
-    ) -> ImportResult<()> {
+    ) -> RemoteResult<()> {
         loop {
             let (bucket, before) = self.stored(id).await?.ok_or_else(no_import)?;
             if before.phase != phase {
-                return Err(ImportError::Conflict("the import's phase has just changed; run the command again".to_owned()));
+                return Err(RemoteError::Conflict("the import's phase has just changed; run the command again".to_owned()));
             }
             let mut record = before.clone();
             change(&mut record);
             if record == before {
                 return Ok(());
             }
-            match self.front.change_bucket_config(id, BucketConfigChange::put(&record).if_unchanged(&bucket.config)).await {
+            match self.objects.change_bucket_config(id, BucketConfigChange::put(&record).if_unchanged(&bucket.config)).await {
                 Err(StoreError::PreconditionFailed) => {}
                 changed => return Ok(changed?),
             }
@@ -254,14 +254,14 @@ impl Imports {
     }
 
     /// The state of one import.
-    pub async fn status(&self, id: BucketId) -> ImportResult<api::Import> {
+    pub async fn status(&self, id: BucketId) -> RemoteResult<api::Import> {
         let progress = self.store(id.database())?.import_progress(id).await;
         let progress = progress.map_err(|error| if error == StoreError::NoSuchBucket { no_import() } else { error.into() })?;
         self.view(id, progress).await?.ok_or_else(no_import)
     }
 
     /// Lists the imports that have not been closed.
-    pub async fn list(&self, after: Option<BucketId>, limit: u32) -> ImportResult<api::List<api::Import>> {
+    pub async fn list(&self, after: Option<BucketId>, limit: u32) -> RemoteResult<api::List<api::Import>> {
         let mut rest = self.all().await?.into_iter().filter(|(id, _)| after.is_none_or(|after| *id > after));
         let page: Vec<_> = rest.by_ref().take(limit as usize).collect();
         let next = rest.next().and(page.last()).map(|(id, _)| id.0.to_string());
@@ -278,7 +278,7 @@ impl Imports {
         id: BucketId,
         after: Option<String>,
         limit: u32,
-    ) -> ImportResult<api::List<api::ImportedKey>> {
+    ) -> RemoteResult<api::List<api::ImportedKey>> {
         let request = ListImportedKeys { bucket: id, only_reported: true, after, limit };
         let page = self.store(id.database())?.list_imported_keys(request).await?;
         let next = page.entries.last().filter(|_| page.is_truncated).map(|(key, _)| key.as_str().to_owned());
@@ -293,7 +293,7 @@ impl Imports {
     }
 
     /// `progress` is read before the phase, so that a pass from before the switch never counts as the final comparison.
-    async fn view(&self, id: BucketId, progress: ImportProgress) -> ImportResult<Option<api::Import>> {
+    async fn view(&self, id: BucketId, progress: ImportProgress) -> RemoteResult<Option<api::Import>> {
         let Some((bucket, record)): Option<(Arc<Bucket>, _)> = self.stored(id).await? else { return Ok(None) };
         let usage = match self.store(id.database())?.usage(id).await {
             Err(StoreError::NoSuchBucket) => return Ok(None),
@@ -308,7 +308,7 @@ impl Imports {
         let is_clean =
             finished.as_ref().is_some_and(|pass| pass.counts.failed + pass.counts.unreadable + pass.counts.changed == 0);
         let in_trash = (bucket.tenant == TenantId::TRASH).then(|| ("the bucket is in the trash".to_owned(), true));
-        let paused = self.front.setting::<PausedJobRecord>(super::job::NAME).await?.filter(|_| !is_answered);
+        let paused = self.objects.setting::<PausedJobRecord>(super::job::NAME).await?.filter(|_| !is_answered);
         let paused = paused.map(|_| ("the job is paused; run `cairn admin job resume import`".to_owned(), false));
         let (error, is_blocked) = in_trash.or(paused).or(progress.error).unzip();
         Ok(Some(api::Import {

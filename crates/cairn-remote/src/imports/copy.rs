@@ -21,7 +21,7 @@ use http::{HeaderMap, Response};
 
 use super::Import;
 use crate::client::{Described, SourceVersion, content_range};
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 /// The initiator of the uploads through which multipart objects are copied. No account has this id.
 pub const IMPORTER: AccountId = AccountId([0; 32]);
@@ -42,13 +42,13 @@ enum Data {
 
 /// A response's body, which is hashed as the store reads it.
 struct SourceBody {
-    pieces: BoxStream<'static, ImportResult<Bytes>>,
+    pieces: BoxStream<'static, RemoteResult<Bytes>>,
     hashers: HasherSet,
     length: u64,
     /// The digests to store instead of the computed ones.
     stored: Option<Digests>,
     computed: Option<Digests>,
-    failure: Option<ImportError>,
+    failure: Option<RemoteError>,
 }
 
 impl ObjectBody for SourceBody {
@@ -75,19 +75,19 @@ impl ObjectBody for SourceBody {
 
 impl SourceBody {
     /// Returns the result of the store's read with the computed digests, or the cause of its failure.
-    fn conclude<T>(&mut self, result: cairn_store::api::StoreResult<T>) -> ImportResult<(T, Digests)> {
+    fn conclude<T>(&mut self, result: cairn_store::api::StoreResult<T>) -> RemoteResult<(T, Digests)> {
         let result = result.map_err(|error| self.failure.take().unwrap_or(error.into()))?;
-        Ok((result, self.computed.take().ok_or_else(|| ImportError::Invalid("a body was not hashed".to_owned()))?))
+        Ok((result, self.computed.take().ok_or_else(|| RemoteError::Invalid("a body was not hashed".to_owned()))?))
     }
 }
 
-fn changed() -> ImportError {
-    ImportError::Unavailable("the object changed while it was copied".to_owned())
+fn changed() -> RemoteError {
+    RemoteError::Unavailable("the object changed while it was copied".to_owned())
 }
 
 impl Import {
     /// Streams a response's body at the job's pace.
-    pub(crate) fn pieces(&self, body: cairn_http::Body) -> BoxStream<'static, ImportResult<Bytes>> {
+    pub(crate) fn pieces(&self, body: cairn_http::Body) -> BoxStream<'static, RemoteResult<Bytes>> {
         let state = (body, self.source.service.clone(), self.pacer.clone());
         let pieces = stream::try_unfold(state, |(mut body, service, pacer)| async move {
             let Some(piece) = body.next().await.map_err(|error| service.failure(&error))? else { return Ok(None) };
@@ -100,7 +100,7 @@ impl Import {
     }
 
     /// Describes a version. It has a lock only after the switch (I5).
-    pub(crate) async fn describe(&self, key: &str, version: Option<&str>, headers: &HeaderMap) -> ImportResult<Described> {
+    pub(crate) async fn describe(&self, key: &str, version: Option<&str>, headers: &HeaderMap) -> RemoteResult<Described> {
         let reads = (self.record.reads_acls, self.record.phase != ImportPhase::Copying);
         self.source.describe(&self.bucket, (key, version), headers, reads).await
     }
@@ -111,8 +111,8 @@ impl Import {
         Box::new(SourceBody { pieces, hashers, length, stored: None, computed: None, failure: None })
     }
 
-    /// Stores a version's data. Errors: [`ImportError::Unreadable`].
-    pub(crate) async fn copy(&self, key: &ObjectKey, version: &SourceVersion) -> ImportResult<Copied> {
+    /// Stores a version's data. Errors: [`RemoteError::Untransferable`].
+    pub(crate) async fn copy(&self, key: &ObjectKey, version: &SourceVersion) -> RemoteResult<Copied> {
         let (name, id) = (key.as_str(), version.source_id.as_deref());
         let mut response = None;
         let headers = if SourceVersion::parse_etag(&version.etag).is_some_and(|etag| etag.part_count > 0) {
@@ -124,7 +124,7 @@ impl Import {
         if described.length != version.length {
             return Err(changed());
         }
-        let new_key = foreign::default_key(&*self.front, &self.bucket, described.was_encrypted).await?;
+        let new_key = foreign::default_key(&*self.objects, &self.bucket, described.was_encrypted).await?;
         if let Some(new_key) = &new_key {
             new_key.attach(&mut described.attributes.metadata);
         }
@@ -154,28 +154,28 @@ impl Import {
     }
 
     /// Returns whether a digest of the source confirms the data, and fails if one contradicts it.
-    fn verify(&self, described: &Described, computed: &Digests) -> ImportResult<bool> {
+    fn verify(&self, described: &Described, computed: &Digests) -> RemoteResult<bool> {
         let VersionAttributes { etag, checksum, .. } = &described.attributes;
         if let Some((own, theirs)) =
             computed.checksum.zip(*checksum).filter(|(own, theirs)| own.part_count() == theirs.part_count())
         {
-            let mismatch = || ImportError::Invalid(format!("its data does not match its {} checksum", theirs.algorithm().name()));
+            let mismatch = || RemoteError::Invalid(format!("its data does not match its {} checksum", theirs.algorithm().name()));
             return if own.value() == theirs.value() { Ok(true) } else { Err(mismatch()) };
         }
         let is_comparable = described.has_etag && etag.part_count == computed.etag.part_count;
         // The ETag of an encrypted object may not be an MD5.
         if is_comparable && *etag != computed.etag && !described.was_encrypted && !self.record.ignores_etags {
             let advice = "if the source's ETags are not MD5 digests, start the import again with --ignore-etags";
-            return Err(ImportError::Invalid(format!("its data does not match its ETag; {advice}")));
+            return Err(RemoteError::Invalid(format!("its data does not match its ETag; {advice}")));
         }
         Ok(is_comparable && *etag == computed.etag)
     }
 
     /// Copies a multipart object in its original parts. Returns `None` if the source does not serve parts.
-    async fn copy_parts(&self, key: &ObjectKey, id: Option<&str>, described: &Described) -> ImportResult<Option<Copied>> {
+    async fn copy_parts(&self, key: &ObjectKey, id: Option<&str>, described: &Described) -> RemoteResult<Option<Copied>> {
         let VersionAttributes { etag, metadata, storage_class, .. } = described.attributes.clone();
         let first = match self.source.get(key.as_str(), id, Some(1)).await {
-            Err(ImportError::Invalid(_)) => return Ok(None),
+            Err(RemoteError::Invalid(_)) => return Ok(None),
             first => first?,
         };
         let is_whole = content_range(first.headers()).is_none_or(|(range, length)| range.end == length);
@@ -198,10 +198,10 @@ impl Import {
         id: Option<&str>,
         described: &Described,
         first: Response<cairn_http::Body>,
-    ) -> ImportResult<Option<Copied>> {
+    ) -> RemoteResult<Option<Copied>> {
         let mut attributes = described.attributes.clone();
         let data_key = async || match record_of(&described.attributes.metadata)? {
-            Some(record) => DataKey::open(record, WrappingKey::Managed(self.front.key_service())).await.map(Some),
+            Some(record) => DataKey::open(record, WrappingKey::Managed(self.objects.key_service())).await.map(Some),
             None => Ok(None),
         };
         let mut first = Some(first);
@@ -222,7 +222,7 @@ impl Import {
         });
         // SeaweedFS serves wrong parts, or none, if their numbers had gaps.
         let parts: Vec<_> = match stream::iter(copies.collect::<Vec<_>>()).buffered(PARTS_AT_ONCE).try_collect().await {
-            Err(ImportError::Invalid(_)) => return Ok(None),
+            Err(RemoteError::Invalid(_)) => return Ok(None),
             parts => parts?,
         };
         if parts.iter().try_fold(0, |end, (range, ..)| (range.start == end).then_some(range.end)) != Some(described.length) {
@@ -253,7 +253,7 @@ impl Import {
         change: KeyImport,
         &SourceVersion { id, last_modified, .. }: &SourceVersion,
         Copied { attributes, data, .. }: Copied,
-    ) -> ImportResult<Option<ImportedKeyRecord>> {
+    ) -> RemoteResult<Option<ImportedKeyRecord>> {
         match data {
             Data::Whole(staged) => Ok(self.store.import_body(change, (id, last_modified, attributes), staged).await?),
             Data::Parts(upload, parts) => {
@@ -269,7 +269,7 @@ impl Import {
 }
 
 /// Aborts the uploads that interrupted copies have left in a bucket.
-pub async fn abort_uploads(store: &cairn_store::Store, bucket: cairn_types::BucketId) -> ImportResult<()> {
+pub async fn abort_uploads(store: &cairn_store::Store, bucket: cairn_types::BucketId) -> RemoteResult<()> {
     let mut after = None;
     loop {
         let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit: 1000 };

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::key::Known;
 use super::{Import, Imports, copy};
 use crate::client::Entry;
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 /// The job's counters.
 pub mod counters {
@@ -140,7 +140,7 @@ impl Importer {
                 Some(_) if phase == ImportPhase::Cancelled => delete_copy(imports, id).await.map(|()| true),
                 Some((bucket, record)) if phase != ImportPhase::Closed => {
                     let Some(pass) = due_pass(phase, &progress) else { return Ok(false) };
-                    let import = Import { pacer: Some(self.pacer(&record)), ..imports.open(bucket, record.clone()).await? };
+                    let import = Import { pacer: Some(self.pacer(&record)), ..imports.connect(bucket, record.clone()).await? };
                     tokio::select! {
                         advanced = self.advance(imports, Arc::new(import), pass, &progress) => advanced,
                         () = record_changed(imports, id, &record) => Ok(true),
@@ -149,7 +149,7 @@ impl Importer {
                 _ => {
                     let store = imports.store(id.database())?;
                     match copy::abort_uploads(store, id).await {
-                        Ok(()) | Err(ImportError::Store(StoreError::NoSuchBucket)) => Ok(store.forget_import(id).await?),
+                        Ok(()) | Err(RemoteError::Store(StoreError::NoSuchBucket)) => Ok(store.forget_import(id).await?),
                         Err(error) => Err(error),
                     }
                 }
@@ -158,7 +158,7 @@ impl Importer {
         let has_more = match Box::pin(stepped).await {
             Ok(has_more) => has_more,
             // The phase has changed.
-            Err(ImportError::Store(StoreError::PreconditionFailed)) => true,
+            Err(RemoteError::Store(StoreError::PreconditionFailed)) => true,
             Err(error) => {
                 self.context.record_error(&error);
                 self.delay(id, requested);
@@ -199,7 +199,7 @@ impl Importer {
         import: Arc<Import>,
         mut pass: ImportPass,
         before: &ImportProgress,
-    ) -> ImportResult<bool> {
+    ) -> RemoteResult<bool> {
         let id = import.bucket.id;
         if pass.phase == ImportPhase::Copying && pass.position.is_none() {
             copy::abort_uploads(&import.store, id).await?;
@@ -207,7 +207,7 @@ impl Importer {
         let survey = async {
             let survey = import.survey(before.survey.clone()).await?;
             import.store.change_import(id, |progress| progress.survey = survey.clone()).await?;
-            ImportResult::Ok(())
+            RemoteResult::Ok(())
         };
         // The survey is only an estimate, so the pass does not depend on it.
         let (paged, _) = tokio::join!(self.page(&import, &mut pass), survey);
@@ -236,7 +236,7 @@ impl Importer {
     }
 
     /// Merges a page of the source's listing with the key records, and imports the keys that differ.
-    async fn page(&self, import: &Arc<Import>, pass: &mut ImportPass) -> ImportResult<()> {
+    async fn page(&self, import: &Arc<Import>, pass: &mut ImportPass) -> RemoteResult<()> {
         let after = pass.position.clone();
         let request = ListImportedKeys { bucket: import.bucket.id, only_reported: false, after: after.clone(), limit: PAGE };
         let records = import.store.list_imported_keys(request).await?;
@@ -323,28 +323,28 @@ async fn record_changed(imports: &Imports, id: BucketId, record: &ImportRecord) 
 }
 
 /// Deletes one page of a cancelled import's versions, and at the end its bucket. No version is locked (I5).
-async fn delete_copy(imports: &Imports, bucket: BucketId) -> ImportResult<()> {
+async fn delete_copy(imports: &Imports, bucket: BucketId) -> RemoteResult<()> {
     let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit: PAGE };
-    let page = imports.front.list_versions(ListVersions { scope, after: None }).await?;
+    let page = imports.objects.list_versions(ListVersions { scope, after: None }).await?;
     if page.entries.is_empty() {
         copy::abort_uploads(imports.store(bucket.database())?, bucket).await?;
-        return Ok(imports.front.delete_bucket(bucket).await?);
+        return Ok(imports.objects.delete_bucket(bucket).await?);
     }
     let targets = page.entries.into_iter().filter_map(|entry| {
         let ListEntry::Item(version) = entry else { return None };
         let version_id = Some(version.row.version_id());
         Some(DeleteTarget { key: version.key, version_id, condition: WriteCondition::None, bypasses_governance: false })
     });
-    let results = imports.front.delete_objects(bucket, targets.collect()).await?;
+    let results = imports.objects.delete_objects(bucket, targets.collect()).await?;
     Ok(stream::iter(results).try_for_each(|_| std::future::ready(Ok(()))).await?)
 }
 
 impl Import {
     /// Imports a key, or records why that fails. Returns whether it was copied or settled without a change after the switch.
-    async fn import_or_report(&self, mut known: Known) -> ImportResult<(Known, bool)> {
+    async fn import_or_report(&self, mut known: Known) -> RemoteResult<(Known, bool)> {
         let was_settled = known.record.as_ref().is_some_and(|record| record.is_settled);
         let mut result = self.import_key(&mut known).await;
-        if result.as_ref().is_err_and(ImportError::affects_one_key) {
+        if result.as_ref().is_err_and(RemoteError::affects_one_key) {
             // An outage of the source fails the whole page here, and is not recorded for each key.
             self.source.page("", None, None, 1).await?;
             result = self.import_key(&mut known).await;
@@ -359,7 +359,7 @@ impl Import {
     }
 
     /// Counts some more pages of the source.
-    async fn survey(&self, mut survey: ImportSurvey) -> ImportResult<ImportSurvey> {
+    async fn survey(&self, mut survey: ImportSurvey) -> RemoteResult<ImportSurvey> {
         for _ in 0..SURVEY_PAGES {
             if survey.is_finished {
                 break;

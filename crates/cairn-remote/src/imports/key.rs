@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::Import;
 use crate::client::SourceVersion;
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 /// How often an import starts over because another gateway imports the same key. Each time, that gateway has made progress.
 const ATTEMPTS_MAX: u32 = 20;
@@ -52,13 +52,13 @@ impl Steps<'_> {
     }
 
     /// Commits what has been collected, and then a delete marker in the place of this version.
-    async fn commit(&mut self, marker: Option<&SourceVersion>) -> ImportResult<()> {
+    async fn commit(&mut self, marker: Option<&SourceVersion>) -> RemoteResult<()> {
         let marker = marker.map(|marker| ImportedVersion { id: marker.id, last_modified: marker.last_modified, object: None });
         *self.stored = self.import.store.import_key(self.next(), marker).await?;
         Ok(())
     }
 
-    async fn commit_if_full(&mut self) -> ImportResult<()> {
+    async fn commit_if_full(&mut self) -> RemoteResult<()> {
         if self.remove.len().max(self.update.len()) < IMPORT_STEPS_MAX { Ok(()) } else { self.commit(None).await }
     }
 }
@@ -84,7 +84,7 @@ impl Import {
     }
 
     /// Imports a key, or compares a settled one with the source. `known.record` follows the commits.
-    pub(crate) async fn import_key(&self, known: &mut Known) -> ImportResult<()> {
+    pub(crate) async fn import_key(&self, known: &mut Known) -> RemoteResult<()> {
         let was_settled = known.record.as_ref().is_some_and(|record| record.is_settled);
         for _ in 0..ATTEMPTS_MAX {
             let is_final = was_settled || self.record.phase == ImportPhase::Complete;
@@ -115,20 +115,20 @@ impl Import {
     }
 
     /// Stores why a key could not be imported.
-    pub(crate) async fn record_failure(&self, known: &mut Known, error: &ImportError) -> ImportResult<()> {
+    pub(crate) async fn record_failure(&self, known: &mut Known, error: &RemoteError) -> RemoteResult<()> {
         let record = ImportedKeyRecord { failure: Some(error.to_string()), ..known.record.clone().unwrap_or_default() };
         let (key, stored) = (&known.key, &mut known.record);
         Steps { import: self, key, stored, record, remove: Vec::new(), update: Vec::new() }.commit(None).await
     }
 
-    async fn compare(&self, steps: &mut Steps<'_>, versions: &[SourceVersion]) -> ImportResult<()> {
+    async fn compare(&self, steps: &mut Steps<'_>, versions: &[SourceVersion]) -> RemoteResult<()> {
         let record = &mut steps.record;
         record.has_changed |= *record.digest.get_or_insert(self.digest(&[])) != self.digest(versions);
         (record.is_settled, record.failure) = (true, None);
         if steps.stored.as_ref() == Some(&steps.record) { Ok(()) } else { steps.commit(None).await }
     }
 
-    async fn mirror(&self, steps: &mut Steps<'_>, newest_first: &[SourceVersion]) -> ImportResult<()> {
+    async fn mirror(&self, steps: &mut Steps<'_>, newest_first: &[SourceVersion]) -> RemoteResult<()> {
         let (key, settles) = (steps.key, self.record.phase == ImportPhase::Switched);
         let source: Vec<&SourceVersion> = newest_first.iter().rev().collect();
         (steps.record.digest, steps.record.unreadable, steps.record.revision) = (None, None, 0);
@@ -152,7 +152,7 @@ impl Import {
         for (index, version) in source.iter().enumerate().skip(next) {
             let is_last = index + 1 == source.len();
             let copied = match if version.is_marker { Ok(None) } else { self.copy(key, version).await.map(Some) } {
-                Err(ImportError::Unreadable(why)) => {
+                Err(RemoteError::Untransferable(why)) => {
                     steps.record.unreadable = Some(format!("the version {} was left out, because {why}", version.id));
                     newest_unreadable = is_last.then_some(*version);
                     continue;
@@ -186,7 +186,7 @@ impl Import {
         &self,
         steps: &mut Steps<'_>,
         source: &[&'a SourceVersion],
-    ) -> ImportResult<(Vec<&'a SourceVersion>, usize)> {
+    ) -> RemoteResult<(Vec<&'a SourceVersion>, usize)> {
         // Every commit of a version also writes the record.
         let local = if steps.stored.is_some() { self.local_versions(steps.key).await? } else { Vec::new() };
         let positions: HashMap<_, _> =
@@ -230,7 +230,7 @@ impl Import {
     }
 
     /// The key's local versions, newest first.
-    async fn local_versions(&self, key: &ObjectKey) -> ImportResult<Vec<ListedRow>> {
+    async fn local_versions(&self, key: &ObjectKey) -> RemoteResult<Vec<ListedRow>> {
         let mut rows: Vec<ListedRow> = Vec::new();
         loop {
             let limit = if rows.is_empty() { 4 } else { 1000 };

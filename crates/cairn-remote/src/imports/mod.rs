@@ -24,12 +24,12 @@ use tokio::sync::Notify;
 pub use self::control::{Destination, StartOptions};
 pub use self::job::counters;
 use crate::client::Source;
-use crate::{ImportError, ImportResult, Remotes};
+use crate::{RemoteError, RemoteResult, Remotes};
 
 /// The imports of a store.
 pub struct Imports {
     /// The store across all catalog databases, without the checks of `serving`.
-    front: Arc<dyn ObjectStore>,
+    objects: Arc<dyn ObjectStore>,
     remotes: Arc<Remotes>,
     /// Wakes this gateway's job. The job of another gateway polls.
     work: Arc<Notify>,
@@ -38,7 +38,7 @@ pub struct Imports {
 impl Imports {
     /// Starts the background job in the first catalog database.
     pub fn start(remotes: Arc<Remotes>) -> Arc<Self> {
-        let imports = Arc::new(Self { front: remotes.front.clone(), remotes, work: Arc::default() });
+        let imports = Arc::new(Self { objects: remotes.objects.clone(), remotes, work: Arc::default() });
         if let Ok(first) = imports.store(0) {
             first.jobs().start(job::registration(&imports));
         }
@@ -60,7 +60,7 @@ impl Imports {
     }
 
     /// Removes a remote, and closes its complete imports. It fails while an import or a bucket needs the remote.
-    pub async fn remove_remote(&self, name: &str) -> ImportResult<()> {
+    pub async fn remove_remote(&self, name: &str) -> RemoteResult<()> {
         self.remotes.stored(name).await?;
         self.remotes.check_unused(name).await?;
         let mut complete = Vec::new();
@@ -68,7 +68,7 @@ impl Imports {
             match self.stored(id).await?.filter(|(_, record)| record.remote == name) {
                 Some((bucket, record)) if matches!(record.phase, ImportPhase::Copying | ImportPhase::Switched) => {
                     let advice = "wait for it, or cancel it";
-                    return Err(ImportError::Conflict(format!(
+                    return Err(RemoteError::Conflict(format!(
                         "the import of {} needs the remote {name}; {advice}",
                         bucket.name
                     )));
@@ -90,10 +90,10 @@ impl Imports {
     }
 
     /// Connects an import with its source.
-    async fn open(&self, bucket: Arc<Bucket>, record: ImportRecord) -> ImportResult<Import> {
+    async fn connect(&self, bucket: Arc<Bucket>, record: ImportRecord) -> RemoteResult<Import> {
         let source = Source::new(self.remotes.service(&record.remote).await?, &record.source_bucket);
         let store = self.store(bucket.id.database())?.clone();
-        Ok(Import { bucket, record, source, store, front: self.front.clone(), pacer: None })
+        Ok(Import { bucket, record, source, store, objects: self.objects.clone(), pacer: None })
     }
 }
 
@@ -104,7 +104,7 @@ struct Import {
     source: Source,
     /// The store of the bucket's database.
     store: Arc<Store>,
-    front: Arc<dyn ObjectStore>,
+    objects: Arc<dyn ObjectStore>,
     /// Set for the background job. Requests of clients are not paced.
     pacer: Option<job::Pacer>,
 }

@@ -6,20 +6,20 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::{Destination, Imports};
 use crate::client::{Entry, Source};
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 const PAGE: u32 = 1000;
 const CHECKS_AT_ONCE: usize = 16;
 
 impl Imports {
     /// Counts the page after a marker. With `checks`, it also reads a byte of each version. The first page has the notes.
-    pub async fn plan(&self, to: &Destination, after: Option<&str>, checks: bool) -> ImportResult<ImportPlan> {
+    pub async fn plan(&self, to: &Destination, after: Option<&str>, checks: bool) -> RemoteResult<ImportPlan> {
         let mut plan = ImportPlan::default();
         let source = Source::new(self.remotes.service(&to.remote).await?, to.name.as_str());
         if after.is_none() {
             plan.notes = self.read_configuration(to).await?.1.notes;
             match self.existing(to).await {
-                Err(ImportError::Conflict(problem)) => plan.problem = Some(problem),
+                Err(RemoteError::Conflict(problem)) => plan.problem = Some(problem),
                 found => drop(found?),
             }
             let uploads = source.document("", &[("uploads", Some("")), ("max-uploads", Some("1"))]).await?;
@@ -39,7 +39,7 @@ impl Imports {
                 probes.push(async move {
                     let (failure, unreadable) = match source.unreadable(key.as_str(), version).await {
                         Ok(why) => (None, why.map(|why| format!("the version {} would be left out, because {why}", version.id))),
-                        Err(ImportError::Invalid(failure)) => (Some(failure), None),
+                        Err(RemoteError::Invalid(failure)) => (Some(failure), None),
                         Err(error) => return Err(error),
                     };
                     Ok(ImportedKey { key: key.as_str().to_owned(), failure, unreadable, changed: false, unverified: false })

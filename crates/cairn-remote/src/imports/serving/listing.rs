@@ -13,7 +13,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use super::read::NO_SEQUENCE;
 use crate::client::{Entry, SourceVersion};
 use crate::imports::Import;
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 /// How many keys or common prefixes are checked on the source at once.
 const CHECKS_AT_ONCE: usize = 16;
@@ -93,7 +93,7 @@ impl Listing {
 }
 
 impl Import {
-    pub(super) async fn list_objects(self, request: ListObjects) -> ImportResult<ObjectPage> {
+    pub(super) async fn list_objects(self, request: ListObjects) -> RemoteResult<ObjectPage> {
         let page =
             self.list(Listing { scope: request.scope, is_current: true }, request.after.map(VersionPosition::Name)).await?;
         let entries = page.entries.into_iter().filter_map(|entry| match entry {
@@ -106,11 +106,11 @@ impl Import {
         Ok(Page { entries: entries.collect(), is_truncated: page.is_truncated })
     }
 
-    pub(super) async fn list_versions(self, request: ListVersions) -> ImportResult<VersionPage> {
+    pub(super) async fn list_versions(self, request: ListVersions) -> RemoteResult<VersionPage> {
         self.list(Listing { scope: request.scope, is_current: false }, request.after).await
     }
 
-    async fn list(&self, mut listing: Listing, mut after: Option<VersionPosition>) -> ImportResult<VersionPage> {
+    async fn list(&self, mut listing: Listing, mut after: Option<VersionPosition>) -> RemoteResult<VersionPage> {
         let (limit, mut entries) = (listing.scope.limit as usize, Vec::new());
         listing.scope.limit = listing.scope.limit.saturating_add(1).min(PAGE_MAX);
         loop {
@@ -132,28 +132,28 @@ impl Import {
     }
 
     /// Drops a common prefix whose keys are all deleted, here or on the source.
-    async fn unless_empty(&self, listing: &Listing, entry: Listed) -> ImportResult<Option<Listed>> {
+    async fn unless_empty(&self, listing: &Listing, entry: Listed) -> RemoteResult<Option<Listed>> {
         let ListEntry::Prefix(prefix) = &entry else { return Ok(Some(entry)) };
         let scope = ListScope { bucket: listing.scope.bucket, prefix: prefix.clone(), delimiter: None, limit: 1 };
-        let (mut below, mut after) = (Listing { scope, is_current: listing.is_current }, None);
+        let (mut children, mut after) = (Listing { scope, is_current: listing.is_current }, None);
         loop {
-            match self.window(&below, after).await? {
+            match self.window(&children, after).await? {
                 (found, _) if !found.is_empty() => return Ok(Some(entry)),
                 (_, None) => return Ok(None),
-                (_, next) => (after, below.scope.limit) = (next, PAGE_MAX),
+                (_, next) => (after, children.scope.limit) = (next, PAGE_MAX),
             }
         }
     }
 
-    async fn local(&self, Listing { scope, is_current }: &Listing, after: Option<&VersionPosition>) -> ImportResult<VersionPage> {
+    async fn local(&self, Listing { scope, is_current }: &Listing, after: Option<&VersionPosition>) -> RemoteResult<VersionPage> {
         if !is_current {
-            return Ok(self.front.list_versions(ListVersions { scope: scope.clone(), after: after.cloned() }).await?);
+            return Ok(self.objects.list_versions(ListVersions { scope: scope.clone(), after: after.cloned() }).await?);
         }
         let after = after.map(|after| match after {
             VersionPosition::Name(name) => name.clone(),
             VersionPosition::Version(key, _) => ListPosition::Key(key.as_str().to_owned()),
         });
-        Ok(self.front.list_objects(ListObjects { scope: scope.clone(), after }).await?.map(|entry| match entry {
+        Ok(self.objects.list_objects(ListObjects { scope: scope.clone(), after }).await?.map(|entry| match entry {
             ListEntry::Item(ListedObject { key, version }) => {
                 ListEntry::Item(ListedVersion { key, is_latest: true, row: ListedRow::Version(version) })
             }
@@ -166,7 +166,7 @@ impl Import {
         &self,
         listing: &Listing,
         after: Option<&VersionPosition>,
-    ) -> ImportResult<(BTreeMap<String, Vec<Listed>>, Option<String>)> {
+    ) -> RemoteResult<(BTreeMap<String, Vec<Listed>>, Option<String>)> {
         let (ListScope { prefix, delimiter, limit, .. }, marker) = (&listing.scope, after.map(|after| listing.marker(after)));
         let delimiter = delimiter.as_deref().filter(|delimiter| !delimiter.is_empty());
         let page = self.source.page(prefix, delimiter, marker.as_deref(), *limit).await?;
@@ -201,7 +201,7 @@ impl Import {
         &self,
         listing: &Listing,
         after: Option<VersionPosition>,
-    ) -> ImportResult<(Vec<Listed>, Option<VersionPosition>)> {
+    ) -> RemoteResult<(Vec<Listed>, Option<VersionPosition>)> {
         let (mut names, source_end) = self.remote(listing, after.as_ref()).await?;
         let first = self.local(listing, after.as_ref()).await?;
         let mut keys: Vec<ObjectKey> =
@@ -253,9 +253,9 @@ impl Import {
     }
 
     /// Fails if the source still has an object that an earlier pass copied and its listing now lacks (I3).
-    async fn confirm_absent(&self, key: &ObjectKey) -> ImportResult<()> {
+    async fn confirm_absent(&self, key: &ObjectKey) -> RemoteResult<()> {
         match self.source.current_if_plain(key.as_str()).await? {
-            Some(_) => Err(ImportError::Unavailable("the source's listing lacks an object".to_owned())),
+            Some(_) => Err(RemoteError::Unavailable("the source's listing lacks an object".to_owned())),
             None => Ok(()),
         }
     }

@@ -26,7 +26,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::imports::copy::IMPORTER;
 use crate::imports::key::Known;
 use crate::imports::{Import, Imports};
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 /// How long a request waits for the source or for its key to settle, before it gets `SlowDown`.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -52,8 +52,8 @@ fn slow() -> StoreError {
 }
 
 /// Runs a read that depends on the source.
-async fn with_source<T>(read: impl Future<Output = ImportResult<T>>) -> StoreResult<T> {
-    timeout_at(Instant::now() + 2 * WAIT_MAX, Box::pin(read)).await.map_err(|_| slow())?.map_err(ImportError::for_client)
+async fn with_source<T>(read: impl Future<Output = RemoteResult<T>>) -> StoreResult<T> {
+    timeout_at(Instant::now() + 2 * WAIT_MAX, Box::pin(read)).await.map_err(|_| slow())?.map_err(RemoteError::for_client)
 }
 
 impl ImportingStore {
@@ -61,8 +61,8 @@ impl ImportingStore {
         Self { imports, has_imports: AtomicBool::new(false), importing: RwLock::default(), settling: Arc::default() }
     }
 
-    fn front(&self) -> &dyn ObjectStore {
-        &*self.imports.front
+    fn objects(&self) -> &dyn ObjectStore {
+        &*self.imports.objects
     }
 
     fn is_importing(&self, bucket: BucketId) -> bool {
@@ -99,12 +99,15 @@ impl ImportingStore {
 
     /// Opens an import that the catalog has just shown as switched.
     async fn switched(&self, id: BucketId) -> StoreResult<Import> {
-        let cached = self.front().bucket_by_id(id).await?.ok_or(StoreError::NoSuchBucket)?;
+        let cached = self.objects().bucket_by_id(id).await?.ok_or(StoreError::NoSuchBucket)?;
         let (bucket, record) = match cached.config.get::<ImportRecord>()?.filter(|record| record.switched.is_some()).cloned() {
             Some(record) => (cached, record),
             None => self.imports.stored(id).await?.ok_or(StoreError::NoSuchBucket)?,
         };
-        self.imports.open(bucket, ImportRecord { phase: ImportPhase::Switched, ..record }).await.map_err(ImportError::for_client)
+        self.imports
+            .connect(bucket, ImportRecord { phase: ImportPhase::Switched, ..record })
+            .await
+            .map_err(RemoteError::for_client)
     }
 
     /// Returns the import if this key must be read from the source (I3).
@@ -137,9 +140,9 @@ impl ImportingStore {
                         registry.lock().remove(&name);
                         result.unwrap_or_else(|_| Err(slow().into()))
                     });
-                    let ended = |joined: Result<ImportResult<()>, _>| match joined {
-                        Ok(Err(ImportError::Store(StoreError::PreconditionFailed))) => Err(StoreError::PreconditionFailed),
-                        Ok(result) => result.map_err(ImportError::for_client),
+                    let ended = |joined: Result<RemoteResult<()>, _>| match joined {
+                        Ok(Err(RemoteError::Store(StoreError::PreconditionFailed))) => Err(StoreError::PreconditionFailed),
+                        Ok(result) => result.map_err(RemoteError::for_client),
                         Err(_) => Err(slow()),
                     };
                     task.map(ended).boxed().shared()
@@ -175,13 +178,13 @@ impl ImportingStore {
         let admissions: Vec<_> = stream::iter(admissions).buffered(DELETES_AT_ONCE).collect().await;
         // SDKs retry a failed request, but not a failed entry.
         admissions.into_iter().collect::<StoreResult<()>>()?;
-        self.front().delete_objects(bucket, targets).await
+        self.objects().delete_objects(bucket, targets).await
     }
 
     /// Lists the uploads of clients, without those through which objects are being copied.
     async fn own_uploads(&self, mut request: ListUploads) -> StoreResult<UploadPage> {
         loop {
-            let mut page = self.front().list_uploads(request.clone()).await?;
+            let mut page = self.objects().list_uploads(request.clone()).await?;
             if let Some(ListEntry::Item(last)) = page.entries.last() {
                 request.after = Some(UploadPosition::Upload(last.name.key.clone(), last.name.upload_id));
             }
@@ -197,7 +200,7 @@ impl ImportingStore {
 macro_rules! forward {
     ($($method:ident($($name:ident: $type:ty),*) -> $result:ty;)*) => {
         $(fn $method(&self, $($name: $type),*) -> BoxFuture<'_, $result> {
-            self.front().$method($($name),*)
+            self.objects().$method($($name),*)
         })*
     };
 }
@@ -207,11 +210,11 @@ macro_rules! change {
     ($($method:ident($request:ident: $type:ty) of $key:expr => $result:ty;)*) => {
         $(fn $method(&self, $request: $type) -> BoxFuture<'_, StoreResult<$result>> {
             if !self.is_importing($request.bucket) {
-                return self.front().$method($request);
+                return self.objects().$method($request);
             }
             Box::pin(async move {
                 self.admit($request.bucket, $key, Instant::now() + WAIT_MAX).await?;
-                self.front().$method($request).await
+                self.objects().$method($request).await
             })
         })*
     };
@@ -223,7 +226,7 @@ impl ObjectStore for ImportingStore {
             if let BucketSetting::Config(change) = &setting {
                 self.imports.remotes.check_destinations(bucket, change).await?;
             }
-            self.front().configure_bucket(bucket, setting).await
+            self.objects().configure_bucket(bucket, setting).await
         })
     }
 
@@ -250,27 +253,27 @@ impl ObjectStore for ImportingStore {
     }
 
     fn access_key<'a>(&'a self, access_key_id: &'a str) -> BoxFuture<'a, StoreResult<Option<Arc<AccessKey>>>> {
-        self.front().access_key(access_key_id)
+        self.objects().access_key(access_key_id)
     }
 
     fn credentials(&self) -> &dyn CredentialService {
-        self.front().credentials()
+        self.objects().credentials()
     }
 
     fn key_service(&self) -> &dyn KeyService {
-        self.front().key_service()
+        self.objects().key_service()
     }
 
     fn store_setting<'a>(&'a self, kind: Kind, name: &'a str) -> BoxFuture<'a, StoreResult<Option<Bytes>>> {
-        self.front().store_setting(kind, name)
+        self.objects().store_setting(kind, name)
     }
 
     fn bucket<'a>(&'a self, tenant: TenantId, name: &'a str) -> BoxFuture<'a, StoreResult<Option<Arc<Bucket>>>> {
-        Box::pin(self.front().bucket(tenant, name).map(|found| self.note(found)))
+        Box::pin(self.objects().bucket(tenant, name).map(|found| self.note(found)))
     }
 
     fn bucket_by_id(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<Option<Arc<Bucket>>>> {
-        Box::pin(self.front().bucket_by_id(bucket).map(|found| self.note(found)))
+        Box::pin(self.objects().bucket_by_id(bucket).map(|found| self.note(found)))
     }
 
     fn delete_bucket(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<()>> {
@@ -280,18 +283,18 @@ impl ObjectStore for ImportingStore {
                 Some((_, record)) if record.phase.is_active() => Err(StoreError::BucketState(
                     "The bucket is being imported. Wait for the import, or end it with `cairn admin import cancel`",
                 )),
-                _ => self.front().delete_bucket(bucket).await,
+                _ => self.objects().delete_bucket(bucket).await,
             }
         })
     }
 
     fn put_object<'a>(&'a self, request: PutObject, body: &'a mut dyn ObjectBody) -> BoxFuture<'a, StoreResult<Written>> {
         if !self.is_importing(request.bucket) {
-            return self.front().put_object(request, body);
+            return self.objects().put_object(request, body);
         }
         Box::pin(async move {
             self.admit(request.bucket, &request.key, Instant::now() + WAIT_MAX).await?;
-            self.front().put_object(request, body).await
+            self.objects().put_object(request, body).await
         })
     }
 
@@ -300,7 +303,7 @@ impl ObjectStore for ImportingStore {
         request: UploadPart,
         body: &'a mut dyn ObjectBody,
     ) -> BoxFuture<'a, StoreResult<FoundUploadPart>> {
-        self.front().upload_part(request, body)
+        self.objects().upload_part(request, body)
     }
 
     fn delete_objects(
@@ -311,57 +314,57 @@ impl ObjectStore for ImportingStore {
         if self.is_importing(bucket) {
             Box::pin(self.delete_settled(bucket, targets))
         } else {
-            self.front().delete_objects(bucket, targets)
+            self.objects().delete_objects(bucket, targets)
         }
     }
 
     fn copy_object(&self, request: CopyObject) -> BoxFuture<'_, StoreResult<Written>> {
         if !self.is_importing(request.bucket) && !self.is_importing(request.source.bucket) {
-            return self.front().copy_object(request);
+            return self.objects().copy_object(request);
         }
         Box::pin(async move {
             self.admit_copy(&request.source, request.bucket, &request.key).await?;
-            self.front().copy_object(request).await
+            self.objects().copy_object(request).await
         })
     }
 
     fn copy_part(&self, request: CopyPart) -> BoxFuture<'_, StoreResult<FoundUploadPart>> {
         if !self.is_importing(request.source.bucket) {
-            return self.front().copy_part(request);
+            return self.objects().copy_part(request);
         }
         Box::pin(async move {
             self.admit_copy(&request.source, request.upload.bucket, &request.upload.key).await?;
-            self.front().copy_part(request).await
+            self.objects().copy_part(request).await
         })
     }
 
     fn get_object(&self, request: GetObject) -> BoxFuture<'_, StoreResult<OpenObject>> {
         if !self.is_importing(request.bucket) {
-            return self.front().get_object(request);
+            return self.objects().get_object(request);
         }
         Box::pin(async move {
             match self.unsettled(request.bucket, &request.key).await? {
                 Some(import) => with_source(import.read(request)).await?,
-                None => self.front().get_object(request).await,
+                None => self.objects().get_object(request).await,
             }
         })
     }
 
     fn head_object(&self, request: GetObject) -> BoxFuture<'_, StoreResult<ObjectHead>> {
         if !self.is_importing(request.bucket) {
-            return self.front().head_object(request);
+            return self.objects().head_object(request);
         }
         Box::pin(async move {
             match self.unsettled(request.bucket, &request.key).await? {
                 Some(import) => with_source(import.read(request)).await?.map(|open| open.head),
-                None => self.front().head_object(request).await,
+                None => self.objects().head_object(request).await,
             }
         })
     }
 
     fn object_parts(&self, request: ObjectParts) -> BoxFuture<'_, StoreResult<FoundParts>> {
         if !self.is_importing(request.bucket) {
-            return self.front().object_parts(request);
+            return self.objects().object_parts(request);
         }
         Box::pin(async move {
             let ObjectParts { bucket, key, version_id, .. } = request.clone();
@@ -371,30 +374,30 @@ impl ObjectStore for ImportingStore {
             }
             // S3 has no request for the sizes of all parts that every source supports.
             self.settle(bucket, &request.key, Instant::now() + WAIT_MAX).await?;
-            self.front().object_parts(request).await
+            self.objects().object_parts(request).await
         })
     }
 
     fn list_objects(&self, request: ListObjects) -> BoxFuture<'_, StoreResult<ObjectPage>> {
         if !self.is_importing(request.scope.bucket) {
-            return self.front().list_objects(request);
+            return self.objects().list_objects(request);
         }
         Box::pin(async move {
             match self.state(request.scope.bucket, None).await?.0 {
                 ImportPhase::Switched => with_source(self.switched(request.scope.bucket).await?.list_objects(request)).await,
-                _ => self.front().list_objects(request).await,
+                _ => self.objects().list_objects(request).await,
             }
         })
     }
 
     fn list_versions(&self, request: ListVersions) -> BoxFuture<'_, StoreResult<VersionPage>> {
         if !self.is_importing(request.scope.bucket) {
-            return self.front().list_versions(request);
+            return self.objects().list_versions(request);
         }
         Box::pin(async move {
             match self.state(request.scope.bucket, None).await?.0 {
                 ImportPhase::Switched => with_source(self.switched(request.scope.bucket).await?.list_versions(request)).await,
-                _ => self.front().list_versions(request).await,
+                _ => self.objects().list_versions(request).await,
             }
         })
     }
@@ -403,7 +406,7 @@ impl ObjectStore for ImportingStore {
         if self.is_importing(request.scope.bucket) {
             Box::pin(self.own_uploads(request))
         } else {
-            self.front().list_uploads(request)
+            self.objects().list_uploads(request)
         }
     }
 }

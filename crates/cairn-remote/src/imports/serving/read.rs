@@ -13,7 +13,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 
 use crate::client::{SourceVersion, content_range, text};
 use crate::imports::Import;
-use crate::{ImportError, ImportResult};
+use crate::{RemoteError, RemoteResult};
 
 /// The sequence number of a version that is not in the catalog. A commit that expects it fails with `SourceChanged`.
 pub const NO_SEQUENCE: u64 = 0;
@@ -36,17 +36,17 @@ impl ObjectReader for SourceReader {
                 .and_then(|length| length.parse().ok())
                 .map(|length| (0..length, length));
             if content_range(response.headers()).or(whole) != Some((range, self.length)) {
-                return Err(ImportError::Invalid("the source returned another range".to_owned()));
+                return Err(RemoteError::Invalid("the source returned another range".to_owned()));
             }
             Ok(self.import.pieces(response.into_body()))
         };
-        stream::once(open).try_flatten().map_err(ImportError::for_client).boxed()
+        stream::once(open).try_flatten().map_err(RemoteError::for_client).boxed()
     }
 }
 
 impl Import {
     /// Opens a version. The inner error is the source's confirmed answer.
-    pub(super) async fn read(self, request: GetObject) -> ImportResult<StoreResult<OpenObject>> {
+    pub(super) async fn read(self, request: GetObject) -> RemoteResult<StoreResult<OpenObject>> {
         let GetObject { key, version_id, part_number, .. } = request;
         let current = if version_id.is_none() { self.source.current_if_plain(key.as_str()).await? } else { None };
         let (headers, version) = if let Some(headers) = current {
@@ -75,7 +75,7 @@ impl Import {
             if part_count > 1 {
                 let response = self.source.get(key.as_str(), version.as_deref(), Some(number)).await?;
                 range = content_range(response.headers())
-                    .ok_or_else(|| ImportError::Invalid("the source has no parts".to_owned()))?
+                    .ok_or_else(|| RemoteError::Invalid("the source has no parts".to_owned()))?
                     .0;
             }
             let span =
