@@ -3,6 +3,17 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+crate::endpoint::endpoints! {
+    /// Start verifying every object and every chunk copy. Repair replaces corrupt copies.
+    StartAudit body(NewAudit) -> Audit = post("/v1/audit", "start an audit").fails(&[Exists]);
+
+    /// Get the running or most recent audit. Findings are provisional until it ends.
+    GetAudit -> Audit = get("/v1/audit").fails(&[NotFound]);
+
+    /// Stop the running audit, if there is one.
+    StopAudit -> Audit = delete("/v1/audit", "stop an audit").fails(&[NotFound]);
+}
+
 /// A request to start an audit, which verifies every object and every copy of every chunk.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -5,6 +5,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::Secret;
 
+crate::endpoint::endpoints! {
+    /// Start a backup of an embedded store. Poll `GET /v1/backup`. Admin socket only.
+    StartBackup body(NewBackup) -> Backup = post("/v1/backup", "start a backup").fails(&[Exists]).socket_only();
+
+    /// Get the running or most recent backup.
+    GetBackup -> Backup = get("/v1/backup").fails(&[NotFound]);
+
+    /// Stop the running backup. The previous backup stays intact.
+    StopBackup -> Backup = delete("/v1/backup", "stop a backup").fails(&[NotFound]);
+
+    /// Get the secret master keys of an embedded store. Admin socket only.
+    ExportMasterKeys body(Empty) -> ExportedMasterKeys
+        = post("/v1/encryption/export-master-keys", "export the master keys").fails(&[InUse]).socket_only();
+}
+
 /// A request to back up an embedded store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -3,6 +3,48 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+crate::endpoint::endpoints! {
+    /// List a tenant's buckets with their usage, ordered by name.
+    ListBuckets query(BucketFilter) -> List<Bucket> = get("/v1/buckets").fails(&[NotFound]).for_tenant(Selector::Query);
+
+    /// Get a bucket with its usage.
+    GetBucket path(name: BUCKET) query(InTenant) -> Bucket
+        = get("/v1/buckets/{name}").fails(&[NotFound]).for_tenant(Selector::Query);
+
+    /// Create a bucket.
+    CreateBucket body(NewBucket) -> Bucket
+        = post("/v1/buckets", "create a bucket").fails(&[TooManyBuckets, NotFound, Exists]).for_tenant(Selector::Body);
+
+    /// Enable or suspend a bucket's versioning.
+    SetVersioning path(name: BUCKET) query(InTenant) body(SetVersioning) -> Bucket
+        = post("/v1/buckets/{name}/versioning", "set a bucket's versioning").fails(&[NotFound]).for_tenant(Selector::Query);
+
+    /// Set a bucket's quota.
+    SetQuota path(name: BUCKET) query(InTenant) body(Quota) -> Bucket
+        = post("/v1/buckets/{name}/quota", "set a bucket's quota").fails(&[NotFound]);
+
+    /// Permanently enable Object Lock on a versioned bucket, or set its default retention.
+    SetObjectLock path(name: BUCKET) query(InTenant) body(ObjectLock) -> Bucket
+        = post("/v1/buckets/{name}/object-lock", "set a bucket's Object Lock").fails(&[NotFound]).for_tenant(Selector::Query);
+
+    /// Delete a bucket that has no versions or delete markers, and abort its multipart uploads.
+    DeleteBucket path(name: BUCKET) query(BucketRemoval) -> Empty
+        = delete("/v1/buckets/{name}", "delete a bucket").fails(&[NotFound, InUse]).for_tenant(Selector::Query).removes_bucket();
+
+    /// Move a bucket and its contents to the trash. Its name can be reused at once.
+    TrashBucket path(name: BUCKET) query(BucketRemoval) body(Empty) -> TrashedBucket
+        = post("/v1/buckets/{name}/trash", "move a bucket to the trash")
+            .fails(&[NotFound, InUse, Retained]).for_tenant(Selector::Query).removes_bucket();
+
+    /// List the buckets in the trash.
+    ListTrash query(TenantFilter) -> List<TrashedBucket> = get("/v1/trash").fails(&[NotFound]).for_tenant(Selector::Query);
+
+    /// Restore a bucket from the trash as a private bucket. Its remaining keys work again.
+    RestoreBucket path(id: TRASHED_BUCKET) query(TrashOwner) body(RestoreBucket) -> Bucket
+        = post("/v1/trash/{id}/restore", "restore a bucket from the trash")
+            .fails(&[NotFound, Exists, InUse, TooManyBuckets]).for_tenant(Selector::Query);
+}
+
 /// A request to create a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

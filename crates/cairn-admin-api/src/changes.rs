@@ -3,6 +3,23 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+crate::endpoint::endpoints! {
+    /// List the buckets' queues of notifications and replication, with their lag. A tenant's are on one page.
+    ListQueues query(TenantFilter) -> List<Queue> = get("/v1/queues").fails(&[NotFound]).for_tenant(Selector::Query);
+
+    /// Request a comparison of a bucket with its replica, which sends what is missing.
+    CompareReplica path(name: BUCKET) query(InTenant) -> Empty
+        = post("/v1/buckets/{name}/replication/compare", "compare a bucket with its replica").fails(&[NotFound]);
+
+    /// List the versions that could not be replicated. A page can be empty.
+    ListReplicationFailures path(name: BUCKET) query(BucketFilter) -> List<ReplicationFailure>
+        = get("/v1/buckets/{name}/replication/failures").fails(&[NotFound]);
+
+    /// Preview or apply one step of returning a bucket to an earlier time.
+    RewindBucket path(name: BUCKET) query(InTenant) body(RewindBucket) -> Rewind
+        = post("/v1/buckets/{name}/rewind", "rewind a bucket").fails(&[NotFound, InUse]).for_tenant(Selector::Query);
+}
+
 /// The changes of one bucket that wait for one remote.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -42,7 +59,7 @@ pub struct ReplicationFailure {
 }
 
 /// One step of a rewind. Repeat the request until the response says that it is finished.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RewindBucket {
     /// The time to return to. Later steps must pass the `to` of the response.

@@ -3,9 +3,16 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+crate::endpoint::endpoints! {
+    // The link's session has the authority of the token that requested it.
+    /// Create a one-time link that signs a browser in to the console as an administrator.
+    CreateConsoleLink body(Empty) -> ConsoleLink
+        = post("/v1/console-links", "create a console link").fails(&[NotFound]).for_tenant(Selector::None);
+}
+
 /// A link that signs one browser in to the console as an administrator.
 // No `Debug`, because the URL is a secret.
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ConsoleLink {
     /// The link. It works once.

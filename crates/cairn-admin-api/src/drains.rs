@@ -5,6 +5,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::Amount;
 
+crate::endpoint::endpoints! {
+    /// Move all chunks off a SeaweedFS volume server, or cancel that.
+    DrainServer path(name: ZONE) body(DrainServer) -> DrainedServer
+        = post("/v1/zones/{name}/drain", "drain a volume server").fails(&[NotFound, InUse]);
+}
+
 /// A request to move all chunks off a volume server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -3,6 +3,11 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+crate::endpoint::endpoints! {
+    /// Evaluate an S3 request without performing it, and report what decides it.
+    ExplainAccess query(AccessQuery) -> AccessExplanation = get("/v1/access").fails(&[NotFound]);
+}
+
 /// Whether a request would be allowed, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -21,4 +26,32 @@ pub struct AccessExplanation {
     /// Circumstances that may matter, such as a value that a policy checks and the request lacks.
     #[serde(default)]
     pub notes: Vec<String>,
+}
+
+/// The request to evaluate.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AccessQuery {
+    /// The bucket's name or alias. Only `s3:ListAllMyBuckets` needs none.
+    pub bucket: Option<String>,
+    /// The object key, or the prefix of a listing.
+    pub key: Option<String>,
+    /// The IAM action. Defaults to `s3:GetObject` with a key, and to `s3:ListBucket` without one.
+    pub action: Option<String>,
+    /// The access key that signs the request. Without this and `role`, the request is anonymous.
+    pub access_key_id: Option<String>,
+    /// The name of the role whose temporary credentials sign the request.
+    pub role: Option<String>,
+    /// The tenant of the bucket and the role. Defaults to the access key's tenant, or else to the default tenant.
+    pub tenant: Option<String>,
+    /// The version of the object. Defaults to the current one.
+    pub version_id: Option<String>,
+    /// The client's IP address.
+    pub source_ip: Option<String>,
+    /// `true` if the client uses TLS. Defaults to `false`.
+    pub tls: Option<String>,
+    /// Request headers, one `NAME: VALUE` per line.
+    pub headers: Option<String>,
+    /// The tags that the request sets, one `NAME=VALUE` per line.
+    pub tags: Option<String>,
 }

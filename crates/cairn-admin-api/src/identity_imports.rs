@@ -7,6 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::Secret;
 
+crate::endpoint::endpoints! {
+    /// Create access keys for the users of MinIO or SeaweedFS. No existing key is changed.
+    ImportIdentities body(NewIdentityImport) -> IdentityImport
+        = post("/v1/identity-imports", "import users").fails(&[NotFound]).body_up_to(NewIdentityImport::BYTES_MAX);
+}
+
 /// A request to import the users of another S3 service. It has at most 16 MiB.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

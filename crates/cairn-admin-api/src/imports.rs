@@ -3,6 +3,34 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+crate::endpoint::endpoints! {
+    /// Preview the import of one page of a remote's bucket.
+    PlanImport path(name: REMOTE) query(PlanPage) -> ImportPlan = get("/v1/remotes/{name}/plan").fails(&[NotFound]);
+
+    /// List the imports.
+    ListImports query(Page) -> List<Import> = get("/v1/imports");
+
+    /// Create a bucket and copy a remote's bucket into it.
+    StartImport body(NewImport) -> Import = post("/v1/imports", "start an import").fails(&[NotFound, InUse]);
+
+    /// List the keys that an import reports.
+    ListImportedKeys path(id: IMPORT) query(Page) -> List<ImportedKey> = get("/v1/imports/{id}/keys").fails(&[NotFound]);
+
+    /// Request another pass. After the switch, it compares.
+    RequestImportPass path(id: IMPORT) -> Import
+        = post("/v1/imports/{id}/pass", "request a pass of an import").fails(&[NotFound, InUse]);
+
+    /// Hand the bucket to its clients. Stop all writes to the source first.
+    SwitchImport path(id: IMPORT) -> Import = post("/v1/imports/{id}/switch", "switch an import").fails(&[NotFound, InUse]);
+
+    /// End an import. Before the switch, this deletes its bucket.
+    CancelImport path(id: IMPORT) body(CancelImport) -> Import
+        = post("/v1/imports/{id}/cancel", "cancel an import").fails(&[NotFound, InUse]);
+
+    /// List the buckets of a remote.
+    GetRemoteBuckets path(name: REMOTE) -> RemoteBuckets = get("/v1/remotes/{name}/buckets").fails(&[NotFound]);
+}
+
 /// The buckets of a remote.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -34,7 +62,7 @@ pub struct ImportPlan {
 }
 
 /// Starts the import of one bucket. For a running import, it changes the options and requests another pass.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewImport {
     /// The remote's name.
@@ -51,7 +79,7 @@ pub struct NewImport {
 }
 
 /// Ends an import.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CancelImport {
     /// Required between the switch and the end of the import. The bucket then keeps only what has been copied.
@@ -147,4 +175,18 @@ pub struct ImportedKey {
     pub changed: bool,
     /// Whether it has a version that no checksum or ETag verifies.
     pub unverified: bool,
+}
+
+/// Selects a page of a source bucket.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct PlanPage {
+    /// The bucket's name.
+    pub bucket: String,
+    /// The tenant that would get the bucket. Defaults to the default tenant.
+    pub tenant: Option<String>,
+    /// The `next` value of the previous page.
+    pub after: Option<String>,
+    /// With `true`, the gateway checks that each version of the page can be read.
+    pub check: Option<String>,
 }

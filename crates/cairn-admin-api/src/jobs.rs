@@ -5,6 +5,17 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+crate::endpoint::endpoints! {
+    /// List the background jobs. The list has one page.
+    GetJobs -> List<Job> = get("/v1/jobs");
+
+    /// Pause a background job on all gateways until it is resumed.
+    PauseJob path(name: JOB) -> JobChange = post("/v1/jobs/{name}/pause", "pause a job").fails(&[NotFound]);
+
+    /// Resume a background job.
+    ResumeJob path(name: JOB) -> JobChange = post("/v1/jobs/{name}/resume", "resume a job").fails(&[NotFound]);
+}
+
 /// A background job, or its instance for one zone or catalog database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

@@ -1,11 +1,174 @@
-//! The scope of access keys, and roles.
+//! Access keys and roles.
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Grant;
+use crate::Secret;
+
+crate::endpoint::endpoints! {
+    /// List access keys, ordered by ID, without their secrets.
+    ListKeys query(KeyFilter) -> List<Key> = get("/v1/keys").fails(&[NotFound]).for_member(Selector::Query);
+
+    /// Create or import an access key. A generated secret is returned only in this response.
+    CreateKey body(NewKey) -> CreatedKey
+        = post("/v1/keys", "create a key").fails(&[NotFound, Exists, InUse]).for_member(Selector::Body);
+
+    /// Make an access key expire after a grace period, so that its users can switch keys.
+    ExpireKey path(access_key_id: ACCESS_KEY) query(KeyOwner) body(ExpireKey) -> Key
+        = post("/v1/keys/{accessKeyId}/expiry", "set a key's expiry").fails(&[NotFound]).for_member(Selector::Query);
+
+    /// Replace an access key's grants with narrower ones. It takes effect within a second.
+    NarrowKey path(access_key_id: ACCESS_KEY) query(KeyOwner) body(NarrowKey) -> Key
+        = post("/v1/keys/{accessKeyId}/narrow", "narrow a key").fails(&[NotFound]).for_member(Selector::Query);
+
+    /// Revoke an access key. It stops working within a second.
+    RevokeKey path(access_key_id: ACCESS_KEY) query(KeyOwner) -> Empty
+        = delete("/v1/keys/{accessKeyId}", "revoke a key").fails(&[NotFound]).for_member(Selector::Query);
+
+    /// List roles, ordered by ID.
+    ListRoles query(RoleFilter) -> List<Role> = get("/v1/roles").fails(&[NotFound]);
+
+    /// Create a role that workloads assume with an OpenID Connect token.
+    CreateRole body(NewRole) -> Role = post("/v1/roles", "create a role").fails(&[NotFound, Exists, InUse]);
+
+    /// Delete a role. Its temporary credentials stop working within a second.
+    DeleteRole path(name: ROLE) query(InTenant) -> Empty = delete("/v1/roles/{name}", "delete a role").fails(&[NotFound]);
+}
+
+/// The resources that a grant applies to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum Scope {
+    /// One bucket.
+    Bucket,
+    /// Every bucket of the key's tenant, including future ones.
+    Tenant,
+    /// The whole store. This makes the key a root key.
+    Store,
+}
+
+/// An access level. Each level includes the ones before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum Access {
+    /// Read and list.
+    Read,
+    /// Also write and delete objects.
+    Write,
+    /// Also create, configure and delete buckets.
+    Administer,
+}
+
+/// A permission of an access key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Grant {
+    /// The resources that the grant applies to.
+    pub scope: Scope,
+    /// The bucket's name, if the scope is `bucket`. Absent in a response if the bucket was deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<String>,
+    /// The access level.
+    pub access: Access,
+}
+
+/// An existing access key to import.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Credentials {
+    /// The access key ID.
+    pub access_key_id: String,
+    /// The secret access key.
+    pub secret_access_key: Secret,
+}
+
+/// A request to create or import an access key.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NewKey {
+    /// The key's permissions, 1 to 100; none with `ownBuckets`.
+    pub grants: Vec<Grant>,
+    /// Makes the key act as `account`, which is then required: it has that account's buckets, and what policies and ACLs grant.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub own_buckets: bool,
+    /// What narrows the permissions. A root key cannot have a scope.
+    #[serde(default, skip_serializing_if = "KeyScope::is_empty")]
+    pub scope: KeyScope,
+    /// When the key expires: a duration such as `90d`, or an ISO 8601 date or time, in UTC unless it has an offset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<String>,
+    /// The tenant in which the key resolves bucket names. Defaults to the default tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    /// The key's account, by ID or name. Defaults to the owner of the first granted bucket, or else to the tenant's `root`
+    /// account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account: Option<String>,
+    /// A description of at most 256 characters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub description: Option<String>,
+    /// The key to import. If absent, a new one is generated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credentials: Option<Credentials>,
+}
+
+/// A request to make an access key expire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ExpireKey {
+    /// Seconds from now, at most one year. An earlier expiry stays in effect.
+    #[schemars(range(max = 31_536_000))]
+    pub seconds: u64,
+}
+
+/// An access key, without its secret.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Key {
+    /// The access key ID.
+    pub access_key_id: String,
+    /// The tenant in which the key resolves bucket names.
+    pub tenant: String,
+    /// The name of the key's account.
+    pub account: String,
+    /// The ID of the key's account.
+    pub account_id: String,
+    /// The key's permissions. It has no others, unless `ownBuckets` is set.
+    pub grants: Vec<Grant>,
+    /// Whether the key acts as its account: it has that account's buckets, and what policies and ACLs grant.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub own_buckets: bool,
+    /// What narrows the permissions.
+    #[serde(default, skip_serializing_if = "KeyScope::is_empty")]
+    pub scope: KeyScope,
+    /// When the key last signed a request, ISO 8601. It may be 15 minutes early. It is recorded from store format 2 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_used: Option<String>,
+    /// Whether the key is enabled.
+    pub enabled: bool,
+    /// The expiry time, ISO 8601.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<String>,
+    /// The key's description.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub description: String,
+    /// The creation time, ISO 8601.
+    pub created: String,
+}
+
+/// A created or imported access key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CreatedKey {
+    /// The key.
+    #[serde(flatten)]
+    pub key: Key,
+    /// The secret access key, which cannot be retrieved again. Absent for an imported key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_access_key: Option<Secret>,
+}
 
 /// Restrictions that narrow the permissions of an access key or a role. They cannot be changed later.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -5,6 +5,31 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+crate::endpoint::endpoints! {
+    /// Get a tenant's rate limits, its quota and its size.
+    GetTenantLimits path(name: TENANT) -> TenantLimits
+        = get("/v1/tenants/{name}/limits").fails(&[NotFound]).for_tenant(Selector::Path);
+
+    /// Replace a tenant's rate limits.
+    SetTenantLimits path(name: TENANT) body(RateLimit) -> TenantLimits
+        = post("/v1/tenants/{name}/limits", "set a tenant's rate limits").fails(&[NotFound, InUse]);
+
+    /// Limit the size of a tenant's buckets. Existing data is kept.
+    SetTenantSizeQuota path(name: TENANT) body(SizeQuota) -> TenantLimits
+        = post("/v1/tenants/{name}/size-quota", "set a tenant's size quota").fails(&[NotFound, InUse]);
+
+    /// Get a bucket's own rate limits. Those of its tenant apply too.
+    GetBucketLimits path(name: BUCKET) query(InTenant) -> RateLimit
+        = get("/v1/buckets/{name}/limits").fails(&[NotFound]).for_tenant(Selector::Query);
+
+    /// Replace a bucket's own rate limits.
+    SetBucketLimits path(name: BUCKET) query(InTenant) body(RateLimit) -> RateLimit
+        = post("/v1/buckets/{name}/limits", "set a bucket's rate limits").fails(&[NotFound, InUse]);
+
+    /// Get what each bucket used in a time range. Hours are kept for 35 days, and days for 13 months.
+    GetUsage query(UsageFilter) -> UsageHistory = get("/v1/usage").fails(&[NotFound, InUse]).for_tenant(Selector::Query);
+}
+
 /// A page of the usage history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -113,4 +138,33 @@ pub struct TenantLimits {
     pub bytes_max: Option<u64>,
     /// The size of its buckets outside the trash, as counted for the quota.
     pub used_bytes: u64,
+}
+
+/// Selects a page of the usage history.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct UsageFilter {
+    /// The first month (`2027-01`) or day (`2027-01-31`) in UTC, or the full hour at which the range starts.
+    pub from: String,
+    /// The last month or day, which is included, or the full hour at which the range ends. Defaults to the present.
+    pub to: Option<String>,
+    /// The length of the periods. Defaults to `total`.
+    pub step: Option<UsageStep>,
+    /// Return only this tenant's buckets. The name of a deleted tenant works too.
+    pub tenant: Option<String>,
+    /// Return only buckets with this name, in `tenant` or the default tenant.
+    pub bucket: Option<String>,
+    /// The `next` value of the previous page.
+    pub after: Option<String>,
+}
+
+/// The length of the periods.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(inline)]
+#[expect(missing_docs, reason = "doc comments would change the published schema")]
+pub enum UsageStep {
+    Total,
+    Day,
+    Hour,
 }

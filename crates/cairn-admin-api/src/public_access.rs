@@ -3,6 +3,53 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+crate::endpoint::endpoints! {
+    /// Get one kind of a bucket's configuration as S3's XML document.
+    GetBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) -> BucketConfigDocument
+        = get("/v1/buckets/{name}/config/{kind}").fails(&[NotFound]);
+
+    /// Replace one kind of a bucket's configuration.
+    SetBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) body(SetBucketConfig) -> BucketConfigDocument
+        = post("/v1/buckets/{name}/config/{kind}", "set a bucket's configuration")
+            .fails(&[NotFound, InUse]).body_up_to(DOCUMENT_BODY_BYTES_MAX);
+
+    /// Delete one kind of a bucket's configuration, if it has one.
+    DeleteBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) -> BucketConfigDocument
+        = delete("/v1/buckets/{name}/config/{kind}", "delete a bucket's configuration").fails(&[NotFound]);
+
+    /// Get the prefixes under which a bucket's objects are public.
+    GetPublicPrefixes path(name: BUCKET) query(InTenant) -> PublicPrefixes
+        = get("/v1/buckets/{name}/public-prefixes").fails(&[NotFound]);
+
+    /// Replace a bucket's public prefixes. A Deny or a block overrides them.
+    SetPublicPrefixes path(name: BUCKET) query(InTenant) body(PublicPrefixes) -> PublicPrefixes
+        = post("/v1/buckets/{name}/public-prefixes", "set a bucket's public prefixes").fails(&[NotFound, InUse]);
+
+    /// Delete all of a bucket's public prefixes.
+    DeletePublicPrefixes path(name: BUCKET) query(InTenant) -> PublicPrefixes
+        = delete("/v1/buckets/{name}/public-prefixes", "delete a bucket's public prefixes").fails(&[NotFound]);
+
+    /// End all anonymous access to a bucket, whatever grants it.
+    MakeBucketPrivate path(name: BUCKET) query(BucketRemoval) body(Empty) -> Bucket
+        = post("/v1/buckets/{name}/make-private", "make a bucket private").fails(&[NotFound]).for_tenant(Selector::Query);
+
+    /// Get the Block Public Access settings of a bucket, a tenant or the service.
+    GetPublicAccessBlock query(BlockLevel) -> PublicAccessBlocks = get("/v1/public-access-block").fails(&[NotFound]);
+
+    /// Set the Block Public Access settings of a bucket, a tenant or the service.
+    SetPublicAccessBlock query(BlockLevel) body(PublicAccessBlock) -> PublicAccessBlocks
+        = post("/v1/public-access-block", "set Block Public Access").fails(&[NotFound, InUse]);
+
+    /// List the custom domains, ordered by name.
+    ListDomains query(Page) -> List<Domain> = get("/v1/domains");
+
+    /// Serve a bucket or its website on a custom domain. This makes nothing public.
+    AddDomain body(NewDomain) -> Domain = post("/v1/domains", "add a custom domain").fails(&[NotFound, Exists, InUse]);
+
+    /// Remove a custom domain.
+    RemoveDomain path(domain: DOMAIN) -> Empty = delete("/v1/domains/{domain}", "remove a custom domain").fails(&[NotFound]);
+}
+
 /// The URLs of a bucket. Each ends with a slash, which an object key follows.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

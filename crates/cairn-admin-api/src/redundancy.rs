@@ -5,6 +5,14 @@ use std::ops::Add;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+crate::endpoint::endpoints! {
+    /// List the object versions that cannot be read. It reads only the catalog.
+    ListLosses query(Page) -> List<LostObject> = get("/v1/losses");
+
+    /// Accept the data that is lost now, so that the store can be healthy. Nothing is deleted.
+    AcceptLosses body(AcceptLosses) -> AcceptedLosses = post("/v1/losses/accept", "accept losses");
+}
+
 /// Some chunks of object data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

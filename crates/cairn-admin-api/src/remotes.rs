@@ -5,8 +5,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Credentials, Secret};
 
+crate::endpoint::endpoints! {
+    /// List the remotes.
+    ListRemotes query(Page) -> List<Remote> = get("/v1/remotes");
+
+    /// Define a remote. The gateway first connects to it.
+    AddRemote body(NewRemote) -> AddedRemote = post("/v1/remotes", "add a remote").fails(&[NotFound, InUse]);
+
+    /// Remove a remote, and the records of its complete imports.
+    RemoveRemote path(name: REMOTE) -> Empty = delete("/v1/remotes/{name}", "remove a remote").fails(&[NotFound, InUse]);
+}
+
 /// Defines a remote. It has exactly one of `s3`, `webhook` and `kafka`.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewRemote {
     /// The remote's name.

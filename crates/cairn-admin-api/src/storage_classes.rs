@@ -3,6 +3,15 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+crate::endpoint::endpoints! {
+    /// List the storage classes with their layouts and usage. The list has one page.
+    GetStorageClasses -> List<StorageClass> = get("/v1/storage-classes");
+
+    /// Set the layout of a storage class, and convert its objects.
+    SetStorageClass path(name: STORAGE_CLASS) body(SetStorageClass) -> StorageClassChange
+        = post("/v1/storage-classes/{name}", "set the layout of a storage class").fails(&[NotFound]);
+}
+
 /// How a class stores its objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]

@@ -3,6 +3,14 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+crate::endpoint::endpoints! {
+    /// Get the store format, and whether the upgrade can still be rolled back.
+    GetUpgrade -> UpgradeStatus = get("/v1/upgrade");
+
+    /// Lock out older gateways and switch to the latest format. This cannot be undone.
+    FinalizeUpgrade body(Empty) -> UpgradeStatus = post("/v1/upgrade/finalize", "finalize an upgrade");
+}
+
 /// The store's format, and whether the upgrade to this gateway's version is finalized.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

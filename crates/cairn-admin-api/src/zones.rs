@@ -5,6 +5,28 @@ use serde::{Deserialize, Serialize};
 
 use crate::{DataState, Drain, ErasureCoding, Figures, Verdict};
 
+crate::endpoint::endpoints! {
+    /// Get the status of the store and its three zones.
+    GetZones -> StoreStatus = get("/v1/zones");
+
+    /// Rebuild a zone whose SeaweedFS cluster is permanently lost. It refuses to leave a chunk unreadable.
+    ReplaceZone path(name: ZONE) body(ReplaceZone) -> ZoneReplacement
+        = post("/v1/zones/{name}/replace", "replace a zone").fails(&[NotFound, InUse]);
+
+    /// Declare missing SeaweedFS volumes permanently lost. Repair restores their chunks.
+    GiveUpVolumes path(name: ZONE) body(GiveUpVolumes) -> LostVolumes
+        = post("/v1/zones/{name}/give-up-volumes", "give up volumes").fails(&[NotFound, InUse]);
+
+    /// Get the PostgreSQL primary, and whether the catalog may have lost acknowledged writes.
+    GetCatalog -> CatalogStatus = get("/v1/catalog");
+
+    /// Record a restore from a backup. This pauses garbage collection and takes over the zones.
+    NoteRestored body(RestoredCatalog) -> CatalogStatus = post("/v1/catalog/restored", "record a catalog restore");
+
+    /// Record that an administrator has reviewed the possible loss. Garbage collection resumes.
+    NoteReviewed body(ReviewedCatalog) -> CatalogStatus = post("/v1/catalog/reviewed", "record a catalog review");
+}
+
 /// The status of the store and its zones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

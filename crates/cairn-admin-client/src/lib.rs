@@ -14,9 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_http::{Limits, Server};
-use http::header::{AUTHORIZATION, CONTENT_TYPE, SERVER};
-use http::{HeaderMap, Method, Request};
-use serde::Serialize;
+use http::HeaderMap;
+use http::header::{AUTHORIZATION, SERVER};
 use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 
@@ -26,9 +25,8 @@ pub use self::render::catalog_time_notice;
 pub use self::render::next::step as zone_advice;
 pub use self::render::verdict::sentences as verdict_sentences;
 pub use self::render::{bytes, count, key_permissions, minute, number};
-pub use cairn_admin_api::encode;
 use cairn_admin_api::socket::{Address, SOCKET_NAME};
-use cairn_admin_api::{Failure, FailureCode, List};
+use cairn_admin_api::{self as api, Failure, FailureCode, Inputs, List, Operation};
 
 const LIMITS: Limits = Limits {
     // Slightly longer than the server's own deadline, so that its error arrives first.
@@ -72,40 +70,24 @@ impl Client {
         Self { transport: Transport::Endpoint(Box::new(endpoint)), http }
     }
 
-    /// Sends a `GET` request.
-    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> ClientResult<T> {
-        self.call(Method::GET, path, Bytes::new()).await
+    /// Sends a request.
+    pub async fn call<E: api::Endpoint>(&self, request: E) -> ClientResult<E::Response> {
+        self.send(&E::OPERATION, &request.inputs()).await
     }
 
-    /// Fetches all pages of a list. `path` may include a query with filters.
-    pub async fn list<T: DeserializeOwned>(&self, path: &str) -> ClientResult<Vec<T>> {
-        let mut items = Vec::new();
-        let mut after = String::new();
-        let separator = if path.contains('?') { '&' } else { '?' };
+    /// Fetches all pages of a list.
+    pub async fn list<T: DeserializeOwned, E: api::Endpoint<Response = List<T>>>(&self, request: E) -> ClientResult<Vec<T>> {
+        let (mut inputs, mut items) = (request.inputs(), Vec::new());
         loop {
-            let mut page: List<T> = self.get(&format!("{path}{after}")).await?;
-            items.append(&mut page.items);
-            match page.next {
-                None => return Ok(items),
-                Some(next) => after = format!("{separator}after={}", encode(&next)),
-            }
+            let page: List<T> = self.send(&E::OPERATION, &inputs).await?;
+            items.extend(page.items);
+            let Some(next) = page.next else { return Ok(items) };
+            inputs.seek(Some(&next));
         }
     }
 
-    /// Sends a `POST` request with a JSON body.
-    pub async fn post<T: DeserializeOwned>(&self, path: &str, request: &impl Serialize) -> ClientResult<T> {
-        let body = serde_json::to_vec(request).map_err(|error| Failure::new(FailureCode::Internal, error))?;
-        self.call(Method::POST, path, body.into()).await
-    }
-
-    /// Sends a `DELETE` request.
-    pub async fn delete<T: DeserializeOwned>(&self, path: &str) -> ClientResult<T> {
-        self.call(Method::DELETE, path, Bytes::new()).await
-    }
-
-    async fn call<T: DeserializeOwned>(&self, method: Method, path: &str, body: Bytes) -> ClientResult<T> {
-        let request = Request::builder().method(method).uri(path).header(CONTENT_TYPE, "application/json");
-        let mut request = request.body(body).map_err(|error| Failure::new(FailureCode::Internal, error))?;
+    async fn send<T: DeserializeOwned>(&self, operation: &Operation, inputs: &Inputs) -> ClientResult<T> {
+        let mut request = inputs.request(operation).map_err(|error| Failure::new(FailureCode::Internal, error))?.map(Bytes::from);
         if let Transport::Endpoint(endpoint) = &self.transport {
             request.headers_mut().extend(endpoint.authorization().map(|token| (AUTHORIZATION, token)));
         }
@@ -223,7 +205,7 @@ mod tests {
 
     #[test]
     fn reserved_characters_are_encoded() {
-        assert_eq!(encode("a/b?c&d=e f%+é~"), "a%2Fb%3Fc%26d%3De%20f%25%2B%C3%A9~");
+        assert_eq!(api::encode("a/b?c&d=e f%+é~"), "a%2Fb%3Fc%26d%3De%20f%25%2B%C3%A9~");
     }
 
     #[test]
@@ -247,7 +229,7 @@ mod tests {
     async fn without_a_gateway_the_error_says_how_to_start_one() {
         let root = tempfile::tempdir().unwrap();
         let client = Client::of_data(root.path());
-        let failure = client.get::<()>("/v1/zones").await.unwrap_err();
+        let failure = client.call(api::endpoints::GetZones()).await.unwrap_err();
         let start = format!("cairn serve --data {}", root.path().display());
         assert!(
             failure.message.starts_with("No gateway is running on") && failure.message.ends_with(&start),
@@ -256,7 +238,7 @@ mod tests {
         );
 
         let missing = Client::of_data(&root.path().join("missing"));
-        let failure = missing.get::<()>("/v1/zones").await.unwrap_err();
+        let failure = missing.call(api::endpoints::GetZones()).await.unwrap_err();
         assert!(failure.message.starts_with("There is no data directory"), "{}", failure.message);
     }
 }

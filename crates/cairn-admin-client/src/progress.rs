@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{Chunks, StoreStatus};
+use cairn_admin_api::{Chunks, endpoints};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use tokio::time::Instant;
 
@@ -55,6 +55,6 @@ pub fn percent(done: u64, total: u64) -> Option<u64> {
 
 /// The contents of the fullest zone, as an estimate of the store's size. It includes chunks that are pending deletion.
 pub async fn store_size(client: &Client) -> Option<Chunks> {
-    let status: StoreStatus = client.get("/v1/zones").await.ok()?;
+    let status = client.call(endpoints::GetZones()).await.ok()?;
     status.zones.iter().filter_map(|zone| zone.chunks).max_by_key(|chunks| chunks.bytes)
 }

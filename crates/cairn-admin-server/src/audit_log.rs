@@ -3,20 +3,18 @@
 //! Only the inputs listed here are logged, so a secret in a request cannot reach the log (invariant 7). Text is logged as a
 //! string value, which both log formats escape, so a name cannot forge a line.
 
+use cairn_admin_api::{BODY_BYTES_MAX, Inputs, Operation};
 use cairn_types::AUDIT_LOG;
-use serde::Serialize;
 use serde_json::{Map, Value};
 use tracing::{Level, field};
 
-use crate::call::{Call, Input};
+use crate::ApiError;
 use crate::caller::{Caller, Credential};
-use crate::connections::BODY_BYTES_MAX;
-use crate::error::ApiResult;
 
 /// A mutation that is about to run.
 pub struct Entry {
     caller: Caller,
-    operation: &'static str,
+    operation: String,
     action: &'static str,
     /// The path, query and body merged into one object.
     inputs: Value,
@@ -48,7 +46,7 @@ impl<'a> CallerFields<'a> {
 }
 
 /// Logs a request that exceeds its caller's authority.
-pub fn log_refusal(caller: &Caller, operation: &str, error: &crate::ApiError) {
+pub fn log_refusal(caller: &Caller, operation: &str, error: &ApiError) {
     let CallerFields { from, token, person, .. } = CallerFields::of(caller);
     tracing::warn!(target: AUDIT_LOG, from, token, person, operation, error = error.message.as_str(), "administration: forbidden");
 }
@@ -60,7 +58,7 @@ macro_rules! logged_inputs {
         const POINTERS: &[&str] = &[$($pointer),*];
 
         impl Entry {
-            fn emit(&self, error: Option<&crate::ApiError>) {
+            fn emit(&self, error: Option<&ApiError>) {
                 let Self { caller, operation, action, inputs } = self;
                 let CallerFields { uid, pid, from, token, certificate, person } = CallerFields::of(caller);
                 $(let $field = inputs.pointer($pointer).and_then(log_value);)*
@@ -166,16 +164,11 @@ logged_inputs! {
 }
 
 impl Entry {
-    /// Captures the caller and the inputs of a call to the route `path`.
-    pub fn new<P: Input, Q: Input, B: Input>(
-        path: &str,
-        operation: &'static str,
-        action: &'static str,
-        call: &Call<P, Q, B>,
-    ) -> Self {
-        let collection = path.split('/').nth(2).unwrap_or_default();
+    /// Captures the caller and the inputs of a request.
+    pub fn new(operation: &Operation, action: &'static str, caller: Caller, Inputs { path, query, body }: Inputs) -> Self {
+        let collection = operation.path.split('/').nth(2).unwrap_or_default();
         let mut inputs = Map::new();
-        for (name, value) in [fields(&call.path), fields(&call.query), fields(&call.body)].into_iter().flatten() {
+        for (name, value) in [path, query, serde_json::from_value(body).unwrap_or_default()].into_iter().flatten() {
             // `name` and `id` mean something else in each collection.
             let name = match (collection, name.as_str()) {
                 ("zones", "name") => "zone",
@@ -213,23 +206,15 @@ impl Entry {
                 action = "import a key";
             }
         }
-        Self { caller: call.caller.clone(), operation, action, inputs: inputs.into() }
+        Self { caller, operation: operation.id(), action, inputs: inputs.into() }
     }
 
-    /// Logs the mutation with its outcome.
-    pub fn log(mut self, outcome: &ApiResult<impl Serialize>) {
-        // Only the response has the ID of a generated key.
-        if let Some(id) = outcome.as_ref().ok().and_then(|response| fields(response).remove("accessKeyId")) {
-            self.inputs["accessKeyId"] = id;
+    /// Logs the mutation with its outcome, which has the access key ID of a response that names one.
+    pub fn log(mut self, outcome: Result<Option<Value>, &ApiError>) {
+        if let Ok(Some(id)) = &outcome {
+            self.inputs["accessKeyId"] = id.clone();
         }
-        self.emit(outcome.as_ref().err());
-    }
-}
-
-fn fields(value: &impl Serialize) -> Map<String, Value> {
-    match serde_json::to_value(value) {
-        Ok(Value::Object(fields)) => fields,
-        _ => Map::new(),
+        self.emit(outcome.err());
     }
 }
 

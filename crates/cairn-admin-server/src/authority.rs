@@ -1,10 +1,9 @@
 //! What a caller may do in the admin API (K4, ADR 48). This is the API's only check of a caller's tenant and role.
 //!
-//! An operation is closed to everyone but store administrators unless [`DELEGATED`] lists it. For a listed operation, the check
-//! fixes the parameter that selects the tenant before the handler sees it. A handler must therefore apply that parameter to
-//! everything that it reads or changes, also when the request names a resource by its ID.
+//! Each endpoint declares the authority that it [`Needs`]. By default that is a store administrator's.
 
-use cairn_admin_api::{Access, FailureCode, NewKey, Scope};
+use cairn_admin_api::endpoints::CreateKey;
+use cairn_admin_api::{Access, Endpoint, FailureCode, Inputs, Needs, NewKey, Operation, Scope, Selector};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -28,70 +27,6 @@ pub enum Authority {
     },
 }
 
-/// Where a request names its tenant and account.
-#[derive(Clone, Copy)]
-enum Selector {
-    /// The path parameter `name`.
-    Path,
-    Query,
-    Body,
-    /// The operation concerns no tenant.
-    None,
-}
-
-/// The least authority that an operation needs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Needs {
-    Member,
-    Tenant,
-}
-
-/// The operations that are open to others than store administrators. None of them changes a quota or a limit.
-const DELEGATED: &[(&str, Needs, Selector)] = &[
-    ("listKeys", Needs::Member, Selector::Query),
-    ("createKey", Needs::Member, Selector::Body),
-    ("narrowKey", Needs::Member, Selector::Query),
-    ("expireKey", Needs::Member, Selector::Query),
-    ("revokeKey", Needs::Member, Selector::Query),
-    ("listTenants", Needs::Tenant, Selector::Query),
-    ("getTenant", Needs::Tenant, Selector::Path),
-    ("getTenantLimits", Needs::Tenant, Selector::Path),
-    ("getBucketLimits", Needs::Tenant, Selector::Query),
-    ("getUsage", Needs::Tenant, Selector::Query),
-    ("listBuckets", Needs::Tenant, Selector::Query),
-    ("getBucket", Needs::Tenant, Selector::Query),
-    ("createBucket", Needs::Tenant, Selector::Body),
-    ("setVersioning", Needs::Tenant, Selector::Query),
-    ("setObjectLock", Needs::Tenant, Selector::Query),
-    ("makeBucketPrivate", Needs::Tenant, Selector::Query),
-    ("previewLifecycle", Needs::Tenant, Selector::Query),
-    ("rewindBucket", Needs::Tenant, Selector::Query),
-    ("deleteBucket", Needs::Tenant, Selector::Query),
-    ("trashBucket", Needs::Tenant, Selector::Query),
-    ("listTrash", Needs::Tenant, Selector::Query),
-    ("restoreBucket", Needs::Tenant, Selector::Query),
-    ("listQueues", Needs::Tenant, Selector::Query),
-    // The link's session has the authority of the token that requested it.
-    ("createConsoleLink", Needs::Tenant, Selector::None),
-    ("getOpenapi", Needs::Tenant, Selector::None),
-];
-
-/// The inputs of a request, before they get their types.
-pub(crate) struct Inputs {
-    pub path: Map<String, Value>,
-    pub query: Map<String, Value>,
-    pub body: Value,
-}
-
-fn delegation(operation: &str) -> Option<(Needs, Selector)> {
-    DELEGATED.iter().find(|(id, ..)| *id == operation).map(|(_, needs, selector)| (*needs, *selector))
-}
-
-/// Whether tenant administrators may call an operation for their own tenant.
-pub(crate) fn is_delegated(operation: &str) -> bool {
-    delegation(operation).is_some()
-}
-
 fn forbidden(message: impl Into<String>) -> ApiError {
     ApiError::new(FailureCode::Forbidden, message)
 }
@@ -106,17 +41,17 @@ impl Authority {
     }
 
     /// Refuses an operation that is closed to the caller, whatever its inputs.
-    pub(crate) fn check_operation(&self, operation: &str) -> ApiResult<()> {
-        match (self, delegation(operation)) {
-            (Self::Store, _) | (Self::Tenant(_), Some(_)) | (_, Some((Needs::Member, _))) => Ok(()),
-            (_, Some(_)) => Err(forbidden("only a tenant administrator may do this")),
-            (_, None) => Err(forbidden("only a store administrator may do this")),
+    pub(crate) fn check_operation(&self, operation: &Operation) -> ApiResult<()> {
+        match (self, operation.needs) {
+            (Self::Store, _) | (Self::Tenant(_), Needs::Tenant(_)) | (_, Needs::Member(_)) => Ok(()),
+            (_, Needs::Tenant(_)) => Err(forbidden("only a tenant administrator may do this")),
+            (_, Needs::Store) => Err(forbidden("only a store administrator may do this")),
         }
     }
 
     /// Confines the inputs of an operation that [`Self::check_operation`] has allowed to the caller's tenant and account.
-    pub(crate) fn confine(&self, operation: &str, inputs: &mut Inputs) -> ApiResult<()> {
-        let (Some(tenant), Some((_, selector))) = (self.tenant(), delegation(operation)) else {
+    pub(crate) fn confine(&self, operation: &Operation, inputs: &mut Inputs) -> ApiResult<()> {
+        let (Some(tenant), Needs::Tenant(selector) | Needs::Member(selector)) = (self.tenant(), operation.needs) else {
             return self.check_operation(operation);
         };
         let (fields, name) = match selector {
@@ -135,7 +70,7 @@ impl Authority {
         {
             return Err(forbidden("you can manage only the keys of your own account"));
         }
-        if operation == "createKey" { self.check_new_key(&inputs.body) } else { Ok(()) }
+        if operation.name == CreateKey::OPERATION.name { self.check_new_key(&inputs.body) } else { Ok(()) }
     }
 
     /// Refuses a key that would have more access than the caller.
@@ -172,7 +107,7 @@ mod tests {
 
     fn create_key(authority: &Authority, body: Value) -> Result<Value, FailureCode> {
         let mut inputs = Inputs { path: Map::new(), query: Map::new(), body };
-        authority.confine("createKey", &mut inputs).map(|()| inputs.body).map_err(|error| error.code)
+        authority.confine(&CreateKey::OPERATION, &mut inputs).map(|()| inputs.body).map_err(|error| error.code)
     }
 
     /// K4.
@@ -199,10 +134,17 @@ mod tests {
 
     #[test]
     fn a_member_has_only_the_operations_on_keys() {
-        let ids: Vec<_> = crate::router::API.1.operations().filter_map(|(.., found)| found.operation_id.as_deref()).collect();
-        assert!(DELEGATED.iter().all(|(id, ..)| ids.contains(id)), "an operation was renamed");
-        let mut open: Vec<_> = ids.into_iter().filter(|id| member(Access::Write).check_operation(id).is_ok()).collect();
-        open.sort_unstable();
-        assert_eq!(open, ["createKey", "expireKey", "listKeys", "narrowKey", "revokeKey"]);
+        let allowed = |authority: Authority| {
+            let operations = cairn_admin_api::endpoints::OPERATIONS.concat().into_iter();
+            let mut ids: Vec<_> = operations.filter(|it| authority.check_operation(it).is_ok()).map(|it| it.id()).collect();
+            ids.sort_unstable();
+            ids
+        };
+        assert_eq!(allowed(member(Access::Write)), ["createKey", "expireKey", "listKeys", "narrowKey", "revokeKey"]);
+        // The published document, which a test pins, marks the same operations.
+        let marked = crate::router::API.1.operations().filter(|(.., operation)| operation.description.is_some());
+        let mut marked: Vec<_> = marked.filter_map(|(.., operation)| operation.operation_id.clone()).collect();
+        marked.sort_unstable();
+        assert_eq!(allowed(Authority::Tenant("own".to_owned())), marked);
     }
 }

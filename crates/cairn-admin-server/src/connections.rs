@@ -29,10 +29,6 @@ use cairn_admin_api::{Failure, FailureCode};
 /// The size limit of the request line and headers.
 const HEADER_BYTES_MAX: usize = 16 << 10;
 const HEADERS_MAX: usize = 64;
-/// The size limit of a request body.
-pub const BODY_BYTES_MAX: usize = 64 << 10;
-/// The same for a body with a bucket configuration. It fits 1,000 lifecycle rules in indented JSON.
-pub(crate) const DOCUMENT_BODY_BYTES_MAX: usize = 2 << 20;
 /// The deadline for a request's headers. It is also the idle timeout.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The deadline for a request's body.

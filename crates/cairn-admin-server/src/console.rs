@@ -4,16 +4,14 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use axum::body::Body;
-use cairn_admin_api::{Empty, FailureCode};
+use cairn_admin_api::{FailureCode, endpoints};
 use http::Request;
 
-use crate::call::Call;
 use crate::caller::{Caller, Credential};
 use crate::connections::HttpResponse;
 pub use crate::handlers::lifecycle::preview as preview_lifecycle;
 pub use crate::handlers::people::{ensure_session_key, established_id, session_grants};
-use crate::parameters::NoParameters;
-use crate::router::{self, Routes, operation};
+use crate::router::{self, Routes};
 use crate::{Admin, ApiError, Authority, LinkIssuer};
 
 /// Records that the gateway serves the console.
@@ -56,24 +54,18 @@ pub async fn respond(admin: &Arc<Admin>, from: SocketAddr, viewer: &Viewer, requ
 }
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.post(
-        "/v1/console-links",
-        operation("createConsoleLink", "Create a one-time link that signs a browser in to the console as an administrator.")
-            .fails(&[FailureCode::NotFound]),
-        "create a console link",
-        async |call: Call<NoParameters, NoParameters, Empty>| {
-            let issuer = call.admin.console.get().and_then(Weak::upgrade).ok_or_else(|| {
-                ApiError::not_found("this gateway does not serve the console; start it with --console-listen and a free port")
-            })?;
-            let (name, is_token) = match call.caller {
-                Caller::Local { uid, .. } => (format!("uid {uid}"), false),
-                Caller::Network { credential: Credential::Certificate(hash), .. } => (format!("certificate {hash}"), false),
-                Caller::Network { credential: Credential::Token(name), .. } => (name, true),
-                Caller::Network { credential: Credential::Person { .. }, .. } => {
-                    return Err(ApiError::new(FailureCode::Forbidden, "a link would outlast a session of single sign-on"));
-                }
-            };
-            issuer.issue(name, is_token).await.map_err(ApiError::unavailable)
-        },
-    )
+    routes.on(async |context, endpoints::CreateConsoleLink(_)| {
+        let issuer = context.admin.console.get().and_then(Weak::upgrade).ok_or_else(|| {
+            ApiError::not_found("this gateway does not serve the console; start it with --console-listen and a free port")
+        })?;
+        let (name, is_token) = match context.caller {
+            Caller::Local { uid, .. } => (format!("uid {uid}"), false),
+            Caller::Network { credential: Credential::Certificate(hash), .. } => (format!("certificate {hash}"), false),
+            Caller::Network { credential: Credential::Token(name), .. } => (name, true),
+            Caller::Network { credential: Credential::Person { .. }, .. } => {
+                return Err(ApiError::new(FailureCode::Forbidden, "a link would outlast a session of single sign-on"));
+            }
+        };
+        issuer.issue(name, is_token).await.map_err(ApiError::unavailable)
+    })
 }

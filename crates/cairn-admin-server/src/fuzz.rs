@@ -1,14 +1,15 @@
 //! Fuzz entry points. They panic when a property that callers rely on does not hold.
 
+use std::sync::LazyLock;
+
 use cairn_admin_api::tokens::{self, TOKEN_LENGTH_MAX, Token};
-use cairn_admin_api::{self as api, LIST_LIMIT_MAX, encode};
+use cairn_admin_api::{Endpoint, Inputs, KeyFilter, LIST_LIMIT_MAX, encode};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
 
-use crate::call::{Input, normalize_path, parse_query};
 use crate::network::Tokens;
 use crate::network::authenticate::{Presented, presented};
-use crate::parameters::KeyFilter;
+use crate::request::{normalize_path, parse_query};
 
 /// A path, a query and a body, one per line. Each is either rejected or survives a round trip.
 pub fn request(data: &[u8]) {
@@ -27,43 +28,28 @@ pub fn request(data: &[u8]) {
             assert!((1..=LIST_LIMIT_MAX).contains(&limit.0));
         }
     }
-    for round_trip in BODIES {
-        round_trip(body);
+    for round_trip in &*ROUND_TRIPS {
+        round_trip(query, body);
     }
 }
 
-/// A round trip for each type of request body.
-const BODIES: &[fn(&str)] = &[
-    round_trip::<api::AdoptTenant>,
-    round_trip::<api::Empty>,
-    round_trip::<api::ExpireKey>,
-    round_trip::<api::GiveUpVolumes>,
-    round_trip::<api::DrainServer>,
-    round_trip::<api::SetStorageClass>,
-    round_trip::<api::NarrowKey>,
-    round_trip::<api::NewAccount>,
-    round_trip::<api::NewAudit>,
-    round_trip::<api::NewBucket>,
-    round_trip::<api::NewKey>,
-    round_trip::<api::NewMigration>,
-    round_trip::<api::NewTenant>,
-    round_trip::<api::ObjectLock>,
-    round_trip::<api::Quota>,
-    round_trip::<api::RateLimit>,
-    round_trip::<api::ReplaceZone>,
-    round_trip::<api::RestoreBucket>,
-    round_trip::<api::RestoredCatalog>,
-    round_trip::<api::ReviewedCatalog>,
-    round_trip::<api::RewrapMasterKeys>,
-    round_trip::<api::SetVersioning>,
-    round_trip::<api::SizeQuota>,
-    round_trip::<api::TenantQuota>,
-];
+pub(crate) type RoundTrip = fn(&str, &str);
 
-fn round_trip<T: Input + PartialEq>(body: &str) {
-    let Ok(parsed) = serde_json::from_str::<T>(body) else { return };
-    let again = serde_json::to_vec(&parsed).and_then(|encoded| serde_json::from_slice::<T>(&encoded));
-    assert!(again.is_ok_and(|again| again == parsed), "a request body changed in a round trip");
+static ROUND_TRIPS: LazyLock<Vec<RoundTrip>> = LazyLock::new(|| crate::handlers::routes().round_trips);
+
+/// An endpoint that accepts a query or a body gets the same one from a client that sends it again.
+pub(crate) fn round_trip<E: Endpoint>(query: &str, body: &str) {
+    let read_query = |text: &str| serde_json::from_value::<E::Query>(parse_query(text).ok()?.into()).ok();
+    let read_body = |text: &[u8]| serde_json::from_slice::<E::Body>(text).ok();
+    if let Some(parsed) = read_body(body.as_bytes()) {
+        let again = serde_json::to_vec(&parsed).ok().and_then(|encoded| read_body(&encoded));
+        assert!(again == Some(parsed), "a request body changed in a round trip");
+    }
+    if let Some(parsed) = read_query(query) {
+        // The client refuses a URL that is too long.
+        let Ok(sent) = Inputs::new(&E::OPERATION, &[&String::new(); 2], &parsed, &()).request(&E::OPERATION) else { return };
+        assert!(read_query(sent.uri().query().unwrap_or_default()) == Some(parsed), "a query changed in a round trip");
+    }
 }
 
 /// A token file. Each token is long enough and is found under its name, and the file survives a round trip.

@@ -3,13 +3,12 @@
 //! The API is served on a Unix socket and, if configured, over TLS (K2). The listeners start as soon as the data directory is
 //! locked, before the store is open, so that a slow or stuck start can be inspected.
 //!
-//! `routes.rs` declares the operations, `handlers/` implements them, and `router.rs` connects them to HTTP. The binary supplies
-//! the running store as a [`Database`], and implements the traits in `backend.rs`.
+//! `cairn-admin-api` declares the endpoints, `handlers/` implements them, and `router.rs` connects them to HTTP. The binary
+//! supplies the running store as a [`Database`], and implements the traits in `backend.rs`.
 
 mod audit_log;
 mod authority;
 mod backend;
-mod call;
 mod caller;
 pub mod connections;
 pub mod console;
@@ -21,10 +20,9 @@ mod health;
 mod listeners;
 pub mod network;
 pub mod openapi;
-mod parameters;
 mod probes;
+mod request;
 mod router;
-mod routes;
 mod socket;
 mod write_timeout;
 

@@ -1,20 +1,24 @@
-//! The OpenAPI 3.1 document, generated from the routes and their types.
+//! The OpenAPI 3.1 document, generated from the declarations of the endpoints.
 //!
 //! A test compares it with `docs/reference/openapi.json`, so every change to the API shows in the diff of that file.
 
 use std::collections::BTreeMap;
 
-use aide::generate::{in_context, reset_context};
-use aide::openapi::{OpenApi, ReferenceOr, Response, StatusCode};
+use aide::generate::{GenContext, in_context, reset_context};
+use aide::openapi::{
+    Content, MediaType, OpenApi, Parameter, ParameterSchemaOrContent, ReferenceOr, RequestBody, Response, SchemaObject,
+    StatusCode,
+};
+use aide::operation::{ParamLocation, parameters_from_schema};
 use aide::transform::TransformOperation;
-use cairn_admin_api::{Failure, FailureCode};
+use cairn_admin_api::{Endpoint, Failure, FailureCode, Needs, Operation, endpoints};
 use schemars::generate::SchemaSettings;
+use schemars::{JsonSchema, Schema, json_schema};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::call::json_content;
 use crate::error::ApiError;
-use crate::router::{API, Operation};
+use crate::router::{API, Routes};
 
 const DESCRIPTION: &str = "Manages a Cairn store: zones, tenants, accounts, access keys and buckets. Over the network, the API \
     requires TLS and a token or a client certificate. On the gateway's machine it is also served on the Unix socket \
@@ -32,6 +36,10 @@ const COMMON_FAILURES: &[FailureCode] = &[
     FailureCode::Unavailable,
     FailureCode::OutcomeUnknown,
 ];
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(async |_, endpoints::GetOpenapi()| Ok(document()))
+}
 
 /// The document, with its keys sorted.
 pub fn document() -> Map<String, Value> {
@@ -73,14 +81,60 @@ pub(crate) fn begin() -> OpenApi {
     OpenApi::deserialize(&document).expect("the literal above is a valid OpenAPI document")
 }
 
-/// Adds an operation's ID, summary and error responses to what aide has inferred from its handler.
-pub(crate) fn describe(docs: TransformOperation<'_>, operation: Operation) -> TransformOperation<'_> {
-    let mut docs = docs.id(operation.id).summary(operation.summary);
-    let described = docs.inner_mut();
-    if crate::authority::is_delegated(operation.id) {
-        described.description = Some("A tenant administrator may call it for their own tenant.".to_owned());
+/// Describes a JSON body of type `T`.
+fn json_content<T: JsonSchema>(context: &mut GenContext) -> Content {
+    let schema = SchemaObject { json_schema: context.schema.subschema_for::<T>(), example: None, external_docs: None };
+    [("application/json".to_owned(), MediaType { schema: Some(schema), ..MediaType::default() })].into()
+}
+
+/// Describes an endpoint.
+pub(crate) fn describe<E: Endpoint>(mut docs: TransformOperation<'_>) -> TransformOperation<'_> {
+    in_context(|context| {
+        let query = E::Query::json_schema(&mut context.schema);
+        let body = E::OPERATION.has_body.then(|| json_content::<E::Body>(context));
+        let response = json_content::<E::Response>(context);
+        *docs.inner_mut() = description(&E::OPERATION, parameters(context, &E::OPERATION, query), body, response);
+    });
+    docs
+}
+
+fn parameters(context: &mut GenContext, operation: &Operation, query: Schema) -> Vec<Parameter> {
+    let schemas = operation.path_descriptions.iter().map(|text| json!({ "type": "string", "description": text }));
+    let properties: BTreeMap<_, _> = operation.path_names().zip(schemas).collect();
+    let path = json_schema!({ "properties": properties, "required": properties.keys().collect::<Vec<_>>() });
+    let mut parameters = parameters_from_schema(context, path, ParamLocation::Path);
+    parameters.extend(parameters_from_schema(context, query, ParamLocation::Query));
+    for parameter in &mut parameters {
+        if let ParameterSchemaOrContent::Schema(SchemaObject { json_schema, .. }) = &mut parameter.parameter_data_mut().format {
+            // The parameter itself has the description. An optional parameter can be absent, but never null.
+            json_schema.remove("description");
+            if let Some(first) = json_schema.get("type").and_then(|types| types.get(0)).cloned() {
+                json_schema.insert("type".to_owned(), first);
+            }
+        }
     }
-    let too_large = described.request_body.is_some().then_some(&FailureCode::TooLarge);
+    parameters
+}
+
+fn description(
+    operation: &Operation,
+    parameters: Vec<Parameter>,
+    body: Option<Content>,
+    content: Content,
+) -> aide::openapi::Operation {
+    let delegation = "A tenant administrator may call it for their own tenant.";
+    let mut described = aide::openapi::Operation {
+        operation_id: Some(operation.id()),
+        summary: Some(operation.summary.to_owned()),
+        description: (operation.needs != Needs::Store).then(|| delegation.to_owned()),
+        parameters: parameters.into_iter().map(ReferenceOr::Item).collect(),
+        request_body: body.map(|content| ReferenceOr::Item(RequestBody { content, required: true, ..RequestBody::default() })),
+        ..Default::default()
+    };
+    let responses = &mut described.responses.get_or_insert_default().responses;
+    let success = Response { description: "Success.".to_owned(), content, ..Response::default() };
+    responses.insert(StatusCode::Code(200), ReferenceOr::Item(success));
+    let too_large = operation.has_body.then_some(&FailureCode::TooLarge);
     let mut by_status: BTreeMap<u16, Vec<String>> = BTreeMap::new();
     for code in COMMON_FAILURES.iter().chain(operation.failures).chain(too_large) {
         let name = json!(code).as_str().map(|name| format!("`{name}`"));
@@ -90,9 +144,9 @@ pub(crate) fn describe(docs: TransformOperation<'_>, operation: Operation) -> Tr
         let (reference, description) =
             ("#/components/responses/Failure".to_owned(), format!("`code` is {}.", codes.join(" or ")));
         let response = ReferenceOr::Reference { reference, summary: None, description: Some(description) };
-        described.responses.get_or_insert_default().responses.insert(StatusCode::Code(status), response);
+        responses.insert(StatusCode::Code(status), response);
     }
-    docs
+    described
 }
 
 #[cfg(test)]

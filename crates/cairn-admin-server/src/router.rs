@@ -1,7 +1,6 @@
 //! Routes authenticated requests with axum, and collects the OpenAPI document from the same routes with aide.
 //!
-//! `POST` and `DELETE` requests are mutations. They run one at a time, run to completion even if the client disconnects, and are
-//! recorded in the audit log.
+//! Mutations run one at a time, run to completion even if the client disconnects, and are recorded in the audit log.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -9,23 +8,22 @@ use std::time::Duration;
 use aide::axum::ApiRouter;
 use aide::axum::routing::{delete_with, get_with, post_with};
 use aide::openapi::OpenApi;
+use aide::transform::TransformOperation;
 use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use cairn_admin_api::FailureCode;
+use cairn_admin_api::{Endpoint, FailureCode, Inputs, Method, Operation};
 use futures::future::BoxFuture;
 use http::header::{ALLOW, SERVER};
-use http::{HeaderValue, Request, Uri};
-use schemars::JsonSchema;
-use serde::Serialize;
+use http::{HeaderValue, Request, StatusCode, Uri};
 use tower_service::Service;
 
 use crate::audit_log::Entry;
-use crate::call::{self, Call, Input, Reply, Unchecked};
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
-use crate::{Admin, openapi, routes};
+use crate::request::{self, Authorized, RequestContext};
+use crate::{Admin, connections, fuzz, handlers, openapi};
 
 /// The deadline for a response. A mutation that exceeds it continues, and its outcome is logged.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,7 +31,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The router and its OpenAPI document.
 pub static API: LazyLock<(Router, OpenApi)> = LazyLock::new(|| {
     let mut document = openapi::begin();
-    let router = routes::all().0.finish_api(&mut document);
+    let router = handlers::routes().router.finish_api(&mut document);
     (router.fallback(unknown_path).method_not_allowed_fallback(async || ApiError::method_not_allowed()), document)
 });
 
@@ -66,149 +64,90 @@ where
 }
 
 async fn route(mut request: Request<Body>) -> ApiResult<Response> {
-    let (path, query) = (call::normalize_path(request.uri().path())?, request.uri().query().unwrap_or_default());
+    let (path, query) = (request::normalize_path(request.uri().path())?, request.uri().query().unwrap_or_default());
     // A malformed query is a bad request on any path.
-    call::parse_query(query)?;
+    request::parse_query(query)?;
     *request.uri_mut() = format!("{path}?{query}").parse().map_err(|error| ApiError::invalid(format!("invalid URL: {error}")))?;
     let Ok(response) = API.0.clone().call(request).await;
     Ok(response)
 }
 
-/// The description of an operation, apart from its path and types.
-#[derive(Clone, Copy)]
-pub struct Operation {
-    /// The OpenAPI `operationId`.
-    pub id: &'static str,
-    pub summary: &'static str,
-    /// The errors that this operation adds to those that every operation can return.
-    pub failures: &'static [FailureCode],
-    socket_only: bool,
-    removes_bucket: bool,
-}
-
-/// Starts the description of an operation.
-pub fn operation(id: &'static str, summary: &'static str) -> Operation {
-    Operation { id, summary, failures: &[], socket_only: false, removes_bucket: false }
-}
-
-impl Operation {
-    /// Documents the operation's specific errors.
-    pub fn fails(self, failures: &'static [FailureCode]) -> Self {
-        Self { failures, ..self }
-    }
-
-    /// Rejects network callers, because the mutation uses files on the gateway's machine.
-    pub fn socket_only(self) -> Self {
-        Self { socket_only: true, ..self }
-    }
-
-    /// Delays the response until no gateway can still have the removed bucket in its cache. The next mutation does not wait.
-    pub fn removes_bucket(self) -> Self {
-        Self { removes_bucket: true, ..self }
-    }
-}
-
-/// An async function from a [`Call`] to a response body.
-pub trait Handler<C>: Fn(C) -> Self::Future + Copy + Send + Sync + 'static {
-    type Future: Future<Output = ApiResult<Self::Body>> + Send + 'static;
-    type Body: Serialize + JsonSchema + Send + 'static;
-}
-
-impl<C, F, Running, R> Handler<C> for F
-where
-    F: Fn(C) -> Running + Copy + Send + Sync + 'static,
-    Running: Future<Output = ApiResult<R>> + Send + 'static,
-    R: Serialize + JsonSchema + Send + 'static,
-{
-    type Future = Running;
-    type Body = R;
-}
-
-/// The routes declared so far.
+/// The endpoints that have a handler.
 #[derive(Default)]
-pub struct Routes(ApiRouter);
+pub struct Routes {
+    router: ApiRouter,
+    /// The fuzz check of each endpoint.
+    pub round_trips: Vec<fuzz::RoundTrip>,
+}
+
+/// A validated request: its inputs, and the work that produces its response. The work starts when it is first polled.
+type Prepared = (Inputs, BoxFuture<'static, ApiResult<Done>>);
+
+/// A successful response, and what the audit log records of it.
+struct Done {
+    response: Response,
+    access_key_id: Option<serde_json::Value>,
+}
 
 impl Routes {
-    /// Adds a read-only operation.
-    pub fn get<P: Input, Q: Input>(self, path: &'static str, operation: Operation, handler: impl Handler<Call<P, Q>>) -> Self {
-        let handler = move |request| read(operation, handler, request);
-        Self(self.0.api_route(path, get_with(handler, |docs| openapi::describe(docs, operation))))
+    /// Adds the handler of the endpoint whose request it takes.
+    pub fn on<E: Endpoint, Work>(mut self, handler: impl Fn(RequestContext, E) -> Work + Send + Sync + Copy + 'static) -> Self
+    where
+        Work: Future<Output = ApiResult<E::Response>> + Send + 'static,
+    {
+        let prepare = move |context, authorized: Authorized| -> ApiResult<Prepared> {
+            let request: E = authorized.parse()?;
+            let inputs = request.inputs();
+            let work = async move {
+                let body = handler(context, request).await?;
+                // Only the response has the ID of a generated key.
+                let logged = E::OPERATION.action.and_then(|_| serde_json::to_value(&body).ok());
+                let access_key_id = logged.and_then(|body| body.get("accessKeyId").cloned());
+                Ok(Done { response: connections::json(StatusCode::OK, &body), access_key_id })
+            };
+            Ok((inputs, Box::pin(work)))
+        };
+        self.round_trips.push(fuzz::round_trip::<E>);
+        self.add(E::OPERATION, Arc::new(prepare), openapi::describe::<E>)
     }
 
-    /// Adds a query that needs a request body. It changes nothing, so it neither waits for mutations nor is logged as one.
-    pub fn query<P: Input, Q: Input, B: Input>(
-        self,
-        path: &'static str,
-        operation: Operation,
-        handler: impl Handler<Call<P, Q, B>>,
-    ) -> Self {
-        let handler = move |request| read(operation, handler, request);
-        Self(self.0.api_route(path, post_with(handler, |docs| openapi::describe(docs, operation))))
-    }
-
-    /// Adds a mutation that has a request body.
-    pub fn post<P: Input, Q: Input, B: Input>(
-        self,
-        path: &'static str,
-        operation: Operation,
-        action: &'static str,
-        handler: impl Handler<Call<P, Q, B>>,
-    ) -> Self {
-        let handler = move |request| mutate(path, operation, action, handler, request);
-        Self(self.0.api_route(path, post_with(handler, |docs| openapi::describe(docs, operation))))
-    }
-
-    /// Adds a mutation that has no request body.
-    pub fn delete<P: Input, Q: Input>(
-        self,
-        path: &'static str,
-        operation: Operation,
-        action: &'static str,
-        handler: impl Handler<Call<P, Q>>,
-    ) -> Self {
-        let handler = move |request| mutate(path, operation, action, handler, request);
-        Self(self.0.api_route(path, delete_with(handler, |docs| openapi::describe(docs, operation))))
+    /// The part of [`Self::on`] that need not be compiled for each endpoint.
+    fn add(self, operation: Operation, prepare: Arc<Prepare>, describe: fn(TransformOperation) -> TransformOperation) -> Self {
+        let handler = async move |request: Request<Body>| serve(operation, &*prepare, request).await.into_response();
+        let route = match operation.method {
+            Method::Get => get_with(handler, describe),
+            Method::Post => post_with(handler, describe),
+            Method::Delete => delete_with(handler, describe),
+        };
+        Self { router: self.router.api_route(operation.path, route), ..self }
     }
 }
 
-/// Runs an operation that changes nothing.
-fn read<P: Input, Q: Input, B: Input, H: Handler<Call<P, Q, B>>>(
-    operation: Operation,
-    handler: H,
-    request: Unchecked<P, Q, B>,
-) -> BoxFuture<'static, Reply<H::Body>> {
-    Box::pin(async move { Reply(async { handler(request.check(operation.id).await?).await }.await) })
-}
+type Prepare = dyn Fn(RequestContext, Authorized) -> ApiResult<Prepared> + Send + Sync;
 
-/// Runs a mutation in a separate task, after earlier mutations, and logs its outcome.
-fn mutate<P: Input, Q: Input, B: Input, H: Handler<Call<P, Q, B>>>(
-    path: &'static str,
-    operation: Operation,
-    action: &'static str,
-    handler: H,
-    request: Unchecked<P, Q, B>,
-) -> BoxFuture<'static, Reply<H::Body>> {
-    let run = move |call: Call<P, Q, B>| async move {
-        if operation.socket_only && !matches!(call.caller, Caller::Local { .. }) {
-            let message = "this operation uses files on the gateway's machine: run it there, through the admin socket";
-            return Err(ApiError::new(FailureCode::Forbidden, message));
-        }
-        let admin = call.admin.clone();
-        let open = admin.open()?;
-        let entry = Entry::new(path, operation.id, action, &call);
+async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) -> ApiResult<Response> {
+    let (context, authorized) = request::authorize(request, &operation).await?;
+    let (admin, caller) = (context.admin.clone(), context.caller.clone());
+    let (inputs, work) = prepare(context, authorized)?;
+    if operation.is_socket_only && !matches!(caller, Caller::Local { .. }) {
+        let message = "this operation uses files on the gateway's machine: run it there, through the admin socket";
+        return Err(ApiError::new(FailureCode::Forbidden, message));
+    }
+    let Some(action) = operation.action else { return Ok(work.await?.response) };
+    let entry = Entry::new(&operation, action, caller, inputs);
+    let mutation = async move {
+        let database = admin.open()?;
         let mutation_guard = admin.changing.lock().await;
-        let outcome = handler(call).await;
-        entry.log(&outcome);
+        let outcome = work.await;
+        entry.log(outcome.as_ref().map(|done| done.access_key_id.clone()));
         drop(mutation_guard);
         if operation.removes_bucket {
-            open.front.wait_for_cache_expiry().await;
+            database.front.wait_for_cache_expiry().await;
         }
-        outcome
+        Ok(outcome?.response)
     };
     let aborted = |_| Err(ApiError::new(FailureCode::Internal, "the change was interrupted; check whether it took effect"));
-    Box::pin(
-        async move { Reply(async { tokio::spawn(run(request.check(operation.id).await?)).await.unwrap_or_else(aborted) }.await) },
-    )
+    tokio::spawn(mutation).await.unwrap_or_else(aborted)
 }
 
 #[cfg(test)]

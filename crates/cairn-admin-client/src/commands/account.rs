@@ -1,11 +1,10 @@
 //! `cairn admin account`.
 
-use cairn_admin_api::{Account, Empty, NewAccount};
+use cairn_admin_api::{Account, NewAccount, TenantFilter, endpoints};
 use clap::Subcommand;
 
-use super::filters;
 use crate::output::Output;
-use crate::{Client, ClientResult, encode, render};
+use crate::{Client, ClientResult, render};
 
 /// The subcommands of `cairn admin account`.
 #[derive(Debug, Clone, Subcommand)]
@@ -35,17 +34,17 @@ pub enum AccountCommand {
 pub async fn run(client: &Client, output: Output, command: AccountCommand) -> ClientResult<()> {
     match command {
         AccountCommand::Create { name, tenant } => {
-            let made: Account = client.post("/v1/accounts", &NewAccount { name, tenant }).await?;
+            let made = client.call(endpoints::CreateAccount(NewAccount { name, tenant })).await?;
             output.result(&made, || {
                 let Account { name, tenant, number, id, .. } = &made;
                 format!("Created the account {name} in the tenant {tenant}. Its number is {number}, and its ID is\n{id}\n")
             })
         }
         AccountCommand::List { tenant } => {
-            output.list(client.list(&format!("/v1/accounts?{}", filters(&[("tenant", tenant)]))).await?, render::accounts)
+            output.list(client.list(endpoints::ListAccounts(TenantFilter::of(tenant))).await?, render::accounts)
         }
         AccountCommand::Delete { id } => {
-            let done: Empty = client.delete(&format!("/v1/accounts/{}", encode(&id))).await?;
+            let done = client.call(endpoints::DeleteAccount(id.clone())).await?;
             output.result(&done, || format!("Deleted the account {id}.\n"))
         }
     }

@@ -10,7 +10,7 @@ use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress, percent, store_size};
 use crate::render::{bytes, count, count_and_size, lost_chunks, number, printable, row, table};
 use crate::{Client, ClientResult};
-use cairn_admin_api::{Audit, AuditState, AuditedZone, Failure, FailureCode, NewAudit};
+use cairn_admin_api::{Audit, AuditState, AuditedZone, Failure, FailureCode, NewAudit, endpoints};
 
 /// The options of `cairn admin audit`.
 #[derive(Debug, Clone, Args)]
@@ -53,17 +53,17 @@ fn parse_settle(text: &str) -> Result<u64, String> {
 /// Runs the command. Fails if the audit ends without finding all data intact.
 pub async fn run(client: &Client, output: Output, options: AuditOptions) -> ClientResult<()> {
     if options.stop {
-        let audit: Audit = client.delete("/v1/audit").await?;
+        let audit = client.call(endpoints::StopAudit()).await?;
         return output.result(&audit, || text(&audit));
     }
-    let mut audit: Audit = if options.show {
-        client.get("/v1/audit").await?
+    let mut audit = if options.show {
+        client.call(endpoints::GetAudit()).await?
     } else {
         let request = NewAudit { bytes_per_second: options.bytes_per_second, settle_seconds: options.settle_seconds };
-        match client.post("/v1/audit", &request).await {
+        match client.call(endpoints::StartAudit(request)).await {
             Err(failure) if failure.code == FailureCode::Exists => {
                 output.remark("An audit is already running, so that one is shown. Use --stop to stop it.");
-                client.get("/v1/audit").await?
+                client.call(endpoints::GetAudit()).await?
             }
             response => response?,
         }
@@ -75,7 +75,7 @@ pub async fn run(client: &Client, output: Output, options: AuditOptions) -> Clie
             let size = size.filter(|_| audit.state == AuditState::Copies);
             display.show(&progress(&audit), size.and_then(|size| percent(audit.chunks, size.count)));
             tokio::time::sleep(POLL_INTERVAL).await;
-            audit = client.get("/v1/audit").await?;
+            audit = client.call(endpoints::GetAudit()).await?;
         }
     }
     output.result(&audit, || text(&audit))?;

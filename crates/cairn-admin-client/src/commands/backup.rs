@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cairn_admin_api::{Backup, BackupContents, BackupState, Failure, FailureCode, NewBackup};
+use cairn_admin_api::{Backup, BackupContents, BackupState, Failure, FailureCode, NewBackup, endpoints};
 use cairn_config::value::duration_in;
 use clap::Subcommand;
 
@@ -11,8 +11,6 @@ use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress, percent};
 use crate::render::{bytes, count};
 use crate::{Client, ClientResult};
-
-const PATH: &str = "/v1/backup";
 
 /// The subcommands of `cairn backup` that the gateway performs.
 #[derive(Debug, Clone, Subcommand)]
@@ -37,16 +35,18 @@ pub enum BackupCommand {
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: BackupCommand) -> ClientResult<()> {
-    let backup: Backup = match command {
+    let backup = match command {
         BackupCommand::Create { directory, hold } => {
             let path = std::path::absolute(&directory).unwrap_or(directory);
             let directory = path.to_str().ok_or_else(|| Failure::invalid("the path is not valid UTF-8"))?.to_owned();
-            let started = client.post(PATH, &NewBackup { directory, hold_seconds: hold.map(|hold| hold.as_secs()) }).await?;
+            let started = client
+                .call(endpoints::StartBackup(NewBackup { directory, hold_seconds: hold.map(|hold| hold.as_secs()) }))
+                .await?;
             follow(client, output, started).await?
         }
-        BackupCommand::Status => client.get(PATH).await?,
+        BackupCommand::Status => client.call(endpoints::GetBackup()).await?,
         BackupCommand::Stop => {
-            let backup: Backup = client.delete(PATH).await?;
+            let backup = client.call(endpoints::StopBackup()).await?;
             let text = match backup.state {
                 BackupState::Running => "The backup has not stopped yet. Check whether its disk responds.\n",
                 BackupState::Done => "The backup was complete before it could be stopped.\n",
@@ -76,7 +76,7 @@ async fn follow(client: &Client, output: Output, mut backup: Backup) -> ClientRe
         progress.show(&message, percent(backup.bytes_copied + backup.bytes_reused, total));
         tokio::time::sleep(pause).await;
         pause = POLL_INTERVAL.min(pause * 2);
-        let reason = match client.get::<Backup>(PATH).await {
+        let reason = match client.call(endpoints::GetBackup()).await {
             Ok(now) if now.id == backup.id => {
                 backup = now;
                 continue;

@@ -3,12 +3,13 @@
 use clap::Subcommand;
 
 use super::bucket_access::{self, BucketAccessCommand, BucketArguments};
-use super::filters;
 use super::limits::{self, LimitOptions};
 use crate::output::Output;
 use crate::render::{self, bytes, count, minute, number, row, table_of};
-use crate::{Client, ClientResult, encode};
-use cairn_admin_api::{Bucket, Empty, Failure, FailureCode, Quota, RateLimit, RestoreBucket, TrashedBucket};
+use crate::{Client, ClientResult};
+use cairn_admin_api::{
+    BucketFilter, Empty, Failure, FailureCode, Quota, RestoreBucket, TenantFilter, TrashOwner, TrashedBucket, endpoints,
+};
 
 /// The subcommands of `cairn admin bucket`.
 #[derive(Debug, Clone, Subcommand)]
@@ -76,26 +77,28 @@ pub enum BucketCommand {
 pub async fn run(client: &Client, output: Output, command: BucketCommand) -> ClientResult<()> {
     match command {
         BucketCommand::List { tenant } => {
-            output.list(client.list(&format!("/v1/buckets?{}", filters(&[("tenant", tenant)]))).await?, render::buckets)
+            output.list(client.list(endpoints::ListBuckets(BucketFilter::of(tenant))).await?, render::buckets)
         }
         BucketCommand::Access(command) => bucket_access::run(client, output, command).await,
-        BucketCommand::Delete(bucket) => match client.delete::<Empty>(&bucket.path("")).await {
-            Err(failure) if failure.code == FailureCode::InUse => {
-                let trashed: TrashedBucket = client.post(&bucket.path("/trash"), &Empty {}).await?;
-                output.result(&trashed, || {
+        BucketCommand::Delete(bucket) => {
+            match client.call(endpoints::DeleteBucket(bucket.name.clone(), bucket.removal())).await {
+                Err(failure) if failure.code == FailureCode::InUse => {
+                    let trashed = client.call(endpoints::TrashBucket(bucket.name.clone(), bucket.removal(), Empty {})).await?;
+                    output.result(&trashed, || {
                     let name = &bucket.name;
                     let (objects, size) = (count(trashed.objects, "object", "objects"), bytes(trashed.total_bytes));
                     format!(
                         "Moved {name} to the trash ({objects}, {size}). To undo this, run `cairn admin bucket restore {name}`.\n"
                     )
                 })
+                }
+                outcome => output.result(&outcome?, || format!("Deleted the empty bucket {}.\n", bucket.name)),
             }
-            outcome => output.result(&outcome?, || format!("Deleted the empty bucket {}.\n", bucket.name)),
-        },
+        }
         BucketCommand::Rewind(arguments) => super::rewind::run(client, output, arguments).await,
-        BucketCommand::Trash => output.list(client.list("/v1/trash").await?, trash),
+        BucketCommand::Trash => output.list(client.list(endpoints::ListTrash(TenantFilter::default())).await?, trash),
         BucketCommand::Restore { name, new_name } => {
-            let items: Vec<TrashedBucket> = client.list("/v1/trash").await?;
+            let items = client.list(endpoints::ListTrash(TenantFilter::default())).await?;
             let matching: Vec<&str> =
                 items.iter().filter(|item| item.name == name || item.id == name).map(|item| item.id.as_str()).collect();
             let id = match matching.as_slice() {
@@ -109,20 +112,20 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
                     )));
                 }
             };
-            let bucket: Bucket =
-                client.post(&format!("/v1/trash/{}/restore", encode(id)), &RestoreBucket { name: new_name }).await?;
+            let request = endpoints::RestoreBucket(id.to_owned(), TrashOwner::default(), RestoreBucket { name: new_name });
+            let bucket = client.call(request).await?;
             output.result(&bucket, || render::buckets(std::slice::from_ref(&bucket)))
         }
         BucketCommand::SetLimit { bucket, limits } => {
-            let set: RateLimit = client.post(&bucket.path("/limits"), &limits.request()).await?;
+            let set = client.call(bucket.change(endpoints::SetBucketLimits, limits.request())).await?;
             output.result(&set, || limits::of_bucket(&bucket.name, set))
         }
         BucketCommand::ShowLimit(bucket) => {
-            let found: RateLimit = client.get(&bucket.path("/limits")).await?;
+            let found = client.call(bucket.request(endpoints::GetBucketLimits)).await?;
             output.result(&found, || limits::of_bucket(&bucket.name, found))
         }
         BucketCommand::SetQuota { bucket, objects, size } => {
-            let bucket: Bucket = client.post(&bucket.path("/quota"), &Quota { objects, bytes: size }).await?;
+            let bucket = client.call(bucket.change(endpoints::SetQuota, Quota { objects, bytes: size })).await?;
             output.result(&bucket, || render::buckets(std::slice::from_ref(&bucket)))
         }
     }

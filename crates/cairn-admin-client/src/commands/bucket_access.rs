@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use cairn_admin_api::{
-    Bucket, BucketConfigDocument, Empty, Failure, FailureCode, PublicAccessBlocks, PublicPrefixes, SetBucketConfig,
+    BlockLevel, Bucket, BucketRemoval, Empty, Failure, FailureCode, InTenant, PublicPrefixes, SetBucketConfig, endpoints,
 };
 use clap::{Args, Subcommand};
 
-use super::{filters, read_document};
+use super::read_document;
 use crate::output::Output;
 use crate::render::{self, row, table};
-use crate::{Client, ClientResult, encode};
+use crate::{Client, ClientResult};
 
 /// Selects a bucket.
 #[derive(Debug, Clone, Args)]
@@ -19,7 +19,7 @@ pub struct BucketArguments {
     pub(super) name: String,
     /// The tenant [default: the default tenant]
     #[arg(long)]
-    tenant: Option<String>,
+    pub(super) tenant: Option<String>,
 }
 
 impl BucketArguments {
@@ -28,8 +28,18 @@ impl BucketArguments {
         self.tenant.as_ref().map_or_else(|| self.name.clone(), |tenant| format!("{} --tenant {tenant}", self.name))
     }
 
-    pub(super) fn path(&self, rest: &str) -> String {
-        format!("/v1/buckets/{}{rest}?{}", encode(&self.name), filters(&[("tenant", self.tenant.clone())]))
+    /// A request to an endpoint of this bucket.
+    pub(super) fn request<E>(&self, endpoint: impl FnOnce(String, InTenant) -> E) -> E {
+        endpoint(self.name.clone(), InTenant { tenant: self.tenant.clone() })
+    }
+
+    /// The same with a body.
+    pub(super) fn change<B, E>(&self, endpoint: fn(String, InTenant, B) -> E, body: B) -> E {
+        self.request(|name, tenant| endpoint(name, tenant, body))
+    }
+
+    pub(super) fn removal(&self) -> BucketRemoval {
+        BucketRemoval { tenant: self.tenant.clone(), created: None }
     }
 }
 
@@ -98,25 +108,26 @@ pub enum ConfigCommand {
     Delete(ConfigArguments),
 }
 
-const PREFIXES: &str = "/public-prefixes";
-
 pub(super) async fn run(client: &Client, output: Output, command: BucketAccessCommand) -> ClientResult<()> {
     match command {
         BucketAccessCommand::Show(bucket) => {
-            let found: Bucket = client.get(&bucket.path("")).await?;
-            let public: PublicPrefixes =
-                if found.problem.is_none() { client.get(&bucket.path(PREFIXES)).await? } else { PublicPrefixes::default() };
+            let found = client.call(bucket.request(endpoints::GetBucket)).await?;
+            let public = if found.problem.is_none() {
+                client.call(bucket.request(endpoints::GetPublicPrefixes)).await?
+            } else {
+                PublicPrefixes::default()
+            };
             output.result(&found, || show(&found, &public))
         }
         BucketAccessCommand::Publish { bucket, prefixes, all } => {
-            let mut public: PublicPrefixes = client.get(&bucket.path(PREFIXES)).await?;
+            let mut public = client.call(bucket.request(endpoints::GetPublicPrefixes)).await?;
             public.prefixes.extend(prefixes.into_iter().chain(all.then(String::new)));
-            set_prefixes(client, output, &bucket, &public).await
+            set_prefixes(client, output, &bucket, public).await
         }
         BucketAccessCommand::Unpublish { bucket, prefixes } => {
             let mut public = PublicPrefixes::default();
             if !prefixes.is_empty() {
-                public = client.get(&bucket.path(PREFIXES)).await?;
+                public = client.call(bucket.request(endpoints::GetPublicPrefixes)).await?;
                 if let Some(unknown) = prefixes.iter().find(|prefix| !public.prefixes.contains(prefix)) {
                     let message =
                         format!("{unknown:?} is not one of the public prefixes: {}. Nothing was changed.", list(&public));
@@ -124,36 +135,39 @@ pub(super) async fn run(client: &Client, output: Output, command: BucketAccessCo
                 }
                 public.prefixes.retain(|prefix| !prefixes.contains(prefix));
             }
-            set_prefixes(client, output, &bucket, &public).await
+            set_prefixes(client, output, &bucket, public).await
         }
         BucketAccessCommand::MakePrivate(bucket) => {
-            let found: Bucket = client.post(&bucket.path("/make-private"), &Empty {}).await?;
+            let found = client.call(endpoints::MakeBucketPrivate(bucket.name.clone(), bucket.removal(), Empty {})).await?;
             output.result(&found, || format!("The bucket {} is private.\n", found.name))
         }
         BucketAccessCommand::Config(command) => configure(client, output, command).await,
     }
 }
 
-async fn set_prefixes(client: &Client, output: Output, bucket: &BucketArguments, public: &PublicPrefixes) -> ClientResult<()> {
-    let public: PublicPrefixes = client.post(&bucket.path(PREFIXES), public).await?;
+async fn set_prefixes(client: &Client, output: Output, bucket: &BucketArguments, public: PublicPrefixes) -> ClientResult<()> {
+    let public = client.call(bucket.change(endpoints::SetPublicPrefixes, public)).await?;
     if public.prefixes.is_empty() {
         return output.result(&public, || format!("The bucket {} has no public prefixes.\n", bucket.name));
     }
-    let level = filters(&[("tenant", bucket.tenant.clone()), ("bucket", Some(bucket.name.clone()))]);
-    if client.get::<PublicAccessBlocks>(&format!("/v1/public-access-block?{level}")).await?.effective.restrict_public_buckets {
+    let level = BlockLevel { tenant: bucket.tenant.clone(), bucket: Some(bucket.name.clone()) };
+    if client.call(endpoints::GetPublicAccessBlock(level)).await?.effective.restrict_public_buckets {
         output.remark("Block Public Access overrides these prefixes; see `cairn admin public-access show`.");
     }
-    let url = client.get::<Bucket>(&bucket.path("")).await?.urls.path.unwrap_or_default();
+    let url = client.call(bucket.request(endpoints::GetBucket)).await?.urls.path.unwrap_or_default();
     output.result(&public, || format!("Public prefixes: {}\nURL: {url}\n", list(&public)))
 }
 
 async fn configure(client: &Client, output: Output, command: ConfigCommand) -> ClientResult<()> {
-    let path = |config: &ConfigArguments| config.bucket.path(&format!("/config/{}", encode(&config.kind)));
-    let (found, config): (BucketConfigDocument, _) = match command {
-        ConfigCommand::Get(config) => (client.get(&path(&config)).await?, config),
-        ConfigCommand::Delete(config) => (client.delete(&path(&config)).await?, config),
-        ConfigCommand::Set { config, file } => {
-            (client.post(&path(&config), &SetBucketConfig { document: read_document(&file)? }).await?, config)
+    let (ConfigCommand::Get(config) | ConfigCommand::Delete(config) | ConfigCommand::Set { config, .. }) = &command;
+    let (name, kind, tenant) = config.bucket.request(|name, tenant| (name, config.kind.clone(), tenant));
+    let found = match &command {
+        ConfigCommand::Get(_) => client.call(endpoints::GetBucketConfig(name, kind, tenant)).await?,
+        ConfigCommand::Delete(_) => client.call(endpoints::DeleteBucketConfig(name, kind, tenant)).await?,
+        ConfigCommand::Set { file, .. } => {
+            client
+                .call(endpoints::SetBucketConfig(name, kind, tenant, SetBucketConfig { document: read_document(file)? }))
+                .await?
         }
     };
     output.result(&found, || match &found.document {

@@ -6,7 +6,7 @@ use clap::Subcommand;
 
 use crate::output::Output;
 use crate::{Client, ClientResult};
-use cairn_admin_api::{CatalogStatus, Failure, RestoredCatalog, ReviewedCatalog};
+use cairn_admin_api::{CatalogStatus, Failure, RestoredCatalog, ReviewedCatalog, endpoints};
 
 /// The subcommands of `cairn admin catalog`.
 #[derive(Debug, Clone, Subcommand)]
@@ -40,12 +40,12 @@ pub enum CatalogCommand {
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: CatalogCommand) -> ClientResult<()> {
-    let status: CatalogStatus = match command {
-        CatalogCommand::Status => client.get("/v1/catalog").await?,
-        CatalogCommand::Restored { database } => client.post("/v1/catalog/restored", &RestoredCatalog { database }).await?,
+    let status = match command {
+        CatalogCommand::Status => client.call(endpoints::GetCatalog()).await?,
+        CatalogCommand::Restored { database } => client.call(endpoints::NoteRestored(RestoredCatalog { database })).await?,
         CatalogCommand::Reviewed { generation, timeline, database } => {
             let request = ReviewedCatalog { generation, unattested: timeline, database };
-            check_reviewed(client.post("/v1/catalog/reviewed", &request).await?, database)?
+            check_reviewed(client.call(endpoints::NoteReviewed(request)).await?, database)?
         }
     };
     output.result(&status, || text(&status))

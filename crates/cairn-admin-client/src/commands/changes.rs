@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use cairn_admin_api::{Bucket, Empty, Failure, FailureCode, Queue, ReplicationFailure};
+use cairn_admin_api::{Bucket, BucketFilter, Failure, FailureCode, Queue, ReplicationFailure, TenantFilter, endpoints};
 use clap::Subcommand;
 
 use super::bucket_access::BucketArguments;
@@ -49,7 +49,7 @@ pub async fn replication(client: &Client, output: Output, command: ReplicationCo
             })
         }),
         ReplicationCommand::Compare(bucket) => {
-            let requested: Empty = client.post(&bucket.path("/replication/compare"), &Empty {}).await?;
+            let requested = client.call(bucket.request(endpoints::CompareReplica)).await?;
             output
                 .result(&requested, || format!("Requested a comparison. Next: cairn admin replication wait {}\n", bucket.words()))
         }
@@ -57,11 +57,12 @@ pub async fn replication(client: &Client, output: Output, command: ReplicationCo
 }
 
 async fn queues(client: &Client, replicates: bool) -> ClientResult<Vec<Queue>> {
-    Ok(client.list::<Queue>("/v1/queues").await?.into_iter().filter(|queue| queue.replicates == replicates).collect())
+    let all = client.list(endpoints::ListQueues(TenantFilter::default())).await?;
+    Ok(all.into_iter().filter(|queue| queue.replicates == replicates).collect())
 }
 
 async fn failures(client: &Client, bucket: &BucketArguments) -> ClientResult<Vec<ReplicationFailure>> {
-    client.list(&bucket.path("/replication/failures")).await
+    client.list(endpoints::ListReplicationFailures(bucket.name.clone(), BucketFilter::of(bucket.tenant.clone()))).await
 }
 
 fn status(queues: &[Queue], replicates: bool) -> String {
@@ -90,7 +91,8 @@ fn status(queues: &[Queue], replicates: bool) -> String {
 }
 
 async fn wait(client: &Client, output: Output, arguments: &BucketArguments) -> ClientResult<()> {
-    let (Bucket { tenant, name, .. }, mut progress) = (client.get(&arguments.path("")).await?, Progress::new(output));
+    let (Bucket { tenant, name, .. }, mut progress) =
+        (client.call(arguments.request(endpoints::GetBucket)).await?, Progress::new(output));
     let queue = loop {
         let found = queues(client, true).await?.into_iter().find(|queue| queue.tenant == tenant && queue.bucket == name);
         let queue = found.ok_or_else(|| Failure::invalid(format!("the bucket {name} has no replication configuration")))?;

@@ -1,11 +1,11 @@
 //! `cairn admin domain`.
 
-use cairn_admin_api::{Domain, Empty, NewDomain};
+use cairn_admin_api::{Domain, NewDomain, Page, endpoints};
 use clap::Subcommand;
 
 use crate::output::Output;
 use crate::render::{row, table_of};
-use crate::{Client, ClientResult, encode};
+use crate::{Client, ClientResult};
 
 /// The subcommands of `cairn admin domain`.
 #[derive(Debug, Clone, Subcommand)]
@@ -40,12 +40,12 @@ pub enum DomainCommand {
 pub async fn run(client: &Client, output: Output, command: DomainCommand) -> ClientResult<()> {
     match command {
         DomainCommand::Add { domain, bucket, tenant, website } => {
-            let added: Domain = client.post("/v1/domains", &NewDomain { domain, bucket, tenant, website }).await?;
+            let added = client.call(endpoints::AddDomain(NewDomain { domain, bucket, tenant, website })).await?;
             output.result(&added, || domains(std::slice::from_ref(&added)))
         }
-        DomainCommand::List => output.list(client.list("/v1/domains").await?, domains),
+        DomainCommand::List => output.list(client.list(endpoints::ListDomains(Page::default())).await?, domains),
         DomainCommand::Remove { domain } => {
-            let removed: Empty = client.delete(&format!("/v1/domains/{}", encode(&domain))).await?;
+            let removed = client.call(endpoints::RemoveDomain(domain.clone())).await?;
             output.result(&removed, || format!("Removed the domain {domain}.\n"))
         }
     }

@@ -1,14 +1,14 @@
 //! `cairn admin encryption`, `cairn admin master-key` and `cairn admin kms`.
 
 use cairn_admin_api::{
-    Empty, EncryptionStatus, KmsKey, MasterKey, MasterKeyForm, MasterKeyState, NewKmsKey, SetEncryption, VaultCheck, VaultState,
+    BucketFilter, Empty, EncryptionStatus, InTenant, KmsKey, MasterKey, MasterKeyForm, MasterKeyState, NewKmsKey, SetEncryption,
+    VaultCheck, VaultState, endpoints,
 };
 use clap::{Args, Subcommand};
 
-use super::filters;
 use super::key_file::{self, RewrapOptions};
 use crate::output::Output;
-use crate::{Client, ClientResult, encode, render};
+use crate::{Client, ClientResult, render};
 
 const BACK_UP_THE_CATALOG: &str = "Back up the catalog: objects that use this version cannot be read without it.\n";
 
@@ -86,10 +86,11 @@ pub struct KeyName {
 
 /// Runs `cairn admin encryption`.
 pub async fn run(client: &Client, output: Output, command: EncryptionCommand) -> ClientResult<()> {
-    let status: EncryptionStatus = match command {
-        EncryptionCommand::Status => client.get("/v1/encryption").await?,
-        EncryptionCommand::Enable => client.post("/v1/encryption", &SetEncryption { encrypt_new_objects: true }).await?,
-        EncryptionCommand::Disable => client.post("/v1/encryption", &SetEncryption { encrypt_new_objects: false }).await?,
+    let set = |encrypt_new_objects| endpoints::SetEncryption(SetEncryption { encrypt_new_objects });
+    let status = match command {
+        EncryptionCommand::Status => client.call(endpoints::GetEncryption()).await?,
+        EncryptionCommand::Enable => client.call(set(true)).await?,
+        EncryptionCommand::Disable => client.call(set(false)).await?,
     };
     let setting = if status.encrypt_new_objects {
         "Every new object is encrypted."
@@ -101,20 +102,20 @@ pub async fn run(client: &Client, output: Output, command: EncryptionCommand) ->
 
 /// Runs `cairn admin master-key`.
 pub async fn run_master_key(client: &Client, output: Output, command: MasterKeyCommand) -> ClientResult<()> {
-    let (status, done): (EncryptionStatus, _) = match command {
-        MasterKeyCommand::Status => (client.get("/v1/encryption").await?, ""),
+    let (status, done) = match command {
+        MasterKeyCommand::Status => (client.call(endpoints::GetEncryption()).await?, ""),
         MasterKeyCommand::Export { file } => return key_file::export(client, output, &file).await,
         MasterKeyCommand::Rewrap(options) => return key_file::rewrap(client, output, options).await,
         MasterKeyCommand::Rotate => (
-            client.post("/v1/encryption/rotate-master-key", &Empty {}).await?,
+            client.call(endpoints::RotateMasterKey(Empty {})).await?,
             "Rotated the master key. Back up the new key and the catalog: earlier backups do not contain the new keys.\n\n",
         ),
         MasterKeyCommand::ConfirmBackup => (
-            client.post("/v1/encryption/confirm-backup", &Empty {}).await?,
+            client.call(endpoints::ConfirmMasterKeyBackup(Empty {})).await?,
             "Recorded that the current master key is backed up.\n\n",
         ),
         MasterKeyCommand::Destroy { id } => {
-            (client.delete(&format!("/v1/master-keys/{}", encode(&id))).await?, "Destroyed the master key.\n\n")
+            (client.call(endpoints::DestroyMasterKey(id)).await?, "Destroyed the master key.\n\n")
         }
     };
     output.result(&status, || format!("{done}{}", master_keys(&status)))
@@ -170,21 +171,23 @@ fn stored_as(key: &MasterKey) -> String {
 
 /// Runs `cairn admin kms`.
 pub async fn run_kms(client: &Client, output: Output, command: KmsCommand) -> ClientResult<()> {
-    let change = async |KeyName { name, tenant }, action: &str| -> ClientResult<KmsKey> {
-        client.post(&format!("/v1/kms-keys/{}/{action}?{}", encode(&name), filters(&[("tenant", tenant)])), &Empty {}).await
-    };
-    let (key, done, next): (KmsKey, _, _) = match command {
+    fn change<E>(endpoint: fn(String, InTenant, Empty) -> E, KeyName { name, tenant }: KeyName) -> E {
+        endpoint(name, InTenant { tenant }, Empty {})
+    }
+    let (key, done, next) = match command {
         KmsCommand::List { tenant } => {
-            return output.list(client.list(&format!("/v1/kms-keys?{}", filters(&[("tenant", tenant)]))).await?, kms_keys);
+            return output.list(client.list(endpoints::ListKmsKeys(BucketFilter::of(tenant))).await?, kms_keys);
         }
         KmsCommand::Create(KeyName { name, tenant }) => {
-            (client.post("/v1/kms-keys", &NewKmsKey { name, tenant }).await?, "Created", BACK_UP_THE_CATALOG)
+            (client.call(endpoints::CreateKmsKey(NewKmsKey { name, tenant })).await?, "Created", BACK_UP_THE_CATALOG)
         }
-        KmsCommand::Rotate(key) => (change(key, "rotate").await?, "Rotated", BACK_UP_THE_CATALOG),
-        KmsCommand::Disable(key) => {
-            (change(key, "disable").await?, "Disabled", "Its objects cannot be read until you enable it.\n")
-        }
-        KmsCommand::Enable(key) => (change(key, "enable").await?, "Enabled", ""),
+        KmsCommand::Rotate(key) => (client.call(change(endpoints::RotateKmsKey, key)).await?, "Rotated", BACK_UP_THE_CATALOG),
+        KmsCommand::Disable(key) => (
+            client.call(change(endpoints::DisableKmsKey, key)).await?,
+            "Disabled",
+            "Its objects cannot be read until you enable it.\n",
+        ),
+        KmsCommand::Enable(key) => (client.call(change(endpoints::EnableKmsKey, key)).await?, "Enabled", ""),
     };
     output.result(&key, || format!("{done} the KMS key {} in the tenant {}.\n{next}", key.name, key.tenant))
 }

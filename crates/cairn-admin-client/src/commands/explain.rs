@@ -3,10 +3,9 @@
 use std::fmt::Write as _;
 use std::net::IpAddr;
 
-use cairn_admin_api::AccessExplanation;
+use cairn_admin_api::{AccessExplanation, AccessQuery, endpoints};
 use clap::{Args, Subcommand};
 
-use super::filters;
 use crate::output::Output;
 use crate::{Client, ClientResult};
 
@@ -65,20 +64,20 @@ pub async fn run(client: &Client, output: Output, AccessCommand::Explain(options
         (None, None) => "an anonymous client".to_owned(),
     };
     let unless_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-    let query = filters(&[
-        ("bucket", unless_empty(bucket)),
-        ("key", unless_empty(key)),
-        ("action", action),
-        ("accessKeyId", access_key_id),
-        ("role", role),
-        ("tenant", tenant),
-        ("versionId", version_id),
-        ("sourceIp", source_ip.map(|address| address.to_string())),
-        ("tls", tls.then(|| "true".to_owned())),
-        ("headers", unless_empty(&header.join("\n"))),
-        ("tags", unless_empty(&tag.join("\n"))),
-    ]);
-    let explanation: AccessExplanation = client.get(&format!("/v1/access?{query}")).await?;
+    let query = AccessQuery {
+        bucket: unless_empty(bucket),
+        key: unless_empty(key),
+        action,
+        access_key_id,
+        role,
+        tenant,
+        version_id,
+        source_ip: source_ip.map(|address| address.to_string()),
+        tls: tls.then(|| "true".to_owned()),
+        headers: unless_empty(&header.join("\n")),
+        tags: unless_empty(&tag.join("\n")),
+    };
+    let explanation = client.call(endpoints::ExplainAccess(query)).await?;
     output.result(&explanation, || {
         let AccessExplanation { allowed, action, reason, notes, .. } = &explanation;
         let verdict = if *allowed { "Allowed" } else { "Denied" };

@@ -5,18 +5,17 @@ mod report;
 use std::time::Duration;
 
 use cairn_admin_api::{
-    CancelImport, Empty, Failure, FailureCode, Import, ImportPhase, ImportPlan, ImportedKey, List, NewImport, RemoteBuckets,
+    CancelImport, Failure, FailureCode, Import, ImportPhase, ImportPlan, Limit, List, NewImport, Page, PlanPage, endpoints,
 };
 use clap::{Args, Subcommand};
 use tokio::time::Instant;
 
 use self::report::{Planned, Report, Reported};
-use super::filters;
 use super::import_users::{self, ImportUsers};
 use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress};
 use crate::render::count;
-use crate::{Client, ClientResult, encode};
+use crate::{Client, ClientResult};
 
 /// How many reported keys of each bucket are shown without `--all-keys`.
 const KEYS_SHOWN: u32 = 20;
@@ -107,7 +106,7 @@ impl Selection {
     /// The selected buckets of the remote.
     async fn buckets(&self, client: &Client) -> ClientResult<Vec<String>> {
         let (remote, None) = self.parts() else { return Ok(self.parts().1.into_iter().map(str::to_owned).collect()) };
-        let found: RemoteBuckets = client.get(&format!("/v1/remotes/{}/buckets", encode(remote))).await?;
+        let found = client.call(endpoints::GetRemoteBuckets(remote.to_owned())).await?;
         if found.buckets.is_empty() {
             return Err(Failure::new(
                 FailureCode::NotFound,
@@ -125,7 +124,12 @@ impl Selection {
     }
 
     async fn all_imports(&self, client: &Client) -> ClientResult<Vec<Import>> {
-        Ok(client.list("/v1/imports").await?.into_iter().filter(|import| self.contains(import)).collect())
+        Ok(client
+            .list(endpoints::ListImports(Page::default()))
+            .await?
+            .into_iter()
+            .filter(|import| self.contains(import))
+            .collect())
     }
 
     /// The selected imports, of which there must be one.
@@ -154,7 +158,6 @@ impl Failures {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: ImportCommand) -> ClientResult<()> {
     let (mut failures, mut done) = (Failures::default(), Vec::<Import>::new());
-    let path = |import: &Import, action: &str| format!("/v1/imports/{}/{action}", import.id);
     let buckets = |imports: &[Import]| count(imports.len() as u64, "bucket", "buckets");
     let text = match command {
         ImportCommand::Users(arguments) => return import_users::run(client, output, arguments).await,
@@ -176,21 +179,22 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
                 // A repeated command must not make a second copy in the default tenant.
                 let tenant = running.iter().find(|import| import.bucket == bucket).map(|import| import.tenant.clone());
                 let (remote, tenant) = (selection.parts().0.to_owned(), selection.tenant.clone().or(tenant));
-                let request = NewImport { remote, bucket, tenant, bytes_per_second: bandwidth, ignore_etags };
-                done.extend(failures.keep(&request.bucket, client.post("/v1/imports", &request).await));
+                let request = NewImport { remote, bucket: bucket.clone(), tenant, bytes_per_second: bandwidth, ignore_etags };
+                done.extend(failures.keep(&bucket, client.call(endpoints::StartImport(request)).await));
             }
             format!("{}Importing {}. Next: cairn admin import wait {}\n", report::notes(&done), buckets(&done), selection.source)
         }
         ImportCommand::Switch { selection } => {
             for import in selection.imports(client).await? {
-                done.extend(failures.keep(&import.bucket, client.post(&path(&import, "switch"), &Empty {}).await));
+                done.extend(failures.keep(&import.bucket, client.call(endpoints::SwitchImport(import.id)).await));
             }
             let next = format!("Keep the source running until `cairn admin import wait {}` succeeds.", selection.source);
             format!("{}Switched {}. Point their clients at Cairn now.\n{next}\n", report::notes(&done), buckets(&done))
         }
         ImportCommand::Cancel { selection, force } => {
             for import in selection.imports(client).await? {
-                done.extend(failures.keep(&import.bucket, client.post(&path(&import, "cancel"), &CancelImport { force }).await));
+                let request = endpoints::CancelImport(import.id, CancelImport { force });
+                done.extend(failures.keep(&import.bucket, client.call(request).await));
             }
             let mut progress = Progress::new(output);
             let is_deleted = |import: &Import| import.phase == ImportPhase::Cancelled && !import.blocked;
@@ -218,13 +222,8 @@ async fn plan(client: &Client, output: Output, selection: &Selection, checks_all
         loop {
             let after = total.plan.next.take();
             let check = Some((checks_all || after.is_none()).to_string());
-            let query = filters(&[
-                ("bucket", Some(bucket.clone())),
-                ("tenant", selection.tenant.clone()),
-                ("after", after),
-                ("check", check),
-            ]);
-            let page = client.get(&format!("/v1/remotes/{}/plan?{query}", encode(selection.parts().0))).await;
+            let query = PlanPage { bucket: bucket.clone(), tenant: selection.tenant.clone(), after, check };
+            let page = client.call(endpoints::PlanImport(selection.parts().0.to_owned(), query)).await;
             let Some(page) = failures.keep(&bucket, page) else { break };
             total.add(page);
             if total.plan.next.is_none() {
@@ -251,7 +250,7 @@ async fn wait(client: &Client, output: Output, selection: &Selection, timeout: O
     let imports = loop {
         let polled = async {
             while let Some(import) = unasked.last() {
-                let _: Import = client.post(&format!("/v1/imports/{}/pass", import.id), &Empty {}).await?;
+                client.call(endpoints::RequestImportPass(import.id.clone())).await?;
                 unasked.pop();
             }
             selection.imports(client).await
@@ -282,11 +281,11 @@ async fn wait(client: &Client, output: Output, selection: &Selection, timeout: O
 async fn read_report(client: &Client, imports: Vec<Import>, all_keys: bool) -> ClientResult<Report> {
     let mut items = Vec::new();
     for import in imports {
-        let path = format!("/v1/imports/{}/keys", import.id);
-        let page: List<ImportedKey> = if all_keys {
-            List { items: client.list(&path).await?, next: None }
+        let request = |limit| endpoints::ListImportedKeys(import.id.clone(), Page { after: None, limit });
+        let page = if all_keys {
+            List { items: client.list(request(Limit::default())).await?, next: None }
         } else {
-            client.get(&format!("{path}?limit={KEYS_SHOWN}")).await?
+            client.call(request(Limit(KEYS_SHOWN))).await?
         };
         items.push(Reported { import, keys: page.items, more_keys: page.next.is_some() });
     }

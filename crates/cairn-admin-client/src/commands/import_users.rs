@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
 
-use cairn_admin_api::{Failure, IdentityImport, IdentityOutcome, IdentitySource, NewIdentityImport, Secret};
+use cairn_admin_api::{Failure, IdentityImport, IdentityOutcome, IdentitySource, NewIdentityImport, Secret, endpoints};
 use clap::Args;
 use zeroize::Zeroizing;
 
@@ -40,7 +40,7 @@ pub async fn run(client: &Client, output: Output, arguments: ImportUsers) -> Cli
     let ImportUsers { file, tenant, root_user, dry_run } = arguments;
     let export = read(&file).map_err(|cause| Failure::invalid(format!("{} {cause}. Nothing was changed.", file.display())))?;
     let request = NewIdentityImport { export, tenant, root_user, dry_run };
-    let report: IdentityImport = client.post("/v1/identity-imports", &request).await?;
+    let report = client.call(endpoints::ImportIdentities(request)).await?;
     output.result(&report, || render(&report))
 }
 

@@ -1,11 +1,11 @@
 //! `cairn admin job`.
 
-use cairn_admin_api::{Empty, Job, JobChange, JobState};
+use cairn_admin_api::{Job, JobState, endpoints};
 use clap::Subcommand;
 
 use crate::output::Output;
 use crate::render::{number, row, table_of};
-use crate::{Client, ClientResult, encode};
+use crate::{Client, ClientResult};
 
 /// A job that has made no progress for this many seconds is shown as stalled.
 const STALLED_SECONDS_MIN: u64 = 60;
@@ -29,12 +29,11 @@ pub enum JobCommand {
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: JobCommand) -> ClientResult<()> {
-    let (name, action) = match command {
-        JobCommand::List => return output.list(client.list("/v1/jobs").await?, jobs),
-        JobCommand::Pause { name } => (name, "pause"),
-        JobCommand::Resume { name } => (name, "resume"),
+    let result = match command {
+        JobCommand::List => return output.list(client.list(endpoints::GetJobs()).await?, jobs),
+        JobCommand::Pause { name } => client.call(endpoints::PauseJob(name)).await?,
+        JobCommand::Resume { name } => client.call(endpoints::ResumeJob(name)).await?,
     };
-    let result: JobChange = client.post(&format!("/v1/jobs/{}/{action}", encode(&name)), &Empty {}).await?;
     let name = &result.name;
     output.result(&result, || match (result.paused, result.changed) {
         (true, true) => format!("Paused the job {name}. Resume it with `cairn admin job resume {name}`.\n"),

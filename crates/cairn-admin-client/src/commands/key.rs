@@ -4,14 +4,16 @@ use std::fmt;
 use std::io::{self, BufRead, Read};
 use std::path::PathBuf;
 
-use cairn_admin_api::{Access, CreatedKey, Credentials, Empty, Failure, Grant, Key, KeyScope, NarrowKey, NewKey, Scope, Secret};
+use cairn_admin_api::{
+    Access, Credentials, Failure, Grant, KeyFilter, KeyOwner, KeyScope, NarrowKey, NewKey, Scope, Secret, endpoints,
+};
 use cairn_config::file::{Cause, before_comment, decode};
 use clap::{ArgGroup, Args, Subcommand};
 use zeroize::Zeroizing;
 
-use super::{filters, read_document};
+use super::read_document;
 use crate::output::Output;
-use crate::{Client, ClientResult, encode, render};
+use crate::{Client, ClientResult, render};
 
 /// The size limit of a secret on standard input.
 const SECRET_BYTES_MAX: u64 = 4096;
@@ -214,27 +216,27 @@ impl KeyOptions {
 pub async fn run(client: &Client, output: Output, command: KeyCommand) -> ClientResult<()> {
     match command {
         KeyCommand::Create { options, root } => {
-            let made: CreatedKey = client.post("/v1/keys", &options.key(root, None)?).await?;
+            let made = client.call(endpoints::CreateKey(options.key(root, None)?)).await?;
             output.remark(&format!("{} Its secret is shown only this once:", render::key_sentence(&made.key)));
             output.result(&made, || render::credentials(&made))
         }
         KeyCommand::Import { options, access_key_id, secret_access_key } => {
             let secret_access_key = secret_access_key.read(io::stdin())?;
             let credentials = Credentials { access_key_id, secret_access_key };
-            let made: CreatedKey = client.post("/v1/keys", &options.key(false, Some(credentials))?).await?;
+            let made = client.call(endpoints::CreateKey(options.key(false, Some(credentials))?)).await?;
             output.result(&made, || format!("Imported. {}\n", render::key_sentence(&made.key)))
         }
         KeyCommand::List { tenant, account, bucket } => {
-            let filters = filters(&[("tenant", tenant), ("account", account), ("bucket", bucket)]);
-            output.list(client.list(&format!("/v1/keys?{filters}")).await?, render::keys)
+            let filter = KeyFilter { tenant, account, bucket, ..KeyFilter::default() };
+            output.list(client.list(endpoints::ListKeys(filter)).await?, render::keys)
         }
         KeyCommand::Narrow { access_key_id, buckets, whole_tenant: _, readonly } => {
-            let path = format!("/v1/keys/{}/narrow", encode(&access_key_id));
-            let key: Key = client.post(&path, &NarrowKey { grants: grants(&buckets, readonly) }).await?;
+            let narrowed = NarrowKey { grants: grants(&buckets, readonly) };
+            let key = client.call(endpoints::NarrowKey(access_key_id, KeyOwner::default(), narrowed)).await?;
             output.result(&key, || format!("{}\n", render::key_sentence(&key)))
         }
         KeyCommand::Revoke { access_key_id } => {
-            let done: Empty = client.delete(&format!("/v1/keys/{}", encode(&access_key_id))).await?;
+            let done = client.call(endpoints::RevokeKey(access_key_id.clone(), KeyOwner::default())).await?;
             output.result(&done, || format!("Revoked the key {access_key_id}.\n"))
         }
     }

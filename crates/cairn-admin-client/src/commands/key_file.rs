@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use cairn_admin_api::{Empty, ExportedMasterKeys, Failure, RewrapMasterKeys, Secret};
+use cairn_admin_api::{Empty, ExportedMasterKeys, Failure, RewrapMasterKeys, Secret, endpoints};
 use cairn_config::file::read_secret_line;
 use clap::Args;
 use zeroize::Zeroizing;
@@ -41,7 +41,7 @@ pub struct RewrapOptions {
 }
 
 pub async fn export(client: &Client, output: Output, file: &Path) -> ClientResult<()> {
-    let exported: ExportedMasterKeys = client.post("/v1/encryption/export-master-keys", &Empty {}).await?;
+    let exported = client.call(endpoints::ExportMasterKeys(Empty {})).await?;
     write(file, &exported)?;
     let next = match &exported.unverified {
         Some(reason) => {
@@ -64,7 +64,7 @@ pub async fn rewrap(client: &Client, output: Output, options: RewrapOptions) -> 
         transit_mount: options.vault_transit_mount,
         transit_key: options.vault_transit_key,
     };
-    let wrapped: ExportedMasterKeys = client.post("/v1/encryption/rewrap-master-keys", &request).await?;
+    let wrapped = client.call(endpoints::RewrapMasterKeys(request)).await?;
     write(&options.file, &wrapped)?;
     let next = "Back the file up, and configure it as the master key file. When `cairn doctor` reports that Vault unwraps the \
                 keys of the master key file, restart the gateways one at a time.";

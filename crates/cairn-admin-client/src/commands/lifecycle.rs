@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use cairn_admin_api::{LifecycleCounts, LifecyclePreview, LifecycleStatus, PreviewLifecycle};
+use cairn_admin_api::{InTenant, LifecycleCounts, LifecyclePreview, LifecycleStatus, Page, PreviewLifecycle, endpoints};
 use clap::Subcommand;
 
-use super::{filters, read_document};
+use super::read_document;
 use crate::output::Output;
 use crate::render::{bytes, count, minute, number, row, table};
-use crate::{Client, ClientResult, encode};
+use crate::{Client, ClientResult};
 
 /// The subcommands of `cairn admin lifecycle`.
 #[derive(Debug, Clone, Subcommand)]
@@ -31,11 +31,11 @@ pub enum LifecycleCommand {
 pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> ClientResult<()> {
     match command {
         LifecycleCommand::Preview { bucket, file, tenant } => {
-            let path = format!("/v1/buckets/{}/lifecycle-preview?{}", encode(&bucket), filters(&[("tenant", tenant)]));
+            let tenant = InTenant { tenant };
             let mut request = PreviewLifecycle { configuration: file.as_deref().map(read_document).transpose()?, after: None };
             let mut total = LifecyclePreview::default();
             loop {
-                let part: LifecyclePreview = client.post(&path, &request).await?;
+                let part = client.call(endpoints::PreviewLifecycle(bucket.clone(), tenant.clone(), request.clone())).await?;
                 total.counts += part.counts;
                 request.after = part.next;
                 if request.after.is_none() {
@@ -44,7 +44,7 @@ pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> 
                 output.remark(&format!("Examined {} so far.", number(total.counts.examined)));
             }
         }
-        LifecycleCommand::Status => output.list(client.list("/v1/lifecycle").await?, status),
+        LifecycleCommand::Status => output.list(client.list(endpoints::ListLifecycle(Page::default())).await?, status),
     }
 }
 

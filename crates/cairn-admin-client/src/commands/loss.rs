@@ -1,6 +1,6 @@
 //! `cairn admin loss`.
 
-use cairn_admin_api::{AcceptLosses, AcceptedLosses, LossState, LostObject};
+use cairn_admin_api::{AcceptLosses, LossState, LostObject, Page, endpoints};
 use clap::Subcommand;
 
 use crate::output::Output;
@@ -30,8 +30,10 @@ pub enum LossCommand {
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: LossCommand) -> ClientResult<()> {
-    let LossCommand::Accept { confirm, .. } = command else { return output.list(client.list("/v1/losses").await?, objects) };
-    let result: AcceptedLosses = client.post("/v1/losses/accept", &AcceptLosses { confirm }).await?;
+    let LossCommand::Accept { confirm, .. } = command else {
+        return output.list(client.list(endpoints::ListLosses(Page::default())).await?, objects);
+    };
+    let result = client.call(endpoints::AcceptLosses(AcceptLosses { confirm })).await?;
     output.result(&result, || match (amount(result.lost), result.done) {
         _ if result.lost.chunks == 0 => {
             "There is no new loss to accept. Data that only waits for an offline zone or server is not lost.\n".to_owned()

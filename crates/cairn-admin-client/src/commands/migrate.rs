@@ -9,9 +9,7 @@ use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress, percent, store_size};
 use crate::render::{bytes, count, number};
 use crate::{Client, ClientResult};
-use cairn_admin_api::{Empty, Failure, FailureCode, Migration, MigrationState, NewMigration};
-
-const PATH: &str = "/v1/migration";
+use cairn_admin_api::{Empty, Failure, FailureCode, Migration, MigrationState, NewMigration, endpoints};
 
 /// The subcommands of `cairn admin migrate`.
 #[derive(Debug, Clone, Subcommand)]
@@ -39,20 +37,20 @@ pub enum MigrateCommand {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: MigrateCommand) -> ClientResult<()> {
     let awaits_copy = matches!(command, MigrateCommand::Status { wait: true });
-    let migration: Migration = match command {
+    let migration = match command {
         MigrateCommand::Start { to } => {
             let path = std::path::absolute(&to).unwrap_or(to);
             let configuration = path.to_str().ok_or_else(|| Failure::invalid("the path of --to is not valid UTF-8"))?.to_owned();
-            client.post(PATH, &NewMigration { configuration }).await?
+            client.call(endpoints::StartMigration(NewMigration { configuration })).await?
         }
-        MigrateCommand::Status { wait: false } => client.get(PATH).await?,
+        MigrateCommand::Status { wait: false } => client.call(endpoints::GetMigration()).await?,
         MigrateCommand::Status { wait: true } => {
             let is_copied = |now: &Migration| !matches!(now.state, MigrationState::Opening | MigrationState::Copying);
-            follow(client, output, client.get(PATH).await?, is_copied).await?
+            follow(client, output, client.call(endpoints::GetMigration()).await?, is_copied).await?
         }
-        MigrateCommand::Stop => client.delete(PATH).await?,
+        MigrateCommand::Stop => client.call(endpoints::StopMigration()).await?,
         MigrateCommand::Finish => {
-            let migration: Migration = client.post(&format!("{PATH}/finish"), &Empty {}).await?;
+            let migration = client.call(endpoints::FinishMigration(Empty {})).await?;
             output.remark("Copying the remaining changes. Writes will be frozen at the end. Ctrl-C does not stop the migration.");
             let before = migration.problem.clone();
             let is_blocked =
@@ -94,7 +92,7 @@ async fn follow(
         let size = size.filter(|_| migration.state == MigrationState::Copying);
         display.show(&message, size.and_then(|size| percent(migration.bytes_copied, size.bytes)));
         tokio::time::sleep(POLL_INTERVAL).await;
-        migration = client.get(PATH).await?;
+        migration = client.call(endpoints::GetMigration()).await?;
     }
     Ok(migration)
 }

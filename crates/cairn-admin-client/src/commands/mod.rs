@@ -31,14 +31,6 @@ pub mod usage;
 pub mod usage_history;
 pub mod zone;
 
-use crate::encode;
-
-/// Builds a query string from the parameters that have a value.
-fn filters(parameters: &[(&str, Option<String>)]) -> String {
-    let given = parameters.iter().filter_map(|(name, value)| Some((name, value.as_deref()?)));
-    given.map(|(name, value)| format!("{name}={}", encode(value))).collect::<Vec<_>>().join("&")
-}
-
 /// Reads a configuration or a policy. The gateway limits its size further. `-` is standard input.
 fn read_document(path: &std::path::Path) -> crate::ClientResult<String> {
     /// Twice the admin API's limit, because UTF-16 takes twice the space.
@@ -52,17 +44,4 @@ fn read_document(path: &std::path::Path) -> crate::ClientResult<String> {
         }
     };
     text.map(|text| text.to_string()).map_err(cairn_admin_api::Failure::invalid)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn filters_are_encoded_and_absent_ones_left_out() {
-        assert_eq!(
-            filters(&[("tenant", Some("a&b".to_owned())), ("account", None), ("bucket", Some("c".to_owned()))]),
-            "tenant=a%26b&bucket=c"
-        );
-    }
 }

@@ -1,9 +1,8 @@
 //! `cairn admin public-access`.
 
-use cairn_admin_api::{PublicAccessBlock, PublicAccessBlocks};
+use cairn_admin_api::{BlockLevel, PublicAccessBlock, endpoints};
 use clap::{Args, Subcommand};
 
-use super::filters;
 use crate::output::Output;
 use crate::render::{row, table};
 use crate::{Client, ClientResult};
@@ -35,12 +34,12 @@ pub enum PublicAccessCommand {
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: PublicAccessCommand) -> ClientResult<()> {
-    let path =
-        |Level { tenant, bucket }| format!("/v1/public-access-block?{}", filters(&[("tenant", tenant), ("bucket", bucket)]));
-    let blocks: PublicAccessBlocks = match command {
-        PublicAccessCommand::Block(level) => client.post(&path(level), &PublicAccessBlock::ALL).await?,
-        PublicAccessCommand::Unblock(level) => client.post(&path(level), &PublicAccessBlock::default()).await?,
-        PublicAccessCommand::Show(level) => client.get(&path(level)).await?,
+    let query = |Level { tenant, bucket }| BlockLevel { tenant, bucket };
+    let set = |level, block| client.call(endpoints::SetPublicAccessBlock(query(level), block));
+    let blocks = match command {
+        PublicAccessCommand::Block(level) => set(level, PublicAccessBlock::ALL).await?,
+        PublicAccessCommand::Unblock(level) => set(level, PublicAccessBlock::default()).await?,
+        PublicAccessCommand::Show(level) => client.call(endpoints::GetPublicAccessBlock(query(level))).await?,
     };
     output.result(&blocks, || {
         let levels = [

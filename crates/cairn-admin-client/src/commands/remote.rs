@@ -3,12 +3,12 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use cairn_admin_api::{AddedRemote, Credentials, Empty, Failure, KafkaTopic, NewRemote, Remote, RemoteGrant, Secret};
+use cairn_admin_api::{AddedRemote, Credentials, Failure, KafkaTopic, NewRemote, Page, Remote, RemoteGrant, Secret, endpoints};
 use clap::{ArgGroup, Args, Subcommand};
 
 use crate::output::Output;
 use crate::render::{row, table_of};
-use crate::{Client, ClientResult, encode};
+use crate::{Client, ClientResult};
 
 /// The arguments of `cairn admin remote add`.
 #[derive(Debug, Clone, Args)]
@@ -145,23 +145,25 @@ pub enum RemoteCommand {
 pub async fn run(client: &Client, output: Output, command: RemoteCommand) -> ClientResult<()> {
     match command {
         RemoteCommand::Add(arguments) => {
-            let remote: AddedRemote = client.post("/v1/remotes", &arguments.request()?).await?;
+            let remote = client.call(endpoints::AddRemote(arguments.request()?)).await?;
             output.result(&remote, || added(&remote))
         }
-        RemoteCommand::List => output.list(client.list("/v1/remotes").await?, |remotes: &[Remote]| {
-            table_of(remotes, "No remotes.\n", ["NAME", "KIND", "ADDRESS", "USER", "ARN", "ALLOWS"], |remote| {
-                row([
-                    &remote.name,
-                    &remote.kind,
-                    &remote.address,
-                    remote.user.as_deref().unwrap_or("-"),
-                    &remote.arn,
-                    &allowed(remote),
-                ])
+        RemoteCommand::List => {
+            output.list(client.list(endpoints::ListRemotes(Page::default())).await?, |remotes: &[Remote]| {
+                table_of(remotes, "No remotes.\n", ["NAME", "KIND", "ADDRESS", "USER", "ARN", "ALLOWS"], |remote| {
+                    row([
+                        &remote.name,
+                        &remote.kind,
+                        &remote.address,
+                        remote.user.as_deref().unwrap_or("-"),
+                        &remote.arn,
+                        &allowed(remote),
+                    ])
+                })
             })
-        }),
+        }
         RemoteCommand::Remove { name } => {
-            let removed: Empty = client.delete(&format!("/v1/remotes/{}", encode(&name))).await?;
+            let removed = client.call(endpoints::RemoveRemote(name.clone())).await?;
             output.result(&removed, || format!("Removed the remote {name}.\n"))
         }
     }

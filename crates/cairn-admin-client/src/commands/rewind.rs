@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use cairn_admin_api::{Failure, Rewind, RewindBucket};
+use cairn_admin_api::{Failure, Rewind, RewindBucket, endpoints};
 use clap::Args;
 
 use super::bucket_access::BucketArguments;
@@ -39,7 +39,7 @@ pub(super) async fn run(client: &Client, output: Output, arguments: RewindArgume
     let command = |to: &str| format!("cairn admin bucket rewind {} --to {to}{option} --apply", bucket.words());
     let (mut total, mut progress) = (Rewind::default(), Progress::new(output));
     while !total.finished {
-        let step: Rewind = client.post(&bucket.path("/rewind"), &request).await.map_err(|failure| {
+        let step = client.call(bucket.change(endpoints::RewindBucket, request.clone())).await.map_err(|failure| {
             let resume = format!("{}. To resume, run: {}", failure.message.trim_end_matches('.'), command(&total.to));
             if apply && !total.to.is_empty() { Failure { message: resume, ..failure } } else { failure }
         })?;

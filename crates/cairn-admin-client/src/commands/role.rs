@@ -1,12 +1,11 @@
 //! `cairn admin role`.
 
-use cairn_admin_api::{Empty, Failure, NewRole, Role};
+use cairn_admin_api::{Failure, InTenant, NewRole, RoleFilter, endpoints};
 use clap::{ArgGroup, Args, Subcommand};
 
-use super::filters;
 use super::key::Permissions;
 use crate::output::Output;
-use crate::{Client, ClientResult, encode, render};
+use crate::{Client, ClientResult, render};
 
 /// The subcommands of `cairn admin role`.
 #[derive(Debug, Clone, Subcommand)]
@@ -75,18 +74,17 @@ impl RoleOptions {
 pub async fn run(client: &Client, output: Output, command: RoleCommand) -> ClientResult<()> {
     match command {
         RoleCommand::Create(options) => {
-            let made: Role = client.post("/v1/roles", &options.role()?).await?;
+            let made = client.call(endpoints::CreateRole(options.role()?)).await?;
             output.remark(&format!("{} Set AWS_ROLE_ARN to:", render::role_sentence(&made)));
             output.result(&made, || format!("{}\n", made.arn))
         }
         RoleCommand::List { tenant, bucket } => {
-            let filters = filters(&[("tenant", tenant), ("bucket", bucket)]);
-            let mut items: Vec<Role> = client.list(&format!("/v1/roles?{filters}")).await?;
+            let mut items = client.list(endpoints::ListRoles(RoleFilter { tenant, bucket, ..RoleFilter::default() })).await?;
             items.sort_by(|one, other| one.arn.cmp(&other.arn));
             output.list(items, render::roles)
         }
         RoleCommand::Delete { name, tenant } => {
-            let done: Empty = client.delete(&format!("/v1/roles/{}?{}", encode(&name), filters(&[("tenant", tenant)]))).await?;
+            let done = client.call(endpoints::DeleteRole(name.clone(), InTenant { tenant })).await?;
             output.result(&done, || format!("Deleted the role {name}.\n"))
         }
     }

@@ -1,11 +1,11 @@
 //! `cairn admin storage-class`.
 
-use cairn_admin_api::{ClassLayout, ErasureCoding, SetStorageClass, StorageClass, StorageClassChange};
+use cairn_admin_api::{ClassLayout, ErasureCoding, SetStorageClass, StorageClass, endpoints};
 use clap::Subcommand;
 
 use crate::output::Output;
 use crate::render::{bytes, number, row, span, table_of};
-use crate::{Client, ClientResult, encode};
+use crate::{Client, ClientResult};
 
 /// The subcommands of `cairn admin storage-class`.
 #[derive(Debug, Clone, Subcommand)]
@@ -40,10 +40,9 @@ fn layout_name(layout: ClassLayout) -> &'static str {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: StorageClassCommand) -> ClientResult<()> {
     let StorageClassCommand::Set { class, layout, accept_shared_disks } = command else {
-        return output.list(client.list("/v1/storage-classes").await?, classes);
+        return output.list(client.list(endpoints::GetStorageClasses()).await?, classes);
     };
-    let path = format!("/v1/storage-classes/{}", encode(&class));
-    let result: StorageClassChange = client.post(&path, &SetStorageClass { layout, accept_shared_disks }).await?;
+    let result = client.call(endpoints::SetStorageClass(class, SetStorageClass { layout, accept_shared_disks })).await?;
     output.result(&result, || {
         let (name, layout) = (&result.name, layout_name(layout));
         if !result.changed {

@@ -1,11 +1,11 @@
 //! `cairn admin tenant`.
 
-use cairn_admin_api::{AdoptTenant, Empty, NewTenant, SizeQuota, Tenant, TenantLimits, TenantQuota};
+use cairn_admin_api::{AdoptTenant, NewTenant, SizeQuota, TenantFilter, TenantQuota, endpoints};
 use clap::Subcommand;
 
 use super::limits::{self, LimitOptions};
 use crate::output::Output;
-use crate::{Client, ClientResult, encode, render};
+use crate::{Client, ClientResult, render};
 
 /// The subcommands of `cairn admin tenant`.
 #[derive(Debug, Clone, Subcommand)]
@@ -66,11 +66,11 @@ pub enum TenantCommand {
 pub async fn run(client: &Client, output: Output, command: TenantCommand) -> ClientResult<()> {
     match command {
         TenantCommand::Create { name, uid } => {
-            let made: Tenant = client.post("/v1/tenants", &NewTenant { name, uid }).await?;
+            let made = client.call(endpoints::CreateTenant(NewTenant { name, uid })).await?;
             output.result(&made, || format!("Created the tenant {}.\n", made.name))
         }
         TenantCommand::Adopt { name, uid } => {
-            let adopted: Tenant = client.post(&format!("/v1/tenants/{}/adopt", encode(&name)), &AdoptTenant { uid }).await?;
+            let adopted = client.call(endpoints::AdoptTenant(name, AdoptTenant { uid })).await?;
             output.result(&adopted, || {
                 let (name, uid) = (&adopted.name, adopted.uid.as_deref().unwrap_or_default());
                 let operator = name.split_once('.').map(|(namespace, cluster)| {
@@ -80,32 +80,30 @@ pub async fn run(client: &Client, output: Output, command: TenantCommand) -> Cli
             })
         }
         TenantCommand::SetQuota { name, buckets, size: Some(size) } => {
-            let path = format!("/v1/tenants/{}", encode(&name));
-            let mut set: TenantLimits = client.post(&format!("{path}/size-quota"), &size).await?;
+            let mut set = client.call(endpoints::SetTenantSizeQuota(name.clone(), size)).await?;
             if buckets.is_some() {
-                set.buckets_max = client.post::<Tenant>(&format!("{path}/quota"), &TenantQuota { buckets }).await?.buckets_max;
+                set.buckets_max = client.call(endpoints::SetTenantQuota(name, TenantQuota { buckets })).await?.buckets_max;
             }
             output.result(&set, || limits::of_tenant(&set))
         }
         TenantCommand::SetQuota { name, buckets, size: None } => {
-            let path = format!("/v1/tenants/{}/quota", encode(&name));
-            let tenant: Tenant = client.post(&path, &TenantQuota { buckets }).await?;
+            let tenant = client.call(endpoints::SetTenantQuota(name, TenantQuota { buckets })).await?;
             output.result(&tenant, || match tenant.buckets_max {
                 Some(buckets) => format!("The tenant {} can now have up to {buckets} buckets.\n", tenant.name),
                 None => format!("The tenant {} can now have any number of buckets.\n", tenant.name),
             })
         }
         TenantCommand::SetLimit { name, limits } => {
-            let set: TenantLimits = client.post(&format!("/v1/tenants/{}/limits", encode(&name)), &limits.request()).await?;
+            let set = client.call(endpoints::SetTenantLimits(name, limits.request())).await?;
             output.result(&set, || limits::of_tenant(&set))
         }
         TenantCommand::ShowLimit { name } => {
-            let found: TenantLimits = client.get(&format!("/v1/tenants/{}/limits", encode(&name))).await?;
+            let found = client.call(endpoints::GetTenantLimits(name)).await?;
             output.result(&found, || limits::of_tenant(&found))
         }
-        TenantCommand::List => output.list(client.list("/v1/tenants").await?, render::tenants),
+        TenantCommand::List => output.list(client.list(endpoints::ListTenants(TenantFilter::default())).await?, render::tenants),
         TenantCommand::Delete { name } => {
-            let done: Empty = client.delete(&format!("/v1/tenants/{}", encode(&name))).await?;
+            let done = client.call(endpoints::DeleteTenant(name.clone())).await?;
             output.result(&done, || format!("Deleted the tenant {name}.\n"))
         }
     }

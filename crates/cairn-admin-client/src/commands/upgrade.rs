@@ -1,6 +1,6 @@
 //! `cairn admin upgrade`: the last step of a rolling upgrade (U1, U2).
 
-use cairn_admin_api::{Empty, UpgradeStatus};
+use cairn_admin_api::{Empty, UpgradeStatus, endpoints};
 use clap::Subcommand;
 
 use crate::output::Output;
@@ -20,9 +20,9 @@ pub enum UpgradeCommand {
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: UpgradeCommand) -> ClientResult<()> {
-    let status: UpgradeStatus = match command {
-        UpgradeCommand::Status => client.get("/v1/upgrade").await?,
-        UpgradeCommand::Finalize => client.post("/v1/upgrade/finalize", &Empty {}).await?,
+    let status = match command {
+        UpgradeCommand::Status => client.call(endpoints::GetUpgrade()).await?,
+        UpgradeCommand::Finalize => client.call(endpoints::FinalizeUpgrade(Empty {})).await?,
     };
     output.result(&status, || text(&status))
 }

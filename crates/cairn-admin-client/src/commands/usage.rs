@@ -1,11 +1,11 @@
-//! `cairn admin usage`: sums the usage that `GET /v1/buckets` reports, per tenant and in total.
+//! `cairn admin usage`: sums the usage of the buckets, per tenant and in total.
 
 use serde::Serialize;
 
 use crate::output::Output;
 use crate::render::{bytes, count, count_and_size, number, row, table, unknown};
-use crate::{Client, ClientResult, encode};
-use cairn_admin_api::{Bucket, FailureCode, StorageClass, Tenant, TrashedBucket, Usage};
+use crate::{Client, ClientResult};
+use cairn_admin_api::{Bucket, BucketFilter, FailureCode, StorageClass, TenantFilter, TrashedBucket, Usage, endpoints};
 
 /// The usage of one tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -40,11 +40,11 @@ pub async fn run(client: &Client, output: Output, tenant: Option<String>) -> Cli
 }
 
 async fn fetch(client: &Client, tenant: Option<String>) -> ClientResult<UsageReport> {
-    let mut trash: Vec<TrashedBucket> = client.list("/v1/trash").await?;
+    let mut trash = client.list(endpoints::ListTrash(TenantFilter::default())).await?;
     trash.retain(|bucket| tenant.as_ref().is_none_or(|name| *name == bucket.tenant));
     let mut storage_classes: Vec<StorageClass> = match tenant {
         Some(_) => Vec::new(),
-        None => match client.list("/v1/storage-classes").await {
+        None => match client.list(endpoints::GetStorageClasses()).await {
             // An older gateway lacks the route, and an offline catalog database must not hide the other buckets.
             Err(failure) if matches!(failure.code, FailureCode::UnknownPath | FailureCode::Unavailable) => Vec::new(),
             // The classes count all tenants, so a tenant administrator does not get them.
@@ -55,11 +55,13 @@ async fn fetch(client: &Client, tenant: Option<String>) -> ClientResult<UsageRep
     storage_classes.retain(|class| class.usage.is_some_and(|usage| usage.versions > 0));
     let names = match tenant {
         Some(name) => vec![name],
-        None => client.list::<Tenant>("/v1/tenants").await?.into_iter().map(|tenant| tenant.name).collect(),
+        None => {
+            client.list(endpoints::ListTenants(TenantFilter::default())).await?.into_iter().map(|tenant| tenant.name).collect()
+        }
     };
     let mut tenants = Vec::new();
     for tenant in names {
-        let buckets: Vec<Bucket> = client.list(&format!("/v1/buckets?tenant={}", encode(&tenant))).await?;
+        let buckets = client.list(endpoints::ListBuckets(BucketFilter::of(Some(tenant.clone())))).await?;
         tenants.push(TenantUsage { usage: sum(buckets.iter().map(|bucket| &bucket.usage)), tenant, buckets });
     }
     Ok(UsageReport { usage: sum(tenants.iter().map(|tenant| &tenant.usage)), tenants, trash, storage_classes })

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use cairn_admin_api::{Bucket, BucketUsage, Tenant, UsageHistory, UsagePeriod, csv};
+use cairn_admin_api::{BucketUsage, InTenant, UsageFilter, UsagePeriod, UsageStep, csv, endpoints};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
-use super::filters;
 use crate::output::Output;
 use crate::render::{bytes, minute, number, row, table};
-use crate::{Client, ClientResult, encode};
+use crate::{Client, ClientResult};
 
 /// The storage classes, which are the last columns of the CSV whether they are used or not.
 const CLASSES: [&str; 8] = [
@@ -83,9 +82,9 @@ pub async fn run(client: &Client, output: Output, tenant: Option<String>, option
     if report.items.is_empty() {
         // A mistyped name must not look like a tenant that owes nothing.
         if let Some(bucket) = &options.bucket {
-            client.get::<Bucket>(&format!("/v1/buckets/{}?{}", encode(bucket), filters(&[("tenant", tenant)]))).await?;
-        } else if let Some(tenant) = &tenant {
-            client.get::<Tenant>(&format!("/v1/tenants/{}", encode(tenant))).await?;
+            client.call(endpoints::GetBucket(bucket.clone(), InTenant { tenant })).await?;
+        } else if let Some(tenant) = tenant {
+            client.call(endpoints::GetTenant(tenant)).await?;
         }
     }
     output.result(&report, || if output == Output::Csv { as_csv(&report, by) } else { as_text(&report, by, options.step) })?;
@@ -96,12 +95,12 @@ pub async fn run(client: &Client, output: Output, tenant: Option<String>, option
 }
 
 async fn fetch(client: &Client, tenant: Option<String>, options: &HistoryOptions, by: Grouping) -> ClientResult<Report> {
-    let step = options.step.and_then(|step| step.to_possible_value()).map(|step| step.get_name().to_owned());
-    let selection = [("tenant", tenant), ("bucket", options.bucket.clone()), ("step", step)];
-    let mut position = [("from", options.from.clone()), ("to", options.to.clone()), ("after", None)];
+    let step = options.step.map(|step| if step == Step::Day { UsageStep::Day } else { UsageStep::Hour });
+    let from = options.from.clone().unwrap_or_default();
+    let mut filter = UsageFilter { from, to: options.to.clone(), step, tenant, bucket: options.bucket.clone(), after: None };
     let (mut sums, mut complete) = (Sums::new(), true);
     loop {
-        let page: UsageHistory = client.get(&format!("/v1/usage?{}&{}", filters(&selection), filters(&position))).await?;
+        let page = client.call(endpoints::GetUsage(filter.clone())).await?;
         complete &= page.complete;
         for BucketUsage { tenant, bucket, periods } in page.items {
             let sum = sums.entry((tenant, Some(bucket).filter(|_| by == Grouping::Bucket))).or_default();
@@ -114,7 +113,7 @@ async fn fetch(client: &Client, tenant: Option<String>, options: &HistoryOptions
                 sums.into_iter().map(|((tenant, bucket), sum)| Item { tenant, bucket, periods: sum.into_values().collect() });
             return Ok(Report { from: page.from, to: page.to, complete, items: items.collect() });
         }
-        position = [("from", Some(page.from)), ("to", Some(page.to)), ("after", page.next)];
+        filter = UsageFilter { from: page.from, to: Some(page.to), after: page.next, ..filter };
     }
 }
 

@@ -4,13 +4,11 @@ mod wait;
 
 use std::time::Duration;
 
-use cairn_admin_api::{
-    Amount, DrainServer, DrainedServer, Figures, GiveUpVolumes, LostVolumes, ReplaceZone, StoreStatus, ZoneReplacement,
-};
+use cairn_admin_api::{Amount, DrainServer, Figures, GiveUpVolumes, ReplaceZone, ZoneReplacement, endpoints};
 use clap::Subcommand;
 
 use crate::output::Output;
-use crate::{Client, ClientResult, encode, render};
+use crate::{Client, ClientResult, render};
 
 /// The subcommands of `cairn admin zone` that use the API.
 #[derive(Debug, Clone, Subcommand)]
@@ -87,7 +85,7 @@ fn parse_timeout(text: &str) -> Result<Duration, cairn_config::value::InvalidVal
 pub async fn run(client: &Client, output: Output, command: ZoneCommand) -> ClientResult<()> {
     match command {
         ZoneCommand::Status => {
-            let status: StoreStatus = client.get("/v1/zones").await?;
+            let status = client.call(endpoints::GetZones()).await?;
             output.result(&status, || render::store_status(&status))
         }
         ZoneCommand::Wait { timeout } => wait::run(client, output, timeout).await,
@@ -120,11 +118,11 @@ fn impact(figures: Option<Figures>) -> String {
 }
 
 async fn replace(client: &Client, output: Output, name: &str, request: ReplaceZone) -> ClientResult<()> {
-    let path = format!("/v1/zones/{}/replace", encode(name));
+    let send = |body| client.call(endpoints::ReplaceZone(name.to_owned(), body));
     // The dry run returns the current incarnation. Sending it back makes the real request safe to retry.
-    let mut replacement: ZoneReplacement = client.post(&path, &ReplaceZone { confirm: false, ..request }).await?;
+    let mut replacement = send(ReplaceZone { confirm: false, ..request }).await?;
     if request.confirm {
-        replacement = client.post(&path, &ReplaceZone { life: Some(replacement.before), ..request }).await?;
+        replacement = send(ReplaceZone { life: Some(replacement.before), ..request }).await?;
     }
     output.result(&replacement, || {
         let ZoneReplacement { name, before, next, done, .. } = &replacement;
@@ -145,7 +143,7 @@ async fn replace(client: &Client, output: Output, name: &str, request: ReplaceZo
 }
 
 async fn decommission(client: &Client, output: Output, name: &str, request: GiveUpVolumes) -> ClientResult<()> {
-    let lost: LostVolumes = client.post(&format!("/v1/zones/{}/give-up-volumes", encode(name)), &request).await?;
+    let lost = client.call(endpoints::GiveUpVolumes(name.to_owned(), request)).await?;
     output.result(&lost, || {
         let impact = impact(lost.impact);
         if lost.dry_run {
@@ -164,7 +162,7 @@ async fn decommission(client: &Client, output: Output, name: &str, request: Give
 }
 
 async fn drain(client: &Client, output: Output, name: &str, request: DrainServer) -> ClientResult<()> {
-    let drained: DrainedServer = client.post(&format!("/v1/zones/{}/drain", encode(name)), &request).await?;
+    let drained = client.call(endpoints::DrainServer(name.to_owned(), request.clone())).await?;
     let server = &request.server;
     output.result(&drained, || {
         let first = match (request.cancel, drained.dry_run) {

@@ -102,15 +102,15 @@ async fn a_ca_certificate_on_the_server_is_rejected_with_advice() {
             let (stream, _) = listener.accept().await.unwrap();
             if let Ok(mut stream) = TlsAcceptor::from(Arc::new(config)).accept(stream).await {
                 assert_ne!(stream.read(&mut [0; 1024]).await.unwrap(), 0);
-                stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nnull").await.unwrap();
+                stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}").await.unwrap();
                 stream.flush().await.unwrap();
             }
         });
         let files = EndpointFiles { ca_cert: Some(file), ..EndpointFiles::default() };
         let endpoint = Endpoint::new(&url, &files, Some(TOKEN.to_owned())).unwrap();
-        match (crate::Client::of_endpoint(endpoint).get::<()>("/").await, message) {
+        match (crate::Client::of_endpoint(endpoint).call(cairn_admin_api::endpoints::GetOpenapi()).await, message) {
             (Err(failure), Some(message)) => assert!(failure.message.contains(message), "{}", failure.message),
-            (Ok(()), None) => {}
+            (Ok(_), None) => {}
             (outcome, _) => panic!("{message:?}: {:?}", outcome.err()),
         }
         serving.await.unwrap();

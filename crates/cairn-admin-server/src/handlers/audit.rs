@@ -1,4 +1,4 @@
-//! `/v1/audit`: verifies all stored data ([`cairn_store::audit`]).
+//! Verifies all stored data ([`cairn_store::audit`]).
 
 use std::time::Duration;
 
@@ -9,8 +9,9 @@ use futures::future::try_join_all;
 
 use super::directory::{TenantNames, iso8601, wall_time};
 use crate::error::{ApiError, ApiResult};
+use crate::router::Routes;
 use crate::{Admin, Database};
-use cairn_admin_api::{self as api, AuditState, FailureCode, NewAudit};
+use cairn_admin_api::{self as api, AuditState, FailureCode, NewAudit, endpoints};
 
 /// The longest wait before findings are rechecked.
 const SETTLE_SECONDS_MAX: u64 = 3600;
@@ -18,7 +19,13 @@ const SETTLE_SECONDS_MAX: u64 = 3600;
 /// The deadline for the names of all tenants in a report.
 const NAMES_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// `POST /v1/audit`.
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::StartAudit(body)| start(&context.admin, context.database()?, &body).await)
+        .on(async |context, endpoints::GetAudit()| get(&context.admin, context.database()?).await)
+        .on(async |context, endpoints::StopAudit()| stop(&context.admin, context.database()?).await)
+}
+
 pub async fn start(admin: &Admin, open: &Database, request: &NewAudit) -> ApiResult<api::Audit> {
     let mut config = AuditOptions::default();
     match request.bytes_per_second {
@@ -52,7 +59,6 @@ async fn reports(open: &Database) -> ApiResult<Vec<Option<AuditReport>>> {
     Ok(try_join_all(open.databases().map(|database| database.store.audits().report())).await?)
 }
 
-/// `GET /v1/audit`.
 pub async fn get(admin: &Admin, open: &Database) -> ApiResult<api::Audit> {
     let none = || ApiError::new(FailureCode::NotFound, "no audit has run yet; start one with `cairn admin audit`");
     let names: Vec<String> = admin.zone_locations.iter().map(|(name, _)| name.to_string()).collect();
@@ -123,7 +129,6 @@ fn merge(all: &mut api::Audit, additional: api::Audit) {
     }
 }
 
-/// `DELETE /v1/audit`.
 pub async fn stop(admin: &Admin, open: &Database) -> ApiResult<api::Audit> {
     try_join_all(open.databases().map(|database| database.store.audits().stop())).await?;
     get(admin, open).await

@@ -1,12 +1,13 @@
-//! `/v1/backup`, and the export of the master keys that a restore needs ([`cairn_store::backup`]).
+//! Backups, and the export of the master keys that a restore needs ([`cairn_store::backup`]).
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use cairn_admin_api::FailureCode::{Exists, InUse, NotFound};
-use cairn_admin_api::{self as api, BackupState, Empty, ExportedMasterKey, ExportedMasterKeys, NewBackup, Secret};
+use cairn_admin_api::{
+    self as api, BackupState, ExportedMasterKey, ExportedMasterKeys, FailureCode, NewBackup, Secret, endpoints,
+};
 use cairn_catalog::CatalogError;
 use cairn_disk::Environment;
 use cairn_store::backup::{BackupRun, Manifest};
@@ -15,9 +16,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::directory::iso8601;
-use crate::call::{Call, WithBody};
 use crate::error::{ApiError, ApiResult};
-use crate::router::{Routes, operation};
+use crate::router::Routes;
 use crate::{Admin, Mode};
 
 const HOLD_DEFAULT: Duration = Duration::from_hours(6);
@@ -25,38 +25,17 @@ const HOLD_MAX: Duration = Duration::from_hours(7 * 24);
 /// How long a request or a shutdown waits for a run to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .post(
-            "/v1/backup",
-            operation("startBackup", "Start a backup of an embedded store. Poll `GET /v1/backup`. Admin socket only.")
-                .fails(&[Exists])
-                .socket_only(),
-            "start a backup",
-            async |call: WithBody<NewBackup>| start(&call.admin, call.body),
-        )
-        .get(
-            "/v1/backup",
-            operation("getBackup", "Get the running or most recent backup.").fails(&[NotFound]),
-            async |call: Call| {
-                let none = || ApiError::not_found("no backup has run since the gateway started");
-                call.admin.backups.latest().ok_or_else(none)
-            },
-        )
-        .delete(
-            "/v1/backup",
-            operation("stopBackup", "Stop the running backup. The previous backup stays intact.").fails(&[NotFound]),
-            "stop a backup",
-            async |call: Call| call.admin.backups.stop().await.ok_or_else(|| ApiError::not_found("no backup is running")),
-        )
-        .post(
-            "/v1/encryption/export-master-keys",
-            operation("exportMasterKeys", "Get the secret master keys of an embedded store. Admin socket only.")
-                .fails(&[InUse])
-                .socket_only(),
-            "export the master keys",
-            async |call: WithBody<Empty>| export(&call.admin).await,
-        )
+        .on(async |context, endpoints::StartBackup(body)| start(&context.admin, body))
+        .on(async |context, endpoints::GetBackup()| {
+            let none = || ApiError::not_found("no backup has run since the gateway started");
+            context.admin.backups.latest().ok_or_else(none)
+        })
+        .on(async |context, endpoints::StopBackup()| {
+            context.admin.backups.stop().await.ok_or_else(|| ApiError::not_found("no backup is running"))
+        })
+        .on(async |context, endpoints::ExportMasterKeys(_)| export(&context.admin).await)
 }
 
 /// The backups of a gateway.
@@ -138,7 +117,7 @@ fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
     // Mutations run one at a time, so no other backup starts meanwhile.
     if let Some(running) = admin.backups.latest().filter(|latest| latest.state == BackupState::Running) {
         let message = format!("a backup to {} is already running; see `cairn backup status`", running.directory);
-        return Err(ApiError::new(Exists, message));
+        return Err(ApiError::new(FailureCode::Exists, message));
     }
     let zones = admin.zone_locations.iter().map(|(_, location)| PathBuf::from(location));
     let own: Vec<PathBuf> = admin.backups.data.get().cloned().into_iter().chain(zones).collect();

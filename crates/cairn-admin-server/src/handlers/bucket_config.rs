@@ -1,6 +1,6 @@
 //! The bucket configuration that S3 has XML documents for. The S3 API's own code parses and writes them.
 
-use cairn_admin_api::{BucketConfigDocument, FailureCode};
+use cairn_admin_api::{BucketConfigDocument, FailureCode, endpoints};
 use cairn_s3::error::S3Error;
 use cairn_s3::operation::ConfigDocument;
 use cairn_store::api::{Bucket, BucketConfigChange, ObjectOwnership};
@@ -10,22 +10,35 @@ use super::buckets::find_with_settings;
 use super::directory::find_tenant;
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::BucketConfigPath;
+use crate::router::Routes;
 
-/// `GET /v1/buckets/{name}/config/{kind}`.
-pub async fn get(open: &Database, tenant: Option<&str>, path: &BucketConfigPath) -> ApiResult<BucketConfigDocument> {
-    let (kind, bucket) = find(open, tenant, path).await?;
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::GetBucketConfig(name, kind, query)| {
+            get(context.database()?, query.tenant.as_deref(), &name, &kind).await
+        })
+        .on(async |context, endpoints::SetBucketConfig(name, kind, query, body)| {
+            set(context.database()?, query.tenant.as_deref(), &name, &kind, Some(&body.document)).await
+        })
+        .on(async |context, endpoints::DeleteBucketConfig(name, kind, query)| {
+            set(context.database()?, query.tenant.as_deref(), &name, &kind, None).await
+        })
+}
+
+pub async fn get(open: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<BucketConfigDocument> {
+    let (kind, bucket) = find(open, tenant, name, kind).await?;
     view(kind, &bucket)
 }
 
-/// `POST /v1/buckets/{name}/config/{kind}`, or without a document its `DELETE`.
+/// Replaces a configuration, or without a document deletes it.
 pub async fn set(
     open: &Database,
     tenant: Option<&str>,
-    path: &BucketConfigPath,
+    name: &str,
+    kind: &str,
     document: Option<&str>,
 ) -> ApiResult<BucketConfigDocument> {
-    let (kind, mut bucket) = find(open, tenant, path).await?;
+    let (kind, mut bucket) = find(open, tenant, name, kind).await?;
     let change = match document {
         Some(document) => kind.import(&bucket, document).map_err(|error| rejected(kind.name, &error))?,
         None => (kind.delete)(),
@@ -39,12 +52,12 @@ pub async fn set(
     view(kind, &bucket)
 }
 
-async fn find(open: &Database, tenant: Option<&str>, path: &BucketConfigPath) -> ApiResult<(&'static ConfigDocument, Bucket)> {
-    let kind = ConfigDocument::ALL.iter().find(|kind| kind.name.eq_ignore_ascii_case(&path.kind)).ok_or_else(|| {
+async fn find(open: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<(&'static ConfigDocument, Bucket)> {
+    let kind = ConfigDocument::ALL.iter().find(|known| known.name.eq_ignore_ascii_case(kind)).ok_or_else(|| {
         let names: Vec<_> = ConfigDocument::ALL.iter().map(|kind| kind.name).collect();
-        ApiError::invalid(format!("there is no kind of configuration {:?}; use one of: {}", path.kind, names.join(", ")))
+        ApiError::invalid(format!("there is no kind of configuration {kind:?}; use one of: {}", names.join(", ")))
     })?;
-    Ok((kind, find_with_settings(open, &find_tenant(&open.store, tenant).await?, &path.name).await?))
+    Ok((kind, find_with_settings(open, &find_tenant(&open.store, tenant).await?, name).await?))
 }
 
 fn view(kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<BucketConfigDocument> {

@@ -10,14 +10,34 @@ use cairn_types::records::{OwnershipRecord, UsageRecord, WebsiteRecord};
 use super::directory::{default_account, find_account, find_tenant, iso8601};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::BucketRemoval;
+use crate::router::Routes;
 use cairn_admin_api::{
-    Bucket, DefaultRetention, Empty, FailureCode, List, NewBucket, ObjectLock, Quota, RetentionMode, SetVersioning, Usage,
-    Versioning,
+    Bucket, BucketFilter, BucketRemoval, DefaultRetention, Empty, FailureCode, List, NewBucket, ObjectLock, Quota, RetentionMode,
+    SetVersioning, Usage, Versioning, endpoints,
 };
 
 /// The largest page of buckets. It is small because each bucket's usage takes a separate read.
 const PAGE_MAX: u32 = 200;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::ListBuckets(query)| {
+            let BucketFilter { tenant, after, limit } = query;
+            list(context.database()?, tenant.as_deref(), after.as_deref(), limit.0).await
+        })
+        .on(async |context, endpoints::GetBucket(name, query)| get(context.database()?, query.tenant.as_deref(), &name).await)
+        .on(async |context, endpoints::CreateBucket(body)| create(context.database()?, body).await)
+        .on(async |context, endpoints::SetVersioning(name, query, body)| {
+            set_versioning(context.database()?, query.tenant.as_deref(), &name, body).await
+        })
+        .on(async |context, endpoints::SetQuota(name, query, body)| {
+            set_quota(context.database()?, query.tenant.as_deref(), &name, body).await
+        })
+        .on(async |context, endpoints::SetObjectLock(name, query, body)| {
+            set_object_lock(context.database()?, query.tenant.as_deref(), &name, body).await
+        })
+        .on(async |context, endpoints::DeleteBucket(name, query)| delete(context.database()?, &name, &query).await)
+}
 
 /// Finds a tenant's bucket by name.
 pub async fn find_bucket(store: &Store, tenant: &administered::Tenant, name: &str) -> ApiResult<stored::Bucket> {
@@ -45,7 +65,6 @@ pub fn parse_new_name(name: &str) -> ApiResult<BucketName> {
     name.parse().map_err(|error: cairn_types::object::InvalidBucketName| ApiError::invalid(error.to_string()))
 }
 
-/// `GET /v1/buckets`.
 pub async fn list(open: &Database, tenant: Option<&str>, after: Option<&str>, limit: u32) -> ApiResult<List<Bucket>> {
     let tenant = find_tenant(&open.store, tenant).await?;
     let after = after.map(str::to_owned);
@@ -60,7 +79,6 @@ pub async fn list(open: &Database, tenant: Option<&str>, after: Option<&str>, li
     Ok(List { items, next })
 }
 
-/// `GET /v1/buckets/{name}`.
 pub async fn get(open: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
     let tenant = find_tenant(&open.store, tenant).await?;
     let found = find_bucket(&open.store, &tenant, name).await?;
@@ -78,7 +96,6 @@ pub async fn check_names_are_known(open: &Database) -> ApiResult<()> {
     Ok(())
 }
 
-/// `POST /v1/buckets`.
 pub async fn create(open: &Database, request: NewBucket) -> ApiResult<Bucket> {
     check_names_are_known(open).await?;
     let tenant = find_tenant(&open.store, request.tenant.as_deref()).await?;
@@ -119,7 +136,6 @@ pub async fn create(open: &Database, request: NewBucket) -> ApiResult<Bucket> {
     view(open, &tenant, &made).await?.ok_or_else(|| ApiError::from(StoreError::NoSuchBucket))
 }
 
-/// `POST /v1/buckets/{name}/versioning`.
 pub async fn set_versioning(open: &Database, tenant: Option<&str>, name: &str, request: SetVersioning) -> ApiResult<Bucket> {
     let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
     let versioning = if request.enabled { stored::Versioning::Enabled } else { stored::Versioning::Suspended };
@@ -127,7 +143,6 @@ pub async fn set_versioning(open: &Database, tenant: Option<&str>, name: &str, r
     get(open, tenant, name).await
 }
 
-/// `POST /v1/buckets/{name}/quota`.
 pub async fn set_quota(open: &Database, tenant: Option<&str>, name: &str, request: Quota) -> ApiResult<Bucket> {
     let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
     let Quota { objects, bytes } = request;
@@ -135,7 +150,6 @@ pub async fn set_quota(open: &Database, tenant: Option<&str>, name: &str, reques
     get(open, tenant, name).await
 }
 
-/// `POST /v1/buckets/{name}/object-lock`.
 pub async fn set_object_lock(open: &Database, tenant: Option<&str>, name: &str, request: ObjectLock) -> ApiResult<Bucket> {
     let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
     let default_retention = request.default_retention.map(|DefaultRetention { mode, days }| {
@@ -166,7 +180,6 @@ pub async fn find_for_removal(open: &Database, name: &str, removal: &BucketRemov
     }
 }
 
-/// `DELETE /v1/buckets/{name}`.
 pub async fn delete(open: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<Empty> {
     let found = find_for_removal(open, name, removal).await?;
     match open.front.delete_bucket(found.id).await {

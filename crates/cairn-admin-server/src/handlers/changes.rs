@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::FailureCode::{InUse, NotFound};
-use cairn_admin_api::{Empty, List, Queue, ReplicationFailure, Rewind, RewindBucket};
+use cairn_admin_api::{Empty, FailureCode, List, Queue, ReplicationFailure, Rewind, RewindBucket, TenantFilter, endpoints};
 use cairn_remote::QueueStatus;
 use cairn_store::api::{Bucket, StoreError};
 use cairn_types::WallTime;
@@ -12,63 +11,32 @@ use cairn_types::records::Purpose;
 use super::buckets::find_with_settings;
 use super::directory::{TenantNames, find_tenant, iso8601, selected_tenant, wall_time};
 use crate::Database;
-use crate::call::Call;
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::{BucketFilter, BucketPath, InTenant, NoParameters, TenantFilter};
-use crate::router::{Routes, operation};
+use crate::router::Routes;
 
 /// A cause can have the address of a remote, which belongs to the store.
 const HIDDEN_CAUSE: &str = "the last delivery failed and is being retried; a store administrator can see the cause";
 
-/// Adds the routes.
-pub fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .get(
-            "/v1/queues",
-            operation(
-                "listQueues",
-                "List the buckets' queues of notifications and replication, with their lag. A tenant's are on one page.",
-            )
-            .fails(&[NotFound]),
-            async |call: Call<NoParameters, TenantFilter>| {
-                queues(call.admin.open()?, &call.query, call.caller.is_confined()).await
-            },
-        )
-        .post(
-            "/v1/buckets/{name}/replication/compare",
-            operation("compareReplica", "Request a comparison of a bucket with its replica, which sends what is missing.")
-                .fails(&[NotFound]),
-            "compare a bucket with its replica",
-            async |call: Call<BucketPath, InTenant>| {
-                let open = call.admin.open()?;
-                open.imports.remotes().compare(&find(open, call.query.tenant.as_deref(), &call.path.name).await?).await?;
-                Ok(Empty {})
-            },
-        )
-        .get(
-            "/v1/buckets/{name}/replication/failures",
-            operation("listReplicationFailures", "List the versions that could not be replicated. A page can be empty.")
-                .fails(&[NotFound]),
-            async |call: Call<BucketPath, BucketFilter>| {
-                let open = call.admin.open()?;
-                failures(open, &find(open, call.query.tenant.as_deref(), &call.path.name).await?, call.query.after.as_deref())
-                    .await
-            },
-        )
-        .post(
-            "/v1/buckets/{name}/rewind",
-            operation("rewindBucket", "Preview or apply one step of returning a bucket to an earlier time.")
-                .fails(&[NotFound, InUse]),
-            "rewind a bucket",
-            async |call: Call<BucketPath, InTenant, RewindBucket>| {
-                let open = call.admin.open()?;
-                let bucket = find(open, call.query.tenant.as_deref(), &call.path.name).await?;
-                if call.body.apply && call.caller.is_confined() {
-                    check_size_quota(open, &bucket).await?;
-                }
-                Box::pin(rewind(open, &bucket, call.body)).await
-            },
-        )
+        .on(async |context, endpoints::ListQueues(query)| queues(context.database()?, &query, context.caller.is_confined()).await)
+        .on(async |context, endpoints::CompareReplica(name, query)| {
+            let database = context.database()?;
+            database.imports.remotes().compare(&find(database, query.tenant.as_deref(), &name).await?).await?;
+            Ok(Empty {})
+        })
+        .on(async |context, endpoints::ListReplicationFailures(name, query)| {
+            let database = context.database()?;
+            failures(database, &find(database, query.tenant.as_deref(), &name).await?, query.after.as_deref()).await
+        })
+        .on(async |context, endpoints::RewindBucket(name, query, body)| {
+            let database = context.database()?;
+            let bucket = find(database, query.tenant.as_deref(), &name).await?;
+            if body.apply && context.caller.is_confined() {
+                check_size_quota(database, &bucket).await?;
+            }
+            Box::pin(rewind(database, &bucket, body)).await
+        })
 }
 
 async fn find(open: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
@@ -124,9 +92,10 @@ async fn failures(open: &Database, bucket: &Bucket, after: Option<&str>) -> ApiR
 /// A rewind adds versions, which count towards the tenant's size.
 async fn check_size_quota(open: &Database, bucket: &Bucket) -> ApiResult<()> {
     match open.metering.tenant_limits(bucket.tenant).await?.size {
-        Some(quota) if open.metering.tenant_size(bucket.tenant).await? >= quota => {
-            Err(ApiError::new(InUse, "the tenant has reached its size quota; delete versions, or ask for a higher quota"))
-        }
+        Some(quota) if open.metering.tenant_size(bucket.tenant).await? >= quota => Err(ApiError::new(
+            FailureCode::InUse,
+            "the tenant has reached its size quota; delete versions, or ask for a higher quota",
+        )),
         _ => Ok(()),
     }
 }
@@ -148,9 +117,9 @@ async fn rewind(open: &Database, bucket: &Bucket, request: RewindBucket) -> ApiR
         store.preview_rewind(bucket, (to, &prefix), after, now).await
     };
     let step = step.map_err(|error| match error {
-        StoreError::PreconditionFailed => ApiError::new(InUse, "another rewind of this bucket is running"),
+        StoreError::PreconditionFailed => ApiError::new(FailureCode::InUse, "another rewind of this bucket is running"),
         StoreError::QuotaExceeded => {
-            ApiError::new(InUse, "the bucket's quota is exceeded; raise it with `cairn admin bucket set-quota`")
+            ApiError::new(FailureCode::InUse, "the bucket's quota is exceeded; raise it with `cairn admin bucket set-quota`")
         }
         other => other.into(),
     })?;

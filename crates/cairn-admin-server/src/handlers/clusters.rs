@@ -10,13 +10,25 @@ use cairn_types::{Incarnation, ZoneIndex};
 
 use super::impact;
 use crate::error::{ApiError, ApiResult};
+use crate::router::Routes;
 use crate::{Admin, Database, Mode};
 use cairn_admin_api::{
     self as api, CatalogStatus, FailureCode, GiveUpVolumes, LostVolumes, ReplaceZone, RestoredCatalog, ReviewedCatalog,
-    ZonePhase, ZoneReplacement,
+    ZonePhase, ZoneReplacement, endpoints,
 };
 
-/// `GET /v1/catalog`, for all databases. An unavailable additional database is reported in its `problem` field.
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::ReplaceZone(name, body)| replace(&context.admin, context.database()?, &name, body).await)
+        .on(async |context, endpoints::GiveUpVolumes(name, body)| {
+            decommission(&context.admin, context.database()?, &name, body).await
+        })
+        .on(async |context, endpoints::GetCatalog()| catalog(context.database()?).await)
+        .on(async |context, endpoints::NoteRestored(body)| restored(context.database()?, body).await)
+        .on(async |context, endpoints::NoteReviewed(body)| reviewed(context.database()?, body).await)
+}
+
+/// The status of all databases. An unavailable additional database is reported in its `problem` field.
 pub async fn catalog(open: &Database) -> ApiResult<CatalogStatus> {
     let mut status = catalog_of(open).await?;
     for database in &open.additional {
@@ -70,7 +82,7 @@ fn database(open: &Database, number: Option<usize>) -> ApiResult<&Database> {
     }
 }
 
-/// `POST /v1/catalog/restored`: pauses garbage collection (P5), and then takes over the clusters (P8).
+/// Pauses garbage collection (P5), and then takes over the clusters (P8).
 pub async fn restored(open: &Database, request: RestoredCatalog) -> ApiResult<CatalogStatus> {
     let restored = database(open, request.database)?;
     restored.catalog.note_restored().await.map_err(failed)?;
@@ -80,7 +92,7 @@ pub async fn restored(open: &Database, request: RestoredCatalog) -> ApiResult<Ca
     catalog(open).await
 }
 
-/// `POST /v1/catalog/reviewed`. The review covers only the given generation and timeline, not later ones.
+/// The review covers only the given generation and timeline, not later ones.
 pub async fn reviewed(open: &Database, request: ReviewedCatalog) -> ApiResult<CatalogStatus> {
     let ReviewedCatalog { generation, unattested, database: number } = request;
     let seen = Generations { now: generation, reviewed: 0, unattested };
@@ -120,7 +132,7 @@ pub(super) fn refused<T>(message: &str) -> ApiResult<T> {
     Err(ApiError::new(FailureCode::InUse, format!("{message}. Nothing was changed.")))
 }
 
-/// `POST /v1/zones/{name}/replace`: starts a new incarnation of the zone in all databases.
+/// Starts a new incarnation of the zone in all databases.
 pub async fn replace(admin: &Admin, open: &Database, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
     let (zone, _) = find(admin, open, name)?;
     let mut incarnations = Vec::new();
@@ -196,7 +208,7 @@ async fn check_outage(admin: &Admin, open: &Database, name: &str) -> ApiResult<(
     Ok(())
 }
 
-/// `POST /v1/zones/{name}/give-up-volumes`. Each volume belongs to one database.
+/// Each volume belongs to one database.
 pub async fn decommission(admin: &Admin, open: &Database, name: &str, request: GiveUpVolumes) -> ApiResult<LostVolumes> {
     if request.volumes.is_empty() {
         return Err(ApiError::invalid("at least one volume is required"));

@@ -9,9 +9,10 @@ use cairn_types::{AccountId, AccountNumber, TenantId};
 
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::TenantFilter;
+use crate::router::Routes;
 use cairn_admin_api::{
-    Account, AdoptTenant, DEFAULT_ACCOUNT, Empty, FailureCode, LIST_LIMIT_MAX, List, NewAccount, NewTenant, Tenant, TenantQuota,
+    Account, AdoptTenant, DEFAULT_ACCOUNT, Empty, FailureCode, LIST_LIMIT_MAX, List, NewAccount, NewTenant, Tenant, TenantFilter,
+    TenantQuota, endpoints,
 };
 
 const ACCOUNT_NAME_LENGTH_MAX: usize = 128;
@@ -57,6 +58,22 @@ impl TenantNames {
         self.0.insert(id, name.clone());
         Ok(name)
     }
+}
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::ListTenants(query)| list_tenants(&context.database()?.store, &query).await)
+        .on(async |context, endpoints::GetTenant(name)| get_tenant(&context.database()?.store, &name).await)
+        .on(async |context, endpoints::CreateTenant(body)| create_tenant(&context.database()?.store, body).await)
+        .on(async |context, endpoints::AdoptTenant(name, body)| adopt_tenant(&context.database()?.store, &name, body).await)
+        .on(async |context, endpoints::SetTenantQuota(name, body)| limit_tenant(&context.database()?.store, &name, body).await)
+        .on(async |context, endpoints::DeleteTenant(name)| delete_tenant(context.database()?, &name).await)
+        .on(async |context, endpoints::ListAccounts(query)| {
+            let TenantFilter { tenant, after, limit } = query;
+            list_accounts(&context.database()?.store, tenant.as_deref(), after.as_deref(), limit.0).await
+        })
+        .on(async |context, endpoints::CreateAccount(body)| create_account(&context.database()?.store, body).await)
+        .on(async |context, endpoints::DeleteAccount(id)| delete_account(&context.database()?.store, &id).await)
 }
 
 /// The gateway's wall clock.
@@ -106,7 +123,6 @@ fn tenant(found: administered::Tenant) -> Tenant {
     Tenant { name: found.name.to_string(), uid: found.uid, created: iso8601(found.created_ms), buckets_max: found.buckets_max }
 }
 
-/// `GET /v1/tenants`.
 pub async fn list_tenants(store: &Store, filter: &TenantFilter) -> ApiResult<List<Tenant>> {
     if let Some(only) = selected_tenant(store, filter.tenant.as_deref()).await? {
         return Ok(List { items: vec![tenant(only)], next: None });
@@ -117,12 +133,10 @@ pub async fn list_tenants(store: &Store, filter: &TenantFilter) -> ApiResult<Lis
     Ok(list(page, |last| last.id.0.to_string(), tenant))
 }
 
-/// `GET /v1/tenants/{name}`.
 pub async fn get_tenant(store: &Store, name: &str) -> ApiResult<Tenant> {
     find_tenant(store, Some(name)).await.map(tenant)
 }
 
-/// `POST /v1/tenants`.
 pub async fn create_tenant(store: &Store, request: NewTenant) -> ApiResult<Tenant> {
     let name =
         request.name.parse().map_err(|error: cairn_types::records::InvalidTenantName| ApiError::invalid(error.to_string()))?;
@@ -135,13 +149,11 @@ pub async fn create_tenant(store: &Store, request: NewTenant) -> ApiResult<Tenan
     }
 }
 
-/// `POST /v1/tenants/{name}/quota`.
 pub async fn limit_tenant(store: &Store, name: &str, request: TenantQuota) -> ApiResult<Tenant> {
     let found = find_tenant(store, Some(name)).await?;
     Ok(tenant(store.limit_tenant(found.id, request.buckets).await?))
 }
 
-/// `POST /v1/tenants/{name}/adopt`.
 pub async fn adopt_tenant(store: &Store, name: &str, request: AdoptTenant) -> ApiResult<Tenant> {
     check_line("a tenant's uid", &request.uid, 256)?;
     let found = find_tenant(store, Some(name)).await?;
@@ -174,7 +186,7 @@ pub async fn adopt_tenant(store: &Store, name: &str, request: AdoptTenant) -> Ap
     Ok(tenant(store.adopt_tenant(found.id, Some(request.uid)).await?))
 }
 
-/// `DELETE /v1/tenants/{name}`. Its accounts go with it, because keys and buckets create them without the caller's notice.
+/// Its accounts go with it, because keys and buckets create them without the caller's notice.
 pub async fn delete_tenant(open: &Database, name: &str) -> ApiResult<Empty> {
     let store = &open.store;
     let found = find_tenant(store, Some(name)).await?;
@@ -232,7 +244,6 @@ fn account(found: administered::Account, tenant: String) -> Account {
     }
 }
 
-/// `GET /v1/accounts`.
 pub async fn list_accounts(store: &Store, tenant: Option<&str>, after: Option<&str>, limit: u32) -> ApiResult<List<Account>> {
     let invalid = || ApiError::invalid("`after` must be the `next` value of a page of accounts");
     let after = after.map(|text| AccountId::parse(text).ok_or_else(invalid)).transpose()?;
@@ -311,7 +322,6 @@ async fn existing_default_account(store: &Store, tenant: &administered::Tenant) 
     }
 }
 
-/// `POST /v1/accounts`.
 pub async fn create_account(store: &Store, request: NewAccount) -> ApiResult<Account> {
     check_line("an account's name", &request.name, ACCOUNT_NAME_LENGTH_MAX)?;
     if request.name.is_empty() || AccountId::parse(&request.name).is_some() {
@@ -326,7 +336,7 @@ pub async fn create_account(store: &Store, request: NewAccount) -> ApiResult<Acc
     Ok(account(made, tenant.name.to_string()))
 }
 
-/// `DELETE /v1/accounts/{id}`. It also takes the account's number.
+/// It also takes the account's number.
 pub async fn delete_account(store: &Store, id: &str) -> ApiResult<Empty> {
     let parsed = match (AccountId::parse(id), AccountNumber::parse(id)) {
         (Some(id), _) => id,

@@ -1,6 +1,6 @@
 //! Custom domains: host names that serve one bucket.
 
-use cairn_admin_api::{Domain, Empty, FailureCode, List, NewDomain};
+use cairn_admin_api::{Domain, Empty, FailureCode, List, NewDomain, endpoints};
 use cairn_s3::http::target::custom_domain_name;
 use cairn_store::api::{SettingCondition, StoreError, StoreSettings as _, alias_bucket_id};
 use cairn_types::records::DomainRecord;
@@ -9,8 +9,15 @@ use super::buckets::find_with_settings;
 use super::directory::find_tenant;
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
+use crate::router::Routes;
 
-/// `GET /v1/domains`.
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::ListDomains(query)| list(context.database()?, query.after, query.limit.0).await)
+        .on(async |context, endpoints::AddDomain(body)| add(context.database()?, body).await)
+        .on(async |context, endpoints::RemoveDomain(domain)| remove(context.database()?, &domain).await)
+}
+
 pub async fn list(open: &Database, after: Option<String>, limit: u32) -> ApiResult<List<Domain>> {
     let page = open.store.list_settings::<DomainRecord>("", after, limit).await?;
     let next = if page.is_truncated { page.entries.last().map(|(name, _)| name.clone()) } else { None };
@@ -21,7 +28,7 @@ pub async fn list(open: &Database, after: Option<String>, limit: u32) -> ApiResu
     Ok(List { items, next })
 }
 
-/// `POST /v1/domains`. Adding the same domain again succeeds.
+/// Adding the same domain again succeeds.
 pub async fn add(open: &Database, request: NewDomain) -> ApiResult<Domain> {
     let name = parse_name(&request.domain)?;
     if open.endpoints.is_own(&name) {
@@ -44,7 +51,6 @@ pub async fn add(open: &Database, request: NewDomain) -> ApiResult<Domain> {
     view(open, name, record).await
 }
 
-/// `DELETE /v1/domains/{domain}`.
 pub async fn remove(open: &Database, domain: &str) -> ApiResult<Empty> {
     let name = parse_name(domain)?;
     // The cache may not know yet of a domain that another gateway has added.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_admin_api::{Amount, DrainServer, DrainedServer};
+use cairn_admin_api::{Amount, DrainServer, DrainedServer, endpoints};
 use cairn_store::storage_classes::DISKS_NEEDED;
 use cairn_types::ZoneIndex;
 use cairn_types::records::{Layout, StorageClass, StorageClassRecord};
@@ -12,7 +12,12 @@ use cairn_zone::seaweedfs::{DrainPlan, SeaweedZone};
 use super::clusters::{find, refused};
 use super::impact;
 use crate::error::{ApiError, ApiResult};
+use crate::router::Routes;
 use crate::{Admin, Database};
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(async |context, endpoints::DrainServer(name, body)| drain(&context.admin, &name, body).await)
+}
 
 fn failed(error: ZoneError) -> ApiError {
     match error {
@@ -21,7 +26,7 @@ fn failed(error: ZoneError) -> ApiError {
     }
 }
 
-/// `POST /v1/zones/{name}/drain`, for all databases. A request that fails part of the way can be repeated.
+/// Drains the server in all databases. A request that fails part of the way can be repeated.
 pub async fn drain(admin: &Arc<Admin>, name: &str, request: DrainServer) -> ApiResult<DrainedServer> {
     let server = request.server.trim().trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/');
     let open = admin.open()?;

@@ -1,11 +1,8 @@
-//! `/v1/encryption`, `/v1/master-keys` and `/v1/kms-keys` (ADR 29).
+//! The store's encryption, its master keys and the KMS keys (ADR 29).
 
 use std::collections::BTreeSet;
 
-use cairn_admin_api::FailureCode::{Exists, InUse, NotFound};
-use cairn_admin_api::{
-    Empty, EncryptionStatus, KmsKey, MasterKey, MasterKeyForm, MasterKeyState, NewKmsKey, RewrapMasterKeys, SetEncryption,
-};
+use cairn_admin_api::{EncryptionStatus, FailureCode, InTenant, KmsKey, MasterKey, MasterKeyForm, MasterKeyState, endpoints};
 use cairn_engines::clustered::record_master_key;
 use cairn_engines::master_key::WRAPPED_SINCE;
 use cairn_store::administration::Tenant;
@@ -14,102 +11,43 @@ use cairn_store::encryption::{NamedKey, StoreEncryptionRecord};
 
 use super::directory::{find_tenant, iso8601, list, wall_time};
 use super::vault;
-use crate::Admin;
-use crate::call::{Call, WithBody};
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::{BucketFilter, InTenant, KmsKeyPath, MasterKeyPath, NoParameters};
-use crate::router::{Routes, operation};
+use crate::router::Routes;
+use crate::{Admin, Database};
 
-type OfKmsKey = Call<KmsKeyPath, InTenant, Empty>;
-
-pub fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .get(
-            "/v1/encryption",
-            operation("getEncryption", "Get the store's encryption setting and its master keys."),
-            async |call: Call| status(&call.admin).await,
-        )
-        .post(
-            "/v1/encryption",
-            operation("setEncryption", "Set whether every new object is encrypted.").fails(&[InUse]),
-            "change the store's encryption",
-            async |call: WithBody<SetEncryption>| {
-                call.admin.open()?.store.encrypt_new_objects(call.body.encrypt_new_objects).await?;
-                status(&call.admin).await
-            },
-        )
-        .post(
-            "/v1/encryption/rotate-master-key",
-            operation("rotateMasterKey", "Switch to a new master key and rewrap all keys. Repeat it after a failure.")
-                .fails(&[InUse]),
-            "rotate the master key",
-            async |call: WithBody<Empty>| rotate(&call.admin).await,
-        )
-        .post(
-            "/v1/encryption/rewrap-master-keys",
-            operation("rewrapMasterKeys", "Have Vault wrap the master keys in the gateway's memory again. Admin socket only.")
-                .socket_only(),
-            "wrap the master keys again",
-            async |call: WithBody<RewrapMasterKeys>| vault::rewrap(&call.admin, call.body).await,
-        )
-        .post(
-            "/v1/encryption/confirm-backup",
-            operation("confirmMasterKeyBackup", "Record that the current master key is backed up.").fails(&[InUse]),
-            "confirm a backup of the master key",
-            async |call: WithBody<Empty>| {
-                vault::verify(&call.admin).await?;
-                call.admin.open()?.store.confirm_master_key_backup().await?;
-                status(&call.admin).await
-            },
-        )
-        .delete(
-            "/v1/master-keys/{id}",
-            operation("destroyMasterKey", "Destroy an unused master key of an embedded store.").fails(&[NotFound, InUse]),
-            "destroy a master key",
-            async |call: Call<MasterKeyPath>| destroy(&call.admin, &call.path.id).await,
-        )
-        .get(
-            "/v1/kms-keys",
-            operation("listKmsKeys", "List a tenant's KMS keys.").fails(&[NotFound]),
-            async |call: Call<NoParameters, BucketFilter>| {
-                let (store, query) = (&call.admin.open()?.store, &call.query);
-                let tenant = find_tenant(store, query.tenant.as_deref()).await?;
-                let page = store.list_named_keys(tenant.id, query.after.as_deref(), query.limit.0).await?;
-                Ok(list(page, |key| key.name.clone(), |key| kms_key(key, &tenant)))
-            },
-        )
-        .post(
-            "/v1/kms-keys",
-            operation("createKmsKey", "Create a named key for SSE-KMS.").fails(&[NotFound, Exists, InUse]),
-            "create a KMS key",
-            async |call: WithBody<NewKmsKey>| {
-                let store = &call.admin.open()?.store;
-                let tenant = find_tenant(store, call.body.tenant.as_deref()).await?;
-                Ok(kms_key(store.create_named_key(tenant.id, &call.body.name, wall_time()).await?, &tenant))
-            },
-        )
-        .post(
-            "/v1/kms-keys/{name}/rotate",
-            operation("rotateKmsKey", "Add a version for new objects. Earlier versions still decrypt.").fails(&[NotFound]),
-            "rotate a KMS key",
-            async |call: OfKmsKey| {
-                let store = &call.admin.open()?.store;
-                let tenant = find_tenant(store, call.query.tenant.as_deref()).await?;
-                Ok(kms_key(store.rotate_named_key(tenant.id, &call.path.name, wall_time()).await?, &tenant))
-            },
-        )
-        .post(
-            "/v1/kms-keys/{name}/disable",
-            operation("disableKmsKey", "Refuse all reads and writes with this key within a second.").fails(&[NotFound]),
-            "disable a KMS key",
-            async |call: OfKmsKey| enable(call, false).await,
-        )
-        .post(
-            "/v1/kms-keys/{name}/enable",
-            operation("enableKmsKey", "Allow a disabled key again.").fails(&[NotFound]),
-            "enable a KMS key",
-            async |call: OfKmsKey| enable(call, true).await,
-        )
+        .on(async |context, endpoints::GetEncryption()| status(&context.admin).await)
+        .on(async |context, endpoints::SetEncryption(body)| {
+            context.database()?.store.encrypt_new_objects(body.encrypt_new_objects).await?;
+            status(&context.admin).await
+        })
+        .on(async |context, endpoints::RotateMasterKey(_)| rotate(&context.admin).await)
+        .on(async |context, endpoints::RewrapMasterKeys(body)| vault::rewrap(&context.admin, body).await)
+        .on(async |context, endpoints::ConfirmMasterKeyBackup(_)| {
+            vault::verify(&context.admin).await?;
+            context.database()?.store.confirm_master_key_backup().await?;
+            status(&context.admin).await
+        })
+        .on(async |context, endpoints::DestroyMasterKey(id)| destroy(&context.admin, &id).await)
+        .on(async |context, endpoints::ListKmsKeys(query)| {
+            let (store, query) = (&context.database()?.store, &query);
+            let tenant = find_tenant(store, query.tenant.as_deref()).await?;
+            let page = store.list_named_keys(tenant.id, query.after.as_deref(), query.limit.0).await?;
+            Ok(list(page, |key| key.name.clone(), |key| kms_key(key, &tenant)))
+        })
+        .on(async |context, endpoints::CreateKmsKey(body)| {
+            let store = &context.database()?.store;
+            let tenant = find_tenant(store, body.tenant.as_deref()).await?;
+            Ok(kms_key(store.create_named_key(tenant.id, &body.name, wall_time()).await?, &tenant))
+        })
+        .on(async |context, endpoints::RotateKmsKey(name, query, _)| {
+            let store = &context.database()?.store;
+            let tenant = find_tenant(store, query.tenant.as_deref()).await?;
+            Ok(kms_key(store.rotate_named_key(tenant.id, &name, wall_time()).await?, &tenant))
+        })
+        .on(async |context, endpoints::DisableKmsKey(name, query, _)| enable(context.database()?, &name, query, false).await)
+        .on(async |context, endpoints::EnableKmsKey(name, query, _)| enable(context.database()?, &name, query, true).await)
 }
 
 fn kms_key(key: NamedKey, tenant: &Tenant) -> KmsKey {
@@ -124,10 +62,10 @@ fn kms_key(key: NamedKey, tenant: &Tenant) -> KmsKey {
     }
 }
 
-async fn enable(call: OfKmsKey, enabled: bool) -> ApiResult<KmsKey> {
-    let store = &call.admin.open()?.store;
-    let tenant = find_tenant(store, call.query.tenant.as_deref()).await?;
-    Ok(kms_key(store.enable_named_key(tenant.id, &call.path.name, enabled).await?, &tenant))
+async fn enable(database: &Database, name: &str, query: InTenant, enabled: bool) -> ApiResult<KmsKey> {
+    let store = &database.store;
+    let tenant = find_tenant(store, query.tenant.as_deref()).await?;
+    Ok(kms_key(store.enable_named_key(tenant.id, name, enabled).await?, &tenant))
 }
 
 async fn status(admin: &Admin) -> ApiResult<EncryptionStatus> {
@@ -185,7 +123,7 @@ async fn rotate(admin: &Admin) -> ApiResult<EncryptionStatus> {
         (Some(_), _) if store.format_status().await?.format < WRAPPED_SINCE => {
             let message = "the previous release cannot start an embedded store whose master key Vault wraps. Run `cairn admin \
                            upgrade finalize` first. Nothing was changed.";
-            return Err(ApiError::new(InUse, message));
+            return Err(ApiError::new(FailureCode::InUse, message));
         }
         (Some(shares), Some(spare)) => {
             shares.ensure_copies(*spare).await.map_err(|error| ApiError::unavailable(error.0))?;
@@ -227,7 +165,7 @@ async fn destroy(admin: &Admin, id: &str) -> ApiResult<EncryptionStatus> {
     };
     if id == keys.current || keys.in_use.contains_key(&id) {
         let message = format!("master key {id} is still in use. Run `cairn admin master-key rotate` first. Nothing was changed.");
-        return Err(ApiError::new(InUse, message));
+        return Err(ApiError::new(FailureCode::InUse, message));
     }
     let Some(shares) = open.below.key_shares.as_ref().filter(|_| !open.below.file_keys.contains(id)) else {
         return Err(ApiError::invalid(format!(

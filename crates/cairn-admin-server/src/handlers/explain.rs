@@ -6,53 +6,27 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use cairn_admin_api::{AccessExplanation, FailureCode};
+use cairn_admin_api::{AccessExplanation, AccessQuery, FailureCode, endpoints};
 use cairn_disk::Environment;
 use cairn_policy::{Action, Context, Decision, Object, Parameter, PlainContext, Reason, ResourceType, Session, decide};
 use cairn_s3::AccessRequest;
 use cairn_s3::auth::authorizer;
 use cairn_store::api::{AccessKey, Bucket, GetObject, ObjectHead, StoreError, StoreSettings as _, alias_bucket_id};
 use cairn_types::{BucketName, ObjectKey, TenantId, VersionId, WallTime};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
 use super::directory::find_tenant;
 use crate::error::{ApiError, ApiResult};
+use crate::router::Routes;
 use crate::{Admin, Database};
 
-/// The request to evaluate.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct AccessQuery {
-    /// The bucket's name or alias. Only `s3:ListAllMyBuckets` needs none.
-    bucket: Option<String>,
-    /// The object key, or the prefix of a listing.
-    key: Option<String>,
-    /// The IAM action. Defaults to `s3:GetObject` with a key, and to `s3:ListBucket` without one.
-    action: Option<String>,
-    /// The access key that signs the request. Without this and `role`, the request is anonymous.
-    access_key_id: Option<String>,
-    /// The name of the role whose temporary credentials sign the request.
-    role: Option<String>,
-    /// The tenant of the bucket and the role. Defaults to the access key's tenant, or else to the default tenant.
-    tenant: Option<String>,
-    /// The version of the object. Defaults to the current one.
-    version_id: Option<String>,
-    /// The client's IP address.
-    source_ip: Option<String>,
-    /// `true` if the client uses TLS. Defaults to `false`.
-    tls: Option<String>,
-    /// Request headers, one `NAME: VALUE` per line.
-    headers: Option<String>,
-    /// The tags that the request sets, one `NAME=VALUE` per line.
-    tags: Option<String>,
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(async |context, endpoints::ExplainAccess(query)| explain(&context.admin, query).await)
 }
 
-/// `GET /v1/access`.
 pub async fn explain(admin: &Admin, query: AccessQuery) -> ApiResult<AccessExplanation> {
     let open = admin.open()?;
-    let action = query.action()?;
-    let mut context = NotingContext { values: query.context(admin)?, notes: RefCell::default() };
+    let action = action(&query)?;
+    let mut context = NotingContext { values: plain_context(&query, admin)?, notes: RefCell::default() };
     let (access_key, tenant) = find_client(open, &query, WallTime(context.values.now_ms)).await?;
     let bucket_name = query.bucket.as_deref().unwrap_or_default();
     let bucket = find_bucket(open, tenant, bucket_name).await?;
@@ -104,58 +78,56 @@ pub async fn explain(admin: &Admin, query: AccessQuery) -> ApiResult<AccessExpla
     })
 }
 
-impl AccessQuery {
-    fn action(&self) -> ApiResult<Action> {
-        let action = match self.action.as_deref().map(str::trim) {
-            None if self.key.is_some() => Action::GetObject,
-            None => Action::ListBucket,
-            Some(name) if name.eq_ignore_ascii_case("HeadBucket") => Action::HeadBucket,
-            Some(name) => Action::parse(name).ok_or_else(|| {
-                ApiError::invalid(format!("{name:?} is not an action that Cairn checks; use an IAM name such as s3:PutObject"))
-            })?,
-        };
-        let action = if self.version_id.is_some() { action.on_version() } else { action };
-        let problem = match (action.resource_type(), &self.bucket, &self.key) {
-            (ResourceType::Service, None, None) | (ResourceType::Bucket, Some(_), None) => return Ok(action),
-            (ResourceType::Bucket, Some(_), Some(_)) if action.is_listing() => return Ok(action),
-            (ResourceType::Object, Some(_), Some(key)) => match key.parse::<ObjectKey>() {
-                Ok(_) => return Ok(action),
-                Err(error) => return Err(ApiError::invalid(error.to_string())),
-            },
-            (ResourceType::Service, ..) => "takes no bucket",
-            (ResourceType::Bucket, ..) => "applies to a bucket; name only the BUCKET",
-            (ResourceType::Object, ..) => "applies to an object; name it as BUCKET/KEY",
-        };
-        Err(ApiError::invalid(format!("{action} {problem}")))
-    }
+fn action(query: &AccessQuery) -> ApiResult<Action> {
+    let action = match query.action.as_deref().map(str::trim) {
+        None if query.key.is_some() => Action::GetObject,
+        None => Action::ListBucket,
+        Some(name) if name.eq_ignore_ascii_case("HeadBucket") => Action::HeadBucket,
+        Some(name) => Action::parse(name).ok_or_else(|| {
+            ApiError::invalid(format!("{name:?} is not an action that Cairn checks; use an IAM name such as s3:PutObject"))
+        })?,
+    };
+    let action = if query.version_id.is_some() { action.on_version() } else { action };
+    let problem = match (action.resource_type(), &query.bucket, &query.key) {
+        (ResourceType::Service, None, None) | (ResourceType::Bucket, Some(_), None) => return Ok(action),
+        (ResourceType::Bucket, Some(_), Some(_)) if action.is_listing() => return Ok(action),
+        (ResourceType::Object, Some(_), Some(key)) => match key.parse::<ObjectKey>() {
+            Ok(_) => return Ok(action),
+            Err(error) => return Err(ApiError::invalid(error.to_string())),
+        },
+        (ResourceType::Service, ..) => "takes no bucket",
+        (ResourceType::Bucket, ..) => "applies to a bucket; name only the BUCKET",
+        (ResourceType::Object, ..) => "applies to an object; name it as BUCKET/KEY",
+    };
+    Err(ApiError::invalid(format!("{action} {problem}")))
+}
 
-    fn context(&self, admin: &Admin) -> ApiResult<PlainContext> {
-        let source_ip = self.source_ip.as_deref().map(|text| {
-            text.trim().parse().map_err(|_| ApiError::invalid(format!("{text:?} is not an IP address such as 203.0.113.7")))
-        });
-        let parameters = [
-            // As in S3, a listing without a prefix has the empty one.
-            (Parameter::Prefix, Some(self.key.as_deref().unwrap_or_default())),
-            (Parameter::VersionId, self.version_id.as_deref()),
-            (Parameter::Region, admin.region.get().map(String::as_str)),
-            (Parameter::AuthType, Some("REST-HEADER")),
-            (Parameter::SignatureVersion, Some("AWS4-HMAC-SHA256")),
-            (Parameter::SignatureAge, Some("0")),
-            (Parameter::ObjectCreation, Some("true")),
-        ];
-        Ok(PlainContext {
-            source_ip: source_ip.transpose()?,
-            is_secure: self
-                .tls
-                .as_deref()
-                .map_or(Ok(false), str::parse)
-                .map_err(|_| ApiError::invalid("tls must be true or false"))?,
-            now_ms: Environment::real().clock.wall().as_millis() as u64,
-            headers: pairs(self.headers.as_deref(), ':', "a header must have the form NAME: VALUE")?,
-            parameters: parameters.into_iter().filter_map(|(name, value)| Some((name, value?.to_owned()))).collect(),
-            request_tags: pairs(self.tags.as_deref(), '=', "a tag must have the form NAME=VALUE")?,
-        })
-    }
+fn plain_context(query: &AccessQuery, admin: &Admin) -> ApiResult<PlainContext> {
+    let source_ip = query.source_ip.as_deref().map(|text| {
+        text.trim().parse().map_err(|_| ApiError::invalid(format!("{text:?} is not an IP address such as 203.0.113.7")))
+    });
+    let parameters = [
+        // As in S3, a listing without a prefix has the empty one.
+        (Parameter::Prefix, Some(query.key.as_deref().unwrap_or_default())),
+        (Parameter::VersionId, query.version_id.as_deref()),
+        (Parameter::Region, admin.region.get().map(String::as_str)),
+        (Parameter::AuthType, Some("REST-HEADER")),
+        (Parameter::SignatureVersion, Some("AWS4-HMAC-SHA256")),
+        (Parameter::SignatureAge, Some("0")),
+        (Parameter::ObjectCreation, Some("true")),
+    ];
+    Ok(PlainContext {
+        source_ip: source_ip.transpose()?,
+        is_secure: query
+            .tls
+            .as_deref()
+            .map_or(Ok(false), str::parse)
+            .map_err(|_| ApiError::invalid("tls must be true or false"))?,
+        now_ms: Environment::real().clock.wall().as_millis() as u64,
+        headers: pairs(query.headers.as_deref(), ':', "a header must have the form NAME: VALUE")?,
+        parameters: parameters.into_iter().filter_map(|(name, value)| Some((name, value?.to_owned()))).collect(),
+        request_tags: pairs(query.tags.as_deref(), '=', "a tag must have the form NAME=VALUE")?,
+    })
 }
 
 /// Adds the KMS key that the S3 service shows to policies, which can be the bucket's default.

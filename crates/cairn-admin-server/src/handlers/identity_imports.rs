@@ -4,8 +4,9 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::FailureCode::{self, NotFound};
-use cairn_admin_api::{IdentityImport, IdentityOutcome, IdentitySource, ImportedIdentity, NewIdentityImport};
+use cairn_admin_api::{
+    FailureCode, IdentityImport, IdentityOutcome, IdentitySource, ImportedIdentity, NewIdentityImport, endpoints,
+};
 use cairn_policy::foreign::{self, ForeignIdentity, ForeignKey};
 use cairn_store::administration::{AdministrationError, Credentials, NewAccessKey, Tenant};
 use cairn_types::records::{Access, Grant, GrantScope, KeyDetails, KeyScopeRecord};
@@ -14,24 +15,16 @@ use cairn_types::{AUDIT_LOG, WallTime};
 use super::directory::{default_account, find_tenant, iso8601};
 use super::keys::now;
 use crate::Database;
-use crate::call::WithBody;
 use crate::error::{ApiError, ApiResult};
-use crate::router::{Routes, operation};
+use crate::router::Routes;
 
 /// The key policy narrows this grant. Grants on buckets would not do, because the buckets may not exist yet.
 const GRANT: Grant = Grant { scope: GrantScope::Tenant, access: Access::Administer };
 /// The end of the year 9999, in seconds since 1970.
 const EXPIRY_MAX: u64 = 253_402_300_799;
 
-/// Adds the route.
-pub fn routes(routes: Routes) -> Routes {
-    routes.post(
-        "/v1/identity-imports",
-        operation("importIdentities", "Create access keys for the users of MinIO or SeaweedFS. No existing key is changed.")
-            .fails(&[NotFound]),
-        "import users",
-        async |call: WithBody<NewIdentityImport>| import(call.admin.open()?, call.body).await,
-    )
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(async |context, endpoints::ImportIdentities(body)| import(context.database()?, body).await)
 }
 
 async fn import(open: &Database, request: NewIdentityImport) -> ApiResult<IdentityImport> {

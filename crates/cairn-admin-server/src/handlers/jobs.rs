@@ -2,34 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use cairn_admin_api::FailureCode::NotFound;
-use cairn_admin_api::{Job, JobChange, JobState, List};
+use cairn_admin_api::{Job, JobChange, JobState, List, endpoints};
 use cairn_store::jobs::{self, ListedJob};
 
-use crate::call::Call;
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::JobPath;
-use crate::router::{Routes, operation};
+use crate::router::Routes;
 use crate::{Admin, Database};
 
-/// Adds the routes.
-pub fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .get("/v1/jobs", operation("getJobs", "List the background jobs. The list has one page."), async |call: Call| {
-            list(&call.admin).await
-        })
-        .post(
-            "/v1/jobs/{name}/pause",
-            operation("pauseJob", "Pause a background job on all gateways until it is resumed.").fails(&[NotFound]),
-            "pause a job",
-            async |call: Call<JobPath>| set_paused(call.admin.open()?, &call.path.name, true).await,
-        )
-        .post(
-            "/v1/jobs/{name}/resume",
-            operation("resumeJob", "Resume a background job.").fails(&[NotFound]),
-            "resume a job",
-            async |call: Call<JobPath>| set_paused(call.admin.open()?, &call.path.name, false).await,
-        )
+        .on(async |context, endpoints::GetJobs()| list(&context.admin).await)
+        .on(async |context, endpoints::PauseJob(name)| set_paused(context.database()?, &name, true).await)
+        .on(async |context, endpoints::ResumeJob(name)| set_paused(context.database()?, &name, false).await)
 }
 
 pub(super) async fn list(admin: &Admin) -> ApiResult<List<Job>> {

@@ -15,10 +15,10 @@ use super::buckets::find_bucket;
 use super::directory::{TenantNames, check_line, default_account, find_account, find_tenant, iso8601};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::{KeyFilter, KeyOwner};
+use crate::router::Routes;
 use cairn_admin_api::{
-    self as api, Access, CreatedKey, DEFAULT_ACCOUNT, Empty, ExpireKey, FailureCode, Grant, Key, KeyScope, List, NarrowKey,
-    NewKey, Scope, Secret,
+    self as api, Access, CreatedKey, DEFAULT_ACCOUNT, Empty, ExpireKey, FailureCode, Grant, Key, KeyFilter, KeyOwner, KeyScope,
+    List, NarrowKey, NewKey, Scope, Secret, endpoints,
 };
 
 const GRANTS_MAX: usize = 100;
@@ -131,7 +131,19 @@ impl<'a> Selection<'a> {
     }
 }
 
-/// `GET /v1/keys`.
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::ListKeys(query)| list(context.database()?, &query, context.caller.is_confined()).await)
+        .on(async |context, endpoints::CreateKey(body)| create(context.database()?, body, context.caller.is_confined()).await)
+        .on(async |context, endpoints::ExpireKey(access_key_id, query, body)| {
+            expire(context.database()?, &access_key_id, &query, body).await
+        })
+        .on(async |context, endpoints::NarrowKey(access_key_id, query, body)| {
+            narrow(context.database()?, &access_key_id, &query, body).await
+        })
+        .on(async |context, endpoints::RevokeKey(access_key_id, query)| revoke(context.database()?, &access_key_id, &query).await)
+}
+
 pub async fn list(open: &Database, filter: &KeyFilter, hides_root_keys: bool) -> ApiResult<List<Key>> {
     let store = &open.store;
     let KeyFilter { tenant, account, bucket, description, .. } = filter;
@@ -174,7 +186,6 @@ async fn next_page(
     }
 }
 
-/// `POST /v1/keys`.
 pub async fn create(open: &Database, request: NewKey, is_confined: bool) -> ApiResult<CreatedKey> {
     let store = &open.store;
     let NewKey { grants, own_buckets, scope, expires, tenant, account, description, credentials } = request;
@@ -388,7 +399,6 @@ async fn update(open: &Database, access_key_id: &str, change: AccessKeyChange) -
     }
 }
 
-/// `POST /v1/keys/{accessKeyId}/narrow`.
 pub async fn narrow(open: &Database, access_key_id: &str, owner: &KeyOwner, request: NarrowKey) -> ApiResult<Key> {
     let found = find(&open.store, access_key_id, owner).await?;
     if found.details.own_buckets || is_root(&found) {
@@ -407,7 +417,7 @@ pub async fn narrow(open: &Database, access_key_id: &str, owner: &KeyOwner, requ
     update(open, access_key_id, AccessKeyChange { grants: Some(grants), ..AccessKeyChange::default() }).await
 }
 
-/// `POST /v1/keys/{accessKeyId}/expiry`. An earlier expiry stays in effect.
+/// An earlier expiry stays in effect.
 pub async fn expire(open: &Database, access_key_id: &str, owner: &KeyOwner, request: ExpireKey) -> ApiResult<Key> {
     if request.seconds > EXPIRY_SECONDS_MAX {
         return Err(ApiError::invalid(format!("seconds must be at most {EXPIRY_SECONDS_MAX} (one year)")));
@@ -428,7 +438,6 @@ pub async fn expire(open: &Database, access_key_id: &str, owner: &KeyOwner, requ
     update(open, access_key_id, change).await
 }
 
-/// `DELETE /v1/keys/{accessKeyId}`.
 pub async fn revoke(open: &Database, access_key_id: &str, owner: &KeyOwner) -> ApiResult<Empty> {
     // Without a restriction, a role can be revoked by its ID too.
     if owner.tenant.is_some() || owner.account.is_some() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{LifecycleCounts, LifecyclePass, LifecyclePreview, LifecycleStatus, List, PreviewLifecycle};
+use cairn_admin_api::{LifecycleCounts, LifecyclePass, LifecyclePreview, LifecycleStatus, List, PreviewLifecycle, endpoints};
 
 use cairn_s3::operation::imported_lifecycle;
 use cairn_s3::text::base64;
@@ -18,15 +18,26 @@ use super::buckets::find_bucket;
 use super::directory::{TenantNames, find_tenant, iso8601, wall_time};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
+use crate::router::Routes;
 
 /// How long one preview request scans before it responds.
 const PREVIEW_TIME: Duration = Duration::from_secs(2);
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::ListLifecycle(query)| {
+            list(context.database()?, query.after.as_deref(), query.limit.0).await
+        })
+        .on(async |context, endpoints::PreviewLifecycle(name, query, body)| {
+            preview(context.database()?, query.tenant.as_deref(), &name, body).await
+        })
+}
 
 fn invalid_position() -> ApiError {
     ApiError::invalid("`after` must be the `next` value of the previous response")
 }
 
-/// `GET /v1/lifecycle`. Bucket ids sort by database, so one id is a position in all of them.
+/// Bucket ids sort by database, so one id is a position in all of them.
 pub async fn list(open: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LifecycleStatus>> {
     let after = after.map(|id| id.parse().map(BucketId).map_err(|_| invalid_position())).transpose()?;
     let (mut items, mut tenants, mut left) = (Vec::new(), TenantNames::default(), limit);
@@ -51,7 +62,7 @@ pub async fn list(open: &Database, after: Option<&str>, limit: u32) -> ApiResult
     Ok(List { items, next: None })
 }
 
-/// `POST /v1/buckets/{name}/lifecycle-preview`.
+/// Counts what lifecycle rules would delete now.
 pub async fn preview(
     open: &Database,
     tenant: Option<&str>,

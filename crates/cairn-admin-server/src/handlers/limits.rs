@@ -1,7 +1,6 @@
 //! The rate limits of tenants and buckets, and the quotas of tenants (ADR 45).
 
-use cairn_admin_api::FailureCode::{InUse, NotFound};
-use cairn_admin_api::{RateLimit, SizeQuota, TenantLimits};
+use cairn_admin_api::{RateLimit, TenantLimits, endpoints};
 use cairn_store::administration::Tenant;
 use cairn_store::api::{BucketConfigChange, SettingCondition, StoreError, StoreSettings as _};
 use cairn_types::codec::Record as _;
@@ -10,62 +9,35 @@ use cairn_types::records::{RateLimitRecord, TenantLimitsRecord};
 use super::buckets::find_with_settings;
 use super::directory::find_tenant;
 use crate::Database;
-use crate::call::Call;
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::{BucketPath, InTenant, NoParameters, TenantPath};
-use crate::router::{Routes, operation};
+use crate::router::Routes;
 
 /// How often a change is tried while other gateways change the same tenant's limits.
 const ATTEMPTS: usize = 4;
 
-/// Adds the routes.
-pub fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .get(
-            "/v1/tenants/{name}/limits",
-            operation("getTenantLimits", "Get a tenant's rate limits, its quota and its size.").fails(&[NotFound]),
-            async |call: Call<TenantPath>| {
-                let open = call.admin.open()?;
-                of_tenant(open, &find_tenant(&open.store, Some(&call.path.name)).await?).await
-            },
-        )
-        .post(
-            "/v1/tenants/{name}/limits",
-            operation("setTenantLimits", "Replace a tenant's rate limits.").fails(&[NotFound, InUse]),
-            "set a tenant's rate limits",
-            async |call: Call<TenantPath, NoParameters, RateLimit>| {
-                let rate = record(call.body)?;
-                update(call.admin.open()?, &call.path.name, |limits| TenantLimitsRecord { rate, ..limits }).await
-            },
-        )
-        .post(
-            "/v1/tenants/{name}/size-quota",
-            operation("setTenantSizeQuota", "Limit the size of a tenant's buckets. Existing data is kept.")
-                .fails(&[NotFound, InUse]),
-            "set a tenant's size quota",
-            async |call: Call<TenantPath, NoParameters, SizeQuota>| {
-                let size = call.body.bytes;
-                update(call.admin.open()?, &call.path.name, |limits| TenantLimitsRecord { size, ..limits }).await
-            },
-        )
-        .get(
-            "/v1/buckets/{name}/limits",
-            operation("getBucketLimits", "Get a bucket's own rate limits. Those of its tenant apply too.").fails(&[NotFound]),
-            async |call: Call<BucketPath, InTenant>| {
-                let open = call.admin.open()?;
-                let tenant = find_tenant(&open.store, call.query.tenant.as_deref()).await?;
-                let bucket = find_with_settings(open, &tenant, &call.path.name).await?;
-                Ok(view(bucket.config.get::<RateLimitRecord>().map_err(StoreError::from)?.copied().unwrap_or_default()))
-            },
-        )
-        .post(
-            "/v1/buckets/{name}/limits",
-            operation("setBucketLimits", "Replace a bucket's own rate limits.").fails(&[NotFound, InUse]),
-            "set a bucket's rate limits",
-            async |call: Call<BucketPath, InTenant, RateLimit>| {
-                set_for_bucket(call.admin.open()?, call.query.tenant.as_deref(), &call.path.name, call.body).await
-            },
-        )
+        .on(async |context, endpoints::GetTenantLimits(name)| {
+            let database = context.database()?;
+            of_tenant(database, &find_tenant(&database.store, Some(&name)).await?).await
+        })
+        .on(async |context, endpoints::SetTenantLimits(name, body)| {
+            let rate = record(body)?;
+            update(context.database()?, &name, |limits| TenantLimitsRecord { rate, ..limits }).await
+        })
+        .on(async |context, endpoints::SetTenantSizeQuota(name, body)| {
+            let size = body.bytes;
+            update(context.database()?, &name, |limits| TenantLimitsRecord { size, ..limits }).await
+        })
+        .on(async |context, endpoints::GetBucketLimits(name, query)| {
+            let database = context.database()?;
+            let tenant = find_tenant(&database.store, query.tenant.as_deref()).await?;
+            let bucket = find_with_settings(database, &tenant, &name).await?;
+            Ok(view(bucket.config.get::<RateLimitRecord>().map_err(StoreError::from)?.copied().unwrap_or_default()))
+        })
+        .on(async |context, endpoints::SetBucketLimits(name, query, body)| {
+            set_for_bucket(context.database()?, query.tenant.as_deref(), &name, body).await
+        })
 }
 
 fn record(RateLimit { requests_per_second: requests, bytes_per_second: bytes }: RateLimit) -> ApiResult<RateLimitRecord> {

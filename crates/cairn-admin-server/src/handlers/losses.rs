@@ -3,36 +3,22 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::Duration;
 
-use cairn_admin_api::{self as api, AcceptLosses, AcceptedLosses, DataState, List, LossState, LostObject};
+use cairn_admin_api::{self as api, AcceptLosses, AcceptedLosses, DataState, List, LossState, LostObject, endpoints};
 use cairn_store::losses::{Amount, Condition, Cursor, Figures, UnreadableVersion, Verdict};
 use cairn_types::BucketId;
 use tokio::time::Instant;
 
 use crate::Database;
-use crate::call::{Call, WithBody};
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::{NoParameters, Page};
-use crate::router::{Routes, operation};
+use crate::router::Routes;
 
 /// A request for a page of lost objects scans for about this long.
 const SCAN_TIME: Duration = Duration::from_secs(2);
 
-/// Adds the routes of losses.
-pub fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .get(
-            "/v1/losses",
-            operation("listLosses", "List the object versions that cannot be read. It reads only the catalog."),
-            async |call: Call<NoParameters, Page>| {
-                list(call.admin.open()?, call.query.after.as_deref(), call.query.limit.0).await
-            },
-        )
-        .post(
-            "/v1/losses/accept",
-            operation("acceptLosses", "Accept the data that is lost now, so that the store can be healthy. Nothing is deleted."),
-            "accept losses",
-            async |call: WithBody<AcceptLosses>| accept(call.admin.open()?, call.body).await,
-        )
+        .on(async |context, endpoints::ListLosses(query)| list(context.database()?, query.after.as_deref(), query.limit.0).await)
+        .on(async |context, endpoints::AcceptLosses(body)| accept(context.database()?, body).await)
 }
 
 fn amount(Amount { chunks, bytes }: Amount) -> api::Amount {

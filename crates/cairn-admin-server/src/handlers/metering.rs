@@ -2,73 +2,34 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::FailureCode::{InUse, NotFound};
-use cairn_admin_api::{BucketUsage, UsageHistory, UsagePeriod};
+use cairn_admin_api::{BucketUsage, FailureCode, UsageFilter, UsageHistory, UsagePeriod, UsageStep, endpoints};
 use cairn_store::metering::{BucketHistory, HistoryQuery, PeriodUsage, Step};
 use cairn_types::records::{Hour, Resolution, StorageClass, Traffic};
 use cairn_types::{BucketId, TenantId, WallTime};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
 use super::directory::{TenantNames, find_tenant, iso8601, wall_time};
 use crate::Database;
-use crate::call::Call;
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::NoParameters;
-use crate::router::{Routes, operation};
+use crate::router::Routes;
 
 /// A range is complete this long after its end, because gateways save their counts every few seconds.
 const SETTLING: Duration = Duration::from_mins(1);
 
-/// Selects a page of the usage history.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct UsageFilter {
-    /// The first month (`2027-01`) or day (`2027-01-31`) in UTC, or the full hour at which the range starts.
-    pub from: String,
-    /// The last month or day, which is included, or the full hour at which the range ends. Defaults to the present.
-    pub to: Option<String>,
-    /// The length of the periods. Defaults to `total`.
-    pub step: Option<UsageStep>,
-    /// Return only this tenant's buckets. The name of a deleted tenant works too.
-    pub tenant: Option<String>,
-    /// Return only buckets with this name, in `tenant` or the default tenant.
-    pub bucket: Option<String>,
-    /// The `next` value of the previous page.
-    pub after: Option<String>,
-}
-
-/// The length of the periods.
-#[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-#[schemars(inline)]
-pub enum UsageStep {
-    Total,
-    Day,
-    Hour,
-}
-
-/// Adds the route.
-pub fn routes(routes: Routes) -> Routes {
-    routes.get(
-        "/v1/usage",
-        operation("getUsage", "Get what each bucket used in a time range. Hours are kept for 35 days, and days for 13 months.")
-            .fails(&[NotFound, InUse]),
-        async |call: Call<NoParameters, UsageFilter>| {
-            let open = call.admin.open()?;
-            // The history of a deleted tenant is searched for among all tenants', and belongs to the store.
-            if call.caller.is_confined() {
-                find_tenant(&open.store, call.query.tenant.as_deref()).await?;
-            }
-            history(open, call.query).await
-        },
-    )
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(async |context, endpoints::GetUsage(query)| {
+        let database = context.database()?;
+        // The history of a deleted tenant is searched for among all tenants', and belongs to the store.
+        if context.caller.is_confined() {
+            find_tenant(&database.store, query.tenant.as_deref()).await?;
+        }
+        history(database, query).await
+    })
 }
 
 async fn history(open: &Database, filter: UsageFilter) -> ApiResult<UsageHistory> {
     if !open.metering.is_supported().await? {
         let message = "the store keeps no usage history until its upgrade is finalized. Run `cairn admin upgrade finalize`";
-        return Err(ApiError::new(InUse, message));
+        return Err(ApiError::new(FailureCode::InUse, message));
     }
     let now = wall_time();
     let tenant = match (&filter.tenant, &filter.bucket) {

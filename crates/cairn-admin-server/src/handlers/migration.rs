@@ -1,4 +1,4 @@
-//! `/v1/migration`: copies the store to another one while it keeps serving ([`cairn_store::migration`]).
+//! Copies the store to another one while it keeps serving ([`cairn_store::migration`]).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,8 +12,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::error::{ApiError, ApiResult};
+use crate::router::Routes;
 use crate::{Admin, Database, Destination};
-use cairn_admin_api::{self as api, FailureCode, MigrationState, NewMigration};
+use cairn_admin_api::{self as api, FailureCode, MigrationState, NewMigration, endpoints};
 
 /// How long the destination store may take to finish its uploads and close its session.
 const STOP_MAX: std::time::Duration = std::time::Duration::from_secs(10);
@@ -38,7 +39,15 @@ struct Ended {
     seconds: u64,
 }
 
-/// `POST /v1/migration`. The gateway reads the configuration file, so the route accepts only local callers.
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::StartMigration(body)| start(&context.admin, context.database()?, body))
+        .on(async |context, endpoints::GetMigration()| get(&context.admin))
+        .on(async |context, endpoints::StopMigration()| stop(&context.admin))
+        .on(async |context, endpoints::FinishMigration(_)| finish(&context.admin))
+}
+
+/// The gateway reads the configuration file, so the route accepts only local callers.
 pub fn start(admin: &Admin, open: &Database, request: NewMigration) -> ApiResult<api::Migration> {
     let mut slot = admin.migration.lock();
     if let Some(present) = slot.as_ref()
@@ -78,12 +87,10 @@ fn present(admin: &Admin) -> ApiResult<Arc<Migration>> {
     admin.migration.lock().clone().ok_or_else(none)
 }
 
-/// `GET /v1/migration`.
 pub fn get(admin: &Admin) -> ApiResult<api::Migration> {
     Ok(present(admin)?.shown())
 }
 
-/// `POST /v1/migration/finish`.
 pub fn finish(admin: &Admin) -> ApiResult<api::Migration> {
     let migration = present(admin)?;
     if matches!(migration.state(), MigrationState::Stopped | MigrationState::Failed) {
@@ -96,7 +103,6 @@ pub fn finish(admin: &Admin) -> ApiResult<api::Migration> {
     Ok(migration.shown())
 }
 
-/// `DELETE /v1/migration`.
 pub fn stop(admin: &Admin) -> ApiResult<api::Migration> {
     let migration = present(admin)?;
     if migration.state() == MigrationState::Done {

@@ -32,3 +32,42 @@ pub mod trash;
 pub mod upgrade;
 pub mod vault;
 pub mod zones;
+
+use crate::router::Routes;
+
+/// The handlers of all endpoints.
+pub fn routes() -> Routes {
+    let modules = [
+        audit::routes,
+        backup::routes,
+        bucket_config::routes,
+        buckets::routes,
+        changes::routes,
+        clusters::routes,
+        directory::routes,
+        domains::routes,
+        drains::routes,
+        encryption::routes,
+        explain::routes,
+        identity_imports::routes,
+        imports::routes,
+        jobs::routes,
+        keys::routes,
+        lifecycle::routes,
+        limits::routes,
+        losses::routes,
+        metering::routes,
+        migration::routes,
+        private::routes,
+        public_access::routes,
+        remotes::routes,
+        roles::routes,
+        storage_classes::routes,
+        trash::routes,
+        upgrade::routes,
+        zones::routes,
+        crate::console::routes,
+        crate::openapi::routes,
+    ];
+    modules.into_iter().fold(Routes::default(), |routes, add| add(routes))
+}

@@ -1,6 +1,6 @@
 //! Makes a bucket private: when it is restored from the trash, and when it outlives its Kubernetes resource (rule A3).
 
-use cairn_admin_api::Bucket;
+use cairn_admin_api::{Bucket, BucketRemoval, endpoints};
 use cairn_policy::{Policy, PolicyKind};
 use cairn_store::api::{BucketConfigChange, ObjectOwnership, PublicAccessBlock};
 use cairn_types::BucketId;
@@ -10,9 +10,13 @@ use serde_json::Value;
 use super::buckets;
 use crate::Database;
 use crate::error::ApiResult;
-use crate::parameters::BucketRemoval;
+use crate::router::Routes;
 
-/// `POST /v1/buckets/{name}/make-private`.
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::MakeBucketPrivate(name, query, _)| make_private(context.database()?, &name, &query).await)
+}
+
 pub async fn make_private(open: &Database, name: &str, which: &BucketRemoval) -> ApiResult<Bucket> {
     withdraw_public_access(open, buckets::find_for_removal(open, name, which).await?.id).await?;
     buckets::get(open, which.tenant.as_deref(), name).await

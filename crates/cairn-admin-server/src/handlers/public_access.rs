@@ -1,6 +1,6 @@
 //! Public prefixes, and Block Public Access for a bucket, a tenant and the service.
 
-use cairn_admin_api::{PublicAccessBlock, PublicAccessBlocks, PublicPrefixes};
+use cairn_admin_api::{BlockLevel, PublicAccessBlock, PublicAccessBlocks, PublicPrefixes, endpoints};
 use cairn_store::administration::Tenant;
 use cairn_store::api::{self as stored, Bucket, BucketConfigChange, SettingCondition, StoreError, StoreSettings as _};
 use cairn_types::records::{PublicBlockRecord, PublicPrefixesRecord};
@@ -10,19 +10,34 @@ use super::buckets::find_with_settings;
 use super::directory::find_tenant;
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::BlockLevel;
+use crate::router::Routes;
 
 /// Every anonymous request searches the list.
 const PREFIXES_MAX: usize = 100;
 
-/// `GET /v1/buckets/{name}/public-prefixes`.
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::GetPublicPrefixes(name, query)| {
+            prefixes(context.database()?, query.tenant.as_deref(), &name).await
+        })
+        .on(async |context, endpoints::SetPublicPrefixes(name, query, body)| {
+            let (tenant, prefixes) = (query.tenant.as_deref(), body.prefixes);
+            set_prefixes(context.database()?, tenant, &name, prefixes).await
+        })
+        .on(async |context, endpoints::DeletePublicPrefixes(name, query)| {
+            set_prefixes(context.database()?, query.tenant.as_deref(), &name, Vec::new()).await
+        })
+        .on(async |context, endpoints::GetPublicAccessBlock(query)| blocks(context.database()?, &query).await)
+        .on(async |context, endpoints::SetPublicAccessBlock(query, body)| set_block(context.database()?, &query, body).await)
+}
+
 pub async fn prefixes(open: &Database, tenant: Option<&str>, name: &str) -> ApiResult<PublicPrefixes> {
     let bucket = find_with_settings(open, &find_tenant(&open.store, tenant).await?, name).await?;
     let record = bucket.config.get::<PublicPrefixesRecord>().map_err(StoreError::from)?;
     Ok(PublicPrefixes { prefixes: record.map(|record| record.prefixes.clone()).unwrap_or_default() })
 }
 
-/// `POST /v1/buckets/{name}/public-prefixes`, and with no prefixes its `DELETE`.
+/// Replaces the public prefixes. An empty list deletes them.
 pub async fn set_prefixes(
     open: &Database,
     tenant: Option<&str>,
@@ -79,13 +94,11 @@ async fn check_not_blocked(open: &Database, tenant: &Tenant, bucket: &Bucket) ->
     }
 }
 
-/// `GET /v1/public-access-block`.
 pub async fn blocks(open: &Database, level: &BlockLevel) -> ApiResult<PublicAccessBlocks> {
     let (tenant, bucket) = find_level(open, level).await?;
     blocks_of(open, tenant.as_ref(), bucket.as_ref()).await
 }
 
-/// `POST /v1/public-access-block`.
 pub async fn set_block(open: &Database, level: &BlockLevel, block: PublicAccessBlock) -> ApiResult<PublicAccessBlocks> {
     let PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets } = block;
     let block = stored::PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets };

@@ -1,19 +1,14 @@
 //! Remotes. `cairn-remote` checks and stores them.
 
-use cairn_admin_api::FailureCode::{InUse, NotFound};
-use cairn_admin_api::{AddedRemote, Empty, KafkaTopic, List, NewRemote, Remote, RemoteBuckets, RemoteGrant, Secret};
+use cairn_admin_api::{AddedRemote, Empty, KafkaTopic, List, NewRemote, Remote, RemoteBuckets, RemoteGrant, Secret, endpoints};
 use cairn_remote::Definition;
 use cairn_types::BucketName;
 use cairn_types::records::{self, RemoteRecord, RemoteService};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
 use super::directory::{TenantNames, find_tenant};
 use crate::Database;
-use crate::call::{Call, WithBody};
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::{NoParameters, Page};
-use crate::router::{Routes, operation};
+use crate::router::Routes;
 
 const DEFAULT_REGION: &str = "us-east-1";
 const BACKLOG_DEFAULT: u64 = 1_000_000;
@@ -21,48 +16,25 @@ const BACKLOG_RANGE: std::ops::RangeInclusive<u64> = 100..=100_000_000;
 const EVENTS_PER_REQUEST_MAX: u32 = 500;
 const GRANTS_MAX: usize = 1000;
 
-/// Selects a remote.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct RemotePath {
-    /// The remote's name.
-    pub name: String,
-}
-
-/// Adds the routes.
-pub fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .get("/v1/remotes", operation("listRemotes", "List the remotes."), async |call: Call<NoParameters, Page>| {
-            let open = call.admin.open()?;
-            let page = open.imports.remotes().list(call.query.after, call.query.limit.0).await?;
+        .on(async |context, endpoints::ListRemotes(query)| {
+            let database = context.database()?;
+            let page = database.imports.remotes().list(query.after, query.limit.0).await?;
             let next = page.entries.last().filter(|_| page.is_truncated).map(|(name, _)| name.clone());
             let mut items = Vec::new();
             for (name, record) in page.entries {
-                items.push(view(open, name, record).await?);
+                items.push(view(database, name, record).await?);
             }
             Ok(List { items, next })
         })
-        .post(
-            "/v1/remotes",
-            operation("addRemote", "Define a remote. The gateway first connects to it.").fails(&[NotFound, InUse]),
-            "add a remote",
-            async |call: WithBody<NewRemote>| Box::pin(add(call.admin.open()?, call.body)).await,
-        )
-        .delete(
-            "/v1/remotes/{name}",
-            operation("removeRemote", "Remove a remote, and the records of its complete imports.").fails(&[NotFound, InUse]),
-            "remove a remote",
-            async |call: Call<RemotePath>| {
-                Ok(call.admin.open()?.imports.remove_remote(&call.path.name).await.map(|()| Empty {})?)
-            },
-        )
-        .get(
-            "/v1/remotes/{name}/buckets",
-            operation("getRemoteBuckets", "List the buckets of a remote.").fails(&[NotFound]),
-            async |call: Call<RemotePath>| {
-                Ok(RemoteBuckets { buckets: call.admin.open()?.imports.remotes().buckets(&call.path.name).await? })
-            },
-        )
+        .on(async |context, endpoints::AddRemote(body)| Box::pin(add(context.database()?, body)).await)
+        .on(async |context, endpoints::RemoveRemote(name)| {
+            Ok(context.database()?.imports.remove_remote(&name).await.map(|()| Empty {})?)
+        })
+        .on(async |context, endpoints::GetRemoteBuckets(name)| {
+            Ok(RemoteBuckets { buckets: context.database()?.imports.remotes().buckets(&name).await? })
+        })
 }
 
 async fn add(open: &Database, request: NewRemote) -> ApiResult<AddedRemote> {

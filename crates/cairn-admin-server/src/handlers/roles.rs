@@ -1,13 +1,13 @@
 //! Creates, lists and deletes roles. A role is stored as an access key whose secret is never disclosed (A4).
 
-use cairn_admin_api::{Empty, FailureCode, Key, List, NewRole, Role, Scope, role_arn};
+use cairn_admin_api::{Empty, FailureCode, Key, List, NewRole, Role, RoleFilter, Scope, endpoints, role_arn};
 use cairn_store::administration::{AccessKeyInfo, AdministrationError, Credentials, NewAccessKey, ROLE_ID_PREFIX, role_id};
 use cairn_types::records::{KeyDetails, RoleRecord};
 
 use super::directory::{check_line, find_tenant};
 use super::keys::{self, Names, Selection};
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::RoleFilter;
+use crate::router::Routes;
 use crate::{Admin, Database};
 
 /// As on AWS.
@@ -16,6 +16,13 @@ const SUBJECTS_MAX: usize = 100;
 const CLAIMS_MAX: usize = 10;
 /// The limit of a subject, and of a claim's name and value. A Kubernetes subject has up to 339 characters.
 const CLAIM_LENGTH_MAX: usize = 512;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::ListRoles(query)| list(context.database()?, &query).await)
+        .on(async |context, endpoints::CreateRole(body)| create(&context.admin, body).await)
+        .on(async |context, endpoints::DeleteRole(name, query)| delete(context.database()?, query.tenant.as_deref(), &name).await)
+}
 
 async fn view(open: &Database, names: &mut Names, found: AccessKeyInfo) -> ApiResult<Option<Role>> {
     let Some(RoleRecord { name, issuer, subjects, claims }) = found.details.role.clone() else { return Ok(None) };
@@ -40,7 +47,6 @@ async fn view(open: &Database, names: &mut Names, found: AccessKeyInfo) -> ApiRe
     }))
 }
 
-/// `GET /v1/roles`.
 pub async fn list(open: &Database, filter: &RoleFilter) -> ApiResult<List<Role>> {
     let RoleFilter { tenant, bucket, description, after, limit } = filter;
     let selection = Selection::new(&open.store, tenant.as_deref(), None, bucket.as_deref(), description.as_deref()).await?;
@@ -56,7 +62,6 @@ pub async fn list(open: &Database, filter: &RoleFilter) -> ApiResult<List<Role>>
     Ok(List { items, next })
 }
 
-/// `POST /v1/roles`.
 pub async fn create(admin: &Admin, request: NewRole) -> ApiResult<Role> {
     let open = admin.open()?;
     let store = &open.store;
@@ -86,7 +91,6 @@ pub async fn create(admin: &Admin, request: NewRole) -> ApiResult<Role> {
     view(open, &mut names, made).await?.ok_or_else(|| ApiError::new(FailureCode::Internal, "the new key is not a role"))
 }
 
-/// `DELETE /v1/roles/{name}`.
 pub async fn delete(open: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Empty> {
     let tenant = find_tenant(&open.store, tenant).await?;
     match open.store.revoke_access_key(&role_id(tenant.name.as_str(), name)).await {

@@ -2,34 +2,21 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::FailureCode::NotFound;
-use cairn_admin_api::{self as api, ClassLayout, List, SetStorageClass, StorageClassChange};
+use cairn_admin_api::{self as api, ClassLayout, List, SetStorageClass, StorageClassChange, endpoints};
 use cairn_store::storage_classes::DISKS_NEEDED;
 use cairn_types::records::{Layout, StorageClass, StorageClassRecord};
 
-use crate::call::Call;
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::{ClassPath, NoParameters};
-use crate::router::{Routes, operation};
+use crate::router::Routes;
 use crate::{Admin, Database};
 
 /// The deadline for the catalog to return the last scan's report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Adds the routes.
-pub fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .get(
-            "/v1/storage-classes",
-            operation("getStorageClasses", "List the storage classes with their layouts and usage. The list has one page."),
-            async |call: Call| list(&call.admin).await,
-        )
-        .post(
-            "/v1/storage-classes/{name}",
-            operation("setStorageClass", "Set the layout of a storage class, and convert its objects.").fails(&[NotFound]),
-            "set the layout of a storage class",
-            async |call: Call<ClassPath, NoParameters, SetStorageClass>| set(&call.admin, &call.path.name, call.body).await,
-        )
+        .on(async |context, endpoints::GetStorageClasses()| list(&context.admin).await)
+        .on(async |context, endpoints::SetStorageClass(name, body)| set(&context.admin, &name, body).await)
 }
 
 async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {

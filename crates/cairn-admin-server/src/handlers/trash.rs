@@ -12,13 +12,26 @@ use super::directory::{iso8601, selected_tenant};
 use super::private;
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::parameters::{BucketRemoval, TenantFilter};
-use cairn_admin_api::{Bucket, FailureCode, LIST_LIMIT_MAX, List, RestoreBucket, TrashedBucket};
+use crate::router::Routes;
+use cairn_admin_api::{
+    Bucket, BucketRemoval, FailureCode, LIST_LIMIT_MAX, List, RestoreBucket, TenantFilter, TrashedBucket, endpoints,
+};
 
 /// The number of a tenant's buckets in the trash at which only a store administrator can add more.
 const CONFINED_BUCKETS_MAX: usize = 1000;
 
-/// `GET /v1/trash`, in the order in which the buckets were created.
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::TrashBucket(name, query, _)| {
+            put(context.database()?, &name, &query, context.caller.is_confined()).await
+        })
+        .on(async |context, endpoints::ListTrash(query)| list(context.database()?, &query).await)
+        .on(async |context, endpoints::RestoreBucket(id, query, body)| {
+            restore(context.database()?, &id, query.tenant.as_deref(), &body).await
+        })
+}
+
+/// Lists the buckets in the order in which the buckets were created.
 pub async fn list(open: &Database, filter: &TenantFilter) -> ApiResult<List<TrashedBucket>> {
     let only = selected_tenant(&open.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
     let mut after = filter.after.clone();
@@ -52,7 +65,6 @@ pub(super) async fn of_tenant(store: &Store, tenant: TenantId) -> ApiResult<Vec<
     }
 }
 
-/// `POST /v1/buckets/{name}/trash`.
 pub async fn put(open: &Database, name: &str, removal: &BucketRemoval, is_confined: bool) -> ApiResult<TrashedBucket> {
     let found = find_for_removal(open, name, removal).await?;
     if is_confined {
@@ -71,7 +83,6 @@ pub async fn put(open: &Database, name: &str, removal: &BucketRemoval, is_confin
     }
 }
 
-/// `POST /v1/trash/{id}/restore`.
 pub async fn restore(open: &Database, id: &str, tenant: Option<&str>, request: &RestoreBucket) -> ApiResult<Bucket> {
     let unknown = || ApiError::not_found(format!("there is no bucket {id:?} in the trash"));
     let bucket = id.strip_prefix("trash-").and_then(|id| id.parse().ok()).map(BucketId).ok_or_else(unknown)?;

@@ -1,13 +1,20 @@
-//! `/v1/upgrade`: reports and finalizes the upgrade to this gateway's store format (U1, U2).
+//! Reports and finalizes the upgrade to this gateway's store format (U1, U2).
 
-use cairn_admin_api::{DatabaseFormat, FailureCode, UpgradeStatus};
+use cairn_admin_api::{DatabaseFormat, FailureCode, UpgradeStatus, endpoints};
 use cairn_types::StoreFormat;
 use futures::future::join_all;
 
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
+use crate::router::Routes;
 
-/// `GET /v1/upgrade`. Fails if any catalog database is unavailable, because its state decides whether a rollback is possible.
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::GetUpgrade()| status(context.database()?).await)
+        .on(async |context, endpoints::FinalizeUpgrade(_)| finalize(context.database()?).await)
+}
+
+/// Fails if any catalog database is unavailable, because its state decides whether a rollback is possible.
 pub async fn status(open: &Database) -> ApiResult<UpgradeStatus> {
     let outcomes = join_all(open.databases().map(|database| database.store.format_status())).await;
     let mut databases = Vec::new();
@@ -36,7 +43,7 @@ fn combine(databases: Vec<DatabaseFormat>, latest_format: u32) -> UpgradeStatus 
     }
 }
 
-/// `POST /v1/upgrade/finalize`. A database that fails does not cancel the others, and repeating the request completes it.
+/// A database that fails does not cancel the others, and repeating the request completes it.
 pub async fn finalize(open: &Database) -> ApiResult<UpgradeStatus> {
     let incomplete = |cause: String| {
         let message = format!("{cause}. The upgrade may be partly finalized; run `cairn admin upgrade finalize` again.");

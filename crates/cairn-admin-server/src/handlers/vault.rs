@@ -20,7 +20,6 @@ pub async fn verify(admin: &Admin) -> ApiResult<Option<String>> {
     Err(ApiError::new(FailureCode::InUse, message))
 }
 
-/// `POST /v1/encryption/rewrap-master-keys`.
 pub async fn rewrap(admin: &Admin, request: RewrapMasterKeys) -> ApiResult<ExportedMasterKeys> {
     let vault = admin.vault.get().ok_or_else(|| {
         ApiError::invalid("Vault wraps none of this gateway's master keys. To move to Vault, see docs/how-to/vault.md.")

@@ -13,8 +13,9 @@ use cairn_zone::Zone as _;
 
 use super::{losses, space};
 use crate::error::ApiResult;
+use crate::router::Routes;
 use crate::{Admin, Database};
-use cairn_admin_api::{self as api, DataState, ZonePhase};
+use cairn_admin_api::{self as api, DataState, ZonePhase, endpoints};
 
 /// The deadline for a zone to report its usage.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,7 +27,11 @@ const INCOMPLETE_COUNTED_MAX: u32 = 1000;
 /// With less free space than this, a zone that has rejected a write is still full: the largest chunk may not fit.
 const FREE_BYTES_MIN: u64 = 16 << 20;
 
-/// `GET /v1/zones`, combined over all catalog databases.
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(async |context, endpoints::GetZones()| status(&context.admin).await)
+}
+
+/// The status, combined over all catalog databases.
 pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
     let open = admin.open()?;
     let reason = admin.readiness().err();

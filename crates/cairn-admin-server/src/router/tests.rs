@@ -1,4 +1,4 @@
-use cairn_admin_api::Failure;
+use cairn_admin_api::{Failure, endpoints};
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 
@@ -27,21 +27,29 @@ fn operations() -> Vec<(String, String)> {
     all
 }
 
+#[test]
+fn every_declared_endpoint_has_a_handler() {
+    let mut declared: Vec<_> = endpoints::OPERATIONS.concat().iter().map(Operation::id).collect();
+    let mut routed: Vec<_> = API.1.operations().filter_map(|(.., operation)| operation.operation_id.clone()).collect();
+    declared.sort_unstable();
+    routed.sort_unstable();
+    assert_eq!(declared, routed);
+}
+
 #[tokio::test]
 async fn paths_and_queries_are_decoded_once() {
-    let echo = async |call: Call<crate::parameters::KeyPath>| Ok(call.path.access_key_id);
-    let router = Routes::default().get("/keys/{accessKeyId}", operation("echo", ""), echo).0.finish_api(&mut OpenApi::default());
-    for (path, id) in [("/keys/a%2Fb%252e", "a/b%2e"), ("/%6Beys/%C3%A9+", "é+"), ("/keys/", "")] {
-        let mut request = request("GET", &call::normalize_path(path).unwrap(), "");
+    let echo = async |_, endpoints::GetTenant(name)| Err(ApiError::not_found(name));
+    let router = Routes::default().on(echo).router.finish_api(&mut OpenApi::default());
+    for (path, id) in [("/v1/tenants/a%2Fb%252e", "a/b%2e"), ("/v1/%74enants/%C3%A9+", "é+"), ("/v1/tenants/", "")] {
+        let mut request = request("GET", &request::normalize_path(path).unwrap(), "");
         request.extensions_mut().insert(Admin::unopened());
         request.extensions_mut().insert(LOCAL);
-        let body = router.clone().call(request).await.unwrap().into_body().collect().await.unwrap().to_bytes();
-        assert_eq!(serde_json::from_slice::<String>(&body).unwrap(), id, "{path}");
+        assert_eq!(failure_of(router.clone().call(request).await.unwrap()).await.message, id, "{path}");
     }
     for bad in ["/v1/%", "/v1/%4", "/v1/%zz", "/v1/%ff", "/v1/keys?tenant=%", "/other?a=%ff"] {
         assert_eq!(send("GET", bad, "").await.code, FailureCode::Invalid, "{bad}");
     }
-    let query = call::parse_query("tenant=a%26b+c&limit=7&after").unwrap();
+    let query = request::parse_query("tenant=a%26b+c&limit=7&after").unwrap();
     assert_eq!(Value::from(query), json!({ "tenant": "a&b+c", "limit": "7", "after": "" }));
 }
 
@@ -57,7 +65,7 @@ async fn unknown_repeated_and_out_of_range_parameters_are_rejected() {
     for bad in ["limit=0", "limit=1001", "limit=-1", "limit=many", "limit="] {
         assert_eq!(send("GET", &format!("/v1/keys?{bad}"), "").await.code, FailureCode::Invalid, "{bad}");
     }
-    let page: crate::parameters::Page = serde_json::from_str("{}").unwrap();
+    let page: cairn_admin_api::Page = serde_json::from_str("{}").unwrap();
     assert_eq!(page.limit.0, cairn_admin_api::LIST_LIMIT_MAX);
 }
 

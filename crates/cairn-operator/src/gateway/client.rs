@@ -6,14 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::Serialize;
-use serde::de::IgnoredAny;
 
 use cairn_admin_api::{
-    self as api, CreatedKey, DEFAULT_ACCOUNT, ExpireKey, Failure, FailureCode, Grant, NewBucket, NewKey, NewTenant, Scope,
-    SetVersioning, Tenant, Versioning,
+    self as api, DEFAULT_ACCOUNT, ExpireKey, Failure, FailureCode, Grant, NewBucket, NewKey, NewTenant, Scope, SetVersioning,
+    Tenant, Versioning, encode, endpoints,
 };
-use cairn_admin_client::{Client, encode};
+use cairn_admin_client::Client;
 use cairn_config::tls;
 use cairn_disk::{Clock, Environment};
 use cairn_http::{Limits, Origin, Server};
@@ -67,22 +65,28 @@ fn supported<T>(response: Result<T, Failure>) -> GatewayResult<Option<T>> {
     }
 }
 
-fn bucket_path(tenant: &str, name: &BucketName, rest: &str) -> String {
-    format!("/v1/buckets/{}{rest}?tenant={}", encode(name.as_str()), encode(tenant))
+fn in_tenant(tenant: &str) -> api::InTenant {
+    api::InTenant { tenant: Some(tenant.to_owned()) }
 }
 
-fn configuration_path(tenant: &str, name: &BucketName, field: Field) -> String {
-    let rest = match field {
-        Field::Public => "/public-prefixes",
-        Field::Lifecycle => "/config/lifecycle",
-        Field::ObjectOwnership => "/config/ownership",
-        Field::Website => "/config/website",
-        Field::Cors => "/config/cors",
-        Field::Encryption => "/config/encryption",
-        Field::Notifications => "/config/notification",
-        Field::Replication => "/config/replication",
+/// `created` keeps a delayed request from reaching a recreated bucket.
+fn removal(tenant: &str, created: &str) -> api::BucketRemoval {
+    api::BucketRemoval { tenant: Some(tenant.to_owned()), created: Some(created.to_owned()) }
+}
+
+/// The kind of bucket configuration that holds a field. Public prefixes have endpoints of their own.
+fn config_kind(field: Field) -> Option<String> {
+    let kind = match field {
+        Field::Public => return None,
+        Field::Lifecycle => "lifecycle",
+        Field::ObjectOwnership => "ownership",
+        Field::Website => "website",
+        Field::Cors => "cors",
+        Field::Encryption => "encryption",
+        Field::Notifications => "notification",
+        Field::Replication => "replication",
     };
-    bucket_path(tenant, name, rest)
+    Some(kind.to_owned())
 }
 
 fn prefixes_document(public: api::PublicPrefixes) -> Option<String> {
@@ -158,16 +162,15 @@ impl Gateway {
         })
     }
 
-    /// Returns the admin client for a write, after passing the failpoint.
-    fn admin_for_write(&self) -> &Client {
+    /// Sends a mutation, after passing the failpoint.
+    async fn write<E: api::Endpoint>(&self, request: E) -> Result<E::Response, Failure> {
         self.failpoint.before_write();
-        &self.admin
+        self.admin.call(request).await
     }
 
-    /// Sends a `POST` whose response is not needed.
-    async fn change(&self, path: &str, request: &impl Serialize) -> GatewayResult<()> {
-        self.admin_for_write().post::<IgnoredAny>(path, request).await?;
-        Ok(())
+    /// Sends a mutation whose response is not needed.
+    async fn change(&self, request: impl api::Endpoint) -> GatewayResult<()> {
+        Ok(self.write(request).await.map(drop)?)
     }
 
     /// Returns a client of the S3 endpoint. Each probe has its own, so that it also tests connecting.
@@ -242,18 +245,18 @@ impl Gateway {
 
     /// Returns the tenant with this name.
     pub(crate) async fn tenant(&self, name: &str) -> GatewayResult<Option<Tenant>> {
-        found(self.admin.get(&format!("/v1/tenants/{}", encode(name))).await)
+        found(self.admin.call(endpoints::GetTenant(name.to_owned())).await)
     }
 
     /// Creates a tenant. Errors: [`GatewayError::Exists`].
     pub(crate) async fn create_tenant(&self, name: &str, uid: &str) -> GatewayResult<()> {
         let new = NewTenant { name: name.to_owned(), uid: Some(uid.to_owned()) };
-        self.change("/v1/tenants", &new).await
+        self.change(endpoints::CreateTenant(new)).await
     }
 
     /// Returns a bucket of a tenant.
     pub(crate) async fn bucket(&self, tenant: &str, name: &BucketName) -> GatewayResult<Option<BucketState>> {
-        let found: Option<api::Bucket> = found(self.admin.get(&bucket_path(tenant, name, "")).await)?;
+        let found = found(self.admin.call(endpoints::GetBucket(name.to_string(), in_tenant(tenant))).await)?;
         let Some(found) = found else { return Ok(None) };
         if let Some(problem) = found.problem {
             return Err(GatewayError::Other(problem));
@@ -278,41 +281,38 @@ impl Gateway {
     /// Creates a bucket. Errors: [`GatewayError::Exists`], [`GatewayError::TooMany`].
     pub(crate) async fn create_bucket(&self, tenant: &str, name: &BucketName) -> GatewayResult<()> {
         let new = NewBucket { name: name.to_string(), tenant: Some(tenant.to_owned()), account: None };
-        self.change("/v1/buckets", &new).await
+        self.change(endpoints::CreateBucket(new)).await
     }
 
     /// Enables or suspends versioning.
     pub(crate) async fn set_versioning(&self, tenant: &str, name: &BucketName, enabled: bool) -> GatewayResult<()> {
-        self.change(&bucket_path(tenant, name, "/versioning"), &SetVersioning { enabled }).await
+        self.change(endpoints::SetVersioning(name.to_string(), in_tenant(tenant), SetVersioning { enabled })).await
     }
 
     /// Enables Object Lock on a versioned bucket.
     pub(crate) async fn set_lock(&self, tenant: &str, name: &BucketName, lock: api::ObjectLock) -> GatewayResult<()> {
-        self.change(&bucket_path(tenant, name, "/object-lock"), &lock).await
+        self.change(endpoints::SetObjectLock(name.to_string(), in_tenant(tenant), lock)).await
     }
 
     /// Sets a bucket's quota.
     pub(crate) async fn set_quota(&self, tenant: &str, name: &BucketName, quota: Quota) -> GatewayResult<()> {
-        self.change(&bucket_path(tenant, name, "/quota"), &quota).await
+        self.change(endpoints::SetQuota(name.to_string(), in_tenant(tenant), quota)).await
     }
 
-    /// Deletes an empty bucket. `created` keeps a delayed request from deleting a recreated bucket. Errors:
-    /// [`GatewayError::NotFound`], [`GatewayError::InUse`].
+    /// Deletes an empty bucket. Errors: [`GatewayError::NotFound`], [`GatewayError::InUse`].
     pub(crate) async fn delete_bucket(&self, tenant: &str, name: &BucketName, created: &str) -> GatewayResult<()> {
-        let path = format!("{}&created={}", bucket_path(tenant, name, ""), encode(created));
-        self.admin_for_write().delete::<api::Empty>(&path).await.map(drop).map_err(Into::into)
+        self.change(endpoints::DeleteBucket(name.to_string(), removal(tenant, created))).await
     }
 
     /// Moves a bucket with its contents to the trash. Errors: [`GatewayError::NotFound`], [`GatewayError::Retained`].
     pub(crate) async fn trash_bucket(&self, tenant: &str, name: &BucketName, created: &str) -> GatewayResult<()> {
-        let path = format!("{}&created={}", bucket_path(tenant, name, "/trash"), encode(created));
-        self.change(&path, &api::Empty {}).await
+        self.change(endpoints::TrashBucket(name.to_string(), removal(tenant, created), api::Empty {})).await
     }
 
     /// Whether the store has format 2, which every [`Field`], prefixes and roles need.
     pub(crate) async fn is_upgraded(&self) -> GatewayResult<bool> {
         if !self.is_upgraded.load(Ordering::Relaxed) {
-            let status: Option<api::UpgradeStatus> = supported(self.admin.get("/v1/upgrade").await)?;
+            let status = supported(self.admin.call(endpoints::GetUpgrade()).await)?;
             self.is_upgraded.fetch_or(status.is_some_and(|status| status.format >= StoreFormat::V2.0), Ordering::Relaxed);
         }
         Ok(self.is_upgraded.load(Ordering::Relaxed))
@@ -320,13 +320,11 @@ impl Gateway {
 
     /// Returns a bucket's stored document.
     pub(crate) async fn configuration(&self, tenant: &str, name: &BucketName, field: Field) -> GatewayResult<Option<String>> {
-        let path = configuration_path(tenant, name, field);
-        let document = if field == Field::Public {
-            self.admin.get(&path).await.map(prefixes_document)
-        } else {
-            self.admin.get(&path).await.map(|found: api::BucketConfigDocument| found.document)
-        };
-        document.map_err(Into::into)
+        let (name, tenant) = (name.to_string(), in_tenant(tenant));
+        Ok(match config_kind(field) {
+            Some(kind) => self.admin.call(endpoints::GetBucketConfig(name, kind, tenant)).await?.document,
+            None => prefixes_document(self.admin.call(endpoints::GetPublicPrefixes(name, tenant)).await?),
+        })
     }
 
     /// Stores a document, and returns it as [`Self::configuration`] will. Errors: [`GatewayError::Invalid`].
@@ -337,27 +335,27 @@ impl Gateway {
         field: Field,
         document: &str,
     ) -> GatewayResult<Option<String>> {
-        let path = configuration_path(tenant, name, field);
-        let stored = if field == Field::Public {
-            let prefixes = serde_json::from_str(document).map_err(|error| GatewayError::Invalid(error.to_string()))?;
-            self.admin_for_write().post(&path, &api::PublicPrefixes { prefixes }).await.map(prefixes_document)
-        } else {
-            let request = api::SetBucketConfig { document: document.to_owned() };
-            self.admin_for_write().post(&path, &request).await.map(|stored: api::BucketConfigDocument| stored.document)
-        };
-        stored.map_err(Into::into)
+        let (name, tenant) = (name.to_string(), in_tenant(tenant));
+        if let Some(kind) = config_kind(field) {
+            let body = api::SetBucketConfig { document: document.to_owned() };
+            return Ok(self.write(endpoints::SetBucketConfig(name, kind, tenant, body)).await?.document);
+        }
+        let prefixes = serde_json::from_str(document).map_err(|error| GatewayError::Invalid(error.to_string()))?;
+        Ok(prefixes_document(self.write(endpoints::SetPublicPrefixes(name, tenant, api::PublicPrefixes { prefixes })).await?))
     }
 
     /// Deletes a document.
     pub(crate) async fn delete_configuration(&self, tenant: &str, name: &BucketName, field: Field) -> GatewayResult<()> {
-        let path = configuration_path(tenant, name, field);
-        self.admin_for_write().delete::<serde_json::Value>(&path).await.map(drop).map_err(Into::into)
+        match config_kind(field) {
+            Some(kind) => self.change(endpoints::DeleteBucketConfig(name.to_string(), kind, in_tenant(tenant))).await,
+            None => self.change(endpoints::DeletePublicPrefixes(name.to_string(), in_tenant(tenant))).await,
+        }
     }
 
     /// Returns the blocks that affect a bucket's public prefixes.
     pub(crate) async fn blocks(&self, tenant: &str, name: &BucketName) -> GatewayResult<Vec<Block>> {
-        let path = format!("/v1/public-access-block?tenant={}&bucket={}", encode(tenant), encode(name.as_str()));
-        let found: api::PublicAccessBlocks = self.admin.get(&path).await?;
+        let level = api::BlockLevel { tenant: Some(tenant.to_owned()), bucket: Some(name.to_string()) };
+        let found = self.admin.call(endpoints::GetPublicAccessBlock(level)).await?;
         let levels =
             [(BlockLevel::Service, Some(found.service)), (BlockLevel::Tenant, found.tenant), (BlockLevel::Bucket, found.bucket)];
         let blocks = levels.into_iter().filter_map(|(level, block)| {
@@ -369,15 +367,16 @@ impl Gateway {
 
     /// Ends all anonymous access to a bucket. Succeeds on a gateway that predates anonymous access.
     pub(crate) async fn make_private(&self, tenant: &str, name: &BucketName, created: &str) -> GatewayResult<()> {
-        let path = format!("{}&created={}", bucket_path(tenant, name, "/make-private"), encode(created));
-        supported(self.admin_for_write().post::<api::Bucket>(&path, &api::Empty {}).await).map(drop)
+        supported(self.write(endpoints::MakeBucketPrivate(name.to_string(), removal(tenant, created), api::Empty {})).await)
+            .map(drop)
     }
 
     /// Lists the tenant's roles whose description starts with `description`, with their ARNs. A gateway that predates roles has
     /// none.
     pub(crate) async fn roles(&self, tenant: &str, description: &str) -> GatewayResult<Vec<(Role, String)>> {
-        let path = format!("/v1/roles?tenant={}&description={}", encode(tenant), encode(description));
-        let roles: Option<Vec<api::Role>> = supported(self.admin.list(&path).await)?;
+        let (tenant, description) = (Some(tenant.to_owned()), Some(description.to_owned()));
+        let filter = api::RoleFilter { tenant, description, ..Default::default() };
+        let roles = supported(self.admin.list(endpoints::ListRoles(filter)).await)?;
         Ok(roles.unwrap_or_default().into_iter().map(role).collect())
     }
 
@@ -395,20 +394,19 @@ impl Gateway {
             grants: grant.into_iter().collect(),
             scope: scope.unwrap_or_default(),
         };
-        self.admin_for_write().post("/v1/roles", &new).await.map(|made: api::Role| made.arn).map_err(Into::into)
+        Ok(self.write(endpoints::CreateRole(new)).await?.arn)
     }
 
     /// Deletes a role, which ends its sessions. Succeeds if the role does not exist.
     pub(crate) async fn delete_role(&self, tenant: &str, name: &str) -> GatewayResult<()> {
-        let path = format!("/v1/roles/{}?tenant={}", encode(name), encode(tenant));
-        found(self.admin_for_write().delete::<api::Empty>(&path).await).map(drop)
+        found(self.write(endpoints::DeleteRole(name.to_owned(), in_tenant(tenant))).await).map(drop)
     }
 
     /// Lists the tenant's keys whose description starts with `description`.
     pub(crate) async fn keys(&self, tenant: &str, description: &str) -> GatewayResult<Vec<Key>> {
-        let (tenant, description) = (encode(tenant), encode(description));
-        let path = format!("/v1/keys?tenant={tenant}&account={DEFAULT_ACCOUNT}&description={description}");
-        let keys: Option<Vec<api::Key>> = found(self.admin.list(&path).await)?;
+        let (tenant, description) = (Some(tenant.to_owned()), Some(description.to_owned()));
+        let filter = api::KeyFilter { tenant, account: Some(DEFAULT_ACCOUNT.to_owned()), description, ..Default::default() };
+        let keys = found(self.admin.list(endpoints::ListKeys(filter)).await)?;
         let now = iso8601(u64::try_from(self.clock.wall().as_millis()).unwrap_or(u64::MAX));
         let now = String::from_utf8_lossy(&now);
         Ok(keys.unwrap_or_default().into_iter().map(|found| key(found, &now)).collect())
@@ -423,7 +421,7 @@ impl Gateway {
         description: &str,
     ) -> GatewayResult<Credentials> {
         let new = new_key(tenant, bucket, permissions, description);
-        let made: CreatedKey = self.admin_for_write().post("/v1/keys", &new).await?;
+        let made = self.write(endpoints::CreateKey(new)).await?;
         let secret = made
             .secret_access_key
             .ok_or_else(|| GatewayError::Other("the gateway returned a new key without its secret".to_owned()))?;
@@ -441,17 +439,17 @@ impl Gateway {
     ) -> GatewayResult<()> {
         let Credentials { access_key_id, secret_access_key } = credentials.clone();
         let credentials = Some(api::Credentials { access_key_id, secret_access_key: api::Secret(secret_access_key) });
-        self.change("/v1/keys", &NewKey { credentials, ..new_key(tenant, bucket, permissions, description) }).await
+        self.change(endpoints::CreateKey(NewKey { credentials, ..new_key(tenant, bucket, permissions, description) })).await
     }
 
     /// Sets a key to expire after a delay. Errors: [`GatewayError::NotFound`].
     pub(crate) async fn expire_key(&self, access_key_id: &str, after: Duration) -> GatewayResult<()> {
-        let path = format!("/v1/keys/{}/expiry", encode(access_key_id));
-        self.change(&path, &ExpireKey { seconds: after.as_secs() }).await
+        let body = ExpireKey { seconds: after.as_secs() };
+        self.change(endpoints::ExpireKey(access_key_id.to_owned(), api::KeyOwner::default(), body)).await
     }
 
     /// Revokes a key. Succeeds if the key does not exist.
     pub(crate) async fn revoke_key(&self, access_key_id: &str) -> GatewayResult<()> {
-        found(self.admin_for_write().delete::<api::Empty>(&format!("/v1/keys/{}", encode(access_key_id))).await).map(drop)
+        found(self.write(endpoints::RevokeKey(access_key_id.to_owned(), api::KeyOwner::default())).await).map(drop)
     }
 }

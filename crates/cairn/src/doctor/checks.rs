@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cairn_admin_api::{FailureCode, StoreStatus};
+use cairn_admin_api::{FailureCode, endpoints};
 use cairn_admin_client::Client;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::Environment;
@@ -368,7 +368,7 @@ fn certificate_file(check: &'static str, chain: &Path, key: &Path, now: u64) -> 
 
 /// Reports the status of the running gateway or, if none is running, whether one could start.
 async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
-    let status: StoreStatus = match Client::of_data(data).get("/v1/zones").await {
+    let status = match Client::of_data(data).call(endpoints::GetZones()).await {
         Ok(status) => status,
         Err(failure) if failure.code == FailureCode::Unavailable && !data.join("admin.sock").exists() => {
             let listen = options.listen;
@@ -422,7 +422,7 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
     findings.extend(status.erasure_coding.as_ref().map(super::redundancy::erasure_coding));
     // An older gateway lacks this route, and a catalog that is unavailable is reported above.
     if status.reason.is_none()
-        && let Ok(encryption) = Client::of_data(data).get("/v1/encryption").await
+        && let Ok(encryption) = Client::of_data(data).call(endpoints::GetEncryption()).await
     {
         findings.extend(super::master_key::findings(&encryption));
     }

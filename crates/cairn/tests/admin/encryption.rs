@@ -1,5 +1,6 @@
 //! Encryption with the real binary: what the zones hold, the loss of a zone, key rotation under `kill -9`, and the warnings.
 
+use cairn_admin_api::{self as api, endpoints};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -224,14 +225,16 @@ async fn a_post_upload_is_encrypted_by_its_fields_and_refused_with_headers() {
 async fn the_admin_api_sets_and_deletes_the_default_of_a_bucket() {
     let service = Service::start();
     succeed(&service.root, request("PUT", "", &[])).await;
-    let (client, route) = (cairn_admin_client::Client::of_data(&service.data), "/v1/buckets/bucket/config/encryption");
+    let client = cairn_admin_client::Client::of_data(&service.data);
+    let (name, kind, tenant) = (|| "bucket".to_owned(), || "encryption".to_owned(), api::InTenant::default);
     let document = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>\
                     </ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
-    let set: Value = client.post(route, &serde_json::json!({ "document": document })).await.unwrap();
-    assert_eq!(client.get::<Value>(route).await.unwrap(), set);
+    let body = api::SetBucketConfig { document: document.to_owned() };
+    let set = client.call(endpoints::SetBucketConfig(name(), kind(), tenant(), body)).await.unwrap();
+    assert_eq!(client.call(endpoints::GetBucketConfig(name(), kind(), tenant())).await.unwrap(), set);
     let header = "x-amz-server-side-encryption";
     assert_eq!(succeed(&service.root, request("PUT", "a", &[])).await.header(header), Some("AES256"));
-    client.delete::<Value>(route).await.unwrap();
+    client.call(endpoints::DeleteBucketConfig(name(), kind(), tenant())).await.unwrap();
     assert_eq!(succeed(&service.root, request("PUT", "a", &[])).await.header(header), None);
 }
 

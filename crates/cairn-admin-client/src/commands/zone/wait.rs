@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{DataState, Failure, FailureCode, StoreStatus, ZonePhase};
+use cairn_admin_api::{DataState, Failure, FailureCode, StoreStatus, ZonePhase, endpoints};
 use tokio::time::Instant;
 
 use crate::output::Output;
@@ -28,7 +28,7 @@ async fn poll(client: &Client, mut display: Progress, timeout: Option<Duration>)
     let started = Instant::now();
     let mut responded = started;
     loop {
-        let response = client.get::<StoreStatus>("/v1/zones").await;
+        let response = client.call(endpoints::GetZones()).await;
         match &response {
             Ok(status) if !status.is_fully_replicated() => {
                 responded = Instant::now();

@@ -1,52 +1,37 @@
-//! Path and query parameters. The doc comments of their fields are published in the OpenAPI document.
+//! The descriptions of path parameters, and the queries that several endpoints share. The OpenAPI document publishes both.
 //!
 //! Every type rejects unknown parameters, because an ignored one might have been meant as a restriction.
 
 use std::borrow::Cow;
 
-use cairn_admin_api::LIST_LIMIT_MAX;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-/// An empty path or query.
-#[derive(Serialize, Deserialize, JsonSchema)]
+use crate::LIST_LIMIT_MAX;
+
+pub(crate) const ACCESS_KEY: &str = "The access key ID.";
+pub(crate) const ACCOUNT: &str = "The account's canonical ID, 64 hexadecimal digits.";
+pub(crate) const BUCKET: &str = "The bucket's name.";
+pub(crate) const CONFIG_KIND: &str = "The kind of configuration, such as `cors`, `website` or `ownership`.";
+pub(crate) const DOMAIN: &str = "The host name.";
+pub(crate) const IMPORT: &str = "The import's ID.";
+pub(crate) const JOB: &str = "The job's name.";
+pub(crate) const KMS_KEY: &str = "The key's name.";
+pub(crate) const MASTER_KEY: &str = "The key's ID, 16 hexadecimal digits.";
+pub(crate) const REMOTE: &str = "The remote's name.";
+pub(crate) const ROLE: &str = "The role's name.";
+pub(crate) const STORAGE_CLASS: &str = "The class, in any letter case.";
+pub(crate) const TENANT: &str = "The tenant's name.";
+pub(crate) const TRASHED_BUCKET: &str = "The bucket's ID in the trash.";
+pub(crate) const ZONE: &str = "The zone's name.";
+
+/// An empty query.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NoParameters {}
 
-/// Selects a zone.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct ZonePath {
-    /// The zone's name.
-    pub name: String,
-}
-
-/// Selects a tenant.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct TenantPath {
-    /// The tenant's name.
-    pub name: String,
-}
-
-/// Selects an account.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct AccountPath {
-    /// The account's canonical ID, 64 hexadecimal digits.
-    pub id: String,
-}
-
-/// Selects an access key.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct KeyPath {
-    /// The access key ID.
-    pub access_key_id: String,
-}
-
 /// Restricts the access key that a request may change.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct KeyOwner {
     /// Fail with `NotFound` unless the key is in this tenant. A root key belongs to the store, and never matches.
@@ -55,74 +40,8 @@ pub struct KeyOwner {
     pub account: Option<String>,
 }
 
-/// Selects a role.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct RolePath {
-    /// The role's name.
-    pub name: String,
-}
-
-/// Selects a KMS key.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct KmsKeyPath {
-    /// The key's name.
-    pub name: String,
-}
-
-/// Selects a master key.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct MasterKeyPath {
-    /// The key's ID, 16 hexadecimal digits.
-    pub id: String,
-}
-
-/// Selects a bucket.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct BucketPath {
-    /// The bucket's name.
-    pub name: String,
-}
-
-/// Selects one kind of a bucket's configuration.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct BucketConfigPath {
-    /// The bucket's name.
-    pub name: String,
-    /// The kind of configuration, such as `cors`, `website` or `ownership`.
-    pub kind: String,
-}
-
-/// Selects a background job.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct JobPath {
-    /// The job's name.
-    pub name: String,
-}
-
-/// Selects a storage class.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct ClassPath {
-    /// The class, in any letter case.
-    pub name: String,
-}
-
-/// Selects a custom domain.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct DomainPath {
-    /// The host name.
-    pub domain: String,
-}
-
 /// Selects a bucket, a tenant or, with neither, the whole service.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BlockLevel {
     /// The tenant's name. With `bucket`, it defaults to the default tenant.
@@ -131,16 +50,8 @@ pub struct BlockLevel {
     pub bucket: Option<String>,
 }
 
-/// Selects a bucket in the trash.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct TrashPath {
-    /// The bucket's ID in the trash.
-    pub id: String,
-}
-
 /// The tenant in which a name is resolved.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct InTenant {
     /// The tenant's name. Defaults to the default tenant.
@@ -148,7 +59,7 @@ pub struct InTenant {
 }
 
 /// Restricts a restore from the trash.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TrashOwner {
     /// Restore the bucket only if it belongs to this tenant, and only within the tenant's quotas.
@@ -156,7 +67,7 @@ pub struct TrashOwner {
 }
 
 /// Identifies a bucket to delete.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BucketRemoval {
     /// The tenant's name. Defaults to the default tenant.
@@ -166,7 +77,7 @@ pub struct BucketRemoval {
 }
 
 /// A page of an unfiltered list.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Page {
     /// The `next` value of the previous page.
@@ -177,7 +88,7 @@ pub struct Page {
 }
 
 /// A page of a list that spans all tenants.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TenantFilter {
     /// Return only items in this tenant.
@@ -189,8 +100,15 @@ pub struct TenantFilter {
     pub limit: Limit,
 }
 
+impl TenantFilter {
+    /// The first page.
+    pub fn of(tenant: Option<String>) -> Self {
+        Self { tenant, ..Self::default() }
+    }
+}
+
 /// A page of a tenant's buckets or KMS keys.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BucketFilter {
     /// The tenant's name. Defaults to the default tenant.
@@ -202,8 +120,15 @@ pub struct BucketFilter {
     pub limit: Limit,
 }
 
+impl BucketFilter {
+    /// The first page.
+    pub fn of(tenant: Option<String>) -> Self {
+        Self { tenant, ..Self::default() }
+    }
+}
+
 /// A page of access keys.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct KeyFilter {
     /// Return only items in this tenant.
@@ -222,7 +147,7 @@ pub struct KeyFilter {
 }
 
 /// A page of roles.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RoleFilter {
     /// Return only items in this tenant.
@@ -239,7 +164,7 @@ pub struct RoleFilter {
 }
 
 /// A page size from 1 to [`LIST_LIMIT_MAX`].
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Limit(pub u32);
 
