@@ -321,7 +321,8 @@ impl Collector {
         let count = candidates.len();
         if !self.replicator.disables(DisabledRule::Salvage) && !self.replicator.disables(DisabledRule::ReferenceCheck) {
             let (salvage, is_restored) = (&self.replicator.salvage, self.generation > 0);
-            let recovered = salvage.keep_needed(&self.replicator, (zone, incarnation), &mut candidates, is_restored).await?;
+            let recovered =
+                salvage.exclude_needed_orphans(&self.replicator, (zone, incarnation), &mut candidates, is_restored).await?;
             self.context.add(CHUNKS_RECOVERED, recovered);
         }
         // Generations only increase. If this one matches after the query, it also matched during the query.

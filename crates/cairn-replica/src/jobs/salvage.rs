@@ -33,7 +33,7 @@ pub(crate) struct Salvage(parking_lot::Mutex<BTreeMap<ChunkId, Orphans>>);
 
 impl Salvage {
     /// Removes the orphans that must be kept from `orphans`. Returns the number of chunks that were recovered.
-    pub async fn keep_needed(
+    pub async fn exclude_needed_orphans(
         &self,
         replicator: &Arc<Replicator>,
         (zone, incarnation): (ZoneIndex, Incarnation),
