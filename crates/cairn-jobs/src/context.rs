@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use cairn_types::ZoneIndex;
+use cairn_types::{Backoff, ZoneIndex};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -17,6 +17,8 @@ use crate::status::{Counter, Counts, JobState, JobStatus, Wait};
 
 /// An error that repeats is logged once in this interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// The delay before a job or a child that panicked is created again.
+const RESTART_BACKOFF: Backoff = Backoff { min: Duration::from_secs(1), max: Duration::from_secs(30) };
 /// The last error is cut to this many characters.
 const ERROR_LENGTH_MAX: usize = 500;
 
@@ -44,6 +46,8 @@ pub struct Context {
     pub(crate) control: Mutex<Control>,
     control_changed: Notify,
     activity: Mutex<Activity>,
+    /// Each task that waits for its restart holds a clone.
+    restarting: Arc<()>,
 }
 
 #[derive(Default)]
@@ -71,8 +75,8 @@ struct Activity {
 impl Context {
     pub(crate) fn new(settings: Settings, zone: Option<ZoneIndex>, leaseholder: Arc<OnceLock<Arc<dyn Leaseholder>>>) -> Self {
         let lease = settings.lease.map(|name| Lease::new(name, zone));
-        let (membership, control, activity) = Default::default();
-        Self { settings, zone, lease, membership, leaseholder, control, control_changed: Notify::new(), activity }
+        let (membership, control, activity, restarting) = Default::default();
+        Self { settings, zone, lease, membership, leaseholder, control, control_changed: Notify::new(), activity, restarting }
     }
 
     /// Whether this gateway runs the job for all gateways. Acquires or confirms the lease if necessary.
@@ -158,6 +162,11 @@ impl Context {
         tracing::warn!(job = self.settings.name, zone, error, "a background job failed; retrying");
     }
 
+    /// Counts a panic that the job has caught, which raises the alert.
+    pub fn count_panic(&self) {
+        self.activity.lock().panics += 1;
+    }
+
     /// Shows administrators what the job waits for, or that it no longer waits.
     pub fn set_wait(&self, wait: Option<Wait>) {
         self.activity.lock().wait = wait;
@@ -170,7 +179,7 @@ impl Context {
         JobStatus {
             name: name.to_owned(),
             zone: self.zone.map(ZoneIndex::get),
-            state: activity.state,
+            state: if Arc::strong_count(&self.restarting) > 1 { JobState::Failing } else { activity.state },
             is_pausable,
             lease: self.lease.as_ref().map(|lease| lease.name.clone()),
             has_lease: self.lease.as_ref().zip(self.leaseholder.get()).is_some_and(|(lease, holder)| lease.is_held(&**holder)),
@@ -197,14 +206,22 @@ impl Context {
             Ok(has_more) => self.set_state(if *has_more { JobState::Running } else { JobState::Idle }),
             Err(error) => {
                 self.record_error(error);
-                self.activity.lock().state = JobState::Failing;
+                self.set_failing();
             }
         }
     }
 
-    pub(crate) fn record_panic(&self, message: &str) {
-        self.activity.lock().panics += 1;
-        self.end_round(&Err(message));
+    pub(crate) fn set_failing(&self) {
+        self.activity.lock().state = JobState::Failing;
+    }
+
+    /// Counts a panic, and waits for the restart. The delay doubles, unless the task has run well since `started`.
+    pub(crate) async fn back_off_after_panic(&self, message: &str, started: Instant, delay: &mut Duration) {
+        self.count_panic();
+        self.record_error(message);
+        *delay = RESTART_BACKOFF.after(if started.elapsed() > RESTART_BACKOFF.max { Duration::ZERO } else { *delay });
+        let _restarting = Arc::clone(&self.restarting);
+        self.sleep(*delay).await;
     }
 
     fn set_state(&self, state: JobState) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_types::ZoneIndex;
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -36,6 +37,19 @@ pub trait Job: Send {
     }
 }
 
+/// See [`Registration::watcher`].
+struct Watcher(BoxFuture<'static, ()>);
+
+impl Job for Watcher {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
+
+    fn wait_for_work(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(self.0.as_mut().then(|()| std::future::pending()))
+    }
+}
+
 type Create = dyn Fn(Arc<Context>, ZoneIndex) -> Box<dyn Job> + Send + Sync;
 
 /// Describes a job to the runner.
@@ -54,6 +68,14 @@ impl Registration {
         create: impl Fn(Arc<Context>) -> J + Send + Sync + 'static,
     ) -> Self {
         Self { is_per_zone: false, ..Self::per_zone(name, interval, move |context, _| create(context)) }
+    }
+
+    /// A job that is one endless loop with its own timing, instead of rounds. It counts as idle, and shutdown cancels it.
+    pub fn watcher<F: Future<Output = ()> + Send + 'static>(
+        name: &'static str,
+        create: impl Fn(Arc<Context>) -> F + Send + Sync + 'static,
+    ) -> Self {
+        Self::new(name, Duration::MAX, move |context| Watcher(Box::pin(create(context))))
     }
 
     /// A job with an independent instance for each zone, so that a hung zone does not delay the others.

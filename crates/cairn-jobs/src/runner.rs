@@ -1,22 +1,18 @@
 //! Runs the rounds of each job, and restarts a job after a panic.
 
 use std::collections::BTreeSet;
-use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cairn_types::{Backoff, ZoneIndex};
-use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::{Context, Job, Leaseholder, Registration};
+use crate::{Context, Job, Leaseholder, Registration, catch_panic, spawn_essential};
 
 /// The first delay after a failed round. It doubles up to the job's interval.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
-/// The delay before a job that panicked is created again.
-const RESTART_BACKOFF: Backoff = Backoff { min: Duration::from_secs(1), max: Duration::from_secs(30) };
 
 /// A group of jobs that stop together. Dropping it asks them to stop, and does not wait for them.
 #[derive(Default)]
@@ -45,7 +41,7 @@ impl Runner {
         for context in self.register(&registration) {
             let registration = Arc::clone(&registration);
             let mut job = registration.create(&context);
-            let task = tokio::spawn(async move { supervise(&registration, &context, &mut job).await });
+            let task = spawn_essential(context.settings.name, async move { supervise(&registration, &context, &mut job).await });
             self.jobs.lock().tasks.push(task);
         }
     }
@@ -117,10 +113,9 @@ pub(crate) async fn supervise(registration: &Registration, context: &Arc<Context
     while context.wait_until_active().await {
         let started = Instant::now();
         let Err(panic) = catch_panic(run_rounds(context, job.as_mut())).await else { continue };
-        context.record_panic(&panic);
         *job = registration.create(context);
-        delay = RESTART_BACKOFF.after(if started.elapsed() > RESTART_BACKOFF.max { Duration::ZERO } else { delay });
-        context.sleep(delay).await;
+        context.set_failing();
+        context.back_off_after_panic(&panic, started, &mut delay).await;
     }
 }
 
@@ -146,12 +141,4 @@ async fn run_rounds(context: &Context, job: &mut dyn Job) {
         }
     }
     job.stop().await;
-}
-
-/// Turns a panic in `work` into an error message. The caller must not use the state that `work` was changing.
-pub async fn catch_panic<T>(work: impl Future<Output = T>) -> Result<T, String> {
-    AssertUnwindSafe(work).catch_unwind().await.map_err(|payload| {
-        let text = payload.downcast_ref::<String>().map(String::as_str).or_else(|| payload.downcast_ref::<&str>().copied());
-        format!("panicked: {}", text.unwrap_or("no message"))
-    })
 }

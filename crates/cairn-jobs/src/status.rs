@@ -41,7 +41,7 @@ pub enum JobState {
     Idle,
     /// It is in a round, or has more work.
     Running,
-    /// Its last round failed or panicked, and it has made no progress since.
+    /// Its last round failed or panicked, and it has made no progress since. Or one of its children waits for a restart.
     Failing,
     /// An administrator has paused it, and its last round has ended.
     Paused,

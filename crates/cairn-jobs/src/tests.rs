@@ -121,3 +121,53 @@ async fn shutdown_waits_only_for_a_round_that_cannot_be_cancelled() {
         assert_eq!(started.elapsed().as_secs(), seconds);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_child_that_panics_restarts_alone_and_children_end_with_their_job() {
+    let parent = async |context: Arc<Context>| {
+        context.add(ROUNDS, 1);
+        let mut children = Children::new(Arc::clone(&context));
+        loop {
+            children.start("broken", || async { panic!("a bug") });
+            let context = Arc::clone(&context);
+            children.start("sound", move || count_seconds(Arc::clone(&context)));
+            sleep(SECOND / 10).await;
+        }
+    };
+    let (runner, context) = start(Registration::watcher("test", parent));
+    sleep(Duration::from_millis(70_500)).await;
+    // The broken child starts after 0, 1, 3, 7, 15, 31 and 61 s.
+    let status = context.status();
+    assert_eq!((status.state, status.panics, status.counts[ROUNDS], status.counts[ITEMS]), (JobState::Failing, 7, 1, 70));
+    assert_eq!(status.stalled_for, Duration::ZERO);
+    drop(runner);
+    sleep(60 * SECOND).await;
+    assert_eq!((context.status().panics, context.status().counts[ITEMS]), (7, 70));
+}
+
+async fn count_seconds(context: Arc<Context>) {
+    loop {
+        sleep(SECOND).await;
+        context.add(ITEMS, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_ends_however_its_task_does() {
+    let run = Run::new("test");
+    let mut stop = run.stop_signal();
+    spawn_bounded(run.task(async move { stop.wait_for(|stop| *stop).await.map(|_| RunEnd::Stopped).map_err(|_| String::new()) }));
+    assert_eq!(run.wait(5 * SECOND).await, None);
+    run.stop();
+    assert_eq!(run.wait(SECOND).await, Some(RunEnd::Stopped));
+    sleep(SECOND).await;
+    assert_eq!(run.duration(), 5 * SECOND);
+
+    let run = Run::new("test");
+    spawn_bounded(run.task(async { panic!("a bug") }));
+    assert_eq!(run.wait(SECOND).await, Some(RunEnd::Failed("panicked: a bug".to_owned())));
+
+    let run = Run::new("test");
+    drop(run.task(async { Ok(RunEnd::Done) }));
+    assert!(matches!(run.end(), Some(RunEnd::Failed(cause)) if cause.contains("could not start")));
+}

@@ -1,0 +1,70 @@
+//! Starts the tasks and threads that are not jobs. Each function names what a panic does (ADR 38).
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::OnceLock;
+
+use futures::FutureExt as _;
+use tokio::task::{JoinError, JoinHandle};
+
+type EndProcess = Box<dyn Fn(&str) + Send + Sync>;
+
+/// Unset in tests and in the simulation, where the panic only ends its task.
+static END_PROCESS: OnceLock<EndProcess> = OnceLock::new();
+
+/// Sets the function that reports the panic of an essential task and ends the process.
+pub fn on_essential_panic(end_process: impl Fn(&str) + Send + Sync + 'static) {
+    let _ = END_PROCESS.set(Box::new(end_process));
+}
+
+/// Spawns a task for one request, connection or operation. A panic fails only that.
+pub fn spawn_bounded<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    tokio::spawn(work)
+}
+
+/// Bounded tasks that end with their owner.
+pub type BoundedTasks<T> = tokio::task::JoinSet<T>;
+
+/// Spawns a long-lived task that cannot be restarted alone. A panic ends the process.
+pub fn spawn_essential<T: Send + 'static>(name: &'static str, work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    tokio::spawn(catch_panic(Box::pin(work)).map(move |result| result.unwrap_or_else(|panic| end_process(name, &panic))))
+}
+
+/// Like [`spawn_essential`], for a thread.
+pub fn spawn_essential_thread(name: &str, work: impl FnOnce() + Send + 'static) -> std::io::Result<std::thread::JoinHandle<()>> {
+    let name = name.to_owned();
+    // Linux allows 15 bytes.
+    std::thread::Builder::new().name(name.chars().take(15).collect()).spawn(move || {
+        catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|payload| end_process(&name, &describe_panic(&*payload)));
+    })
+}
+
+fn end_process(name: &str, panic: &str) -> ! {
+    let message = format!("exiting because the task \"{name}\" {panic}. This is a bug: report it, and start Cairn again");
+    END_PROCESS.get().inspect(|end_process| end_process(&message));
+    std::panic::resume_unwind(Box::new(message))
+}
+
+/// Aborts its task when it is dropped.
+pub struct OwnedTask<T>(pub JoinHandle<T>);
+
+impl<T> Drop for OwnedTask<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Turns a panic in `work` into an error message. The caller must not use the state that `work` was changing.
+pub fn catch_panic<T>(work: impl Future<Output = T>) -> impl Future<Output = Result<T, String>> {
+    AssertUnwindSafe(work).catch_unwind().map(|result| result.map_err(|payload| describe_panic(&*payload)))
+}
+
+/// Passes a task's panic on to the job that awaited it. Returns `None` if the task was cancelled.
+pub fn resume_panic<T>(joined: Result<T, JoinError>) -> Option<T> {
+    joined.map_err(|error| error.try_into_panic().map(std::panic::resume_unwind)).ok()
+}
+
+/// The error message for a panic's payload.
+pub fn describe_panic(payload: &(dyn std::any::Any + Send)) -> String {
+    let text = payload.downcast_ref::<String>().map(String::as_str).or_else(|| payload.downcast_ref::<&str>().copied());
+    format!("panicked: {}", text.unwrap_or("no message"))
+}
