@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::{CatalogError, CatalogResult};
+use cairn_jobs::RunEnd;
 use cairn_replica::audit::{AuditConfig, AuditFindings};
 use cairn_types::WallTime;
 use parking_lot::Mutex;
@@ -73,17 +74,6 @@ pub enum AuditStep {
     SecondLook,
 }
 
-/// How an audit ended.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AuditEnd {
-    /// Everything was checked.
-    Done,
-    /// The audit was stopped.
-    Stopped,
-    /// The audit failed for this reason.
-    Failed(String),
-}
-
 /// The findings about objects.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectFindings {
@@ -122,7 +112,7 @@ pub struct AuditReport {
     /// The earliest phase that is not finished.
     pub step: AuditStep,
     /// How the audit ended; `None` while it runs.
-    pub end: Option<AuditEnd>,
+    pub end: Option<RunEnd>,
     /// When the audit started.
     pub started: WallTime,
     /// The elapsed catalog time, which leaves out the time in which no gateway ran.
@@ -143,7 +133,7 @@ impl AuditReport {
     /// Whether the audit finished and found every object intact in all three zones.
     #[must_use]
     pub fn is_whole(&self) -> bool {
-        self.end == Some(AuditEnd::Done) && self.objects.broken == 0 && self.copies.is_whole()
+        self.end == Some(RunEnd::Done) && self.objects.broken == 0 && self.copies.is_whole()
     }
 }
 
@@ -174,7 +164,7 @@ impl Audits {
 
     /// Stops the running audit, if any.
     pub async fn stop(&self) -> StoreResult<()> {
-        self.notes().update(|run, now| run.finish(AuditEnd::Stopped, now)).await.map(drop).map_err(store_error)
+        self.notes().update(|run, now| run.finish(RunEnd::Stopped, now)).await.map(drop).map_err(store_error)
     }
 
     /// The report of the running or most recent audit. While the catalog is unavailable, it repeats this gateway's last report.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cairn_catalog::{CatalogResult, ChangeStoreSetting, ListStoreSettings, SaveNote, SettingCondition};
 use cairn_jobs::Runner;
-pub use cairn_jobs::{Context, Counter, Counts, Job, JobState, JobStatus, RateLimiter, Registration, Round, catch_panic};
+pub use cairn_jobs::{Context, Counter, Counts, Job, JobState, JobStatus, RateLimiter, Registration, Round};
 use cairn_replica::SessionSupervisor;
 use cairn_replica::catalog_port::with_timeout;
 use cairn_replica::data_path::probe;
@@ -115,7 +115,12 @@ impl Jobs {
     /// Lists the jobs of a runner that outlives the store, and lets them take leases. They cannot be paused.
     pub fn attach(&self, runner: &Runner) {
         runner.use_leases(self.core.replicator.leaseholder());
-        self.attached.lock().extend(runner.contexts());
+        self.include(runner.contexts());
+    }
+
+    /// Lists jobs that take no leases. A lease would make the catalog's own jobs keep the catalog alive.
+    pub fn include(&self, jobs: Vec<Arc<Context>>) {
+        self.attached.lock().extend(jobs);
     }
 
     /// The status of each job on this gateway, ordered by name and zone.

@@ -165,7 +165,7 @@ impl ShardedStore {
         // gone.
         let unknown =
             |why: &str| StoreError::OutcomeUnknown(format!("the bucket was deleted, but its name may still be taken: {why}"));
-        match tokio::spawn(delete_name(Arc::clone(&self.first.store), id)).await {
+        match cairn_jobs::spawn_bounded(delete_name(Arc::clone(&self.first.store), id)).await {
             Ok(deleted) => deleted.map_err(|error| unknown(&error.to_string())),
             Err(_) => Err(unknown("the task was aborted")),
         }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use cairn_store::audit::{AuditEnd, AuditOptions, AuditReport, AuditStep, DAMAGED_LISTED_MAX, JOB_NAME, Problem, ZoneFindings};
+use cairn_jobs::RunEnd;
+use cairn_store::audit::{AuditOptions, AuditReport, AuditStep, DAMAGED_LISTED_MAX, JOB_NAME, Problem, ZoneFindings};
 use cairn_store::jobs::JobState;
 use cairn_types::TenantId;
 use futures::future::try_join_all;
@@ -136,9 +137,9 @@ pub async fn stop(admin: &Admin, open: &Database) -> ApiResult<api::Audit> {
 
 fn shown(report: &AuditReport, names: &[String]) -> api::Audit {
     let (state, reason) = match &report.end {
-        Some(AuditEnd::Done) => (AuditState::Done, None),
-        Some(AuditEnd::Stopped) => (AuditState::Stopped, None),
-        Some(AuditEnd::Failed(reason)) => (AuditState::Failed, Some(reason.clone())),
+        Some(RunEnd::Done) => (AuditState::Done, None),
+        Some(RunEnd::Stopped) => (AuditState::Stopped, None),
+        Some(RunEnd::Failed(reason)) => (AuditState::Failed, Some(reason.clone())),
         None => match report.step {
             AuditStep::Objects => (AuditState::Objects, None),
             AuditStep::Copies => (AuditState::Copies, None),

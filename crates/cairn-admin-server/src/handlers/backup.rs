@@ -10,10 +10,10 @@ use cairn_admin_api::{
 };
 use cairn_catalog::CatalogError;
 use cairn_disk::Environment;
+use cairn_jobs::RunEnd;
 use cairn_store::backup::{BackupRun, Manifest};
 use cairn_store::secrets::MasterKey;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use super::directory::iso8601;
 use crate::error::{ApiError, ApiResult};
@@ -43,26 +43,19 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 pub struct Backups {
     /// The gateway's data directory.
     pub(crate) data: OnceLock<PathBuf>,
-    latest: Mutex<Option<Started>>,
-}
-
-#[derive(Clone)]
-struct Started {
-    run: Arc<BackupRun>,
-    directory: String,
-    outcome: watch::Receiver<Option<Result<(), String>>>,
+    /// The running or most recent backup, and its directory.
+    latest: Mutex<Option<(Arc<BackupRun>, String)>>,
 }
 
 impl Backups {
     /// The running or most recent backup since the gateway started.
     pub fn latest(&self) -> Option<api::Backup> {
-        let Started { run, directory, outcome } = self.latest.lock().clone()?;
-        let has_exited = outcome.has_changed().is_err();
-        let (state, problem) = match outcome.borrow().clone() {
-            Some(Ok(())) => (BackupState::Done, None),
-            Some(Err(problem)) => (BackupState::Failed, Some(problem)),
-            None if has_exited => (BackupState::Failed, Some("its thread ended unexpectedly; see the gateway's log".to_owned())),
+        let (run, directory) = self.latest.lock().clone()?;
+        let (state, problem) = match run.control.end() {
             None => (BackupState::Running, None),
+            Some(RunEnd::Done) => (BackupState::Done, None),
+            Some(RunEnd::Stopped) => (BackupState::Failed, Some("it was stopped".to_owned())),
+            Some(RunEnd::Failed(problem)) => (BackupState::Failed, Some(problem)),
         };
         let progress = run.progress();
         Some(api::Backup {
@@ -79,10 +72,9 @@ impl Backups {
 
     /// Stops the running backup, and waits a limited time for it. Returns `None` if none is running.
     pub(crate) async fn stop(&self) -> Option<api::Backup> {
-        self.latest().filter(|latest| latest.state == BackupState::Running)?;
-        let Started { run, mut outcome, .. } = self.latest.lock().clone()?;
-        run.stop();
-        let _ = tokio::time::timeout(STOP_TIMEOUT, outcome.wait_for(Option::is_some)).await;
+        let (run, _) = self.latest.lock().clone().filter(|(run, _)| run.control.end().is_none())?;
+        run.control.stop();
+        run.control.wait(STOP_TIMEOUT).await;
         self.latest()
     }
 }
@@ -123,24 +115,16 @@ fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
     let own: Vec<PathBuf> = admin.backups.data.get().cloned().into_iter().chain(zones).collect();
     let environment = Environment::real();
     let run = Arc::new(BackupRun::new(environment.clone(), log.store(), path.clone()));
-    let (sender, outcome) = watch::channel(None);
-    *admin.backups.latest.lock() = Some(Started { run: run.clone(), directory: request.directory, outcome });
-    let (store, log) = (open.store.clone(), log.clone());
+    *admin.backups.latest.lock() = Some((run.clone(), request.directory));
+    let (store, log, backup) = (open.store.clone(), log.clone(), run.clone());
     // The backup's disk may hang, so only this thread touches it.
-    let work = async move {
+    let task = run.control.task(async move {
         let snapshot =
             || log.reader().map(|state| state.snapshot()).map_err(|error| CatalogError::Unavailable(error.to_string()));
-        let outcome = match check_location(&path, &own) {
-            Ok(()) => run.run(&store, snapshot, hold).await.map_err(|error| error.to_string()),
-            Err(problem) => Err(problem),
-        };
-        match &outcome {
-            Ok(()) => tracing::info!(directory = ?path, "backup finished"),
-            Err(error) => tracing::error!(directory = ?path, error, "backup failed"),
-        }
-        sender.send_replace(Some(outcome));
-    };
-    environment.executor.spawn_worker("backup", Box::pin(work));
+        check_location(&path, &own)?;
+        backup.run(&store, snapshot, hold).await.map(|()| RunEnd::Done).map_err(|error| error.to_string())
+    });
+    environment.executor.spawn_worker("backup", Box::pin(task));
     admin.backups.latest().ok_or_else(|| ApiError::unavailable("the backup did not start"))
 }
 

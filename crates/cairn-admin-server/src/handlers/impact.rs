@@ -1,16 +1,15 @@
 //! Counts the data that the loss of a zone or of some volumes would affect, before a command declares that loss (ADR 50).
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cairn_admin_api::{Amount, FailureCode, Figures};
 use cairn_catalog::ListIncomplete;
+use cairn_jobs::{Run, RunEnd};
 use cairn_store::Store;
 use cairn_types::ZoneIndex;
 use cairn_types::records::ZoneSet;
 use cairn_zone::Zone as _;
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::error::{ApiError, ApiResult};
@@ -30,32 +29,35 @@ type Inputs = (ZoneIndex, Vec<(Option<Vec<u32>>, Vec<(u64, Option<u64>)>)>);
 /// A count that has outlasted its request. A repeated request continues to wait for it.
 pub struct Count {
     inputs: Inputs,
-    task: JoinHandle<()>,
-    result: watch::Receiver<Option<(Instant, Result<Figures, String>)>>,
+    run: Run,
+    /// The result, and when it was ready.
+    figures: Arc<OnceLock<(Instant, Figures)>>,
 }
 
 impl Drop for Count {
     fn drop(&mut self) {
-        self.task.abort();
+        self.run.stop();
     }
 }
 
 impl Count {
     fn start(inputs: Inputs, stores: Vec<Arc<Store>>) -> Self {
-        let ((sender, result), (zone, databases)) = (watch::channel(None), inputs.clone());
+        let (run, figures) = (Run::new("count of the affected data"), Arc::new(OnceLock::new()));
+        let ((zone, databases), result, mut stop) = (inputs.clone(), Arc::clone(&figures), run.stop_signal());
         let count = async move {
             let mut sum = Figures::default();
             for (store, (volumes, _)) in stores.iter().zip(databases) {
-                let figures = store.figures_without(zone, volumes.as_deref()).await.map_err(|error| error.to_string())?;
+                let figures = tokio::select! {
+                    _ = stop.wait_for(|stop| *stop) => return Ok(RunEnd::Stopped),
+                    figures = store.figures_without(zone, volumes.as_deref()) => figures.map_err(|error| error.to_string())?,
+                };
                 sum = sum + super::losses::figures(figures);
             }
-            Ok(sum)
+            result.get_or_init(|| (Instant::now(), sum));
+            Ok(RunEnd::Done)
         };
-        let task = tokio::spawn(async move {
-            let figures = count.await;
-            sender.send_replace(Some((Instant::now(), figures)));
-        });
-        Self { inputs, task, result }
+        cairn_jobs::spawn_bounded(run.task(count));
+        Self { inputs, run, figures }
     }
 }
 
@@ -77,16 +79,16 @@ async fn count(admin: &Admin, zone: ZoneIndex, losses: &[Loss<'_>]) -> ApiResult
         (volumes.clone(), ZoneIndex::ALL.map(faults).to_vec())
     };
     let inputs = (zone, losses.iter().map(inputs_of).collect());
-    let is_valid = |count: &Count| {
-        count.inputs == inputs && count.result.borrow().as_ref().is_none_or(|(ended, _)| ended.elapsed() < VALID_FOR)
-    };
+    let is_valid =
+        |count: &Count| count.inputs == inputs && count.figures.get().is_none_or(|(ended, _)| ended.elapsed() < VALID_FOR);
     let earlier = admin.slow_count.lock().take().filter(is_valid);
     let is_slow = earlier.is_some();
     let stores = || losses.iter().map(|(database, _)| Arc::clone(&database.store)).collect();
-    let mut count = earlier.unwrap_or_else(|| Count::start(inputs, stores()));
-    let _ = tokio::time::timeout(WAIT_MAX, count.result.changed()).await;
-    let result = count.result.borrow().clone();
-    let figures = result.map(|(_, figures)| figures).transpose().map_err(ApiError::unavailable)?;
+    let count = earlier.unwrap_or_else(|| Count::start(inputs, stores()));
+    if let Some(RunEnd::Failed(cause)) = count.run.wait(WAIT_MAX).await {
+        return Err(ApiError::unavailable(cause));
+    }
+    let figures = count.figures.get().map(|(_, figures)| *figures);
     if is_slow || figures.is_none() {
         *admin.slow_count.lock() = Some(count);
     }

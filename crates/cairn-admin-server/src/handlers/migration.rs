@@ -1,15 +1,15 @@
 //! Copies the store to another one while it keeps serving ([`cairn_store::migration`]).
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use cairn_catalog::Catalog;
 use cairn_disk::Environment;
+use cairn_jobs::{Run, RunEnd};
 use cairn_store::Store;
 use cairn_store::migration::{MigrationPhase, MigrationReport, StoreMigration};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
@@ -22,21 +22,12 @@ const STOP_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 /// One migration, from opening the destination to closing it.
 pub struct Migration {
     configuration: PathBuf,
-    began: Instant,
-    /// Set while the destination is open. It keeps the destination's directories locked.
-    running: Mutex<Option<Arc<StoreMigration>>>,
+    run: Run,
+    /// Alive while the destination is open, and gone after a panic. It keeps the destination's directories locked.
+    running: Mutex<Weak<StoreMigration>>,
     /// The final report.
     last: Mutex<Option<MigrationReport>>,
-    ended: Mutex<Option<Ended>>,
     ending: watch::Sender<bool>,
-    stop: watch::Sender<bool>,
-}
-
-#[derive(Clone)]
-struct Ended {
-    state: MigrationState,
-    problem: Option<String>,
-    seconds: u64,
 }
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -69,15 +60,13 @@ pub fn start(admin: &Admin, open: &Database, request: NewMigration) -> ApiResult
     let destination = (admin.load_destination)(&configuration).map_err(ApiError::invalid)?;
     let migration = Arc::new(Migration {
         configuration,
-        began: Instant::now(),
+        run: Run::new("migration"),
         running: Mutex::default(),
         last: Mutex::default(),
-        ended: Mutex::default(),
         ending: watch::Sender::new(false),
-        stop: watch::Sender::new(false),
     });
     let (store, name) = (open.store.clone(), open.below.store().to_string());
-    tokio::spawn(migration.clone().run(store, name, destination));
+    cairn_jobs::spawn_bounded(migration.run.task(migration.clone().move_into(store, name, destination)));
     *slot = Some(migration.clone());
     Ok(migration.shown())
 }
@@ -97,7 +86,7 @@ pub fn finish(admin: &Admin) -> ApiResult<api::Migration> {
         return Err(ApiError::new(FailureCode::InUse, "the migration was stopped or has failed; start it again"));
     }
     migration.ending.send_replace(true);
-    if let Some(running) = &*migration.running.lock() {
+    if let Some(running) = migration.running.lock().upgrade() {
         running.end();
     }
     Ok(migration.shown())
@@ -108,16 +97,19 @@ pub fn stop(admin: &Admin) -> ApiResult<api::Migration> {
     if migration.state() == MigrationState::Done {
         return Err(ApiError::new(FailureCode::InUse, "the migration is already complete"));
     }
-    migration.stop.send_replace(true);
+    migration.run.stop();
     Ok(migration.shown())
 }
 
 impl Migration {
     fn state(&self) -> MigrationState {
-        if let Some(ended) = &*self.ended.lock() {
-            return ended.state;
+        match self.run.end() {
+            Some(RunEnd::Done) => return MigrationState::Done,
+            Some(RunEnd::Stopped) => return MigrationState::Stopped,
+            Some(RunEnd::Failed(_)) => return MigrationState::Failed,
+            None => {}
         }
-        match self.running.lock().as_ref().map(|running| running.report().step) {
+        match self.running.lock().upgrade().map(|running| running.report().step) {
             None if self.last.lock().is_some() => MigrationState::Finishing,
             None => MigrationState::Opening,
             Some(MigrationPhase::Copying) => MigrationState::Copying,
@@ -127,15 +119,16 @@ impl Migration {
     }
 
     fn shown(&self) -> api::Migration {
-        let ended = self.ended.lock().clone();
-        let report = self.running.lock().as_ref().map(|running| running.report()).or_else(|| self.last.lock().clone());
-        let seconds = ended.as_ref().map_or_else(|| self.began.elapsed().as_secs(), |ended| ended.seconds);
-        let problem = ended.and_then(|ended| ended.problem).or_else(|| report.as_ref()?.problem.clone());
+        let report = self.running.lock().upgrade().map(|running| running.report()).or_else(|| self.last.lock().clone());
+        let problem = match self.run.end() {
+            Some(RunEnd::Failed(problem)) => Some(problem),
+            _ => report.as_ref().and_then(|report| report.problem.clone()),
+        };
         let of = |read: fn(&MigrationReport) -> u64| report.as_ref().map_or(0, read);
         api::Migration {
             state: self.state(),
             configuration: self.configuration.display().to_string(),
-            seconds,
+            seconds: self.run.duration().as_secs(),
             passes: of(|report| report.passes),
             rows_compared: of(|report| report.rows_compared),
             rows_changed: of(|report| report.rows_changed),
@@ -147,27 +140,17 @@ impl Migration {
         }
     }
 
-    async fn run(self: Arc<Self>, from: Arc<Store>, name: String, destination: Box<dyn Destination>) {
-        let (state, problem) = match cairn_store::jobs::catch_panic(self.move_into(from, &name, destination)).await.flatten() {
-            Ok(state) => (state, None),
-            Err(error) => (MigrationState::Failed, Some(error)),
-        };
-        // After a panic, the destination is still open.
-        self.running.lock().take();
-        match &problem {
-            Some(error) => tracing::error!(error, "migration failed"),
-            None if state == MigrationState::Done => tracing::info!("migration finished"),
-            None => tracing::info!("migration stopped"),
-        }
-        *self.ended.lock() = Some(Ended { state, problem, seconds: self.began.elapsed().as_secs() });
-    }
-
-    async fn move_into(&self, from: Arc<Store>, name: &str, destination: Box<dyn Destination>) -> Result<MigrationState, String> {
-        let mut stop = self.stop.subscribe();
+    async fn move_into(
+        self: Arc<Self>,
+        from: Arc<Store>,
+        name: String,
+        destination: Box<dyn Destination>,
+    ) -> Result<RunEnd, String> {
+        let mut stop = self.run.stop_signal();
         // `open` waits for unreachable engines, so it must be cancellable.
         let engines = tokio::select! {
             biased;
-            _ = stop.wait_for(|stop| *stop) => return Ok(MigrationState::Stopped),
+            _ = stop.wait_for(|stop| *stop) => return Ok(RunEnd::Stopped),
             engines = destination.open() => engines?,
         };
         let store = match engines.start_store().await {
@@ -179,23 +162,23 @@ impl Migration {
         };
         let moving = StoreMigration::new(from, store.clone());
         let begun = match check_clock(&*engines.catalog()).await {
-            Ok(()) => moving.begin(name).await.map_err(|error| error.to_string()),
+            Ok(()) => moving.begin(&name).await.map_err(|error| error.to_string()),
             Err(error) => Err(error),
         };
         let outcome = match begun {
             Ok(()) => {
-                *self.running.lock() = Some(moving.clone());
+                *self.running.lock() = Arc::downgrade(&moving);
                 if *self.ending.borrow() {
                     moving.end();
                 }
                 let is_done = moving.run(stop).await;
-                Ok(if is_done { MigrationState::Done } else { MigrationState::Stopped })
+                Ok(if is_done { RunEnd::Done } else { RunEnd::Stopped })
             }
             Err(error) => Err(error),
         };
         // Another process can open the destination only after every handle is dropped.
         *self.last.lock() = Some(moving.report());
-        *self.running.lock() = None;
+        *self.running.lock() = Weak::new();
         drop(moving);
         store.stop(STOP_MAX).await;
         drop(store);

@@ -7,16 +7,16 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round, catch_panic};
+use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round, RunEnd, catch_panic};
 use cairn_replica::audit::{Audit, AuditConfig};
 use cairn_types::{CatalogTime, ZoneIndex};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::Audits;
 use super::objects::{LostChunks, Scan, Scanned};
 use super::plan::{Outcome, Run, Work};
-use super::{AuditEnd, Audits};
 
 /// The job's name.
 pub const NAME: &str = "audit";
@@ -93,7 +93,14 @@ impl Job for Auditor {
             }
             self.share.take_if(|share| share.run != run.id);
             let share = self.share.get_or_insert_with(|| Share::new(&self.audits, &run));
-            share.step(&self.audits, &self.context, &run, now).await
+            // A restart would forget the failures, and the audit would run for ever.
+            match catch_panic(share.step(&self.audits, &self.context, &run, now)).await {
+                Ok(result) => result,
+                Err(panic) => {
+                    self.context.count_panic();
+                    share.fail(&self.audits, panic.clone()).await.and(Err(panic.into()))
+                }
+            }
         })
     }
 
@@ -181,7 +188,7 @@ impl Share {
         let is_claiming = ready.is_none() && current.is_none();
         let result = tokio::select! {
             biased;
-            result = catch_panic(work) => result.unwrap_or_else(|panic| Err(panic.into())),
+            result = work => result,
             () = until_it_ends, if !is_claiming => Ok(true),
         };
         if let Err(error) = &result {
@@ -197,7 +204,7 @@ impl Share {
         let release = |run: &mut Run, now| {
             run.keep_claims(worker, &BTreeSet::new(), None, now);
             if run.id == id && failures >= FAILURES_MAX {
-                run.finish(AuditEnd::Failed(cause.clone()), now);
+                run.finish(RunEnd::Failed(cause.clone()), now);
             }
         };
         audits.notes().update(release).await?;

@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cairn_catalog::SessionView;
+use cairn_jobs::RunEnd;
 use cairn_replica::audit::{AuditFindings, Blobs, Listing, Problem, WRONG_MAX};
 use cairn_types::{CatalogTime, WallTime, ZoneIndex};
 use serde::{Deserialize, Serialize};
 
 use super::objects::Position;
-use super::{AuditEnd, AuditOptions, AuditReport, AuditStep, DamagedVersion, ObjectFindings};
+use super::{AuditOptions, AuditReport, AuditStep, DamagedVersion, ObjectFindings};
 
 /// How long a claim lasts. Its holder renews it after half of that.
 const CLAIM_PERIOD: Duration = Duration::from_secs(20);
@@ -71,7 +72,7 @@ pub(super) struct Run {
     /// In catalog time.
     started_ms: u64,
     /// With the duration.
-    end: Option<(AuditEnd, Duration)>,
+    end: Option<(RunEnd, Duration)>,
     tasks: Vec<Task>,
     /// The number of tasks that were ever created.
     task_count: u64,
@@ -114,7 +115,7 @@ impl Run {
     }
 
     /// Records how the audit ended. Later calls are ignored.
-    pub fn finish(&mut self, end: AuditEnd, now: CatalogTime) {
+    pub fn finish(&mut self, end: RunEnd, now: CatalogTime) {
         self.end.get_or_insert((end, now.since(CatalogTime(self.started_ms))));
         self.tasks.clear();
     }
@@ -123,7 +124,7 @@ impl Run {
     pub fn check_generation(&mut self, generation: u64, now: CatalogTime) {
         if generation != self.generation {
             self.finish(
-                AuditEnd::Failed("the catalog was restored or lost commits meanwhile. Run the audit again".to_owned()),
+                RunEnd::Failed("the catalog was restored or lost commits meanwhile. Run the audit again".to_owned()),
                 now,
             );
         }
@@ -193,7 +194,7 @@ impl Run {
             self.insert(0, Work::Naming(Position::default()));
         }
         if self.tasks.is_empty() {
-            self.finish(AuditEnd::Done, now);
+            self.finish(RunEnd::Done, now);
         }
         true
     }
@@ -273,7 +274,7 @@ mod tests {
         }
         running.check_generation(1, START);
         finished.check_generation(1, START);
-        assert!(matches!(running.end, Some((AuditEnd::Failed(_), _))));
+        assert!(matches!(running.end, Some((RunEnd::Failed(_), _))));
         assert!(finished.report(START, Vec::new()).is_whole());
     }
 }

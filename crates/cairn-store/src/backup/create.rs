@@ -5,7 +5,6 @@ use std::io;
 use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +12,7 @@ use cairn_catalog::embedded::keyvalue::Snapshot;
 use cairn_catalog::state::tables;
 use cairn_catalog::{Catalog, CatalogError, CatalogResult, SaveNote};
 use cairn_disk::{Environment, LockGuard};
+use cairn_jobs::Run;
 use cairn_replica::Hold;
 use cairn_replica::transfer::read_current;
 use cairn_types::codec::Record;
@@ -66,7 +66,8 @@ pub struct BackupRun {
     environment: Environment,
     directory: Directory,
     progress: Mutex<BackupProgress>,
-    is_stopped: AtomicBool,
+    /// A stop makes the backup fail at its next chunk or page.
+    pub control: Run,
 }
 
 impl BackupRun {
@@ -74,7 +75,7 @@ impl BackupRun {
     #[must_use]
     pub fn new(environment: Environment, store_id: StoreId, path: PathBuf) -> Self {
         let (id, directory) = (environment.random.next_u64(), Directory { disk: Arc::clone(&environment.disk), path });
-        Self { store_id, id, environment, directory, progress: Mutex::default(), is_stopped: AtomicBool::new(false) }
+        Self { store_id, id, environment, directory, progress: Mutex::default(), control: Run::new("backup") }
     }
 
     /// The random number that identifies this run.
@@ -87,13 +88,8 @@ impl BackupRun {
         self.progress.lock().clone()
     }
 
-    /// Makes the run fail at its next chunk or page.
-    pub fn stop(&self) {
-        self.is_stopped.store(true, Ordering::Relaxed);
-    }
-
     fn check_stop(&self) -> BackupResult<()> {
-        if self.is_stopped.load(Ordering::Relaxed) { Err(BackupError::Refused("it was stopped".to_owned())) } else { Ok(()) }
+        if *self.control.stop_signal().borrow() { Err(BackupError::Refused("it was stopped".to_owned())) } else { Ok(()) }
     }
 
     /// Writes the backup. `snapshot` must return a view of the store's catalog that has every acknowledged commit (R1). Deletion

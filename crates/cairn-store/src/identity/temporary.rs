@@ -239,7 +239,7 @@ impl CredentialService for Store {
         key.last_use.set(now);
         let request = UpdateAccessKey { last_used: Some(now), ..UpdateAccessKey::of(&key.access_key_id) };
         let (catalog, timeout) = (Arc::clone(&self.core.catalog), self.core.config.catalog_deadline);
-        tokio::spawn(async move {
+        cairn_jobs::spawn_bounded(async move {
             // It fails in a store of format 1, which has no field for the time.
             if let Err(error) = with_timeout(timeout, catalog.update_access_key(request)).await {
                 tracing::debug!(%error, "the last use of an access key was not recorded");
