@@ -145,10 +145,10 @@ impl RawConnection {
         let warned = Arc::new(AtomicBool::new(false));
         let (client, driver) = if let Some(tls) = &settings.tls {
             let (client, connection) = config.connect(tls.clone()).await?;
-            (client, tokio::spawn(drive(connection, warned.clone())))
+            (client, cairn_jobs::spawn_bounded(drive(connection, warned.clone())))
         } else {
             let (client, connection) = config.connect(NoTls).await?;
-            (client, tokio::spawn(drive(connection, warned.clone())))
+            (client, cairn_jobs::spawn_bounded(drive(connection, warned.clone())))
         };
         Ok(Self { client, warned, driver: driver.abort_handle() })
     }

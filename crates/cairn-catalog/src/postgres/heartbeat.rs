@@ -11,7 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_disk::Clock;
-use tokio::task::JoinSet;
+use cairn_jobs::Registration;
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
 use tokio::time::Instant;
 use tokio_postgres::Config;
 
@@ -37,8 +40,8 @@ struct Heartbeats {
     clock: Arc<dyn Clock>,
     hosts: Vec<Config>,
     idle: Vec<Connection>,
-    beats: JoinSet<Result<Connection, Failure>>,
-    openings: JoinSet<Opened>,
+    beats: FuturesUnordered<BoxFuture<'static, Result<Connection, Failure>>>,
+    openings: FuturesUnordered<BoxFuture<'static, Opened>>,
     opening: BTreeSet<usize>,
     /// The hosts whose last attempt failed, with the error if an administrator must resolve it.
     failed: BTreeMap<usize, Option<CatalogError>>,
@@ -47,8 +50,12 @@ struct Heartbeats {
     next_lane_expiry: Instant,
 }
 
-/// Sends heartbeats until the monitor stops.
-pub(super) async fn run(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, clock: Arc<dyn Clock>) {
+/// After a panic, the job restarts with new connections. The lease lasts for longer than the first delay.
+pub(super) fn job(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, clock: Arc<dyn Clock>) -> Registration {
+    Registration::watcher("catalog-heartbeat", move |_| run(monitor.clone(), settings.clone(), clock.clone()))
+}
+
+async fn run(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, clock: Arc<dyn Clock>) {
     let hosts = match hosts(&settings) {
         Ok(hosts) => hosts,
         Err(Failure::Rejected(error)) => return monitor.refuse(Some(error)),
@@ -60,19 +67,19 @@ pub(super) async fn run(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings
         clock,
         hosts,
         idle: Vec::new(),
-        beats: JoinSet::new(),
-        openings: JoinSet::new(),
+        beats: FuturesUnordered::new(),
+        openings: FuturesUnordered::new(),
         opening: BTreeSet::new(),
         failed: BTreeMap::new(),
         reasons: BTreeMap::new(),
         next_lane_expiry: Instant::now() + LANE_EXPIRY_INTERVAL,
     };
     let mut next = Instant::now();
-    while !heartbeats.monitor.is_stopped() {
+    loop {
         tokio::select! {
             biased;
-            Some(ended) = heartbeats.beats.join_next() => if let Ok(ended) = ended { heartbeats.ended(ended) },
-            Some(opened) = heartbeats.openings.join_next() => if let Ok(opened) = opened { heartbeats.opened(opened) },
+            Some(ended) = heartbeats.beats.next() => heartbeats.ended(ended),
+            Some(opened) = heartbeats.openings.next() => heartbeats.opened(opened),
             () = tokio::time::sleep_until(next) => {
                 // Jitter keeps gateways that lost the same server from all reconnecting at once.
                 let jitter = heartbeats.idle.last().map_or(0, |connection| connection.lane.rem_euclid(50).unsigned_abs());
@@ -93,13 +100,13 @@ impl Heartbeats {
         if expires_lanes {
             self.next_lane_expiry = Instant::now() + LANE_EXPIRY_INTERVAL;
         }
-        self.beats.spawn(async move {
+        self.beats.push(Box::pin(async move {
             match tokio::time::timeout(LEASE_DURATION, monitor.beat(&settings, &*clock, &mut connection)).await {
                 Ok(result) => result?,
                 Err(_) => return Err(Failure::Unreachable("the catalog database does not acknowledge a heartbeat".to_owned())),
             }
             if expires_lanes { expire_lanes(connection).await } else { Ok(connection) }
-        });
+        }));
     }
 
     fn ended(&mut self, ended: Result<Connection, Failure>) {
@@ -128,11 +135,11 @@ impl Heartbeats {
             }
             self.failed.remove(&index);
             let (monitor, settings, host) = (self.monitor.clone(), self.settings.clone(), host.clone());
-            self.openings.spawn(async move {
+            self.openings.push(Box::pin(async move {
                 let opened = tokio::time::timeout(CONNECT_TIMEOUT, connect(&settings, &host, &monitor)).await;
                 let opened = opened.unwrap_or_else(|_| Err(Failure::Unreachable("the connection attempt timed out".to_owned())));
                 (index, opened.map_err(|failure| failure.at(&address(&host))))
-            });
+            }));
         }
     }
 

@@ -55,11 +55,16 @@ struct Inner {
 }
 
 impl PostgresMachine {
-    /// The schema must exist (see [`super::migrate`]). Spawns the heartbeat on the current runtime.
+    /// The schema must exist (see [`super::migrate`]). Starts its jobs on the current runtime.
     pub fn new(settings: PostgresSettings, limits: Limits, clock: Arc<dyn Clock>) -> Self {
         let lock_seed = super::locks::seed(&settings);
         let pool = Pool::new(settings, clock);
         Self { inner: Arc::new(Inner { pool, limits, lock_seed, sessions: Mutex::default(), running: Arc::default() }) }
+    }
+
+    /// The jobs that verify the primary and watch the standbys. They stop when this backend is dropped.
+    pub fn jobs(&self) -> Vec<Arc<cairn_jobs::Context>> {
+        self.inner.pool.jobs.contexts()
     }
 
     /// The verified primary (P4). While it is `None`, writes wait.
@@ -189,7 +194,7 @@ impl Backend for PostgresMachine {
         // by then is dropped.
         let (caller, response) = oneshot::channel();
         let (inner, running) = (self.inner.clone(), self.inner.running.clone());
-        tokio::spawn(async move {
+        cairn_jobs::spawn_bounded(async move {
             let result = inner.run(command, &caller).await;
             drop(running);
             let _ = caller.send(result);
@@ -211,7 +216,7 @@ impl Backend for PostgresMachine {
     }
 
     fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
-        let task = tokio::spawn(self.inner.clone().run_query(query));
+        let task = cairn_jobs::spawn_bounded(self.inner.clone().run_query(query));
         Box::pin(async move { task.await.unwrap_or_else(|_| Err(CatalogError::Unavailable("the query was aborted".to_owned()))) })
     }
 }

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_jobs::Registration;
+use futures::FutureExt as _;
+use futures::future::{OptionFuture, join3};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::primary_monitor::{HEARTBEAT_INTERVAL, POLL_INTERVAL, PrimaryMonitor};
 use super::probes::are_unchanged;
-use super::settings::{LEASE_DURATION, Witness};
+use super::settings::{LEASE_DURATION, PostgresSettings, Replication, Witness};
 
 /// The age at which the last heartbeat starts an outage. The witness must confirm the standbys' position before the election.
 const OVERDUE: Duration = HEARTBEAT_INTERVAL.saturating_mul(2);
@@ -15,10 +18,21 @@ const OVERDUE: Duration = HEARTBEAT_INTERVAL.saturating_mul(2);
 /// How long standby reads must be disabled before that is logged. A standby's restart takes less.
 const WARN_AFTER: Duration = Duration::from_secs(30);
 
-/// Logs when standby reads and early failover become unavailable, and when they return. Runs until the monitor stops.
-pub(super) async fn report_readiness(monitor: Arc<PrimaryMonitor>) {
+/// Without probes, the gateway knows no standbys and can only report that.
+pub(super) fn job(monitor: Arc<PrimaryMonitor>, settings: &PostgresSettings, is_probed: bool) -> Registration {
+    let (witness, is_replicated) = (settings.witness.clone(), settings.replication == Replication::Required);
+    Registration::watcher("catalog-failover", move |_| {
+        let handling = is_probed.then(|| handle_outages(monitor.clone(), witness.clone()));
+        let reporting = is_replicated.then(|| report_readiness(monitor.clone()));
+        let maintaining = witness.clone().filter(|_| is_replicated).map(|witness| maintain(monitor.clone(), witness));
+        join3(OptionFuture::from(handling), OptionFuture::from(reporting), OptionFuture::from(maintaining)).map(drop)
+    })
+}
+
+/// Logs when standby reads and early failover become unavailable, and when they return.
+async fn report_readiness(monitor: Arc<PrimaryMonitor>) {
     let (mut enabled_at, mut logged) = (Instant::now(), None);
-    while !monitor.is_stopped() {
+    loop {
         sleep(HEARTBEAT_INTERVAL).await;
         let reason = monitor.standby_reads_disabled();
         if reason.is_none() {
@@ -33,9 +47,9 @@ pub(super) async fn report_readiness(monitor: Arc<PrimaryMonitor>) {
     }
 }
 
-/// Lets the witness prepare for an outage. Runs until the monitor stops.
-pub(super) async fn maintain(monitor: Arc<PrimaryMonitor>, witness: Arc<dyn Witness>) {
-    while !monitor.is_stopped() {
+/// Lets the witness prepare for an outage.
+async fn maintain(monitor: Arc<PrimaryMonitor>, witness: Arc<dyn Witness>) {
+    loop {
         sleep(HEARTBEAT_INTERVAL).await;
         if let Some(primary) = monitor.verified_primary() {
             witness.maintain(&primary).await;
@@ -43,11 +57,10 @@ pub(super) async fn maintain(monitor: Arc<PrimaryMonitor>, witness: Arc<dyn Witn
     }
 }
 
-/// Runs until the monitor stops.
-pub(super) async fn run(monitor: Arc<PrimaryMonitor>, witness: Option<Arc<dyn Witness>>) {
+async fn handle_outages(monitor: Arc<PrimaryMonitor>, witness: Option<Arc<dyn Witness>>) {
     let early_failover = witness.as_deref().and_then(Witness::early_failover);
     let (mut was_readable, mut next_confirmation, mut last_error) = (false, Instant::now(), None);
-    while !monitor.is_stopped() {
+    loop {
         sleep(POLL_INTERVAL).await;
         let outage = monitor.standbys(OVERDUE);
         if let (Some(witness), Some((primary, standbys))) = (&witness, &outage)

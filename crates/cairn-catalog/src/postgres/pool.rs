@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_disk::Clock;
+use cairn_jobs::Runner;
 use cairn_types::{Now, WallTime};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -18,9 +19,9 @@ use tokio_postgres::types::ToSql;
 use super::connection::{Connection, Link, RawConnection, is_dns_name, target_for};
 use super::failure::{Failure, WARNED, describe};
 use super::primary_monitor::{HEARTBEAT_INTERVAL, NOT_PROVEN, PrimaryMonitor, poll_until};
-use super::probes;
 use super::settings::{PostgresSettings, Primary, Replication};
 use super::standbys::Standbys;
+use super::{heartbeat, outage, probes};
 use crate::state::Outcome;
 use crate::{CatalogError, CatalogResult};
 
@@ -62,6 +63,8 @@ pub(super) struct Pool {
     idle: Mutex<Vec<(Instant, Connection)>>,
     free: Arc<Semaphore>,
     clock: Arc<dyn Clock>,
+    /// They keep the lease on the primary (P4), so none can be paused.
+    pub(super) jobs: Runner,
 }
 
 /// A connection in use. Dropping it without [`Pool::release`] closes it, and the server aborts its transaction.
@@ -75,26 +78,22 @@ pub(super) struct PooledConnection {
 }
 
 impl Pool {
-    /// Creates an empty pool and spawns its background tasks on the current runtime.
+    /// Creates an empty pool and starts its jobs on the current runtime.
     pub(super) fn new(settings: PostgresSettings, clock: Arc<dyn Clock>) -> Self {
         let free = Arc::new(Semaphore::new(settings.connections_max.max(1)));
         let monitor = PrimaryMonitor::new(&settings);
-        tokio::spawn(super::heartbeat::run(monitor.clone(), settings.clone(), clock.clone()));
-        // The heartbeat task reports an invalid connection string. A single server needs no probes.
+        let jobs = Runner::default();
+        jobs.start(heartbeat::job(monitor.clone(), settings.clone(), clock.clone()));
+        // The heartbeat reports an invalid connection string. A single server needs no probes.
         let hosts = super::connection::hosts(&settings).unwrap_or_default();
-        if hosts.len() > 1 || hosts.iter().any(is_dns_name) {
-            for host in hosts {
-                probes::spawn(monitor.clone(), settings.clone(), host);
-            }
-            tokio::spawn(super::outage::run(monitor.clone(), settings.witness.clone()));
+        let is_probed = hosts.len() > 1 || hosts.iter().any(is_dns_name);
+        if is_probed {
+            jobs.start(probes::job(monitor.clone(), settings.clone(), hosts));
         }
-        if settings.replication == Replication::Required {
-            tokio::spawn(super::outage::report_readiness(monitor.clone()));
-            if let Some(witness) = settings.witness.clone() {
-                tokio::spawn(super::outage::maintain(monitor.clone(), witness));
-            }
+        if is_probed || settings.replication == Replication::Required {
+            jobs.start(outage::job(monitor.clone(), &settings, is_probed));
         }
-        Self { settings, monitor, idle: Mutex::default(), free, clock }
+        Self { settings, monitor, idle: Mutex::default(), free, clock, jobs }
     }
 
     /// Limits how far the server's wall clock is ahead of the gateway's. A client chooses a retain-until date by a clock that is
@@ -350,12 +349,6 @@ async fn fence_lane(connection: &Connection, lane: i64, number: i64) -> Result<R
     let statement = connection.statement("SELECT * FROM fence_lane($1, $2)").await?;
     let row = connection.client().query_one(&statement, &[&lane, &number]).await?;
     if connection.has_warned() { Err(Failure::Unreachable(WARNED.to_owned())) } else { Ok(row) }
-}
-
-impl Drop for Pool {
-    fn drop(&mut self) {
-        self.monitor.stop();
-    }
 }
 
 impl std::ops::Deref for PooledConnection {

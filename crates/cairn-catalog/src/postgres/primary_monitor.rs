@@ -107,7 +107,6 @@ pub(super) struct PrimaryMonitor {
     witness: Option<Arc<dyn Witness>>,
     time: Mutex<Timekeeper>,
     pub(super) acked: Mutex<AckedCommits>,
-    is_stopped: AtomicBool,
     /// An error that an administrator must resolve before any server can be used.
     refused: Mutex<Option<CatalogError>>,
 }
@@ -154,18 +153,8 @@ impl PrimaryMonitor {
             witness: settings.witness.clone(),
             time: Mutex::default(),
             acked: Mutex::default(),
-            is_stopped: AtomicBool::new(false),
             refused: Mutex::default(),
         })
-    }
-
-    /// Stops the background tasks.
-    pub(super) fn stop(&self) {
-        self.is_stopped.store(true, Ordering::Release);
-    }
-
-    pub(super) fn is_stopped(&self) -> bool {
-        self.is_stopped.load(Ordering::Acquire)
     }
 
     /// Sets or clears the error that waiting requests get while there is no verified primary.

@@ -1,12 +1,13 @@
 //! Probes every server twice a second. Probes find a primary on a later timeline (P4) and the standbys' WAL positions (P6).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_jobs::{Children, Registration};
 use cairn_types::StoreFormat;
-use futures::future::try_join_all;
-use tokio::task::{AbortHandle, JoinSet};
+use futures::FutureExt as _;
+use futures::future::{join_all, try_join_all};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_postgres::{Config, Row};
 
@@ -19,41 +20,47 @@ use super::standbys::{Lsn, StandbyStatus, Standbys};
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
 const POSITIONS: &str = "(pg_last_wal_receive_lsn() - '0/0')::bigint, (pg_last_wal_replay_lsn() - '0/0')::bigint";
 
-/// Starts probing all addresses of a host, until the monitor stops. Each address has its own task, because any of them may hang.
-pub(super) fn spawn(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, host: Config) {
-    // Until it resolves, the name stands for a server that does not respond.
-    let mut endpoints = vec![endpoint_of(&host)];
-    monitor.servers.lock().add(endpoint_of(&host), Instant::now());
-    tokio::spawn(async move {
-        let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<Endpoint, AbortHandle>::new());
-        while !monitor.is_stopped() {
-            // If resolution fails, the previous addresses stay.
-            if let Ok(targets) = resolve_targets(&settings, &host).await {
-                let mut servers = monitor.servers.lock();
-                let before = std::mem::replace(&mut endpoints, targets.iter().map(|target| target.endpoint.clone()).collect());
-                for gone in before.iter().filter(|endpoint| !endpoints.contains(endpoint)) {
-                    servers.remove(gone);
-                    if let Some(task) = running.remove(gone) {
-                        task.abort();
-                    }
-                }
-                for target in targets {
-                    servers.add(target.endpoint.clone(), Instant::now());
-                    running
-                        .entry(target.endpoint.clone())
-                        .or_insert_with(|| tasks.spawn(probe_server(monitor.clone(), settings.clone(), target)));
-                }
+/// Probes all addresses of these hosts.
+pub(super) fn job(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, hosts: Vec<Config>) -> Registration {
+    // Until it resolves, a name stands for a server that does not respond.
+    for host in &hosts {
+        monitor.servers.lock().add(endpoint_of(host), Instant::now());
+    }
+    let hosts: Vec<_> = hosts.into_iter().map(|host| Arc::new((Mutex::new(vec![endpoint_of(&host)]), host))).collect();
+    Registration::watcher("catalog-probes", move |context| {
+        let probe = |host| probe_host(Children::new(context.clone()), monitor.clone(), settings.clone(), host);
+        join_all(hosts.iter().cloned().map(probe)).map(drop)
+    })
+}
+
+/// The addresses that the monitor knows for a host, which outlive a panic, and the host.
+type Host = Arc<(Mutex<Vec<Endpoint>>, Config)>;
+
+/// Each address has its own task, because any of them may hang.
+async fn probe_host(mut probes: Children<Endpoint>, monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, host: Host) {
+    loop {
+        // If resolution fails, the previous addresses stay.
+        if let Ok(targets) = resolve_targets(&settings, &host.1).await {
+            let (mut endpoints, mut servers) = (host.0.lock(), monitor.servers.lock());
+            let before = std::mem::replace(&mut *endpoints, targets.iter().map(|target| target.endpoint.clone()).collect());
+            for gone in before.iter().filter(|endpoint| !endpoints.contains(endpoint)) {
+                servers.remove(gone);
             }
-            while tasks.try_join_next().is_some() {}
-            sleep(RESOLVE_INTERVAL).await;
+            probes.retain(|endpoint| endpoints.contains(endpoint));
+            for target in targets {
+                servers.add(target.endpoint.clone(), Instant::now());
+                let (monitor, settings) = (monitor.clone(), settings.clone());
+                probes.start(target.endpoint.clone(), move || probe_server(monitor.clone(), settings.clone(), target.clone()));
+            }
         }
-    });
+        sleep(RESOLVE_INTERVAL).await;
+    }
 }
 
 async fn probe_server(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, target: Target) {
     let (endpoint, query) = (&target.endpoint, format!("SELECT {INSTANCE}, {POSITIONS}"));
     let mut cached: Option<Link> = None;
-    while !monitor.is_stopped() {
+    loop {
         let next = Instant::now() + HEARTBEAT_INTERVAL;
         let probe = async {
             // Taken out of the cache, so that the connection of a failed or cancelled probe is not reused.

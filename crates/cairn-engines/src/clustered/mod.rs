@@ -181,6 +181,7 @@ impl Engines {
     /// Reports that the store is open, so that gateways can elect the one that renews the seals.
     pub fn serve(&self, store: &Store) {
         store.jobs().attach(&self.jobs);
+        store.jobs().include(self.catalog.machine().jobs());
     }
 
     /// Releases the clusters. This writes nothing.

@@ -28,7 +28,6 @@
 //!   registers in [`Views::open`] first, and the lowest number there limits what is released.
 
 use std::{
-    any::Any,
     collections::BTreeMap,
     fs::{File, TryLockError},
     io,
@@ -225,7 +224,7 @@ impl LsmTreeStore {
         let mut store = Self::without_threads(engine, directory)?;
         for (name, work) in [("keyvalue-merge", Inner::work as fn(&Inner)), ("keyvalue-scrub", Inner::scrub)] {
             let inner = store.inner.clone();
-            let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || work(&inner));
+            let thread = cairn_jobs::spawn_essential_thread(name, move || work(&inner));
             store.threads.push(thread.map_err(|source| KeyValueError::io(directory, source))?);
         }
         Ok(store)
@@ -331,7 +330,7 @@ fn caught<Output>(directory: &Path, call: impl FnOnce() -> Result<Output, ::lsm_
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(output)) => Ok(output),
         Ok(Err(error)) => Err(translate(directory, error)),
-        Err(panic) => Err(KeyValueError::corrupt(directory, panic_text(panic.as_ref()))),
+        Err(panic) => Err(KeyValueError::corrupt(directory, cairn_jobs::describe_panic(panic.as_ref()))),
     }
 }
 
@@ -341,11 +340,6 @@ fn located(directory: &Path, error: KeyValueError) -> KeyValueError {
         KeyValueError::Corrupt { .. } => manifest::locate_corruption(directory).unwrap_or(error),
         other => other,
     }
-}
-
-fn panic_text(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
-    format!("panic: {}", text.unwrap_or("unknown cause"))
 }
 
 fn translate(directory: &Path, error: ::lsm_tree::Error) -> KeyValueError {

@@ -24,7 +24,7 @@ pub(super) type Locks = [Option<Arc<ZoneLock>>; ZONE_COUNT];
 /// A zone whose log is open and that has promised the epoch.
 pub(super) type Ready = (Arc<ZoneDirectory>, ZoneLog);
 
-/// Runs `work` on a worker. Returns `None`, and drops any later result, if it makes no progress for `limit`.
+/// Runs `work` on a worker. Returns `None`, and drops any later result, if it panics or makes no progress for `limit`.
 async fn bounded<T: Send + 'static>(
     executor: &Arc<dyn Executor>,
     name: &str,
@@ -34,13 +34,14 @@ async fn bounded<T: Send + 'static>(
 ) -> Option<T> {
     let (sender, mut receiver) = oneshot::channel();
     let sending = async move {
-        let _ = sender.send(work.await);
+        // The other zones can start without this one.
+        let _ = sender.send(cairn_jobs::catch_panic(work).await.ok());
     };
     executor.spawn_worker(name, Box::pin(sending));
     loop {
         let before = progress.load(Ordering::Relaxed);
         match tokio::time::timeout(limit, &mut receiver).await {
-            Ok(response) => return response.ok(),
+            Ok(response) => return response.ok().flatten(),
             Err(_) if progress.load(Ordering::Relaxed) == before => return None,
             Err(_) => {}
         }

@@ -183,7 +183,7 @@ impl PointReadPool {
             }
         }
         let threads = self.threads.clone();
-        tokio::spawn(async move {
+        cairn_jobs::spawn_bounded(async move {
             if let Ok(thread) = threads.try_acquire_owned() {
                 return task.run(read, thread);
             }
