@@ -1,15 +1,14 @@
-//! The `delivery` job of one catalog database. It finds the queues that have work, and runs a task for each.
+//! The `delivery` job of one catalog database. It finds the queues that have work, and runs a child task for each.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_catalog::{QueueUpdate, UpdateQueue};
+use cairn_jobs::Children;
 use cairn_store::Store;
 use cairn_store::jobs::{Context, Job, Registration, Round};
 use cairn_types::WallTime;
 use cairn_types::records::{Purpose, QueueRecord};
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::backlog::Backlogs;
@@ -49,13 +48,13 @@ impl Remotes {
         for (database, store) in self.stores.iter().enumerate() {
             // The remotes own the store, which owns the job.
             let (remotes, region) = (Arc::downgrade(self), Arc::<str>::from(region));
-            let create = move |context| Delivery {
+            let create = move |context: Arc<Context>| Delivery {
                 remotes: remotes.clone(),
                 database,
                 region: region.clone(),
+                workers: Children::new(context.clone()),
                 context,
                 backlogs: Arc::default(),
-                workers: HashMap::new(),
                 next_check: Instant::now(),
                 generation: None,
             };
@@ -70,22 +69,13 @@ impl Remotes {
     }
 }
 
-/// A task that ends with its owner.
-struct Task(JoinHandle<()>);
-
-impl Drop for Task {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
 struct Delivery {
     remotes: Weak<Remotes>,
     database: usize,
     region: Arc<str>,
     context: Arc<Context>,
     backlogs: Arc<Backlogs>,
-    workers: HashMap<u64, Task>,
+    workers: Children<u64>,
     next_check: Instant,
     /// The generation of the catalog for which every replication queue has had its comparison requested.
     generation: Option<u64>,
@@ -99,7 +89,7 @@ impl Job for Delivery {
             if Instant::now() >= self.next_check {
                 self.backlogs.publish(&self.context, remotes.now());
                 if store.queues(None, 1).await?.entries.is_empty() || !self.context.has_lease().await? {
-                    self.workers.clear();
+                    self.workers.retain(|_| false);
                     drop((remotes, store));
                     tokio::time::sleep(CHECK_INTERVAL).await;
                     return Ok(false);
@@ -110,14 +100,11 @@ impl Job for Delivery {
             let mut after = 0;
             loop {
                 let page = store.waiting_queues(after).await?;
-                self.workers.retain(|_, task| !task.0.is_finished());
                 for queue in page.entries {
                     after = queue;
-                    self.workers.entry(queue).or_insert_with(|| {
-                        let (context, backlogs, region) = (self.context.clone(), self.backlogs.clone(), self.region.clone());
-                        let worker = Worker { remotes: remotes.clone(), store: store.clone(), context, backlogs, region, queue };
-                        Task(tokio::spawn(Box::pin(worker.run())))
-                    });
+                    let (context, backlogs, region) = (self.context.clone(), self.backlogs.clone(), self.region.clone());
+                    let worker = Worker { remotes: remotes.clone(), store: store.clone(), context, backlogs, region, queue };
+                    self.workers.start(queue, move || worker.clone().run());
                 }
                 if !page.is_truncated {
                     return Ok(false);

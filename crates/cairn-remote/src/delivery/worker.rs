@@ -21,6 +21,7 @@ pub const COMMIT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The delay after a step that failed.
 const BACKOFF: Backoff = Backoff { min: Duration::from_millis(200), max: Duration::from_secs(10) };
 
+#[derive(Clone)]
 pub struct Worker {
     pub remotes: Arc<Remotes>,
     /// The store of the queue's database.

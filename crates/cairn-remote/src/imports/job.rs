@@ -271,7 +271,7 @@ impl Importer {
             }
         }
         // Each key has its own task, so that hashing and encryption use all cores. Dropping the set cancels them.
-        let mut tasks = tokio::task::JoinSet::new();
+        let mut tasks = cairn_jobs::BoundedTasks::new();
         for known in work {
             let (import, transfers, context) = (import.clone(), self.transfers.clone(), self.context.clone());
             tasks.spawn(async move {
@@ -280,7 +280,8 @@ impl Importer {
             });
         }
         while let Some(joined) = tasks.join_next().await {
-            let (known, is_imported) = joined.map_err(|error| StoreError::Internal(error.to_string()))??;
+            let (known, is_imported) =
+                cairn_jobs::resume_panic(joined).ok_or_else(|| StoreError::Internal("a copy was cancelled".to_owned()))??;
             counts.imported += u64::from(is_imported);
             count(&mut counts, &known);
         }

@@ -135,8 +135,8 @@ impl ImportingStore {
                 let registry = self.settling.clone();
                 let start = || {
                     let name = name.clone();
-                    let task = tokio::spawn(async move {
-                        let result = std::panic::AssertUnwindSafe(Box::pin(import.import_key(&mut known))).catch_unwind().await;
+                    let task = cairn_jobs::spawn_bounded(async move {
+                        let result = cairn_jobs::catch_panic(Box::pin(import.import_key(&mut known))).await;
                         registry.lock().remove(&name);
                         result.unwrap_or_else(|_| Err(slow().into()))
                     });
