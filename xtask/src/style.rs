@@ -5,6 +5,7 @@ mod pages;
 mod rules;
 mod rust;
 pub mod sources;
+mod tasks;
 mod words;
 
 use std::path::Path;
@@ -31,6 +32,7 @@ const CHECKS: &[Check] = &[
     ("a property test takes its seed from cairn-seeds", |tree| rust::unseeded_properties(&tree.sources)),
     ("dependencies between crates point downwards", |tree| layers::upward_dependencies(&tree.metadata)),
     ("every crate inherits the workspace's lints, which forbid unsafe code", missing_lints),
+    ("tasks and threads start through cairn-jobs", |tree| tasks::bare_spawns(&tree.sources)),
     ("a cited rule exists", |tree| rules::unknown(&tree.sources)),
     ("every rule is cited by a test or listed as untested", |tree| rules::untested(&tree.sources)),
     ("the pages of docs/tools show only tested code", |tree| pages::drifted(&tree.sources)),

@@ -153,7 +153,7 @@ where
     let slots = slots(connections_max);
     while let Some((slot, (stream, _))) = next(&slots, || listener.accept(), &mut stop).await {
         let (respond, stop) = (respond.clone(), stop.clone());
-        tokio::spawn(async move {
+        cairn_jobs::spawn_bounded(async move {
             serve(stream, None, stop, |request| respond(request.method().clone(), request.uri().clone())).await;
             drop(slot);
         });

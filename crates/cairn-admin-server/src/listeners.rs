@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_admin_api::socket::SOCKET_NAME;
+use cairn_jobs::spawn_essential;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -41,13 +42,18 @@ impl Listeners {
         let mut listeners = Self { health: None, network: None, admin: admin.clone(), running: Vec::new(), stop };
         if let Some(listener) = health {
             listeners.health = listener.local_addr().ok();
-            listeners.running.push(tokio::spawn(health::run(admin.clone(), listener, listeners.stop.subscribe())));
+            listeners
+                .running
+                .push(spawn_essential("health listener", health::run(admin.clone(), listener, listeners.stop.subscribe())));
         }
         if let Some((settings, listener)) = network {
             listeners.network = listener.local_addr().ok();
-            listeners.running.push(tokio::spawn(network::run(admin.clone(), settings, listener, listeners.stop.subscribe())));
+            listeners.running.push(spawn_essential(
+                "admin API listener",
+                network::run(admin.clone(), settings, listener, listeners.stop.subscribe()),
+            ));
         }
-        listeners.running.push(tokio::spawn(socket.run(admin.clone(), listeners.stop.subscribe())));
+        listeners.running.push(spawn_essential("admin socket", socket.run(admin.clone(), listeners.stop.subscribe())));
         Ok(listeners)
     }
 

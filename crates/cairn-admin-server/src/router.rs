@@ -147,7 +147,7 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
         Ok(outcome?.response)
     };
     let aborted = |_| Err(ApiError::new(FailureCode::Internal, "the change was interrupted; check whether it took effect"));
-    tokio::spawn(mutation).await.unwrap_or_else(aborted)
+    cairn_jobs::spawn_bounded(mutation).await.unwrap_or_else(aborted)
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ impl Listener {
         let slots = connections::slots(CONNECTIONS_MAX);
         while let Some((slot, (stream, _))) = connections::next(&slots, || self.listener.accept(), &mut stop).await {
             let (admin, stop) = (admin.clone(), stop.clone());
-            tokio::spawn(async move {
+            cairn_jobs::spawn_bounded(async move {
                 serve(admin, stream, own_uid, stop).await;
                 drop(slot);
             });

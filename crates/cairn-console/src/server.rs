@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cairn_admin_api::encode;
 use cairn_admin_server::connections::{self, HttpResponse};
+use cairn_jobs::{Registration, Runner};
 use cairn_s3::{Client, Connection, Sources, TlsVersion};
 use http::{HeaderValue, Method, Request, StatusCode};
 use hyper::body::Incoming;
@@ -44,20 +45,23 @@ const HEADERS: [(&str, &str); 6] = [
 impl Console {
     /// Serves until `stop` is true, then waits a limited time for running requests.
     pub async fn run(self: Arc<Self>, listener: TcpListener, mut stop: watch::Receiver<bool>) {
-        let sampling = tokio::spawn(admin::traffic::record(self.clone()));
+        let (jobs, console) = (Runner::default(), self.clone());
+        jobs.start(Registration::watcher("console-traffic", move |_| admin::traffic::record(console.clone())));
+        if let Ok(open) = self.settings.admin.open() {
+            open.store.jobs().attach(&jobs);
+        }
         let (slots, sources) = (connections::slots(CONNECTIONS_MAX), Sources::new(CONNECTIONS_PER_SOURCE_MAX));
         while let Some((slot, (stream, peer))) = connections::next(&slots, || listener.accept(), &mut stop).await {
             let (held, proxies) = (sources.hold(peer.ip()), &self.settings.s3.shared().config.trusted_proxies);
             if held.is_some() || proxies.iter().any(|network| network.contains(&peer.ip().to_canonical())) {
                 let serving = self.clone().connection(stream, peer, stop.clone());
-                tokio::spawn(async move {
+                cairn_jobs::spawn_bounded(async move {
                     serving.await;
                     drop((slot, held));
                 });
             }
         }
-        drop(listener);
-        sampling.abort();
+        drop((listener, jobs));
         connections::all_closed(&slots, CONNECTIONS_MAX).await;
     }
 

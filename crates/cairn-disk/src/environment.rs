@@ -54,7 +54,8 @@ pub trait Random: Send + Sync {
 
 /// Runs workers that block on the disk.
 pub trait Executor: Send + Sync {
-    /// Runs a long-lived worker: on its own thread in production, and as a task in a simulation.
+    /// Runs a long-lived worker: on its own thread in production, and as a task in a simulation. In production, its panic
+    /// ends the process.
     fn spawn_worker(&self, name: &str, future: BoxFuture<'static, ()>);
     /// Runs a short blocking job outside the tasks that serve requests.
     fn spawn_blocking(&self, future: BoxFuture<'static, ()>);
@@ -129,8 +130,7 @@ pub struct ThreadExecutor;
 impl Executor for ThreadExecutor {
     fn spawn_worker(&self, name: &str, future: BoxFuture<'static, ()>) {
         let runtime = tokio::runtime::Handle::current();
-        let spawned = std::thread::Builder::new().name(name.chars().take(15).collect()).spawn(move || runtime.block_on(future));
-        if let Err(error) = spawned {
+        if let Err(error) = cairn_jobs::spawn_essential_thread(name, move || runtime.block_on(future)) {
             // Dropping the future closes the worker's channel, so no caller waits forever.
             tracing::error!(%error, worker = name, "could not start a thread");
         }

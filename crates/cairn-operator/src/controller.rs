@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_jobs::{OwnedTask, spawn_essential};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
@@ -75,10 +76,8 @@ pub struct OperatorError(pub String);
 /// Lease is lost.
 pub async fn run(settings: Settings, gateway: Gateway, stop: impl Future<Output = ()> + Send) -> Result<(), OperatorError> {
     let client = connect().await?;
-    let mut tasks = tokio::task::JoinSet::new();
-    if let Some(catalog) = settings.catalog {
-        tasks.spawn(Failover::new(client.clone(), catalog, Arc::clone(&settings.metrics)).run());
-    }
+    let failover = settings.catalog.map(|catalog| Failover::new(client.clone(), catalog, Arc::clone(&settings.metrics)));
+    let _failover = failover.map(|failover| OwnedTask(spawn_essential("early failover", failover.run())));
     check_crd(&client, &settings.group).await?;
     let tenants = Tenants::of_cluster(&client, settings.cluster, &settings.group).await?;
     let mut election = Election::new(client.clone(), &settings.lease, settings.identity.clone());

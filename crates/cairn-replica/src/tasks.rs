@@ -1,20 +1,20 @@
 //! Tasks that end with their owner.
 
+use cairn_jobs::BoundedTasks;
 use parking_lot::Mutex;
-use tokio::task::JoinSet;
 
 /// Tasks that are aborted together. After [`TaskGroup::abort`] no task starts, so destructors cannot start more work. The
 /// simulation uses this to model a crash.
 #[derive(Debug, Default)]
 pub struct TaskGroup {
-    tasks: Mutex<Option<JoinSet<()>>>,
+    tasks: Mutex<Option<BoundedTasks<()>>>,
 }
 
 impl TaskGroup {
     /// Creates an empty group.
     #[must_use]
     pub fn new() -> Self {
-        Self { tasks: Mutex::new(Some(JoinSet::new())) }
+        Self { tasks: Mutex::new(Some(BoundedTasks::new())) }
     }
 
     /// Spawns a task. After an abort, the future is dropped instead.

@@ -24,7 +24,7 @@ impl Lines {
     /// Starts the thread and returns a log that writes to `output`.
     pub fn log(self: &Arc<Self>, config: AccessLogConfig, output: impl Write + Send + 'static) -> std::io::Result<AccessLog> {
         let (sender, receiver) = mpsc::sync_channel(LINES_MAX);
-        std::thread::Builder::new().name("access log".to_owned()).spawn(move || write_all(&receiver, output))?;
+        cairn_jobs::spawn_essential_thread("access log", move || write_all(&receiver, output))?;
         Ok(AccessLog::new(config, self.sink(sender)))
     }
 

@@ -7,6 +7,7 @@ use cairn_admin_server::{Admin, PublicUrl};
 use cairn_console::sso::{SignOnCounts, SingleSignOn};
 use cairn_console::{Console, Settings, WeakPoints};
 use cairn_engines::ServeError;
+use cairn_jobs::spawn_essential;
 use cairn_s3::{Handshake, S3Service};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -66,6 +67,6 @@ impl Bound {
             url: self.url.clone(),
             weak_points: self.weak_points,
         });
-        (self.url, tokio::spawn(console.run(self.listener, stop)))
+        (self.url, spawn_essential("console listener", console.run(self.listener, stop)))
     }
 }

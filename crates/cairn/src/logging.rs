@@ -24,8 +24,12 @@ pub enum LogFormat {
 }
 
 impl LogFormat {
-    /// Starts logging to standard error, filtered by `CAIRN_LOG`.
+    /// Starts logging to standard error, filtered by `CAIRN_LOG`. From now on, the panic of an essential task ends the process.
     pub fn install(self) {
+        cairn_jobs::on_essential_panic(move |message| {
+            self.fatal(message);
+            std::process::exit(1);
+        });
         let filter = cairn_config::variable("CAIRN_LOG").map(|filter| EnvFilter::try_new(with_audit_log(&filter))).transpose();
         let invalid = filter.as_ref().err().map(ToString::to_string);
         let filter = filter.ok().flatten().unwrap_or_else(|| DEFAULT_FILTER.into());
@@ -86,5 +90,26 @@ mod tests {
         let line: serde_json::Value = serde_json::from_slice(&child.output().unwrap().stderr).unwrap();
         let message = line["message"].as_str().unwrap();
         assert!(line["level"] == "ERROR" && message.contains("logging.rs") && message.ends_with("two\nlines"), "{line}");
+    }
+
+    #[tokio::test]
+    async fn the_panic_of_an_essential_task_or_of_a_storage_worker_ends_the_process() {
+        if let Ok(kind) = std::env::var("CAIRN_TEST_PANIC") {
+            LogFormat::Text.install();
+            let work = async { panic!("a bug") };
+            match kind.as_str() {
+                "listener" => drop(cairn_jobs::spawn_essential("listener", work)),
+                _ => cairn_disk::Environment::real().executor.spawn_worker(&kind, Box::pin(work)),
+            }
+            return tokio::time::sleep(std::time::Duration::from_secs(20)).await;
+        }
+        for kind in ["listener", "sequencer"] {
+            let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+            child.args(["the_panic_of_an_essential_task", "--nocapture"]).env("CAIRN_TEST_PANIC", kind);
+            let output = child.env("RUST_BACKTRACE", "0").output().unwrap();
+            let log = String::from_utf8_lossy(&output.stderr);
+            assert!(log.contains(&format!("cairn: exiting because the task \"{kind}\" panicked: a bug.")), "{log}");
+            assert_eq!(output.status.code(), Some(1));
+        }
     }
 }

@@ -10,6 +10,7 @@ use cairn_admin_server::{Admin, Database, Endpoints, Listeners, PublicUrl};
 use cairn_catalog::{Catalog, SaveNote};
 use cairn_disk::Environment;
 use cairn_engines::ServeError;
+use cairn_jobs::spawn_essential;
 use cairn_s3::{Config, Limits, S3Service, Server};
 use cairn_store::administration::AdministrationError;
 use cairn_store::migration::{self, MigrationState};
@@ -158,8 +159,10 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         server = server.with_handshake(Arc::new(Tls(tls)));
     }
     let address = listener.local_addr().unwrap_or(options.listen);
-    let reloading = tokio::spawn(crate::tls::reload_periodically(certificates, hangups, stopped.clone()));
-    let serving = tokio::spawn(server.run(listener, stopped));
+    if !certificates.is_empty() {
+        store.jobs().start(crate::tls::reload_job(certificates, hangups));
+    }
+    let serving = spawn_essential("S3 listener", server.run(listener, stopped));
     // Install the signal handlers first: a supervisor may send SIGTERM as soon as it sees the banner.
     let stop_signal = wait_for_signal();
     let log_format = options.monitoring.log_format;
@@ -193,7 +196,6 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     if let Some((_, running)) = console {
         let _ = running.await;
     }
-    let _ = reloading.await;
     telemetry.stop().await;
     administration.stop().await;
     vault_check.abort();
@@ -365,7 +367,8 @@ impl Telemetry {
         let (lines, stop) = (Arc::new(Lines::default()), watch::Sender::new(false));
         let metrics = Metrics::new(admin.clone(), lines.clone(), certificates.to_vec());
         let address = listener.as_ref().and_then(|listener| listener.local_addr().ok());
-        let running = listener.map(|listener| tokio::spawn(metrics.clone().run(listener, stop.subscribe())));
+        let running =
+            listener.map(|listener| spawn_essential("metrics listener", metrics.clone().run(listener, stop.subscribe())));
         Self { metrics, lines, address, stop, running }
     }
 

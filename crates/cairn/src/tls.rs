@@ -1,7 +1,7 @@
 //! TLS certificates for S3 and the admin API, reloaded when their files change.
 //!
 //! Invalid files replace nothing: the last valid certificates stay in use, and the log and a metric report the failure. All files
-//! are checked every few seconds and on SIGHUP ([`reload_periodically`]), and the admin API's also for each connection.
+//! are checked every few seconds and on SIGHUP ([`reload_job`]), and the admin API's also for each connection.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_config::file::read_pem;
+use cairn_jobs::Registration;
 use cairn_metrics::Counter;
 use cairn_s3::{Handshake, HandshakeResult, Protocol, TlsVersion};
 use futures::future::BoxFuture;
@@ -16,7 +17,6 @@ use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::net::TcpStream;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -195,23 +195,24 @@ pub fn hangups() -> Option<Signal> {
     signal(SignalKind::hangup()).inspect_err(|error| tracing::warn!(%error, "cannot handle SIGHUP")).ok()
 }
 
-/// Reloads certificates every few seconds and on SIGHUP, until `stop` is true.
-pub async fn reload_periodically(all: Vec<Arc<Certificates>>, mut hangup: Option<Signal>, mut stop: watch::Receiver<bool>) {
+/// Reloads certificates every few seconds and on SIGHUP.
+pub fn reload_job(all: Vec<Arc<Certificates>>, hangups: Option<Signal>) -> Registration {
+    let hangups = Arc::new(tokio::sync::Mutex::new(hangups));
+    Registration::watcher("certificates", move |_| reload_periodically(all.clone(), hangups.clone()))
+}
+
+async fn reload_periodically(all: Vec<Arc<Certificates>>, hangups: Arc<tokio::sync::Mutex<Option<Signal>>>) {
     loop {
         let hung_up = async {
-            match &mut hangup {
-                Some(hangup) => hangup.recv().await.is_some(),
+            match &mut *hangups.lock().await {
+                Some(hangups) => hangups.recv().await.is_some(),
                 None => std::future::pending().await,
             }
         };
-        let is_requested = tokio::select! {
-            _ = stop.wait_for(|stop| *stop) => return,
-            is_requested = hung_up => is_requested,
-            () = tokio::time::sleep(RELOAD_INTERVAL) => false,
-        };
+        let is_requested = tokio::time::timeout(RELOAD_INTERVAL, hung_up).await.unwrap_or(false);
         for certificates in &all {
             let certificates = certificates.clone();
-            let _ = tokio::task::spawn_blocking(move || certificates.reload(is_requested)).await;
+            cairn_jobs::resume_panic(tokio::task::spawn_blocking(move || certificates.reload(is_requested)).await);
         }
     }
 }

@@ -129,7 +129,12 @@ pub fn postgres(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     if !context.long {
         chosen.push("--skip=long_");
     }
-    on_postgres(context, &programs_of(context, &provision::POSTGRESQL), &chosen)
+    let programs = programs_of(context, &provision::POSTGRESQL);
+    on_postgres(context, &programs, &chosen)?;
+    // This test reads the binary's private metrics. The count covers the whole log, and so both commands.
+    let mut command = tests(context, &["--lib"])?;
+    command.args(["--", "--ignored", "a_postgres_heartbeat"]).env("CAIRN_POSTGRES_PROGRAMS", programs);
+    counted(context, &mut command)
 }
 
 /// The tests of the SQL, and of each system view and function that the catalog reads.

@@ -79,7 +79,7 @@ pub(crate) async fn run(admin: Arc<Admin>, settings: Settings, listener: TcpList
         };
         let _ = stream.set_nodelay(true);
         let (server, stop) = (server.clone(), stop.clone());
-        tokio::spawn(async move {
+        cairn_jobs::spawn_bounded(async move {
             server.connection(stream, address, stop).await;
             drop((slot, held));
         });

@@ -90,7 +90,7 @@ pub async fn download(bucket: &InBucket<'_>) -> Outcome {
     let visit = bucket.user.visit;
     let visit = Visit { console: visit.console.clone(), parts: visit.parts.clone(), fields: Fields::default(), ..*visit };
     let (sender, mut receiver) = mpsc::channel(1);
-    tokio::spawn(async move {
+    cairn_jobs::spawn_bounded(async move {
         let user = User { visit: &visit, key };
         let writing = async {
             let bucket = user.find_bucket(&name).await?;

@@ -117,7 +117,7 @@ where
                     .body(StreamBody::new(futures::stream::iter(frames)))
             }
         });
-        tokio::spawn(async move {
+        cairn_jobs::spawn_bounded(async move {
             if let Err(error) = http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await {
                 tracing::debug!(%error, "a COSI connection ended with an error");
             }

@@ -17,13 +17,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_jobs::OwnedTask;
 use cairn_types::frame::{ChunkShape, FRAME_DATA_LENGTH, Span};
 use cairn_types::{Backoff, ChunkId, ZoneIndex};
 use cairn_zone::ZoneError;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::catalog_port::{Blob, ChunkRecord, Layout, PortResult, Replica};
@@ -75,14 +75,8 @@ pub struct ReadRequest {
 
 /// The read-ahead task, aborted on drop.
 struct ReadAhead {
-    task: JoinHandle<Result<Fetched, ReadError>>,
+    task: OwnedTask<Result<Fetched, ReadError>>,
     permit: Option<MemoryPermit>,
-}
-
-impl Drop for ReadAhead {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
 }
 
 /// Fetched data, and the blob's new record if it was reloaded.
@@ -176,7 +170,7 @@ impl BlobReader {
                 return None;
             }
             let fetched = if let Some(ahead) = self.ahead.as_mut() {
-                let fetched = (&mut ahead.task).await.unwrap_or(Err(ReadError::Unavailable));
+                let fetched = (&mut ahead.task.0).await.unwrap_or(Err(ReadError::Unavailable));
                 self.permit = ahead.permit.take();
                 self.ahead = None;
                 fetched
@@ -208,7 +202,7 @@ impl BlobReader {
             }
             if let Some((piece, permit)) = self.take_piece() {
                 let fetch = fetch(Arc::clone(&self.guard.0), self.request.clone(), piece, Arc::clone(&self.fresh));
-                self.ahead = Some(ReadAhead { task: tokio::spawn(fetch), permit });
+                self.ahead = Some(ReadAhead { task: OwnedTask(cairn_jobs::spawn_bounded(fetch)), permit });
             }
         }
     }

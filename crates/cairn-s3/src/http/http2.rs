@@ -23,13 +23,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
+use cairn_jobs::BoundedTasks;
 use h2::server::{Connection as H2Connection, SendResponse};
 use h2::{Reason, RecvStream};
 use http::header::{CONNECTION, CONTENT_LENGTH, DATE, EXPECT, HOST};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body as _;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use sending::{SendBudget, SendBuffer, StreamOutcome, UNSENT_BYTES_MAX, send_body};
@@ -93,7 +93,7 @@ pub async fn serve(
         }
     };
     let mut reset_budget = ResetBudget::new(limits.http2.resets_max);
-    let mut requests: JoinSet<StreamOutcome> = JoinSet::new();
+    let mut requests: BoundedTasks<StreamOutcome> = BoundedTasks::new();
     let budget = SendBudget::new();
     let streams_max = usize::try_from(limits.http2.streams_max).unwrap_or(usize::MAX);
     // The header timeout applies to the first request.

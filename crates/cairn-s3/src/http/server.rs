@@ -97,7 +97,7 @@ impl Server {
             let _ = stream.set_nodelay(true);
             let open = Open { _counted: Counted::new(&self.service), _slot: slot, _held: held.flatten(), _alive: alive.clone() };
             let (service, handshake, stop) = (self.service.clone(), self.handshake.clone(), stop.clone());
-            tokio::spawn(async move {
+            cairn_jobs::spawn_bounded(async move {
                 serve_accepted(stream, peer, service, handshake, stop).await;
                 drop(open);
             });

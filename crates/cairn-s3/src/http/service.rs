@@ -395,7 +395,7 @@ impl Shared {
         }
         let limits = &self.config.limits;
         let drain = tokio::time::timeout(limits.drain_timeout, inbound.drain(limits.drain_bytes_max));
-        tokio::spawn(async move {
+        cairn_jobs::spawn_bounded(async move {
             let _ = drain.await;
         });
     }

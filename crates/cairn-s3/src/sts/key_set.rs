@@ -275,14 +275,15 @@ impl KeyCache {
             is_due
         });
         if is_due {
-            tokio::spawn(refresh(Arc::clone(&self.source), self.state.clone(), now));
+            cairn_jobs::spawn_bounded(refresh(Arc::clone(&self.source), self.state.clone(), now));
         }
         is_due
     }
 }
 
 async fn refresh(source: Arc<KeySource>, state: watch::Sender<State>, now: Duration) {
-    let mut fetch = std::pin::pin!(source.fetch());
+    // After a panic, requests would otherwise wait for this fetch for ever.
+    let mut fetch = std::pin::pin!(async { cairn_jobs::catch_panic(source.fetch()).await.flatten() });
     let result = if let Ok(result) = tokio::time::timeout(SLOW_AFTER, &mut fetch).await {
         result
     } else {

@@ -189,7 +189,7 @@ impl Assignments {
                     // One task renews in the background, so no write waits for a master while a volume works.
                     if let Ok(request) = self.request.clone().try_lock_owned() {
                         let assignments = self.clone();
-                        tokio::spawn(async move {
+                        cairn_jobs::spawn_bounded(async move {
                             match assignments.renew(bytes).await {
                                 Ok(()) => {}
                                 Err(error @ AssignError::NoMaster(_)) => {

@@ -261,7 +261,7 @@ impl Core {
                 continue;
             }
             let (core, server) = (self.clone(), server.clone());
-            tokio::spawn(async move {
+            cairn_jobs::spawn_bounded(async move {
                 tokio::time::sleep(span).await;
                 sync.is_scheduled.store(false, Ordering::SeqCst);
                 if let Err(error) = core.sync_one(volume, &server).await {

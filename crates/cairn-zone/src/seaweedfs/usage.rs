@@ -78,7 +78,7 @@ impl Core {
         if is_due && let Ok(counting) = cache.counting.clone().try_lock_owned() {
             // In its own task, because the count outlasts the deadlines of most callers.
             let core = self.clone();
-            tokio::spawn(async move {
+            cairn_jobs::spawn_bounded(async move {
                 let usage = core.count_usage().await;
                 *core.usage_cache.last.lock() = Some((Instant::now(), usage));
                 drop(counting);

@@ -228,8 +228,8 @@ impl UnacknowledgedNeedle<'_> {
 impl Drop for UnacknowledgedNeedle<'_> {
     fn drop(&mut self) {
         let (core, fid) = (self.core.clone(), self.fid);
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move {
+        if tokio::runtime::Handle::try_current().is_ok() {
+            cairn_jobs::spawn_bounded(async move {
                 let _ = core.remove(&[fid]).await;
             });
         }

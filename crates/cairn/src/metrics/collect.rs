@@ -397,9 +397,8 @@ fn storage_classes(text: &mut Exposition, open: &Database, coding: api::ErasureC
     text.single(&SHARED_DISKS, coding.unaccepted_bytes);
 }
 
-fn jobs(text: &mut Exposition, open: &Database) {
-    let mut jobs: Vec<JobStatus> = open.databases().flat_map(|database| database.store.jobs().statuses()).collect();
-    jobs.sort_by(|first, second| first.name.cmp(&second.name));
+/// The families that every job has. `jobs` is ordered by name.
+pub(super) fn job_health(text: &mut Exposition, jobs: &[JobStatus]) {
     // A job has an instance for each catalog database, and may have one for each zone.
     let mut each = |family, value: fn(&[JobStatus]) -> u64| {
         let mut samples = text.family(family);
@@ -411,7 +410,12 @@ fn jobs(text: &mut Exposition, open: &Database) {
     each(&JOB_STALLED, |all| all.iter().map(|job| job.stalled_for.as_secs()).max().unwrap_or(0));
     each(&JOB_ERRORS, |all| all.iter().map(|job| job.errors).sum());
     each(&JOB_PANICS, |all| all.iter().map(|job| job.panics).sum());
+}
 
+fn jobs(text: &mut Exposition, open: &Database) {
+    let mut jobs: Vec<JobStatus> = open.databases().flat_map(|database| database.store.jobs().statuses()).collect();
+    jobs.sort_by(|first, second| first.name.cmp(&second.name));
+    job_health(text, &jobs);
     let counts = Counts::total(&jobs);
     let highest = |counter: Counter| jobs.iter().map(|job| job.counts[counter]).max().unwrap_or(0);
     text.single(&GARBAGE_DELETED, counts[deletion::CHUNKS_DELETED]);

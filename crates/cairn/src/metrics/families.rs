@@ -158,7 +158,7 @@ families! {
     JOB_ERRORS = "cairn_job_errors_total" Counter ["name"]
         "Errors of the job, including panics.";
     JOB_PANICS = "cairn_job_panics_total" Counter ["name"]
-        "Panics of the job. Each one restarts it.";
+        "Panics of the job and of its child tasks. Each one restarts the task.";
     CHANGES_DELIVERED = "cairn_changes_delivered_total" Counter []
         "Changes that were sent as events or applied to a replica.";
     CHANGES_WAITING = "cairn_changes_waiting" Gauge []

@@ -5,6 +5,8 @@
 
 pub mod collect;
 pub mod families;
+#[cfg(test)]
+mod panic_tests;
 mod process;
 mod sizes;
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use cairn_admin_server::connections::{self, HttpResponse};
+use cairn_jobs::spawn_essential;
 use cairn_metrics::{CONTENT_TYPE, Exposition, Family, Kind};
 use cairn_operator::Metrics;
 use http::{Method, StatusCode, Uri};
@@ -38,7 +39,9 @@ pub trait Monitored: Send + Sync + 'static {
 pub async fn serve_during<T>(metrics: Arc<impl Monitored>, listener: Option<TcpListener>, work: impl Future<Output = T>) -> T {
     let (stop, stopped) = watch::channel(false);
     let handler = move |method: Method, uri: Uri| std::future::ready(respond(&*metrics, &method, uri.path()));
-    let server = listener.map(|listener| tokio::spawn(connections::serve_plain(listener, CONNECTIONS_MAX, stopped, handler)));
+    let server = listener.map(|listener| {
+        spawn_essential("metrics listener", connections::serve_plain(listener, CONNECTIONS_MAX, stopped, handler))
+    });
     let outcome = work.await;
     stop.send_replace(true);
     if let Some(server) = server {

@@ -1,0 +1,184 @@
+//! A task that panics restarts with backoff, shows in the list of jobs, and raises the metric of the alert `CairnJobPanicked`.
+
+#[path = "../../../cairn-catalog/tests/postgres/server.rs"]
+#[allow(dead_code, reason = "shared with the catalog's tests")]
+mod server;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use cairn_catalog::postgres::{PostgresCatalog, PostgresMachine, migrate};
+use cairn_catalog::prelude::*;
+use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
+use cairn_catalog::{Backend, BackendCatalog, CatalogFuture, CreateTenant, Fence, InMemoryCatalog, Limits};
+use cairn_disk::{Clock, Environment, SystemClock};
+use cairn_jobs::{JobState, JobStatus};
+use cairn_metrics::Exposition;
+use cairn_remote::Remotes;
+use cairn_store::api::{BucketConfigChange, CreateBucket, ObjectOwnership, ObjectStore as _};
+use cairn_store::secrets::{KeyRing, MasterKey};
+use cairn_store::{Store, StoreConfig, StoreParts};
+use cairn_testkit::exposition;
+use cairn_testkit::test_store::{ACCOUNT, TestStore};
+use cairn_types::records::{NotificationRecord, NotificationRule};
+use cairn_types::{Incarnation, StoreFormat, TenantId, ZoneIndex};
+use cairn_zone::Zone;
+use cairn_zone::memory::MemoryZone;
+use tokio::time::sleep;
+
+const ALERTS: &str = include_str!("../../../../charts/cairn/files/alerts.yaml");
+const METRIC: &str = "cairn_job_panics_total";
+
+/// Makes the code that calls it panic, while it is armed.
+#[derive(Default)]
+struct Bug(AtomicBool);
+
+impl Bug {
+    fn arm(&self, is_armed: bool) {
+        self.0.store(is_armed, Ordering::SeqCst);
+    }
+
+    fn strike(&self) {
+        assert!(!self.0.load(Ordering::SeqCst), "a bug");
+    }
+}
+
+fn start_store(catalog: Arc<dyn Catalog>) -> Arc<Store> {
+    let random = Environment::real().random;
+    let zones = ZoneIndex::ALL.map(|_| Arc::new(MemoryZone::new(Incarnation(1))) as Arc<dyn Zone>);
+    let config = StoreConfig { runs_jobs: false, ..StoreConfig::default() };
+    Store::start(StoreParts { catalog, zones, keys: KeyRing::new(MasterKey::generate(&*random)), random, config })
+}
+
+/// A job as `cairn admin job list` gets it. Checks that the alert's metric has its panics.
+async fn listed(store: &Store, name: &str) -> JobStatus {
+    let job = store.jobs().list().await.into_iter().find(|job| job.status.name == name).unwrap().status;
+    let mut text = Exposition::new();
+    super::collect::job_health(&mut text, &store.jobs().statuses());
+    let exposed = exposition::parse(&text.finish()).unwrap();
+    assert_eq!(exposed.value(METRIC, &[("name", name)]).to_string(), job.panics.to_string());
+    assert!(ALERTS.contains(&format!("increase({METRIC}{{job=\"cairn\"}}[6h]) > 0")));
+    job
+}
+
+/// A catalog whose reads of a queue panic. Only delivery workers make them.
+struct BuggyQueues(Arc<InMemoryCatalog>, Arc<Bug>);
+
+impl Backend for BuggyQueues {
+    fn limits(&self) -> &Limits {
+        Backend::limits(self.0.machine())
+    }
+
+    fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
+        self.0.machine().submit(command)
+    }
+
+    fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
+        if matches!(query, Query::Changes(_)) {
+            self.1.strike();
+        }
+        self.0.machine().query(query)
+    }
+
+    fn fence(&self) -> CatalogFuture<'_, Fence> {
+        self.0.machine().fence()
+    }
+
+    fn raise_fence(&self, format: StoreFormat) -> CatalogFuture<'_, ()> {
+        self.0.machine().raise_fence(format)
+    }
+}
+
+/// Leaves a closed queue, which only its worker deletes.
+async fn close_a_queue(store: &Store) {
+    let (tenant, name, object_ownership) = (TenantId::DEFAULT, "bucket".parse().unwrap(), ObjectOwnership::default());
+    let bucket =
+        CreateBucket { tenant, name, owner: ACCOUNT, tags: Vec::new(), config: Vec::new(), object_ownership, lock: None };
+    let bucket = store.create_bucket(bucket).await.unwrap().id;
+    let rule = NotificationRule {
+        id: "all".to_owned(),
+        element: 0,
+        arn: "arn:aws:sqs:::hook".to_owned(),
+        remote: "hook".to_owned(),
+        events: vec!["s3:ObjectCreated:*".to_owned()],
+        prefix: None,
+        suffix: None,
+    };
+    store.change_bucket_config(bucket, BucketConfigChange::put(&NotificationRecord { rules: vec![rule] })).await.unwrap();
+    store.change_bucket_config(bucket, BucketConfigChange::delete::<NotificationRecord>()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delivery_worker_that_panics_restarts_with_backoff_and_raises_the_alert() {
+    let (Environment { clock, random, .. }, bug) = (Environment::real(), Arc::new(Bug::default()));
+    let TestStore { store, catalog } = TestStore::with_root(clock.clone(), random, StoreFormat::CURRENT).await;
+    close_a_queue(&store).await;
+    store.stop(Duration::from_secs(1)).await;
+    let store = start_store(Arc::new(BackendCatalog::new(BuggyQueues(catalog, bug.clone()))));
+    let remotes = Remotes::new(store.clone(), vec![store.clone()], clock);
+    bug.arm(true);
+    remotes.start_delivery("region");
+
+    // The worker starts after 0, 1, 3, 7 and 15 s.
+    sleep(Duration::from_secs(10)).await;
+    let job = listed(&store, "delivery").await;
+    assert_eq!((job.state, job.panics), (JobState::Failing, 4));
+    assert_eq!(job.last_error.unwrap().0, "panicked: a bug");
+    assert_eq!(store.queues(None, 10).await.unwrap().entries.len(), 1);
+
+    bug.arm(false);
+    sleep(Duration::from_secs(10)).await;
+    let job = listed(&store, "delivery").await;
+    assert_eq!((job.state == JobState::Failing, job.panics), (false, 4));
+    assert_eq!(store.queues(None, 10).await.unwrap().entries.len(), 0);
+}
+
+/// A clock that panics. Each heartbeat reads it, and a store does not.
+struct BuggyClock(SystemClock, Arc<Bug>);
+
+impl Clock for BuggyClock {
+    fn monotonic(&self) -> Duration {
+        self.1.strike();
+        self.0.monotonic()
+    }
+
+    fn wall(&self) -> Duration {
+        self.0.wall()
+    }
+}
+
+async fn until(what: &str, condition: impl Fn() -> bool) {
+    for _ in 0..600 {
+        if condition() {
+            return;
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
+    panic!("{what}: not within 30 s");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
+async fn a_postgres_heartbeat_that_panics_restarts_and_raises_the_alert() {
+    let (server, bug) = (server::server(), Arc::new(Bug::default()));
+    let settings = server.settings("heartbeat");
+    migrate(&settings).await.unwrap();
+    let machine = PostgresMachine::new(settings, Limits::default(), Arc::new(BuggyClock(SystemClock::new(), bug.clone())));
+    let catalog = Arc::new(PostgresCatalog::new(machine));
+    let store = start_store(catalog.clone());
+    store.jobs().include(catalog.machine().jobs());
+    let has_lease = || catalog.machine().verified_primary().is_some();
+    until("the first heartbeat", has_lease).await;
+    let job = listed(&store, "catalog-heartbeat").await;
+    assert_eq!((job.state, job.panics, job.is_pausable), (JobState::Idle, 0, false));
+
+    bug.arm(true);
+    until("the lease expires (P4)", || !has_lease()).await;
+    bug.arm(false);
+    until("a heartbeat renews the lease", has_lease).await;
+    catalog.create_tenant(CreateTenant { name: "default".parse().unwrap(), uid: None }).await.unwrap();
+    let job = listed(&store, "catalog-heartbeat").await;
+    assert!(job.state == JobState::Idle && (1..=4).contains(&job.panics), "{job:?}");
+    assert_eq!(job.last_error.unwrap().0, "panicked: a bug");
+}
