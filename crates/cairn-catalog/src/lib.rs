@@ -26,8 +26,11 @@ pub mod embedded;
 mod error;
 mod limits;
 mod memory;
+pub mod notes;
 pub mod postgres;
 pub mod state;
+
+use std::time::Duration;
 
 use cairn_types::CatalogTime;
 use futures::future::BoxFuture;
@@ -50,6 +53,12 @@ pub mod prelude {
 pub type CatalogResult<T> = Result<T, CatalogError>;
 /// A catalog operation in progress.
 pub type CatalogFuture<'a, T> = BoxFuture<'a, CatalogResult<T>>;
+
+/// Applies a timeout, after which the outcome is unknown.
+pub async fn with_timeout<T>(deadline: Duration, request: CatalogFuture<'_, T>) -> CatalogResult<T> {
+    let response = tokio::time::timeout(deadline, request).await;
+    response.unwrap_or_else(|_| Err(CatalogError::OutcomeUnknown("the catalog did not respond in time".to_owned())))
+}
 
 /// All metadata. Each supertrait covers one concern, and the crate's documentation states the contract.
 ///

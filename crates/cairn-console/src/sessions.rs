@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use cairn_admin_server::Database;
-use cairn_catalog::SaveNote;
+use cairn_catalog::notes::{CONSOLE_SESSIONS, Note};
 use cairn_disk::Random;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::reply::{Outcome, Problem};
 use crate::sso::person::Person;
 
+/// An unreadable note has no records, so its users sign in again.
+const NOTE: Note<Vec<Record>> = CONSOLE_SESSIONS.json();
 pub const SESSION_SECONDS: u64 = 8 * 3600;
 pub const LINK_SECONDS: u64 = 5 * 60;
 /// How far ahead the clock of the gateway that wrote a record may be.
@@ -151,7 +153,7 @@ impl Sessions {
             None => return Ok(None),
             Some(LOCAL_SHARD) => self.local.lock().clone(),
             Some(shard) => match within_deadline(read(database, shard)).await {
-                Ok((_, records)) => {
+                Ok(records) => {
                     if shard == ADMIN_SHARD {
                         self.last_read.lock().clone_from(&records);
                     }
@@ -174,32 +176,30 @@ impl Sessions {
     }
 
     /// Edits a shard atomically. Returns `false`, and saves nothing, if `edit` returns `None`.
-    async fn change(&self, database: &Database, shard: u8, edit: impl Fn(&mut Vec<Record>) -> Option<()>) -> Outcome<bool> {
+    async fn change(
+        &self,
+        database: &Database,
+        shard: u8,
+        edit: impl Fn(&mut Vec<Record>) -> Option<()> + Sync,
+    ) -> Outcome<bool> {
         if shard == LOCAL_SHARD {
             return Ok(edit(&mut self.local.lock()).is_some());
         }
         within_deadline(async {
             let _turn = self.changing.lock().await;
-            loop {
-                let (revision, mut records) = read(database, shard).await?;
-                if edit(&mut records).is_none() {
-                    return Some(false);
-                }
-                let note = SaveNote { name: note_name(shard), revision, text: serde_json::to_vec(&records).ok()?.into() };
-                if database.catalog.save_note(note).await.ok()? {
-                    return Some(true);
-                }
-            }
+            let change = |records: Option<Vec<Record>>| {
+                let mut records = records.unwrap_or_default();
+                edit(&mut records).map(|()| records)
+            };
+            NOTE.of(shard).update(&*database.catalog, change).await.ok()
         })
         .await
     }
 }
 
-/// Returns a note's revision and records. An unreadable note has none, so its users sign in again.
-async fn read(database: &Database, shard: u8) -> Option<(u64, Vec<Record>)> {
+async fn read(database: &Database, shard: u8) -> Option<Vec<Record>> {
     let _permit = READS.acquire().await.ok()?;
-    let note = database.catalog.note(note_name(shard)).await.ok()?;
-    Some(note.map(|note| (note.revision, serde_json::from_slice(&note.text).unwrap_or_default())).unwrap_or_default())
+    Some(NOTE.of(shard).load(&*database.catalog).await.ok()?.1.unwrap_or_default())
 }
 
 async fn within_deadline<T>(request: impl Future<Output = Option<T>>) -> Outcome<T> {
@@ -215,10 +215,6 @@ fn insert(records: &mut Vec<Record>, new: Record, now: u64) {
         records.remove(own.first().copied().unwrap_or(0));
     }
     records.push(new);
-}
-
-fn note_name(shard: u8) -> String {
-    format!("console/sessions/{shard}")
 }
 
 fn shard_of(ticket: &str) -> Option<u8> {
@@ -277,5 +273,17 @@ mod tests {
         }
         assert_eq!((records.len(), &records[0].owner), (RECORDS_PER_OWNER_MAX + 1, &Owner::Key("other".to_owned())));
         assert_eq!(records[1].expires, NOW + 8 + SESSION_SECONDS);
+    }
+
+    #[tokio::test]
+    async fn the_note_is_stable() {
+        let text = concat!(
+            r#"[{"id":"1f","owner":{"Key":"k"},"credential":"2e","proof":"3d","expires":9},{"id":"1f","#,
+            r#""owner":{"Token":"t"},"credential":"2e","proof":null,"expires":9},{"id":"1f","owner":{"Caller":"c"},"#,
+            r#""credential":"2e","proof":null,"expires":9},{"id":"1f","owner":{"Person":{"id":"p","name":"P","#,
+            r#""is_store_administrator":false,"membership":["team","write"],"tenants":["team"],"seconds":60}},"#,
+            r#""credential":"2e","proof":null,"expires":9}]"#
+        );
+        cairn_testkit::notes::assert_stable(|| NOTE.of(66), "console/sessions/66", text).await;
     }
 }

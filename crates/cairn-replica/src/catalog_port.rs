@@ -17,11 +17,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use cairn_catalog::notes::NoteAccess;
 use cairn_catalog::{
-    AddLocatorsBatch, AdvanceRebuild, Catalog, CatalogError, CatalogFuture, CatalogResult, ChunkLocation, ClearLocatorsBatch,
+    AddLocatorsBatch, AdvanceRebuild, Catalog, CatalogError, CatalogFuture, ChunkLocation, ClearLocatorsBatch,
     CloseSilentSessions, ConfirmDeletions, FoundBlob, ListBlobs, ListIncomplete, ListPendingDeletion, MoveLocatorsBatch,
-    OpenSession, ReleaseLease, SaveNote, SaveNoteEntries, TakeLease,
+    OpenSession, ReleaseLease, TakeLease,
 };
 use cairn_types::frame::{ChunkShape, FrameError, FrameKind};
 use cairn_types::ids::ZONE_COUNT;
@@ -31,7 +31,7 @@ use cairn_zone::VolumeFinder;
 use crate::jobs::corruption_queue::CorruptionReport;
 
 pub use cairn_catalog::{
-    AddLocators, AddOutcome, ClearLocators, IncompletePosition, MoveLocator, PendingDeletionPosition, SessionView,
+    AddLocators, AddOutcome, ClearLocators, IncompletePosition, MoveLocator, PendingDeletionPosition, SessionView, with_timeout,
 };
 pub use cairn_types::records::{BlobContent, ChunkRecord, Layout, Replica, ZoneSet};
 
@@ -54,12 +54,6 @@ impl From<CatalogError> for PortError {
 
 /// The result of a catalog request.
 pub type PortResult<T> = Result<T, PortError>;
-
-/// Applies a timeout, after which the outcome is unknown.
-pub async fn with_timeout<T>(deadline: Duration, request: CatalogFuture<'_, T>) -> CatalogResult<T> {
-    let response = tokio::time::timeout(deadline, request).await;
-    response.unwrap_or_else(|_| Err(CatalogError::OutcomeUnknown("the catalog did not respond in time".to_owned())))
-}
 
 /// A blob as the replica layer sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -212,38 +206,10 @@ impl BlobCatalog {
         self.call(self.catalog.sessions()).await
     }
 
-    /// A note's revision and text. A note that does not exist has revision 0.
-    pub async fn note(&self, name: &str) -> PortResult<(u64, Bytes)> {
-        Ok(self.call(self.catalog.note(name.to_owned())).await?.map(|note| (note.revision, note.text)).unwrap_or_default())
-    }
-
-    /// Saves a note if it still has this revision, and returns whether it did.
-    pub async fn save_note(&self, name: &str, revision: u64, text: Bytes) -> PortResult<bool> {
-        self.call(self.catalog.save_note(SaveNote { name: name.to_owned(), revision, text })).await
-    }
-
-    /// Changes a note's entries, and its text if one is given.
-    pub(crate) async fn change_entries(
-        &self,
-        name: &str,
-        text: Option<&[u8]>,
-        changes: Vec<(Bytes, Option<Bytes>)>,
-    ) -> PortResult<()> {
-        /// How often it is tried, when other gateways change the note at the same time.
-        const ATTEMPTS_MAX: usize = 32;
-        for _ in 0..ATTEMPTS_MAX {
-            let (revision, old) = self.note(name).await?;
-            let text = text.map_or_else(|| old.clone(), Bytes::copy_from_slice);
-            if changes.is_empty() && text == old {
-                return Ok(());
-            }
-            let note = SaveNote { name: name.to_owned(), revision, text };
-            let request = SaveNoteEntries { note, generation: None, changes: changes.clone() };
-            if self.call(self.catalog.save_note_entries(request)).await? {
-                return Ok(());
-            }
-        }
-        Err(PortError(format!("other gateways keep changing the note {name}")))
+    /// Access to the notes, within the deadline.
+    #[must_use]
+    pub fn notes(&self) -> NoteAccess<'_> {
+        NoteAccess(&*self.catalog, self.deadline)
     }
 
     /// Durably opens a session, with an ID above all earlier ones (S1).

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_catalog::ListNoteEntries;
 use cairn_catalog::embedded::log::rules::{Rule, holds};
+use cairn_catalog::notes::LOSSES;
 use cairn_types::{BlobId, ChunkId, SessionId};
 
 use crate::catalog_port::{Blob, PortResult, ZoneSet};
@@ -16,7 +16,6 @@ use crate::data_path::copy::{self, CopyError};
 use crate::data_path::read::ReadError;
 use crate::replicator::Replicator;
 
-const NOTE: &str = "losses";
 /// The entries in one query or commit.
 const PAGE: usize = 1_000;
 /// The most losses that a gateway holds in memory.
@@ -45,9 +44,7 @@ fn entry((id, accepted): (ChunkId, Option<bool>)) -> (Bytes, Option<Bytes>) {
 impl Replicator {
     /// Up to `limit` losses from this chunk on, and the start of the next page.
     pub(crate) async fn loss_page(&self, from: ChunkId, limit: usize) -> PortResult<(Losses, Option<ChunkId>)> {
-        let (prefix, first) = (Bytes::new(), Bytes::copy_from_slice(&from.encode()));
-        let request = ListNoteEntries { name: NOTE.to_owned(), prefix, from: first, limit: limit.min(PAGE) as u32 };
-        let found = self.catalog.call(self.catalog.catalog.note_entries(request)).await?;
+        let found = LOSSES.entries(self.catalog.notes(), &[], &from.encode(), limit.min(PAGE) as u32).await?;
         let decode = |(key, value): (Bytes, Bytes)| Some((ChunkId::decode(key.as_ref().try_into().ok()?), value[..] == [1]));
         let mut losses: Losses = found.page.entries.into_iter().filter_map(decode).collect();
         let mut end = losses.keys().next_back().copied().filter(|_| found.page.is_truncated);
@@ -74,7 +71,7 @@ impl Replicator {
 
     /// A number that increases with each change of the losses in the catalog.
     pub(crate) async fn losses_revision(&self) -> PortResult<u64> {
-        Ok(self.catalog.note(NOTE).await?.0)
+        Ok(LOSSES.load(self.catalog.notes()).await?.0)
     }
 
     /// Whether the loss of this chunk is accepted. `None` if it is not a known loss.
@@ -100,10 +97,10 @@ impl Replicator {
 
     /// Returns `false` if the store's format has no entries.
     async fn store_losses(&self, changes: &[(ChunkId, Option<bool>)]) -> PortResult<bool> {
-        let request = ListNoteEntries { name: NOTE.to_owned(), prefix: Bytes::new(), from: Bytes::new(), limit: 0 };
-        let is_supported = self.catalog.call(self.catalog.catalog.note_entries(request)).await?.is_supported && holds(Rule::B15);
+        let is_supported = LOSSES.entries(self.catalog.notes(), &[], &[], 0).await?.is_supported && holds(Rule::B15);
         for some in changes.chunks(PAGE).filter(|_| is_supported) {
-            self.catalog.change_entries(NOTE, None, some.iter().copied().map(entry).collect()).await?;
+            let entries = some.iter().copied().map(entry).collect();
+            LOSSES.update_entries(self.catalog.notes(), Some(entries), |text| Some(text.unwrap_or_default())).await?;
         }
         Ok(is_supported)
     }

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_catalog::embedded::log::rules::{Rule, holds};
+use cairn_catalog::notes::{Note, SURVEY};
 use cairn_types::{BlobId, CatalogTime, Incarnation, ZoneIndex};
 pub use cairn_zone::CopyState;
 use serde::{Deserialize, Serialize};
@@ -19,8 +20,7 @@ use crate::losses::FIRST;
 pub use crate::losses::Losses;
 use crate::replicator::Replicator;
 
-/// The note with the last [`Survey`], as JSON. Any other text means that there is none.
-pub(crate) const SURVEY_NOTE: &str = "survey-1";
+pub(crate) const SURVEY_NOTE: Note<Survey> = SURVEY.json();
 
 /// The health of the data in one catalog database.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -158,8 +158,7 @@ impl Replicator {
 
     /// The revision of the note, and its survey.
     pub(crate) async fn last_survey(&self) -> PortResult<(u64, Option<Survey>)> {
-        let (revision, text) = self.catalog.note(SURVEY_NOTE).await?;
-        Ok((revision, serde_json::from_slice(&text).ok()))
+        Ok(SURVEY_NOTE.load(self.catalog.notes()).await?)
     }
 
     /// One page of a scan, and the position of the next.
@@ -328,5 +327,20 @@ impl Replicator {
             }
         }
         Ok(good > blob.content.layout.needed())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_note_is_stable() {
+        let text = concat!(
+            r#"{"faults":{"generation":1,"zones":[{"incarnation":2,"is_absent":true,"signature":3}]},"#,
+            r#""figures":{"unreadable":{"chunks":1,"bytes":2},"at_risk":{"chunks":1,"bytes":2},"degraded":{"chunks":1,"#,
+            r#""bytes":2},"accepted":{"chunks":1,"bytes":2}},"blobs":4,"is_indexed":true,"losses_revision":5,"began":6}"#
+        );
+        cairn_testkit::notes::assert_stable(|| SURVEY_NOTE, "survey-1", text).await;
     }
 }

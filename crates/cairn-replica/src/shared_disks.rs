@@ -6,21 +6,19 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cairn_catalog::notes::{Note, SHARED_DISKS};
 use cairn_types::{CatalogTime, ZoneIndex};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog_port::{BlobContent, Layout, PortError, PortResult};
+use crate::catalog_port::{BlobContent, Layout, PortResult};
 use crate::redundancy::Amount;
 use crate::replicator::Replicator;
 
-/// The note with the [`SharedDisks`], as JSON. Any other text counts as the default.
-const NOTE: &str = "shared-disks";
+const NOTE: Note<SharedDisks> = SHARED_DISKS.json();
 /// How often the note is renewed while shards move.
 const RENEWAL: Duration = Duration::from_secs(5);
 /// The time that a moved shard has to be registered.
 const REGISTRATION: Duration = Duration::from_secs(5);
-/// The most attempts to save the note beside other gateways.
-const ATTEMPTS_MAX: usize = 8;
 
 /// What the gateways of one catalog database share.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +41,7 @@ impl SharedDisks {
 impl Replicator {
     /// Reads the note.
     pub async fn shared_disks(&self) -> PortResult<SharedDisks> {
-        self.change_shared_disks(|_| ()).await
+        Ok(NOTE.load(self.catalog.notes()).await?.1.unwrap_or_default())
     }
 
     /// Records whether the drain of a server may put two shards of a chunk on one disk.
@@ -76,18 +74,16 @@ impl Replicator {
         self.change_shared_disks(renew).await
     }
 
-    async fn change_shared_disks(&self, change: impl Fn(&mut SharedDisks)) -> PortResult<SharedDisks> {
-        for _ in 0..ATTEMPTS_MAX {
-            let (revision, text) = self.catalog.note(NOTE).await?;
-            let before: SharedDisks = serde_json::from_slice(&text).unwrap_or_default();
-            let mut note = before.clone();
+    async fn change_shared_disks(&self, change: impl Fn(&mut SharedDisks) + Sync) -> PortResult<SharedDisks> {
+        let mut note = SharedDisks::default();
+        let change = |before: Option<SharedDisks>| {
+            let before = before.unwrap_or_default();
+            note = before.clone();
             change(&mut note);
-            let text = serde_json::to_vec(&note).map_err(|error| PortError(error.to_string()))?;
-            if note == before || self.catalog.save_note(NOTE, revision, text.into()).await? {
-                return Ok(note);
-            }
-        }
-        Err(PortError("other gateways keep changing the note on shared disks".to_owned()))
+            (note != before).then(|| note.clone())
+        };
+        NOTE.update(self.catalog.notes(), change).await?;
+        Ok(note)
     }
 
     /// The number of a zone's disks that hold a shard of this chunk.
@@ -122,5 +118,16 @@ impl Replicator {
                 return Ok(crowded);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_note_is_stable() {
+        let text = r#"{"moved_until":7,"accepted_drains":["10.0.0.1:8080"]}"#;
+        cairn_testkit::notes::assert_stable(|| NOTE, "shared-disks", text).await;
     }
 }

@@ -1,14 +1,14 @@
 //! The index of blobs by volume (B8, ADR 41). It lets the scan of a volume skip the blobs that have no copy in it.
 //!
-//! The index is the note [`VOLUME_INDEX_NOTE`] and its entries. An entry has no value. Its key is the zone (1 byte), the
+//! The index is the note [`VOLUME_INDEX`] and its entries. An entry has no value. Its key is the zone (1 byte), the
 //! incarnation (8), the volume (4), and the first blob of a group (16), all big-endian. It says that a blob of the group has, or
 //! once had, a copy in that volume.
 
 use std::collections::BTreeSet;
 
 use bytes::{Buf as _, Bytes};
-use cairn_catalog::{ListNoteEntries, NoteEntries, VOLUME_INDEX_NOTE};
-use cairn_types::{BlobId, CatalogTime, Incarnation, SessionId, ZoneIndex};
+use cairn_catalog::notes::{Note, VOLUME_INDEX};
+use cairn_types::{BlobId, Incarnation, SessionId, ZoneIndex};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog_port::{BlobCatalog, PortResult, Replica};
@@ -18,7 +18,9 @@ const GROUP: u64 = 256;
 /// Entries per page.
 const PAGE: u32 = 2_000;
 
-/// The note's text, as JSON. Any other text means that no blob is indexed.
+pub(crate) const NOTE: Note<Progress> = VOLUME_INDEX.json();
+
+/// The index job's progress. Without it, no blob is indexed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
     /// All blobs up to this ID are indexed. Their sessions are closed.
@@ -27,16 +29,6 @@ pub(crate) struct Progress {
     pub prune_from: Vec<u8>,
     /// When the last removal ended, or indexing began.
     pub pruned: Option<u64>,
-}
-
-impl Progress {
-    pub fn of(found: &NoteEntries) -> Self {
-        found.note.as_ref().and_then(|note| serde_json::from_slice(&note.text).ok()).unwrap_or_default()
-    }
-
-    pub fn pruned_at(&self) -> Option<CatalogTime> {
-        self.pruned.map(CatalogTime)
-    }
 }
 
 /// The first ID of a blob's group.
@@ -100,24 +92,17 @@ impl BlobCatalog {
         Some(key(blob, zone, replica.incarnation, self.volume_of(replica)?))
     }
 
-    /// The note, and a page of the entries with this prefix.
-    pub(crate) async fn volume_index(&self, prefix: &[u8], from: &[u8], limit: u32) -> PortResult<NoteEntries> {
-        let (prefix, from) = (Bytes::copy_from_slice(prefix), Bytes::copy_from_slice(from));
-        self.call(self.catalog.note_entries(ListNoteEntries { name: VOLUME_INDEX_NOTE.to_owned(), prefix, from, limit })).await
-    }
-
     /// Covers every copy in these volumes that was registered before the call.
     pub(crate) async fn candidates(&self, zone: ZoneIndex, incarnation: Incarnation, volumes: &[u32]) -> PortResult<Candidates> {
         // The position is read first, so the entries that are read afterwards cover at least the blobs up to it.
-        let indexed = Progress::of(&self.volume_index(&[], &[], 0).await?).indexed;
+        let indexed = NOTE.load(self.notes()).await?.1.and_then(|progress| progress.indexed);
         let mut groups = BTreeSet::new();
         for volume in volumes.iter().filter(|_| indexed.is_some()) {
-            let (prefix, mut from) = (prefix(zone, incarnation, *volume), Vec::new());
-            loop {
-                let page = self.volume_index(&prefix, &from, PAGE).await?.page;
-                groups.extend(page.entries.iter().filter_map(|(key, _)| Some(decode_key(key)?.2)));
-                let Some((last, _)) = page.entries.last().filter(|_| page.is_truncated) else { break };
-                from = [last, &[0][..]].concat();
+            let (prefix, mut next) = (prefix(zone, incarnation, *volume), Some(Bytes::new()));
+            while let Some(from) = next {
+                let found = NOTE.entries(self.notes(), &prefix, &from, PAGE).await?;
+                groups.extend(found.page.entries.iter().filter_map(|(key, _)| Some(decode_key(key)?.2)));
+                next = found.next;
             }
         }
         Ok(Candidates { groups, indexed })
@@ -142,5 +127,11 @@ mod tests {
             assert_eq!(candidates.skip(after), Some(skipped), "{after:?}");
         }
         assert_eq!(Candidates::default().skip(None), None, "without an index, every blob is a candidate");
+    }
+
+    #[tokio::test]
+    async fn the_note_is_stable() {
+        let text = r#"{"indexed":{"session":0,"counter":18446744073709551615},"prune_from":[1],"pruned":1798573048564}"#;
+        cairn_testkit::notes::assert_stable(|| NOTE, "volumes-1", text).await;
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use cairn_catalog::notes::NoteAccess;
 use cairn_catalog::{Catalog, CatalogError, CatalogFuture, CatalogResult};
 use cairn_disk::Random;
 use cairn_replica::{Replicator, WriterSession};
@@ -92,6 +93,11 @@ impl Core {
             Err(CatalogError::OutcomeUnknown(why)) => Err(StoreError::Unavailable(why)),
             Err(error) => Err(store_error(error)),
         }
+    }
+
+    /// Access to the notes for background jobs: within the catalog's deadline, and without retries.
+    pub(crate) fn notes(&self) -> NoteAccess<'_> {
+        NoteAccess(&*self.catalog, self.config.catalog_deadline)
     }
 
     /// Runs a command with retries.

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_catalog::{CatalogResult, ChangeStoreSetting, ListStoreSettings, SaveNote, SettingCondition};
+use cairn_catalog::notes::{JOB_REPORTS, Note};
+use cairn_catalog::{CatalogResult, ChangeStoreSetting, ListStoreSettings, SettingCondition};
 use cairn_jobs::Runner;
 pub use cairn_jobs::{Context, Counter, Counts, Job, JobState, JobStatus, RateLimiter, Registration, Round};
 use cairn_replica::SessionSupervisor;
@@ -28,8 +29,7 @@ use crate::objects::{reaper, trash};
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a gateway reports the jobs whose leases it holds.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// The note with the reports, format 1: a JSON array of [`Report`]. Any other text counts as no reports.
-const REPORTS_NOTE: &str = "jobs-1";
+const REPORTS: Note<Vec<Report>> = JOB_REPORTS.json();
 /// How long a listing waits for the catalog. Jobs fail mostly while it is unavailable, so the list must work without it.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// More than there are jobs.
@@ -167,15 +167,11 @@ impl Jobs {
     /// The name of each lease with the gateway that holds it, and the reports.
     async fn holders_and_reports(&self) -> CatalogResult<(Vec<(String, String)>, Vec<Report>)> {
         let catalog = &self.core.catalog;
-        let (leases, sessions, (_, reports)) = futures::try_join!(catalog.leases(), catalog.sessions(), self.reports())?;
+        let (leases, sessions, (_, reports)) =
+            futures::try_join!(catalog.leases(), catalog.sessions(), REPORTS.load(self.core.notes()))?;
         let gateway_of = |session| sessions.open.iter().find(|(id, _)| *id == session).map(|(_, record)| record.gateway.clone());
-        Ok((leases.into_iter().filter_map(|(name, lease)| Some((name, gateway_of(lease.session)?))).collect(), reports))
-    }
-
-    /// The revision of the note, and its reports.
-    async fn reports(&self) -> CatalogResult<(u64, Vec<Report>)> {
-        let note = with_timeout(self.core.config.catalog_deadline, self.core.catalog.note(REPORTS_NOTE.to_owned())).await?;
-        Ok(note.map(|note| (note.revision, serde_json::from_slice(&note.text).unwrap_or_default())).unwrap_or_default())
+        let holders = leases.into_iter().filter_map(|(name, lease)| Some((name, gateway_of(lease.session)?)));
+        Ok((holders.collect(), reports.unwrap_or_default()))
     }
 
     /// Reports the jobs whose leases this gateway holds. Returns `false` if another gateway changed the note first.
@@ -184,12 +180,11 @@ impl Jobs {
         if held.is_empty() {
             return Ok(true);
         }
-        let (revision, mut reports) = self.reports().await?;
+        let (revision, reports) = REPORTS.load(self.core.notes()).await?;
+        let mut reports = reports.unwrap_or_default();
         reports.retain(|report| !held.iter().any(|status| report.is_about(status)));
         reports.extend(held.into_iter().map(|status| Report { gateway: self.core.config.gateway.clone(), status }));
-        let text = serde_json::to_vec(&reports).unwrap_or_default().into();
-        let request = SaveNote { name: REPORTS_NOTE.to_owned(), revision, text };
-        with_timeout(self.core.config.catalog_deadline, self.core.catalog.save_note(request)).await
+        REPORTS.save(self.core.notes(), revision, &reports).await
     }
 
     /// Pauses or resumes a job on all gateways, and returns whether that changed anything. The caller checks that the job exists
@@ -254,5 +249,21 @@ impl Job for Control {
             }
             Ok(false)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_note_is_stable() {
+        let text = concat!(
+            r#"[{"gateway":"gateway","status":{"name":"compaction","zone":1,"state":"Idle","is_pausable":true,"#,
+            r#""lease":"compact 1","has_lease":true,"progress":"chunks_moved","counts":{"old_copies_deleted":0},"#,
+            r#""stalled_for":{"secs":2,"nanos":5},"errors":1,"panics":0,"last_error":["why",{"secs":2,"nanos":5}],"#,
+            r#""wait":{"zone":1,"reason":"full"}}}]"#
+        );
+        cairn_testkit::notes::assert_stable(|| REPORTS, "jobs-1", text).await;
     }
 }

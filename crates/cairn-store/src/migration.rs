@@ -12,17 +12,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_catalog::notes::{MIGRATION, MigrationMark};
 use cairn_catalog::state::{Table, tables};
 use cairn_catalog::{
-    AssignedNumbers, Catalog, CatalogError, CloseSilentSessions, ImportRows, ImportedRow, ListRows, MIGRATION_NOTE,
-    NOTE_CUTOVER_PREFIX, NOTE_MIGRATED, SaveNote, WriteFreeze,
+    AssignedNumbers, Catalog, CatalogError, CloseSilentSessions, ImportRows, ImportedRow, ListRows, WriteFreeze,
 };
 use cairn_replica::WriterSession;
 use cairn_replica::catalog_port::Blob;
 use cairn_replica::transfer::{TransferError, transfer};
-use cairn_types::BucketId;
 use cairn_types::codec::{DecodeError, Record};
 use cairn_types::records::{AccessKeyRecord, BlobRecord, UsageRecord};
+use cairn_types::{BucketId, SessionId};
 use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -190,9 +190,9 @@ impl StoreMigration {
                 "the source's catalog may have lost commits, and that has not been reviewed: see `cairn admin catalog status` first. Nothing was changed.".to_owned(),
             ));
         }
-        let text = Bytes::from(format!("filling {name}"));
-        let found = catalog.note(MIGRATION_NOTE.to_owned()).await.map_err(target_error)?;
-        if found.as_ref().is_some_and(|found| found.text == text) {
+        let mark = MigrationMark::Filling(name.to_owned());
+        let (revision, found) = MIGRATION.load(&**catalog).await.map_err(target_error)?;
+        if found.as_ref() == Some(&mark) {
             return Ok(());
         }
         for table in [tables::TENANTS, tables::ACCOUNTS, tables::BUCKETS, tables::CURRENT] {
@@ -204,10 +204,7 @@ impl StoreMigration {
                 ));
             }
         }
-        let revision = found.map_or(0, |found| found.revision);
-        let saved =
-            catalog.save_note(SaveNote { name: MIGRATION_NOTE.to_owned(), revision, text }).await.map_err(target_error)?;
-        if saved {
+        if MIGRATION.save(&**catalog, revision, &mark).await.map_err(target_error)? {
             Ok(())
         } else {
             Err(MigrationError::Refused("another migration is filling the target store. Nothing was changed.".to_owned()))
@@ -227,17 +224,17 @@ impl StoreMigration {
         self.from.keep_frozen(freeze);
         // The source is marked first, so that both stores are never served at once. A lost response may hide a success, so writes
         // stay frozen until the outcome is known.
-        self.save_note_with_retries(Side::Source, NOTE_MIGRATED).await;
-        self.save_note_with_retries(Side::Target, "").await;
+        self.mark_with_retries(Side::Source, MigrationMark::Migrated).await;
+        self.mark_with_retries(Side::Target, MigrationMark::Clear).await;
         let mut report = self.report.lock();
         report.frozen_for += began.elapsed();
         (report.step, report.problem) = (MigrationPhase::Done, None);
         true
     }
 
-    async fn save_note_with_retries(&self, side: Side, text: &str) {
+    async fn mark_with_retries(&self, side: Side, mark: MigrationMark) {
         let store = if side == Side::Source { &self.from } else { &self.to };
-        while let Err(error) = note(&*store.core.catalog, text).await {
+        while let Err(error) = MIGRATION.update(&*store.core.catalog, |_| Some(mark.clone())).await {
             self.report_error(&MigrationError::Catalog(side, error));
             tokio::time::sleep(RETRY_DELAY).await;
         }
@@ -299,10 +296,10 @@ impl StoreMigration {
         let freeze = catalog.freeze_writes().await.map_err(source_error)?;
         self.report.lock().step = MigrationPhase::Ending;
         // From here on no gateway can open a session, and every gateway needs one.
-        let session = self.from.core.replicator.session().map_or(0, |session| session.id().0);
+        let session = self.from.core.replicator.session().map_or(SessionId(0), |session| session.id());
         let converge = async {
             // The note may be stored even if the response is lost, so the error path below clears it.
-            note(&**catalog, &format!("{NOTE_CUTOVER_PREFIX}{session}")).await.map_err(source_error)?;
+            MIGRATION.update(&**catalog, |_| Some(MigrationMark::Cutover(session))).await.map_err(source_error)?;
             self.converge().await
         };
         let converged = match tokio::time::timeout(FREEZE_MAX, converge).await {
@@ -313,7 +310,7 @@ impl StoreMigration {
         };
         self.report.lock().frozen_for = began.elapsed();
         if let Err(error) = converged {
-            self.save_note_with_retries(Side::Source, "").await;
+            self.mark_with_retries(Side::Source, MigrationMark::Clear).await;
             return Err(error);
         }
         Ok(freeze)
@@ -601,23 +598,6 @@ impl StoreMigration {
 /// A cutover whose session has had no heartbeat for this long counts as abandoned.
 const CUTOVER_SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The migration note's text in a store that is being restored from a backup.
-pub(crate) const NOTE_RESTORING: &str = "restoring";
-
-async fn note(catalog: &dyn Catalog, text: &str) -> Result<(), CatalogError> {
-    save_note(catalog, MIGRATION_NOTE, text).await
-}
-
-/// Replaces a note, whatever its revision.
-pub(crate) async fn save_note(catalog: &dyn Catalog, name: &str, text: &str) -> Result<(), CatalogError> {
-    loop {
-        let revision = catalog.note(name.to_owned()).await?.map_or(0, |found| found.revision);
-        if catalog.save_note(SaveNote { name: name.to_owned(), revision, text: Bytes::copy_from_slice(text.as_bytes()) }).await? {
-            return Ok(());
-        }
-    }
-}
-
 /// A store's migration state, from its note.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MigrationState {
@@ -634,37 +614,27 @@ pub enum MigrationState {
 }
 
 /// Reads the migration state, which decides whether a store may be served.
-///
-/// # Errors
-/// Those of [`cairn_catalog::SessionCatalog::note`].
 pub async fn moved(catalog: &dyn Catalog) -> Result<MigrationState, CatalogError> {
-    let Some(found) = catalog.note(MIGRATION_NOTE.to_owned()).await?.filter(|found| !found.text.is_empty()) else {
-        return Ok(MigrationState::No);
-    };
-    let text = String::from_utf8_lossy(&found.text).into_owned();
-    Ok(match text.strip_prefix(NOTE_CUTOVER_PREFIX) {
+    Ok(match MIGRATION.load(catalog).await?.1.unwrap_or(MigrationMark::Clear) {
+        MigrationMark::Clear => MigrationState::No,
         // An embedded store has one process at a time, so the process that ran the cutover has exited.
-        Some(_) if !catalog.is_shared() => MigrationState::No,
-        Some(session) => {
+        MigrationMark::Cutover(_) if !catalog.is_shared() => MigrationState::No,
+        MigrationMark::Cutover(session) => {
             let (now, open) = (catalog.time().await?, catalog.sessions().await?.open);
-            let cutover_session = open.iter().find(|(open, _)| open.0.to_string() == session);
+            let cutover_session = open.iter().find(|(open, _)| *open == session);
             let is_alive = cutover_session.is_some_and(|(_, record)| now.since(record.heartbeat) < CUTOVER_SESSION_TIMEOUT);
             if is_alive { MigrationState::Ending } else { MigrationState::No }
         }
-        None if text == NOTE_MIGRATED => MigrationState::Migrated,
-        None if text == NOTE_RESTORING => MigrationState::Restoring,
-        None => MigrationState::Filling,
+        MigrationMark::Migrated => MigrationState::Migrated,
+        MigrationMark::Restoring => MigrationState::Restoring,
+        MigrationMark::Filling(_) => MigrationState::Filling,
     })
 }
 
 /// Clears a store's migration state.
-///
-/// # Errors
-/// Those of [`cairn_catalog::SessionCatalog::save_note`].
 pub async fn clear_migration_state(catalog: &dyn Catalog) -> Result<(), CatalogError> {
     // This runs at every start, which rarely has anything to clear.
-    let is_noted = catalog.note(MIGRATION_NOTE.to_owned()).await?.is_some_and(|found| !found.text.is_empty());
-    if is_noted { note(catalog, "").await } else { Ok(()) }
+    MIGRATION.update(catalog, |mark| (mark? != MigrationMark::Clear).then_some(MigrationMark::Clear)).await.map(drop)
 }
 
 enum Compared {

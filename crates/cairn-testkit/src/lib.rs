@@ -4,6 +4,7 @@ pub mod catalog_conformance;
 pub mod catalog_invariants;
 pub mod exposition;
 pub mod faulty_zone;
+pub mod notes;
 pub mod ports;
 #[cfg(feature = "s3")]
 pub mod s3_client;

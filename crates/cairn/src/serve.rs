@@ -5,9 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use cairn_admin_server::{Admin, Database, Endpoints, Listeners, PublicUrl};
-use cairn_catalog::{Catalog, SaveNote};
+use cairn_catalog::{Catalog, notes};
 use cairn_disk::Environment;
 use cairn_engines::ServeError;
 use cairn_jobs::spawn_essential;
@@ -339,8 +338,7 @@ async fn creates_root_key(store: &Store, catalog: &dyn Catalog) -> Result<bool, 
     if store.has_root().await? {
         return Ok(false);
     }
-    let note = SaveNote { name: "root".to_owned(), revision: 0, text: Bytes::new() };
-    if catalog.save_note(note).await.is_ok_and(|is_first| is_first) {
+    if notes::ROOT_KEY.save(catalog, 0, &bytes::Bytes::new()).await.is_ok_and(|is_first| is_first) {
         return Ok(true);
     }
     for _ in 0..ROOT_KEY_WAIT_SECONDS {

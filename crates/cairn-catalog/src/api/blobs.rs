@@ -86,7 +86,7 @@ pub struct AddLocatorsBatch {
     pub session: SessionId,
     /// The new copies.
     pub additions: Vec<AddLocators>,
-    /// The keys to add to the entries of [`crate::VOLUME_INDEX_NOTE`] (B8).
+    /// The keys to add to the entries of [`crate::notes::VOLUME_INDEX`] (B8).
     pub index_keys: Vec<Bytes>,
 }
 
@@ -137,7 +137,7 @@ pub struct MoveLocatorsBatch {
     pub session: SessionId,
     /// The replacements.
     pub moves: Vec<MoveLocator>,
-    /// The keys to add to the entries of [`crate::VOLUME_INDEX_NOTE`] (B8).
+    /// The keys to add to the entries of [`crate::notes::VOLUME_INDEX`] (B8).
     pub index_keys: Vec<Bytes>,
 }
 
@@ -154,7 +154,7 @@ pub struct ConvertBlob {
     pub from: BlobContent,
     /// Its new content.
     pub to: BlobContent,
-    /// The keys to add to the entries of [`crate::VOLUME_INDEX_NOTE`] (B8).
+    /// The keys to add to the entries of [`crate::notes::VOLUME_INDEX`] (B8).
     pub index_keys: Vec<Bytes>,
 }
 

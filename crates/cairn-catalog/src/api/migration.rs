@@ -9,14 +9,6 @@ use crate::state::Table;
 /// The size in bytes at which a page of [`crate::MaintenanceCatalog::rows`] ends.
 pub const ROW_PAGE_BYTES: usize = 2 * 1024 * 1024;
 
-/// The name of the note that records a store's migration state.
-pub const MIGRATION_NOTE: &str = "moving";
-/// The note's text in a store that has been migrated. No session can be opened any more.
-pub const NOTE_MIGRATED: &str = "moved";
-/// The prefix of the note's text during the final comparison, followed by the migration's session. No other session can be
-/// opened.
-pub const NOTE_CUTOVER_PREFIX: &str = "ending ";
-
 /// See [`crate::MaintenanceCatalog::rows`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListRows {

@@ -39,7 +39,7 @@ pub trait SessionCatalog {
     /// Lists all leases by name, including expired ones.
     fn leases(&self) -> CatalogFuture<'_, Vec<(String, LeaseRecord)>>;
 
-    /// Returns a note: state that gateways share, such as the store's identity or the seals of a zone's volumes.
+    /// Returns a note's bytes. Production code uses [`crate::notes`] instead of this method and the next three.
     fn note(&self, name: String) -> CatalogFuture<'_, Option<FoundNote>>;
 
     /// Saves a note if its revision still matches (compare-and-swap). Returns `false`, and changes nothing, if it does not.
@@ -142,9 +142,6 @@ pub struct SaveNote {
     /// The new contents, up to [`NOTE_LENGTH_MAX`] bytes.
     pub text: Bytes,
 }
-
-/// The note whose entries are the index of blobs by volume (B8). An empty text means that no blob is indexed.
-pub const VOLUME_INDEX_NOTE: &str = "volumes-1";
 
 /// See [`crate::SessionCatalog::note_entries`].
 #[derive(Debug, Clone, PartialEq, Eq)]

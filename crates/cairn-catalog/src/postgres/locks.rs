@@ -15,7 +15,7 @@ use super::settings::PostgresSettings;
 use crate::state::Command;
 use crate::{
     AddLocatorsBatch, ImportKey, ImportedContent, LifecycleTarget, MoveLocatorsBatch, NewContent, SaveImport, SaveNoteEntries,
-    SourceVersion, UploadName, VOLUME_INDEX_NOTE,
+    SourceVersion, UploadName,
 };
 
 /// What a lock protects.
@@ -260,7 +260,7 @@ impl Locks {
             Command::ImportRows(request) => {
                 self.exclusive(Scope::Directory, &[]);
                 self.exclusive(Scope::NewSession, &[]);
-                self.exclusive(Scope::Note, VOLUME_INDEX_NOTE.as_bytes());
+                self.exclusive(Scope::Note, crate::notes::VOLUME_INDEX.name.as_bytes());
                 self.session(request.session);
                 self.shared(Scope::Zones, &[]);
             }

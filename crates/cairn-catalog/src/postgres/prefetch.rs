@@ -15,8 +15,8 @@ use crate::state::reader::Table;
 use crate::state::uploads::read_upload_id;
 use crate::state::{Command, Query, changes, derived_sequence, imports, lifecycle, metering, notes, subscribers, tables};
 use crate::{
-    ApplyLifecycle, ImportKey, ImportedContent, ImportedRow, LifecycleTarget, Limits, MIGRATION_NOTE, MeteredBucket, NewContent,
-    SourceVersion, UploadName,
+    ApplyLifecycle, ImportKey, ImportedContent, ImportedRow, LifecycleTarget, Limits, MeteredBucket, NewContent, SourceVersion,
+    UploadName,
 };
 
 /// Rows to fetch.
@@ -244,7 +244,7 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
         Command::CloseSilentSessions(_) => all.sessions(),
         Command::OpenSession(_) => {
             all.meta(tables::META_SESSION);
-            all.point(tables::NOTES, Bytes::from_static(MIGRATION_NOTE.as_bytes()));
+            all.point(tables::NOTES, crate::notes::MIGRATION.name().into());
         }
         Command::HeartbeatSession(session) | Command::CloseSession(session) => all.session(*session),
         Command::TakeLease(request) => {

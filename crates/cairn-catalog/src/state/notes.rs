@@ -10,9 +10,10 @@ use super::reader::StateReader;
 use super::tables::{Key, META_GENERATION, NOTE_ENTRIES, NOTES, number_value, prefix_end, read_number};
 use super::transaction::Transaction;
 use super::upgrade::format;
+use crate::notes::VOLUME_INDEX;
 use crate::{
     CatalogError, CatalogResult, FoundNote, ListNoteEntries, NOTE_LENGTH_MAX, NOTE_NAME_LENGTH_MAX, NoteEntries, Page, SaveNote,
-    SaveNoteEntries, VOLUME_INDEX_NOTE,
+    SaveNoteEntries,
 };
 
 /// What entries need of the store's format (U1).
@@ -85,7 +86,7 @@ pub(super) fn save_entries(transaction: &mut Transaction<'_>, request: SaveNoteE
 pub(super) fn index_volumes(transaction: &mut Transaction<'_>, keys: &[Bytes]) -> CatalogResult<()> {
     if !keys.is_empty() && format(transaction)? >= ENTRIES.since {
         for key in keys {
-            transaction.put(NOTE_ENTRIES, entry_key(VOLUME_INDEX_NOTE, key), Bytes::new());
+            transaction.put(NOTE_ENTRIES, entry_key(VOLUME_INDEX.name, key), Bytes::new());
         }
     }
     Ok(())
@@ -93,6 +94,6 @@ pub(super) fn index_volumes(transaction: &mut Transaction<'_>, keys: &[Bytes]) -
 
 /// Makes the index job start again, because blobs were added behind its cursor (B8).
 pub(super) fn restart_volume_index(transaction: &mut Transaction<'_>) -> CatalogResult<()> {
-    let revision = find(transaction, VOLUME_INDEX_NOTE)?.map_or(0, |note| note.revision);
-    save(transaction, SaveNote { name: VOLUME_INDEX_NOTE.to_owned(), revision, text: Bytes::new() }).map(drop)
+    let revision = find(transaction, VOLUME_INDEX.name)?.map_or(0, |note| note.revision);
+    save(transaction, SaveNote { name: VOLUME_INDEX.name.to_owned(), revision, text: Bytes::new() }).map(drop)
 }

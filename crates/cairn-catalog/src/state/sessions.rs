@@ -11,9 +11,9 @@ use cairn_types::records::{LeaseRecord, SessionRecord};
 use super::reader::{StateReader, record, rows_with_prefix};
 use super::tables::{LEASES, META_GENERATION, META_SESSION, META_UNREVIEWED_LOSS, SESSIONS, read_number, session_key};
 use super::transaction::{Transaction, meta};
+use crate::notes::{MIGRATION, MigrationMark};
 use crate::{
-    CatalogError, CatalogResult, CloseSilentSessions, LEASE_NAME_LENGTH_MAX, MIGRATION_NOTE, NOTE_CUTOVER_PREFIX, NOTE_MIGRATED,
-    OpenSession, ReleaseLease, SessionView, TakeLease,
+    CatalogError, CatalogResult, CloseSilentSessions, LEASE_NAME_LENGTH_MAX, OpenSession, ReleaseLease, SessionView, TakeLease,
 };
 
 /// Rejects a commit whose session is not open (S2).
@@ -26,10 +26,8 @@ pub(super) fn check_open(reader: &(impl StateReader + ?Sized), session: SessionI
 
 pub(super) fn open(transaction: &mut Transaction<'_>, request: OpenSession) -> CatalogResult<SessionId> {
     // No gateway may write during or after a migration's cutover, including one that was partitioned and lost its session.
-    let moving = super::notes::find(transaction, MIGRATION_NOTE)?;
-    if moving.is_some_and(|note| {
-        note.text.starts_with(NOTE_MIGRATED.as_bytes()) || note.text.starts_with(NOTE_CUTOVER_PREFIX.as_bytes())
-    }) {
+    let mark = super::notes::find(transaction, &MIGRATION.name())?.map(|note| MigrationMark::decode(&note.text));
+    if matches!(mark, Some(MigrationMark::Migrated | MigrationMark::Cutover(_))) {
         return Err(CatalogError::Refused("the store has been migrated, or its migration is being completed".to_owned()));
     }
     let session = SessionId(transaction.meta(META_SESSION)? + 1);

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use cairn_catalog::{Catalog, CatalogResult, ListNoteEntries, NoteEntries, SaveNote, SaveNoteEntries};
+use cairn_catalog::notes::{CLUSTER, Entries, NoteAccess};
+use cairn_catalog::{Catalog, CatalogResult};
 use cairn_types::{Incarnation, ZoneIndex};
 use cairn_zone::seaweedfs::record::{ClusterRecordStore, EntryChange, StoredPage};
 use futures::future::BoxFuture;
@@ -16,14 +17,14 @@ const PAGE: u32 = 2_000;
 /// A [`ClusterRecordStore`] that is stored as a catalog note and its entries.
 pub struct ClusterRecord {
     catalog: Arc<dyn Catalog>,
-    name: String,
+    subject: String,
     failed: AtomicBool,
 }
 
 impl ClusterRecord {
     /// The record of one incarnation of a zone.
     pub fn new(catalog: Arc<dyn Catalog>, zone: ZoneIndex, incarnation: Incarnation) -> Self {
-        Self { catalog, name: format!("cluster {} {}", zone.0, incarnation.0), failed: AtomicBool::new(false) }
+        Self { catalog, subject: format!("{} {}", zone.0, incarnation.0), failed: AtomicBool::new(false) }
     }
 
     /// Whether the latest catalog call failed. If so, a failed probe says nothing about the cluster.
@@ -43,20 +44,20 @@ impl ClusterRecord {
 impl ClusterRecordStore for ClusterRecord {
     fn load(&self, from: Bytes) -> BoxFuture<'_, Result<StoredPage, String>> {
         Box::pin(async move {
-            let request = ListNoteEntries { name: self.name.clone(), prefix: Bytes::new(), from, limit: PAGE };
-            let NoteEntries { note, page, is_supported } = self.track(self.catalog.note_entries(request)).await?;
-            let head = note.map(|note| (note.revision, note.text));
+            let request = CLUSTER.of(&self.subject).entries((&*self.catalog).into(), &[], &from, PAGE);
+            let Entries { revision, value, page, is_supported, .. } = self.track(request).await?;
+            let head = value.map(|head| (revision, head));
             Ok(StoredPage { head, entries: page.entries, is_truncated: page.is_truncated, takes_entries: is_supported })
         })
     }
 
     fn save(&self, revision: u64, head: Bytes, changes: Vec<EntryChange>) -> BoxFuture<'_, Result<bool, String>> {
         Box::pin(async move {
-            let note = SaveNote { name: self.name.clone(), revision, text: head };
+            let (note, access) = (CLUSTER.of(&self.subject), NoteAccess::from(&*self.catalog));
             if changes.is_empty() {
-                return self.track(self.catalog.save_note(note)).await;
+                return self.track(note.save(access, revision, &head)).await;
             }
-            self.track(self.catalog.save_note_entries(SaveNoteEntries { note, generation: None, changes })).await
+            self.track(note.save_entries(access, revision, &head, None, changes)).await
         })
     }
 }

@@ -1,8 +1,8 @@
 //! The identity of the store in a catalog. The first gateway records it and every other gateway compares it with its own
 //! configuration, so that a misconfigured gateway serves nothing.
 
-use bytes::Bytes;
-use cairn_catalog::{Catalog, SaveNote};
+use cairn_catalog::Catalog;
+use cairn_catalog::notes::{IDENTITY, Note};
 use cairn_disk::Random;
 use cairn_store::secrets::{KeyRing, MasterKeyId};
 use cairn_types::ids::ZONE_COUNT;
@@ -12,9 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::with_retries;
 use crate::ServeError;
 
-const NAME: &str = "store";
-/// The format version that is written.
-const FORMAT: u32 = 1;
+const NOTE: Note<Identity> = IDENTITY.json();
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -38,88 +36,62 @@ pub async fn load_or_create<Attempt: Future<Output = Result<(), ServeError>>>(
     let mut id = [0; 16];
     random.fill(&mut id);
     let own = Identity {
-        format: FORMAT,
+        format: IDENTITY.version,
         store: StoreId(u128::from_be_bytes(id)),
         zones: zones.each_ref().map(ToString::to_string),
         master_key: master_key.to_string(),
     };
     loop {
-        let found = with_retries("cannot read the store's identity from the catalog", || catalog.note(NAME.to_owned())).await?;
-        if let Some(found) = found {
-            return compare(&found.text, &own).map_err(ServeError);
+        if let Some(found) = load(catalog).await? {
+            return compare(&found, &own);
         }
         if let Err(refused) = may_create().await {
             // The obstacle may be the store that another gateway has created in the meantime.
-            let found =
-                with_retries("cannot read the store's identity from the catalog", || catalog.note(NAME.to_owned())).await?;
-            return match found {
-                Some(found) => compare(&found.text, &own).map_err(ServeError),
-                None => Err(refused),
-            };
+            return compare(&load(catalog).await?.ok_or(refused)?, &own);
         }
-        let text = serde_json::to_vec(&own).map_err(|error| ServeError(error.to_string()))?;
-        let note = SaveNote { name: NAME.to_owned(), revision: 0, text: Bytes::from(text) };
-        with_retries("cannot create a store in this catalog", || catalog.save_note(note.clone())).await?;
+        with_retries("cannot create a store in this catalog", || NOTE.save(catalog, 0, &own)).await?;
         // Another gateway may have won the race, so read the identity back.
     }
 }
 
+async fn load(catalog: &dyn Catalog) -> Result<Option<Identity>, ServeError> {
+    Ok(with_retries("cannot read the store's identity from the catalog", || NOTE.load(catalog)).await?.1)
+}
+
 /// The key of the ring that the store's identity names, or the ring's first key if there is none.
 pub async fn matching_key(catalog: &dyn Catalog, keys: &KeyRing) -> Result<MasterKeyId, ServeError> {
-    let found = with_retries("cannot read the store's identity from the catalog", || catalog.note(NAME.to_owned())).await?;
-    let noted = found.and_then(|found| serde_json::from_slice::<Identity>(&found.text).ok());
+    let noted = load(catalog).await?;
     Ok(noted.and_then(|noted| keys.ids().find(|id| id.to_string() == noted.master_key)).unwrap_or(keys.current().id()))
 }
 
 /// Records the master key that a gateway must have to start (C5).
 pub async fn record_master_key(catalog: &dyn Catalog, master_key: MasterKeyId) -> Result<(), ServeError> {
+    let (master_key, mut exists) = (master_key.to_string(), false);
+    let change = |found: Option<Identity>| {
+        exists = found.is_some();
+        found.filter(|found| found.master_key != master_key).map(|found| Identity { master_key: master_key.clone(), ..found })
+    };
     let failed = |error: &dyn std::fmt::Display| ServeError(format!("cannot record the master key in the catalog: {error}."));
-    loop {
-        let found = catalog.note(NAME.to_owned()).await.map_err(|error| failed(&error))?;
-        let found = found.ok_or_else(|| failed(&"the store has no identity"))?;
-        let mut identity: Identity = serde_json::from_slice(&found.text).map_err(|error| failed(&error))?;
-        if identity.master_key == master_key.to_string() {
-            return Ok(());
-        }
-        identity.master_key = master_key.to_string();
-        let text = serde_json::to_vec(&identity).map_err(|error| failed(&error))?.into();
-        catalog
-            .save_note(SaveNote { name: NAME.to_owned(), revision: found.revision, text })
-            .await
-            .map_err(|error| failed(&error))?;
-    }
+    NOTE.update(catalog, change).await.map_err(|error| failed(&error))?;
+    if exists { Ok(()) } else { Err(failed(&"the store has no identity")) }
 }
 
 /// Checks that a gateway with the identity `own` may serve the recorded store.
-fn compare(noted: &[u8], own: &Identity) -> Result<StoreId, String> {
-    #[derive(Deserialize)]
-    struct Format {
-        format: u32,
-    }
-    let unreadable =
-        |error: serde_json::Error| format!("cannot parse the store's identity in the catalog: {error}. Nothing was changed.");
-    let Format { format } = serde_json::from_slice(noted).map_err(unreadable)?;
-    if format != FORMAT {
-        return Err(format!(
-            "the store has format {format}, and this version of Cairn supports format {FORMAT}. Nothing was changed. Run the same \
-             version as the other gateways."
-        ));
-    }
-    let noted: Identity = serde_json::from_slice(noted).map_err(unreadable)?;
+fn compare(noted: &Identity, own: &Identity) -> Result<StoreId, ServeError> {
     if noted.zones != own.zones {
-        return Err(format!(
+        return Err(ServeError(format!(
             "the store has the zones {}, in this order, but this configuration has {}. Nothing was changed. List the zones as the \
              other gateways do.",
             noted.zones.join(", "),
             own.zones.join(", ")
-        ));
+        )));
     }
     if noted.master_key != own.master_key {
-        return Err(format!(
+        return Err(ServeError(format!(
             "the store's secrets are encrypted with master key {}, but this gateway's file holds key {}. Nothing was changed. Use \
              the same key file as the other gateways.",
             noted.master_key, own.master_key
-        ));
+        )));
     }
     Ok(noted.store)
 }
@@ -177,11 +149,19 @@ mod tests {
         assert!(!starts(KeyRing::new(old)).await);
     }
 
-    #[test]
-    fn a_store_with_a_newer_format_is_refused() {
-        let own =
-            Identity { format: 1, store: StoreId(1), zones: ["a", "b", "c"].map(str::to_owned), master_key: "k".to_owned() };
-        assert!(compare(br#"{"format":2,"whatever":1}"#, &own).unwrap_err().contains("has format 2"));
-        assert!(compare(b"no", &own).unwrap_err().contains("cannot parse"));
+    #[tokio::test]
+    async fn a_store_with_a_newer_format_is_refused() {
+        let refusal = async |text| load(&*cairn_testkit::notes::catalog_with("store", text).await).await.unwrap_err().0;
+        assert!(refusal(r#"{"format":2,"whatever":1}"#).await.contains("has format 2"));
+        assert!(refusal("no").await.contains("cannot parse"));
+    }
+
+    #[tokio::test]
+    async fn the_note_is_stable() {
+        let text = concat!(
+            r#"{"format":1,"store":"34b11cc0f72657ce73c55c42e33a27ca","zones":["geneva","gland","lucerne"],"#,
+            r#""masterKey":"12d54d8323100b9e"}"#
+        );
+        cairn_testkit::notes::assert_stable(|| NOTE, "store", text).await;
     }
 }

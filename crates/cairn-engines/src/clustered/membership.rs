@@ -3,27 +3,25 @@
 //! Startup fails if the configuration omits a database, swaps two, or names one of another store. Otherwise buckets would be
 //! missing, or be created where other gateways do not see them.
 
-use bytes::Bytes;
+use cairn_catalog::ListAfter;
+use cairn_catalog::notes::{DATABASES, MEMBERSHIP, Note};
 use cairn_catalog::prelude::*;
-use cairn_catalog::{ListAfter, SaveNote};
 use cairn_types::StoreId;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::with_retries;
 use crate::ServeError;
 
-/// The note in the first database with the store ids of the others, in the order of their numbers.
-const LIST_NOTE: &str = "databases";
-/// The note in each additional database with the store that it belongs to.
-const MEMBER_NOTE: &str = "part";
-/// The format version that is written.
-const FORMAT: u32 = 1;
+const LIST: Note<List> = DATABASES.json();
+const MEMBER: Note<Member> = MEMBERSHIP.json();
+const CANNOT_READ: &str = "cannot read the store's list of databases";
+const CANNOT_SAVE: &str = "cannot save the store's list of databases";
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct List {
     format: u32,
+    /// In the order of their numbers.
     stores: Vec<StoreId>,
 }
 
@@ -35,29 +33,15 @@ struct Member {
     number: usize,
 }
 
-async fn load<T: DeserializeOwned>(catalog: &dyn Catalog, name: &str) -> Result<Option<(u64, T)>, ServeError> {
-    let found = with_retries("cannot read the store's list of databases", || catalog.note(name.to_owned())).await?;
-    let Some(found) = found else { return Ok(None) };
-    let note = serde_json::from_slice(&found.text)
-        .map_err(|error| ServeError(format!("cannot parse the store's list of databases: {error}. Nothing was changed.")))?;
-    Ok(Some((found.revision, note)))
-}
-
-async fn save(catalog: &dyn Catalog, name: &str, revision: u64, note: &impl Serialize) -> Result<bool, ServeError> {
-    let text = serde_json::to_vec(note).map_err(|error| ServeError(error.to_string()))?;
-    let note = SaveNote { name: name.to_owned(), revision, text: Bytes::from(text) };
-    with_retries("cannot save the store's list of databases", || catalog.save_note(note.clone())).await
-}
-
 /// Returns the store ids of the additional databases. Fails if `first` is itself an additional database.
 pub async fn listed(first: &dyn Catalog) -> Result<Vec<StoreId>, ServeError> {
-    if let Some((_, Member { first, number, .. })) = load::<Member>(first, MEMBER_NOTE).await? {
+    if let (_, Some(Member { first, number, .. })) = with_retries(CANNOT_READ, || MEMBER.load(first)).await? {
         return Err(ServeError(format!(
             "[postgresql] names additional database {number} of store {first}. Nothing was changed. Put that store's first \
              database in [postgresql], and this one in [[additional_databases]]."
         )));
     }
-    Ok(load::<List>(first, LIST_NOTE).await?.map(|(_, list)| list.stores).unwrap_or_default())
+    Ok(with_retries(CANNOT_READ, || LIST.load(first)).await?.1.unwrap_or_default().stores)
 }
 
 /// Adds a database to the store under `number`, or verifies that it already has that number.
@@ -70,8 +54,8 @@ pub async fn join(first: (&dyn Catalog, StoreId), number: usize, own: (&dyn Cata
     if own.1 == first.1 {
         return mismatch(format!("additional database {number} is the same as the first database"));
     }
-    let part = Member { format: FORMAT, first: first.1, number };
-    let found = load::<Member>(own.0, MEMBER_NOTE).await?.map(|(_, found)| found);
+    let part = Member { format: MEMBERSHIP.version, first: first.1, number };
+    let found = with_retries(CANNOT_READ, || MEMBER.load(own.0)).await?.1;
     match &found {
         Some(found) if *found != part => {
             let Member { first, number: other, .. } = found;
@@ -87,7 +71,8 @@ pub async fn join(first: (&dyn Catalog, StoreId), number: usize, own: (&dyn Cata
         }
     }
     loop {
-        let (revision, mut list) = load::<List>(first.0, LIST_NOTE).await?.unwrap_or_default();
+        let (revision, list) = with_retries(CANNOT_READ, || LIST.load(first.0)).await?;
+        let mut list = list.unwrap_or_default();
         match list.stores.get(number - 1) {
             Some(store) if *store == own.1 => break,
             Some(store) => {
@@ -100,15 +85,15 @@ pub async fn join(first: (&dyn Catalog, StoreId), number: usize, own: (&dyn Cata
                 ));
             }
             None => {
-                list.format = FORMAT;
+                list.format = DATABASES.version;
                 list.stores.push(own.1);
-                save(first.0, LIST_NOTE, revision, &list).await?;
+                with_retries(CANNOT_SAVE, || LIST.save(first.0, revision, &list)).await?;
             }
         }
     }
     if found.is_none() {
         // Another gateway may already have saved the same note.
-        save(own.0, MEMBER_NOTE, 0, &part).await?;
+        with_retries(CANNOT_SAVE, || MEMBER.save(own.0, 0, &part)).await?;
     }
     Ok(())
 }
@@ -151,5 +136,13 @@ mod tests {
         other.create_tenant(CreateTenant { name: "default".parse().unwrap(), uid: None }).await.unwrap();
         let own = join((&first, of_first), 3, (&other, StoreId(4))).await.unwrap_err();
         assert!(own.0.contains("holds a separate store"), "{own}");
+    }
+
+    #[tokio::test]
+    async fn the_notes_are_stable() {
+        let text = r#"{"format":1,"stores":["34b11cc0f72657ce73c55c42e33a27ca"]}"#;
+        cairn_testkit::notes::assert_stable(|| LIST, "databases", text).await;
+        let text = r#"{"format":1,"first":"34b11cc0f72657ce73c55c42e33a27ca","number":2}"#;
+        cairn_testkit::notes::assert_stable(|| MEMBER, "part", text).await;
     }
 }

@@ -10,19 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use cairn_catalog::{ConvertBlob, ListNoteEntries, NoteEntries};
+use cairn_catalog::ConvertBlob;
+use cairn_catalog::notes::{CONVERSIONS, Entries};
 use cairn_jobs::{Context, Counter, Job, Registration, Round, Wait};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BlobId, SessionId, ZoneIndex};
 use futures::{StreamExt as _, stream};
 
 use self::space::Space;
-use crate::catalog_port::{Blob, BlobCatalog, BlobContent, Layout, PortResult};
+use crate::catalog_port::{Blob, BlobContent, Layout, PortResult};
 pub use crate::data_path::rewrite::{DISKS_NEEDED, Spread};
 use crate::replicator::Replicator;
-
-/// The note whose entries are the tasks, by blob ID. Its text identifies the current settings of the storage classes.
-const QUEUE_NOTE: &str = "conversions";
 
 /// Limits and timing of conversion.
 #[derive(Debug, Clone)]
@@ -83,14 +81,11 @@ impl Replicator {
     /// settings.
     pub async fn queue_conversions(&self, settings: &[u8], tasks: &[(BlobId, Task)]) -> PortResult<()> {
         let entries = tasks.iter().map(|(blob, task)| (Bytes::copy_from_slice(&blob.encode()), Some(task.encode(settings))));
-        self.catalog.change_entries(QUEUE_NOTE, Some(settings), entries.collect()).await
-    }
-}
-
-impl BlobCatalog {
-    async fn queue(&self, from: Bytes, limit: u32) -> PortResult<NoteEntries> {
-        self.call(self.catalog.note_entries(ListNoteEntries { name: QUEUE_NOTE.to_owned(), prefix: Bytes::new(), from, limit }))
-            .await
+        let change = |old: Option<Bytes>| {
+            (!tasks.is_empty() || old.unwrap_or_default() != settings).then(|| Bytes::copy_from_slice(settings))
+        };
+        CONVERSIONS.update_entries(self.catalog.notes(), Some(entries.collect()), change).await?;
+        Ok(())
     }
 }
 
@@ -137,8 +132,9 @@ impl Conversion {
     /// Runs this gateway's share of one page of tasks. Returns whether more work is ready, and what other tasks wait for.
     async fn convert_page(&mut self) -> PortResult<(bool, Option<Wait>)> {
         let (catalog, zones) = (&self.replicator.catalog, &self.replicator.zones);
-        let NoteEntries { note, page, .. } = catalog.queue(std::mem::take(&mut self.from), self.config.page).await?;
-        let Some(note) = note.filter(|_| !page.entries.is_empty()) else { return Ok((false, None)) };
+        let from = std::mem::take(&mut self.from);
+        let Entries { value, page, next, .. } = CONVERSIONS.entries(catalog.notes(), &[], &from, self.config.page).await?;
+        let Some(settings) = value.filter(|_| !page.entries.is_empty()) else { return Ok((false, None)) };
         // The commits would be refused, and nothing would collect what was written for them (P5).
         if catalog.sessions().await?.newest == SessionId(0) {
             let reason = "the catalog awaits review. Run `cairn admin catalog status`".to_owned();
@@ -152,10 +148,9 @@ impl Conversion {
         self.context.has_lease().await?;
         self.replicator.refresh_incarnations().await?;
         let members = self.context.members().await?;
-        let next = page.entries.last().filter(|_| page.is_truncated).map(|(last, _)| Bytes::from([last, &[0][..]].concat()));
         let own = page.entries.into_iter().filter_map(|(key, entry)| {
             let blob = BlobId::decode(key.as_ref().try_into().ok()?);
-            members.owns(blob).then(|| (key, blob, Task::decode(&entry, &note.text)))
+            members.owns(blob).then(|| (key, blob, Task::decode(&entry, &settings)))
         });
         let job = &*self;
         let run = |(key, blob, task): (Bytes, BlobId, Option<Task>)| async move {
@@ -180,7 +175,9 @@ impl Conversion {
         };
         let done: Vec<_> = done.into_iter().flatten().flatten().collect();
         let has_more = (next.is_some() && wait.is_none()) || !done.is_empty();
-        self.replicator.catalog.change_entries(QUEUE_NOTE, None, done).await?;
+        if !done.is_empty() {
+            CONVERSIONS.update_entries(self.replicator.catalog.notes(), Some(done), |settings| settings).await?;
+        }
         self.from = next.unwrap_or_default();
         Ok((has_more, wait))
     }

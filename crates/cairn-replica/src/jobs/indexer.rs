@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::{SaveNote, SaveNoteEntries, VOLUME_INDEX_NOTE};
+use cairn_catalog::notes::{Entries, EntryChanges};
 use cairn_jobs::{Context, Counter, Job, Registration, Round};
-use cairn_types::{BlobId, SessionId};
+use cairn_types::{BlobId, CatalogTime, SessionId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::catalog_port::{BlobCatalog, PortResult, SessionView};
 use crate::replicator::Replicator;
-use crate::volume_index::{Progress, decode_key, group_of, predecessor};
+use crate::volume_index::{NOTE, Progress, decode_key, group_of, predecessor};
 
 /// Limits and timing of the index job.
 #[derive(Debug, Clone)]
@@ -71,7 +71,7 @@ struct Indexer {
 }
 
 /// The changes of one commit, and the work that they count as.
-type Step = (Vec<(Bytes, Option<Bytes>)>, (Counter, u64));
+type Step = (EntryChanges, (Counter, u64));
 
 impl Job for Indexer {
     fn round(&mut self) -> Round<'_> {
@@ -85,22 +85,17 @@ impl Indexer {
         let catalog = &self.catalog;
         // Taken before everything else, so that its generation covers all reads (P5) and its closed sessions add no blob (S2).
         let view = catalog.close_dead_sessions().await?;
-        let found = catalog.volume_index(&[], &[], 0).await?;
+        let found = NOTE.entries(catalog.notes(), &[], &[], 0).await?;
         if !found.is_supported || view.newest == SessionId(0) {
             return Ok(false);
         }
-        let mut progress = Progress::of(&found);
+        let mut progress = found.value.unwrap_or_default();
         let step = match self.index_page(&mut progress, &view).await? {
             Some(step) => Some(step),
             None => self.prune_page(&mut progress).await?,
         };
         let Some((changes, (counter, amount))) = step else { return Ok(false) };
-        let (revision, text) = (found.note.map_or(0, |note| note.revision), serde_json::to_vec(&progress).unwrap_or_default());
-        let note = SaveNote { name: VOLUME_INDEX_NOTE.to_owned(), revision, text: text.into() };
-        if catalog
-            .call(catalog.catalog.save_note_entries(SaveNoteEntries { note, generation: Some(view.generation), changes }))
-            .await?
-        {
+        if NOTE.save_entries(catalog.notes(), found.revision, &progress, Some(view.generation), changes).await? {
             self.context.add(counter, amount);
             self.context.record_progress();
         }
@@ -130,7 +125,7 @@ impl Indexer {
 
     async fn prune_page(&self, progress: &mut Progress) -> PortResult<Option<Step>> {
         let (catalog, now) = (&self.catalog, self.catalog.time().await?);
-        let Some(pruned) = progress.pruned_at() else {
+        let Some(pruned) = progress.pruned.map(CatalogTime) else {
             progress.pruned = Some(now.0);
             return Ok(Some((Vec::new(), (INDEX_ENTRIES_REMOVED, 0))));
         };
@@ -139,11 +134,10 @@ impl Indexer {
         }
         self.context.sleep(PRUNE_PAUSE).await;
         let limit = u32::try_from(self.config.page).unwrap_or(u32::MAX);
-        let (page, incarnations) =
-            (catalog.volume_index(&[], &progress.prune_from, limit).await?.page, catalog.incarnations().await?);
-        let next = page.entries.last().filter(|_| page.is_truncated).map(|(last, _)| [last, &[0][..]].concat());
+        let Entries { page, next, .. } = NOTE.entries(catalog.notes(), &[], &progress.prune_from, limit).await?;
+        let incarnations = catalog.incarnations().await?;
         progress.pruned = Some(if next.is_some() { pruned.0 } else { now.0 });
-        progress.prune_from = next.unwrap_or_default();
+        progress.prune_from = next.unwrap_or_default().into();
         let indexed = progress.indexed;
         let if_obsolete = move |(key, _): (Bytes, Bytes)| async move {
             let Some((zone, incarnation, group)) = decode_key(&key) else { return PortResult::Ok(None) };

@@ -16,12 +16,13 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_catalog::notes::SCRUB_BOOKMARK;
 use cairn_jobs::{Context, Counter, Job, RateLimiter, Registration, Round};
 use cairn_types::frame::ChunkShape;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BlobId, SessionId, ZoneIndex};
 use futures::future::BoxFuture;
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryFutureExt as _, stream};
 use parking_lot::Mutex;
 
 use crate::catalog_port::{Blob, PortResult, ZoneSet};
@@ -29,7 +30,7 @@ use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::Replicator;
 pub use plan::RATE_MIN;
-use plan::{BOOKMARK_NOTE, Claim, PLAN_NOTE, Plan, Scan};
+use plan::{Claim, PLAN_NOTE, Scan};
 use skipped::{BlobRange, Skipped};
 
 /// Limits and timing of the scrub.
@@ -196,8 +197,8 @@ impl Scrub {
         let Some(session) = self.replicator.session().map(|session| session.id()) else { return Ok(false) };
         self.replicator.refresh_incarnations().await?;
         let stored_bytes = self.stored_bytes().await;
-        let ((revision, text), now) = futures::try_join!(catalog.note(PLAN_NOTE), catalog.time())?;
-        let saved: Plan = serde_json::from_slice(&text).unwrap_or_default();
+        let ((revision, saved), now) = futures::try_join!(PLAN_NOTE.load(catalog.notes()).err_into(), catalog.time())?;
+        let saved = saved.unwrap_or_default();
         self.context.set(SCRUB_PERIOD_SECONDS, self.config.period.as_secs());
         self.context.set(SCRUB_ESTIMATE_SECONDS, saved.estimate(now, &self.config, stored_bytes).as_secs());
         let mut plan = saved.clone();
@@ -210,7 +211,7 @@ impl Scrub {
             }
             let scan = plan.scan.insert(Scan::new(now, catalog.newest_session().await?, stored_bytes));
             if revision == 0 {
-                scan.resume(&catalog.note(BOOKMARK_NOTE).await?.1);
+                scan.resume(&SCRUB_BOOKMARK.load(catalog.notes()).await?.1.unwrap_or_default());
             }
         }
         let Some(scan) = &mut plan.scan else { return Ok(false) };
@@ -223,7 +224,7 @@ impl Scrub {
         let claimed = self.claim(scan, session, members.own_zones()).await?;
         let has_more = scan.next(members.own_zones()).is_some();
         let is_finished = plan.finish(now);
-        if plan != saved && !catalog.save_note(PLAN_NOTE, revision, serde_json::to_vec(&plan).unwrap_or_default().into()).await? {
+        if plan != saved && !PLAN_NOTE.save(catalog.notes(), revision, &plan).await? {
             return Ok(true);
         }
         (self.done, self.has_scanned) = (None, true);

@@ -80,7 +80,7 @@ impl Surveyor {
         if fresh != faults {
             return Ok(true);
         }
-        replicator.catalog.save_note(SURVEY_NOTE, revision, serde_json::to_vec(&survey).unwrap_or_default().into()).await?;
+        SURVEY_NOTE.save(replicator.catalog.notes(), revision, &survey).await?;
         let pause = (now.since(CatalogTime(survey.began)) * PAUSE_FACTOR).max(PAUSE_MIN);
         self.rest = Some((faults, replicator.zones.now() + pause));
         Ok(false)

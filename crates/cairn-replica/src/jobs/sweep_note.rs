@@ -5,25 +5,24 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
+use cairn_catalog::notes::{Note, SWEEPS};
 use cairn_types::Incarnation;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog_port::{BlobCatalog, PerZone, PortResult};
 use crate::jobs::sweep_plan::SweepHistory;
 
-/// Format 1: [`Progress`] in JSON. Any other text means that nothing has been swept.
-const NOTE: &str = "sweeps-1";
+const NOTE: Note<Progress> = SWEEPS.json();
 
 /// The contents of the note. Its times are catalog time.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// The progress is void in any other generation (P5).
     pub generation: u64,
     pub zones: PerZone<ZoneProgress>,
 }
 
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneProgress {
     pub swept: SweepHistory,
     /// The running full sweep.
@@ -45,25 +44,24 @@ pub struct Position {
 /// A collector's access to the note.
 #[derive(Default)]
 pub struct SweepNote {
-    /// The revision and the text that this collector last read or saved.
-    known: Option<(u64, Bytes)>,
+    /// The revision and the progress that this collector last read or saved.
+    known: Option<(u64, Option<Progress>)>,
 }
 
 impl SweepNote {
     /// Returns the saved progress, unless this collector has already read it or saved it itself.
     pub async fn load_if_changed(&mut self, port: &BlobCatalog) -> PortResult<Option<Progress>> {
-        let found = port.note(NOTE).await?;
-        let progress = (self.known.as_ref() != Some(&found)).then(|| serde_json::from_slice(&found.1).unwrap_or_default());
+        let found = NOTE.load(port.notes()).await?;
+        let progress = (self.known.as_ref() != Some(&found)).then(|| found.1.clone().unwrap_or_default());
         self.known = Some(found);
         Ok(progress)
     }
 
     /// Does nothing if another collector has saved since the last load. The next load then returns that collector's progress.
     pub async fn save(&mut self, port: &BlobCatalog, progress: &Progress) -> PortResult<()> {
-        let text = Bytes::from(serde_json::to_vec(progress).unwrap_or_default());
-        let Some(known) = self.known.as_mut().filter(|(_, saved)| *saved != text) else { return Ok(()) };
-        if port.save_note(NOTE, known.0, text.clone()).await? {
-            *known = (known.0 + 1, text);
+        let Some(known) = self.known.as_mut().filter(|(_, saved)| saved.as_ref() != Some(progress)) else { return Ok(()) };
+        if NOTE.save(port.notes(), known.0, progress).await? {
+            *known = (known.0 + 1, Some(progress.clone()));
         }
         Ok(())
     }
@@ -74,13 +72,13 @@ mod tests {
     use super::*;
 
     /// Invariant 8.
-    #[test]
-    fn format_1_is_stable() {
+    #[tokio::test]
+    async fn format_1_is_stable() {
         let zone = concat!(
             r#"{"swept":{"settled":{"newest":9,"open":[5,9]},"whole":{"secs":60,"nanos":0}},"#,
             r#""full":{"began":{"secs":90,"nanos":0},"incarnation":2,"from":[1,255],"failed":false}}"#
         );
         let text = format!(r#"{{"generation":1,"zones":[{zone},{zone},{zone}]}}"#);
-        assert_eq!(serde_json::to_string(&serde_json::from_str::<Progress>(&text).unwrap()).unwrap(), text);
+        cairn_testkit::notes::assert_stable(|| NOTE, "sweeps-1", &text).await;
     }
 }

@@ -246,13 +246,12 @@ impl SimCatalog {
     pub fn volume_index(&self) -> (Option<BlobId>, std::collections::BTreeSet<bytes::Bytes>) {
         let (mut keys, mut from) = (std::collections::BTreeSet::new(), bytes::Bytes::new());
         loop {
-            let name = cairn_catalog::VOLUME_INDEX_NOTE.to_owned();
-            let request = cairn_catalog::ListNoteEntries { name, prefix: bytes::Bytes::new(), from, limit: u32::MAX };
-            let found = immediately(self.state.note_entries(request));
+            let catalog: &dyn cairn_catalog::Catalog = &self.state;
+            let found = immediately(Box::pin(crate::volume_index::NOTE.entries(catalog.into(), &[], &from, u32::MAX)));
             keys.extend(found.page.entries.iter().map(|(key, _)| key.clone()));
-            match keys.last().filter(|_| found.page.is_truncated) {
-                Some(last) => from = [last, &[0][..]].concat().into(),
-                None => return (crate::volume_index::Progress::of(&found).indexed, keys),
+            match found.next {
+                Some(next) => from = next,
+                None => return (found.value.unwrap_or_default().indexed, keys),
             }
         }
     }

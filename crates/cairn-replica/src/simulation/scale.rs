@@ -286,7 +286,7 @@ async fn the_scrub_continues_the_scan_of_the_previous_release() {
     let ids: BTreeSet<_> = fixture.catalog.blobs().into_keys().collect();
     let after = ids.iter().nth(6).unwrap();
     let bookmark = format!("{0} {1} {0}", after.session.0, after.counter);
-    assert!(fixture.port.save_note("scrub-1", 0, bookmark.into()).await.unwrap());
+    assert!(cairn_catalog::notes::SCRUB_BOOKMARK.save(fixture.port.notes(), 0, &bookmark.into()).await.unwrap());
     let scrub = fixture.job(scrub::job, ScrubConfig::default());
     while scrub.tick().await.unwrap() {}
     assert_eq!((scrub.counts()[SCRUB_SCANS], scrub.counts()[COPIES_GOOD]), (1, 3 * 3));

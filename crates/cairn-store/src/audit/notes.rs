@@ -1,28 +1,27 @@
-//! The catalog notes of the audit, as JSON. Any other text counts as no audit.
+//! The catalog notes of the audit.
 //!
 //! Every gateway polls the first note, so the two long lists have their own. A gateway extends a list before it adds the outcome
 //! that counts those entries. Lists are sets, so repeating that does no harm.
 
 use std::collections::BTreeSet;
 
-use cairn_catalog::{CatalogResult, NOTE_LENGTH_MAX, SaveNote};
+use cairn_catalog::notes::{AUDIT, AUDIT_DAMAGED, AUDIT_LOST, Note};
+use cairn_catalog::{CatalogResult, NOTE_LENGTH_MAX};
 use cairn_replica::audit::Loss;
 use cairn_types::{BlobId, CatalogTime, ChunkId, SessionId, WallTime};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use super::objects::LostChunks;
 use super::plan::{LOST_CHUNKS_MAX, Run};
 use super::{AuditOptions, DAMAGED_LISTED_MAX, DamagedVersion};
 use crate::core::Core;
 
-/// The [`Run`].
-const RUN: &str = "audit-1";
-/// The ID of a run, and its [`LostChunk`]s.
-const LOST: &str = "audit-1 lost";
-/// The ID of a run, and its [`DamagedVersion`]s.
-const DAMAGED: &str = "audit-1 damaged";
+const RUN: Note<Run> = AUDIT.json();
+const LOST: List<LostChunk> = AUDIT_LOST.json();
+const DAMAGED: List<DamagedVersion> = AUDIT_DAMAGED.json();
 
+/// The ID of a run, and what it has found.
+type List<T> = Note<(u64, BTreeSet<T>)>;
 /// The session and the counter of a blob, the chunk's ordinal, and the cause.
 type LostChunk = (SessionId, u64, u32, Loss);
 
@@ -30,21 +29,14 @@ type LostChunk = (SessionId, u64, u32, Loss);
 pub(super) struct Notes<'a>(pub &'a Core);
 
 impl Notes<'_> {
-    /// A note's revision and contents.
-    async fn read<T: DeserializeOwned>(&self, name: &str) -> CatalogResult<(u64, Option<T>)> {
-        let note = self.0.with_retries(|catalog| catalog.note(name.to_owned())).await?;
-        Ok(note.map_or((0, None), |note| (note.revision, serde_json::from_slice(&note.text).ok())))
-    }
-
     /// Returns `false` if the note no longer has this revision.
-    async fn save(&self, name: &str, revision: u64, text: Vec<u8>) -> CatalogResult<bool> {
-        let request = SaveNote { name: name.to_owned(), revision, text: text.into() };
-        self.0.with_retries(|catalog| catalog.save_note(request.clone())).await
+    async fn save(&self, revision: u64, run: &Run) -> CatalogResult<bool> {
+        self.0.with_retries(|catalog| RUN.save(catalog, revision, run)).await
     }
 
     /// The revision, and the latest audit with the catalog's time. That time is 0 for an audit that has ended.
     pub async fn load(&self) -> CatalogResult<(u64, Option<(Run, CatalogTime)>)> {
-        let (revision, run) = self.read::<Run>(RUN).await?;
+        let (revision, run) = self.0.with_retries(|catalog| RUN.load(catalog)).await?;
         let Some(mut run) = run else { return Ok((revision, None)) };
         let mut now = CatalogTime(0);
         if run.is_running() {
@@ -63,7 +55,7 @@ impl Notes<'_> {
             }
             let now = self.0.with_retries(|catalog| catalog.time()).await?;
             let view = self.0.with_retries(|catalog| catalog.sessions()).await?;
-            if self.save(RUN, revision, json(&Run::new(revision + 1, options, date, now, &view))).await? {
+            if self.save(revision, &Run::new(revision + 1, options, date, now, &view)).await? {
                 return Ok(true);
             }
         }
@@ -77,61 +69,89 @@ impl Notes<'_> {
             let Some((saved, now)) = latest.filter(|(run, _)| run.is_running()) else { return Ok(None) };
             let mut run = saved.clone();
             let result = change(&mut run, now);
-            if run == saved || self.save(RUN, revision, json(&run)).await? {
+            if run == saved || self.save(revision, &run).await? {
                 return Ok(Some(result));
             }
         }
     }
 
-    async fn list<T: DeserializeOwned>(&self, name: &str, run: u64) -> CatalogResult<Vec<T>> {
-        let list = self.read::<(u64, Vec<T>)>(name).await?.1;
+    async fn list<T: Send + 'static>(&self, note: fn() -> List<T>, run: u64) -> CatalogResult<BTreeSet<T>> {
+        let list = self.0.with_retries(|catalog| note().load(catalog)).await?.1;
         Ok(list.filter(|(id, _)| *id == run).map(|(_, entries)| entries).unwrap_or_default())
     }
 
     /// Adds entries to a run's list. It keeps at most `count_max`, and as many as fit in a note.
-    async fn extend<T>(&self, name: &str, run: u64, entries: &[T], count_max: usize) -> CatalogResult<()>
+    async fn extend<T>(&self, note: fn() -> List<T>, run: u64, entries: &[T], count_max: usize) -> CatalogResult<()>
     where
-        T: Serialize + DeserializeOwned + Ord + Clone,
+        T: Serialize + Ord + Clone + Send + Sync + 'static,
     {
         if entries.is_empty() {
             return Ok(());
         }
-        loop {
-            let (revision, saved) = self.read::<(u64, BTreeSet<T>)>(name).await?;
+        let change = |saved: Option<(u64, BTreeSet<T>)>| {
             let (id, mut list) = saved.filter(|(id, _)| *id >= run).unwrap_or((run, BTreeSet::new()));
-            let (count, mut length) = (list.len(), json(&(id, &list)).len());
+            let (count, mut length) = (list.len(), json_length(&(id, &list)));
             for entry in entries {
-                let added = json(entry).len() + 1;
+                let added = json_length(entry) + 1;
                 if list.len() < count_max && length + added <= NOTE_LENGTH_MAX && list.insert(entry.clone()) {
                     length += added;
                 }
             }
-            if id > run || list.len() == count || self.save(name, revision, json(&(id, &list))).await? {
-                return Ok(());
-            }
-        }
+            (id == run && list.len() > count).then_some((id, list))
+        };
+        self.0.with_retries(|catalog| note().update(catalog, change)).await.map(drop)
     }
 
     pub async fn lost(&self, run: u64) -> CatalogResult<LostChunks> {
         let chunk = |(session, counter, ordinal, loss): LostChunk| (ChunkId { blob: BlobId { session, counter }, ordinal }, loss);
-        Ok(self.list(LOST, run).await?.into_iter().map(chunk).collect())
+        Ok(self.list(|| LOST, run).await?.into_iter().map(chunk).collect())
     }
 
     pub async fn add_lost(&self, run: u64, lost: &LostChunks) -> CatalogResult<()> {
         let entries: Vec<LostChunk> =
             lost.iter().map(|(id, loss)| (id.blob.session, id.blob.counter, id.ordinal, *loss)).collect();
-        self.extend(LOST, run, &entries, LOST_CHUNKS_MAX).await
+        self.extend(|| LOST, run, &entries, LOST_CHUNKS_MAX).await
     }
 
     pub async fn damaged(&self, run: u64) -> CatalogResult<Vec<DamagedVersion>> {
-        self.list(DAMAGED, run).await
+        Ok(self.list(|| DAMAGED, run).await?.into_iter().collect())
     }
 
     pub async fn add_damaged(&self, run: u64, versions: &[DamagedVersion]) -> CatalogResult<()> {
-        self.extend(DAMAGED, run, versions, DAMAGED_LISTED_MAX).await
+        self.extend(|| DAMAGED, run, versions, DAMAGED_LISTED_MAX).await
     }
 }
 
-fn json(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).unwrap_or_default()
+fn json_length(value: &impl Serialize) -> usize {
+    serde_json::to_vec(value).map_or(0, |text| text.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_notes_are_stable() {
+        let text = concat!(
+            r#"{"id":1,"options":{"bytes_per_second":2,"is_rate_per_gateway":true,"settle":{"secs":2,"nanos":5}},"#,
+            r#""generation":3,"date_ms":4,"started_ms":5,"end":[{"Failed":"why"},{"secs":2,"nanos":5}],"tasks":[{"id":1,"#,
+            r#""work":{"Objects":{"after":6,"within":[7,"key","null"]}},"claim":{"worker":8,"until_ms":9,"#,
+            r#""is_settling":false}},{"id":2,"work":{"Copies":{"after":null,"last":{"session":3,"counter":4}}},"#,
+            r#""claim":null},{"id":3,"work":{"Zone":{"zone":1,"from":[2,[0,255]],"copies":3,"bytes":4}},"claim":null},"#,
+            r#"{"id":4,"work":{"Naming":{"after":null,"within":null}},"claim":null}],"task_count":4,"has_named":true,"#,
+            r#""objects":{"buckets":1,"versions":2,"bytes":3,"broken":4,"damaged":5},"object_problems":[{"zone":null,"#,
+            r#""words":"what"}],"copies":{"blobs":1,"chunks":2,"without_copy":3,"zones":[{"good":1,"good_bytes":2,"#,
+            r#""absent":3,"damaged":4,"replaced":5,"unread":6,"listed":7,"listed_bytes":8,"waiting":9,"waiting_bytes":10,"#,
+            r#""left_over":11,"left_over_bytes":12},{"good":1,"good_bytes":2,"absent":3,"damaged":4,"replaced":5,"#,
+            r#""unread":6,"listed":7,"listed_bytes":8,"waiting":9,"waiting_bytes":10,"left_over":11,"left_over_bytes":12},"#,
+            r#"{"good":1,"good_bytes":2,"absent":3,"damaged":4,"replaced":5,"unread":6,"listed":7,"listed_bytes":8,"#,
+            r#""waiting":9,"waiting_bytes":10,"left_over":11,"left_over_bytes":12}],"awaits_review":false,"#,
+            r#""wrong":[{"zone":2,"words":"what"}]}}"#
+        );
+        cairn_testkit::notes::assert_stable(|| RUN, "audit-1", text).await;
+        let text = r#"[1,[[2,3,4,"Unreachable"],[2,3,5,"Corrupt"]]]"#;
+        cairn_testkit::notes::assert_stable(|| LOST, "audit-1 lost", text).await;
+        let text = r#"[1,[{"tenant":2,"bucket":"b","trash_id":null,"key":"k","version_id":"null","problem":"what"}]]"#;
+        cairn_testkit::notes::assert_stable(|| DAMAGED, "audit-1 damaged", text).await;
+    }
 }

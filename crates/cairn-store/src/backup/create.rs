@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::Snapshot;
+use cairn_catalog::notes::{BACKUP_RUN, LAST_BACKUP, Note};
 use cairn_catalog::state::tables;
-use cairn_catalog::{Catalog, CatalogError, CatalogResult, SaveNote};
+use cairn_catalog::{Catalog, CatalogError, CatalogResult};
 use cairn_disk::{Environment, LockGuard};
 use cairn_jobs::Run;
 use cairn_replica::Hold;
@@ -24,12 +25,10 @@ use super::files::{BLOBS, CATALOG_PREFIX, Directory, FORMAT, MANIFEST, Manifest,
 use super::files::{blob_directory, blob_file_length, blob_name, blob_of, catalog_name, copied_tables};
 use super::{BackupError, BackupResult, at};
 use crate::encryption::master_keys::master_keys_of_row;
-use crate::migration::{COMMIT_BYTES_MAX, COMMIT_ROWS_MAX, save_note};
+use crate::migration::{COMMIT_BYTES_MAX, COMMIT_ROWS_MAX};
 use crate::secrets::MasterKeyId;
 use crate::store::Store;
 
-/// The note with [`Manifest::taken_ms`] of the last complete backup.
-const LAST_BACKUP_NOTE: &str = "backup";
 const LOCK: &str = "lock";
 /// Blob files are synced in groups, which file systems do faster than one by one. These are a group's limits.
 const GROUP_FILES_MAX: usize = 64;
@@ -37,13 +36,11 @@ const GROUP_BYTES_MAX: u64 = 256 << 20;
 
 /// The time of the snapshot of the last complete backup, in milliseconds since the Unix epoch.
 pub async fn last_backup_ms(catalog: &dyn Catalog) -> CatalogResult<Option<u64>> {
-    let note = catalog.note(LAST_BACKUP_NOTE.to_owned()).await?;
-    Ok(note.and_then(|note| String::from_utf8_lossy(&note.text).parse().ok()))
+    Ok(LAST_BACKUP.load(catalog).await?.1)
 }
 
-/// The note that proves that a catalog descends from the snapshot of this run (S7).
-fn run_note(run: u64) -> String {
-    format!("backup-{run:016x}")
+fn run_note(run: u64) -> Note<Bytes> {
+    BACKUP_RUN.of(format_args!("{run:016x}"))
 }
 
 /// How far a run is.
@@ -123,8 +120,7 @@ impl BackupRun {
         // A key that the store has lost cannot be exported, and must not prevent a restore. A rotation may just have added one.
         let held: Vec<MasterKeyId> = keys.ids().chain(store.settings.key_ring().ids()).collect();
         // After the snapshot, and before any of its blobs is in the directory (S7).
-        let note = SaveNote { name: run_note(self.id), revision: 0, text: Bytes::new() };
-        store.core.change(|catalog| catalog.save_note(note.clone())).await?;
+        store.core.change(|catalog| run_note(self.id).save(catalog, 0, &Bytes::new())).await?;
         self.directory.write_document(OWNER, &Owner { format: FORMAT, store: self.store_id, run: self.id }).await?;
 
         let mut needed = self.write_rows(snapshot, &mut manifest).await?;
@@ -136,8 +132,7 @@ impl BackupRun {
         self.directory.write_document(MANIFEST, &manifest).await?;
 
         // The backup is complete, whatever happens next.
-        let taken = taken_ms.to_string();
-        if let Err(error) = store.core.change(|catalog| Box::pin(save_note(catalog, LAST_BACKUP_NOTE, &taken))).await {
+        if let Err(error) = store.core.change(|catalog| LAST_BACKUP.update(catalog, move |_| Some(taken_ms))).await {
             tracing::warn!(%error, "cannot record the time of the backup");
         }
         if let Err(error) = self.prune(&blobs).await {
@@ -165,7 +160,7 @@ impl BackupRun {
             if owner.store != self.store_id {
                 return Err(refused(&format!("holds a backup of another store, {}. Name a new directory", owner.store)));
             }
-            if store.core.query(|catalog| catalog.note(run_note(owner.run))).await?.is_none() {
+            if store.core.query(|catalog| run_note(owner.run).load(catalog)).await?.1.is_none() {
                 return Err(refused(
                     "holds a backup of another history of this store: the store was copied or rolled back. Name a new directory",
                 ));
@@ -312,5 +307,15 @@ impl BackupRun {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_note_of_a_run_is_stable() {
+        cairn_testkit::notes::assert_stable(|| run_note(0xab), "backup-00000000000000ab", "").await;
     }
 }

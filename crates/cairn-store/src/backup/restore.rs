@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cairn_catalog::notes::{MIGRATION, MigrationMark};
 use cairn_catalog::state::tables;
-use cairn_catalog::{AssignedNumbers, Catalog, ImportRows, ImportedRow, MIGRATION_NOTE};
+use cairn_catalog::{AssignedNumbers, Catalog, ImportRows, ImportedRow};
 use cairn_disk::Disk;
 use cairn_replica::WriterSession;
 use cairn_replica::catalog_port::Blob;
@@ -17,7 +18,7 @@ use futures::StreamExt;
 
 use super::files::{Directory, MANIFEST, Manifest, blob_name, catalog_name};
 use super::{BackupError, BackupResult};
-use crate::migration::{NOTE_RESTORING, PendingRows, save_note};
+use crate::migration::PendingRows;
 use crate::secrets::{KeyRing, MasterKey};
 use crate::store::Store;
 
@@ -74,7 +75,7 @@ impl Backup {
 
     /// Marks a new catalog, so that no gateway serves it until [`Backup::restore`] has finished (S6).
     pub async fn begin_restore(catalog: &dyn Catalog) -> BackupResult<()> {
-        Ok(save_note(catalog, MIGRATION_NOTE, NOTE_RESTORING).await?)
+        Ok(MIGRATION.update(catalog, |_| Some(MigrationMark::Restoring)).await.map(drop)?)
     }
 
     /// Fills a new store that runs no background jobs. With `skips_damage`, a damaged blob is restored without its unreadable
@@ -92,7 +93,7 @@ impl Backup {
         let session = core.session(&mut core.retry_budget()).await?;
         import((store, &session), vec![ImportedRow::Numbers(numbers)]).await?;
         let damage = self.read(Some(store), skips_damage, &mut progress).await?;
-        core.change(|catalog| Box::pin(save_note(catalog, MIGRATION_NOTE, ""))).await?;
+        core.change(|catalog| MIGRATION.update(catalog, |_| Some(MigrationMark::Clear))).await?;
         Ok(damage)
     }
 

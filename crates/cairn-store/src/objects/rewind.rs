@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_catalog::SaveNote;
+use cairn_catalog::notes::{Note, REWIND};
 use cairn_types::records::{AttributeChange, LifecycleRecord, ReplicaRecord, VersionRecord, VersionRow};
 use cairn_types::{ObjectKey, ObjectMetadata, VersionId, WallTime, WriteCondition};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -13,6 +13,7 @@ use crate::api::{
 };
 use crate::store::Store;
 
+const NOTE: Note<Rewind> = REWIND.json();
 /// How many keys are changed concurrently.
 const KEYS_AT_ONCE: usize = 32;
 
@@ -79,9 +80,7 @@ impl Store {
     /// Continues the bucket's unfinished rewind if it has this time and prefix, and otherwise starts one. It handles one page of
     /// keys. Errors: [`StoreError::BucketState`], and [`StoreError::PreconditionFailed`] if another caller did the same.
     pub async fn rewind(&self, bucket: &Bucket, to: WallTime, prefix: &str, now: WallTime) -> StoreResult<Rewind> {
-        let name = format!("rewind-1-{}", bucket.id.0);
-        let note = self.core.query(|catalog| catalog.note(name.clone())).await?;
-        let stored = note.as_ref().and_then(|note| serde_json::from_slice::<Rewind>(&note.text).ok());
+        let (revision, stored) = self.core.query(|catalog| NOTE.of(bucket.id.0).load(catalog)).await?;
         let unfinished = stored.filter(|stored| !stored.is_finished && (stored.to, stored.prefix.as_str()) == (to.0, prefix));
         let rewind = if let Some(rewind) = unfinished {
             self.rewind_page(bucket, rewind, now, true).await?
@@ -91,9 +90,7 @@ impl Store {
             check_bucket(bucket)?;
             Rewind { to: to.0, prefix: prefix.to_owned(), started: now.0, sequence, ..Rewind::default() }
         };
-        let text = serde_json::to_vec(&rewind).unwrap_or_default().into();
-        let request = SaveNote { name, revision: note.map_or(0, |note| note.revision), text };
-        let is_saved = self.core.change(|catalog| catalog.save_note(request.clone())).await?;
+        let is_saved = self.core.change(|catalog| NOTE.of(bucket.id.0).save(catalog, revision, &rewind)).await?;
         if is_saved { Ok(rewind) } else { Err(StoreError::PreconditionFailed) }
     }
 
@@ -204,5 +201,19 @@ fn check_bucket(bucket: &Bucket) -> StoreResult<()> {
             Err(StoreError::BucketState("the bucket is being imported; wait for the import"))
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_note_is_stable() {
+        let text = concat!(
+            r#"{"to":1,"prefix":"a/","started":2,"sequence":3,"position":"a/b","is_finished":false,"unchanged":4,"#,
+            r#""restored":5,"removed":6,"skipped":7,"uncertain":8,"may_be_incomplete":true}"#
+        );
+        cairn_testkit::notes::assert_stable(|| NOTE.of(12), "rewind-1-12", text).await;
     }
 }

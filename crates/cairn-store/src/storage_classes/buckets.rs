@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use cairn_catalog::CatalogResult;
+use cairn_catalog::notes::BUCKET_CLASSES;
 use cairn_catalog::state::tables::{Key, read_number};
-use cairn_catalog::{CatalogResult, ListNoteEntries, SaveNote, SaveNoteEntries};
-use cairn_replica::catalog_port::with_timeout;
 use cairn_types::BucketId;
 use cairn_types::codec::Record as _;
 use cairn_types::records::{ByClass, StorageClass};
@@ -20,7 +20,6 @@ use crate::core::Core;
 use crate::error::store_error;
 use crate::store::Store;
 
-const NOTE: &str = "bucket-classes";
 const PAGE: u32 = 2000;
 
 /// The counts of a scan that are not saved yet. A table's rows are ordered by bucket, so only the last bucket can have more.
@@ -55,9 +54,7 @@ impl BucketTally {
         self.saved = next.and_then(|next| next.checked_sub(1));
         if !changes.is_empty() {
             // A conflict means that another gateway scans too. Its entries are as good.
-            let note = SaveNote { name: NOTE.to_owned(), revision, text: Bytes::new() };
-            let request = SaveNoteEntries { note, generation: None, changes: changes.into_iter().collect() };
-            with_timeout(core.config.catalog_deadline, core.catalog.save_note_entries(request)).await?;
+            BUCKET_CLASSES.save_entries(core.notes(), revision, &Bytes::new(), None, changes.into_iter().collect()).await?;
         }
         Ok(())
     }
@@ -67,13 +64,11 @@ impl BucketTally {
 async fn read(core: &Core, mut from: Bytes, end: &[u8]) -> CatalogResult<(Option<u64>, BTreeMap<Bytes, Bytes>)> {
     let mut entries = BTreeMap::new();
     loop {
-        let request = ListNoteEntries { name: NOTE.to_owned(), prefix: Bytes::new(), from, limit: PAGE };
-        let found = with_timeout(core.config.catalog_deadline, core.catalog.note_entries(request)).await?;
-        let last = found.page.entries.last().map(|(key, _)| key.clone()).filter(|key| found.page.is_truncated && **key < *end);
+        let found = BUCKET_CLASSES.entries(core.notes(), &[], &from, PAGE).await?;
         entries.extend(found.page.entries.into_iter().filter(|(key, _)| **key < *end));
-        match last {
-            Some(last) => from = last,
-            None => return Ok((found.is_supported.then(|| found.note.map_or(0, |note| note.revision)), entries)),
+        match found.next.filter(|next| **next < *end) {
+            Some(next) => from = next,
+            None => return Ok((found.is_supported.then_some(found.revision), entries)),
         }
     }
 }

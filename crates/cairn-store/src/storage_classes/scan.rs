@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_catalog::notes::{Note, STORAGE_CLASSES};
 use cairn_catalog::state::tables::{CURRENT, NONCURRENT, read_number};
-use cairn_catalog::{CatalogError, CatalogFuture, CatalogResult, ListRows, ManifestParts, ManifestPosition, SaveNote};
+use cairn_catalog::{CatalogError, CatalogFuture, CatalogResult, ListRows, ManifestParts, ManifestPosition};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_replica::catalog_port::{PortResult, with_timeout};
 use cairn_types::codec::Record as _;
@@ -27,8 +28,7 @@ use super::tally::{Reference, Tally};
 use super::{CLASSES, ClassReport, ClassUsage, DISKS_NEEDED, Layouts};
 use crate::core::Core;
 
-/// The note with the [`Progress`], as JSON. Any other text means that no scan has begun.
-const NOTE: &str = "storage-classes";
+const NOTE: Note<Progress> = STORAGE_CLASSES.json();
 /// Versions that were examined.
 const VERSIONS_EXAMINED: Counter = Counter("versions_examined");
 /// The delay between pages, which leaves catalog capacity for clients.
@@ -78,8 +78,8 @@ impl Position {
 
 /// The note's revision, and its progress.
 pub(super) async fn load(core: &Core) -> PortResult<(u64, Progress)> {
-    let note = with_timeout(core.config.catalog_deadline, core.catalog.note(NOTE.to_owned())).await?;
-    Ok(note.map(|note| (note.revision, serde_json::from_slice(&note.text).unwrap_or_default())).unwrap_or_default())
+    let (revision, progress) = NOTE.load(core.notes()).await?;
+    Ok((revision, progress.unwrap_or_default()))
 }
 
 pub(crate) fn job(core: &Arc<Core>) -> Registration {
@@ -127,7 +127,7 @@ impl Scan {
         }
         // Saved before the first task is queued, because the layout may come from an option that the next start lacks.
         if has_layout && std::mem::take(&mut progress.is_all_replicated) {
-            return self.save(revision, &progress).await;
+            return Ok(NOTE.save(core.notes(), revision, &progress).await?);
         }
         let continues = |running: &Running| running.revision == revision && running.position.continues(layouts, only_counts);
         let mut running = match running.filter(continues) {
@@ -150,7 +150,7 @@ impl Scan {
                 progress.counted = progress.is_all_replicated.then_some((began, ended));
                 progress.finished = (!progress.is_all_replicated).then_some(ClassReport { layouts, began, ended, usage });
             }
-            if !self.save(revision, &progress).await? {
+            if !NOTE.save(core.notes(), revision, &progress).await? {
                 return Ok(false);
             }
             (running.revision, running.saved) = (revision + 1, Instant::now());
@@ -158,12 +158,6 @@ impl Scan {
         }
         self.running = (!is_finished).then_some(running);
         Ok(!is_finished)
-    }
-
-    /// Returns `false` if another gateway has changed the note.
-    async fn save(&self, revision: u64, progress: &Progress) -> Result<bool, JobError> {
-        let text = serde_json::to_vec(progress)?.into();
-        Ok(self.query(self.core.catalog.save_note(SaveNote { name: NOTE.to_owned(), revision, text })).await?)
     }
 
     /// Where to scan from. `None` if no scan is due.
@@ -290,5 +284,22 @@ impl Scan {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_note_is_stable() {
+        let class = r#"{"versions":6,"logical_bytes":5,"physical_bytes":4,"erasure_coded_bytes":3,"waiting_bytes":2,"shared_disk_bytes":1}"#;
+        let text = concat!(
+            r#"{"running":{LAYOUTS,"began":1,"is_noncurrent":true,"after":[0,9],"usage":[USAGE],"only_counts":false,"#,
+            r#""buckets":{"saved":2,"counted":{"3":[0,0,4,0,0,0,0,0]}}},"#,
+            r#""finished":{LAYOUTS,"began":5,"ended":6,"usage":[USAGE]},"counted":[7,8],"is_all_replicated":false}"#
+        );
+        let text = text.replace("LAYOUTS", r#""layouts":{"erasure_coded":32,"shared_disks":32}"#);
+        cairn_testkit::notes::assert_stable(|| NOTE, "storage-classes", &text.replace("USAGE", &[class; 8].join(","))).await;
     }
 }

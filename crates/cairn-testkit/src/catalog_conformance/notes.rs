@@ -1,9 +1,12 @@
 //! Notes that gateways share.
 
+#![expect(clippy::disallowed_methods, reason = "tests the untyped methods")]
+
 use bytes::Bytes;
+use cairn_catalog::notes::VOLUME_INDEX;
 use cairn_catalog::{
     AddLocatorsBatch, CatalogError, FoundNote, ImportRows, ImportedRow, ListNoteEntries, MoveLocatorsBatch, NOTE_LENGTH_MAX,
-    NOTE_NAME_LENGTH_MAX, SaveNote, SaveNoteEntries, VOLUME_INDEX_NOTE,
+    NOTE_NAME_LENGTH_MAX, SaveNote, SaveNoteEntries,
 };
 use cairn_types::StoreFormat;
 
@@ -80,7 +83,7 @@ pub async fn change_their_entries_atomically(world: &World<'_>) {
 pub async fn hold_the_index_by_volume(world: &World<'_>) {
     let (catalog, session) = (&world.catalog, world.session);
     let index = async || {
-        let request = ListNoteEntries { name: VOLUME_INDEX_NOTE.to_owned(), prefix: Bytes::new(), from: Bytes::new(), limit: 9 };
+        let request = ListNoteEntries { name: VOLUME_INDEX.name.to_owned(), prefix: Bytes::new(), from: Bytes::new(), limit: 9 };
         catalog.note_entries(request).await.unwrap()
     };
     let add = async |key: &'static [u8]| {
@@ -93,7 +96,7 @@ pub async fn hold_the_index_by_volume(world: &World<'_>) {
     let batch = MoveLocatorsBatch { session, moves: Vec::new(), index_keys: vec![Bytes::from_static(b"moved")] };
     catalog.move_locators(batch).await.unwrap();
     assert_eq!(index().await.page.entries.into_iter().map(|(key, _)| key).collect::<Vec<_>>(), ["added", "moved"]);
-    assert_eq!(catalog.save_note(save(VOLUME_INDEX_NOTE, 0, b"a cursor")).await, Ok(true));
+    assert_eq!(catalog.save_note(save(VOLUME_INDEX.name, 0, b"a cursor")).await, Ok(true));
     let rows = vec![ImportedRow::Blob { id: world.blob_id(), record: None }];
     catalog.import_rows(ImportRows { session, rows }).await.unwrap();
     assert_eq!(index().await.note, Some(FoundNote { revision: 2, text: Bytes::new() }));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cairn_catalog::notes::{Note, SCRUB};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BlobId, CatalogTime, SessionId, ZoneIndex};
 use serde::{Deserialize, Serialize};
@@ -10,10 +11,7 @@ use super::ScrubConfig;
 use super::skipped::BlobRange;
 use crate::catalog_port::ZoneSet;
 
-/// The note with the [`Plan`], as JSON. Any other text means that a new scan starts.
-pub(super) const PLAN_NOTE: &str = "scrub-2";
-/// The note in which 0.2.0 saves its position: a blob's session and counter, and the scan's last session, in decimal.
-pub(super) const BOOKMARK_NOTE: &str = "scrub-1";
+pub(super) const PLAN_NOTE: Note<Plan> = SCRUB.json();
 /// The rate of a small store, in bytes per second.
 pub const RATE_MIN: u64 = 16 << 20;
 
@@ -142,5 +140,20 @@ impl ScrubConfig {
     pub(super) fn rate(&self, stored_bytes: u64) -> u64 {
         let seconds = self.period.saturating_sub(self.pause).max(self.period / 2).as_secs() * 4 / 5;
         self.bytes_per_second.unwrap_or((stored_bytes / seconds.max(1)).max(RATE_MIN)).max(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_note_is_stable() {
+        let text = concat!(
+            r#"{"scan":{"started_ms":1,"last_session":3,"cursors":[{"After":null},{"After":{"session":3,"counter":4}},"#,
+            r#""End"],"claims":[{"session":3,"zones":5,"range":{"after":null,"last":{"session":3,"counter":4}}}],"#,
+            r#""bytes":[9,8]},"finished_ms":7,"duration":{"secs":2,"nanos":5}}"#
+        );
+        cairn_testkit::notes::assert_stable(|| PLAN_NOTE, "scrub-2", text).await;
     }
 }

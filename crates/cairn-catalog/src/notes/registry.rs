@@ -1,0 +1,65 @@
+//! Every note, with its stored name, its version, and its rules for unreadable text and for conflicts.
+//!
+//! Names and encodings are stored, and older gateways read them, so they never change. A row that is still a [`Kind`] holds JSON
+//! of a type in a higher crate. The module that owns that type completes the row with [`Kind::json`].
+
+use bytes::Bytes;
+
+use super::Conflict::{FirstWins, Retry, Yield};
+use super::Unreadable::{Discard, Refuse};
+use super::{Kind, MigrationMark, Note};
+
+/// The store's ID, zones and master key (C5).
+pub const IDENTITY: Kind = Kind::new("store", 1, Refuse, Retry(usize::MAX));
+/// In the first database, the store IDs of the additional ones.
+pub const DATABASES: Kind = Kind::new("databases", 1, Refuse, Retry(usize::MAX));
+/// In an additional database, the store that it belongs to.
+pub const MEMBERSHIP: Kind = Kind::new("part", 1, Refuse, FirstWins);
+/// For each zone and incarnation, the record of its SeaweedFS cluster. `cairn-zone` encodes it and checks its version.
+pub const CLUSTER: Note<Bytes> = Kind::new("cluster ", 2, Refuse, Yield).bytes();
+/// The gateway that saves this empty note creates the root key.
+pub const ROOT_KEY: Note<Bytes> = Kind::new("root", 1, Refuse, FirstWins).bytes();
+/// The store's role in a migration or a restore.
+pub const MIGRATION: Note<MigrationMark> =
+    Kind::new("moving", 1, Refuse, Retry(usize::MAX)).encoded(MigrationMark::encode, |_, text| Ok(MigrationMark::decode(text)));
+
+/// For each run of a backup, an empty note. It proves that the catalog descends from the run's snapshot (S7).
+pub const BACKUP_RUN: Note<Bytes> = Kind::new("backup-", 1, Refuse, FirstWins).bytes();
+/// The time of the last complete backup's snapshot, in milliseconds since the Unix epoch.
+pub const LAST_BACKUP: Note<u64> = Kind::new("backup", 1, Discard, Retry(usize::MAX)).json();
+
+/// Its entries are the known losses (B15). Its text is empty.
+pub const LOSSES: Note<Bytes> = Kind::new("losses", 1, Refuse, Retry(32)).bytes();
+/// The last finished survey (B16).
+pub const SURVEY: Kind = Kind::new("survey-1", 1, Discard, Yield);
+/// The garbage collector's progress.
+pub const SWEEPS: Kind = Kind::new("sweeps-1", 1, Discard, Yield);
+/// The scrub's cursors and claims.
+pub const SCRUB: Kind = Kind::new("scrub-2", 2, Discard, Yield);
+/// The scrub's position in release 0.2.0: a blob's session and counter, and the scan's last session, in decimal.
+pub const SCRUB_BOOKMARK: Note<Bytes> = Kind::new("scrub-1", 1, Discard, Yield).bytes();
+/// Its entries are the index of blobs by volume (B8), and its text is the index job's progress.
+pub const VOLUME_INDEX: Kind = Kind::new("volumes-1", 1, Discard, Yield);
+
+/// Its entries are the tasks of conversion, by blob ID. Its text identifies the current settings of the storage classes.
+pub const CONVERSIONS: Note<Bytes> = Kind::new("conversions", 1, Discard, Retry(32)).bytes();
+/// What drains and repairs have done to the separation of shards.
+pub const SHARED_DISKS: Kind = Kind::new("shared-disks", 1, Discard, Retry(8));
+/// The progress and the last result of the scan of storage classes.
+pub const STORAGE_CLASSES: Kind = Kind::new("storage-classes", 1, Discard, Yield);
+/// Its entries are the bytes that each bucket has outside `STANDARD`. Its text is empty.
+pub const BUCKET_CLASSES: Note<Bytes> = Kind::new("bucket-classes", 1, Discard, Yield).bytes();
+
+/// The latest audit.
+pub const AUDIT: Kind = Kind::new("audit-1", 1, Discard, Retry(usize::MAX));
+/// The ID of an audit, and the lost chunks that it has found.
+pub const AUDIT_LOST: Kind = Kind::new("audit-1 lost", 1, Discard, Retry(usize::MAX));
+/// The ID of an audit, and the damaged versions that it has found.
+pub const AUDIT_DAMAGED: Kind = Kind::new("audit-1 damaged", 1, Discard, Retry(usize::MAX));
+
+/// The status of each job on the gateway that holds its lease.
+pub const JOB_REPORTS: Kind = Kind::new("jobs-1", 1, Discard, Yield);
+/// For each bucket, its latest rewind.
+pub const REWIND: Kind = Kind::new("rewind-1-", 1, Discard, Yield);
+/// For each shard, the console's sessions and sign-in links (K4).
+pub const CONSOLE_SESSIONS: Kind = Kind::new("console/sessions/", 1, Discard, Retry(usize::MAX));
