@@ -6,6 +6,8 @@
 //!   `schema/0007_format_3.sql` tests the stored rows under the command's locks, and relies on no cache.
 //! - A new field, column or table is a compile error here or in `fast_path`, because no pattern there or here uses `..`. Ignore
 //!   it only if it has no effect on a PUT, a copy, a DELETE or an UploadPart. Otherwise decline the commands that use it.
+//!
+//! New SQL reads columns or declines, and never parses an encoded record; see `schema.rs`.
 
 use cairn_types::records::{
     AclRecord, BlobContent, BucketRecord, BucketTagsRecord, CorsRecord, EncryptionRecord, ImportRecord, Layout, LifecycleRecord,

@@ -2,6 +2,10 @@
 //!
 //! Migrations only add, so each release runs on the schema of the next one and gateways can be replaced one at a time. What a
 //! release no longer needs is dropped by the release after it.
+//!
+//! **New SQL reads columns, or declines.** It never parses or builds an encoded record, because nothing keeps such SQL in step with
+//! the record's Rust type. If a statement needs a field, give the field a column in `columns.rs`, or leave the command to the state
+//! machine. Migration 7 is the only exception. `schema/tests.rs` enforces the rule, and pins the offsets that migration 7 reads.
 
 use cairn_types::StoreFormat;
 
@@ -93,14 +97,4 @@ pub(super) async fn open(settings: &PostgresSettings) -> Result<RawConnection, F
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// U2: without a schema version of its own, a format would not stop the previous release at start-up.
-    #[test]
-    fn each_store_format_has_its_own_schema_version() {
-        let versions: Vec<i32> = (1..=StoreFormat::CURRENT.0).map(|format| first_version_of(StoreFormat(format))).collect();
-        assert!(versions.is_sorted_by(|older, newer| older < newer), "{versions:?}");
-        assert!(versions.iter().all(|version| usize::try_from(*version).unwrap() <= MIGRATIONS.len()), "{versions:?}");
-    }
-}
+mod tests;
