@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_disk::Clock;
-use cairn_store::Store;
 use cairn_store::api::{ObjectStore, Page, SettingCondition, StoreError, StoreResult, StoreSettings as _};
 use cairn_store::encryption::{DataKey, EncryptionMode, NewKey, WrappingKey};
+use cairn_store::{Databases, Store};
 use cairn_types::codec::Record as _;
 use cairn_types::records::{OfStore, Registered, RemoteGrant, RemoteRecord, RemoteService};
 use parking_lot::Mutex;
@@ -25,8 +25,7 @@ pub(crate) const REQUESTS_AT_ONCE: u32 = 64;
 pub struct Remotes {
     /// The store across all catalog databases, without the checks of `serving`.
     pub(crate) objects: Arc<dyn ObjectStore>,
-    /// The store of each database, in the order of their numbers.
-    pub(crate) stores: Vec<Arc<Store>>,
+    pub(crate) databases: Databases,
     pub(crate) clock: Arc<dyn Clock>,
     /// Each remote, with the encoded record that it was made from.
     clients: Mutex<HashMap<String, (Bytes, Arc<Remote>)>>,
@@ -66,14 +65,13 @@ fn context(name: &str, service: &RemoteService) -> String {
 }
 
 impl Remotes {
-    /// `objects` routes requests to the `stores` of the catalog databases.
-    pub fn new(objects: Arc<dyn ObjectStore>, stores: Vec<Arc<Store>>, clock: Arc<dyn Clock>) -> Arc<Self> {
-        Arc::new(Self { objects, stores, clock, clients: Mutex::default() })
+    /// `objects` routes requests to the `databases`.
+    pub fn new(objects: Arc<dyn ObjectStore>, databases: Databases, clock: Arc<dyn Clock>) -> Arc<Self> {
+        Arc::new(Self { objects, databases, clock, clients: Mutex::default() })
     }
 
     pub(crate) fn store(&self, database: usize) -> StoreResult<&Arc<Store>> {
-        let unknown = || StoreError::Unavailable(format!("this gateway was started without catalog database {database}"));
-        self.stores.get(database).ok_or_else(unknown)
+        self.databases.get(database)
     }
 
     /// Checks a remote and stores it. Also returns why a webhook rejected the test event: its receiver may still need the secret.

@@ -21,6 +21,7 @@ pub mod audit;
 pub mod backup;
 pub mod config;
 mod core;
+mod databases;
 pub mod encryption;
 mod error;
 mod identity;
@@ -36,6 +37,7 @@ mod store;
 mod upgrade;
 
 pub use config::StoreConfig;
+pub use databases::Databases;
 pub use identity::{administration, key_shares, secrets};
 pub use objects::import::StagedBody;
 pub use objects::lifecycle::{LifecycleConfig, LifecycleStatus};

@@ -30,13 +30,12 @@ pub use self::sizes::BucketSize;
 pub use self::throttle::{Pacer, Starved, Throttle};
 pub use self::traffic::{BucketMeter, RequestKind, UNSAVED_SECONDS};
 use crate::api::{StoreResult, StoreSettings as _};
-use crate::store::Store;
+use crate::databases::Databases;
 
 /// The meters and limiters of one gateway.
 pub struct Metering {
-    /// The store of the first catalog database, which has the history and the tenants' limits.
-    first: Arc<Store>,
-    additional: Vec<Arc<Store>>,
+    /// The first one has the history and the tenants' limits.
+    databases: Databases,
     clock: Arc<dyn Clock>,
     /// Identifies this process in the catalog.
     writer: u64,
@@ -52,12 +51,11 @@ pub struct Metering {
 impl Metering {
     /// Starts the jobs on the first store. They end with that store, which the result must outlive to save the last counts.
     #[must_use]
-    pub fn start(first: &Arc<Store>, additional: &[Arc<Store>], clock: Arc<dyn Clock>) -> Arc<Self> {
+    pub fn start(databases: &Databases, clock: Arc<dyn Clock>) -> Arc<Self> {
         let mut writer = [0; 8];
-        first.core.random.fill(&mut writer);
+        databases.first().core.random.fill(&mut writer);
         let metering = Arc::new(Self {
-            first: Arc::clone(first),
-            additional: additional.to_vec(),
+            databases: databases.clone(),
             clock,
             writer: u64::from_be_bytes(writer),
             is_finalized: AtomicBool::new(false),
@@ -67,27 +65,22 @@ impl Metering {
             sizes: Mutex::default(),
         });
         for job in [traffic::job, sizes::job, shares::job] {
-            first.jobs().start(job(Arc::downgrade(&metering)));
+            databases.first().jobs().start(job(Arc::downgrade(&metering)));
         }
         metering
     }
 
     /// A tenant's limits, within the staleness limit of rule R3.
     pub async fn tenant_limits(&self, tenant: TenantId) -> StoreResult<TenantLimitsRecord> {
-        Ok(self.first.setting(&TenantLimitsRecord::name(tenant)).await?.unwrap_or_default())
+        Ok(self.databases.first().setting(&TenantLimitsRecord::name(tenant)).await?.unwrap_or_default())
     }
 
     /// Whether the store's format has a usage history (U1).
     pub async fn is_supported(&self) -> StoreResult<bool> {
-        if !self.is_finalized.load(Ordering::Relaxed) && self.first.format_status().await?.format >= StoreFormat::V3 {
+        if !self.is_finalized.load(Ordering::Relaxed) && self.databases.first().format_status().await?.format >= StoreFormat::V3 {
             self.is_finalized.store(true, Ordering::Relaxed);
         }
         Ok(self.is_finalized.load(Ordering::Relaxed))
-    }
-
-    /// The store of each catalog database, in the order of their numbers.
-    fn stores(&self) -> impl Iterator<Item = &Arc<Store>> {
-        std::iter::once(&self.first).chain(&self.additional)
     }
 
     fn now(&self) -> WallTime {

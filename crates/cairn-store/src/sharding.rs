@@ -31,25 +31,18 @@ use crate::api::{
     ObjectHead, ObjectPage, ObjectParts, ObjectStore, OpenObject, Page, PutObject, StoreError, StoreResult, Tags, UploadName,
     UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written,
 };
+use crate::databases::Databases;
 use crate::encryption::KeyService;
 use crate::store::Store;
 
 /// The page size for bucket records.
 const ROWS_PAGE: u32 = 1000;
 
-/// One shard: a catalog database with its store.
-pub struct Shard {
-    /// The shard's store.
-    pub store: Arc<Store>,
-    /// Whether new buckets may be assigned to this shard.
-    pub takes_buckets: bool,
-}
-
 /// Routes each request to the shard of its bucket.
 pub struct ShardedStore {
-    /// Database 0. The others follow in the order of their numbers.
-    first: Shard,
-    additional: Vec<Shard>,
+    databases: Databases,
+    /// The numbers of the databases to which new buckets may be assigned.
+    for_new_buckets: Vec<usize>,
 }
 
 /// The result of [`ShardedStore::reconcile`].
@@ -66,48 +59,29 @@ pub struct Reconciled {
 impl ShardedStore {
     /// Whether the first database may have lost commits, including bucket names, that have not been reviewed (P5).
     pub async fn may_have_lost_names(&self) -> bool {
-        has_unreviewed_loss(&self.first.store).await.unwrap_or(true)
+        has_unreviewed_loss(self.databases.first()).await.unwrap_or(true)
     }
 
-    /// Takes the shards in the order of their database numbers.
+    /// Assigns new buckets only to the databases with the numbers in `for_new_buckets`, which are in ascending order.
     #[must_use]
-    pub fn new(first: Shard, additional: Vec<Shard>) -> Arc<Self> {
-        for shard in &additional {
-            shard.store.core.classes.use_settings_of(&first.store.core.catalog);
-        }
-        Arc::new(Self { first, additional })
+    pub fn new(databases: Databases, for_new_buckets: Vec<usize>) -> Arc<Self> {
+        Arc::new(Self { databases, for_new_buckets })
     }
 
-    fn shard(&self, database: usize) -> Option<&Shard> {
-        match database.checked_sub(1) {
-            None => Some(&self.first),
-            Some(index) => self.additional.get(index),
-        }
-    }
-
-    /// The store of a bucket's shard. It fails for a database that was added after this gateway started.
     fn of(&self, bucket: BucketId) -> StoreResult<&Arc<Store>> {
-        let database = bucket.database();
-        let unknown = || StoreError::Unavailable(format!("this gateway was started without catalog database {database}"));
-        self.shard(database).map(|shard| &shard.store).ok_or_else(unknown)
+        self.databases.get(bucket.database())
     }
 
     /// Chooses a new bucket's database by a hash of its name, among the writable shards that accept buckets.
     fn choose(&self, request: &CreateBucket) -> usize {
-        let all = || std::iter::once(&self.first).chain(&self.additional).enumerate();
-        let takes = |is_ready: bool| {
-            let able = all().filter(move |(_, shard)| shard.takes_buckets && (!is_ready || shard.store.is_ready()));
-            able.map(|(number, _)| number).collect::<Vec<_>>()
-        };
-        let mut candidates = takes(true);
-        if candidates.is_empty() {
-            candidates = takes(false);
-        }
+        let is_ready = |number: &usize| self.databases.get(*number).is_ok_and(|store| store.is_ready());
+        let ready: Vec<usize> = self.for_new_buckets.iter().copied().filter(is_ready).collect();
+        let candidates = if ready.is_empty() { &self.for_new_buckets } else { &ready };
         candidates.get(shard_of(request.tenant, request.name.as_str(), candidates.len())).copied().unwrap_or_default()
     }
 
     async fn create(&self, request: CreateBucket) -> StoreResult<Arc<Bucket>> {
-        let first = &self.first.store;
+        let first = self.databases.first();
         // Bypasses the cache, whose entry may be for a deleted bucket.
         let (tenant, name) = (request.tenant, request.name.clone());
         let existing = first.core.query(|catalog| catalog.bucket_by_name(tenant, name.clone())).await?;
@@ -118,16 +92,17 @@ impl ShardedStore {
             }
         }
         let database = self.choose(&request);
-        let Some(shard) = self.shard(database).filter(|_| database != 0) else {
+        if database == 0 {
             return first.create_bucket(request).await;
-        };
-        let body = shard.store.create_part(&request, BucketPart::Body(database)).await?;
+        }
+        let shard = self.databases.get(database)?;
+        let body = shard.create_part(&request, BucketPart::Body(database)).await?;
         match first.create_part(&request, BucketPart::Name(body.id)).await {
             Ok(name_entry) => Ok(Arc::new(Bucket { owner_name: name_entry.owner_name.clone(), ..Bucket::clone(&body) })),
             // The name may have been committed.
             Err(error @ StoreError::OutcomeUnknown(_)) => Err(error),
             Err(error) => {
-                if let Err(error) = shard.store.delete_bucket(body.id).await {
+                if let Err(error) = shard.delete_bucket(body.id).await {
                     tracing::debug!(%error, "cannot delete an empty bucket without a name; leaving it");
                 }
                 Err(error)
@@ -152,7 +127,7 @@ impl ShardedStore {
                     .to_owned(),
             ));
         }
-        delete_name(Arc::clone(&self.first.store), id).await?;
+        delete_name(Arc::clone(self.databases.first()), id).await?;
         Ok(true)
     }
 
@@ -165,7 +140,7 @@ impl ShardedStore {
         // gone.
         let unknown =
             |why: &str| StoreError::OutcomeUnknown(format!("the bucket was deleted, but its name may still be taken: {why}"));
-        match cairn_jobs::spawn_bounded(delete_name(Arc::clone(&self.first.store), id)).await {
+        match cairn_jobs::spawn_bounded(delete_name(Arc::clone(self.databases.first()), id)).await {
             Ok(deleted) => deleted.map_err(|error| unknown(&error.to_string())),
             Err(_) => Err(unknown("the task was aborted")),
         }
@@ -191,14 +166,14 @@ impl ShardedStore {
     /// # Errors
     /// If a database does not respond. The repairs made until then stay.
     pub async fn reconcile(&self) -> StoreResult<Reconciled> {
-        let first = &self.first.store;
+        let first = self.databases.first();
         let has_lost_commits = has_unreviewed_loss(first).await?;
         let mut reconciled = Reconciled::default();
         // Names are read first, because a bucket that is created meanwhile gets its body first.
         let mut names = buckets_of(first).await?;
         names.retain(|id, _| id.database() != 0);
-        for shard in &self.additional {
-            let bodies = buckets_of(&shard.store).await?;
+        for shard in self.databases.additional() {
+            let bodies = buckets_of(shard).await?;
             for (id, record) in bodies.iter().filter(|(id, _)| !names.contains_key(id)) {
                 self.restore_name(*id, record, has_lost_commits, &mut reconciled).await?;
             }
@@ -232,7 +207,7 @@ impl ShardedStore {
             Err(StoreError::NoSuchBucket) => return Ok(()),
             Err(error) => return Err(error),
         }
-        let first = &self.first.store;
+        let first = self.databases.first();
         let has_name = async || first.core.query(|catalog| catalog.bucket(id)).await.map(|name_entry| name_entry.is_some());
         // The name may have been created since the names were read.
         if has_name().await? {
@@ -306,31 +281,31 @@ macro_rules! forward {
 
 impl ObjectStore for ShardedStore {
     fn access_key<'a>(&'a self, access_key_id: &'a str) -> BoxFuture<'a, StoreResult<Option<Arc<AccessKey>>>> {
-        self.first.store.access_key(access_key_id)
+        self.databases.first().access_key(access_key_id)
     }
 
     fn credentials(&self) -> &dyn CredentialService {
-        self.first.store.credentials()
+        self.databases.first().credentials()
     }
 
     fn store_setting<'a>(&'a self, kind: Kind, name: &'a str) -> BoxFuture<'a, StoreResult<Option<Bytes>>> {
-        self.first.store.store_setting(kind, name)
+        self.databases.first().store_setting(kind, name)
     }
 
     fn change_store_setting(&self, request: ChangeStoreSetting) -> BoxFuture<'_, StoreResult<()>> {
-        self.first.store.change_store_setting(request)
+        self.databases.first().change_store_setting(request)
     }
 
     fn bucket_by_id(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<Option<Arc<Bucket>>>> {
-        Box::pin(async move { self.body_of(self.first.store.bucket_by_id(bucket).await?).await })
+        Box::pin(async move { self.body_of(self.databases.first().bucket_by_id(bucket).await?).await })
     }
 
     fn account_name(&self, tenant: TenantId, account: cairn_types::AccountId) -> BoxFuture<'_, StoreResult<Option<String>>> {
-        self.first.store.account_name(tenant, account)
+        self.databases.first().account_name(tenant, account)
     }
 
     fn bucket<'a>(&'a self, tenant: TenantId, name: &'a str) -> BoxFuture<'a, StoreResult<Option<Arc<Bucket>>>> {
-        Box::pin(async move { self.body_of(self.first.store.bucket(tenant, name).await?).await })
+        Box::pin(async move { self.body_of(self.databases.first().bucket(tenant, name).await?).await })
     }
 
     fn create_bucket(&self, request: CreateBucket) -> BoxFuture<'_, StoreResult<Arc<Bucket>>> {
@@ -342,11 +317,11 @@ impl ObjectStore for ShardedStore {
     }
 
     fn wait_for_cache_expiry(&self) -> BoxFuture<'_, ()> {
-        self.first.store.wait_for_cache_expiry()
+        self.databases.first().wait_for_cache_expiry()
     }
 
     fn list_buckets(&self, request: ListBuckets) -> BoxFuture<'_, StoreResult<Page<Arc<Bucket>>>> {
-        self.first.store.list_buckets(request)
+        self.databases.first().list_buckets(request)
     }
 
     forward! {
@@ -376,7 +351,7 @@ impl ObjectStore for ShardedStore {
     }
 
     fn key_service(&self) -> &dyn KeyService {
-        self.first.store.key_service()
+        self.databases.first().key_service()
     }
 
     fn put_object<'a>(&'a self, request: PutObject, body: &'a mut dyn ObjectBody) -> BoxFuture<'a, StoreResult<Written>> {

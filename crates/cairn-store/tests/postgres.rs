@@ -20,7 +20,7 @@ use cairn_store::api::{Bucket, CreateBucket, ObjectOwnership, ObjectStore, Store
 use cairn_store::api::{SettingCondition, StoreSettings};
 use cairn_store::migration::StoreMigration;
 use cairn_store::secrets::{KeyRing, MasterKey};
-use cairn_store::sharding::{Shard, ShardedStore};
+use cairn_store::sharding::ShardedStore;
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::catalog_conformance::upgrade::{Motto, put_motto};
 use cairn_testkit::sim_environment::SimRandom;
@@ -84,20 +84,20 @@ impl Running {
     }
 }
 
-async fn create_bucket(first: &Store, front: &dyn ObjectStore) -> Arc<Bucket> {
+async fn create_bucket(first: &Store, router: &dyn ObjectStore) -> Arc<Bucket> {
     let root = Credentials::existing("root", "a secret of root").unwrap();
     let owner = first.ensure_root(&"default".parse().unwrap(), "root", &root).await.unwrap();
     let (tenant, name, object_ownership) = (TenantId::DEFAULT, "bucket".parse().unwrap(), ObjectOwnership::default());
-    front
+    router
         .create_bucket(CreateBucket { tenant, name, owner, tags: Vec::new(), config: Vec::new(), object_ownership, lock: None })
         .await
         .unwrap()
 }
 
 /// The bucket's motto, which the settings cache and the catalog must agree on.
-async fn motto(front: &dyn ObjectStore) -> Option<String> {
-    let bucket = front.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap();
-    assert_eq!(front.bucket_config(bucket.id).await.unwrap(), bucket.config);
+async fn motto(router: &dyn ObjectStore) -> Option<String> {
+    let bucket = router.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap();
+    assert_eq!(router.bucket_config(bucket.id).await.unwrap(), bucket.config);
     bucket.config.get::<Motto>().unwrap().map(|motto| motto.0.clone())
 }
 
@@ -161,23 +161,22 @@ async fn survives_a_restart_in_an_additional_database() {
             let shard = shard.start(StoreConfig { database: 1, ..StoreConfig::default() }).await;
             first.store.finalize_if_new().await.unwrap();
             first.store.propagate_format(std::slice::from_ref(&shard.store)).await.unwrap();
-            let shard_of = |running: &Running, takes_buckets| Shard { store: running.store.clone(), takes_buckets };
-            let front = ShardedStore::new(shard_of(&first, false), vec![shard_of(&shard, true)]);
+            let router = ShardedStore::new(cairn_store::Databases::new(&first.store, [shard.store.clone()]), vec![1]);
             if is_new {
-                let bucket = create_bucket(&first.store, &*front).await;
-                assert_eq!((bucket.id.database(), motto(&*front).await), (1, None));
-                front.change_bucket_config(bucket.id, put_motto("sharded")).await.unwrap();
+                let bucket = create_bucket(&first.store, &*router).await;
+                assert_eq!((bucket.id.database(), motto(&*router).await), (1, None));
+                router.change_bucket_config(bucket.id, put_motto("sharded")).await.unwrap();
             }
-            assert_eq!(motto(&*front).await.as_deref(), Some("sharded"));
-            let listed = front.list_buckets(cairn_store::api::ListBuckets {
+            assert_eq!(motto(&*router).await.as_deref(), Some("sharded"));
+            let listed = router.list_buckets(cairn_store::api::ListBuckets {
                 tenant: TenantId::DEFAULT,
                 prefix: String::new(),
                 after: None,
                 limit: 1,
             });
             let listed = listed.await.unwrap().entries.remove(0);
-            assert_eq!(front.bucket_by_id(listed.id).await, front.bucket(listed.tenant, listed.name.as_str()).await);
-            drop(front);
+            assert_eq!(router.bucket_by_id(listed.id).await, router.bucket(listed.tenant, listed.name.as_str()).await);
+            drop(router);
             shard.stop().await;
             first.stop().await;
         }

@@ -11,8 +11,8 @@ use cairn_remote::{Imports, Remotes};
 use cairn_store::api::ObjectStore;
 use cairn_store::metering::Metering;
 use cairn_store::secrets::KeyRing;
-use cairn_store::sharding::{Reconciled, Shard, ShardedStore};
-use cairn_store::{Store, StoreConfig, StoreParts};
+use cairn_store::sharding::{Reconciled, ShardedStore};
+use cairn_store::{Databases, Store, StoreConfig, StoreParts};
 
 use crate::foundation::Engines;
 
@@ -20,55 +20,37 @@ use crate::foundation::Engines;
 const RECONCILE_DELAY: Duration = Duration::from_secs(60);
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// The stores of all databases, and the router in front of them.
-pub struct Databases {
-    first: Arc<Store>,
-    additional: Vec<Arc<Store>>,
+/// The stores of all databases, and the services that span them.
+pub struct Services {
+    pub databases: Databases,
     imports: Arc<Imports>,
-    metering: Arc<Metering>,
-    front: Arc<dyn ObjectStore>,
+    /// The meters and limits of S3 requests.
+    pub metering: Arc<Metering>,
+    /// The store that serves S3 requests.
+    pub objects: Arc<dyn ObjectStore>,
 }
 
-impl Databases {
+impl Services {
     /// Starts the stores of the additional databases. `config` is that of the first store.
     pub fn start(environment: &Environment, engines: &Engines, first: &Arc<Store>, keys: &KeyRing, config: &StoreConfig) -> Self {
-        let additional: Vec<Arc<Store>> = (1..)
-            .zip(engines.additional())
-            .map(|(database, engines)| {
-                let parts = StoreParts {
-                    catalog: engines.catalog.clone(),
-                    zones: engines.zones(),
-                    random: environment.random.clone(),
-                    keys: keys.clone(),
-                    config: StoreConfig { database, ..config.clone() },
-                };
-                let store = Store::start(parts);
-                engines.serve(&store);
-                store
-            })
-            .collect();
+        let additional = (1..).zip(engines.additional()).map(|(database, engines)| {
+            let store = Store::start(StoreParts {
+                catalog: engines.catalog.clone(),
+                zones: engines.zones(),
+                random: environment.random.clone(),
+                keys: keys.clone(),
+                config: StoreConfig { database, ..config.clone() },
+            });
+            engines.serve(&store);
+            store
+        });
+        let databases = Databases::new(first, additional);
         // Clustered mode always uses the router, so that a gateway notices a database that other gateways added and it does not
         // know.
-        if !engines.catalog().is_shared() {
-            return Self::new(environment, first, additional, first.clone());
-        }
-        let shards = additional.iter().zip(engines.additional());
-        let shards = shards.map(|(store, engines)| Shard { store: store.clone(), takes_buckets: engines.takes_buckets });
-        let sharded = ShardedStore::new(Shard { store: first.clone(), takes_buckets: engines.takes_buckets() }, shards.collect());
-        if !additional.is_empty() {
-            // The router owns the first store, which owns the job.
-            let router = Arc::downgrade(&sharded);
-            let create = move |context| NameReconciler { router: router.clone(), context, has_started: false };
-            first.jobs().start(Registration::new("bucket-names", RECONCILE_INTERVAL, create).lease("collect").cancellable());
-        }
-        Self::new(environment, first, additional, sharded)
-    }
-
-    fn new(environment: &Environment, first: &Arc<Store>, additional: Vec<Arc<Store>>, router: Arc<dyn ObjectStore>) -> Self {
-        let stores = std::iter::once(first).chain(&additional).cloned().collect();
-        let imports = Imports::start(Remotes::new(router, stores, environment.clock.clone()));
-        let metering = Metering::start(first, &additional, environment.clock.clone());
-        Self { first: first.clone(), additional, front: imports.serving(), imports, metering }
+        let router: Arc<dyn ObjectStore> = if engines.catalog().is_shared() { shard(engines, &databases) } else { first.clone() };
+        let imports = Imports::start(Remotes::new(router, databases.clone(), environment.clock.clone()));
+        let metering = Metering::start(&databases, environment.clock.clone());
+        Self { databases, objects: imports.serving(), imports, metering }
     }
 
     /// Starts sending notifications and replicating buckets. Events name `region`.
@@ -76,23 +58,8 @@ impl Databases {
         self.imports.remotes().start_delivery(region);
     }
 
-    /// The stores of the additional catalog databases.
-    pub fn additional(&self) -> &[Arc<Store>] {
-        &self.additional
-    }
-
-    /// The store that serves S3 requests.
-    pub fn front(&self) -> Arc<dyn ObjectStore> {
-        self.front.clone()
-    }
-
-    /// The meters and limits of S3 requests.
-    pub fn metering(&self) -> Arc<Metering> {
-        self.metering.clone()
-    }
-
     /// The admin server's view of all databases.
-    pub fn open(&self, environment: &Environment, engines: &Engines) -> Database {
+    pub fn admin_view(&self, environment: &Environment, engines: &Engines) -> Database {
         let one = |store: &Arc<Store>, catalog, below, additional| Database {
             endpoints: cairn_admin_server::Endpoints::default(),
             default_object_ownership: cairn_store::api::ObjectOwnership::default(),
@@ -100,22 +67,33 @@ impl Databases {
             catalog,
             below,
             random: environment.random.clone(),
-            front: self.front.clone(),
+            front: self.objects.clone(),
             imports: self.imports.clone(),
             metering: self.metering.clone(),
             additional,
         };
-        let additional = self.additional.iter().zip(engines.additional());
+        let additional = self.databases.additional().iter().zip(engines.additional());
         let additional =
             additional.map(|(store, engines)| one(store, engines.catalog.clone(), Backend::clustered(engines), Vec::new()));
-        one(&self.first, engines.catalog(), engines.below(), additional.collect())
+        one(self.databases.first(), engines.catalog(), engines.below(), additional.collect())
     }
+}
 
-    /// Stops all stores. The first one stops last, because the others depend on it.
-    pub async fn stop(self, at_most: Duration) {
-        futures::future::join_all(self.additional.iter().map(|store| store.stop(at_most))).await;
-        self.first.stop(at_most).await;
+/// Creates the router, and starts the job that reconciles its bucket names.
+fn shard(engines: &Engines, databases: &Databases) -> Arc<ShardedStore> {
+    let takes_buckets = std::iter::once(engines.takes_buckets()).chain(engines.additional().iter().map(|one| one.takes_buckets));
+    let for_new_buckets = takes_buckets.enumerate().filter_map(|(number, takes)| takes.then_some(number));
+    let sharded = ShardedStore::new(databases.clone(), for_new_buckets.collect());
+    if !databases.additional().is_empty() {
+        // The router owns the first store, which owns the job.
+        let router = Arc::downgrade(&sharded);
+        let create = move |context| NameReconciler { router: router.clone(), context, has_started: false };
+        databases
+            .first()
+            .jobs()
+            .start(Registration::new("bucket-names", RECONCILE_INTERVAL, create).lease("collect").cancellable());
     }
+    sharded
 }
 
 /// Reconciles bucket names with the buckets in other databases. One gateway does this for all.

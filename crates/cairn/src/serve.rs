@@ -28,7 +28,7 @@ use crate::admin::{load_destination, network};
 use crate::banner::Banner;
 use crate::cli::ServeOptions;
 use crate::data_directory::{self, DataDirectory};
-use crate::databases::Databases;
+use crate::databases::Services;
 use crate::encryption;
 use crate::foundation::{Engines, Foundation};
 use crate::listen::{bind, cannot_listen, listen};
@@ -108,15 +108,15 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         let config = store_config(&engines, preference, &options);
         let (store, root) =
             open_store(&environment, &engines, &data.path, root, (&keys, &config), options.encrypt_new_store).await?;
-        let databases = Databases::start(&environment, &engines, &store, &keys, &config);
-        store.propagate_format(databases.additional()).await.map_err(format_error)?;
+        let services = Services::start(&environment, &engines, &store, &keys, &config);
+        store.propagate_format(services.databases.additional()).await.map_err(format_error)?;
         let lacks_key_backup = encryption::prepare(&store, &engines).await?;
         if options.deliver_changes {
-            databases.start_delivery(&options.region);
+            services.start_delivery(&options.region);
         }
-        Ok((databases, store, root, lacks_key_backup))
+        Ok((services, store, root, lacks_key_backup))
     };
-    let (databases, store, root, lacks_key_backup) = match opening.await {
+    let (services, store, root, lacks_key_backup) = match opening.await {
         Ok(open) => open,
         Err(error) => {
             administration.stop().await;
@@ -127,7 +127,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let default_object_ownership = options.default_object_ownership.into();
     engines.serve(&store);
     let vault_check = master_key::monitor::start(&options.vault, engines.below().file_keys, &admin, &store);
-    admin.opened(Database { endpoints, default_object_ownership, ..databases.open(&environment, &engines) });
+    admin.opened(Database { endpoints, default_object_ownership, ..services.admin_view(&environment, &engines) });
     let counted_buckets_max = options.monitoring.metrics_buckets;
     let mut limits = Limits { object_bytes_max: options.max_object_size, counted_buckets_max, ..options.limits.limits() };
     limits.connections_max = open_files::allowed_connections(open_files_max, limits.connections_max);
@@ -143,10 +143,10 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         default_object_ownership,
         limits,
     };
-    let service = S3Service::new(databases.front(), config, environment.clock.clone(), &*environment.random);
+    let service = S3Service::new(services.objects.clone(), config, environment.clock.clone(), &*environment.random);
     let log = telemetry.lines.log(options.monitoring.access_log(), std::io::stderr());
     service.set_access_log(log.map_err(|error| ServeError(format!("cannot start the access log's thread: {error}")))?);
-    service.set_metering(databases.metering());
+    service.set_metering(services.metering.clone());
     service.set_health(cairn_admin_server::Probes::new(admin.clone()));
     telemetry.metrics.serving(service.clone());
     let (stop, stopped) = watch::channel(false);
@@ -198,7 +198,8 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     telemetry.stop().await;
     administration.stop().await;
     vault_check.abort();
-    databases.stop(drain_max).await;
+    services.databases.stop(drain_max).await;
+    drop(services);
     engines.close().await;
     log_format.announce("Stopped. All acknowledged writes are durable.");
     Ok(())

@@ -75,7 +75,7 @@ impl Remotes {
         let page = store.queues(Some(after), limit.min(100)).await?;
         let next = match page.entries.last().filter(|_| page.is_truncated) {
             Some((last, _)) => Some((database, *last)),
-            None => Some((database + 1, 0)).filter(|(next, _)| *next < self.stores.len()),
+            None => Some((database + 1, 0)).filter(|(next, _)| *next < self.databases.all().len()),
         };
         let mut all = Vec::new();
         for (id, _) in page.entries {
@@ -96,7 +96,7 @@ impl Remotes {
     /// The open queues of a remote, in all databases.
     async fn queues_of(&self, remote: &str) -> RemoteResult<Vec<(u64, QueueRecord)>> {
         let mut found = Vec::new();
-        for store in &self.stores {
+        for store in self.databases.all() {
             found.extend(store.queues_where(|queue| queue.remote == remote && !queue.is_closed).await?);
         }
         Ok(found)

@@ -45,7 +45,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 impl Remotes {
     /// Starts the job in each database. `region` is the store's, which events name.
     pub fn start_delivery(self: &Arc<Self>, region: &str) {
-        for (database, store) in self.stores.iter().enumerate() {
+        for (database, store) in self.databases.all().iter().enumerate() {
             // The remotes own the store, which owns the job.
             let (remotes, region) = (Arc::downgrade(self), Arc::<str>::from(region));
             let create = move |context: Arc<Context>| Delivery {

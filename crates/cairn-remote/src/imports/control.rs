@@ -51,7 +51,7 @@ impl Imports {
     /// Every import that has records, in the order of the buckets' ids.
     pub(crate) async fn all(&self) -> RemoteResult<Vec<(BucketId, ImportProgress)>> {
         let mut all = Vec::new();
-        for store in &self.remotes.stores {
+        for store in self.remotes.databases.all() {
             let mut after = None;
             loop {
                 let page = store.imports(after, PAGE).await?;

@@ -119,7 +119,7 @@ impl Metering {
         let limit = limit.clamp(1, BUCKETS_MAX) as u32;
         let read = |day| async move {
             let request = ListMeters { resolution: query.resolution(day), day, tenant: query.tenant, after: query.after, limit };
-            self.first.core.query(|catalog| catalog.meters(request)).await.map(|page| (day, page))
+            self.databases.first().core.query(|catalog| catalog.meters(request)).await.map(|page| (day, page))
         };
         let pages: Vec<_> = stream::iter(query.days()).map(read).buffered(QUERIES_AT_ONCE).try_collect().await?;
         // Every day is complete up to this bucket.

@@ -131,7 +131,7 @@ impl Metering {
     /// Returns the bytes in each database. An offline one has those in `known`, so that it affects only its own buckets.
     async fn read_tenant_size(&self, tenant: TenantId, known: &[u64]) -> StoreResult<Vec<u64>> {
         let (buckets, mut sizes) = (self.buckets_of_tenant(tenant).await?, Vec::new());
-        for (database, store) in self.stores().enumerate() {
+        for (database, store) in self.databases.all().iter().enumerate() {
             let own: Vec<BucketId> = buckets.iter().copied().filter(|id| id.database() == database).collect();
             let found = match database {
                 0 => Some(store.sizes(&own).await?),
@@ -147,7 +147,7 @@ impl Metering {
         // Most tenants have few buckets, and the rows after them belong to other tenants.
         let mut request = ListRows { table: tables::BUCKET_NAMES, after: Some(prefix.clone()), limit: 64 };
         loop {
-            let page = self.first.core.query(|catalog| catalog.rows(request.clone())).await?;
+            let page = self.databases.first().core.query(|catalog| catalog.rows(request.clone())).await?;
             for (key, id) in page.rows {
                 if !key.starts_with(&prefix) {
                     return Ok(ids);

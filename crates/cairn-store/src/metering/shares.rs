@@ -148,7 +148,7 @@ impl Job for Exchange {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
             let Some(metering) = self.metering.upgrade() else { return Ok(false) };
-            let (core, own) = (&metering.first.core, metering.limiters.measure());
+            let (core, own) = (&metering.databases.first().core, metering.limiters.measure());
             if core.catalog.is_shared() && !own.is_empty() {
                 let request = ExchangeDemand { writer: metering.writer, demand: serde_json::to_vec(&own)?.into() };
                 let others = with_timeout(EXCHANGE_TIMEOUT, core.catalog.exchange_demand(request)).await;

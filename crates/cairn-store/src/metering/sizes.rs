@@ -92,7 +92,7 @@ impl Sampler {
         }
         // The buckets of an offline database keep their last size.
         let (mut sizes, mut offline) = (Vec::new(), Vec::new());
-        for (database, store) in metering.stores().enumerate() {
+        for (database, store) in metering.databases.all().iter().enumerate() {
             match read_sizes(store).await {
                 Ok(found) => sizes.extend(found),
                 Err(error) => {
@@ -106,10 +106,10 @@ impl Sampler {
         if !metering.is_supported().await? {
             return Ok(false);
         }
-        let core = &metering.first.core;
+        let core = &metering.databases.first().core;
         let mut saved = match saved {
             Some(saved) => saved,
-            None => load(&metering.first, Hour::of(now)).await?,
+            None => load(metering.databases.first(), Hour::of(now)).await?,
         };
         for some in changes(&mut saved, &sizes, &offline, now).chunks(METERED_BUCKETS_MAX) {
             core.change(|catalog| catalog.add_sizes(some.to_vec())).await?;

@@ -135,7 +135,7 @@ impl Saver {
         if !metering.is_supported().await? {
             self.backlog.lock().waiting.clear();
         }
-        let (core, next_batch) = (&metering.first.core, || self.backlog.lock().next_batch(metering.writer));
+        let (core, next_batch) = (&metering.databases.first().core, || self.backlog.lock().next_batch(metering.writer));
         while let Some(batch) = next_batch() {
             let requests = batch.buckets.iter().map(|(_, all)| all.reads + all.writes + all.lists + all.deletes).sum();
             with_timeout(core.config.catalog_deadline, core.catalog.add_traffic(batch)).await?;

@@ -21,7 +21,8 @@ async fn an_hour_has_the_size_of_each_storage_class_once() {
     let world = World::with(config, limits()).await;
     world.catalog.raise_format(StoreFormat::CURRENT).await.unwrap();
     world.faults.is_shared.store(true, Ordering::SeqCst);
-    let gateways = [world.store.clone(), world.another_gateway()].map(|store| Metering::start(&store, &[], world.clock.clone()));
+    let gateways = [world.store.clone(), world.another_gateway()]
+        .map(|store| Metering::start(&cairn_store::Databases::new(&store, []), world.clock.clone()));
     for (name, archived) in [("three", 3), ("none", 0), ("one", 1)] {
         let bucket = world.store.create_bucket(new_bucket(name, world.account)).await.unwrap().id;
         for number in 0..=archived {

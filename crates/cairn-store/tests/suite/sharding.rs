@@ -12,7 +12,7 @@ use cairn_store::api::{
     ObjectOwnership, ObjectStore, PutObject, SourceVersion, StorageClass, StoreError, StoreResult, UploadAttributes, UploadName,
     Versioning, WriteCondition,
 };
-use cairn_store::sharding::{Reconciled, Shard, ShardedStore};
+use cairn_store::sharding::{Reconciled, ShardedStore};
 use cairn_store::{Store, StoreConfig};
 use cairn_testkit::faulty_zone::FaultyZone;
 use cairn_types::{Incarnation, ObjectMetadata, TenantId};
@@ -28,7 +28,7 @@ struct Two {
     catalog: Arc<InMemoryCatalog>,
     faults: Arc<Faults>,
     second: Arc<Store>,
-    front: Arc<ShardedStore>,
+    router: Arc<ShardedStore>,
 }
 
 impl Two {
@@ -40,9 +40,8 @@ impl Two {
         let faults = Arc::new(Faults::default());
         let config = StoreConfig { database: 1, ..quick() };
         let second = start(&catalog, &faults, &zones, &first.random, &config);
-        let shard = |store: &Arc<Store>, takes_buckets| Shard { store: store.clone(), takes_buckets };
-        let front = ShardedStore::new(shard(&first.store, false), vec![shard(&second, true)]);
-        Self { first, catalog, faults, second, front }
+        let router = ShardedStore::new(cairn_store::Databases::new(&first.store, [second.clone()]), vec![1]);
+        Self { first, catalog, faults, second, router }
     }
 
     async fn create(&self, name: &str) -> StoreResult<Arc<Bucket>> {
@@ -55,33 +54,33 @@ impl Two {
             object_ownership: ObjectOwnership::ObjectWriter,
             lock: None,
         };
-        self.front.create_bucket(request).await
+        self.router.create_bucket(request).await
     }
 
     async fn find(&self, name: &str) -> Option<Arc<Bucket>> {
-        self.front.bucket(TenantId::DEFAULT, name).await.unwrap()
+        self.router.bucket(TenantId::DEFAULT, name).await.unwrap()
     }
 
     async fn listed(&self) -> Vec<String> {
         let request = ListBuckets { tenant: TenantId::DEFAULT, prefix: String::new(), after: None, limit: 100 };
-        let page = self.front.list_buckets(request).await.unwrap();
+        let page = self.router.list_buckets(request).await.unwrap();
         page.entries.iter().map(|bucket| bucket.name.to_string()).collect()
     }
 
     async fn put(&self, bucket: &Bucket, name: &str, bytes: &Bytes) -> StoreResult<()> {
         let request = PutObject { bucket: bucket.id, ..self.first.put_request(name) };
-        self.front.put_object(request, &mut Body::new(bytes)).await.map(|_| ())
+        self.router.put_object(request, &mut Body::new(bytes)).await.map(|_| ())
     }
 
     async fn get(&self, bucket: &Bucket, name: &str) -> StoreResult<Bytes> {
         let request = GetObject { bucket: bucket.id, key: key(name), version_id: None, part_number: None };
-        let opened = self.front.get_object(request).await?;
+        let opened = self.router.get_object(request).await?;
         read(opened.content, 0..opened.head.length).await
     }
 
     async fn source(&self, bucket: &Bucket, name: &str) -> SourceVersion {
         let request = GetObject { bucket: bucket.id, key: key(name), version_id: None, part_number: None };
-        let head = self.front.head_object(request).await.unwrap();
+        let head = self.router.head_object(request).await.unwrap();
         SourceVersion { bucket: bucket.id, key: key(name), version_id: head.version_id, sequence: head.sequence }
     }
 }
@@ -95,10 +94,10 @@ async fn a_bucket_of_another_database_is_like_any_other() {
     assert_eq!(two.find("far").await.as_ref(), Some(&made));
     assert_eq!(two.listed().await, ["bucket", "far"]);
     let tags = cairn_store::api::BucketTagsRecord { tags: vec![("team".to_owned(), "alps".to_owned())] };
-    assert_eq!(two.front.bucket_config(made.id).await.unwrap().get(), Ok(Some(&tags)));
+    assert_eq!(two.router.bucket_config(made.id).await.unwrap().get(), Ok(Some(&tags)));
     assert_eq!(two.create("far").await, Err(StoreError::BucketExists { owner: two.first.account }));
     // The next request sees a changed setting.
-    two.front.set_versioning(made.id, Versioning::Enabled).await.unwrap();
+    two.router.set_versioning(made.id, Versioning::Enabled).await.unwrap();
     assert_eq!(two.find("far").await.unwrap().versioning, Versioning::Enabled);
 
     let bytes = sample(3 * MIB, 1);
@@ -106,13 +105,13 @@ async fn a_bucket_of_another_database_is_like_any_other() {
     assert_eq!(two.get(&made, "a").await.unwrap(), bytes);
     assert_eq!(two.second.usage(made.id).await.unwrap().objects, 1);
     assert!(two.first.referenced().await.is_empty(), "the first database has none of the bucket's blobs");
-    assert_eq!(two.front.delete_bucket(made.id).await, Err(StoreError::BucketNotEmpty));
+    assert_eq!(two.router.delete_bucket(made.id).await, Err(StoreError::BucketNotEmpty));
     assert_eq!(two.find("far").await.unwrap().id, made.id);
     let version = two.source(&made, "a").await.version_id;
     let target =
         DeleteTarget { key: key("a"), version_id: Some(version), condition: WriteCondition::None, bypasses_governance: false };
-    two.front.delete_object(DeleteVersion { bucket: made.id, target }).await.unwrap();
-    two.front.delete_bucket(made.id).await.unwrap();
+    two.router.delete_object(DeleteVersion { bucket: made.id, target }).await.unwrap();
+    two.router.delete_bucket(made.id).await.unwrap();
     assert_eq!((two.find("far").await, two.listed().await), (None, vec!["bucket".to_owned()]));
     assert_eq!(two.put(&made, "b", &bytes).await, Err(StoreError::NoSuchBucket));
     assert_ne!(two.create("far").await.unwrap().id, made.id);
@@ -128,13 +127,13 @@ async fn copies_between_databases_copy_the_bytes() {
     for (from, to) in [(&near, &far), (&far, &near)] {
         two.put(from, "source", &bytes).await.unwrap();
         let request = CopyObject { bucket: to.id, ..two.first.copy_request(two.source(from, "source").await, "copy") };
-        assert_eq!(two.front.copy_object(request).await.unwrap().etag, md5(&bytes));
+        assert_eq!(two.router.copy_object(request).await.unwrap().etag, md5(&bytes));
         assert_eq!(two.get(to, "copy").await.unwrap(), bytes);
 
         let (metadata, storage_class) = (ObjectMetadata::default(), StorageClass::Standard);
         let attributes = UploadAttributes { metadata, tags: Vec::new(), checksum: None, lock: None, storage_class };
         let request = CreateUpload { bucket: to.id, key: key("parts"), initiator: two.first.account, attributes };
-        let upload_id = two.front.create_upload(request).await.unwrap();
+        let upload_id = two.router.create_upload(request).await.unwrap();
         let range = 5..u64::try_from(MIB).unwrap();
         let part = CopyPart {
             upload: UploadName { bucket: to.id, key: key("parts"), upload_id },
@@ -143,7 +142,7 @@ async fn copies_between_databases_copy_the_bytes() {
             range: range.clone(),
             digests: Digests { etag: md5(b"x"), checksum: None },
         };
-        assert_eq!(two.front.copy_part(part).await.unwrap().length, range.end - range.start);
+        assert_eq!(two.router.copy_part(part).await.unwrap().length, range.end - range.start);
     }
 }
 
@@ -172,7 +171,7 @@ async fn a_bucket_exists_only_with_its_name() {
     two.put(&far, "a", &sample(10, 3)).await.unwrap();
     assert_eq!(two.create("far").await, Err(StoreError::BucketExists { owner: two.first.account }));
     // Empty buckets without names are left alone.
-    assert_eq!(two.front.reconcile().await.unwrap(), Reconciled::default());
+    assert_eq!(two.router.reconcile().await.unwrap(), Reconciled::default());
     assert_eq!(two.listed().await, ["bucket", "far"]);
 }
 
@@ -182,7 +181,7 @@ async fn a_name_whose_bucket_was_removed_is_free() {
     let remove_by_half = async |name: &str| {
         let far = two.create(name).await.unwrap();
         two.first.faults.on_commands(Fault::UnknownUndone, u32::MAX, is_removal);
-        assert!(matches!(two.front.delete_bucket(far.id).await, Err(StoreError::OutcomeUnknown(_))));
+        assert!(matches!(two.router.delete_bucket(far.id).await, Err(StoreError::OutcomeUnknown(_))));
         two.first.faults.heal();
         far.id
     };
@@ -196,11 +195,11 @@ async fn a_name_whose_bucket_was_removed_is_free() {
     remove_by_half("three").await;
     two.faults.has_unreviewed_loss.store(true, Ordering::SeqCst);
     assert!(matches!(two.create("three").await, Err(StoreError::Unavailable(_))));
-    assert!(matches!(two.front.bucket(TenantId::DEFAULT, "three").await, Err(StoreError::Unavailable(_))));
-    assert_eq!(two.front.reconcile().await.unwrap(), Reconciled::default());
+    assert!(matches!(two.router.bucket(TenantId::DEFAULT, "three").await, Err(StoreError::Unavailable(_))));
+    assert_eq!(two.router.reconcile().await.unwrap(), Reconciled::default());
     assert_eq!(two.listed().await, ["bucket", "one", "three"]);
     two.faults.has_unreviewed_loss.store(false, Ordering::SeqCst);
-    assert_eq!(two.front.reconcile().await.unwrap(), Reconciled { freed: 1, ..Reconciled::default() });
+    assert_eq!(two.router.reconcile().await.unwrap(), Reconciled { freed: 1, ..Reconciled::default() });
     assert_eq!(two.listed().await, ["bucket", "one"]);
 }
 
@@ -217,11 +216,11 @@ async fn names_that_the_first_database_has_lost_are_restored() {
         two.first.store.delete_bucket(bucket.id).await.unwrap();
     }
     let other = two.create("taken").await.unwrap();
-    assert_eq!(two.front.reconcile().await.unwrap(), Reconciled { freed: 0, restored: 1, unrestorable: 1 });
+    assert_eq!(two.router.reconcile().await.unwrap(), Reconciled { freed: 0, restored: 1, unrestorable: 1 });
     assert_eq!(two.listed().await, ["bucket", "full", "taken"]);
     // An empty bucket may never have had a name, unless the first database is known to have lost commits.
     two.first.faults.has_unreviewed_loss.store(true, Ordering::SeqCst);
-    assert_eq!(two.front.reconcile().await.unwrap(), Reconciled { freed: 0, restored: 1, unrestorable: 1 });
+    assert_eq!(two.router.reconcile().await.unwrap(), Reconciled { freed: 0, restored: 1, unrestorable: 1 });
     assert_eq!(two.listed().await, ["bucket", "empty", "full", "taken"]);
     let found = two.find("full").await.unwrap();
     assert_eq!(two.get(&found, "a").await.unwrap(), bytes);
@@ -238,7 +237,7 @@ async fn an_offline_database_affects_only_its_own_buckets() {
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     two.put(&near, "a", &bytes).await.unwrap();
     assert_eq!(two.get(&near, "a").await.unwrap(), bytes);
-    assert!(matches!(two.front.bucket(TenantId::DEFAULT, "far").await, Err(StoreError::Unavailable(_))));
+    assert!(matches!(two.router.bucket(TenantId::DEFAULT, "far").await, Err(StoreError::Unavailable(_))));
     assert_eq!(two.listed().await, ["bucket", "far"]);
     two.faults.heal();
     two.put(&far, "a", &bytes).await.unwrap();
@@ -248,7 +247,7 @@ async fn an_offline_database_affects_only_its_own_buckets() {
 async fn a_gateway_reports_a_missing_database() {
     let two = Two::new().await;
     let far = two.create("far").await.unwrap();
-    let older = ShardedStore::new(Shard { store: two.first.store.clone(), takes_buckets: true }, Vec::new());
+    let older = ShardedStore::new(cairn_store::Databases::new(&two.first.store, []), vec![0]);
     assert!(matches!(older.bucket(TenantId::DEFAULT, "far").await, Err(StoreError::Unavailable(_))));
     assert!(matches!(older.delete_bucket(far.id).await, Err(StoreError::Unavailable(_))));
     assert_eq!(older.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap().id, two.first.bucket.id);
