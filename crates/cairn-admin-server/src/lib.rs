@@ -59,7 +59,7 @@ pub struct Database {
     /// The source of new credentials.
     pub random: Arc<dyn Random>,
     /// The store as S3 clients see it, across all databases.
-    pub front: Arc<dyn ObjectStore>,
+    pub objects: Arc<dyn ObjectStore>,
     /// The remotes and imports of all databases.
     pub imports: Arc<cairn_remote::Imports>,
     /// The usage history and the limits of all databases.

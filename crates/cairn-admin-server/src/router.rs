@@ -142,7 +142,7 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
         entry.log(outcome.as_ref().map(|done| done.access_key_id.clone()));
         drop(mutation_guard);
         if operation.removes_bucket {
-            database.front.wait_for_cache_expiry().await;
+            database.objects.wait_for_cache_expiry().await;
         }
         Ok(outcome?.response)
     };

@@ -67,7 +67,7 @@ impl Services {
             catalog,
             below,
             random: environment.random.clone(),
-            front: self.objects.clone(),
+            objects: self.objects.clone(),
             imports: self.imports.clone(),
             metering: self.metering.clone(),
             additional,

@@ -43,10 +43,10 @@ pub async fn set(
         Some(document) => kind.import(&bucket, document).map_err(|error| rejected(kind.name, &error))?,
         None => (kind.delete)(),
     };
-    open.front.change_bucket_config(bucket.id, change.clone()).await?;
+    open.objects.change_bucket_config(bucket.id, change.clone()).await?;
     if change == BucketConfigChange::delete::<OwnershipRecord>() {
         // Without that record, the S3 API reports this setting, which must not claim that ACLs are enabled.
-        open.front.set_object_ownership(bucket.id, ObjectOwnership::BucketOwnerEnforced).await?;
+        open.objects.set_object_ownership(bucket.id, ObjectOwnership::BucketOwnerEnforced).await?;
     }
     bucket.config.apply(change);
     view(kind, &bucket)

@@ -53,8 +53,8 @@ pub async fn find_with_settings(open: &Database, tenant: &administered::Tenant, 
     if entry.id.database() == 0 {
         return Ok(entry);
     }
-    let cached = open.front.bucket_by_id(entry.id).await?.ok_or(StoreError::NoSuchBucket)?;
-    Ok(stored::Bucket { config: open.front.bucket_config(entry.id).await?, ..stored::Bucket::clone(&cached) })
+    let cached = open.objects.bucket_by_id(entry.id).await?.ok_or(StoreError::NoSuchBucket)?;
+    Ok(stored::Bucket { config: open.objects.bucket_config(entry.id).await?, ..stored::Bucket::clone(&cached) })
 }
 
 /// Parses the name for a new or restored bucket.
@@ -69,7 +69,7 @@ pub async fn list(open: &Database, tenant: Option<&str>, after: Option<&str>, li
     let tenant = find_tenant(&open.store, tenant).await?;
     let after = after.map(str::to_owned);
     let request = ListBuckets { tenant: tenant.id, prefix: String::new(), after, limit: limit.min(PAGE_MAX) };
-    let page = open.front.list_buckets(request).await?;
+    let page = open.objects.list_buckets(request).await?;
     let next = if page.is_truncated { page.entries.last().map(|last| last.name.to_string()) } else { None };
     let mut items = Vec::new();
     for found in page.entries {
@@ -115,9 +115,9 @@ pub async fn create(open: &Database, request: NewBucket) -> ApiResult<Bucket> {
     };
     let ownership = Some(open.default_object_ownership).filter(|ownership| *ownership != ObjectOwnership::BucketOwnerEnforced);
     let config = ownership.map(|ownership| stored::BucketConfigChange::put(&OwnershipRecord { ownership })).into_iter().collect();
-    let made = match open.front.create_bucket(CreateBucket { config, ..request.clone() }).await {
+    let made = match open.objects.create_bucket(CreateBucket { config, ..request.clone() }).await {
         // As in the S3 API, ACLs stay disabled until the upgrade is finalized.
-        Err(StoreError::UpgradeRequired(_)) => open.front.create_bucket(request).await,
+        Err(StoreError::UpgradeRequired(_)) => open.objects.create_bucket(request).await,
         outcome => outcome,
     };
     let made = made.map_err(|error| match error {
@@ -139,14 +139,14 @@ pub async fn create(open: &Database, request: NewBucket) -> ApiResult<Bucket> {
 pub async fn set_versioning(open: &Database, tenant: Option<&str>, name: &str, request: SetVersioning) -> ApiResult<Bucket> {
     let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
     let versioning = if request.enabled { stored::Versioning::Enabled } else { stored::Versioning::Suspended };
-    open.front.set_versioning(found.id, versioning).await?;
+    open.objects.set_versioning(found.id, versioning).await?;
     get(open, tenant, name).await
 }
 
 pub async fn set_quota(open: &Database, tenant: Option<&str>, name: &str, request: Quota) -> ApiResult<Bucket> {
     let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
     let Quota { objects, bytes } = request;
-    open.front.set_quota(found.id, stored::Quota { objects, bytes }).await?;
+    open.objects.set_quota(found.id, stored::Quota { objects, bytes }).await?;
     get(open, tenant, name).await
 }
 
@@ -164,7 +164,7 @@ pub async fn set_object_lock(open: &Database, tenant: Option<&str>, name: &str, 
         Ok(stored::DefaultRetention { mode, period: stored::RetentionPeriod::Days(days) })
     });
     let lock = stored::LockConfiguration { default_retention: default_retention.transpose()? };
-    open.front.set_object_lock(found.id, lock).await?;
+    open.objects.set_object_lock(found.id, lock).await?;
     get(open, tenant, name).await
 }
 
@@ -182,7 +182,7 @@ pub async fn find_for_removal(open: &Database, name: &str, removal: &BucketRemov
 
 pub async fn delete(open: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<Empty> {
     let found = find_for_removal(open, name, removal).await?;
-    match open.front.delete_bucket(found.id).await {
+    match open.objects.delete_bucket(found.id).await {
         Err(StoreError::BucketNotEmpty) => {
             let message = "the bucket has objects, versions or delete markers; delete those first. Nothing was changed.";
             Err(ApiError::new(FailureCode::InUse, message))
@@ -198,7 +198,7 @@ async fn view(open: &Database, tenant: &administered::Tenant, entry: &stored::Bu
         if entry.id.database() == 0 {
             return Ok(Some((entry.clone(), open.store.usage(entry.id).await?)));
         }
-        let found = open.front.bucket(entry.tenant, entry.name.as_str()).await?;
+        let found = open.objects.bucket(entry.tenant, entry.name.as_str()).await?;
         let Some(found) = found.filter(|found| found.id == entry.id) else { return Ok(None) };
         let usage = open.database_of(found.id).store.usage(found.id).await?;
         Ok(Some((stored::Bucket::clone(&found), usage)))
@@ -210,7 +210,7 @@ async fn view(open: &Database, tenant: &administered::Tenant, entry: &stored::Bu
         Err(error) if entry.id.database() != 0 => (entry.clone(), UsageRecord::default(), Some(error.to_string())),
         Err(error) => return Err(error.into()),
     };
-    let access = authorizer::bucket_facts(&found, open.front.inherited_block(found.tenant).await?);
+    let access = authorizer::bucket_facts(&found, open.objects.inherited_block(found.tenant).await?);
     // The name's record has another creation time than the bucket, and would give a wrong alias.
     let alias = problem.is_none().then(|| found.alias());
     let has_website = matches!(found.config.get::<WebsiteRecord>(), Ok(Some(_)));

@@ -215,7 +215,7 @@ pub async fn delete_tenant(open: &Database, name: &str) -> ApiResult<Empty> {
 /// Describes something that keeps a tenant from being deleted, with the next step.
 async fn first_possession(open: &Database, tenant: TenantId, accounts: &[administered::Account]) -> ApiResult<Option<String>> {
     let request = ListBuckets { tenant, prefix: String::new(), after: None, limit: 1 };
-    if let Some(bucket) = open.front.list_buckets(request).await?.entries.first() {
+    if let Some(bucket) = open.objects.list_buckets(request).await?.entries.first() {
         return Ok(Some(format!("the bucket {}; delete its buckets first", bucket.name)));
     }
     for account in accounts {

@@ -75,7 +75,7 @@ async fn view(open: &Database, domain: String, record: DomainRecord) -> ApiResul
     let DomainRecord { alias, is_website } = record;
     let found = match alias_bucket_id(&alias) {
         // An unavailable additional database affects only its own buckets.
-        Some(id) => open.front.bucket_by_id(id).await.ok().flatten().filter(|bucket| bucket.alias() == alias),
+        Some(id) => open.objects.bucket_by_id(id).await.ok().flatten().filter(|bucket| bucket.alias() == alias),
         None => None,
     };
     let tenant = match &found {

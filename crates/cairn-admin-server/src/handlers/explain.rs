@@ -33,7 +33,7 @@ pub async fn explain(admin: &Admin, query: AccessQuery) -> ApiResult<AccessExpla
     if action == Action::PutObject {
         add_kms_key(&mut context.values.headers, bucket.as_deref());
     }
-    let inherited_block = open.front.inherited_block(bucket.as_ref().map_or(tenant, |bucket| bucket.tenant)).await?;
+    let inherited_block = open.objects.inherited_block(bucket.as_ref().map_or(tenant, |bucket| bucket.tenant)).await?;
     let key = query.key.as_deref().filter(|_| action.resource_type() == ResourceType::Object);
     let head = match (&bucket, key) {
         (Some(bucket), Some(key)) if action.needs_existing_object() => {
@@ -149,14 +149,14 @@ async fn find_client(open: &Database, query: &AccessQuery, now: WallTime) -> Api
     let key = match (query.access_key_id.as_deref(), query.role.as_deref()) {
         (None, None) => return Ok((None, tenant.id)),
         (Some(_), Some(_)) => return Err(ApiError::invalid("name an access key or a role, not both")),
-        (Some(id), None) => open.front.access_key(id).await?.filter(|key| !key.has_expired(now)).ok_or_else(|| {
+        (Some(id), None) => open.objects.access_key(id).await?.filter(|key| !key.has_expired(now)).ok_or_else(|| {
             ApiError::not_found(
                 "there is no such key, or it has expired, so all its requests are refused; see `cairn admin key list`. For \
                  temporary credentials, name their key or role.",
             )
         })?,
         (None, Some(name)) => {
-            let role = open.front.credentials().role(tenant.name.as_str(), name).await?;
+            let role = open.objects.credentials().role(tenant.name.as_str(), name).await?;
             let role = role.ok_or_else(|| {
                 ApiError::not_found(format!("the tenant {} has no role {name:?}; see `cairn admin role list`", tenant.name))
             })?;
@@ -174,8 +174,8 @@ async fn find_bucket(open: &Database, tenant: TenantId, name: &str) -> ApiResult
     }
     name.parse::<BucketName>().map_err(|error| ApiError::invalid(error.to_string()))?;
     Ok(match alias_bucket_id(name) {
-        Some(id) => open.front.bucket_by_id(id).await?.filter(|bucket| bucket.alias() == name),
-        None => open.front.bucket(tenant, name).await?,
+        Some(id) => open.objects.bucket_by_id(id).await?.filter(|bucket| bucket.alias() == name),
+        None => open.objects.bucket(tenant, name).await?,
     })
 }
 
@@ -187,7 +187,7 @@ async fn find_version(open: &Database, bucket: &Bucket, key: &str, version_id: O
             id.ok_or_else(|| ApiError::invalid("a version ID is null or 32 hexadecimal digits"))
         })
         .transpose()?;
-    match open.front.head_object(GetObject { bucket: bucket.id, key, version_id, part_number: None }).await {
+    match open.objects.head_object(GetObject { bucket: bucket.id, key, version_id, part_number: None }).await {
         Ok(head) => Ok(Some(head)),
         Err(StoreError::NoSuchKey | StoreError::NoSuchVersion | StoreError::IsDeleteMarker { .. }) => Ok(None),
         Err(error) => Err(error.into()),

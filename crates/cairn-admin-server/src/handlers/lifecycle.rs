@@ -74,7 +74,7 @@ pub async fn preview(
         let rules = Imported::read(&documents::LIFECYCLE, &document).and_then(|imported| imported_lifecycle(&imported));
         rules.map_err(|error| rejected("lifecycle", &error))?
     } else {
-        let config = open.front.bucket_config(bucket).await?;
+        let config = open.objects.bucket_config(bucket).await?;
         let stored = config.get::<LifecycleRecord>().map_err(StoreError::from)?.cloned();
         stored
             .ok_or_else(|| ApiError::not_found(format!("the bucket {name} has no lifecycle rules; pass the rules to preview")))?

@@ -68,7 +68,7 @@ async fn set_for_bucket(open: &Database, tenant: Option<&str>, name: &str, reque
     let bucket = find_with_settings(open, &find_tenant(&open.store, tenant).await?, name).await?;
     let is_removed = rate == RateLimitRecord::default();
     let change = if is_removed { BucketConfigChange::delete::<RateLimitRecord>() } else { BucketConfigChange::put(&rate) };
-    open.front.change_bucket_config(bucket.id, change).await?;
+    open.objects.change_bucket_config(bucket.id, change).await?;
     Ok(request)
 }
 

@@ -59,7 +59,7 @@ pub async fn set_prefixes(
     } else {
         BucketConfigChange::put(&PublicPrefixesRecord { prefixes: prefixes.clone() })
     };
-    open.front.change_bucket_config(bucket.id, change).await?;
+    open.objects.change_bucket_config(bucket.id, change).await?;
     Ok(PublicPrefixes { prefixes })
 }
 
@@ -105,7 +105,7 @@ pub async fn set_block(open: &Database, level: &BlockLevel, block: PublicAccessB
     let (tenant, bucket) = find_level(open, level).await?;
     let name = PublicBlockRecord::name(tenant.map(|tenant| tenant.id));
     match bucket {
-        Some(bucket) => open.front.set_public_access_block(bucket.id, Some(block)).await?,
+        Some(bucket) => open.objects.set_public_access_block(bucket.id, Some(block)).await?,
         None if block == stored::PublicAccessBlock::NONE => {
             open.store.delete_setting::<PublicBlockRecord>(&name, SettingCondition::None).await?;
         }

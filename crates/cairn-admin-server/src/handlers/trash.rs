@@ -98,7 +98,7 @@ pub async fn restore(open: &Database, id: &str, tenant: Option<&str>, request: &
         check_size_quota(open, &tenant, bucket).await?;
     }
     if name.as_ref().is_some_and(|name| *name != trashed.name)
-        && let Ok(Some(record)) = open.front.bucket_config(bucket).await?.get::<PolicyRecord>()
+        && let Ok(Some(record)) = open.objects.bucket_config(bucket).await?.get::<PolicyRecord>()
         && Policy::parse(&record.text, PolicyKind::Bucket).is_ok_and(|policy| policy.depends_on_bucket_name())
     {
         return Err(ApiError::invalid(
@@ -154,7 +154,7 @@ async fn check_bucket_quota(open: &Database, tenant: &Tenant) -> ApiResult<()> {
     let (mut after, mut count) = (None, 0);
     while count < buckets_max {
         let request = ListBuckets { tenant: tenant.id, prefix: String::new(), after, limit: LIST_LIMIT_MAX };
-        let page = open.front.list_buckets(request).await?;
+        let page = open.objects.list_buckets(request).await?;
         count += page.entries.len() as u64;
         if !page.is_truncated && count < buckets_max {
             return Ok(());

@@ -144,6 +144,6 @@ async fn check_kms_key(bucket: &InBucket<'_>, id: &str) -> Outcome<()> {
     }
     let Some(name) = kms_key_name(id).map_err(StoreError::Key)? else { return Ok(()) };
     let mode = EncryptionMode::Kms { tenant, key: Some(name), context: None, bucket_key: false };
-    NewKey::generate(mode, WrappingKey::Managed(bucket.user.visit.database()?.front.key_service())).await?;
+    NewKey::generate(mode, WrappingKey::Managed(bucket.user.visit.database()?.objects.key_service())).await?;
     Ok(())
 }

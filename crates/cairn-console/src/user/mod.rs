@@ -66,7 +66,7 @@ impl User<'_> {
                 "A bucket name has 3 to 63 lower-case letters, digits, hyphens and dots, and starts and ends with a letter or digit.",
             ));
         }
-        let (store, tenant) = (&self.visit.database()?.front, self.key.tenant);
+        let (store, tenant) = (&self.visit.database()?.objects, self.key.tenant);
         let (found, inherited_block) = (store.bucket(tenant, name).await?, store.inherited_block(tenant).await?);
         Ok(InBucket { user: self, fields: &self.visit.fields, name, found, inherited_block })
     }
