@@ -34,7 +34,7 @@ use cairn_catalog::Catalog;
 use cairn_disk::Random;
 use cairn_store::Store;
 use cairn_store::api::{ObjectOwnership, ObjectStore};
-use cairn_types::{BucketId, ZoneName};
+use cairn_types::ZoneName;
 use futures::future::BoxFuture;
 
 pub use self::authority::Authority;
@@ -60,6 +60,8 @@ pub struct Database {
     pub random: Arc<dyn Random>,
     /// The store as S3 clients see it, across all databases.
     pub objects: Arc<dyn ObjectStore>,
+    /// The stores of all databases.
+    pub stores: cairn_store::Databases,
     /// The remotes and imports of all databases.
     pub imports: Arc<cairn_remote::Imports>,
     /// The usage history and the limits of all databases.
@@ -68,7 +70,7 @@ pub struct Database {
     pub endpoints: Endpoints,
     /// The Object Ownership of new buckets. Only the first database's value is used.
     pub default_object_ownership: ObjectOwnership,
-    /// The additional databases in numerical order (ADR 16). Only the first database has any.
+    /// The catalogs and engines of [`cairn_store::Databases::additional`] (ADR 16). Only the first database has any.
     pub additional: Vec<Self>,
 }
 
@@ -89,11 +91,6 @@ impl Database {
     /// This database, then the additional ones.
     pub fn databases(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(&self.additional)
-    }
-
-    /// The database that holds a bucket.
-    pub fn database_of(&self, bucket: BucketId) -> &Self {
-        self.databases().nth(bucket.database()).unwrap_or(self)
     }
 }
 

@@ -68,6 +68,7 @@ impl Services {
             below,
             random: environment.random.clone(),
             objects: self.objects.clone(),
+            stores: self.databases.clone(),
             imports: self.imports.clone(),
             metering: self.metering.clone(),
             additional,

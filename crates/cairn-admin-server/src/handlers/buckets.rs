@@ -200,7 +200,7 @@ async fn view(open: &Database, tenant: &administered::Tenant, entry: &stored::Bu
         }
         let found = open.objects.bucket(entry.tenant, entry.name.as_str()).await?;
         let Some(found) = found.filter(|found| found.id == entry.id) else { return Ok(None) };
-        let usage = open.database_of(found.id).store.usage(found.id).await?;
+        let usage = open.stores.get(found.id.database())?.usage(found.id).await?;
         Ok(Some((stored::Bucket::clone(&found), usage)))
     };
     let (found, usage, problem) = match lookup.await {

@@ -110,7 +110,7 @@ async fn rewind(open: &Database, bucket: &Bucket, request: RewindBucket) -> ApiR
             "the bucket was created at {created}, so a rewind to {to} would hide every object"
         )));
     }
-    let store = &open.database_of(bucket.id).store;
+    let store = open.stores.get(bucket.id.database())?;
     let step = if apply {
         store.rewind(bucket, to, &prefix, now).await
     } else {

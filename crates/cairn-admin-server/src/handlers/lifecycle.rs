@@ -82,7 +82,7 @@ pub async fn preview(
     let decode = |text: String| LifecycleCursor::decode(&base64::decode(text.as_bytes())?.into()).ok();
     let from = request.after.map(|text| decode(text).ok_or_else(invalid_position)).transpose()?.unwrap_or_default();
     let wall = wall_time();
-    let (found, next) = open.database_of(bucket).store.preview_lifecycle(bucket, rules, wall, from, PREVIEW_TIME).await?;
+    let (found, next) = open.stores.get(bucket.database())?.preview_lifecycle(bucket, rules, wall, from, PREVIEW_TIME).await?;
     Ok(LifecyclePreview { counts: counts(&found), next: next.map(|cursor| base64::encode(&cursor.encode())) })
 }
 

@@ -132,7 +132,7 @@ async fn check_trash_size(open: &Database, tenant: TenantId, bucket: BucketId) -
     let Some(quota) = open.metering.tenant_limits(tenant).await?.size else { return Ok(()) };
     let held: u64 = open.store.sizes(&trashed).await?.iter().sum();
     // An empty trash takes any bucket, so that a tenant can get below a quota that was lowered.
-    if held > 0 && open.database_of(bucket).store.usage(bucket).await?.total_bytes() > quota.saturating_sub(held) {
+    if held > 0 && open.stores.get(bucket.database())?.usage(bucket).await?.total_bytes() > quota.saturating_sub(held) {
         return full("would be larger than its size quota");
     }
     Ok(())

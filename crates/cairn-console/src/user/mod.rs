@@ -225,7 +225,7 @@ impl InBucket<'_> {
             summary["tabs"][page] = self.offers(action, "").into();
         }
         if let Some(bucket) = self.allowed(Action::ListBucketVersions) {
-            let usage = self.user.visit.database()?.database_of(bucket.id).store.usage(bucket.id).await?;
+            let usage = self.user.visit.database()?.stores.get(bucket.id.database())?.usage(bucket.id).await?;
             summary["usage"] = json!({ "objects": usage.objects, "totalBytes": usage.total_bytes() });
             summary["quota"] = json!({ "objects": bucket.quota.objects, "bytes": bucket.quota.bytes });
         }

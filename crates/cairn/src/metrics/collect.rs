@@ -214,7 +214,7 @@ async fn usages<Series: Ord + Send>(
 /// Returns `None` if the bucket no longer exists or the catalog is unavailable.
 async fn usage(open: &Database, tenant: TenantId, name: &BucketName) -> Option<UsageRecord> {
     let found = open.objects.bucket(tenant, name.as_str()).await.ok()??;
-    open.database_of(found.id).store.usage(found.id).await.ok()
+    open.stores.get(found.id.database()).ok()?.usage(found.id).await.ok()
 }
 
 fn state(phase: &ZonePhase) -> &'static str {
