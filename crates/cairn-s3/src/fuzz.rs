@@ -21,7 +21,7 @@ use crate::text::{base64, date, encoded_word, percent};
 pub fn fuzz_authorization_header(data: &[u8]) {
     if let Ok(header) = parse_authorization_header(data) {
         assert!(!header.scope.access_key_id.is_empty() && !header.signed_headers.is_empty());
-        let _ = header.scope.check(crate::auth::CredentialLocation::Header);
+        let _ = crate::auth::CredentialLocation::Header.check_scope(&header.scope);
     }
 }
 

@@ -25,10 +25,10 @@ pub mod http;
 pub mod observe;
 pub mod operation;
 pub mod sts;
-pub mod text;
 pub mod xml;
 
 pub use auth::authorizer::{AccessRequest, Action};
+pub use cairn_s3_wire::text;
 pub use config::{Config, Http2Limits, Limits};
 pub use http::client::{Client, TlsVersion, parse_network};
 pub use http::health::{Health, Probe};

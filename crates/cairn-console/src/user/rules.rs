@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use cairn_admin_api::{LifecycleCounts, PreviewLifecycle};
 use cairn_admin_server::TenantNames;
 use cairn_policy::Action;
+use cairn_s3::error::S3Error;
 use cairn_s3::xml::documents;
 use cairn_s3::xml::import::Imported;
 use cairn_s3::xml::reader::{self, Element};
@@ -140,7 +141,7 @@ impl Rules {
         let response = if bucket.found.is_some() { optional(response)? } else { Some(response?) };
         let Some(response) = response else { return Ok((node(self.schema.name, []), None)) };
         let minimum_size = s3::header(response.headers(), MINIMUM_SIZE).map(str::to_owned);
-        Ok((reader::parse(&s3::collect(response).await?, self.schema.name)?, minimum_size))
+        Ok((reader::parse(&s3::collect(response).await?, self.schema.name).map_err(S3Error::from)?, minimum_size))
     }
 
     /// Returns the edited document and its value of [`MINIMUM_SIZE`].

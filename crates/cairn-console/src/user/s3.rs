@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_admin_api::encode;
-use cairn_s3::auth::{self, CredentialScope, SigningKey, Variant};
 use cairn_s3::body::Inbound;
 use cairn_s3::http::query::Query;
 use cairn_s3::http::response::S3Response;
 use cairn_s3::text::{base64, date, percent};
 use cairn_s3::xml::reader::{self, Element};
+use cairn_s3_wire::sigv4::{self, CredentialScope, Signable, SigningKey, Variant};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use http_body_util::BodyExt;
 use md5::{Digest, Md5};
@@ -178,10 +178,10 @@ impl<'a> S3Request<'a> {
     fn signature(&self, headers: &HeaderMap, names: &str) -> Outcome<String> {
         let (query, scope) = (self.query.join("&"), self.scope());
         let query = &Query::parse(&query)?;
-        let request = auth::Request { method: self.method.as_str(), raw_path: &self.path, query, headers, virtual_bucket: None };
-        let canonical = auth::canonical_request(&request, names, PAYLOAD.as_bytes(), Variant::default());
+        let request = Signable { method: self.method.as_str(), raw_path: &self.path, query: query.as_slice(), headers };
+        let canonical = sigv4::canonical_request(request, names, PAYLOAD.as_bytes(), Variant::default());
         let key = SigningKey::derive(self.user.key.secret.expose(), scope.date, scope.region);
-        Ok(hex::encode(key.sign(&auth::string_to_sign(&self.time, &scope, &canonical))))
+        Ok(hex::encode(key.sign(&sigv4::string_to_sign(&self.time, &scope, &canonical))))
     }
 }
 

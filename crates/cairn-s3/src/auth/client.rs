@@ -1,8 +1,7 @@
 //! Client-side request signing, for commands that probe a running gateway.
 
-use super::credential::{ALGORITHM, CredentialScope};
-use super::signature::{EMPTY_SHA256_HEXADECIMAL, string_to_sign};
-use super::signing_key::SigningKey;
+use cairn_s3_wire::sigv4::{ALGORITHM, CredentialScope, EMPTY_SHA256_HEXADECIMAL, SigningKey, string_to_sign};
+
 use crate::text::{date, hexadecimal};
 
 /// A request without a body. The path and query are already encoded, and the query parameters are sorted by name.

@@ -1,26 +1,10 @@
 //! Parses the Signature Version 4 `Authorization` header and its credential scope.
 
+use cairn_s3_wire::sigv4::{ALGORITHM, CredentialScope};
+
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::text::hexadecimal;
-
-/// The only supported signing algorithm.
-pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-
-/// `ACCESS-KEY-ID/YYYYMMDD/REGION/s3/aws4_request`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CredentialScope<'a> {
-    /// The claimed access key ID.
-    pub access_key_id: &'a str,
-    /// Eight digits. The caller compares them with the request's date.
-    pub date: &'a str,
-    /// The region. Any value is accepted, because a store has one region and clients often do not know its name.
-    pub region: &'a str,
-    /// The service, which must be `s3` in a request to S3.
-    pub service: &'a str,
-    /// The terminator, which must be `aws4_request`.
-    pub terminal: &'a str,
-}
 
 /// The signature fields of an `Authorization` header or a presigned URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +29,39 @@ pub enum CredentialLocation {
 }
 
 impl CredentialLocation {
+    /// Parses a credential, which has exactly five components.
+    pub fn parse_scope(self, text: &str) -> S3Result<CredentialScope<'_>> {
+        let mut parts = text.split('/');
+        if let (Some(access_key_id), Some(date), Some(region), Some(service), Some(terminal), None) =
+            (parts.next(), parts.next(), parts.next(), parts.next(), parts.next(), parts.next())
+            && !access_key_id.is_empty()
+        {
+            return Ok(CredentialScope { access_key_id, date, region, service, terminal });
+        }
+        let reason = "the Credential is mal-formed; expecting \"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request\".";
+        Err(self.error(reason, reason))
+    }
+
+    /// Validates the terminator, the service and the date format.
+    pub fn check_scope(self, scope: &CredentialScope<'_>) -> S3Result<()> {
+        if scope.terminal != "aws4_request" {
+            let reason = format!("incorrect terminal \"{}\". This endpoint uses \"aws4_request\".", scope.terminal);
+            return Err(self.error(&reason, &reason));
+        }
+        if scope.service != "s3" {
+            let reason = format!("incorrect service \"{}\". This endpoint belongs to \"s3\".", scope.service);
+            return Err(self.error(&reason, &reason));
+        }
+        if !scope.has_date() {
+            let reason = format!(
+                "incorrect date format \"{}\". This date in the credential must be in the format \"yyyyMMdd\".",
+                scope.date
+            );
+            return Err(self.error(&reason, &reason));
+        }
+        Ok(())
+    }
+
     fn error(self, header_reason: &str, query_reason: &str) -> S3Error {
         match self {
             Self::Header => malformed(header_reason),
@@ -61,47 +78,6 @@ impl CredentialLocation {
 
 fn malformed(reason: &str) -> S3Error {
     S3Error::with_message(&code::AUTHORIZATION_HEADER_MALFORMED, format!("The authorization header is malformed; {reason}"))
-}
-
-impl<'a> CredentialScope<'a> {
-    /// Parses a credential, which has exactly five components.
-    pub fn parse(text: &'a str, location: CredentialLocation) -> S3Result<Self> {
-        let mut parts = text.split('/');
-        if let (Some(access_key_id), Some(date), Some(region), Some(service), Some(terminal), None) =
-            (parts.next(), parts.next(), parts.next(), parts.next(), parts.next(), parts.next())
-            && !access_key_id.is_empty()
-        {
-            return Ok(Self { access_key_id, date, region, service, terminal });
-        }
-        let reason = "the Credential is mal-formed; expecting \"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request\".";
-        Err(location.error(reason, reason))
-    }
-
-    /// Whether the date consists of eight digits.
-    #[must_use]
-    pub fn has_date(&self) -> bool {
-        self.date.len() == 8 && self.date.bytes().all(|byte| byte.is_ascii_digit())
-    }
-
-    /// Validates the terminator, the service and the date format.
-    pub fn check(&self, location: CredentialLocation) -> S3Result<()> {
-        if self.terminal != "aws4_request" {
-            let reason = format!("incorrect terminal \"{}\". This endpoint uses \"aws4_request\".", self.terminal);
-            return Err(location.error(&reason, &reason));
-        }
-        if self.service != "s3" {
-            let reason = format!("incorrect service \"{}\". This endpoint belongs to \"s3\".", self.service);
-            return Err(location.error(&reason, &reason));
-        }
-        if !self.has_date() {
-            let reason = format!(
-                "incorrect date format \"{}\". This date in the credential must be in the format \"yyyyMMdd\".",
-                self.date
-            );
-            return Err(location.error(&reason, &reason));
-        }
-        Ok(())
-    }
 }
 
 /// Parses a Signature Version 4 `Authorization` header.
@@ -146,7 +122,7 @@ pub fn parse_authorization_header(value: &[u8]) -> S3Result<AuthorizationHeader<
     let signed_headers = signed_headers.filter(|value| !value.is_empty()).ok_or_else(|| malformed("missing SignedHeaders."))?;
     let signature = signature.filter(|value| !value.is_empty()).ok_or_else(|| malformed("missing Signature."))?;
     Ok(AuthorizationHeader {
-        scope: CredentialScope::parse(credential, CredentialLocation::Header)?,
+        scope: CredentialLocation::Header.parse_scope(credential)?,
         signed_headers,
         signature: parse_signature(signature)?,
     })

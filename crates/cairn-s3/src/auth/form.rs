@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
+use cairn_s3_wire::sigv4::ALGORITHM;
 use cairn_store::api::{AccessKey, ObjectStore};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha1::Sha1;
 use subtle::ConstantTimeEq as _;
 
-use super::credential::{ALGORITHM, CredentialLocation, CredentialScope};
+use super::credential::CredentialLocation;
 use super::request::EXPIRES_SECONDS_MAX;
 use super::{Authenticator, CLOCK_SKEW_SECONDS_MAX, keys, signature_mismatch};
 use crate::error::{S3Error, S3Result, code};
@@ -55,8 +56,8 @@ impl Authenticator {
         }
         let credential = required("X-Amz-Credential")?;
         let with_value = |error: S3Error| error.field("ArgumentValue", credential);
-        let scope = CredentialScope::parse(credential, CredentialLocation::Form).map_err(with_value)?;
-        scope.check(CredentialLocation::Form).map_err(with_value)?;
+        let scope = CredentialLocation::Form.parse_scope(credential).map_err(with_value)?;
+        CredentialLocation::Form.check_scope(&scope).map_err(with_value)?;
         let timestamp_text = required("X-Amz-Date")?;
         let invalid_date = |message| S3Error::invalid_argument("X-Amz-Date", timestamp_text, message);
         // The misspelling is AWS's.

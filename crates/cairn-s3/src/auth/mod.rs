@@ -9,33 +9,32 @@
 //! - Every failure has AWS's error code ("Authenticating Requests (AWS Signature Version 4)", S3 API reference).
 
 pub mod authorizer;
-mod canonical;
 pub mod client;
+mod coverage;
 mod credential;
 mod form;
 mod keys;
 mod presigned;
 mod request;
-mod signature;
 mod signing_key;
 mod sts;
 mod version_2;
 
 use std::sync::Arc;
 
+use cairn_s3_wire::sigv4::{Variant, canonical_request, string_to_sign};
 use cairn_store::api::{AccessKey, ObjectStore};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 
-pub use canonical::{Variant, canonical_request};
-pub use credential::{AuthorizationHeader, CredentialLocation, CredentialScope, parse_authorization_header};
+pub use cairn_s3_wire::sigv4::ChunkSigner;
+pub use credential::{AuthorizationHeader, CredentialLocation, parse_authorization_header};
 pub use keys::encode_session_token;
 pub(crate) use keys::wall_time;
 pub use presigned::{PresignedQuery, is_presigned, parse_presigned_query};
 pub(crate) use request::request_timestamp;
 pub use request::{Authenticated, CLOCK_SKEW_SECONDS_MAX, PayloadMode, Request};
-pub use signature::{ChunkSigner, EMPTY_SHA256_HEXADECIMAL, string_to_sign};
-pub use signing_key::{SigningKey, SigningKeyCache};
+pub use signing_key::SigningKeyCache;
 pub(crate) use sts::authenticate_sts;
 pub use version_2::{PresignedV2, is_presigned_v2, parse_presigned_v2};
 pub(crate) use version_2::{has_header_v2, request_timestamp_v2};
@@ -83,7 +82,7 @@ impl Authenticator {
             return version_2::parse_header(request, value, now)?.authenticate(store, request, now).await;
         }
         let header = parse_authorization_header(value)?;
-        header.scope.check(credential::CredentialLocation::Header)?;
+        credential::CredentialLocation::Header.check_scope(&header.scope)?;
         let timestamp = request_timestamp(request.headers)?;
         check_clock_skew(timestamp, now)?;
         let timestamp_text = date::compact(timestamp);
@@ -113,7 +112,7 @@ impl Authenticator {
             return presigned.signature.authenticate(store, request, now).await;
         }
         let presigned = parse_presigned_query(request.query)?;
-        presigned.authorization.scope.check(credential::CredentialLocation::Query)?;
+        credential::CredentialLocation::Query.check_scope(&presigned.authorization.scope)?;
         presigned.check_time(now)?;
         let payload_text = match request.non_empty_header("x-amz-content-sha256") {
             Some(value) => value,
@@ -134,14 +133,14 @@ impl Authenticator {
         payload_text: &[u8],
         payload: PayloadMode,
     ) -> S3Result<Authenticated> {
-        canonical::require_signed(request.headers, authorization.signed_headers)?;
+        coverage::require_signed(request.headers, authorization.signed_headers)?;
         let access_key_id = authorization.scope.access_key_id;
         let signing_key = self.signing_keys.get(&key, authorization.scope.date, authorization.scope.region);
         let signed_texts = |variant| {
-            let canonical = canonical_request(request, authorization.signed_headers, payload_text, variant);
+            let canonical = canonical_request(request.signable(), authorization.signed_headers, payload_text, variant);
             (string_to_sign(timestamp, &authorization.scope, &canonical), canonical)
         };
-        if !canonical::Variant::of(request).any(|variant| signing_key.verify(&signed_texts(variant).0, &authorization.signature))
+        if !Variant::of(request.signable()).any(|variant| signing_key.verify(&signed_texts(variant).0, &authorization.signature))
         {
             let (to_sign, canonical) = signed_texts(Variant::default());
             return Err(signature_mismatch(access_key_id, &to_sign, &hex::encode(authorization.signature))

@@ -1,6 +1,8 @@
 //! Parses Signature Version 4 presigned URLs (AWS, "Authenticating Requests: Using Query Parameters").
 
-use super::credential::{ALGORITHM, AuthorizationHeader, CredentialLocation, CredentialScope, parse_signature};
+use cairn_s3_wire::sigv4::ALGORITHM;
+
+use super::credential::{AuthorizationHeader, CredentialLocation, parse_signature};
 use super::request::{CLOCK_SKEW_SECONDS_MAX, EXPIRES_SECONDS_MAX, seconds_iso8601};
 use super::version_2::is_presigned_v2;
 use crate::error::{S3Error, S3Result, code};
@@ -50,7 +52,7 @@ pub fn parse_presigned_query<'a>(query: &'a Query<'_>) -> S3Result<PresignedQuer
         "AWS4-ECDSA-P256-SHA256" => return Err(malformed("X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256\"")),
         _ => return Err(malformed("X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256 and AWS4-ECDSA-P256-SHA256\"")),
     }
-    let scope = CredentialScope::parse(credential, CredentialLocation::Query)?;
+    let scope = CredentialLocation::Query.parse_scope(credential)?;
     let Some(timestamp_seconds) = date::parse_compact(timestamp.as_bytes()) else {
         return Err(malformed("X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\""));
     };

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use cairn_s3_wire::sigv4::{ChunkSigner, Signable};
 use cairn_store::api::{AccessKey, ObjectStore};
 use http::HeaderMap;
 use http::header::DATE;
 
 use super::keys;
-use super::signature::ChunkSigner;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::http::query::Query;
@@ -88,6 +88,10 @@ pub struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
+    pub(super) fn signable(&self) -> Signable<'a> {
+        Signable { method: self.method, raw_path: self.raw_path, query: self.query.as_slice(), headers: self.headers }
+    }
+
     /// Returns the value of an optional header. An empty header counts as absent.
     pub(super) fn non_empty_header(&self, name: &str) -> Option<&'a [u8]> {
         self.headers.get(name).map(http::HeaderValue::as_bytes).filter(|value| !value.is_empty())

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use cairn_s3_wire::sigv4::{SigningKey, Variant, canonical_request, string_to_sign};
 use cairn_store::api::{AccessKey, ObjectStore};
 use http::header::AUTHORIZATION;
 
 use super::request::seconds_iso8601;
 use super::{
-    CLOCK_SKEW_SECONDS_MAX, Request, SigningKey, Variant, canonical, canonical_request, is_presigned, keys,
-    parse_authorization_header, parse_presigned_query, request_timestamp, string_to_sign,
+    CLOCK_SKEW_SECONDS_MAX, Request, coverage, is_presigned, keys, parse_authorization_header, parse_presigned_query,
+    request_timestamp,
 };
 use crate::digest::Sha256;
 use crate::error::{S3Error, S3Result, code};
@@ -49,12 +50,12 @@ pub(crate) async fn authenticate_sts(
         return Err(mismatch("Credential should be scoped to the request's date and end with 'aws4_request'.".to_owned()));
     }
     let key = request.find_key(store, scope.access_key_id, now).await?;
-    canonical::require_signed(request.headers, authorization.signed_headers)?;
+    coverage::require_signed(request.headers, authorization.signed_headers)?;
     let signing_key = SigningKey::for_service(key.secret.expose(), scope.date, scope.region, SERVICE);
     // `x-amz-content-sha256` is ignored. With an unsigned body, the session policy could be removed from a captured request.
     let payload = hex::encode(Sha256::of(body));
-    let is_valid = Variant::of(request).any(|variant| {
-        let canonical = canonical_request(request, authorization.signed_headers, payload.as_bytes(), variant);
+    let is_valid = Variant::of(request.signable()).any(|variant| {
+        let canonical = canonical_request(request.signable(), authorization.signed_headers, payload.as_bytes(), variant);
         signing_key.verify(&string_to_sign(&timestamp, &scope, &canonical), &authorization.signature)
     });
     if !is_valid {

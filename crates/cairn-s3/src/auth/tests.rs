@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cairn_s3_wire::sigv4::{CredentialScope, EMPTY_SHA256_HEXADECIMAL, SigningKey};
 use cairn_store::api::ObjectBodyExt as _;
 use cairn_testkit::test_store::{ROOT, SECRET, TestStore};
 use cairn_types::{AccountId, StoreFormat, TenantId};
@@ -442,7 +443,7 @@ proptest! {
         let headers = HeaderMap::new();
         let canonical = |raw_path: &str| {
             let request = Request { method: "GET", raw_path, query: &query, headers: &headers, virtual_bucket: None };
-            canonical_request(&request, "host", b"", Variant::default())
+            canonical_request(request.signable(), "host", b"", Variant::default())
         };
         prop_assert_eq!(extra.is_empty(), canonical(&format!("/{encoded}")) == canonical(&format!("/{other}")));
     }

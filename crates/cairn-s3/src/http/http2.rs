@@ -24,6 +24,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use cairn_jobs::BoundedTasks;
+use cairn_s3_wire::sigv4::without_default_port;
 use h2::server::{Connection as H2Connection, SendResponse};
 use h2::{Reason, RecvStream};
 use http::header::{CONNECTION, CONTENT_LENGTH, DATE, EXPECT, HOST};
@@ -35,7 +36,6 @@ use tokio::time::Instant;
 use sending::{SendBudget, SendBuffer, StreamOutcome, UNSENT_BYTES_MAX, send_body};
 
 use super::client::TlsVersion;
-use super::origin::without_default_port;
 use super::response::{S3Response, UnauthenticatedResponse};
 use super::service::S3Service;
 use super::slow_client::SlowClientTimer;

@@ -28,13 +28,6 @@ pub(crate) fn is_https(headers: &HeaderMap, is_tls: bool) -> bool {
     forwarded(headers, "proto", "x-forwarded-proto").find_map(parse_is_https).unwrap_or(is_tls)
 }
 
-/// Removes `:80` or `:443` from a `Host` value.
-///
-/// Both count as default ports on every listener, because a proxy may have terminated TLS.
-pub(crate) fn without_default_port(host: &[u8]) -> &[u8] {
-    host.strip_suffix(b":443").or_else(|| host.strip_suffix(b":80")).unwrap_or(host)
-}
-
 /// Returns what the proxy nearest to the client reported: first the `Forwarded` parameter, then the legacy header.
 fn forwarded<'a>(headers: &'a HeaderMap, parameter: &str, legacy_header: &str) -> impl Iterator<Item = &'a str> {
     let first_element = |name: &str| headers.get(name)?.to_str().ok()?.split(',').next();

@@ -4,4 +4,5 @@ pub mod documents;
 pub mod import;
 pub mod reader;
 pub mod schema;
-pub mod writer;
+
+pub use cairn_s3_wire::xml::writer;

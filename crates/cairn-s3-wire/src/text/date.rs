@@ -64,6 +64,7 @@ pub fn iso8601(milliseconds: u64) -> [u8; 24] {
 /// Like [`iso8601`], truncated to whole seconds. Listings must agree with `Last-Modified`, because tools compare the two (`aws s3
 /// sync --exact-timestamps`).
 #[must_use]
+#[inline]
 pub fn iso8601_whole_seconds(milliseconds: u64) -> [u8; 24] {
     iso8601(milliseconds - milliseconds % 1000)
 }
@@ -198,7 +199,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(cairn_testkit::seeds::properties())]
+        #![proptest_config(cairn_seeds::properties())]
 
         #[test]
         fn round_trips(seconds in 0..253_402_300_799_u64) {

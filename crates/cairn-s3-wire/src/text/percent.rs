@@ -15,6 +15,7 @@ const PATH: &AsciiSet = &COMPONENT.remove(b'/');
 pub struct InvalidEncoding;
 
 /// Decodes a path. `+` is a literal plus sign.
+#[inline]
 pub fn decode_path(text: &str) -> Result<Cow<'_, str>, InvalidEncoding> {
     let mut escapes = text.split('%').skip(1).peekable();
     if escapes.peek().is_none() {
@@ -28,12 +29,14 @@ pub fn decode_path(text: &str) -> Result<Cow<'_, str>, InvalidEncoding> {
 }
 
 /// Decodes a query parameter's name or value. `+` is a space, as on AWS and in HTML forms.
+#[inline]
 pub fn decode_query(text: &str) -> Result<Cow<'_, str>, InvalidEncoding> {
     if text.contains('+') { Ok(decode_path(&text.replace('+', " "))?.into_owned().into()) } else { decode_path(text) }
 }
 
 /// Encodes `text`, and leaves `/` unencoded if `keep_slash` is set. Allocates only if a byte needs encoding.
 #[must_use]
+#[inline]
 pub fn encode(text: &str, keep_slash: bool) -> Cow<'_, str> {
     percent_encode(text.as_bytes(), if keep_slash { PATH } else { COMPONENT }).into()
 }
@@ -63,7 +66,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(cairn_testkit::seeds::properties())]
+        #![proptest_config(cairn_seeds::properties())]
 
         #[test]
         fn round_trips(text: String, keep_slash: bool) {

@@ -1,8 +1,8 @@
 //! The strings to sign for requests, `aws-chunked` chunks and trailers.
 
-use super::credential::{ALGORITHM, CredentialScope};
-use super::signing_key::SigningKey;
-use crate::digest::Sha256;
+use aws_lc_rs::digest::{SHA256, digest};
+
+use super::{ALGORITHM, CredentialScope, SigningKey};
 use crate::text::hexadecimal;
 
 /// The SHA-256 of an empty input. It is part of every chunk's string to sign.
@@ -12,7 +12,9 @@ pub const EMPTY_SHA256_HEXADECIMAL: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae
 #[must_use]
 pub fn string_to_sign(timestamp: &[u8; 16], scope: &CredentialScope<'_>, canonical_request: &[u8]) -> Vec<u8> {
     let mut out = head(ALGORITHM, timestamp, scope);
-    push_hexadecimal(&mut out, &Sha256::of(canonical_request));
+    let mut hash = [0; 32];
+    hash.copy_from_slice(digest(&SHA256, canonical_request).as_ref());
+    push_hexadecimal(&mut out, &hash);
     out
 }
 

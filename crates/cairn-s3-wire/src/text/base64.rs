@@ -34,7 +34,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(cairn_testkit::seeds::properties())]
+        #![proptest_config(cairn_seeds::properties())]
 
         #[test]
         fn round_trips(bytes: Vec<u8>) {

@@ -4,13 +4,25 @@
 //! The path and query are decoded and encoded again instead of being copied. A signature therefore cannot be reused for a request
 //! that the gateway interprets differently.
 
-use http::header::HOST;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use std::borrow::Cow;
 
-use super::request::Request;
-use crate::error::{S3Error, S3Result, code};
-use crate::http::origin::without_default_port;
+use http::header::HOST;
+use http::{HeaderMap, HeaderValue};
+
 use crate::text::{latin1, percent};
+
+/// The parts of a request that a signature can cover.
+#[derive(Debug, Clone, Copy)]
+pub struct Signable<'a> {
+    /// The method.
+    pub method: &'a str,
+    /// The path, as it is sent.
+    pub raw_path: &'a str,
+    /// The decoded names and values of the query.
+    pub query: &'a [(Cow<'a, str>, Cow<'a, str>)],
+    /// The headers.
+    pub headers: &'a HeaderMap,
+}
 
 /// A variant of the canonical request. Clients differ in these details, and all variants describe the same request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -29,12 +41,12 @@ pub struct Variant {
 
 impl Variant {
     /// Returns the variants that could apply to a request, at most 24. The first is the standard one.
-    pub fn of(request: &Request<'_>) -> impl Iterator<Item = Self> {
+    pub fn of(request: Signable<'_>) -> impl Iterator<Item = Self> {
         // The alternatives are computed lazily, so a request with a standard signature does not pay for them.
-        std::iter::once(Self::default()).chain(std::iter::once_with(|| Self::alternatives(request)).flatten())
+        std::iter::once(Self::default()).chain(std::iter::once_with(move || Self::alternatives(request)).flatten())
     }
 
-    fn alternatives(request: &Request<'_>) -> Vec<Self> {
+    fn alternatives(request: Signable<'_>) -> Vec<Self> {
         let any_value = |test: fn(&[u8]) -> bool| request.headers.values().any(|value| test(value.as_bytes()));
         let mut all = vec![Self::default()];
         if request.raw_path.as_bytes().windows(3).any(|window| window.eq_ignore_ascii_case(b"%2f")) {
@@ -61,57 +73,17 @@ impl Variant {
     }
 }
 
-/// Headers, each with the one that it can switch off (RFC 9110, section 13.2.2).
-const OVERRIDES: [(&str, &str); 3] =
-    [("if-range", "range"), ("if-match", "if-unmodified-since"), ("if-none-match", "if-modified-since")];
-
-/// Rejects a request unless the signature covers `host`, every `x-amz-*` header, and every header that overrides a signed one.
-pub fn require_signed(headers: &HeaderMap, signed_headers: &str) -> S3Result<()> {
-    let names = sorted_names(headers, signed_headers)?;
-    let is_signed = |name: &str| names.binary_search(&name).is_ok();
-    // The payload hash is always signed, even if its header is not listed.
-    let must_be_signed = |name: &HeaderName| {
-        (name.as_str().starts_with("x-amz-") && name != "x-amz-content-sha256")
-            || name == HOST
-            || OVERRIDES.iter().any(|(own, other)| name == own && is_signed(other))
-    };
-    let mut missing: Vec<&str> =
-        headers.keys().filter(|name| must_be_signed(name) && !is_signed(name.as_str())).map(HeaderName::as_str).collect();
-    if !headers.contains_key(HOST) && !is_signed("host") {
-        missing.push("host");
-    }
-    if missing.is_empty() {
-        return Ok(());
-    }
-    missing.sort_unstable();
-    Err(S3Error::with_message(&code::ACCESS_DENIED, "There were headers present in the request which were not signed")
-        .field("HeadersNotSigned", missing.join(", ")))
-}
-
-/// Returns the sorted names in `SignedHeaders`.
+/// Removes `:80` or `:443` from a `Host` value.
 ///
-/// Each name copies its header's value into the canonical request before the client is authenticated. A list that repeats a long
-/// header is rejected, because a request of a few kilobytes could otherwise allocate gigabytes.
-fn sorted_names<'a>(headers: &HeaderMap, signed_headers: &'a str) -> S3Result<Vec<&'a str>> {
-    /// How many more names than headers are allowed. A proxy may have dropped headers, and a client may list one twice.
-    const SPARE_NAMES: usize = 64;
-    let names_max = headers.len() + SPARE_NAMES;
-    let mut names: Vec<&str> = signed_headers.split(';').take(names_max + 1).collect();
-    // Count the separator, so that empty values count too.
-    let bytes = |value: &HeaderValue| value.len() + 1;
-    let named_bytes = names.iter().flat_map(|name| headers.get_all(*name)).map(bytes);
-    if names.len() > names_max || named_bytes.sum::<usize>() > 2 * headers.values().map(bytes).sum::<usize>() {
-        return Err(S3Error::invalid_request(
-            "SignedHeaders must list only headers that the request contains, each at most once.",
-        ));
-    }
-    names.sort_unstable();
-    Ok(names)
+/// Both count as default ports on every listener, because a proxy may have terminated TLS.
+#[inline]
+pub fn without_default_port(host: &[u8]) -> &[u8] {
+    host.strip_suffix(b":443").or_else(|| host.strip_suffix(b":80")).unwrap_or(host)
 }
 
 /// Builds the canonical request in the given variant.
 #[must_use]
-pub fn canonical_request(request: &Request<'_>, signed_headers: &str, payload: &[u8], variant: Variant) -> Vec<u8> {
+pub fn canonical_request(request: Signable<'_>, signed_headers: &str, payload: &[u8], variant: Variant) -> Vec<u8> {
     let mut out = Vec::with_capacity(768);
     out.extend_from_slice(request.method.as_bytes());
     out.push(b'\n');
@@ -144,12 +116,12 @@ fn write_path(out: &mut Vec<u8>, raw_path: &str, variant: Variant) {
     }
 }
 
-fn write_query(out: &mut Vec<u8>, request: &Request<'_>) {
+fn write_query(out: &mut Vec<u8>, request: Signable<'_>) {
     // Sort by the encoded text, in which `%` comes before letters.
     let mut parameters: Vec<_> = request
         .query
         .iter()
-        .filter(|(name, _)| *name != "X-Amz-Signature")
+        .filter(|(name, _)| name != "X-Amz-Signature")
         .map(|(name, value)| (percent::encode(name, false), percent::encode(value, false)))
         .collect();
     parameters.sort_unstable();

@@ -1,4 +1,4 @@
-//! Writes XML responses. All elements go through this writer, so text is always escaped.
+//! Writes XML documents. All elements go through this writer, so text is always escaped.
 
 use std::fmt::Display;
 use std::io::Write as _;
@@ -51,6 +51,7 @@ impl XmlWriter {
     }
 
     /// Opens an element.
+    #[inline]
     pub fn open(&mut self, name: &str) {
         self.out.push(b'<');
         self.out.extend_from_slice(name.as_bytes());
@@ -58,6 +59,7 @@ impl XmlWriter {
     }
 
     /// Closes an element.
+    #[inline]
     pub fn close(&mut self, name: &str) {
         self.out.extend_from_slice(b"</");
         self.out.extend_from_slice(name.as_bytes());
@@ -65,6 +67,7 @@ impl XmlWriter {
     }
 
     /// Writes an element with escaped text.
+    #[inline]
     pub fn text(&mut self, name: &str, text: &str) {
         self.open(name);
         self.escaped(text.as_bytes());
@@ -86,11 +89,13 @@ impl XmlWriter {
     }
 
     /// Writes escaped text into the open element.
+    #[inline]
     pub fn content(&mut self, text: &str) {
         self.escaped(text.as_bytes());
     }
 
     /// Writes an element with escaped text, given as UTF-8 bytes.
+    #[inline]
     pub fn bytes(&mut self, name: &str, text: &[u8]) {
         self.open(name);
         self.escaped(text);
@@ -113,6 +118,7 @@ impl XmlWriter {
     }
 
     /// Writes an element if `text` is present.
+    #[inline]
     pub fn optional(&mut self, name: &str, text: Option<&str>) {
         if let Some(text) = text {
             self.text(name, text);
@@ -121,6 +127,7 @@ impl XmlWriter {
 
     /// Returns the document.
     #[must_use]
+    #[inline]
     pub fn finish(self) -> Bytes {
         Bytes::from(self.out)
     }

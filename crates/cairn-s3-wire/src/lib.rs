@@ -1,0 +1,8 @@
+//! S3's wire formats: text encodings, XML and Signature Version 4. No I/O.
+//!
+//! The server calls this crate for every request and for every entry of a listing. The release profile has no link-time
+//! optimization, so the small functions on that path are `#[inline]`.
+
+pub mod sigv4;
+pub mod text;
+pub mod xml;

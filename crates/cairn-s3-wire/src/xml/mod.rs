@@ -1,0 +1,4 @@
+//! Reads and writes S3's XML documents.
+
+pub mod reader;
+pub mod writer;

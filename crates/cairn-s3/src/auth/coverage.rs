@@ -1,0 +1,54 @@
+//! Checks that a signature covers the headers that it must.
+
+use http::header::HOST;
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+use crate::error::{S3Error, S3Result, code};
+
+/// Headers, each with the one that it can switch off (RFC 9110, section 13.2.2).
+const OVERRIDES: [(&str, &str); 3] =
+    [("if-range", "range"), ("if-match", "if-unmodified-since"), ("if-none-match", "if-modified-since")];
+
+/// Rejects a request unless the signature covers `host`, every `x-amz-*` header, and every header that overrides a signed one.
+pub fn require_signed(headers: &HeaderMap, signed_headers: &str) -> S3Result<()> {
+    let names = sorted_names(headers, signed_headers)?;
+    let is_signed = |name: &str| names.binary_search(&name).is_ok();
+    // The payload hash is always signed, even if its header is not listed.
+    let must_be_signed = |name: &HeaderName| {
+        (name.as_str().starts_with("x-amz-") && name != "x-amz-content-sha256")
+            || name == HOST
+            || OVERRIDES.iter().any(|(own, other)| name == own && is_signed(other))
+    };
+    let mut missing: Vec<&str> =
+        headers.keys().filter(|name| must_be_signed(name) && !is_signed(name.as_str())).map(HeaderName::as_str).collect();
+    if !headers.contains_key(HOST) && !is_signed("host") {
+        missing.push("host");
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    missing.sort_unstable();
+    Err(S3Error::with_message(&code::ACCESS_DENIED, "There were headers present in the request which were not signed")
+        .field("HeadersNotSigned", missing.join(", ")))
+}
+
+/// Returns the sorted names in `SignedHeaders`.
+///
+/// Each name copies its header's value into the canonical request before the client is authenticated. A list that repeats a long
+/// header is rejected, because a request of a few kilobytes could otherwise allocate gigabytes.
+fn sorted_names<'a>(headers: &HeaderMap, signed_headers: &'a str) -> S3Result<Vec<&'a str>> {
+    /// How many more names than headers are allowed. A proxy may have dropped headers, and a client may list one twice.
+    const SPARE_NAMES: usize = 64;
+    let names_max = headers.len() + SPARE_NAMES;
+    let mut names: Vec<&str> = signed_headers.split(';').take(names_max + 1).collect();
+    // Count the separator, so that empty values count too.
+    let bytes = |value: &HeaderValue| value.len() + 1;
+    let named_bytes = names.iter().flat_map(|name| headers.get_all(*name)).map(bytes);
+    if names.len() > names_max || named_bytes.sum::<usize>() > 2 * headers.values().map(bytes).sum::<usize>() {
+        return Err(S3Error::invalid_request(
+            "SignedHeaders must list only headers that the request contains, each at most once.",
+        ));
+    }
+    names.sort_unstable();
+    Ok(names)
+}
