@@ -75,5 +75,5 @@ impl Console {
 
 /// Formats seconds since the Unix epoch as ISO 8601.
 fn iso8601(seconds: u64) -> String {
-    String::from_utf8_lossy(&cairn_s3::text::date::iso8601(seconds.saturating_mul(1000))).into_owned()
+    cairn_s3::text::date::iso8601_string(seconds.saturating_mul(1000))
 }

@@ -83,7 +83,7 @@ pub fn wall_time() -> cairn_types::WallTime {
 
 /// Formats milliseconds since the Unix epoch as ISO 8601.
 pub fn iso8601(milliseconds: u64) -> String {
-    String::from_utf8_lossy(&cairn_s3::text::date::iso8601(milliseconds)).into_owned()
+    cairn_s3::text::date::iso8601_string(milliseconds)
 }
 
 /// Checks that a text fits on one line of a table or log.

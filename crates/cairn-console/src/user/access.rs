@@ -2,10 +2,11 @@
 
 use cairn_policy::Action;
 use cairn_s3::auth::authorizer::bucket_facts;
+use cairn_s3_wire::xml::{leaf, node};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::xml::{self, leaf, node};
+use super::xml;
 use super::{InBucket, prefix, rules};
 use crate::reply::{Outcome, Problem, Reply, optional};
 

@@ -10,6 +10,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use cairn_admin_api::encode;
 use cairn_admin_client::number;
+use cairn_s3_wire::client;
 use cairn_types::TenantId;
 use http::header::CONTENT_DISPOSITION;
 use http::{Method, StatusCode};
@@ -21,7 +22,7 @@ use zip::{CompressionMethod, DateTime, ZipWriter};
 
 use super::listing::{self, Entry, Kind};
 use super::selection::{Cursor, Selection};
-use super::{InBucket, User, folder, s3};
+use super::{InBucket, User, folder};
 use crate::reply::{self, Outcome, Problem, Reply};
 use crate::visit::{Fields, Visit};
 
@@ -184,7 +185,7 @@ impl Archive {
             }
             response => response?.into_parts(),
         };
-        let length = s3::header(&head.headers, "content-length").and_then(|length| length.parse::<u64>().ok());
+        let length = client::header(&head.headers, "content-length").and_then(|length| length.parse::<u64>().ok());
         let options = options.large_file(length.is_none_or(|length| length >= zip::ZIP64_BYTES_THR));
         self.writer.start_file(self.names.file(name), options).map_err(Problem::internal)?;
         while let Some(frame) = body.frame().await {

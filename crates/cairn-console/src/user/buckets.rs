@@ -2,14 +2,15 @@
 
 use cairn_policy::Action;
 use cairn_s3::operation::kms_key_name;
-use cairn_s3::xml::reader::Element;
+use cairn_s3_wire::client::Request;
+use cairn_s3_wire::xml::{Element, leaf, node};
 use cairn_store::api::StoreError;
 use cairn_store::encryption::{EncryptionMode, NewKey, WrappingKey};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::s3::S3Request;
-use super::xml::{self, leaf, node};
+use super::xml;
 use super::{InBucket, User};
 use crate::reply::{Outcome, Problem, Reply, optional};
 
@@ -19,8 +20,8 @@ const ENCRYPTION: &str = "ServerSideEncryptionConfiguration";
 pub async fn list(user: &User<'_>) -> Outcome {
     let fields = &user.visit.fields;
     let search = fields.typed("search").map(str::to_lowercase);
-    let request = S3Request::new(user, Method::GET, "/".to_owned()).query("max-buckets", PAGE_SIZE);
-    let request = request.optional("prefix", search.as_deref()).optional("continuation-token", fields.typed("after"));
+    let request = S3Request::new(user, Request::new(Method::GET, "/".to_owned())).query("max-buckets", PAGE_SIZE);
+    let request = request.query("prefix", search.as_deref()).query("continuation-token", fields.typed("after"));
     let listing = match (request.parse("ListAllMyBucketsResult").await, &search) {
         // A key policy can forbid the list and still allow a bucket, which the user then opens by its name.
         (Err(problem), None) if problem.status == StatusCode::FORBIDDEN => {

@@ -2,10 +2,11 @@
 
 use axum::body::Body;
 use cairn_admin_api::encode;
+use cairn_s3_wire::client;
 use http::Method;
 use http::header::{ACCEPT_RANGES, CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_SECURITY_POLICY};
 
-use super::{InBucket, folder, s3};
+use super::{InBucket, folder};
 use crate::reply::{self, Outcome, Reply};
 
 /// The only types that a response can have, with their file extensions. An SVG runs no script in an `img` element.
@@ -34,7 +35,7 @@ pub fn media_type(stored: Option<&str>, key: &str) -> Option<&'static str> {
 pub async fn download(bucket: &InBucket<'_>) -> Outcome {
     let key = bucket.fields.exact("key");
     let (head, body) = bucket.version(Method::GET)?.header("range", bucket.user.visit.header("range")).send().await?.into_parts();
-    let content_type = media_type(s3::header(&head.headers, "content-type"), key).unwrap_or("application/octet-stream");
+    let content_type = media_type(client::header(&head.headers, "content-type"), key).unwrap_or("application/octet-stream");
     let mut response = reply::with_type(content_type, Body::new(body));
     *response.status_mut() = head.status;
     for name in [ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE] {

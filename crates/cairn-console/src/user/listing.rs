@@ -1,58 +1,17 @@
 //! Reads S3's listings of objects, versions and incomplete uploads, one page at a time.
 
 use cairn_admin_api::encode;
-use cairn_s3::text::date;
-use cairn_s3::xml::reader::Element;
-use http::Method;
+use cairn_s3_wire::client::ListingPage;
+pub use cairn_s3_wire::client::{Entry, ListingKind as Kind};
 use serde::{Deserialize, Serialize};
 
 use super::InBucket;
-use crate::reply::Outcome;
-use crate::visit::{Fields, decode};
+use super::s3::S3Request;
+use crate::reply::{Outcome, Problem};
+use crate::visit::Fields;
 
 /// S3's limit on the entries of one response.
 pub const ENTRIES_MAX: usize = 1000;
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    Objects,
-    /// Versions and delete markers. Those of one key are listed newest first.
-    Versions,
-    Uploads,
-}
-
-/// A folder, an object, a version, a delete marker or an incomplete upload.
-#[derive(Clone, Default, Serialize)]
-pub struct Entry {
-    /// The name of its element in the listing.
-    pub kind: String,
-    pub key: String,
-    pub size: Option<u64>,
-    pub modified: Option<String>,
-    pub etag: Option<String>,
-    /// The ID of the version or of the upload.
-    pub version: Option<String>,
-    pub latest: bool,
-}
-
-impl Entry {
-    pub fn is_folder(&self) -> bool {
-        self.kind == "CommonPrefixes"
-    }
-
-    pub fn is_marker(&self) -> bool {
-        self.kind == "DeleteMarker"
-    }
-
-    pub fn is_upload(&self) -> bool {
-        self.kind == "Upload"
-    }
-
-    /// When it was written, in Unix seconds. Listings have no finer times.
-    pub fn seconds(&self) -> u64 {
-        self.modified.as_deref().and_then(date::parse_iso8601).unwrap_or(0) / 1000
-    }
-}
 
 /// Where a listing continues.
 #[derive(Clone, Serialize, Deserialize)]
@@ -95,24 +54,11 @@ pub struct Listing {
 impl Query<'_> {
     pub async fn page(self, bucket: &InBucket<'_>, position: Option<&Position>, limit: usize) -> Outcome<Listing> {
         let (after, version) = (position.map(|at| at.after.as_str()), position.and_then(|at| at.version.as_deref()));
-        // Keys are URL-encoded, because XML cannot hold every character.
-        let request = bucket.request(Method::GET).query("prefix", self.prefix).query("encoding-type", "url");
-        let (request, limit) = (request.optional("delimiter", self.has_folders.then_some("/")), limit.to_string());
-        let (request, root) = match self.kind {
-            Kind::Objects => {
-                let request = request.query("list-type", "2").query("max-keys", &limit);
-                (request.optional("continuation-token", after), "ListBucketResult")
-            }
-            Kind::Versions => {
-                let request = request.subresource("versions").query("max-keys", &limit);
-                (request.optional("key-marker", after).optional("version-id-marker", version), "ListVersionsResult")
-            }
-            Kind::Uploads => {
-                let request = request.subresource("uploads").query("max-uploads", &limit);
-                (request.optional("key-marker", after).optional("upload-id-marker", version), "ListMultipartUploadsResult")
-            }
-        };
-        Listing::of(&request.parse(root).await?)
+        let request = self.kind.request(bucket.name, (self.prefix, self.has_folders.then_some("/")), (after, version), limit);
+        let document = S3Request::new(bucket.user, request).parse(self.kind.root()).await?;
+        let ListingPage { entries, is_truncated, next_marker, next_id } =
+            ListingPage::read(&document).map_err(Problem::internal)?;
+        Ok(Listing { entries, next: next_marker.filter(|_| is_truncated).map(|after| Position { after, version: next_id }) })
     }
 
     /// Lists from the start, up to `limit` entries.
@@ -126,29 +72,5 @@ impl Query<'_> {
                 return Ok(all);
             }
         }
-    }
-}
-
-impl Listing {
-    fn of(document: &Element) -> Outcome<Self> {
-        let mut entries = Vec::new();
-        for element in &document.children {
-            let text = |name| element.child_text(name);
-            let Some(key) = text("Key").or(text("Prefix")) else { continue };
-            entries.push(Entry {
-                kind: element.name.clone(),
-                key: decode(key)?,
-                size: text("Size").and_then(|size| size.parse().ok()),
-                modified: text("LastModified").or(text("Initiated")).map(Into::into),
-                etag: text("ETag").map(Into::into),
-                version: text("VersionId").or(text("UploadId")).map(Into::into),
-                latest: text("IsLatest") != Some("false"),
-            });
-        }
-        let text = |name| document.child_text(name);
-        let after = text("NextKeyMarker").map(decode).transpose()?.or(text("NextContinuationToken").map(Into::into));
-        let version = text("NextVersionIdMarker").or(text("NextUploadIdMarker")).map(Into::into);
-        let next = after.filter(|_| text("IsTruncated") == Some("true")).map(|after| Position { after, version });
-        Ok(Self { entries, next })
     }
 }

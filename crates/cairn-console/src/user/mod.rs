@@ -22,6 +22,8 @@ use std::sync::Arc;
 use cairn_policy::{Action, Decision, Object, Parameter, PlainContext, decide};
 use cairn_s3::AccessRequest;
 use cairn_s3::auth::authorizer::bucket_facts;
+use cairn_s3_wire::client::Request;
+use cairn_s3_wire::sigv4;
 use cairn_store::api::{AccessKey, Bucket, PublicAccessBlock, StoreSettings as _, Versioning};
 use cairn_types::BucketName;
 use http::{HeaderMap, Method};
@@ -99,7 +101,7 @@ impl User<'_> {
         let parameters = [
             (Parameter::Prefix, prefix),
             (Parameter::AuthType, Some("REST-HEADER")),
-            (Parameter::SignatureVersion, Some(s3::ALGORITHM)),
+            (Parameter::SignatureVersion, Some(sigv4::ALGORITHM)),
             (Parameter::SignatureAge, Some("0")),
             (Parameter::TlsVersion, client.tls_version.map(cairn_s3::TlsVersion::number)),
             (Parameter::Region, Some(self.region())),
@@ -153,7 +155,7 @@ impl InBucket<'_> {
 
     /// Starts a request to the bucket.
     fn request(&self, method: Method) -> S3Request<'_> {
-        S3Request::new(self.user, method, format!("/{}", self.name))
+        S3Request::new(self.user, Request::bucket(method, self.name))
     }
 
     /// Starts a request to an object. The empty key is refused, because it would address the bucket.
@@ -161,16 +163,16 @@ impl InBucket<'_> {
         if key.is_empty() {
             return Err(Problem::invalid("The request names no object."));
         }
-        Ok(S3Request::new(self.user, method, format!("/{}/{}", self.name, s3::encode_key(key))))
+        Ok(S3Request::new(self.user, Request::new(method, format!("/{}/{}", self.name, s3::encode_key(key)))))
     }
 
     /// Starts a request to the version that the fields `key` and `version` name.
     fn version(&self, method: Method) -> Outcome<S3Request<'_>> {
-        Ok(self.object(method, self.fields.exact("key"))?.optional("versionId", self.fields.typed("version")))
+        Ok(self.object(method, self.fields.exact("key"))?.query("versionId", self.fields.typed("version")))
     }
 
     async fn head(&self, key: &str, version: Option<&str>) -> Outcome<HeaderMap> {
-        Ok(self.object(Method::HEAD, key)?.optional("versionId", version).send().await?.into_parts().0.headers)
+        Ok(self.object(Method::HEAD, key)?.query("versionId", version).send().await?.into_parts().0.headers)
     }
 
     /// Narrows a prefix to that of the access key, which cannot list the folders above its own.

@@ -6,12 +6,14 @@ use cairn_admin_api::encode;
 use cairn_config::value::duration_in;
 use cairn_policy::Action;
 use cairn_s3::text::date;
+use cairn_s3_wire::client;
+use cairn_s3_wire::xml::{leaf, node};
 use http::{HeaderMap, Method};
 use serde_json::{Map, Value, json};
 
 use super::bulk::{self, Existing};
 use super::listing::{Kind, Listing, Position, Query};
-use super::xml::{self, leaf, node};
+use super::xml;
 use super::{InBucket, content, folder, s3};
 use crate::iso8601;
 use crate::reply::{Outcome, Problem, Reply};
@@ -62,7 +64,7 @@ async fn head(bucket: &InBucket<'_>) -> Outcome<HeaderMap> {
 }
 
 async fn describe(bucket: &InBucket<'_>, headers: &HeaderMap) -> Value {
-    let header = |name| s3::header(headers, name);
+    let header = |name| client::header(headers, name);
     let size: u64 = header("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
     let media = content::media_type(header("content-type"), bucket.fields.exact("key"));
     let text = if media.is_none() && size > 0 { text(bucket).await } else { None };

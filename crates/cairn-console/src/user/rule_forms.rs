@@ -1,8 +1,8 @@
 //! Writes the fields of a rule's form into its configuration. What the form does not show stays as it is.
 
-use cairn_s3::xml::reader::Element;
+use cairn_s3_wire::xml::{Element, leaf, node};
 
-use super::xml::{self, leaf, node};
+use super::xml;
 use crate::reply::{Outcome, Problem};
 use crate::visit::Fields;
 

@@ -10,13 +10,15 @@ use cairn_s3::xml::documents;
 use cairn_s3::xml::import::Imported;
 use cairn_s3::xml::reader::{self, Element};
 use cairn_s3::xml::schema::Schema;
+use cairn_s3_wire::client;
+use cairn_s3_wire::xml::node;
 use http::{Method, StatusCode};
 use md5::{Digest, Md5};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use super::rule_forms::{self, Form};
-use super::xml::{self, node};
+use super::xml;
 use super::{InBucket, prefix, s3};
 use crate::reply::{Outcome, Problem, Reply, optional};
 use crate::visit::Fields;
@@ -108,7 +110,7 @@ impl Rules {
             members.insert("index".to_owned(), index.into());
             Some(members)
         };
-        let (text, rules) = (xml::write(&document), document.children.iter().enumerate().filter_map(rule).collect::<Vec<_>>());
+        let (text, rules) = (document.to_indented(), document.children.iter().enumerate().filter_map(rule).collect::<Vec<_>>());
         let edited = bucket.fields.count("edit")?.and_then(|index| rules.iter().find(|rule| rule["index"] == index));
         let (found, endpoints) = (bucket.allowed(self.read), &bucket.user.visit.database()?.endpoints);
         let values = json!({
@@ -140,7 +142,7 @@ impl Rules {
         let response = bucket.request(Method::GET).subresource(self.subresource).send().await;
         let response = if bucket.found.is_some() { optional(response)? } else { Some(response?) };
         let Some(response) = response else { return Ok((node(self.schema.name, []), None)) };
-        let minimum_size = s3::header(response.headers(), MINIMUM_SIZE).map(str::to_owned);
+        let minimum_size = client::header(response.headers(), MINIMUM_SIZE).map(str::to_owned);
         Ok((reader::parse(&s3::collect(response).await?, self.schema.name).map_err(S3Error::from)?, minimum_size))
     }
 
@@ -148,7 +150,7 @@ impl Rules {
     async fn edit(&self, bucket: &InBucket<'_>, action: &str) -> Outcome<(Element, Option<String>)> {
         let ((mut document, minimum_size), fields) = (self.read(bucket).await?, bucket.fields);
         if action != "add" {
-            check_revision(fields, &xml::write(&document))?;
+            check_revision(fields, &document.to_indented())?;
         }
         let index = fields.count("index")?.map(|index| index as usize).filter(|index| *index < document.children.len());
         match (action, index, fields.typed("document")) {
@@ -208,7 +210,7 @@ pub async fn preview_lifecycle(bucket: &InBucket<'_>, action: &str) -> Outcome {
         return Err(Problem::forbidden("A preview needs a key that may set lifecycle rules and list the whole bucket."));
     }
     let _permit = PREVIEWS.try_acquire().map_err(|_| Problem::unavailable("Other previews are running. Try again in 10 s."))?;
-    let document = xml::write(&LIFECYCLE.edit(bucket, action).await?.0);
+    let document = LIFECYCLE.edit(bucket, action).await?.0.to_indented();
     cairn_s3::operation::parse_lifecycle(document.as_bytes())?;
     let database = bucket.user.visit.database()?;
     // The admin API's errors can name servers.

@@ -2,13 +2,14 @@
 
 use cairn_policy::Action;
 use cairn_s3::body::Inbound;
+use cairn_s3_wire::client;
+use cairn_s3_wire::xml::{leaf, node};
 use http::Method;
 use hyper::body::Incoming;
 use serde_json::json;
 
+use super::InBucket;
 use super::listing::{Entry, Kind, Position, Query};
-use super::xml::{leaf, node};
-use super::{InBucket, s3};
 use crate::reply::{Outcome, Problem, Reply};
 
 const PAGE_SIZE: usize = 25;
@@ -27,7 +28,7 @@ pub async fn data(bucket: &InBucket<'_>, body: Incoming) -> Outcome {
         None => request.header("content-type", fields.typed("type")).header("if-none-match", unless_confirmed(bucket)),
     };
     let response = request.stream(Inbound::from_connection(body), bucket.user.visit.header("content-length")).send().await?;
-    Ok(Reply::Json(json!({ "etag": s3::header(response.headers(), "etag") })))
+    Ok(Reply::Json(json!({ "etag": client::header(response.headers(), "etag") })))
 }
 
 pub async fn multipart(bucket: &InBucket<'_>, step: &str) -> Outcome {
@@ -74,7 +75,7 @@ async fn uploaded_bytes(bucket: &InBucket<'_>, upload: &Entry) -> Outcome<u64> {
     let (mut bytes, mut after) = (0, None::<String>);
     loop {
         let request = bucket.object(Method::GET, &upload.key)?.query("uploadId", upload.version.as_deref().unwrap_or_default());
-        let parts = request.optional("part-number-marker", after.as_deref()).parse("ListPartsResult").await?;
+        let parts = request.query("part-number-marker", after.as_deref()).parse("ListPartsResult").await?;
         bytes += parts.children_named("Part").filter_map(|part| part.child_text("Size")?.parse::<u64>().ok()).sum::<u64>();
         after = parts.child_text("NextPartNumberMarker").map(Into::into);
         if after.is_none() || parts.child_text("IsTruncated") != Some("true") {

@@ -1,8 +1,6 @@
-//! Builds S3's XML documents, and converts them for editors and templates.
+//! Edits S3's XML documents, and converts them for templates.
 
-use std::fmt::Write as _;
-
-use cairn_s3::xml::reader::Element;
+use cairn_s3_wire::xml::{Element, leaf, node};
 use serde_json::{Map, Value};
 
 /// The elements that a template gets as a list, because they can be repeated.
@@ -18,14 +16,6 @@ const REPEATED: [&str; 10] = [
     "FilterRule",
     "RoutingRule",
 ];
-
-pub fn leaf(name: &str, text: impl std::fmt::Display) -> Element {
-    Element { name: name.to_owned(), text: text.to_string(), ..Element::default() }
-}
-
-pub fn node(name: &str, children: impl IntoIterator<Item = Element>) -> Element {
-    Element { name: name.to_owned(), children: children.into_iter().collect(), ..Element::default() }
-}
 
 /// Returns the first child with this name, which is added if there is none.
 pub fn child<'a>(parent: &'a mut Element, name: &str) -> &'a mut Element {
@@ -58,27 +48,6 @@ pub fn descendants(element: &Element) -> Vec<&Element> {
     std::iter::once(element).chain(element.children.iter().flat_map(descendants)).collect()
 }
 
-/// Writes an indented document.
-pub fn write(root: &Element) -> String {
-    let mut out = String::new();
-    write_element(&mut out, root, "");
-    out
-}
-
-fn write_element(out: &mut String, Element { name, text, children, .. }: &Element, indent: &str) {
-    let _ = write!(out, "{indent}<{name}>");
-    // A text area would change literal line endings.
-    out.push_str(&quick_xml::escape::partial_escape(text).replace('\r', "&#13;").replace('\n', "&#10;"));
-    if !children.is_empty() {
-        out.push('\n');
-        for child in children {
-            write_element(out, child, &format!("{indent}  "));
-        }
-        out.push_str(indent);
-    }
-    let _ = writeln!(out, "</{name}>");
-}
-
 /// Converts an element to its text, or to a map of its children.
 pub fn to_value(element: &Element) -> Value {
     if element.children.is_empty() {
@@ -90,15 +59,4 @@ pub fn to_value(element: &Element) -> Value {
         map.entry(&child.name).or_insert_with(|| if REPEATED.contains(&child.name.as_str()) { all() } else { to_value(child) });
     }
     map.into()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn text_survives_a_round_trip() {
-        let document = node("Delete", [node("Object", [leaf("Key", " </Key>&amp;\r\n\t é ")]), leaf("Quiet", true)]);
-        assert_eq!(cairn_s3::xml::reader::parse(write(&document).as_bytes(), "Delete").ok(), Some(document));
-    }
 }

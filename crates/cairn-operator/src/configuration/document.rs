@@ -1,45 +1,36 @@
 //! Translates the fields of a spec into the documents that the gateway stores. No I/O.
 
-use quick_xml::escape::escape;
+use cairn_s3_wire::xml::{Element, leaf, node};
 
 use crate::bucket::{BucketSpec, CorsRule, Encryption, LifecycleRule, Notification, Replication, Transition, Website};
 use crate::gateway::Field;
 
 /// Returns the document that the spec asks for, or `None` if the field is unset or its list is empty.
 pub fn wanted(field: Field, spec: &BucketSpec) -> Option<String> {
-    let root = |name, rules: String| (!rules.is_empty()).then(|| element(name, &rules));
-    match field {
+    let root = match field {
         Field::Public => {
             let public = spec.public.as_ref().filter(|public| !public.prefixes.is_empty())?;
-            Some(serde_json::json!(public.prefixes).to_string())
+            return Some(serde_json::json!(public.prefixes).to_string());
         }
-        Field::Cors => root("CORSConfiguration", spec.cors.iter().map(cors_rule).collect()),
-        Field::Website => spec.website.as_ref().map(website),
+        Field::Cors => node("CORSConfiguration", spec.cors.iter().map(cors_rule)),
+        Field::Website => website(spec.website.as_ref()?),
         Field::ObjectOwnership => {
-            let ownership = text("ObjectOwnership", &format!("{:?}", spec.object_ownership?));
-            root("OwnershipControls", element("Rule", &ownership))
+            node("OwnershipControls", [node("Rule", [leaf("ObjectOwnership", format!("{:?}", spec.object_ownership?))])])
         }
-        Field::Lifecycle => root("LifecycleConfiguration", spec.lifecycle.iter().enumerate().map(lifecycle_rule).collect()),
-        Field::Encryption => spec.encryption.as_ref().map(encryption),
-        Field::Notifications => root("NotificationConfiguration", spec.notifications.iter().map(notification).collect()),
-        Field::Replication => spec.replication.as_ref().map(replication),
-    }
+        Field::Lifecycle => node("LifecycleConfiguration", spec.lifecycle.iter().enumerate().map(lifecycle_rule)),
+        Field::Encryption => encryption(spec.encryption.as_ref()?),
+        Field::Notifications => node("NotificationConfiguration", spec.notifications.iter().map(notification)),
+        Field::Replication => replication(spec.replication.as_ref()?),
+    };
+    // `status.applied` holds a digest of this text, in which released operators escape apostrophes.
+    (!root.children.is_empty()).then(|| root.to_compact().replace('\'', "&apos;"))
 }
 
-/// `children` is XML.
-fn element(name: &str, children: &str) -> String {
-    format!("<{name}>{children}</{name}>")
+fn number(name: &str, number: Option<i32>) -> Option<Element> {
+    Some(leaf(name, number?))
 }
 
-fn text(name: &str, text: &str) -> String {
-    element(name, &escape(text))
-}
-
-fn number(name: &str, number: Option<i32>) -> String {
-    number.map(|number| element(name, &number.to_string())).unwrap_or_default()
-}
-
-fn cors_rule(rule: &CorsRule) -> String {
+fn cors_rule(rule: &CorsRule) -> Element {
     let methods = rule.allowed_methods.iter().map(|method| format!("{method:?}").to_uppercase()).collect();
     let lists = [
         ("AllowedOrigin", &rule.allowed_origins),
@@ -47,70 +38,67 @@ fn cors_rule(rule: &CorsRule) -> String {
         ("AllowedHeader", &rule.allowed_headers),
         ("ExposeHeader", &rule.expose_headers),
     ];
-    let children: String = lists.into_iter().flat_map(|(name, list)| list.iter().map(move |item| text(name, item))).collect();
-    element("CORSRule", &(children + &number("MaxAgeSeconds", rule.max_age_seconds)))
+    let children = lists.into_iter().flat_map(|(name, list)| list.iter().map(move |item| leaf(name, item)));
+    node("CORSRule", children.chain(number("MaxAgeSeconds", rule.max_age_seconds)))
 }
 
-fn website(website: &Website) -> String {
-    let mut children = element("IndexDocument", &text("Suffix", website.index_document.as_deref().unwrap_or("index.html")));
-    children.extend(website.error_document.as_ref().map(|key| element("ErrorDocument", &text("Key", key))));
-    element("WebsiteConfiguration", &children)
+fn website(website: &Website) -> Element {
+    let index = node("IndexDocument", [leaf("Suffix", website.index_document.as_deref().unwrap_or("index.html"))]);
+    let error = website.error_document.as_ref().map(|key| node("ErrorDocument", [leaf("Key", key)]));
+    node("WebsiteConfiguration", [index].into_iter().chain(error))
 }
 
-fn lifecycle_rule((index, rule): (usize, &LifecycleRule)) -> String {
-    let filter = element("Filter", &text("Prefix", &rule.prefix.0));
-    let mut children = [text("ID", &format!("spec.lifecycle.{index}")), filter, text("Status", "Enabled")].concat();
+fn lifecycle_rule((index, rule): (usize, &LifecycleRule)) -> Element {
+    let filter = node("Filter", [leaf("Prefix", &rule.prefix.0)]);
+    let children = [leaf("ID", format!("spec.lifecycle.{index}")), filter, leaf("Status", "Enabled")];
     let expiration = match (rule.expire_days, rule.noncurrent_expire_days) {
         // Otherwise the delete marker of each deleted object would remain after its versions. `Days` removes it too.
-        (None, Some(_)) => text("ExpiredObjectDeleteMarker", "true"),
+        (None, Some(_)) => Some(leaf("ExpiredObjectDeleteMarker", true)),
         (days, _) => number("Days", days),
     };
     let kept = number("NewerNoncurrentVersions", rule.keep_noncurrent_versions);
-    let transition = |days, transition: Option<&Transition>| {
-        transition.map(|to| number(days, Some(to.days)) + &text("StorageClass", &to.storage_class)).unwrap_or_default()
+    let transition = |days, to: Option<&Transition>| {
+        to.map(|to| [leaf(days, to.days), leaf("StorageClass", &to.storage_class)]).into_iter().flatten()
     };
     let actions = [
-        ("Transition", transition("Days", rule.transition.as_ref())),
-        ("NoncurrentVersionTransition", transition("NoncurrentDays", rule.noncurrent_transition.as_ref())),
-        ("Expiration", expiration),
-        ("NoncurrentVersionExpiration", number("NoncurrentDays", rule.noncurrent_expire_days) + &kept),
-        ("AbortIncompleteMultipartUpload", number("DaysAfterInitiation", rule.abort_upload_days)),
+        node("Transition", transition("Days", rule.transition.as_ref())),
+        node("NoncurrentVersionTransition", transition("NoncurrentDays", rule.noncurrent_transition.as_ref())),
+        node("Expiration", expiration),
+        node("NoncurrentVersionExpiration", number("NoncurrentDays", rule.noncurrent_expire_days).into_iter().chain(kept)),
+        node("AbortIncompleteMultipartUpload", number("DaysAfterInitiation", rule.abort_upload_days)),
     ];
-    children.extend(actions.iter().filter(|(_, action)| !action.is_empty()).map(|(name, action)| element(name, action)));
-    element("Rule", &children)
+    node("Rule", children.into_iter().chain(actions.into_iter().filter(|action| !action.children.is_empty())))
 }
 
-fn encryption(encryption: &Encryption) -> String {
+fn encryption(encryption: &Encryption) -> Element {
     let default = match &encryption.kms_key {
-        Some(key) => text("SSEAlgorithm", "aws:kms") + &text("KMSMasterKeyID", key),
-        None => text("SSEAlgorithm", "AES256"),
+        Some(key) => vec![leaf("SSEAlgorithm", "aws:kms"), leaf("KMSMasterKeyID", key)],
+        None => vec![leaf("SSEAlgorithm", "AES256")],
     };
-    element("ServerSideEncryptionConfiguration", &element("Rule", &element("ApplyServerSideEncryptionByDefault", &default)))
+    node("ServerSideEncryptionConfiguration", [node("Rule", [node("ApplyServerSideEncryptionByDefault", default)])])
 }
 
-fn notification(rule: &Notification) -> String {
+fn notification(rule: &Notification) -> Element {
     let defaults = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"].into_iter().filter(|_| rule.events.is_empty());
-    let events: String = rule.events.iter().map(String::as_str).chain(defaults).map(|name| text("Event", name)).collect();
-    let filters: String = [("prefix", rule.prefix.as_ref().map(|prefix| &prefix.0)), ("suffix", rule.suffix.as_ref())]
+    let events = rule.events.iter().map(String::as_str).chain(defaults).map(|name| leaf("Event", name));
+    let filters = [("prefix", rule.prefix.as_ref().map(|prefix| &prefix.0)), ("suffix", rule.suffix.as_ref())]
         .into_iter()
-        .filter_map(|(name, value)| Some(element("FilterRule", &(text("Name", name) + &text("Value", value?)))))
-        .collect();
-    let queue = text("Queue", &format!("arn:aws:sqs:::{}", rule.remote));
-    element("QueueConfiguration", &[queue, events, element("Filter", &element("S3Key", &filters))].concat())
+        .filter_map(|(name, value)| Some(node("FilterRule", [leaf("Name", name), leaf("Value", value?)])));
+    let queue = leaf("Queue", format!("arn:aws:sqs:::{}", rule.remote));
+    node("QueueConfiguration", [queue].into_iter().chain(events).chain([node("Filter", [node("S3Key", filters)])]))
 }
 
-fn replication(replication: &Replication) -> String {
-    let option =
-        |name, value: Option<bool>| element(name, &text("Status", if value == Some(false) { "Disabled" } else { "Enabled" }));
+fn replication(replication: &Replication) -> Element {
+    let option = |name, value| node(name, [leaf("Status", if value == Some(false) { "Disabled" } else { "Enabled" })]);
     let rule = [
-        text("ID", "spec.replication"),
-        text("Status", "Enabled"),
-        element("Filter", &text("Prefix", replication.prefix.as_ref().map_or("", |prefix| &prefix.0))),
+        leaf("ID", "spec.replication"),
+        leaf("Status", "Enabled"),
+        node("Filter", [leaf("Prefix", replication.prefix.as_ref().map_or("", |prefix| &prefix.0))]),
         option("DeleteMarkerReplication", replication.delete_markers),
         option("ExistingObjectReplication", replication.existing_objects),
-        element("Destination", &text("Bucket", &replication.bucket)),
+        node("Destination", [leaf("Bucket", &replication.bucket)]),
     ];
-    element("ReplicationConfiguration", &(text("Role", &replication.remote) + &element("Rule", &rule.concat())))
+    node("ReplicationConfiguration", [leaf("Role", &replication.remote), node("Rule", rule)])
 }
 
 #[cfg(test)]
@@ -207,7 +195,7 @@ mod tests {
 
     #[test]
     fn markup_in_a_prefix_stays_text() {
-        let found = document(Field::Lifecycle, &json!([{ "prefix": "</Prefix>&", "expireDays": 1 }])).unwrap();
-        assert!(found.contains("<Filter><Prefix>&lt;/Prefix&gt;&amp;</Prefix></Filter>"), "{found}");
+        let found = document(Field::Lifecycle, &json!([{ "prefix": "</Prefix>&'\"", "expireDays": 1 }])).unwrap();
+        assert!(found.contains("<Filter><Prefix>&lt;/Prefix&gt;&amp;&apos;&quot;</Prefix></Filter>"), "{found}");
     }
 }

@@ -5,22 +5,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use cairn_admin_api::{
     self as api, DEFAULT_ACCOUNT, ExpireKey, Failure, FailureCode, Grant, NewBucket, NewKey, NewTenant, Scope, SetVersioning,
-    Tenant, Versioning, encode, endpoints,
+    Tenant, Versioning, endpoints,
 };
 use cairn_admin_client::Client;
 use cairn_config::tls;
 use cairn_disk::{Clock, Environment};
 use cairn_http::{Limits, Origin, Server};
 
-use cairn_s3::auth::client::{Unsigned, sign};
-use cairn_s3::text::date::iso8601;
+use cairn_s3_wire::client::{ErrorResponse, Request, Signer};
+use cairn_s3_wire::text::date::iso8601_string;
 use cairn_types::{BucketName, StoreFormat};
 
-use http::{Request, StatusCode};
+use http::Method;
+use http::header::CONTENT_LENGTH;
 use tokio_rustls::rustls::ClientConfig;
 
 use super::{
@@ -140,15 +139,6 @@ fn key(found: api::Key, now: &str) -> Key {
     }
 }
 
-/// One request of a probe.
-struct ProbeRequest<'a> {
-    method: &'a str,
-    path: &'a str,
-    query: &'a str,
-    /// Whether it carries a precondition that always fails.
-    is_conditional: bool,
-}
-
 impl Gateway {
     /// Creates a client. `ca_cert` is the CA certificate file that verifies the S3 endpoint.
     pub fn new(admin: Client, ca_cert: Option<&Path>, failpoint: Failpoint) -> Result<Self, String> {
@@ -179,38 +169,6 @@ impl Gateway {
         Ok(cairn_http::Client::new(server, Limits::new(PROBE_TIMEOUT, RESPONSE_BYTES_MAX)))
     }
 
-    /// Sends one request, and returns the status and the S3 error code, or else the reason why the probe failed.
-    async fn send(
-        &self,
-        client: &cairn_http::Client,
-        endpoint: &Endpoint,
-        credentials: &Credentials,
-        request: &ProbeRequest<'_>,
-    ) -> Result<(StatusCode, String), String> {
-        let host = endpoint.authority();
-        let seconds = self.clock.wall().as_secs();
-        let ProbeRequest { method, path, query, is_conditional } = request;
-        let unsigned = Unsigned { method, host: &host, path, query };
-        let (id, secret) = (&credentials.access_key_id, credentials.secret_access_key.as_bytes());
-        let separator = if query.is_empty() { "" } else { "?" };
-        let mut built = Request::builder().method(*method).uri(format!("{path}{separator}{query}")).header("host", &host);
-        for (name, value) in sign(&unsigned, id, secret, &endpoint.region, seconds) {
-            built = built.header(name, value);
-        }
-        if *is_conditional {
-            built = built.header("if-match", "\"00000000000000000000000000000000\"").header("content-length", "0");
-        }
-        let url = endpoint.url();
-        let built = built.body(Bytes::new()).map_err(|error| format!("cannot reach {url}: {error}"))?;
-        let response = client.send(built).await.map_err(|error| match error {
-            cairn_http::Error::TimedOut(deadline) => format!("{url} did not respond within {} s", deadline.as_secs()),
-            error => format!("cannot reach {url}: {error}"),
-        })?;
-        let (status, body) = (response.status(), String::from_utf8_lossy(response.body()));
-        let code = body.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")).map_or("", |(code, _)| code);
-        Ok((status, code.to_owned()))
-    }
-
     /// Tests a user's key at the published endpoint, and explains a failure.
     ///
     /// It sends an empty listing and, for a read-write key, a PUT whose precondition always fails. The gateway checks permissions
@@ -222,22 +180,32 @@ impl Gateway {
         permissions: &Permissions,
         credentials: &Credentials,
     ) -> Result<(), String> {
-        let bucket_uri = format!("/{bucket}");
-        let prefix = permissions.prefix.as_deref().map(encode);
-        let object = format!("{bucket_uri}/{}{PROBED_KEY}", prefix.as_deref().unwrap_or_default().replace("%2F", "/"));
-        let mut query = "list-type=2&max-keys=0".to_owned();
-        query.extend(prefix.map(|prefix| format!("&prefix={prefix}")));
-        let lists = ProbeRequest { method: "GET", path: &bucket_uri, query: &query, is_conditional: false };
-        let writes = ProbeRequest { method: "PUT", path: &object, query: "", is_conditional: true };
-        let wanted: &[ProbeRequest<'_>] = if permissions.access == Access::Write { &[lists, writes] } else { &[lists] };
-        let url = endpoint.url();
-        let client = self.s3_client(endpoint).map_err(|error| format!("cannot reach {url}: {error}"))?;
-        for request in wanted {
-            match self.send(&client, endpoint, credentials, request).await? {
-                (status, _) if status.is_success() && !request.is_conditional => {}
-                (StatusCode::PRECONDITION_FAILED | StatusCode::NOT_FOUND, code)
-                    if request.is_conditional && matches!(code.as_str(), "PreconditionFailed" | "NoSuchKey") => {}
-                (status, code) => return Err(format!("{url} returned {status} {code} for a request with the bucket's key")),
+        let (url, host) = (endpoint.url(), &endpoint.authority());
+        let unreachable = |error: &dyn std::fmt::Display| format!("cannot reach {url}: {error}");
+        let (access_key_id, secret) = (&*credentials.access_key_id, credentials.secret_access_key.as_bytes());
+        let signer = Signer { access_key_id, secret, region: &endpoint.region, host, now: self.clock.wall().as_secs() };
+        let client = self.s3_client(endpoint).map_err(|error| unreachable(&error))?;
+        let (bucket, prefix) = (bucket.as_str(), permissions.prefix.as_deref());
+        let list = Request::bucket(Method::GET, bucket).query("list-type", "2").query("max-keys", "0").query("prefix", prefix);
+        let write = Request::object(Method::PUT, bucket, &format!("{}{PROBED_KEY}", prefix.unwrap_or_default()))
+            .header("if-match", "\"00000000000000000000000000000000\"");
+        for (request, is_write) in
+            [(list, false)].into_iter().chain((permissions.access == Access::Write).then_some((write, true)))
+        {
+            let mut request = request.sign(&signer).map_err(|error| unreachable(&error))?;
+            // A proxy may drop this header, so it is not signed.
+            request.headers_mut().extend(is_write.then_some((CONTENT_LENGTH, 0.into())));
+            let response = client.send(request).await.map_err(|error| match error {
+                cairn_http::Error::TimedOut(deadline) => format!("{url} did not respond within {} s", deadline.as_secs()),
+                error => unreachable(&error),
+            })?;
+            let ErrorResponse { status, code, .. } = ErrorResponse::read(response.status(), response.headers(), response.body());
+            let is_expected = match status.as_u16() {
+                404 | 412 if is_write => matches!(&*code, "PreconditionFailed" | "NoSuchKey"),
+                _ => status.is_success() && !is_write,
+            };
+            if !is_expected {
+                return Err(format!("{url} returned {status} {code} for a request with the bucket's key"));
             }
         }
         Ok(())
@@ -407,8 +375,7 @@ impl Gateway {
         let (tenant, description) = (Some(tenant.to_owned()), Some(description.to_owned()));
         let filter = api::KeyFilter { tenant, account: Some(DEFAULT_ACCOUNT.to_owned()), description, ..Default::default() };
         let keys = found(self.admin.list(endpoints::ListKeys(filter)).await)?;
-        let now = iso8601(u64::try_from(self.clock.wall().as_millis()).unwrap_or(u64::MAX));
-        let now = String::from_utf8_lossy(&now);
+        let now = iso8601_string(u64::try_from(self.clock.wall().as_millis()).unwrap_or(u64::MAX));
         Ok(keys.unwrap_or_default().into_iter().map(|found| key(found, &now)).collect())
     }
 

@@ -61,6 +61,12 @@ pub fn iso8601(milliseconds: u64) -> [u8; 24] {
     out
 }
 
+/// Like [`iso8601`], as a string.
+#[must_use]
+pub fn iso8601_string(milliseconds: u64) -> String {
+    String::from_utf8_lossy(&iso8601(milliseconds)).into_owned()
+}
+
 /// Like [`iso8601`], truncated to whole seconds. Listings must agree with `Last-Modified`, because tools compare the two (`aws s3
 /// sync --exact-timestamps`).
 #[must_use]

@@ -5,6 +5,8 @@ use std::io::Write as _;
 
 use bytes::Bytes;
 
+use super::Element;
+
 /// The S3 XML namespace.
 pub const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
@@ -132,6 +134,17 @@ impl XmlWriter {
         Bytes::from(self.out)
     }
 
+    fn element(&mut self, element: &Element) {
+        self.open(&element.name);
+        self.contents(element);
+        self.close(&element.name);
+    }
+
+    fn contents(&mut self, element: &Element) {
+        self.content(&element.text);
+        element.children.iter().for_each(|child| self.element(child));
+    }
+
     fn escaped(&mut self, text: &[u8]) {
         let mut plain_from = 0;
         for (at, byte) in text.iter().enumerate() {
@@ -148,9 +161,54 @@ impl XmlWriter {
     }
 }
 
+impl Element {
+    /// Returns the body of a request, with an XML declaration and S3's namespace.
+    pub fn to_document(&self) -> Bytes {
+        let mut writer = XmlWriter::new(256);
+        writer.open_root(&self.name);
+        writer.contents(self);
+        writer.close(&self.name);
+        writer.finish()
+    }
+
+    /// Returns the element without a declaration, a namespace or indentation.
+    pub fn to_compact(&self) -> String {
+        let mut writer = XmlWriter { out: Vec::new() };
+        writer.element(self);
+        String::from_utf8_lossy(&writer.out).into_owned()
+    }
+
+    /// Returns the element with one descendant on each line, for a person to edit.
+    pub fn to_indented(&self) -> String {
+        let name = &self.name;
+        if self.children.is_empty() {
+            // A text area would change literal line endings. Quotes are easier to read unescaped.
+            return self.to_compact().replace('\n', "&#10;").replace("&quot;", "\"") + "\n";
+        }
+        let children: String = self.children.iter().map(Self::to_indented).collect();
+        let lines: String = children.split_inclusive('\n').flat_map(|line| ["  ", line]).collect();
+        format!("<{name}>\n{lines}</{name}>\n")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::xml::{leaf, node, parse};
+
+    #[test]
+    fn text_of_a_tree_survives_a_round_trip() {
+        let tree = node("Delete", [node("Object", [leaf("Key", " </Key>&amp;&quot;\"\r\n\t é ")]), leaf("Quiet", true)]);
+        for written in [tree.to_document(), tree.to_compact().into(), tree.to_indented().into()] {
+            assert_eq!(parse(&written, "Delete").as_ref(), Ok(&tree));
+        }
+    }
+
+    #[test]
+    fn indented_tree_has_one_element_on_each_line() {
+        let tree = node("A", [node("B", [leaf("C", "\"x\"\n")]), node("D", [])]);
+        assert_eq!(tree.to_indented(), "<A>\n  <B>\n    <C>\"x\"&#10;</C>\n  </B>\n  <D></D>\n</A>\n");
+    }
 
     #[test]
     fn texts_are_escaped() {

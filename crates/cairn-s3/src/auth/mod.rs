@@ -9,7 +9,6 @@
 //! - Every failure has AWS's error code ("Authenticating Requests (AWS Signature Version 4)", S3 API reference).
 
 pub mod authorizer;
-pub mod client;
 mod coverage;
 mod credential;
 mod form;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cairn_s3_wire::client::{self, Signer};
 use cairn_s3_wire::sigv4::{CredentialScope, EMPTY_SHA256_HEXADECIMAL, SigningKey};
 use cairn_store::api::ObjectBodyExt as _;
 use cairn_testkit::test_store::{ROOT, SECRET, TestStore};
@@ -261,13 +262,13 @@ async fn malformed_headers_get_specific_errors() {
 #[tokio::test]
 async fn signature_may_name_any_region_and_covers_it() {
     for region in ["us-east-1", "minio", "garage", "eu-west-1", ""] {
-        let request = client::Unsigned { method: "GET", host: "h", path: "/b/k", query: "" };
-        let signed = client::sign(&request, ROOT, SECRET.as_bytes(), region, NOW);
-        let mut headers = borrowed(&signed);
-        headers.push(("host", "h"));
+        let signer = Signer { access_key_id: ROOT, secret: SECRET.as_bytes(), region, host: "h", now: NOW };
+        let signed = client::Request::object(http::Method::GET, "b", "k").sign(&signer).unwrap();
+        let mut headers: Vec<_> = signed.headers().iter().map(|(name, value)| (name.as_str(), value.to_str().unwrap())).collect();
         assert_eq!(code(NOW, "GET", "/b/k", &headers).await, "", "{region}");
-        let moved = signed[0].1.replace(&format!("/{region}/s3"), "/elsewhere/s3");
-        headers[0].1 = &moved;
+        let authorization = headers.iter().position(|(name, _)| *name == "authorization").unwrap();
+        let moved = headers[authorization].1.replace(&format!("/{region}/s3"), "/elsewhere/s3");
+        headers[authorization].1 = &moved;
         assert_eq!(code(NOW, "GET", "/b/k", &headers).await, "SignatureDoesNotMatch", "{region}");
     }
 }

@@ -135,7 +135,7 @@ impl Context for RequestContext<'_> {
             _ if name.starts_with("x-amz-object-lock-") && !operation.describes_new_object() => None,
             "x-amz-object-lock-retain-until-date" => {
                 let text = latin1::decode_unless_utf8(value);
-                let in_utc = |until| String::from_utf8_lossy(&date::iso8601(until)).into_owned().into();
+                let in_utc = |until| date::iso8601_string(until).into();
                 Some(date::parse_iso8601(&text).map_or(text, in_utc))
             }
             "x-amz-metadata-directive" if operation != Operation::CopyObject => None,

@@ -99,7 +99,7 @@ async fn change(call: &Call<'_>, bucket: &Bucket, change: VersionChange) -> S3Re
     // Policies see the body's values under the names of the headers that set them in an upload.
     let headers = match &change {
         VersionChange::Retention { retention: Some(Retention { mode, until }), .. } => {
-            vec![(MODE, mode.name().to_owned()), (UNTIL, String::from_utf8_lossy(&date::iso8601(until.0)).into_owned())]
+            vec![(MODE, mode.name().to_owned()), (UNTIL, date::iso8601_string(until.0))]
         }
         VersionChange::LegalHold(is_on) => vec![(LEGAL_HOLD, if *is_on { "ON" } else { "OFF" }.to_owned())],
         _ => Vec::new(),

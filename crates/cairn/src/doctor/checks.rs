@@ -305,7 +305,7 @@ fn clock(environment: &Environment, locations: &[ZoneLocation]) -> Finding {
         modified.duration_since(std::time::UNIX_EPOCH).ok().map(|since| since.as_secs())
     });
     let newest = written.max().unwrap_or(0);
-    let shown = String::from_utf8_lossy(&cairn_s3::text::date::iso8601(now.saturating_mul(1000))).into_owned();
+    let shown = cairn_s3::text::date::iso8601_string(now.saturating_mul(1000));
     let is_behind_files = newest > now.saturating_add(FUTURE_SECONDS_MAX);
     if now < NOW_MIN_SECONDS || is_behind_files {
         let why = if is_behind_files { "but a zone has a file with a later modification time" } else { "which is in the past" };

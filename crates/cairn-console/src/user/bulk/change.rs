@@ -3,14 +3,14 @@
 use std::collections::HashMap;
 
 use cairn_admin_api::encode;
-use cairn_s3::xml::reader::Element;
+use cairn_s3_wire::client::{self, ErrorResponse};
+use cairn_s3_wire::xml::{Element, leaf, node};
 use futures::{StreamExt as _, stream};
 use http::{Method, StatusCode};
 
 use super::Task;
 use crate::reply::{Outcome, Problem};
 use crate::user::listing::Entry;
-use crate::user::xml::{leaf, node};
 use crate::user::{InBucket, s3};
 
 const REQUESTS_AT_ONCE: usize = 16;
@@ -80,7 +80,7 @@ pub async fn apply(bucket: &InBucket<'_>, destination: &InBucket<'_>, tasks: &[T
         Some((version, _)) => match errors.get(&(task.entry.key.as_str(), version)) {
             None => Ok(()),
             Some(error) if error.child_text("Code") == Some("PreconditionFailed") => Err(written_meanwhile()),
-            Some(error) => Err(s3::problem(StatusCode::FORBIDDEN, error)),
+            Some(error) => Err(ErrorResponse::of_element(StatusCode::FORBIDDEN, error).into()),
         },
     };
     let outcomes: Vec<_> = tasks.iter().map(outcome).collect();
@@ -134,7 +134,7 @@ fn upload_id(upload: &Entry) -> Outcome<&str> {
 }
 
 async fn delete(bucket: &InBucket<'_>, key: &str, (version, etag): Deletion<'_>) -> Outcome<()> {
-    match bucket.object(Method::DELETE, key)?.optional("versionId", version).header("if-match", etag).bytes().await {
+    match bucket.object(Method::DELETE, key)?.query("versionId", version).header("if-match", etag).bytes().await {
         Err(problem) if problem.status == StatusCode::PRECONDITION_FAILED => Err(written_meanwhile()),
         outcome => outcome.map(drop),
     }
@@ -147,13 +147,13 @@ pub async fn copy(
     existing: &Existing,
 ) -> Outcome<String> {
     let headers = bucket.head(key, version).await?;
-    let etag = s3::header(&headers, "etag").ok_or_else(|| Problem::internal("an object has no ETag"))?;
+    let etag = client::header(&headers, "etag").ok_or_else(|| Problem::internal("an object has no ETag"))?;
     let version = version.map(|id| format!("?versionId={}", encode(id))).unwrap_or_default();
     let source = format!("{}/{}{version}", bucket.name, s3::encode_key(key));
     let request = destination.object(Method::PUT, new_key)?.header("x-amz-copy-source", Some(&source));
     let mut request = request.header("x-amz-copy-source-if-match", Some(etag));
     for name in COPIED_HEADERS {
-        request = request.header(name, s3::header(&headers, name));
+        request = request.header(name, client::header(&headers, name));
     }
     let request = match existing {
         Existing::None => request.header("if-none-match", Some("*")),

@@ -40,7 +40,7 @@ pub async fn restore(step: &mut Step<'_>) -> Outcome<Vec<Task>> {
     let histories = step.selection.histories(bucket, &mut step.progress.cursor, step.limit, |row| !row.is_marker()).await?;
     // The removal of a delete marker is not replicated, so the object would stay deleted in the replica.
     let is_replicated = bucket.found.as_ref().is_some_and(|found| !matches!(found.config.get::<ReplicationRecord>(), Ok(None)));
-    let task = |History { newest, wanted, depth }| match wanted.filter(|_| newest.is_marker() && newest.seconds() >= since) {
+    let task = |History { newest, wanted, depth }| match wanted.filter(|_| newest.is_marker() && seconds(&newest) >= since) {
         None => Task::none(newest, Effect::Unchanged),
         Some(entry) => {
             // Unlike a copy, the uncovered version needs no quota and has its ACL. A write can take over the ID `null`.
@@ -61,7 +61,7 @@ pub async fn rewind(step: &mut Step<'_>) -> Outcome<Vec<Task>> {
         // The rewind's own versions must be newer than its start, so that a rewind to the start undoes it.
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    let histories = step.selection.histories(bucket, &mut step.progress.cursor, step.limit, |row| row.seconds() <= to).await?;
+    let histories = step.selection.histories(bucket, &mut step.progress.cursor, step.limit, |row| seconds(row) <= to).await?;
     check_bucket(bucket, to)?;
     let mut tasks = Vec::new();
     for History { newest, wanted, .. } in histories {
@@ -72,7 +72,7 @@ pub async fn rewind(step: &mut Step<'_>) -> Outcome<Vec<Task>> {
         };
         tasks.push(match wanted {
             _ if is_unchanged => Task::none(newest, Effect::Unchanged),
-            _ if newest.seconds() > started => {
+            _ if seconds(&newest) > started => {
                 let change = Change::Refused(StatusCode::PRECONDITION_FAILED, WRITTEN_MEANWHILE);
                 Task { entry: newest, effect: Effect::Skipped, change }
             }
@@ -114,7 +114,7 @@ async fn is_same(bucket: &InBucket<'_>, first: &Entry, second: &Entry) -> bool {
         let headers = bucket.head(&entry.key, version).await.ok()?;
         let headers = headers.iter().filter(|(name, _)| !OWN_HEADERS.iter().any(|own| name.as_str().starts_with(own)));
         let headers: HeaderMap = headers.map(|(name, value)| (name.clone(), value.clone())).collect();
-        let tags = bucket.object(Method::GET, &entry.key).ok()?.optional("versionId", version).subresource("tagging");
+        let tags = bucket.object(Method::GET, &entry.key).ok()?.query("versionId", version).subresource("tagging");
         Some((headers, tags.bytes().await.ok()))
     };
     if (&first.etag, first.size) != (&second.etag, second.size) {
@@ -122,4 +122,9 @@ async fn is_same(bucket: &InBucket<'_>, first: &Entry, second: &Entry) -> bool {
     }
     let (first, second) = (details(first).await, details(second).await);
     first.is_some() && first == second
+}
+
+/// When an entry was written, in Unix seconds. Listings have no finer times.
+fn seconds(entry: &Entry) -> u64 {
+    entry.modified_ms().unwrap_or(0) / 1000
 }
