@@ -26,6 +26,7 @@ use tokio::time::{Instant, timeout};
 pub use origin::{Origin, OriginError};
 pub use server::Server;
 pub use stream::Body;
+use stream::Receiving;
 
 /// How long an idle connection is kept. It is shorter than common idle timeouts of servers, including the admin API's.
 const IDLE_MAX: Duration = Duration::from_secs(3);
@@ -113,7 +114,8 @@ impl Client {
         let (mut request, silence_max) = (request.map(Full::new), self.limits.timeout);
         request.headers_mut().entry(HOST).or_insert_with(|| self.server.host());
         let (sender, response) = timeout(silence_max, self.start(request)).await.unwrap_or(Err(Error::TimedOut(silence_max)))?;
-        Ok(response.map(|incoming| Body { incoming, sender: Some(sender), pool: self.pool.clone(), silence_max }))
+        Ok(response
+            .map(|incoming| Receiving { incoming, sender: Some(sender), pool: self.pool.clone(), silence_max }.into_body()))
     }
 
     /// Sends the request on an idle connection, or on a new one.

@@ -43,30 +43,6 @@ impl RemoteError {
         use StoreError::{Busy, OutcomeUnknown, PreconditionFailed, Unavailable};
         matches!(self, Self::Unavailable(_) | Self::Store(Busy(_) | Unavailable(_) | OutcomeUnknown(_) | PreconditionFailed))
     }
-
-    /// Whether the import of other keys can continue.
-    pub(crate) fn affects_one_key(&self) -> bool {
-        use StoreError::{BucketState, Internal, NoSuchUpload, NoSuchVersion, ObjectLock};
-        match self {
-            Self::Store(error) => matches!(error, BucketState(_) | Internal(_) | NoSuchUpload | NoSuchVersion | ObjectLock(_)),
-            _ => true,
-        }
-    }
-
-    /// The error for an S3 client. It never says that something is missing (I3), and does not name the source.
-    pub(crate) fn for_client(self) -> StoreError {
-        use StoreError::{Busy, NoSuchBucket, OutOfSpace, QuotaExceeded, Unavailable};
-        match self {
-            Self::Store(error @ (Busy(_) | Unavailable(_) | NoSuchBucket | OutOfSpace | QuotaExceeded)) => error,
-            Self::Untransferable(_) => {
-                StoreError::BucketState("The object is on the source of an import, and cannot be read there.")
-            }
-            error => {
-                tracing::debug!(%error, "a request to an importing bucket failed");
-                Unavailable("The bucket is being imported, and its source is not available.".to_owned())
-            }
-        }
-    }
 }
 
 impl From<cairn_types::codec::DecodeError> for RemoteError {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_disk::Clock;
+use cairn_disk::Environment;
 use cairn_store::api::{ObjectStore, Page, SettingCondition, StoreError, StoreResult, StoreSettings as _};
 use cairn_store::encryption::{DataKey, EncryptionMode, NewKey, WrappingKey};
 use cairn_store::{Databases, Store};
@@ -13,7 +13,7 @@ use cairn_types::records::{OfStore, Registered, RemoteGrant, RemoteRecord, Remot
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::client::Service;
+use crate::client::{Network, S3Client, trusting};
 use crate::delivery::{Kafka, Webhook};
 use crate::{RemoteError, RemoteResult};
 
@@ -26,7 +26,8 @@ pub struct Remotes {
     /// The store across all catalog databases, without the checks of `serving`.
     pub(crate) objects: Arc<dyn ObjectStore>,
     pub(crate) databases: Databases,
-    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) environment: Environment,
+    network: Arc<dyn Network>,
     /// Each remote, with the encoded record that it was made from.
     clients: Mutex<HashMap<String, (Bytes, Arc<Remote>)>>,
 }
@@ -40,7 +41,7 @@ pub(crate) struct Remote {
 }
 
 pub(crate) enum Client {
-    S3(Arc<Service>),
+    S3(Arc<S3Client>),
     Webhook(Webhook),
     Kafka(Kafka),
 }
@@ -66,8 +67,13 @@ fn context(name: &str, service: &RemoteService) -> String {
 
 impl Remotes {
     /// `objects` routes requests to the `databases`.
-    pub fn new(objects: Arc<dyn ObjectStore>, databases: Databases, clock: Arc<dyn Clock>) -> Arc<Self> {
-        Arc::new(Self { objects, databases, clock, clients: Mutex::default() })
+    pub fn new(
+        objects: Arc<dyn ObjectStore>,
+        databases: Databases,
+        environment: &Environment,
+        network: Arc<dyn Network>,
+    ) -> Arc<Self> {
+        Arc::new(Self { objects, databases, environment: environment.clone(), network, clients: Mutex::default() })
     }
 
     pub(crate) fn store(&self, database: usize) -> StoreResult<&Arc<Store>> {
@@ -95,7 +101,7 @@ impl Remotes {
             _ => {}
         }
         let problem = match self.new_client(&service, ca.as_deref(), &secret)? {
-            Client::S3(service) => service.check().await.map(|()| None)?,
+            Client::S3(client) => client.check().await.map(|()| None)?,
             Client::Kafka(kafka) => kafka.partitions().await.map(|_| None)?,
             Client::Webhook(webhook) => webhook.test().await.err().map(|error| error.to_string()),
         };
@@ -153,16 +159,16 @@ impl Remotes {
     }
 
     fn new_client(&self, service: &RemoteService, ca: Option<&str>, secret: &str) -> RemoteResult<Client> {
-        let clock = self.clock.clone();
+        let (environment, network) = (&self.environment, &*self.network);
         Ok(match service {
             RemoteService::S3 { url, region, access_key_id } => {
-                Client::S3(Arc::new(Service::new(url, region, ca, (access_key_id, secret), clock)?))
+                Client::S3(Arc::new(S3Client::new(url, region, ca, (access_key_id, secret), environment, network)?))
             }
             RemoteService::Webhook { url, events_per_request } => {
-                Client::Webhook(Webhook::new(url, *events_per_request, ca, secret, clock)?)
+                Client::Webhook(Webhook::new(url, *events_per_request, ca, secret, environment.clock.clone(), network)?)
             }
             RemoteService::Kafka { brokers, topic, uses_tls, sasl } => {
-                let tls = uses_tls.then(|| crate::client::trusting(ca)).transpose()?;
+                let tls = uses_tls.then(|| trusting(ca)).transpose()?;
                 Client::Kafka(Kafka::new(brokers, topic, tls, sasl.as_ref(), secret)?)
             }
         })
@@ -182,15 +188,15 @@ impl Remotes {
     }
 
     /// The client of an S3 remote.
-    pub(crate) async fn service(&self, name: &str) -> RemoteResult<Arc<Service>> {
+    pub(crate) async fn s3_client(&self, name: &str) -> RemoteResult<Arc<S3Client>> {
         match &self.connected(name).await?.client {
-            Client::S3(service) => Ok(service.clone()),
+            Client::S3(client) => Ok(client.clone()),
             _ => Err(RemoteError::Invalid(format!("the remote {name} is not an S3 service"))),
         }
     }
 
     /// The names of the buckets that a remote's credentials can list.
     pub async fn buckets(&self, name: &str) -> RemoteResult<Vec<String>> {
-        self.service(name).await?.buckets().await
+        self.s3_client(name).await?.buckets().await
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_admin_server::{Backend, Database};
 use cairn_disk::Environment;
 use cairn_jobs::{Context, Job, Registration, Round};
-use cairn_remote::{Imports, Remotes};
+use cairn_remote::{Imports, Remotes, TcpNetwork};
 use cairn_store::api::ObjectStore;
 use cairn_store::metering::Metering;
 use cairn_store::secrets::KeyRing;
@@ -48,7 +48,7 @@ impl Services {
         // Clustered mode always uses the router, so that a gateway notices a database that other gateways added and it does not
         // know.
         let router: Arc<dyn ObjectStore> = if engines.catalog().is_shared() { shard(engines, &databases) } else { first.clone() };
-        let imports = Imports::start(Remotes::new(router, databases.clone(), environment.clock.clone()));
+        let imports = Imports::start(Remotes::new(router, databases.clone(), environment, Arc::new(TcpNetwork)));
         let metering = Metering::start(&databases, environment.clock.clone());
         Self { databases, objects: imports.serving(), imports, metering }
     }

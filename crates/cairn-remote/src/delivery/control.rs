@@ -40,7 +40,8 @@ impl Remotes {
         }
         let Some(ReplicationRecord { remote, bucket, .. }) = replication else { return Ok(()) };
         self.check_grant(&remote, tenant, Some(&bucket)).await?;
-        match async { Destination::connect(self.connected(&remote).await?, self.service(&remote).await?, &bucket).await }.await {
+        match async { Destination::connect(self.connected(&remote).await?, self.s3_client(&remote).await?, &bucket).await }.await
+        {
             Ok(destination) => destination.map(drop).map_err(StoreError::Destination),
             Err(RemoteError::Store(error)) => Err(error),
             // The cause names the remote's address, which only administrators may see.

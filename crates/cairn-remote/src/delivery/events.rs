@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cairn_catalog::Change;
-use cairn_s3::text::{date, percent};
+use cairn_s3_wire::text::{date, percent};
 use cairn_types::records::{NotificationRule, QueueRecord};
 use cairn_types::{VersionId, WallTime};
 use futures::future::join_all;
@@ -31,10 +31,6 @@ pub struct Notification {
 /// The message that holds these events.
 pub fn message(events: &[Notification]) -> String {
     format!("{{\"Records\":[{}]}}", events.iter().map(|event| event.record.as_str()).collect::<Vec<_>>().join(","))
-}
-
-pub fn iso8601(time: WallTime) -> String {
-    String::from_utf8_lossy(&date::iso8601(time.0)).into_owned()
 }
 
 pub fn not_allowed(remote: &str) -> RemoteError {
@@ -78,7 +74,7 @@ impl Worker {
         for change in changes {
             let (event, key, time) = (change.record.event, &change.record.key, change.record.time);
             let rule = subscriptions.iter().find(|(subscription, _)| subscription.selects(event, key.as_bytes()));
-            record["eventTime"] = iso8601(time).into();
+            record["eventTime"] = date::iso8601_string(time.0).into();
             record["eventName"] = event.name().into();
             record["s3"]["configurationId"] = rule.map_or("", |(_, id)| id).into();
             record["s3"]["object"] = object(change, change.version_id(queue.bucket));

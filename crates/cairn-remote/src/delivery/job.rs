@@ -65,7 +65,7 @@ impl Remotes {
     }
 
     pub(super) fn now(&self) -> WallTime {
-        WallTime(self.clock.wall().as_millis() as u64)
+        WallTime(self.environment.clock.wall().as_millis() as u64)
     }
 }
 

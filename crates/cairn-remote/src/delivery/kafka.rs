@@ -87,8 +87,8 @@ impl Kafka {
         let numbers =
             client.list_topics().await?.into_iter().filter(|topic| topic.name == self.topic).flat_map(|topic| topic.partitions);
         let numbers: Vec<i32> = numbers.collect();
-        let open = |number| client.partition_client(self.topic.clone(), number, UnknownTopicHandling::Error);
-        futures::future::try_join_all(numbers.into_iter().map(open)).await
+        let connect = |number| client.partition_client(self.topic.clone(), number, UnknownTopicHandling::Error);
+        futures::future::try_join_all(numbers.into_iter().map(connect)).await
     }
 
     /// Appends the events to a partition, which the caller chose among `count`.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cairn_catalog::{Change, QueueUpdate, ScanVersions};
+use cairn_s3_wire::client::header;
 use cairn_store::api::{
     Bucket, ChangeVersion, GetObject, ObjectContent, ObjectHead, ObjectStore as _, StoreError, VersionChange,
 };
@@ -19,7 +20,6 @@ use super::counters;
 use super::destination::{Data, Destination};
 use super::events::not_allowed;
 use super::worker::{COMMIT_RETRY_DELAY, Delivered, Worker};
-use crate::client::text;
 use crate::{RemoteError, RemoteResult};
 
 const KEYS_AT_ONCE: usize = 16;
@@ -62,7 +62,7 @@ impl Worker {
         if !remote.record.allows(queue.tenant, Some(&rules.bucket)) {
             return Err(not_allowed(&queue.remote));
         }
-        let destination = Destination::connect(remote, self.remotes.service(&queue.remote).await?, &rules.bucket).await?;
+        let destination = Destination::connect(remote, self.remotes.s3_client(&queue.remote).await?, &rules.bucket).await?;
         Ok(Replication { worker: self, bucket, rules, destination: destination.map_err(RemoteError::Invalid)? })
     }
 }
@@ -201,7 +201,7 @@ impl Replication<'_> {
             Err(RemoteError::Untransferable(_)) => None,
             found => found?,
         };
-        if current.is_some_and(|current| text(&current, "x-amz-version-id").unwrap_or("null") == replica) {
+        if current.is_some_and(|current| header(&current, "x-amz-version-id").unwrap_or("null") == replica) {
             return Ok(());
         }
         let sent = self.upload(key, &head, rule).await;
@@ -242,7 +242,7 @@ impl Replication<'_> {
         let is_encrypted = head.metadata.attributes.get::<ObjectEncryptionRecord>()?.is_some();
         let found = self.destination.head(key.as_str(), Some(&id)).await?;
         let is_same = found.is_some_and(|found| {
-            text(&found, "etag").is_some_and(|other| other.trim_matches('"') == etag)
+            header(&found, "etag").is_some_and(|other| other.trim_matches('"') == etag)
                 && (!is_encrypted || found.contains_key("x-amz-server-side-encryption"))
         });
         Ok(is_same.then_some(id))

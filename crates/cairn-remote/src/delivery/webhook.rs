@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_disk::{Clock, Random};
-use cairn_http::{Client, Limits, Origin, Server};
-use cairn_s3::text::base64;
-use cairn_types::WallTime;
+use cairn_http::{Limits, Origin};
+use cairn_s3_wire::text::{base64, date};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use http::{Request, Uri};
 use sha2::Sha256;
 use xxhash_rust::xxh3::xxh3_128;
 
+use crate::client::{Network, Transport, trusting};
 use crate::{RemoteError, RemoteResult};
 
 const SECRET_PREFIX: &str = "whsec_";
@@ -29,7 +29,7 @@ pub fn new_secret(random: &dyn Random) -> String {
 }
 
 pub struct Webhook {
-    client: Client,
+    transport: Box<dyn Transport>,
     /// The host and port. Messages omit the rest of the URL, which can hold a token.
     host: String,
     target: String,
@@ -39,7 +39,14 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    pub fn new(url: &str, events_per_request: u32, ca: Option<&str>, secret: &str, clock: Arc<dyn Clock>) -> RemoteResult<Self> {
+    pub fn new(
+        url: &str,
+        events_per_request: u32,
+        ca: Option<&str>,
+        secret: &str,
+        clock: Arc<dyn Clock>,
+        network: &dyn Network,
+    ) -> RemoteResult<Self> {
         let invalid = |cause: &dyn std::fmt::Display| {
             RemoteError::Invalid(format!("the URL must look like https://events.example/cairn, but {cause}"))
         };
@@ -50,7 +57,7 @@ impl Webhook {
         let advice = "a signing secret is whsec_ and 24 to 64 bytes in Base64; omit it to get a new one";
         Ok(Self {
             key: key.ok_or_else(|| RemoteError::Invalid(advice.to_owned()))?,
-            client: Client::new(Server::tcp(&origin, origin.is_https.then(|| crate::client::trusting(ca)).transpose()?), LIMITS),
+            transport: network.connect(&origin, origin.is_https.then(|| trusting(ca)).transpose()?, LIMITS),
             host: origin.authority.to_str().unwrap_or_default().to_owned(),
             target: uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path())),
             clock,
@@ -60,7 +67,7 @@ impl Webhook {
 
     /// Sends the message with which AWS tests a destination.
     pub async fn test(&self) -> RemoteResult<()> {
-        let time = super::events::iso8601(WallTime(self.clock.wall().as_millis() as u64));
+        let time = date::iso8601_string(self.clock.wall().as_millis() as u64);
         self.send(serde_json::json!({ "Service": "Cairn", "Event": "s3:TestEvent", "Time": time }).to_string()).await
     }
 
@@ -78,7 +85,7 @@ impl Webhook {
             .map_err(|error| RemoteError::Invalid(format!("cannot build a request to the webhook: {error}")))?;
         let failed =
             |cause: &dyn std::fmt::Display| RemoteError::Unavailable(format!("the webhook at {} failed: {cause}", self.host));
-        let (head, body) = self.client.stream(request).await.map_err(|error| failed(&error))?.into_parts();
+        let (head, body) = self.transport.send(request).await.map_err(|error| failed(&error))?.into_parts();
         // Only the status counts. Reading the body lets the client use the connection again.
         let _ = tokio::time::timeout(LIMITS.timeout, body.collect(RESPONSE_BYTES_MAX)).await;
         if head.status.is_success() { Ok(()) } else { Err(failed(&format_args!("it answered {}", head.status))) }

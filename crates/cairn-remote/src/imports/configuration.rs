@@ -3,9 +3,10 @@
 use cairn_s3::operation::{
     ConfigDocument, TagTarget, parse_lock_configuration, parse_ownership_controls, parse_public_access_block, parse_tagging,
 };
-use cairn_s3::text::date;
 use cairn_s3::xml::import::Imported;
-use cairn_s3::xml::reader::{self, Element};
+use cairn_s3_wire::client::header;
+use cairn_s3_wire::text::date;
+use cairn_s3_wire::xml::{self, Element};
 use cairn_store::api::{
     BucketConfigChange, BucketSetting, BucketTagsRecord, LockConfiguration, ObjectOwnership, PublicAccessBlock, Versioning,
 };
@@ -16,7 +17,7 @@ use cairn_types::{AccountId, WallTime};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::policy;
-use crate::client::{Software, Source, parse, public_grants, text};
+use super::source::{Software, SourceBucket, parse, public_grants};
 use crate::{RemoteError, RemoteResult};
 
 /// One setting, with the name and the digest by which a change on the source is noticed.
@@ -45,12 +46,12 @@ impl Configuration {
     }
 }
 
-impl Source {
+impl SourceBucket {
     /// Reads one document of the bucket. `None` if it has none, or the source lacks the feature.
     async fn subresource(&self, name: &str) -> RemoteResult<Option<String>> {
-        match self.document("", &[(name, Some(""))]).await? {
+        match self.document(name).await? {
             // A source that does not know the parameter lists the bucket.
-            Ok((_, document)) if reader::parse(&document, "ListBucketResult").is_ok() => Ok(None),
+            Ok((_, document)) if xml::parse(&document, "ListBucketResult").is_ok() => Ok(None),
             Ok((_, document)) => Ok(Some(String::from_utf8_lossy(&document).into_owned()).filter(|text| !text.trim().is_empty())),
             Err(refusal)
                 if matches!(refusal.status.as_u16(), 404 | 405 | 501) && !matches!(&*refusal.code, "" | "NoSuchBucket") =>
@@ -63,7 +64,7 @@ impl Source {
 
     /// `block` is the Block Public Access of the destination's tenant.
     pub async fn configuration(&self, name: &str, owner: AccountId, block: PublicAccessBlock) -> RemoteResult<Configuration> {
-        let (headers, versioning) = match self.document("", &[("versioning", Some(""))]).await? {
+        let (headers, versioning) = match self.document("versioning").await? {
             Err(refusal) if refusal.code == "NoSuchBucket" => {
                 return Err(RemoteError::NotFound(format!("the source has no bucket {name:?}")));
             }
@@ -88,7 +89,7 @@ impl Source {
             notes: Vec::new(),
             reads_acls: false,
             default_encryption: None,
-            now: text(&headers, "date").and_then(date::parse_http).map(|seconds| WallTime(seconds * 1000)),
+            now: header(&headers, "date").and_then(date::parse_http).map(|seconds| WallTime(seconds * 1000)),
         };
         if versioning.child("ExcludedPrefixes").is_some() || versioning.child_text("ExcludeFolders") == Some("true") {
             all.notes.push("Versioning will also apply to the prefixes and folders that the source excludes".to_owned());

@@ -14,7 +14,7 @@ use cairn_types::{AccountId, BucketId, BucketName, ObjectKey, TenantId, WallTime
 
 use super::Imports;
 use super::configuration::Configuration;
-use crate::client::{Entry, Source, SourceVersion};
+use super::source::{Entry, SourceBucket, SourceVersion};
 use crate::{RemoteError, RemoteResult};
 
 const PAGE: u32 = 1000;
@@ -77,8 +77,8 @@ impl Imports {
         Err(RemoteError::Conflict(format!("the bucket {} {problem}", to.name)))
     }
 
-    pub(crate) async fn read_configuration(&self, to: &Destination) -> RemoteResult<(Source, Configuration)> {
-        let source = Source::new(self.remotes.service(&to.remote).await?, to.name.as_str());
+    pub(crate) async fn read_configuration(&self, to: &Destination) -> RemoteResult<(SourceBucket, Configuration)> {
+        let source = SourceBucket::connect(&self.remotes, &to.remote, to.name.as_str()).await?;
         let block = self.objects.inherited_block(to.tenant).await?;
         let mut configuration = Box::pin(source.configuration(to.name.as_str(), to.owner, block)).await?;
         if let Some(DefaultEncryption::Kms(key)) = &configuration.default_encryption {
@@ -189,7 +189,10 @@ impl Imports {
         let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
         match record.phase {
             ImportPhase::Copying => {
-                let now = self.refresh(&bucket, &record).await?.unwrap_or(WallTime(self.remotes.clock.wall().as_millis() as u64));
+                let now = self
+                    .refresh(&bucket, &record)
+                    .await?
+                    .unwrap_or(WallTime(self.remotes.environment.clock.wall().as_millis() as u64));
                 // Every gateway must have the final configuration before it admits a client (R3).
                 if self.stored(id).await?.is_none_or(|(refreshed, _)| refreshed != bucket) {
                     self.objects.wait_for_cache_expiry().await;

@@ -20,7 +20,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use http::{HeaderMap, Response};
 
 use super::Import;
-use crate::client::{Described, SourceVersion, content_range};
+use super::source::{Described, SourceVersion, content_range};
 use crate::{RemoteError, RemoteResult};
 
 /// The initiator of the uploads through which multipart objects are copied. No account has this id.
@@ -88,13 +88,13 @@ fn changed() -> RemoteError {
 impl Import {
     /// Streams a response's body at the job's pace.
     pub(crate) fn pieces(&self, body: cairn_http::Body) -> BoxStream<'static, RemoteResult<Bytes>> {
-        let state = (body, self.source.service.clone(), self.pacer.clone());
-        let pieces = stream::try_unfold(state, |(mut body, service, pacer)| async move {
-            let Some(piece) = body.next().await.map_err(|error| service.failure(&error))? else { return Ok(None) };
+        let state = (body, self.source.client.clone(), self.pacer.clone());
+        let pieces = stream::try_unfold(state, |(mut body, client, pacer)| async move {
+            let Some(piece) = body.next().await.map_err(|error| client.failure(&error))? else { return Ok(None) };
             if let Some(pacer) = &pacer {
                 pacer.pace(piece.len() as u64).await;
             }
-            Ok(Some((piece, (body, service, pacer))))
+            Ok(Some((piece, (body, client, pacer))))
         });
         pieces.boxed()
     }

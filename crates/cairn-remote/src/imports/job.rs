@@ -16,8 +16,8 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use super::key::Known;
+use super::source::Entry;
 use super::{Import, Imports, copy};
-use crate::client::Entry;
 use crate::{RemoteError, RemoteResult};
 
 /// The job's counters.

@@ -9,7 +9,7 @@ use cairn_types::{ObjectKey, VersionId};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Import;
-use crate::client::SourceVersion;
+use super::source::SourceVersion;
 use crate::{RemoteError, RemoteResult};
 
 /// How often an import starts over because another gateway imports the same key. Each time, that gateway has made progress.

@@ -2,16 +2,19 @@
 //!
 //! - `control` has the administrator's operations, `plan` their preview, and `configuration` translates a bucket's settings.
 //! - `key` makes one key equal to the source's, with `copy` for the data. The background `job` runs it for all keys.
+//! - `source` reads the remote's bucket, and hides the differences between servers.
 //! - `serving` answers S3 requests to a bucket during its import.
 
 mod configuration;
 mod control;
 mod copy;
+mod error;
 mod job;
 mod key;
 mod plan;
 mod policy;
 mod serving;
+mod source;
 
 use std::sync::Arc;
 
@@ -23,7 +26,8 @@ use tokio::sync::Notify;
 
 pub use self::control::{Destination, StartOptions};
 pub use self::job::counters;
-use crate::client::Source;
+use self::source::SourceBucket;
+pub use self::source::fuzz_listing;
 use crate::{RemoteError, RemoteResult, Remotes};
 
 /// The imports of a store.
@@ -91,7 +95,7 @@ impl Imports {
 
     /// Connects an import with its source.
     async fn connect(&self, bucket: Arc<Bucket>, record: ImportRecord) -> RemoteResult<Import> {
-        let source = Source::new(self.remotes.service(&record.remote).await?, &record.source_bucket);
+        let source = SourceBucket::connect(&self.remotes, &record.remote, &record.source_bucket).await?;
         let store = self.store(bucket.id.database())?.clone();
         Ok(Import { bucket, record, source, store, objects: self.objects.clone(), pacer: None })
     }
@@ -101,7 +105,7 @@ impl Imports {
 struct Import {
     bucket: Arc<Bucket>,
     record: ImportRecord,
-    source: Source,
+    source: SourceBucket,
     /// The store of the bucket's database.
     store: Arc<Store>,
     objects: Arc<dyn ObjectStore>,

@@ -1,11 +1,12 @@
 //! Previews an import, one page of the source's listing at a time. It changes nothing.
 
 use cairn_admin_api::{ImportPlan, ImportedKey};
-use cairn_s3::xml::reader;
+use cairn_s3_wire::client::ListingKind::Uploads;
+use cairn_s3_wire::xml;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
+use super::source::{Entry, SourceBucket};
 use super::{Destination, Imports};
-use crate::client::{Entry, Source};
 use crate::{RemoteError, RemoteResult};
 
 const PAGE: u32 = 1000;
@@ -15,15 +16,15 @@ impl Imports {
     /// Counts the page after a marker. With `checks`, it also reads a byte of each version. The first page has the notes.
     pub async fn plan(&self, to: &Destination, after: Option<&str>, checks: bool) -> RemoteResult<ImportPlan> {
         let mut plan = ImportPlan::default();
-        let source = Source::new(self.remotes.service(&to.remote).await?, to.name.as_str());
+        let source = SourceBucket::connect(&self.remotes, &to.remote, to.name.as_str()).await?;
         if after.is_none() {
             plan.notes = self.read_configuration(to).await?.1.notes;
             match self.existing(to).await {
                 Err(RemoteError::Conflict(problem)) => plan.problem = Some(problem),
                 found => drop(found?),
             }
-            let uploads = source.document("", &[("uploads", Some("")), ("max-uploads", Some("1"))]).await?;
-            let uploads = uploads.ok().and_then(|(_, document)| reader::parse(&document, "ListMultipartUploadsResult").ok());
+            let uploads = source.client.fetch(&Uploads.request(&source.name, ("", None), (None, None), 1)).await?;
+            let uploads = uploads.ok().and_then(|(_, document)| xml::parse(&document, Uploads.root()).ok());
             if uploads.is_some_and(|root| root.child("Upload").is_some()) {
                 plan.notes.push("Open multipart uploads do not move".to_owned());
             }

@@ -11,8 +11,8 @@ use cairn_types::{CatalogTime, ETag, ObjectKey};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::read::NO_SEQUENCE;
-use crate::client::{Entry, SourceVersion};
 use crate::imports::Import;
+use crate::imports::source::{Entry, SourceVersion};
 use crate::{RemoteError, RemoteResult};
 
 /// How many keys or common prefixes are checked on the source at once.

@@ -4,15 +4,16 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use cairn_catalog::VersionAttributes;
-use cairn_s3::text::date;
+use cairn_s3_wire::client::header;
+use cairn_s3_wire::text::date;
 use cairn_store::api::{FoundPart, GetObject, ObjectContent, ObjectHead, ObjectReader, OpenObject, StoreError, StoreResult};
 use cairn_types::records::PartSpan;
 use cairn_types::{ObjectKey, WallTime};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 
-use crate::client::{SourceVersion, content_range, text};
 use crate::imports::Import;
+use crate::imports::source::{SourceVersion, content_range};
 use crate::{RemoteError, RemoteResult};
 
 /// The sequence number of a version that is not in the catalog. A commit that expects it fails with `SourceChanged`.
@@ -30,9 +31,9 @@ impl ObjectReader for SourceReader {
         if range.is_empty() {
             return stream::empty().boxed();
         }
-        let open = async move {
+        let pieces = async move {
             let response = self.import.source.get_range(self.key.as_str(), self.version.as_deref(), &range).await?;
-            let whole = text(response.headers(), "content-length")
+            let whole = header(response.headers(), "content-length")
                 .and_then(|length| length.parse().ok())
                 .map(|length| (0..length, length));
             if content_range(response.headers()).or(whole) != Some((range, self.length)) {
@@ -40,7 +41,7 @@ impl ObjectReader for SourceReader {
             }
             Ok(self.import.pieces(response.into_body()))
         };
-        stream::once(open).try_flatten().map_err(RemoteError::for_client).boxed()
+        stream::once(pieces).try_flatten().map_err(RemoteError::for_client).boxed()
     }
 }
 
@@ -50,7 +51,7 @@ impl Import {
         let GetObject { key, version_id, part_number, .. } = request;
         let current = if version_id.is_none() { self.source.current_if_plain(key.as_str()).await? } else { None };
         let (headers, version) = if let Some(headers) = current {
-            let version = text(&headers, "x-amz-version-id").map(str::to_owned);
+            let version = header(&headers, "x-amz-version-id").map(str::to_owned);
             (headers, version)
         } else {
             let versions = self.source.versions(&key).await?;
@@ -86,7 +87,7 @@ impl Import {
             version_id: SourceVersion::id_of(version.as_deref()),
             versioning: self.bucket.versioning,
             sequence: NO_SEQUENCE,
-            last_modified: WallTime(text(&headers, "last-modified").and_then(date::parse_http).unwrap_or_default() * 1000),
+            last_modified: WallTime(header(&headers, "last-modified").and_then(date::parse_http).unwrap_or_default() * 1000),
             length,
             etag,
             checksum,

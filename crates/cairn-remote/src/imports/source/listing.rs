@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use cairn_s3::text::{date, percent};
-use cairn_s3::xml::reader::Element;
+use cairn_s3_wire::client::ListingKind::{self, Objects, Versions};
+use cairn_s3_wire::client::{InvalidListing, ListingPage, header};
+use cairn_s3_wire::xml::Element;
 use cairn_types::records::StorageClass;
 use cairn_types::{ETag, ObjectKey, VersionId, WallTime};
 use futures::future::BoxFuture;
 use http::StatusCode;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Software, Source, parse, text};
+use super::{Software, SourceBucket, parse};
 use crate::{RemoteError, RemoteResult};
 
 /// S3's largest page.
@@ -88,7 +89,7 @@ struct RawPage {
     may_skip: bool,
 }
 
-impl Source {
+impl SourceBucket {
     /// Lists the entries after a marker. A page may be empty and still have a successor.
     pub async fn page(&self, prefix: &str, delimiter: Option<&str>, after: Option<&str>, limit: u32) -> RemoteResult<SourcePage> {
         let after = after.filter(|after| *after >= prefix);
@@ -155,7 +156,7 @@ impl Source {
             && versions.len() > 1
             && let Some(null) = versions.pop_if(|last| last.id == VersionId::Null)
         {
-            let current = self.current(key).await?.map(|head| SourceVersion::id_of(text(&head, "x-amz-version-id")));
+            let current = self.current(key).await?.map(|head| SourceVersion::id_of(header(&head, "x-amz-version-id")));
             let newer = versions.iter().take_while(|version| version.last_modified >= null.last_modified).count();
             let index = if current == Some(VersionId::Null) { 0 } else { newer.max(1) };
             versions.insert(index, null);
@@ -266,24 +267,19 @@ impl Source {
         marker_suffix: &str,
         limit: u32,
     ) -> RemoteResult<(RawPage, Software)> {
-        let (limit, marker) = (limit.to_string(), after.map(|after| format!("{after}{marker_suffix}")));
-        let common =
-            [("prefix", Some(prefix)), ("delimiter", delimiter), ("max-keys", Some(&*limit)), ("encoding-type", Some("url"))];
-        let query =
-            [&common[..], &[("versions", Some("")), ("key-marker", marker.as_deref()), ("version-id-marker", after_version)]]
-                .concat();
-        let (root, (headers, document)) = match self.document("", &query).await? {
+        let marker = after.map(|after| format!("{after}{marker_suffix}"));
+        let request = |kind: ListingKind, position| kind.request(&self.name, (prefix, delimiter), position, limit as usize);
+        let (kind, (headers, document)) = match self.client.fetch(&request(Versions, (marker.as_deref(), after_version))).await? {
             Err(refusal) if refusal.status == StatusCode::NOT_IMPLEMENTED => {
-                let query = [&common[..], &[("list-type", Some("2")), ("start-after", after)]].concat();
-                ("ListBucketResult", self.document("", &query).await??)
+                (Objects, self.client.fetch(&request(Objects, (None, None)).query("start-after", after)).await??)
             }
             // MinIO cannot store such a name, so it has none.
             Err(refusal) if refusal.code.starts_with("XMinioInvalid") && after.is_none() => {
                 return Ok((RawPage::default(), Software::Minio));
             }
-            answer => ("ListVersionsResult", answer?),
+            answer => (Versions, answer?),
         };
-        let mut page = read_page(&parse(&document, root)?)?;
+        let mut page = read_page(&parse(&document, kind.root())?)?;
         page.may_skip = matches!(Software::of(&headers), Software::Seaweedfs | Software::Unknown);
         let is_new = |name: &str| after.is_none_or(|after| name > after || (after_version.is_some() && name == after));
         page.entries.retain(|name, _| is_new(name));
@@ -302,37 +298,24 @@ fn object_key(name: &str) -> RemoteResult<ObjectKey> {
 
 fn read_page(root: &Element) -> RemoteResult<RawPage> {
     let invalid = |what: &str| RemoteError::Invalid(format!("an entry of the source's listing has no valid {what}"));
-    let is_encoded = root.child_text("EncodingType") == Some("url");
-    let name = |element: &Element, field: &str| {
-        let name = &element.child(field).ok_or_else(|| invalid(field))?.text;
-        if is_encoded { percent::decode_query(name).map(String::from).map_err(|_| invalid(field)) } else { Ok(name.clone()) }
-    };
-    let is_truncated = root.child_text("IsTruncated").ok_or_else(|| invalid("IsTruncated"))? == "true";
-    let mut page = RawPage { is_truncated, ..RawPage::default() };
-    for element in &root.children {
-        let is_marker = match element.name.as_str() {
-            "CommonPrefixes" => {
-                page.entries.entry(name(element, "Prefix")?).or_default();
-                continue;
-            }
-            "Version" | "Contents" => false,
-            "DeleteMarker" => true,
-            _ => continue,
-        };
-        let source_id = element.child_text("VersionId").filter(|id| !id.is_empty());
-        let last_modified =
-            element.child_text("LastModified").and_then(date::parse_iso8601).ok_or_else(|| invalid("LastModified"))?;
-        let length = element.child_text("Size").and_then(|size| size.parse().ok()).or(is_marker.then_some(0));
-        let class = element.child_text("StorageClass");
-        page.entries.entry(name(element, "Key")?).or_default().push(SourceVersion {
-            id: SourceVersion::id_of(source_id),
-            source_id: source_id.map(str::to_owned),
-            last_modified: WallTime(last_modified),
+    let listed = ListingPage::read(root).map_err(|InvalidListing(field)| invalid(field))?;
+    let mut page = RawPage { is_truncated: listed.is_truncated, ..RawPage::default() };
+    for entry in listed.entries {
+        if entry.is_folder() {
+            page.entries.entry(entry.key).or_default();
+            continue;
+        }
+        let (is_marker, class) = (entry.is_marker(), entry.storage_class.as_deref());
+        let version = SourceVersion {
+            id: SourceVersion::id_of(entry.version.as_deref()),
+            last_modified: WallTime(entry.modified_ms().ok_or_else(|| invalid("LastModified"))?),
+            source_id: entry.version,
             is_marker,
-            length: length.ok_or_else(|| invalid("Size"))?,
-            etag: element.child_text("ETag").unwrap_or_default().to_owned(),
+            length: entry.size.or(is_marker.then_some(0)).ok_or_else(|| invalid("Size"))?,
+            etag: entry.etag.unwrap_or_default(),
             storage_class: StorageClass::ALL.into_iter().find(|known| Some(known.name()) == class).unwrap_or_default(),
-        });
+        };
+        page.entries.entry(entry.key).or_default().push(version);
     }
     Ok(page)
 }

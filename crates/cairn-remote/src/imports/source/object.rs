@@ -6,8 +6,9 @@ use cairn_catalog::VersionAttributes;
 use cairn_http::Body;
 use cairn_s3::checksum::headers::{header_name, parse_value};
 use cairn_s3::operation::foreign;
-use cairn_s3::text::date;
-use cairn_s3::xml::reader::Element;
+use cairn_s3_wire::client::{Request, header};
+use cairn_s3_wire::text::date;
+use cairn_s3_wire::xml::Element;
 use cairn_store::api::Bucket;
 use cairn_types::records::{
     AclGrant, AclRecord, AttributeChange, Grantee, LegalHold, ObjectLock, Permission, Retention, RetentionMode, Tags,
@@ -16,7 +17,8 @@ use cairn_types::{Checksum, ChecksumAlgorithm, ETag, VersionId, WallTime};
 use http::{HeaderMap, Method, Response, StatusCode};
 
 use super::listing::VERSIONS_SUFFIX;
-use super::{Answer, Software, Source, SourceVersion, parse, text};
+use super::{Software, SourceBucket, SourceVersion, parse};
+use crate::client::Answer;
 use crate::{RemoteError, RemoteResult};
 
 /// A version, as the source describes it.
@@ -29,7 +31,7 @@ pub struct Described {
     pub was_encrypted: bool,
 }
 
-impl Source {
+impl SourceBucket {
     async fn object(
         &self,
         method: Method,
@@ -38,9 +40,9 @@ impl Source {
         range: Option<&str>,
     ) -> RemoteResult<Answer<Response<Body>>> {
         let part = part.map(|number| number.to_string());
-        let target = self.target(key, &[("partNumber", part.as_deref()), ("versionId", version)]);
-        let header = range.map_or(("x-amz-checksum-mode", "ENABLED"), |range| ("range", range));
-        self.service.send(&method, &target, &[header]).await
+        let request = Request::object(method, &self.name, key).query("partNumber", part.as_deref()).query("versionId", version);
+        let (name, value) = range.map_or(("x-amz-checksum-mode", "ENABLED"), |range| ("range", range));
+        self.client.stream(&request.header(name, value)).await
     }
 
     /// The headers of a key's current version. `None` does not prove that it has none, because a HEAD has no error document.
@@ -52,7 +54,7 @@ impl Source {
         }
     }
 
-    /// Like [`Source::current`], for a key that the source has not listed. SeaweedFS answers for `a/b` when it is asked for
+    /// Like [`SourceBucket::current`], for a key that the source has not listed. SeaweedFS answers for `a/b` when it is asked for
     /// `a//b` or `a\b`, which would bypass a policy, and with an empty object for a directory. Only a listing decides about such
     /// keys.
     pub async fn current_if_plain(&self, key: &str) -> RemoteResult<Option<HeaderMap>> {
@@ -60,7 +62,7 @@ impl Source {
         if key.split('/').any(is_special) || key.contains(|character: char| character == '\\' || character.is_control()) {
             return Ok(None);
         }
-        Ok(self.current(key).await?.filter(|headers| text(headers, "content-length") != Some("0")))
+        Ok(self.current(key).await?.filter(|headers| header(headers, "content-length") != Some("0")))
     }
 
     /// The headers of a version. Errors: [`RemoteError::Untransferable`].
@@ -80,8 +82,8 @@ impl Source {
 
     /// Opens a range that is not empty. Errors: [`RemoteError::Untransferable`].
     pub async fn get_range(&self, key: &str, version: Option<&str>, range: &Range<u64>) -> RemoteResult<Response<Body>> {
-        let header = format!("bytes={}-{}", range.start, range.end.saturating_sub(1));
-        Ok(self.object(Method::GET, (key, version), None, Some(&header)).await??)
+        let range = format!("bytes={}-{}", range.start, range.end.saturating_sub(1));
+        Ok(self.object(Method::GET, (key, version), None, Some(&range)).await??)
     }
 
     /// Why a version cannot be read, if it cannot.
@@ -106,7 +108,7 @@ impl Source {
             // A directory has taken the key's place.
             Ok(response)
                 if Software::of(response.headers()) == Software::Seaweedfs
-                    && text(response.headers(), "content-length") == Some("0") =>
+                    && header(response.headers(), "content-length") == Some("0") =>
             {
                 Ok(())
             }
@@ -130,18 +132,16 @@ impl Source {
         let invalid = |what: &str| RemoteError::Invalid(format!("the source's response has {what}"));
         let (mut metadata, storage_class) = foreign::stored_headers(headers).map_err(|error| invalid(error.message()))?;
         let length =
-            text(headers, "content-length").and_then(|length| length.parse().ok()).ok_or_else(|| invalid("no length"))?;
-        let subresource = async |name: &'static str, root: &'static str| match self
-            .document(key, &[(name, Some("")), ("versionId", version)])
-            .await?
-        {
+            header(headers, "content-length").and_then(|length| length.parse().ok()).ok_or_else(|| invalid("no length"))?;
+        let request = |name| Request::object(Method::GET, &self.name, key).subresource(name).query("versionId", version);
+        let subresource = async |name: &'static str, root: &'static str| match self.client.fetch(&request(name)).await? {
             Ok((_, document)) => parse(&document, root).map(Some),
             Err(refusal) if refusal.code.starts_with("NoSuchObjectL") || refusal.code.starts_with("ObjectLockConf") => Ok(None),
             Err(refusal) if refusal.code == "NoSuchTagSet" || refusal.status == StatusCode::NOT_IMPLEMENTED => Ok(None),
             Err(refusal) => Err(refusal.into()),
         };
         let mut tags = Tags::new();
-        let count = text(headers, "x-amz-tagging-count");
+        let count = header(headers, "x-amz-tagging-count");
         if count.map_or(Software::of(headers) == Software::Unknown, |count| count != "0") {
             tags = subresource("tagging", "Tagging").await?.as_ref().map(read_tags).unwrap_or_default();
         }
@@ -166,7 +166,7 @@ impl Source {
                 _ => LegalHold::Never,
             };
         }
-        let etag = text(headers, "etag").and_then(SourceVersion::parse_etag);
+        let etag = header(headers, "etag").and_then(SourceVersion::parse_etag);
         let attributes = VersionAttributes {
             etag: etag.unwrap_or(ETag::of_bytes([0; 16])),
             checksum: checksum(headers),
@@ -190,7 +190,7 @@ fn read_tags(root: &Element) -> Tags {
 
 fn checksum(headers: &HeaderMap) -> Option<Checksum> {
     ChecksumAlgorithm::ALL.into_iter().find_map(|algorithm| {
-        let value = text(headers, header_name(algorithm))?;
+        let value = header(headers, header_name(algorithm))?;
         let Some((value, parts)) = value.split_once('-') else { return parse_value(algorithm, value.as_bytes()) };
         Checksum::composite(algorithm, parse_value(algorithm, value.as_bytes())?.value(), parts.parse().ok()?)
     })
@@ -198,7 +198,7 @@ fn checksum(headers: &HeaderMap) -> Option<Checksum> {
 
 /// The range in a response, and the object's length.
 pub fn content_range(headers: &HeaderMap) -> Option<(Range<u64>, u64)> {
-    let (range, length) = text(headers, "content-range")?.strip_prefix("bytes ")?.split_once('/')?;
+    let (range, length) = header(headers, "content-range")?.strip_prefix("bytes ")?.split_once('/')?;
     let (first, last) = range.split_once('-')?;
     Some((first.parse().ok()?..last.parse::<u64>().ok()?.checked_add(1)?, length.parse().ok()?))
 }

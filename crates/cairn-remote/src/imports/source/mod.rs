@@ -1,0 +1,67 @@
+//! Reads the bucket that an import copies. It sends only GET and HEAD requests.
+
+mod listing;
+mod object;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_s3_wire::client::{Request, header};
+use cairn_s3_wire::xml::{self, Element};
+use http::{HeaderMap, Method};
+
+pub use self::listing::{Entry, SourceVersion, fuzz_listing};
+pub use self::object::{Described, content_range, public_grants};
+use crate::client::{Answer, S3Client};
+use crate::{RemoteError, RemoteResult, Remotes};
+
+/// The software of a source, by its `Server` header.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Software {
+    Minio,
+    Seaweedfs,
+    /// Cairn or AWS.
+    Conformant,
+    /// Anything else, or a proxy.
+    Unknown,
+}
+
+impl Software {
+    pub fn of(headers: &HeaderMap) -> Self {
+        match header(headers, "server").and_then(|server| server.split([' ', '/']).next()) {
+            Some("MinIO") => Self::Minio,
+            Some("SeaweedFS") => Self::Seaweedfs,
+            Some("Cairn" | "AmazonS3") => Self::Conformant,
+            // A proxy replaces the header. Only MinIO has a host ID of this form.
+            _ if header(headers, "x-amz-id-2")
+                .is_some_and(|id| id.len() == 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit())) =>
+            {
+                Self::Minio
+            }
+            _ => Self::Unknown,
+        }
+    }
+}
+
+/// A bucket of an S3 remote.
+#[derive(Clone)]
+pub struct SourceBucket {
+    pub client: Arc<S3Client>,
+    pub name: String,
+}
+
+impl SourceBucket {
+    pub async fn connect(remotes: &Remotes, remote: &str, name: &str) -> RemoteResult<Self> {
+        Ok(Self { client: remotes.s3_client(remote).await?, name: name.to_owned() })
+    }
+
+    /// Reads a subresource of the bucket, such as `versioning`.
+    pub async fn document(&self, subresource: &str) -> RemoteResult<Answer<(HeaderMap, Bytes)>> {
+        self.client.fetch(&Request::bucket(Method::GET, &self.name).subresource(subresource)).await
+    }
+}
+
+/// Parses a document that must have this root element.
+pub fn parse(document: &[u8], root: &str) -> RemoteResult<Element> {
+    xml::parse(document, root).map_err(|_| RemoteError::Invalid(format!("the source's response is not a valid {root}")))
+}
