@@ -66,14 +66,19 @@ fn context(name: &str, service: &RemoteService) -> String {
 }
 
 impl Remotes {
-    /// `objects` routes requests to the `databases`.
+    /// `objects` routes requests to the `databases`. From now on, their stores check the remotes that a bucket's configuration
+    /// names (N6).
     pub fn new(
         objects: Arc<dyn ObjectStore>,
         databases: Databases,
         environment: &Environment,
         network: Arc<dyn Network>,
     ) -> Arc<Self> {
-        Arc::new(Self { objects, databases, environment: environment.clone(), network, clients: Mutex::default() })
+        let remotes = Arc::new(Self { objects, databases, environment: environment.clone(), network, clients: Mutex::default() });
+        for store in remotes.databases.all() {
+            store.set_config_validator(Arc::<Self>::downgrade(&remotes));
+        }
+        remotes
     }
 
     pub(crate) fn store(&self, database: usize) -> StoreResult<&Arc<Store>> {

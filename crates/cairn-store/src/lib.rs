@@ -42,4 +42,4 @@ pub use identity::{administration, key_shares, secrets};
 pub use objects::import::StagedBody;
 pub use objects::lifecycle::{LifecycleConfig, LifecycleStatus};
 pub use objects::rewind::Rewind;
-pub use store::{Store, StoreParts, StoreStatus};
+pub use store::{ConfigValidator, Store, StoreParts, StoreStatus};

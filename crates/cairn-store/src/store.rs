@@ -1,7 +1,7 @@
 //! The [`Store`]: its components, start-up, shutdown and status.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use cairn_catalog::{Catalog, CatalogFuture, WriteFreeze};
@@ -11,11 +11,12 @@ use cairn_replica::replicator::Counters;
 use cairn_replica::zones::{OperationCounts, ZoneHealth};
 use cairn_replica::{Replicator, SessionSupervisor, Zones};
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::{SessionId, ZoneIndex};
+use cairn_types::{BucketId, SessionId, ZoneIndex};
 use cairn_zone::Zone;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use crate::api::StoreResult;
+use crate::api::{BucketConfigChange, StoreResult};
 use crate::audit::Audits;
 use crate::config::StoreConfig;
 use crate::core::Core;
@@ -40,10 +41,18 @@ pub struct StoreParts {
     pub config: StoreConfig,
 }
 
+/// Checks a bucket's configuration against what the store does not know, such as the remotes that it names (N6).
+pub trait ConfigValidator: Send + Sync {
+    /// Fails if the change must not be stored.
+    fn validate<'a>(&'a self, bucket: BucketId, change: &'a BucketConfigChange) -> BoxFuture<'a, StoreResult<()>>;
+}
+
 /// Implements [`crate::api::ObjectStore`] and administration on a catalog and three zones, and runs the background jobs.
 pub struct Store {
     pub(crate) core: Arc<Core>,
     pub(crate) settings: SettingsCache,
+    /// The validator owns the store, so this reference is weak.
+    pub(crate) config_validator: OnceLock<Weak<dyn ConfigValidator>>,
     /// Serializes changes to secrets, each of which reads and then writes.
     pub(crate) changing_secrets: tokio::sync::Mutex<()>,
     jobs: Arc<Jobs>,
@@ -112,6 +121,7 @@ impl Store {
             audits: Audits::new(&core),
             core,
             settings,
+            config_validator: OnceLock::new(),
             changing_secrets: tokio::sync::Mutex::new(()),
             sessions,
             write_freeze: Mutex::default(),
@@ -121,6 +131,11 @@ impl Store {
             store.jobs.start(crate::audit::job(&store.audits));
         }
         store
+    }
+
+    /// Makes every later change of a bucket's configuration pass `validator`. A store has at most one.
+    pub fn set_config_validator(&self, validator: Weak<dyn ConfigValidator>) {
+        assert!(self.config_validator.set(validator).is_ok(), "the store already has a validator");
     }
 
     /// Rejects new writes and waits up to `at_most` for running writes and jobs. It then closes the session, so that the next

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cairn_catalog::{QueueUpdate, ScanVersions, UpdateQueue};
+use cairn_store::ConfigValidator;
 use cairn_store::api::{Bucket, BucketConfigChange, Page, StoreError, StoreResult};
 use cairn_types::codec::Record as _;
 use cairn_types::records::{
@@ -10,6 +11,7 @@ use cairn_types::records::{
     ReplicationStatus, VersionRow,
 };
 use cairn_types::{BucketId, ObjectKey, TenantId, VersionId};
+use futures::future::BoxFuture;
 
 use super::destination::Destination;
 use super::worker::PAGE;
@@ -27,9 +29,15 @@ fn decoded<T: Registered<OfBucket>>(change: &BucketConfigChange) -> StoreResult<
     Ok(change.value.as_ref().filter(|_| change.kind == T::KIND).map(T::decode).transpose()?)
 }
 
+impl ConfigValidator for Remotes {
+    fn validate<'a>(&'a self, bucket: BucketId, change: &'a BucketConfigChange) -> BoxFuture<'a, StoreResult<()>> {
+        Box::pin(self.check_destinations(bucket, change))
+    }
+}
+
 impl Remotes {
     /// Fails unless the bucket may use the remotes that a change of its configuration names.
-    pub(crate) async fn check_destinations(&self, bucket: BucketId, change: &BucketConfigChange) -> StoreResult<()> {
+    async fn check_destinations(&self, bucket: BucketId, change: &BucketConfigChange) -> StoreResult<()> {
         let (notifications, replication) = (decoded::<NotificationRecord>(change)?, decoded::<ReplicationRecord>(change)?);
         if notifications.is_none() && replication.is_none() {
             return Ok(());

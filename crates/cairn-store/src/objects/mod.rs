@@ -339,8 +339,14 @@ impl ObjectStore for Store {
     }
 
     fn configure_bucket(&self, bucket: BucketId, setting: BucketSetting) -> BoxFuture<'_, StoreResult<()>> {
-        let request = catalog::ConfigureBucket { bucket, setting };
-        Box::pin(async move { self.change_settings(|catalog| catalog.configure_bucket(request.clone())).await.map(drop) })
+        Box::pin(async move {
+            if let (BucketSetting::Config(change), Some(validator)) = (&setting, self.config_validator.get()) {
+                let stopping = || StoreError::Unavailable("the gateway is stopping".to_owned());
+                validator.upgrade().ok_or_else(stopping)?.validate(bucket, change).await?;
+            }
+            let request = catalog::ConfigureBucket { bucket, setting };
+            self.change_settings(|catalog| catalog.configure_bucket(request.clone())).await.map(drop)
+        })
     }
 
     fn set_versioning(&self, bucket: BucketId, versioning: Versioning) -> BoxFuture<'_, StoreResult<()>> {

@@ -1,5 +1,4 @@
-//! The store that S3 requests use. For an importing bucket it applies I1 and I3, and for any other it forwards the call. It
-//! also checks the remotes that a bucket's configuration names (N6).
+//! The store that S3 requests use. For an importing bucket it applies I1 and I3, and for any other it forwards the call.
 //!
 //! Every request resolves its bucket here before it uses the id, and an import's bucket has its record from its creation. So the
 //! ids that this store has seen with an active import are all that it needs to intercept.
@@ -221,15 +220,6 @@ macro_rules! change {
 }
 
 impl ObjectStore for ImportingStore {
-    fn configure_bucket(&self, bucket: BucketId, setting: BucketSetting) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(async move {
-            if let BucketSetting::Config(change) = &setting {
-                self.imports.remotes.check_destinations(bucket, change).await?;
-            }
-            self.objects().configure_bucket(bucket, setting).await
-        })
-    }
-
     // An upload's key was settled when the upload was created.
     forward! {
         change_store_setting(request: ChangeStoreSetting) -> StoreResult<()>;
@@ -238,6 +228,7 @@ impl ObjectStore for ImportingStore {
         wait_for_cache_expiry() -> ();
         list_buckets(request: ListBuckets) -> StoreResult<Page<Arc<Bucket>>>;
         bucket_config(bucket: BucketId) -> StoreResult<BucketConfig>;
+        configure_bucket(bucket: BucketId, setting: BucketSetting) -> StoreResult<()>;
         set_versioning(bucket: BucketId, versioning: Versioning) -> StoreResult<()>;
         upload(upload: UploadName) -> StoreResult<FoundUpload>;
         list_parts(request: ListParts) -> StoreResult<Page<FoundUploadPart>>;
