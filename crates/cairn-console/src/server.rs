@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_admin_api::encode;
 use cairn_admin_server::connections::{self, HttpResponse};
 use cairn_jobs::{Registration, Runner};
-use cairn_s3::{Client, Connection, Sources, TlsVersion};
+use cairn_s3::{Client, Connection, ConnectionCounts, TlsVersion};
 use http::{HeaderValue, Method, Request, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
@@ -50,7 +50,7 @@ impl Console {
         if let Ok(open) = self.settings.admin.open() {
             open.store.jobs().attach(&jobs);
         }
-        let (slots, sources) = (connections::slots(CONNECTIONS_MAX), Sources::new(CONNECTIONS_PER_SOURCE_MAX));
+        let (slots, sources) = (connections::slots(CONNECTIONS_MAX), ConnectionCounts::new(CONNECTIONS_PER_SOURCE_MAX));
         while let Some((slot, (stream, peer))) = connections::next(&slots, || listener.accept(), &mut stop).await {
             let (held, proxies) = (sources.hold(peer.ip()), &self.settings.s3.shared().config.trusted_proxies);
             if held.is_some() || proxies.iter().any(|network| network.contains(&peer.ip().to_canonical())) {

@@ -6,7 +6,7 @@ use cairn_admin_api::ConsoleLink;
 use cairn_admin_server::console::{Viewer, session_grants};
 use cairn_admin_server::network::{Tokens, Verdict};
 use cairn_admin_server::{Authority, LinkIssuer, connections};
-use cairn_s3::Source;
+use cairn_s3::SourceAddress;
 use cairn_s3::http::service::CONSOLE_COOKIE;
 use cairn_store::api::AccessKey;
 use cairn_types::WallTime;
@@ -180,7 +180,7 @@ async fn by_key(visit: &Visit) -> Outcome<Identity> {
     let secret = visit.fields.required("secret")?;
     let key = visit.console.find_key(visit.fields.required("key")?).await?;
     // Checked after the lookup, so that concurrent attempts cannot all pass before the first one fails.
-    let is_limited = visit.console.attempts.is_exhausted(Source::of(visit.address()), Instant::now());
+    let is_limited = visit.console.attempts.is_exhausted(SourceAddress::of(visit.address()), Instant::now());
     match key.filter(|key| !is_limited && bool::from(key.secret.expose().ct_eq(secret.as_bytes()))) {
         Some(key) => Ok(with_key(Owner::Key(key.access_key_id.to_string()), key)),
         None => Err(refuse(visit, "The access key ID or the secret is wrong, or the key has expired.")),
@@ -212,7 +212,7 @@ async fn by_link(visit: &Visit) -> Outcome<Identity> {
 
 /// Refuses a source whose sign-ins have failed too often.
 pub fn check_attempts(visit: &Visit) -> Outcome<()> {
-    if visit.console.attempts.is_exhausted(Source::of(visit.address()), Instant::now()) {
+    if visit.console.attempts.is_exhausted(SourceAddress::of(visit.address()), Instant::now()) {
         return Err(refuse(visit, "Too many sign-ins from your address have failed. Try again."));
     }
     Ok(())
@@ -220,7 +220,7 @@ pub fn check_attempts(visit: &Visit) -> Outcome<()> {
 
 /// Counts and logs a failure. The log omits what was typed, which may be a secret in the wrong field.
 pub fn refuse(visit: &Visit, message: &str) -> Problem {
-    match visit.console.attempts.failed(Source::of(visit.address()), Instant::now()) {
+    match visit.console.attempts.failed(SourceAddress::of(visit.address()), Instant::now()) {
         Verdict::Reported { unlogged } => {
             tracing::warn!(from = %visit.address(), unlogged, "console: sign-in refused");
             Problem::forbidden(message)

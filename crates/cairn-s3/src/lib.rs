@@ -34,6 +34,6 @@ pub use http::client::{Client, TlsVersion, parse_network};
 pub use http::health::{Health, Probe};
 pub use http::server::{Handshake, HandshakeResult, Protocol, Server, serve_connection, serve_http2_connection};
 pub use http::service::S3Service;
-pub use http::sources::{HeldConnection, Source, Sources};
+pub use http::sources::{ConnectionCounts, HeldConnection, SourceAddress};
 pub use http::transport::Connection;
 pub use ipnet::IpNet;

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cairn_s3::Source;
+use cairn_s3::SourceAddress;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -53,21 +53,21 @@ impl Failures {
 
 /// The recent failures of each source.
 #[derive(Default)]
-pub struct Attempts(Mutex<BTreeMap<Source, Failures>>);
+pub struct Attempts(Mutex<BTreeMap<SourceAddress, Failures>>);
 
 impl Attempts {
     /// Whether the source's next failure would be over the limit. The console checks this before it compares a guessable secret.
-    pub fn is_exhausted(&self, source: Source, now: Instant) -> bool {
+    pub fn is_exhausted(&self, source: SourceAddress, now: Instant) -> bool {
         let mut sources = self.0.lock();
         let is_untracked = !sources.contains_key(&source) && sources.len() >= SOURCES_MAX;
-        sources.get_mut(&if is_untracked { Source::others() } else { source }).is_some_and(|failures| {
+        sources.get_mut(&if is_untracked { SourceAddress::others() } else { source }).is_some_and(|failures| {
             failures.refill(now);
             failures.left == 0
         })
     }
 
     /// Records a failure.
-    pub fn failed(&self, source: Source, now: Instant) -> Verdict {
+    pub fn failed(&self, source: SourceAddress, now: Instant) -> Verdict {
         let mut sources = self.0.lock();
         let mut source = source;
         if !sources.contains_key(&source) && sources.len() >= SOURCES_MAX {
@@ -75,9 +75,9 @@ impl Attempts {
                 failures.refill(now);
             }
             // The shared bucket is kept, or each new source would reset it.
-            sources.retain(|source, failures| failures.left < BURST || *source == Source::others());
+            sources.retain(|source, failures| failures.left < BURST || *source == SourceAddress::others());
             if sources.len() >= SOURCES_MAX {
-                source = Source::others();
+                source = SourceAddress::others();
             }
         }
         let failures = sources.entry(source).or_insert(Failures { left: BURST, at: now, unlogged: 0 });
@@ -95,8 +95,8 @@ impl Attempts {
 mod tests {
     use super::*;
 
-    fn source(text: &str) -> Source {
-        Source::of(text.parse().unwrap())
+    fn source(text: &str) -> SourceAddress {
+        SourceAddress::of(text.parse().unwrap())
     }
 
     #[tokio::test(start_paused = true)]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::response::IntoResponse;
 use cairn_admin_api::tokens::TOKEN_LENGTH_MAX;
 use cairn_config::file::{Kind, read_secret};
-use cairn_s3::Source;
+use cairn_s3::SourceAddress;
 use http::header::{AUTHORIZATION, CONNECTION, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue};
 use tokio::time::Instant;
@@ -119,13 +119,13 @@ impl Authenticator {
 
     /// Records a handshake that failed because of the client certificate.
     pub fn refuse_handshake(&self, peer: SocketAddr, error: &dyn std::fmt::Display) {
-        if let Verdict::Reported { unlogged } = self.attempts.failed(Source::of(peer.ip()), Instant::now()) {
+        if let Verdict::Reported { unlogged } = self.attempts.failed(SourceAddress::of(peer.ip()), Instant::now()) {
             tracing::warn!(from = %peer, unlogged, %error, "administration: refused: invalid client certificate");
         }
     }
 
     fn refuse(&self, peer: &Peer, why: &str) -> HttpResponse {
-        match self.attempts.failed(Source::of(peer.address.ip()), Instant::now()) {
+        match self.attempts.failed(SourceAddress::of(peer.address.ip()), Instant::now()) {
             Verdict::Reported { unlogged } => {
                 tracing::warn!(from = %peer.address, unlogged, why, "administration: refused");
                 let message = format!("Authentication failed: {why}. {}", self.accepted_credentials());

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_s3::Sources;
+use cairn_s3::ConnectionCounts;
 use hyper::body::Incoming;
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -70,7 +70,7 @@ pub(crate) async fn run(admin: Arc<Admin>, settings: Settings, listener: TcpList
         tls,
         authenticator: Authenticator { tokens, takes_certificates, attempts: Attempts::default() },
     });
-    let sources = Sources::new(CONNECTIONS_PER_SOURCE_MAX);
+    let sources = ConnectionCounts::new(CONNECTIONS_PER_SOURCE_MAX);
     let slots = connections::slots(CONNECTIONS_MAX);
     while let Some((slot, (stream, address))) = connections::next(&slots, || listener.accept(), &mut stop).await {
         let Some(held) = sources.hold(address.ip()) else {

@@ -38,7 +38,7 @@ pub use form::FormInbound;
 
 /// A raw request body.
 pub struct Inbound {
-    source: Source,
+    source: InboundOrigin,
     /// Whether the body has been polled. A client that sent `Expect: 100-continue` sends nothing until then.
     is_polled: bool,
     received: u64,
@@ -50,7 +50,7 @@ pub struct Inbound {
     _running: Option<Arc<Running>>,
 }
 
-enum Source {
+enum InboundOrigin {
     Connection(Incoming),
     /// An HTTP/2 stream. The flag is set once a poll has found no data.
     Stream(RecvStream, Arc<AtomicBool>),
@@ -82,29 +82,29 @@ impl Inbound {
     /// Wraps an HTTP/1.1 body.
     #[must_use]
     pub fn from_connection(incoming: Incoming) -> Self {
-        Self::of(Source::Connection(incoming))
+        Self::of(InboundOrigin::Connection(incoming))
     }
 
     /// Wraps an HTTP/2 stream. `is_awaited` is set once a poll finds no data.
     #[must_use]
     pub(crate) fn from_stream(stream: RecvStream, is_awaited: Arc<AtomicBool>) -> Self {
-        Self::of(Source::Stream(stream, is_awaited))
+        Self::of(InboundOrigin::Stream(stream, is_awaited))
     }
 
     /// Creates a body from buffers, for tests and fuzzing.
     #[must_use]
     pub fn from_memory(pieces: impl IntoIterator<Item = Bytes>) -> Self {
         let pieces = pieces.into_iter().filter(|piece| !piece.is_empty()).collect();
-        Self::of(Source::Memory(pieces))
+        Self::of(InboundOrigin::Memory(pieces))
     }
 
     /// Wraps the file of a form whose fields have been read.
     #[must_use]
     pub fn from_form(form: FormInbound) -> Self {
-        Self { is_polled: true, ..Self::of(Source::Form(Box::new(form))) }
+        Self { is_polled: true, ..Self::of(InboundOrigin::Form(Box::new(form))) }
     }
 
-    fn of(source: Source) -> Self {
+    fn of(source: InboundOrigin) -> Self {
         Self { source, is_polled: false, received: 0, slow_client: None, pacer: None, _running: None }
     }
 
@@ -149,9 +149,9 @@ impl Inbound {
 
     fn poll_source(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, InboundError>>> {
         match &mut self.source {
-            Source::Memory(pieces) => Poll::Ready(pieces.pop_front().map(Ok)),
-            Source::Form(form) => form.poll_file(context),
-            Source::Stream(stream, is_awaited) => loop {
+            InboundOrigin::Memory(pieces) => Poll::Ready(pieces.pop_front().map(Ok)),
+            InboundOrigin::Form(form) => form.poll_file(context),
+            InboundOrigin::Stream(stream, is_awaited) => loop {
                 match stream.poll_data(context) {
                     Poll::Pending => {
                         is_awaited.store(true, Ordering::Relaxed);
@@ -169,7 +169,7 @@ impl Inbound {
                     }
                 }
             },
-            Source::Connection(incoming) => loop {
+            InboundOrigin::Connection(incoming) => loop {
                 match ready!(Pin::new(&mut *incoming).poll_frame(context)) {
                     None => return Poll::Ready(None),
                     Some(Err(error)) => return Poll::Ready(Some(Err(error.into()))),
@@ -197,10 +197,10 @@ impl Inbound {
     #[must_use]
     pub fn is_at_end(&self) -> bool {
         match &self.source {
-            Source::Connection(incoming) => incoming.is_end_stream(),
-            Source::Stream(stream, _) => stream.is_end_stream(),
-            Source::Memory(pieces) => pieces.is_empty(),
-            Source::Form(form) => form.inbound().is_at_end(),
+            InboundOrigin::Connection(incoming) => incoming.is_end_stream(),
+            InboundOrigin::Stream(stream, _) => stream.is_end_stream(),
+            InboundOrigin::Memory(pieces) => pieces.is_empty(),
+            InboundOrigin::Form(form) => form.inbound().is_at_end(),
         }
     }
 
@@ -208,7 +208,7 @@ impl Inbound {
     #[must_use]
     pub fn into_request_body(self) -> Self {
         match self.source {
-            Source::Form(form) => form.into_inbound(),
+            InboundOrigin::Form(form) => form.into_inbound(),
             source => Self { source, ..self },
         }
     }

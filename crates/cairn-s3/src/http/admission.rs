@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use self::turnstile::Turnstiles;
-use super::sources::Source;
+use super::sources::SourceAddress;
 
 /// A client gets more capacity only while it holds less than this multiple of the free capacity.
 const SHARE_OF_FREE: u64 = 8;
@@ -55,19 +55,19 @@ pub struct Requester {
     /// Whose request it is.
     pub party: Party,
     /// The client's address.
-    pub source: Source,
+    pub source: SourceAddress,
     /// Whether the request may have to wait for the catalog's primary.
     pub is_write: bool,
 }
 
-impl From<Source> for Requester {
-    fn from(source: Source) -> Self {
+impl From<SourceAddress> for Requester {
+    fn from(source: SourceAddress) -> Self {
         Self { party: Party::Unverified, source, is_write: false }
     }
 }
 
 /// A client, or without an address a whole party.
-type Holder = (Party, Option<Source>);
+type Holder = (Party, Option<SourceAddress>);
 
 impl Requester {
     /// The holders that its permits count against, each with its multiple of the free capacity.
@@ -376,7 +376,7 @@ impl RequestPermit {
 
     /// Returns the request's source.
     #[must_use]
-    pub fn source(&self) -> Source {
+    pub fn source(&self) -> SourceAddress {
         self.claim.lock().requester.source
     }
 

@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use super::client::TlsVersion;
 use super::service::S3Service;
-use super::sources::{HeldConnection, Sources};
+use super::sources::{ConnectionCounts, HeldConnection};
 use super::transport::{Connection, stopped};
 use super::{http1, http2};
 use crate::observe::TimeoutKind;
@@ -70,7 +70,7 @@ impl Server {
     pub async fn run(self, listener: TcpListener, mut stop: watch::Receiver<bool>) {
         let limits = self.service.shared().config.limits.clone();
         let slots = Arc::new(Semaphore::new(limits.connections_max));
-        let sources = limits.connections_per_source_max.map(Sources::new);
+        let sources = limits.connections_per_source_max.map(ConnectionCounts::new);
         // Every connection holds a sender, so the channel closes when the last connection does.
         let (alive, mut all_closed) = mpsc::channel::<Infallible>(1);
         loop {

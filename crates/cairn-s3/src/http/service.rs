@@ -28,7 +28,7 @@ use super::request_id::{RequestId, RequestIds};
 use super::response::{self, S3Response, UnauthenticatedResponse};
 use super::shared::Shared;
 use super::slow_client::SlowClientTimer;
-use super::sources::Source;
+use super::sources::SourceAddress;
 use crate::auth::{self, Authenticator};
 use crate::body::Inbound;
 use crate::config::Config;
@@ -244,7 +244,7 @@ impl S3Service {
 impl Shared {
     /// Waits for the admission permit of a request that is not verified yet.
     async fn admit(&self, parts: &Parts, client: Option<IpAddr>, has_body: bool) -> S3Result<RequestPermit> {
-        let source = client.map_or_else(Source::others, Source::of);
+        let source = client.map_or_else(SourceAddress::others, SourceAddress::of);
         let bytes = if has_body {
             let length = parts.headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
             length.unwrap_or(u64::MAX).min(self.config.limits.body_share_bytes())

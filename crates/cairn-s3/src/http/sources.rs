@@ -8,9 +8,9 @@ use parking_lot::Mutex;
 
 /// A client for the purpose of limits: an IPv4 address or an IPv6 /64, because one host can use every address in its /64.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Source(IpAddr);
+pub struct SourceAddress(IpAddr);
 
-impl Source {
+impl SourceAddress {
     /// Returns the source that an address belongs to.
     #[must_use]
     pub fn of(address: IpAddr) -> Self {
@@ -29,19 +29,19 @@ impl Source {
 
 /// Counts the open connections of each source.
 #[derive(Debug)]
-pub struct Sources {
+pub struct ConnectionCounts {
     each_max: usize,
-    counts: Mutex<BTreeMap<Source, usize>>,
+    counts: Mutex<BTreeMap<SourceAddress, usize>>,
 }
 
 /// One counted connection. Dropping it decrements the count.
 #[derive(Debug)]
 pub struct HeldConnection {
-    sources: Arc<Sources>,
-    source: Source,
+    sources: Arc<ConnectionCounts>,
+    source: SourceAddress,
 }
 
-impl Sources {
+impl ConnectionCounts {
     /// Allows `each_max` connections per source.
     #[must_use]
     pub fn new(each_max: usize) -> Arc<Self> {
@@ -51,7 +51,7 @@ impl Sources {
     /// Counts a new connection. Returns `None` if its source is at the limit.
     #[must_use]
     pub fn hold(self: &Arc<Self>, address: IpAddr) -> Option<HeldConnection> {
-        let source = Source::of(address);
+        let source = SourceAddress::of(address);
         let mut counts = self.counts.lock();
         let count = counts.entry(source).or_default();
         if *count >= self.each_max {
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn connections_are_counted_per_source_and_released() {
-        let sources = Sources::new(3);
+        let sources = ConnectionCounts::new(3);
         let address = "192.0.2.1".parse().unwrap();
         let mut held: Vec<_> = (0..3).map(|_| sources.hold(address).unwrap()).collect();
         assert!(sources.hold(address).is_none());
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn ipv6_prefix_is_one_source() {
-        let source = |text: &str| Source::of(text.parse().unwrap());
+        let source = |text: &str| SourceAddress::of(text.parse().unwrap());
         assert_eq!(source("2001:db8::1"), source("2001:db8::ffff:2"));
         assert_ne!(source("2001:db8::1"), source("2001:db8:0:1::1"));
         assert_eq!(source("::ffff:192.0.2.1"), source("192.0.2.1"));

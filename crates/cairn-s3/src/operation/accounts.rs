@@ -7,7 +7,7 @@ use cairn_types::{AccountId, ObjectKey, ObjectMetadata, TenantId, VersionId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::authorize::is_missing;
-use super::{Call, acl};
+use super::{S3Call, acl};
 use crate::error::{S3Error, S3Result};
 use crate::xml::writer::XmlWriter;
 
@@ -19,7 +19,7 @@ pub(super) struct AccountNames(BTreeMap<AccountId, String>);
 
 impl AccountNames {
     /// Looks up each account once.
-    pub(super) async fn load(call: &Call<'_>, tenant: TenantId, accounts: BTreeSet<AccountId>) -> S3Result<Self> {
+    pub(super) async fn load(call: &S3Call<'_>, tenant: TenantId, accounts: BTreeSet<AccountId>) -> S3Result<Self> {
         let mut names = BTreeMap::new();
         for account in accounts {
             names.extend(call.store().account_name(tenant, account).await?.map(|name| (account, name)));
@@ -28,7 +28,7 @@ impl AccountNames {
     }
 
     /// Like [`Self::load`], without a lookup for the bucket's owner.
-    pub(super) async fn of_bucket(call: &Call<'_>, bucket: &Bucket, mut others: BTreeSet<AccountId>) -> S3Result<Self> {
+    pub(super) async fn of_bucket(call: &S3Call<'_>, bucket: &Bucket, mut others: BTreeSet<AccountId>) -> S3Result<Self> {
         others.remove(&bucket.owner);
         let mut names = Self::load(call, bucket.tenant, others).await?;
         names.0.insert(bucket.owner, bucket.owner_name.to_string());
@@ -67,7 +67,7 @@ impl Owners {
     /// Finds the owners of these versions; `None` is a key's current version.
     ///
     /// A listing does not contain ACLs, so in a bucket with ACLs enabled this costs one catalog read for each version.
-    pub(super) async fn load(call: &Call<'_>, bucket: &Bucket, versions: &[(&ObjectKey, Option<VersionId>)]) -> S3Result<Self> {
+    pub(super) async fn load(call: &S3Call<'_>, bucket: &Bucket, versions: &[(&ObjectKey, Option<VersionId>)]) -> S3Result<Self> {
         let mut others = BTreeMap::new();
         if call.bucket_facts(bucket).acls_enabled()? {
             let requests: Vec<_> = versions
@@ -94,11 +94,11 @@ impl Owners {
 }
 
 /// Returns the owner of a version or an upload. One unreadable ACL must not make the bucket impossible to list.
-pub(super) fn owner(call: &Call<'_>, bucket: &Bucket, metadata: &ObjectMetadata) -> AccountId {
+pub(super) fn owner(call: &S3Call<'_>, bucket: &Bucket, metadata: &ObjectMetadata) -> AccountId {
     acl::of_object(call, bucket, metadata).map_or(bucket.owner, |acl| acl.owner)
 }
 
-async fn owner_of(call: &Call<'_>, bucket: &Bucket, request: GetObject) -> S3Result<(GetObject, AccountId)> {
+async fn owner_of(call: &S3Call<'_>, bucket: &Bucket, request: GetObject) -> S3Result<(GetObject, AccountId)> {
     match call.store().head_object(request.clone()).await {
         Ok(head) => Ok((request, owner(call, bucket, &head.metadata))),
         // The version was deleted after it was listed.

@@ -10,7 +10,7 @@ use http::{HeaderMap, StatusCode};
 
 use super::accounts::AccountNames;
 use super::authorize::{blocked, denied};
-use super::{Call, delete_marker_error, metadata, object_headers};
+use super::{S3Call, delete_marker_error, metadata, object_headers};
 use crate::auth::authorizer::{self, Action};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, S3Response};
@@ -76,14 +76,14 @@ impl RequestedAcl {
     }
 
     /// Fails if a grantee is not an account of the tenant.
-    pub(super) async fn check_grantees(&self, call: &Call<'_>, tenant: TenantId) -> S3Result<()> {
+    pub(super) async fn check_grantees(&self, call: &S3Call<'_>, tenant: TenantId) -> S3Result<()> {
         let Self::Grants { grants, .. } = self else { return Ok(()) };
         let names = AccountNames::load(call, tenant, accounts_of(grants).collect()).await?;
         accounts_of(grants).find(|account| names.get(*account).is_none()).map_or(Ok(()), |id| Err(invalid_id(&id.to_string())))
     }
 
     /// Fails unless the bucket accepts this ACL.
-    async fn check(&self, call: &Call<'_>, bucket: &Bucket) -> S3Result<()> {
+    async fn check(&self, call: &S3Call<'_>, bucket: &Bucket) -> S3Result<()> {
         if self.is_public() && call.effective_block(bucket).await?.block_public_acls {
             return Err(blocked("ACLs", "BlockPublicAcls"));
         }
@@ -105,7 +105,7 @@ fn acls_disabled() -> S3Error {
 // -- writes ---------------------------------------------------------------------------------------------------------------------
 
 /// Returns the headers, owner and ACL of the version that the request creates. A copy never inherits its source's ACL.
-pub(super) async fn new_metadata(call: &Call<'_>, bucket: &Bucket) -> S3Result<ObjectMetadata> {
+pub(super) async fn new_metadata(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<ObjectMetadata> {
     let mut metadata = metadata::parse(call.headers, call.limits().user_metadata_bytes_max)?;
     super::bucket_replication::mark_replica(call, bucket, &mut metadata)?;
     let facts = call.bucket_facts(bucket);
@@ -132,7 +132,7 @@ pub(super) async fn new_metadata(call: &Call<'_>, bucket: &Bucket) -> S3Result<O
 }
 
 /// Returns the ACL of a version or an upload that is in effect.
-pub(super) fn of_object(call: &Call<'_>, bucket: &Bucket, metadata: &ObjectMetadata) -> S3Result<AclRecord> {
+pub(super) fn of_object(call: &S3Call<'_>, bucket: &Bucket, metadata: &ObjectMetadata) -> S3Result<AclRecord> {
     let stored =
         if call.bucket_facts(bucket).acls_enabled()? { metadata.attributes.get().map_err(StoreError::from)? } else { None };
     Ok(stored.cloned().unwrap_or_else(|| AclRecord::private(bucket.owner)))
@@ -140,13 +140,13 @@ pub(super) fn of_object(call: &Call<'_>, bucket: &Bucket, metadata: &ObjectMetad
 
 // -- operations -----------------------------------------------------------------------------------------------------------------
 
-pub(super) async fn get_bucket(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn get_bucket(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let current = super::bucket_access::current(call, bucket).await?;
     let acl = call.bucket_facts(&current).acl()?.cloned().unwrap_or_else(|| AclRecord::private(bucket.owner));
     Ok(response::xml(document_of(call, bucket, &acl).await?))
 }
 
-pub(super) async fn put_bucket(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put_bucket(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     // Provisioning tools set the ACL right after the ownership, possibly through another gateway.
     let current = super::bucket_access::current(call, bucket).await?;
     let acl = match read_request(call, &current).await? {
@@ -164,7 +164,7 @@ pub(super) async fn put_bucket(call: &mut Call<'_>, bucket: &Bucket) -> S3Result
     Ok(response::empty(StatusCode::OK))
 }
 
-pub(super) async fn get_object(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn get_object(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let head = call.head_version(bucket).await?.map_err(|error| match error {
         StoreError::IsDeleteMarker { version_id, last_modified_ms } => {
             delete_marker_error(version_id, last_modified_ms, call.query.has("versionId"))
@@ -176,7 +176,7 @@ pub(super) async fn get_object(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3R
     Ok(response)
 }
 
-pub(super) async fn put_object(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put_object(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     // Neither the body nor the grantees are examined for a client that may not change the version.
     call.head_version(bucket).await?.map_err(super::tagging::version_error)?;
     let requested = read_request(call, bucket).await?;
@@ -203,7 +203,7 @@ pub(super) async fn put_object(call: &mut Call<'_>, bucket: &Bucket) -> S3Result
 }
 
 /// Reads the ACL of `PutBucketAcl` or `PutObjectAcl`. Returns `None` if ACLs are disabled and the request sets the default.
-async fn read_request(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<Option<RequestedAcl>> {
+async fn read_request(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<Option<RequestedAcl>> {
     let is_enabled = call.bucket_facts(bucket).acls_enabled()?;
     let unless_disabled =
         |error: S3Error| if is_enabled || *error.code() == code::MALFORMED_ACL { error } else { acls_disabled() };
@@ -226,7 +226,7 @@ async fn read_request(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<Option<R
 
 // -- parsing and serialization --------------------------------------------------------------------------------------------------
 
-async fn document_of(call: &Call<'_>, bucket: &Bucket, acl: &AclRecord) -> S3Result<XmlWriter> {
+async fn document_of(call: &S3Call<'_>, bucket: &Bucket, acl: &AclRecord) -> S3Result<XmlWriter> {
     const GRANTEE: &str = "Grantee xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" xsi:type=";
     let names = AccountNames::of_bucket(call, bucket, accounts_of(&acl.grants).chain([acl.owner]).collect()).await?;
     let mut writer = XmlWriter::new(256 + acl.grants.len() * 288);

@@ -9,7 +9,7 @@ use cairn_store::api::AccessKey;
 use cairn_types::AUDIT_LOG;
 use http::{Method, StatusCode};
 
-use super::{Call, Operation, OperationLabel};
+use super::{Operation, OperationLabel, S3Call};
 use crate::error::S3Result;
 use crate::http::response::S3Response;
 
@@ -24,7 +24,7 @@ pub(super) struct BucketChange<'a> {
 
 impl<'a> BucketChange<'a> {
     /// Returns `None` unless the request changes a bucket itself.
-    pub(super) fn begin(call: &Call<'a>, operation: Operation) -> Option<Self> {
+    pub(super) fn begin(call: &S3Call<'a>, operation: Operation) -> Option<Self> {
         let is_change = call.key.is_none()
             && matches!(call.parts.method, Method::PUT | Method::DELETE)
             && !matches!(operation, Operation::Unconfigured(_) | Operation::NotImplemented(..));

@@ -1,9 +1,9 @@
 //! Authorizes requests. Every decision is made by [`cairn_policy::decide`] (A1).
 //!
 //! Most requests are decided before their handler runs. A decision stays *pending* if it depends on the version's ACL or tags, or
-//! on the request body. Handlers therefore reach versions only through [`Call::head_version`], [`Call::check_lookup`] and
-//! [`Call::change_version`], which decide with the very version that is served or changed. While a decision is pending,
-//! [`Call::conclude`] turns whatever the handler returns into a denial, so a handler that omits the check discloses nothing.
+//! on the request body. Handlers therefore reach versions only through [`S3Call::head_version`], [`S3Call::check_lookup`] and
+//! [`S3Call::change_version`], which decide with the very version that is served or changed. While a decision is pending,
+//! [`S3Call::conclude`] turns whatever the handler returns into a denial, so a handler that omits the check discloses nothing.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -16,7 +16,7 @@ use cairn_store::api::{
 use cairn_types::{BucketName, ObjectKey, TenantId};
 
 use super::context::{FormSignature, RequestContext, Values};
-use super::{Call, Operation, cors_rules, tagging, unconfigured, upload_access};
+use super::{Operation, S3Call, cors_rules, tagging, unconfigured, upload_access};
 use crate::auth::authorizer::{self, AccessRequest, Action};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::S3Response;
@@ -78,7 +78,7 @@ pub(super) fn blocked(what: &str, setting: &str) -> S3Error {
     S3Error::with_message(&code::ACCESS_DENIED, message)
 }
 
-impl Call<'_> {
+impl S3Call<'_> {
     // -- before the handler -----------------------------------------------------------------------------------------------------
 
     /// Looks up the request's bucket, decides the operation's IAM action, and records the bucket for metrics and CORS.

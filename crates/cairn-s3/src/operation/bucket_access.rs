@@ -7,7 +7,7 @@ use cairn_store::api::{Bucket, BucketConfigChange, ObjectOwnership, ObjectStore,
 use cairn_types::records::{AclRecord, Grantee, OwnershipRecord};
 use http::StatusCode;
 
-use super::{Call, ConfigDocument};
+use super::{ConfigDocument, S3Call};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, S3Response};
 use crate::xml::documents;
@@ -16,13 +16,13 @@ use crate::xml::schema::invalid;
 use crate::xml::writer::XmlWriter;
 
 /// Returns the bucket with its configuration as the catalog has it now. The cached copy can lag behind another gateway (R3).
-pub(super) async fn current(call: &Call<'_>, bucket: &Bucket) -> S3Result<Bucket> {
+pub(super) async fn current(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<Bucket> {
     Ok(Bucket { config: call.store().bucket_config(bucket.id).await?, ..bucket.clone() })
 }
 
 // -- public access --------------------------------------------------------------------------------------------------------------
 
-pub(super) fn get_block(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) fn get_block(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let Some(block) = &bucket.public_access_block else {
         return Err(S3Error::new(&code::NO_SUCH_PUBLIC_ACCESS_BLOCK_CONFIGURATION).field("BucketName", call.bucket_name));
     };
@@ -36,14 +36,14 @@ pub(super) fn get_block(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     Ok(response::xml(writer))
 }
 
-pub(super) async fn put_block(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put_block(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     let block = parse_public_access_block(&document)?;
     call.store().set_public_access_block(bucket.id, Some(block)).await?;
     Ok(response::empty(StatusCode::OK))
 }
 
-pub(super) async fn delete_block(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn delete_block(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     call.store().set_public_access_block(bucket.id, None).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
@@ -95,19 +95,19 @@ pub(super) fn ownership_named(name: &str) -> Option<ObjectOwnership> {
     OWNERSHIPS.iter().find(|(known, _)| *known == name).map(|(_, ownership)| *ownership)
 }
 
-pub(super) async fn get_controls(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn get_controls(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = ownership_document(&current(call, bucket).await?)?;
     let absent = || S3Error::new(&code::OWNERSHIP_CONTROLS_NOT_FOUND).field("BucketName", call.bucket_name);
     document.map(response::xml).ok_or_else(absent)
 }
 
-pub(super) async fn put_controls(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put_controls(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     set_ownership(call.store(), bucket, parse_ownership_controls(&document)?).await?;
     Ok(response::empty(StatusCode::OK))
 }
 
-pub(super) async fn delete_controls(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn delete_controls(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     delete_ownership(call.store(), bucket).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }

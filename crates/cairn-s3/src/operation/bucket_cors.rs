@@ -4,7 +4,7 @@ use cairn_store::api::{Bucket, BucketConfigChange, CorsMethod, CorsRecord, CorsR
 use http::{HeaderName, StatusCode};
 
 use super::config_document::xml_within;
-use super::{Call, ConfigDocument};
+use super::{ConfigDocument, S3Call};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, S3Response};
 use crate::xml::documents;
@@ -32,7 +32,7 @@ pub fn rules(bucket: &Bucket) -> S3Result<Option<&CorsRecord>> {
     Ok(bucket.config.get().map_err(StoreError::from)?)
 }
 
-pub(super) fn get(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) fn get(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let Some(cors) = rules(bucket)? else {
         return Err(S3Error::new(&code::NO_SUCH_CORS_CONFIGURATION).field("BucketName", call.bucket_name));
     };
@@ -65,13 +65,13 @@ fn document(cors: &CorsRecord) -> XmlWriter {
     writer
 }
 
-pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(DOCUMENT_BYTES_MAX.min(call.limits().xml_bytes_max)).await?;
     call.store().change_bucket_config(bucket.id, BucketConfigChange::put(&parse_cors(&document)?)).await?;
     Ok(response::empty(StatusCode::OK))
 }
 
-pub(super) async fn delete(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn delete(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     call.store().change_bucket_config(bucket.id, BucketConfigChange::delete::<CorsRecord>()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }

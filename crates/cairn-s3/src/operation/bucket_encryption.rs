@@ -5,7 +5,7 @@ use cairn_store::encryption::{DefaultEncryption, EncryptionRecord, StoreEncrypti
 use http::StatusCode;
 
 use super::encryption::key_name;
-use super::{Call, ConfigDocument};
+use super::{ConfigDocument, S3Call};
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::http::response::{self, S3Response};
@@ -26,7 +26,7 @@ pub(super) const DOCUMENT: ConfigDocument = ConfigDocument {
     delete: BucketConfigChange::delete::<EncryptionRecord>,
 };
 
-pub(super) async fn get(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn get(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     if let Some(record) = bucket.config.get().map_err(StoreError::from)? {
         return Ok(response::xml(write(record)));
     }
@@ -40,13 +40,13 @@ pub(super) async fn get(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     }
 }
 
-pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     call.store().change_bucket_config(bucket.id, BucketConfigChange::put(&parse_encryption(&document)?)).await?;
     Ok(response::empty(StatusCode::OK))
 }
 
-pub(super) async fn delete(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn delete(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     call.store().change_bucket_config(bucket.id, BucketConfigChange::delete::<EncryptionRecord>()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }

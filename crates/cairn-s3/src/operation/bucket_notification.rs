@@ -7,7 +7,7 @@ use cairn_types::ObjectKey;
 use cairn_types::records::{Event, NotificationRecord, NotificationRule};
 use http::StatusCode;
 
-use super::{Call, ConfigDocument};
+use super::{ConfigDocument, S3Call};
 use crate::error::{S3Error, S3Result};
 use crate::feature;
 use crate::http::response::{self, S3Response};
@@ -39,7 +39,7 @@ pub(super) fn get(bucket: &Bucket) -> S3Result<S3Response> {
     Ok(response::xml((DOCUMENT.read)(bucket)?.unwrap_or_else(|| write(&[]))))
 }
 
-pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     call.store().change_bucket_config(bucket.id, parse(&document)?).await?;
     Ok(response::empty(StatusCode::OK))

@@ -7,16 +7,16 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
 
 use super::authorize::blocked;
-use super::{Call, bucket_access};
+use super::{S3Call, bucket_access};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, ResponseBody, S3Response};
 use crate::xml::writer::XmlWriter;
 
-fn no_policy(call: &Call<'_>) -> S3Error {
+fn no_policy(call: &S3Call<'_>) -> S3Error {
     S3Error::new(&code::NO_SUCH_BUCKET_POLICY).field("BucketName", call.bucket_name)
 }
 
-pub(super) async fn get(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn get(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let config = call.store().bucket_config(bucket.id).await?;
     let record: &PolicyRecord = config.get().map_err(StoreError::from)?.ok_or_else(|| no_policy(call))?;
     let mut response = response::empty(StatusCode::OK);
@@ -26,7 +26,7 @@ pub(super) async fn get(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     Ok(response)
 }
 
-pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let malformed = |message: String| S3Error::with_message(&code::MALFORMED_POLICY, message);
     let document = call.document(call.limits().xml_bytes_max).await?;
     let text = std::str::from_utf8(&document).map_err(|_| malformed("The policy must be JSON in UTF-8.".to_owned()))?;
@@ -40,13 +40,13 @@ pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
-pub(super) async fn delete(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn delete(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     call.store().change_bucket_config(bucket.id, BucketConfigChange::delete::<PolicyRecord>()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 /// Reports whether the policy, the ACL or a public prefix makes the bucket public. As on AWS, a block does not change the status.
-pub(super) async fn status(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn status(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let current = bucket_access::current(call, bucket).await?;
     let facts = BucketFacts { block: PublicAccessBlock::NONE, ..call.bucket_facts(&current) };
     let is_public = facts.is_public()?;

@@ -10,7 +10,7 @@ use super::authorize::denied;
 use super::bucket_notification::{NAME_BYTES_MAX, assign_ids};
 use super::context::Values;
 use super::lifecycle::document::{parse_filter, write_filter};
-use super::{Call, ConfigDocument};
+use super::{ConfigDocument, S3Call};
 use crate::auth::authorizer::Action;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
@@ -41,12 +41,12 @@ pub(super) const DOCUMENT: ConfigDocument = ConfigDocument {
     delete: BucketConfigChange::delete::<ReplicationRecord>,
 };
 
-pub(super) fn get(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) fn get(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let missing = || S3Error::new(&code::REPLICATION_CONFIGURATION_NOT_FOUND).field("BucketName", call.bucket_name);
     (DOCUMENT.read)(bucket)?.map(response::xml).ok_or_else(missing)
 }
 
-pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let record = parse(&call.document(call.limits().xml_bytes_max).await?)?;
     // Replication uses the tenant's KMS keys, which only the tenant's own access keys may use (C6).
     call.key_in(bucket).ok_or_else(|| denied("only an access key of the bucket's tenant can configure replication"))?;
@@ -65,13 +65,13 @@ pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
     Ok(response::empty(StatusCode::OK))
 }
 
-pub(super) async fn delete(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn delete(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     call.store().change_bucket_config(bucket.id, (DOCUMENT.delete)()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 /// Marks a new version as a replica if the request says that it is one.
-pub(super) fn mark_replica(call: &Call<'_>, bucket: &Bucket, metadata: &mut ObjectMetadata) -> S3Result<()> {
+pub(super) fn mark_replica(call: &S3Call<'_>, bucket: &Bucket, metadata: &mut ObjectMetadata) -> S3Result<()> {
     if call.header(STATUS) == Some(b"REPLICA") {
         call.require(Action::ReplicateObject, Some(bucket), Some(call.key()?.as_str()))?;
         metadata.attributes.apply(AttributeChange::put(&ReplicaRecord::Received));

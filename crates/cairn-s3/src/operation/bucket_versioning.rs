@@ -3,7 +3,7 @@
 use cairn_store::api::{Bucket, Versioning};
 use http::StatusCode;
 
-use super::Call;
+use super::S3Call;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::http::response::{self, S3Response};
@@ -22,7 +22,7 @@ pub(super) fn get(bucket: &Bucket) -> S3Response {
     response::xml(writer)
 }
 
-pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     let versioning = parse_versioning(&document)?;
     call.store().set_versioning(bucket.id, versioning).await?;

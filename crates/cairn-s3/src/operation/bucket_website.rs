@@ -6,7 +6,7 @@ use cairn_types::records::{Protocol, Redirect, RoutingRule, Site, WebsiteRecord}
 use http::StatusCode;
 
 use super::config_document::xml_within;
-use super::{Call, ConfigDocument};
+use super::{ConfigDocument, S3Call};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::origin::parse_host;
 use crate::http::response::{self, S3Response};
@@ -35,18 +35,18 @@ pub(super) fn configuration(bucket: &Bucket) -> S3Result<Option<&WebsiteRecord>>
     Ok(bucket.config.get().map_err(StoreError::from)?)
 }
 
-pub(super) fn get(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) fn get(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let missing = || S3Error::new(&code::NO_SUCH_WEBSITE_CONFIGURATION).field("BucketName", call.bucket_name);
     Ok(response::xml(document(configuration(bucket)?.ok_or_else(missing)?)))
 }
 
-pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(DOCUMENT_BYTES_MAX.min(call.limits().xml_bytes_max)).await?;
     call.store().change_bucket_config(bucket.id, BucketConfigChange::put(&parse_website(&document)?)).await?;
     Ok(response::empty(StatusCode::OK))
 }
 
-pub(super) async fn delete(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn delete(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     call.store().change_bucket_config(bucket.id, BucketConfigChange::delete::<WebsiteRecord>()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use cairn_store::api::Bucket;
 use cairn_store::metering::Reservation;
 
-use super::{Call, DeniedEntry, Operation};
+use super::{DeniedEntry, Operation, S3Call};
 use crate::error::S3Result;
 use crate::http::admission::Party;
 use crate::http::response::S3Response;
 use crate::observe::RequestInfo;
 
-impl Call<'_> {
+impl S3Call<'_> {
     /// Charges the request. An anonymous one that may yet be denied is charged only when it has its response.
     pub(super) async fn charge(&mut self, info: &mut RequestInfo, bucket: &Arc<Bucket>) -> S3Result<()> {
         let party = self.access_key().map_or(Party::Anonymous(bucket.tenant), |key| Party::Tenant(key.tenant));

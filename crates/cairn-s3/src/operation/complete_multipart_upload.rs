@@ -12,7 +12,7 @@ use http::HeaderMap;
 
 use super::encryption::{self, Encryption};
 use super::put_object::DEFAULT_CHECKSUM;
-use super::{Call, object_headers, too_large};
+use super::{S3Call, object_headers, too_large};
 use crate::checksum::{headers, multipart, to_text};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::condition::parse_etag;
@@ -38,7 +38,7 @@ pub struct ListedPart {
     pub checksums: Vec<Checksum>,
 }
 
-pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let upload_name = UploadName { bucket: bucket.id, key: call.key()?.clone(), upload_id: call.upload_id()? };
     let condition = call.write_precondition(bucket).await?;
     // Reject multiple checksums before looking up the upload.
@@ -85,7 +85,7 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
 
 /// Responds to a retry. The record of a completion has no encryption attribute, so that comes from the version if it still
 /// exists.
-async fn repeat_response(call: &Call<'_>, bucket: &Bucket, mut written: Written) -> S3Result<S3Response> {
+async fn repeat_response(call: &S3Call<'_>, bucket: &Bucket, mut written: Written) -> S3Result<S3Response> {
     let request =
         GetObject { bucket: bucket.id, key: call.key()?.clone(), version_id: Some(written.version_id), part_number: None };
     let (encryption, key) = match call.store().head_object(request).await.ok().filter(|head| head.etag == written.etag) {
@@ -106,7 +106,7 @@ fn has_parts(listed: &[ListedPart], written: &Written) -> bool {
     etags.is_some_and(|etags| multipart::combine_etags(&etags) == written.etag)
 }
 
-impl Call<'_> {
+impl S3Call<'_> {
     /// Reads the part list. A checksum header describes the object and not this body, so only `Content-MD5` is verified.
     async fn list_document(&mut self) -> S3Result<bytes::Bytes> {
         let mut own = HeaderMap::new();
@@ -202,7 +202,7 @@ fn check_listed_checksums(listed: &[ListedPart], upload: &FoundUpload) -> S3Resu
 }
 
 /// Returns the stored parts that the client listed, after validating their ETags, checksums and sizes.
-fn select<'p>(call: &Call<'_>, listed: &[ListedPart], stored: &'p [FoundUploadPart]) -> S3Result<Vec<&'p FoundUploadPart>> {
+fn select<'p>(call: &S3Call<'_>, listed: &[ListedPart], stored: &'p [FoundUploadPart]) -> S3Result<Vec<&'p FoundUploadPart>> {
     let mut parts = Vec::with_capacity(listed.len());
     for name in listed {
         let invalid = || {
@@ -295,7 +295,7 @@ fn parse_object_checksum(algorithm: ChecksumAlgorithm, value: &[u8]) -> Option<(
     base64::decode(text.as_bytes()).filter(|bytes| bytes.len() == algorithm.length()).map(|bytes| (bytes, count))
 }
 
-fn build_response(call: &Call<'_>, bucket: &Bucket, written: &Written, encryption: &Encryption) -> S3Response {
+fn build_response(call: &S3Call<'_>, bucket: &Bucket, written: &Written, encryption: &Encryption) -> S3Response {
     let key = call.key.as_ref().map(cairn_types::ObjectKey::as_str).unwrap_or_default();
 
     let mut writer = XmlWriter::new(640 + key.len() * 2);

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use cairn_policy::{Access, Action, Context, Parameter};
 use cairn_store::api::{Bucket, Tags, WriteCondition};
 
-use super::{Call, Operation, encryption, tagging, upload_access};
+use super::{Operation, S3Call, encryption, tagging, upload_access};
 use crate::auth::authorizer::AccessRequest;
 use crate::auth::{self, PayloadMode};
 use crate::http::condition::write_condition;
@@ -47,7 +47,7 @@ pub(super) enum FormSignature {
 
 /// The [`Context`] of one decision.
 pub(super) struct RequestContext<'a> {
-    call: &'a Call<'a>,
+    call: &'a S3Call<'a>,
     /// The values of this decision. They take precedence over those of the request.
     values: Option<&'a Values>,
     /// The bucket that the decision's action changes.
@@ -57,14 +57,14 @@ pub(super) struct RequestContext<'a> {
 }
 
 impl<'a> RequestContext<'a> {
-    pub(super) fn new(call: &'a Call<'a>, request: &AccessRequest<'a>, values: Option<&'a Values>) -> Self {
+    pub(super) fn new(call: &'a S3Call<'a>, request: &AccessRequest<'a>, values: Option<&'a Values>) -> Self {
         let target = request.bucket.filter(|_| request.action.access() > Access::Read);
         Self { call, values, target, header_tags: OnceCell::new() }
     }
 
     /// Returns how the signature covers the body. A presigned URL and a form need no header for that.
     fn content_sha256(&self) -> Option<Cow<'_, str>> {
-        let Call { parts, authenticated, .. } = self.call;
+        let S3Call { parts, authenticated, .. } = self.call;
         Some(match authenticated.payload {
             PayloadMode::Unsigned if authenticated.key.is_none() && !parts.headers.contains_key(CONTENT_SHA256) => return None,
             PayloadMode::Unsigned => "UNSIGNED-PAYLOAD".into(),
@@ -81,7 +81,7 @@ impl<'a> RequestContext<'a> {
 
     /// Returns the authentication type, the signature version and the signing time in Unix seconds.
     fn signature(&self) -> Option<(&'static str, &'static str, Option<u64>)> {
-        let Call { parts, query, authorization, .. } = self.call;
+        let S3Call { parts, query, authorization, .. } = self.call;
         self.call.access_key()?;
         Some(match authorization.form_signature {
             Some(FormSignature::V2) => ("POST", SIGNATURE_V2, None),
@@ -157,7 +157,7 @@ impl Context for RequestContext<'_> {
     }
 
     fn parameter(&self, parameter: Parameter) -> Option<Cow<'_, str>> {
-        let Call { query, authorization, shared, .. } = self.call;
+        let S3Call { query, authorization, shared, .. } = self.call;
         let operation = authorization.operation;
         let of_listing = |name| query.get(name).filter(|_| operation.action(false).is_listing()).map(Cow::Borrowed);
         match parameter {

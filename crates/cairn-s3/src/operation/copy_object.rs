@@ -11,11 +11,11 @@ use cairn_store::encryption::{ObjectEncryptionRecord, record_of};
 use cairn_types::records::AttributeChange;
 use cairn_types::{Checksum, ChecksumAlgorithm, ChecksumType};
 
-use super::copy_source::{ATTEMPTS, Source, SourceHead};
+use super::copy_source::{ATTEMPTS, SourceHead, SourceObject};
 use super::encryption::{self, Encryption};
 use super::put_object::DEFAULT_CHECKSUM;
 use super::unsupported::storage_class;
-use super::{Call, acl, object_headers, object_lock, tagging};
+use super::{S3Call, acl, object_headers, object_lock, tagging};
 use crate::checksum::{headers, to_text};
 use crate::error::{S3Error, S3Result};
 use crate::http::response::{self, S3Response};
@@ -25,7 +25,7 @@ use crate::xml::writer::XmlWriter;
 /// The size limit for a copy that reads the data (AWS: 5 GiB).
 const COPIED_BYTES_MAX: u64 = 5 << 30;
 
-pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let replaces = match call.header("x-amz-metadata-directive") {
         None | Some(b"COPY") => false,
         Some(b"REPLACE") => true,
@@ -42,7 +42,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     let condition = call.write_precondition(bucket).await?;
     let lock = object_lock::parse_for_write(call, bucket)?;
     let algorithm = headers::requested(call.headers)?.map(|(algorithm, _)| algorithm);
-    let source = Source::find(call, bucket).await?;
+    let source = SourceObject::find(call, bucket).await?;
     let encryption = Encryption::of_write(call, bucket).await?;
     let key = call.key()?;
     let is_same = source.bucket.id == bucket.id && source.name.key == *key && source.version_id.is_none();
@@ -111,8 +111,8 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
 
 /// Commits a copy that references the source's data.
 async fn share(
-    call: &Call<'_>,
-    (source, head): (&Source, &SourceHead),
+    call: &S3Call<'_>,
+    (source, head): (&SourceObject, &SourceHead),
     mut request: CopyObject,
     record: Option<ObjectEncryptionRecord>,
     algorithm: Option<ChecksumAlgorithm>,
@@ -128,8 +128,8 @@ async fn share(
 
 /// Reads the source and writes it as a new body.
 async fn rewrite(
-    call: &Call<'_>,
-    (source, head): (&Source, &SourceHead),
+    call: &S3Call<'_>,
+    (source, head): (&SourceObject, &SourceHead),
     request: CopyObject,
     encryption: &Encryption,
     algorithm: Option<ChecksumAlgorithm>,
@@ -158,8 +158,8 @@ fn new_algorithm(head: &ObjectHead, requested: Option<ChecksumAlgorithm>) -> Opt
 
 /// Returns the source's checksum, or computes the requested one. Fails if the source is unreadable.
 async fn checksum(
-    call: &Call<'_>,
-    source: &Source,
+    call: &S3Call<'_>,
+    source: &SourceObject,
     head: &SourceHead,
     algorithm: Option<ChecksumAlgorithm>,
 ) -> Result<Option<Checksum>, StoreError> {
@@ -182,7 +182,7 @@ fn build_response(head: &ObjectHead, written: &Written, encryption: &Encryption)
     let mut response = response::xml(writer);
     // For a copy, AWS also reports the version ID `null`.
     object_headers::set_version(response.headers_mut(), written.version_id, written.versioning);
-    Source::set_version(response.headers_mut(), head);
+    SourceObject::set_version(response.headers_mut(), head);
     encryption.set_headers(response.headers_mut());
     response
 }

@@ -17,7 +17,7 @@ use super::authorize::is_missing;
 use super::context::{Values, copy_source_value};
 use super::copy_data::SourceBody;
 use super::encryption::{self, Encryption};
-use super::{Call, parse_version_id};
+use super::{S3Call, parse_version_id};
 use crate::auth::authorizer::{self, AccessRequest, Action};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::condition::{COPY_SOURCE_CONDITIONS, PreconditionResult, evaluate_read, precondition_failed};
@@ -31,7 +31,7 @@ pub(super) const ATTEMPTS: u32 = 3;
 const VERIFIED_BYTES_MAX: u64 = 1 << 20;
 
 /// The object that a copy reads from.
-pub(super) struct Source {
+pub(super) struct SourceObject {
     pub(super) bucket: Arc<Bucket>,
     pub(super) name: target::CopySource,
     pub(super) version_id: Option<VersionId>,
@@ -60,9 +60,9 @@ fn values_of(name: &target::CopySource) -> Values {
     Values { version_id: name.version_id.clone(), ..Values::default() }
 }
 
-impl Source {
+impl SourceObject {
     /// Parses `x-amz-copy-source`, looks up its bucket and authorizes the read.
-    pub(super) async fn find(call: &Call<'_>, target: &Bucket) -> S3Result<Self> {
+    pub(super) async fn find(call: &S3Call<'_>, target: &Bucket) -> S3Result<Self> {
         let name = parse_copy_source(call.header("x-amz-copy-source").unwrap_or_default())?;
         if !BucketName::is_valid(&name.bucket) {
             let shown = String::from_utf8_lossy(call.header("x-amz-copy-source").unwrap_or_default());
@@ -92,12 +92,12 @@ impl Source {
         Ok(source)
     }
 
-    fn access_request<'r>(&'r self, call: &'r Call<'_>, action: Action, object: Object<'r>) -> AccessRequest<'r> {
+    fn access_request<'r>(&'r self, call: &'r S3Call<'_>, action: Action, object: Object<'r>) -> AccessRequest<'r> {
         AccessRequest { object, ..call.access_request(action, Some(&self.bucket), Some(self.name.key.as_str())) }
     }
 
     /// Looks up the source, and decides the read with what it finds. The outer error is a denial or a failure of the store.
-    async fn lookup(&self, call: &Call<'_>) -> S3Result<Result<ObjectHead, StoreError>> {
+    async fn lookup(&self, call: &S3Call<'_>) -> S3Result<Result<ObjectHead, StoreError>> {
         let found = call.store().head_object(self.request(self.version_id)).await;
         let object = match &found {
             Ok(head) => authorizer::found(head),
@@ -109,7 +109,7 @@ impl Source {
     }
 
     /// Authorizes copying the source's tags. Tags can grant access, so a copy needs the permissions of reading and setting them.
-    pub(super) fn check_inherited_tags(&self, call: &Call<'_>, target: &Bucket, head: &ObjectHead) -> S3Result<()> {
+    pub(super) fn check_inherited_tags(&self, call: &S3Call<'_>, target: &Bucket, head: &ObjectHead) -> S3Result<()> {
         let read = if self.version_id.is_some() { Action::GetObjectVersionTagging } else { Action::GetObjectTagging };
         call.check(&self.access_request(call, read, authorizer::found(head)), Some(&values_of(&self.name)))?;
         let values = Values { tags: Some(head.tags.clone()), ..Values::default() };
@@ -124,7 +124,7 @@ impl Source {
     }
 
     /// Returns the source's metadata if the client may read that version and the preconditions hold.
-    pub(super) async fn head(&self, call: &Call<'_>) -> S3Result<SourceHead> {
+    pub(super) async fn head(&self, call: &S3Call<'_>) -> S3Result<SourceHead> {
         let mut head = self.lookup(call).await?.map_err(|error| match error {
             StoreError::IsDeleteMarker { .. } if self.version_id.is_some() => S3Error::invalid_request(
                 "The source of a copy request may not specifically refer to a delete marker by version id.",
@@ -156,7 +156,7 @@ impl Source {
     }
 
     /// Opens the plaintext of the exact version that `head` describes.
-    async fn open(&self, call: &Call<'_>, head: &SourceHead) -> Result<ObjectContent, StoreError> {
+    async fn open(&self, call: &S3Call<'_>, head: &SourceHead) -> Result<ObjectContent, StoreError> {
         let open = call.store().get_object(self.request(Some(head.version_id))).await.map_err(|error| match error {
             StoreError::NoSuchKey | StoreError::NoSuchVersion | StoreError::IsDeleteMarker { .. } => StoreError::SourceChanged,
             other => other,
@@ -171,7 +171,7 @@ impl Source {
     /// Opens a range of the plaintext as the body of a write.
     pub(super) async fn body(
         &self,
-        call: &Call<'_>,
+        call: &S3Call<'_>,
         head: &SourceHead,
         range: Range<u64>,
         algorithm: ChecksumAlgorithm,
@@ -180,7 +180,7 @@ impl Source {
     }
 
     /// Verifies a small source, or the start of a large one, so that a copy by reference does not report success for lost data.
-    pub(super) async fn check_readable(&self, call: &Call<'_>, head: &SourceHead) -> Result<(), StoreError> {
+    pub(super) async fn check_readable(&self, call: &S3Call<'_>, head: &SourceHead) -> Result<(), StoreError> {
         let length = match head.length {
             0 => return Ok(()),
             length @ ..=VERIFIED_BYTES_MAX => length,
@@ -195,7 +195,7 @@ impl Source {
     /// Reads a range to compute its digests. The data is not written again, because the store references it.
     pub(super) async fn digest(
         &self,
-        call: &Call<'_>,
+        call: &S3Call<'_>,
         head: &SourceHead,
         range: Range<u64>,
         algorithm: ChecksumAlgorithm,

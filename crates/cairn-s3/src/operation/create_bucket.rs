@@ -12,7 +12,7 @@ use http::header::{AUTHORIZATION, LOCATION};
 use super::bucket_access::ownership_named;
 use super::context::Values;
 use super::tagging::{TagTarget, parse_tag_set};
-use super::{Call, acl, head_bucket};
+use super::{S3Call, acl, head_bucket};
 use crate::auth;
 use crate::auth::authorizer::{self, Action};
 use crate::error::{S3Error, S3Result, code};
@@ -24,7 +24,7 @@ use crate::xml::reader;
 /// The region in which AWS keeps the legacy behaviour of `CreateBucket`.
 const LEGACY_REGION: &str = "us-east-1";
 
-pub(super) async fn run(call: &mut Call<'_>, info: &mut RequestInfo) -> S3Result<S3Response> {
+pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Result<S3Response> {
     let request = call.access_request(Action::CreateBucket, None, None);
     match call.decide(&request, None) {
         // A key's policy may depend on the location constraint, which is in the body.
@@ -99,7 +99,7 @@ pub(super) async fn run(call: &mut Call<'_>, info: &mut RequestInfo) -> S3Result
 /// Whether a `LocationConstraint` is this store's region, the region that the client signs for, or shaped like an AWS region.
 ///
 /// Clients send their configured region. A store has one region, so the constraint is validated and then ignored.
-fn is_accepted_location(call: &Call<'_>, location: &str) -> bool {
+fn is_accepted_location(call: &S3Call<'_>, location: &str) -> bool {
     let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase());
     let is_aws_style = location
         .rsplit_once('-')
@@ -116,7 +116,7 @@ fn is_accepted_location(call: &Call<'_>, location: &str) -> bool {
 ///
 /// Many tools create a bucket before they write to it. A client that may write to this bucket learns that it exists, and others
 /// learn nothing.
-async fn authorize(call: &Call<'_>) -> S3Result<()> {
+async fn authorize(call: &S3Call<'_>) -> S3Result<()> {
     let Err(denial) = call.require(Action::CreateBucket, None, None) else { return Ok(()) };
     let Some(key) = call.access_key() else { return Err(denial) };
     let found = call.find_bucket(call.bucket_name).await?;
@@ -128,7 +128,7 @@ async fn authorize(call: &Call<'_>) -> S3Result<()> {
 }
 
 /// Returns the ACL that the request's headers set, unless it is the default.
-async fn initial_acl(call: &Call<'_>, owner: AccountId, ownership: ObjectOwnership) -> S3Result<Option<AclRecord>> {
+async fn initial_acl(call: &S3Call<'_>, owner: AccountId, ownership: ObjectOwnership) -> S3Result<Option<AclRecord>> {
     let requested = acl::parse_acl_headers(call.headers).transpose();
     let Some(requested) = requested.filter(|acl| !acl.as_ref().is_ok_and(|acl| acl.is_default(owner))) else { return Ok(None) };
     if ownership == ObjectOwnership::BucketOwnerEnforced {
@@ -144,7 +144,7 @@ async fn initial_acl(call: &Call<'_>, owner: AccountId, ownership: ObjectOwnersh
 }
 
 /// Whether the existing bucket has an ACL. AWS would reset it, and a 200 must not suggest that this happened.
-async fn has_acl(call: &Call<'_>) -> S3Result<bool> {
+async fn has_acl(call: &S3Call<'_>) -> S3Result<bool> {
     Ok(call.find_bucket(call.bucket_name).await?.is_some_and(|bucket| bucket.config.get::<AclRecord>() != Ok(None)))
 }
 

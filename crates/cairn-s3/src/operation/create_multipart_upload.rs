@@ -5,13 +5,13 @@ use http::HeaderValue;
 
 use super::encryption::Encryption;
 use super::unsupported::storage_class;
-use super::{Call, acl, object_lock, tagging, upload_access};
+use super::{S3Call, acl, object_lock, tagging, upload_access};
 use crate::checksum::{headers, multipart};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, S3Response};
 use crate::xml::writer::XmlWriter;
 
-pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let Some(initiator) = call.key_in(bucket).map(|key| key.account) else {
         return Err(S3Error::with_message(
             &code::ACCESS_DENIED,

@@ -3,11 +3,11 @@
 use cairn_store::api::{Bucket, StoreError, Versioning};
 use http::StatusCode;
 
-use super::Call;
+use super::S3Call;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, S3Response};
 
-pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let deleted = call.store().delete_bucket(bucket.id).await;
     if matches!(deleted, Ok(()) | Err(StoreError::NoSuchBucket)) {
         call.store().wait_for_cache_expiry().await;

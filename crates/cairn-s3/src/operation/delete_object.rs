@@ -4,12 +4,12 @@ use cairn_store::api::{Bucket, DeleteTarget, DeleteVersion, Deleted};
 use http::header::HeaderName;
 use http::{HeaderMap, HeaderValue, StatusCode};
 
-use super::{Call, object_lock};
+use super::{S3Call, object_lock};
 use crate::error::S3Result;
 use crate::http::condition::delete_condition;
 use crate::http::response::{self, S3Response};
 
-pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let target = DeleteTarget {
         key: call.key()?.clone(),
         version_id: call.version_id(bucket)?,

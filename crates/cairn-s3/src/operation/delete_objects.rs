@@ -4,7 +4,7 @@ use cairn_store::api::{Bucket, DeleteTarget, Deleted, WriteCondition};
 use cairn_types::{ObjectKey, VersionId, object::InvalidObjectKey};
 
 use super::context::Values;
-use super::{Call, object_lock};
+use super::{S3Call, object_lock};
 use crate::auth::authorizer::Action;
 use crate::checksum::headers::DeclaredDigests;
 use crate::error::{S3Error, S3Result, code};
@@ -43,7 +43,7 @@ pub struct DeleteEntry {
 #[derive(Clone)]
 pub(crate) struct DeniedEntry(pub(crate) S3Error);
 
-pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let declared = DeclaredDigests::parse(call.headers)?;
     if declared.md5.is_none() && declared.checksum.is_none() {
         // A digest is required, because a flipped bit could irreversibly delete the wrong object.
@@ -101,7 +101,7 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
 
 /// `version_id` is the entry's version as sent.
 async fn authorize_entry(
-    call: &Call<'_>,
+    call: &S3Call<'_>,
     bucket: &Bucket,
     target: DeleteTarget,
     version_id: Option<String>,

@@ -19,7 +19,7 @@ use http::{HeaderMap, HeaderValue};
 use md5::{Digest as _, Md5};
 use zeroize::Zeroizing;
 
-use super::Call;
+use super::S3Call;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::http::response;
@@ -83,7 +83,7 @@ fn customer_keys_must(requirement: &str) -> S3Error {
 }
 
 /// A key may cross only TLS, or loopback. A proxy on loopback may have received it in the clear, and usually adds a header.
-fn is_private_channel(call: &Call<'_>) -> bool {
+fn is_private_channel(call: &S3Call<'_>) -> bool {
     let is_forwarding = |name: &HeaderName| {
         name.as_str().starts_with("x-forwarded-") || matches!(name.as_str(), "forwarded" | "via" | "x-real-ip")
     };
@@ -93,7 +93,7 @@ fn is_private_channel(call: &Call<'_>) -> bool {
         || (is_local && !call.parts.headers.keys().any(is_forwarding))
 }
 
-fn customer_key(call: &Call<'_>, names: CustomerHeaders) -> S3Result<Option<SuppliedKey>> {
+fn customer_key(call: &S3Call<'_>, names: CustomerHeaders) -> S3Result<Option<SuppliedKey>> {
     let [algorithm, key, md5] = names.map(|name| call.header(name));
     if algorithm.or(key).or(md5).is_none() {
         return Ok(None);
@@ -167,7 +167,7 @@ fn parse_context(value: &[u8]) -> S3Result<String> {
 }
 
 /// A KMS key serves only the access keys of its tenant (C6).
-fn check_key_access(call: &Call<'_>, mode: Option<&EncryptionMode>) -> S3Result<()> {
+fn check_key_access(call: &S3Call<'_>, mode: Option<&EncryptionMode>) -> S3Result<()> {
     let Some(EncryptionMode::Kms { tenant, .. }) = mode else { return Ok(()) };
     match call.access_key() {
         Some(key) if key.tenant == *tenant => Ok(()),
@@ -179,7 +179,7 @@ fn check_key_access(call: &Call<'_>, mode: Option<&EncryptionMode>) -> S3Result<
 }
 
 /// Whether a copy onto itself changes the encryption, which makes it legal. As on AWS, naming any counts as a change.
-pub(super) fn is_named(call: &Call<'_>, bucket: &Bucket) -> bool {
+pub(super) fn is_named(call: &S3Call<'_>, bucket: &Bucket) -> bool {
     [ALGORITHM, CUSTOMER[0], SOURCE_CUSTOMER[0]].iter().any(|name| call.headers.contains_key(*name))
         || matches!(bucket.config.get(), Ok(Some(EncryptionRecord { default: Some(_), .. })))
 }
@@ -228,7 +228,7 @@ pub(super) fn decrypt(key: Option<DataKey>, content: ObjectContent) -> StoreResu
 
 impl Encryption {
     /// Decides how a new object is encrypted: by the request, else by the bucket's default, else by the store's setting.
-    pub(super) async fn of_write(call: &Call<'_>, bucket: &Bucket) -> S3Result<Self> {
+    pub(super) async fn of_write(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<Self> {
         let config: Option<&EncryptionRecord> = bucket.config.get().map_err(StoreError::from)?;
         let (algorithm, key_id, context) = (call.header(ALGORITHM), call.header(KMS_KEY), call.header(CONTEXT));
         if let Some(customer) = customer_key(call, CUSTOMER)? {
@@ -270,7 +270,7 @@ impl Encryption {
     }
 
     /// The encryption of a version that the request reads.
-    pub(super) fn of_version(call: &Call<'_>, head: &ObjectHead) -> S3Result<Self> {
+    pub(super) fn of_version(call: &S3Call<'_>, head: &ObjectHead) -> S3Result<Self> {
         if call.headers.contains_key(ALGORITHM) {
             return Err(invalid("x-amz-server-side-encryption header is not supported for this operation."));
         }
@@ -278,12 +278,12 @@ impl Encryption {
     }
 
     /// The encryption of a copy's source.
-    pub(super) fn of_source(call: &Call<'_>, head: &ObjectHead) -> S3Result<Self> {
+    pub(super) fn of_source(call: &S3Call<'_>, head: &ObjectHead) -> S3Result<Self> {
         Self::of_stored(call, &head.metadata, SOURCE_CUSTOMER, true)
     }
 
     /// The encryption of an upload that gets a part. Some clients repeat the upload's headers, which must then agree.
-    pub(super) fn of_part(call: &Call<'_>, upload: &FoundUpload) -> S3Result<Self> {
+    pub(super) fn of_part(call: &S3Call<'_>, upload: &FoundUpload) -> S3Result<Self> {
         let encryption = Self::of_stored(call, &upload.attributes.metadata, CUSTOMER, true)?;
         if call.header(ALGORITHM).is_some_and(|requested| Some(requested) != encryption.algorithm().map(str::as_bytes)) {
             return Err(invalid("x-amz-server-side-encryption header is not supported for this operation."));
@@ -293,16 +293,16 @@ impl Encryption {
 
     /// The encryption of an upload that is listed or completed. As on AWS, the customer's key is needed only for checksums that
     /// the upload selected.
-    pub(super) fn of_upload(call: &Call<'_>, upload: &FoundUpload) -> S3Result<Self> {
+    pub(super) fn of_upload(call: &S3Call<'_>, upload: &FoundUpload) -> S3Result<Self> {
         Self::of_stored(call, &upload.attributes.metadata, CUSTOMER, upload.attributes.checksum.is_some())
     }
 
     /// The encryption of the version that an upload became.
-    pub(super) fn of_completed(call: &Call<'_>, head: &ObjectHead) -> S3Result<Self> {
+    pub(super) fn of_completed(call: &S3Call<'_>, head: &ObjectHead) -> S3Result<Self> {
         Self::of_stored(call, &head.metadata, CUSTOMER, false)
     }
 
-    fn of_stored(call: &Call<'_>, metadata: &ObjectMetadata, names: CustomerHeaders, needs_key: bool) -> S3Result<Self> {
+    fn of_stored(call: &S3Call<'_>, metadata: &ObjectMetadata, names: CustomerHeaders, needs_key: bool) -> S3Result<Self> {
         let (mode, customer) = (record_of(metadata)?.map(|record| record.mode.clone()), customer_key(call, names)?);
         match (mode == Some(EncryptionMode::Customer), customer.is_some()) {
             (true, false) if needs_key => Err(S3Error::invalid_request(
@@ -337,7 +337,7 @@ impl Encryption {
 
     /// Opens a version's key and decrypts the checksums of `head`. Unless `needs_key`, a managed key is not used, so a HEAD
     /// request works while the key is disabled. A customer's key is always verified.
-    pub(super) async fn unlock(&self, call: &Call<'_>, head: &mut ObjectHead, needs_key: bool) -> StoreResult<Option<DataKey>> {
+    pub(super) async fn unlock(&self, call: &S3Call<'_>, head: &mut ObjectHead, needs_key: bool) -> StoreResult<Option<DataKey>> {
         let key = if needs_key || self.customer.is_some() { self.open(call.store(), &head.metadata).await? } else { None };
         reveal(key.as_ref(), &mut head.checksum)?;
         if let Some(part) = &mut head.part {
@@ -349,7 +349,7 @@ impl Encryption {
     /// Like [`Self::open`], and decrypts the checksums of the upload's parts.
     pub(super) async fn unlock_parts(
         &self,
-        call: &Call<'_>,
+        call: &S3Call<'_>,
         upload: &FoundUpload,
         parts: &mut [FoundUploadPart],
     ) -> S3Result<Option<DataKey>> {
@@ -405,7 +405,7 @@ impl Encryption {
     }
 
     /// Opens the key of an upload that gets a part.
-    pub(super) async fn part_key(&self, call: &Call<'_>, upload: &FoundUpload) -> S3Result<Option<DataKey>> {
+    pub(super) async fn part_key(&self, call: &S3Call<'_>, upload: &FoundUpload) -> S3Result<Option<DataKey>> {
         self.unlock_parts(call, upload, &mut []).await
     }
 

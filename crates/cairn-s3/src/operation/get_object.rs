@@ -12,7 +12,7 @@ use http::header::{
 use http::{HeaderMap, StatusCode};
 
 use super::encryption::{self, Encryption};
-use super::{Call, delete_marker_error, object_headers, parse_part_number};
+use super::{S3Call, delete_marker_error, object_headers, parse_part_number};
 use crate::auth::authorizer::Action;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::condition::{PreconditionResult, READ_CONDITIONS, evaluate_read, precondition_failed, range_applies};
@@ -38,7 +38,7 @@ const OVERRIDES: [(&str, HeaderName); 6] = [
     ("response-expires", EXPIRES),
 ];
 
-pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, wants: Wants) -> S3Result<S3Response> {
+pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, wants: Wants) -> S3Result<S3Response> {
     let version_id = call.version_id(bucket)?;
     let part_number = match call.query.get("partNumber") {
         None => None,
@@ -126,7 +126,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, wants: Wants) -> S3Res
 }
 
 /// Returns the requested byte range, or `None` for the whole object.
-fn requested_range(call: &Call<'_>, head: &ObjectHead) -> S3Result<Option<Range<u64>>> {
+fn requested_range(call: &S3Call<'_>, head: &ObjectHead) -> S3Result<Option<Range<u64>>> {
     if let Some(part) = &head.part {
         return Ok(Some(part.span.offset..part.span.offset.saturating_add(part.span.length)));
     }
@@ -144,7 +144,7 @@ fn requested_range(call: &Call<'_>, head: &ObjectHead) -> S3Result<Option<Range<
 }
 
 /// Returns the error for a part number that is out of range, including the actual part count.
-async fn no_such_part(call: &Call<'_>, bucket: &Bucket, part_number: u32) -> S3Error {
+async fn no_such_part(call: &S3Call<'_>, bucket: &Bucket, part_number: u32) -> S3Error {
     let error = S3Error::new(&code::INVALID_PART_NUMBER).field("PartNumberRequested", part_number.to_string());
     match call.head_version(bucket).await {
         Ok(Ok(head)) => error.field("ActualPartCount", head.etag.part_count.max(1).to_string()),
@@ -154,7 +154,7 @@ async fn no_such_part(call: &Call<'_>, bucket: &Bucket, part_number: u32) -> S3E
 }
 
 /// Removes the headers that need a permission of their own (AWS, `GetObject`).
-fn remove_forbidden_headers(call: &Call<'_>, bucket: &Bucket, head: &ObjectHead, headers: &mut HeaderMap) {
+fn remove_forbidden_headers(call: &S3Call<'_>, bucket: &Bucket, head: &ObjectHead, headers: &mut HeaderMap) {
     if head.tags.is_empty() && head.lock.is_none() {
         return;
     }
@@ -171,12 +171,12 @@ fn remove_forbidden_headers(call: &Call<'_>, bucket: &Bucket, head: &ObjectHead,
     }
 }
 
-fn wants_checksum(call: &Call<'_>) -> bool {
+fn wants_checksum(call: &S3Call<'_>) -> bool {
     call.header("x-amz-checksum-mode").is_some_and(|mode| mode.eq_ignore_ascii_case(b"ENABLED"))
 }
 
 /// Sets the checksum of the returned object or part, if the client asked for it.
-fn set_checksum(call: &Call<'_>, headers: &mut HeaderMap, head: &ObjectHead, is_partial: bool) {
+fn set_checksum(call: &S3Call<'_>, headers: &mut HeaderMap, head: &ObjectHead, is_partial: bool) {
     if !wants_checksum(call) {
         return;
     }

@@ -5,7 +5,7 @@ use http::HeaderMap;
 
 use super::encryption::{self, Encryption};
 use super::listing::ENTRIES_MAX;
-use super::{Call, delete_marker_error, object_headers};
+use super::{S3Call, delete_marker_error, object_headers};
 use crate::checksum::{headers as checksum_headers, to_text};
 use crate::error::{S3Error, S3Result};
 use crate::http::response::{self, S3Response};
@@ -46,7 +46,7 @@ fn parse_wanted(headers: &HeaderMap) -> S3Result<Vec<Attribute>> {
 }
 
 /// Parses a header as an integer from 0 to 2^31-1.
-fn number(call: &Call<'_>, name: &'static str, default: u32) -> S3Result<u32> {
+fn number(call: &S3Call<'_>, name: &'static str, default: u32) -> S3Result<u32> {
     let Some(value) = call.header(name) else { return Ok(default) };
     let text = String::from_utf8_lossy(value);
     text.parse().ok().filter(|number| i32::try_from(*number).is_ok()).ok_or_else(|| {
@@ -54,7 +54,7 @@ fn number(call: &Call<'_>, name: &'static str, default: u32) -> S3Result<u32> {
     })
 }
 
-pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let wanted = parse_wanted(call.headers)?;
     let limit = number(call, "x-amz-max-parts", ENTRIES_MAX)?.min(ENTRIES_MAX);
     let after = number(call, "x-amz-part-number-marker", 0)?;

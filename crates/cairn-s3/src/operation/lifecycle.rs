@@ -8,7 +8,7 @@ use cairn_types::records::LifecycleRecord;
 use cairn_types::{ObjectKey, WallTime};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
-use super::Call;
+use super::S3Call;
 use super::config_document::xml_within;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, S3Response};
@@ -32,7 +32,7 @@ const VARIES: &str = "varies_by_storage_class";
 /// The size limit of the document. The stored record is smaller, so it fits the catalog's limit.
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
-pub(super) fn get(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) fn get(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let Some(record) = bucket.config.get::<LifecycleRecord>().map_err(StoreError::from)? else {
         return Err(S3Error::new(&code::NO_SUCH_LIFECYCLE_CONFIGURATION).field("BucketName", call.bucket_name));
     };
@@ -53,7 +53,7 @@ fn minimum_size_varies(value: Option<&str>) -> S3Result<bool> {
     }
 }
 
-pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let minimum_size_varies = minimum_size_varies(call.header(MINIMUM_SIZE).map(String::from_utf8_lossy).as_deref())?;
     let document = call.document(DOCUMENT_BYTES_MAX.min(call.limits().xml_bytes_max)).await?;
     let record = LifecycleRecord { minimum_size_varies, ..document::parse_lifecycle(&document)? };
@@ -61,7 +61,7 @@ pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
     Ok(with_minimum_size(response::empty(StatusCode::OK), &record))
 }
 
-pub(super) async fn delete(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn delete(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     call.store().change_bucket_config(bucket.id, BucketConfigChange::delete::<LifecycleRecord>()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }

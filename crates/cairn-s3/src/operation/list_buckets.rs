@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cairn_store::api::{Bucket, ListBuckets};
 
-use super::{Call, Operation};
+use super::{Operation, S3Call};
 use crate::auth::authorizer;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, S3Response};
@@ -17,7 +17,7 @@ const BUCKETS_MAX: u32 = 10_000;
 /// The page size for store queries. It is independent of the request's limit, because most buckets may be filtered out.
 const PAGE: u32 = 1000;
 
-pub(super) async fn run(call: &Call<'_>, info: &mut RequestInfo) -> S3Result<S3Response> {
+pub(super) async fn run(call: &S3Call<'_>, info: &mut RequestInfo) -> S3Result<S3Response> {
     call.require(Operation::ListBuckets.action(false), None, None)?;
     let Some(key) = call.access_key() else { return Err(S3Error::new(&code::ACCESS_DENIED)) };
     info.bill.charge(call.shared, Some(key)).await?;

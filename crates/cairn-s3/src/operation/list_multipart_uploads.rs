@@ -3,7 +3,7 @@
 use cairn_store::api::{Bucket, FoundUpload, ListEntry, ListUploads, Page, UploadPosition};
 use cairn_types::{AccountId, ObjectKey, UploadId};
 
-use super::Call;
+use super::S3Call;
 use super::accounts::{self, AccountNames};
 use super::listing::{Listing, items, write_checksum_kind};
 use crate::error::{S3Error, S3Result};
@@ -11,7 +11,7 @@ use crate::http::response::{self, S3Response};
 use crate::text::date;
 use crate::xml::writer::XmlWriter;
 
-pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let listing = Listing::parse(call, "max-uploads")?;
     let key_marker = call.query.get_non_empty("key-marker");
     // AWS ignores the upload ID marker if there is no key marker.

@@ -3,14 +3,14 @@
 use cairn_store::api::{Bucket, ListEntry, ListVersions, ListedRow, ListedVersion, Page, VersionPosition};
 use cairn_types::{ObjectKey, VersionId};
 
-use super::Call;
+use super::S3Call;
 use super::accounts::Owners;
 use super::listing::{Listing, items, write_content, write_last_modified};
 use crate::error::{S3Error, S3Result};
 use crate::http::response::{self, S3Response};
 use crate::xml::writer::XmlWriter;
 
-pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let listing = Listing::parse(call, "max-keys")?;
     let key_marker = call.query.get_non_empty("key-marker");
     let version_marker = call.query.get("version-id-marker");

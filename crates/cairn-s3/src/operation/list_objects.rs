@@ -2,7 +2,7 @@
 
 use cairn_store::api::{Bucket, ListEntry, ListObjects, ListPosition, ListedObject, Page};
 
-use super::Call;
+use super::S3Call;
 use super::accounts::Owners;
 use super::listing::{Listing, items, write_content, write_last_modified};
 use crate::error::{S3Error, S3Result};
@@ -19,7 +19,7 @@ pub(super) enum Version {
     Two,
 }
 
-pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, version: Version) -> S3Result<S3Response> {
+pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, version: Version) -> S3Result<S3Response> {
     let listing = Listing::parse(call, "max-keys")?;
     let token = call.query.get("continuation-token");
     let after = match version {

@@ -2,7 +2,7 @@
 
 use cairn_store::api::{Bucket, ListParts, Page, UploadName};
 
-use super::Call;
+use super::S3Call;
 use super::accounts::{self, AccountNames};
 use super::encryption::Encryption;
 use super::listing::{parse_limit, write_checksum_kind};
@@ -12,7 +12,7 @@ use crate::http::response::{self, S3Response};
 use crate::text::date;
 use crate::xml::writer::XmlWriter;
 
-pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let upload_name = UploadName { bucket: bucket.id, key: call.key()?.clone(), upload_id: call.upload_id()? };
     let limit = parse_limit(call, "max-parts")?;
     let after = match call.query.get_non_empty("part-number-marker") {

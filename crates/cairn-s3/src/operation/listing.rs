@@ -6,7 +6,7 @@ use cairn_store::api::{Bucket, ListEntry, ListPosition, ListScope, Page};
 use cairn_types::records::VersionSummary;
 use cairn_types::{ChecksumAlgorithm, ChecksumType, WallTime};
 
-use super::Call;
+use super::S3Call;
 use crate::error::{S3Error, S3Result};
 use crate::text::{date, percent};
 use crate::xml::writer::XmlWriter;
@@ -26,7 +26,7 @@ pub(super) struct Listing<'a> {
 
 impl<'a> Listing<'a> {
     /// Parses the parameters. `limit_name` is `max-keys` or `max-uploads`.
-    pub(super) fn parse(call: &Call<'a>, limit_name: &'static str) -> S3Result<Self> {
+    pub(super) fn parse(call: &S3Call<'a>, limit_name: &'static str) -> S3Result<Self> {
         let query = call.query;
         let is_encoded = match query.get("encoding-type") {
             None => false,
@@ -94,7 +94,7 @@ impl<'a> Listing<'a> {
 }
 
 /// Parses a page size from 0 to 2^31-1 and caps it at 1,000.
-pub(super) fn parse_limit(call: &Call<'_>, name: &'static str) -> S3Result<u32> {
+pub(super) fn parse_limit(call: &S3Call<'_>, name: &'static str) -> S3Result<u32> {
     let Some(text) = call.query.get_non_empty(name) else { return Ok(ENTRIES_MAX) };
     match text.parse::<i64>() {
         Ok(value) if value < 0 || value > i64::from(i32::MAX) => {

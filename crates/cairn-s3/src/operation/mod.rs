@@ -132,7 +132,7 @@ pub struct Incoming<'a> {
 }
 
 /// A request as handlers see it.
-struct Call<'a> {
+struct S3Call<'a> {
     shared: &'a Shared,
     parts: &'a Parts,
     /// The request's headers plus those in a presigned URL's query, without the empty optional ones.
@@ -160,7 +160,7 @@ pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
     info.operation = Some(operation.into());
     unsupported::reject(headers, operation)?;
     let bucket_name = target.bucket.as_deref().unwrap_or_default();
-    let mut call = Call {
+    let mut call = S3Call {
         shared,
         parts,
         headers,
@@ -186,7 +186,7 @@ pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
     outcome
 }
 
-impl Call<'_> {
+impl S3Call<'_> {
     /// Returns the store. While the access decision is pending, a handler must use the functions of [`authorize`] instead.
     fn store(&self) -> &dyn ObjectStore {
         debug_assert!(!self.authorization.is_pending(), "the handler uses the store before the request is allowed");

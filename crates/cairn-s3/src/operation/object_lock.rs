@@ -10,7 +10,7 @@ use http::header::HeaderName;
 use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::context::Values;
-use super::{Call, object_headers, tagging};
+use super::{S3Call, object_headers, tagging};
 use crate::auth::authorizer::Action;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
@@ -27,7 +27,7 @@ const BYPASS: &str = "x-amz-bypass-governance-retention";
 
 // -- buckets --------------------------------------------------------------------------------------------------------------------
 
-pub(super) fn get_configuration(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) fn get_configuration(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let Some(lock) = bucket.lock else {
         return Err(S3Error::new(&code::OBJECT_LOCK_CONFIGURATION_NOT_FOUND).field("BucketName", call.bucket_name));
     };
@@ -49,7 +49,7 @@ pub(super) fn get_configuration(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3
     Ok(response::xml(writer))
 }
 
-pub(super) async fn put_configuration(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put_configuration(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     call.store().set_object_lock(bucket.id, parse_lock_configuration(&document)?).await?;
     Ok(response::empty(StatusCode::OK))
@@ -87,7 +87,7 @@ fn count(element: &Element, name: &'static str, most: u32) -> S3Result<u32> {
 
 // -- versions -------------------------------------------------------------------------------------------------------------------
 
-async fn head(call: &Call<'_>, bucket: &Bucket) -> S3Result<ObjectHead> {
+async fn head(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<ObjectHead> {
     let head = call.head_version(bucket).await?.map_err(tagging::version_error)?;
     if bucket.lock.is_none() {
         return Err(StoreError::ObjectLock(LockRefusal::NotEnabled).into());
@@ -95,7 +95,7 @@ async fn head(call: &Call<'_>, bucket: &Bucket) -> S3Result<ObjectHead> {
     Ok(head)
 }
 
-async fn change(call: &Call<'_>, bucket: &Bucket, change: VersionChange) -> S3Result<S3Response> {
+async fn change(call: &S3Call<'_>, bucket: &Bucket, change: VersionChange) -> S3Result<S3Response> {
     // Policies see the body's values under the names of the headers that set them in an upload.
     let headers = match &change {
         VersionChange::Retention { retention: Some(Retention { mode, until }), .. } => {
@@ -110,7 +110,7 @@ async fn change(call: &Call<'_>, bucket: &Bucket, change: VersionChange) -> S3Re
     Ok(response)
 }
 
-pub(super) async fn get_retention(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn get_retention(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let retention = head(call, bucket).await?.lock.and_then(|lock| lock.retention);
     let Retention { mode, until } = retention.ok_or_else(|| S3Error::new(&code::NO_SUCH_OBJECT_LOCK_CONFIGURATION))?;
     let mut writer = XmlWriter::new(192);
@@ -121,7 +121,7 @@ pub(super) async fn get_retention(call: &Call<'_>, bucket: &Bucket) -> S3Result<
     Ok(response::xml(writer))
 }
 
-pub(super) async fn put_retention(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put_retention(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     let retention = parse_retention(&document)?;
     let bypasses_governance = bypasses_governance(call, bucket, call.key()?, None);
@@ -142,7 +142,7 @@ pub fn parse_retention(document: &[u8]) -> S3Result<Option<Retention>> {
     Ok(Some(Retention { mode, until: WallTime(until) }))
 }
 
-pub(super) async fn get_legal_hold(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn get_legal_hold(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let hold = head(call, bucket).await?.lock.unwrap_or_default().legal_hold;
     let status = status_of(hold).ok_or_else(|| S3Error::new(&code::NO_SUCH_OBJECT_LOCK_CONFIGURATION))?;
     let mut writer = XmlWriter::new(128);
@@ -152,7 +152,7 @@ pub(super) async fn get_legal_hold(call: &Call<'_>, bucket: &Bucket) -> S3Result
     Ok(response::xml(writer))
 }
 
-pub(super) async fn put_legal_hold(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put_legal_hold(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     let is_on = parse_legal_hold(&document)?;
     change(call, bucket, VersionChange::LegalHold(is_on)).await
@@ -178,7 +178,7 @@ fn status_of(hold: LegalHold) -> Option<&'static str> {
 // -- headers --------------------------------------------------------------------------------------------------------------------
 
 /// Whether the request bypasses governance mode. If the client asks for it without permission, the retention simply applies.
-pub(super) fn bypasses_governance(call: &Call<'_>, bucket: &Bucket, key: &ObjectKey, values: Option<&Values>) -> bool {
+pub(super) fn bypasses_governance(call: &S3Call<'_>, bucket: &Bucket, key: &ObjectKey, values: Option<&Values>) -> bool {
     let is_requested = call.header(BYPASS).is_some_and(|value| value.eq_ignore_ascii_case(b"true"));
     is_requested
         && call
@@ -187,7 +187,7 @@ pub(super) fn bypasses_governance(call: &Call<'_>, bucket: &Bucket, key: &Object
 }
 
 /// Parses and authorizes the lock headers of a write.
-pub(super) fn parse_for_write(call: &Call<'_>, bucket: &Bucket) -> S3Result<Option<ObjectLock>> {
+pub(super) fn parse_for_write(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<Option<ObjectLock>> {
     let text = |name: &str| call.header(name).map(|value| String::from_utf8_lossy(value).into_owned());
     let (mode, until, hold) = (text(MODE), text(UNTIL), text(LEGAL_HOLD));
     let key = call.key.as_ref().map(ObjectKey::as_str);

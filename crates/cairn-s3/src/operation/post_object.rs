@@ -18,7 +18,8 @@ use super::metadata::STANDARD_HEADERS;
 use super::put_object::DEFAULT_CHECKSUM;
 use super::tagging::{self, TagTarget};
 use super::{
-    Authorization, Call, Operation, acl, body_or_store_error, empty_headers, object_headers, object_lock, too_large, unsupported,
+    Authorization, Operation, S3Call, acl, body_or_store_error, empty_headers, object_headers, object_lock, too_large,
+    unsupported,
 };
 use crate::auth::authorizer::Action;
 use crate::auth::{Authenticated, PayloadMode};
@@ -129,7 +130,7 @@ impl Form {
 }
 
 pub(super) async fn run(
-    call: &mut Call<'_>,
+    call: &mut S3Call<'_>,
     info: &mut RequestInfo,
     cors_bucket: &OnceLock<Arc<Bucket>>,
 ) -> S3Result<S3Response> {
@@ -161,7 +162,7 @@ pub(super) async fn run(
 }
 
 async fn upload(
-    call: &Call<'_>,
+    call: &S3Call<'_>,
     info: &mut RequestInfo,
     cors_bucket: &OnceLock<Arc<Bucket>>,
     head: FormHead,
@@ -183,7 +184,7 @@ async fn upload(
     let mut authorization = Authorization::new(Operation::PostObject);
     authorization.form_signature = Some(form.signature());
     authorization.body = Values { tags: form_tags.clone(), ..Values::default() }.into();
-    let mut call = Call {
+    let mut call = S3Call {
         shared,
         parts: call.parts,
         headers: &headers,
@@ -268,7 +269,7 @@ fn checksum(headers: &HeaderMap) -> S3Result<(DeclaredDigests, ChecksumAlgorithm
 }
 
 /// Returns the object's URL.
-fn location(call: &Call<'_>, key: &ObjectKey) -> String {
+fn location(call: &S3Call<'_>, key: &ObjectKey) -> String {
     call.absolute_url(&format!("{}/{}", call.parts.uri.path().trim_end_matches('/'), percent::encode(key.as_str(), true)))
 }
 

@@ -6,12 +6,12 @@ use cairn_types::{ETag, ObjectKey};
 
 use super::authorize::is_missing;
 use super::context::Values;
-use super::{Call, Operation};
+use super::{Operation, S3Call};
 use crate::auth::authorizer::{self, AccessRequest, Action};
 use crate::error::S3Result;
 use crate::http::condition::write_condition;
 
-impl Call<'_> {
+impl S3Call<'_> {
     /// Returns the precondition for the commit of a new version. Every operation that creates a version must use it.
     ///
     /// A key that cannot delete must not destroy data by an overwrite (A5). The commit evaluates that, because the cached bucket

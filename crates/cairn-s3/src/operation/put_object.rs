@@ -6,7 +6,7 @@ use http::StatusCode;
 
 use super::encryption::Encryption;
 use super::unsupported::storage_class;
-use super::{Call, acl, body_or_store_error, object_headers, object_lock, tagging};
+use super::{S3Call, acl, body_or_store_error, object_headers, object_lock, tagging};
 use crate::checksum::headers::DeclaredDigests;
 use crate::error::S3Result;
 use crate::http::response::{self, S3Response};
@@ -14,7 +14,7 @@ use crate::http::response::{self, S3Response};
 /// The checksum that AWS computes if the client declares none.
 pub(super) const DEFAULT_CHECKSUM: ChecksumAlgorithm = ChecksumAlgorithm::Crc64Nvme;
 
-pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let request = PutObject {
         event: Event::Put,
         bucket: bucket.id,

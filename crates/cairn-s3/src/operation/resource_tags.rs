@@ -6,7 +6,7 @@ use cairn_store::api::{Bucket, BucketTagsRecord, StoreError, Tags};
 use cairn_types::records::BucketConfig;
 use http::StatusCode;
 
-use super::Call;
+use super::S3Call;
 use super::authorize::denied;
 use super::tagging::{self, TagTarget};
 use crate::error::{S3Error, S3Result, code};
@@ -19,7 +19,7 @@ const NAMESPACE: &str = "http://awss3control.amazonaws.com/doc/2018-08-20/";
 /// An attempt fails only if another change succeeds, so this many clients can each add a tag at once.
 const ATTEMPTS: usize = tagging::BUCKET_TAGS_MAX;
 
-pub(super) async fn list(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn list(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     check(call, bucket, Action::GetBucketTagging)?;
     let tags = tags_of(&call.store().bucket_config(bucket.id).await?)?;
     let mut writer = XmlWriter::new(192 + tags.len() * 96);
@@ -29,7 +29,7 @@ pub(super) async fn list(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Respons
     Ok(response::xml(writer))
 }
 
-pub(super) async fn tag(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn tag(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     check(call, bucket, Action::PutBucketTagging)?;
     let document = call.document(call.limits().xml_bytes_max).await?;
     let root = reader::parse(&document, "TagResourceRequest")?;
@@ -38,7 +38,7 @@ pub(super) async fn tag(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
     change(call, bucket, &added, &[]).await
 }
 
-pub(super) async fn untag(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn untag(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     check(call, bucket, Action::PutBucketTagging)?;
     let removed: Vec<_> = call.query.all("tagKeys").collect();
     if removed.is_empty() {
@@ -48,7 +48,7 @@ pub(super) async fn untag(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
 }
 
 /// Checks the account that the request names, and that no policy denies the S3 action with the same effect.
-fn check(call: &Call<'_>, bucket: &Bucket, equivalent: Action) -> S3Result<()> {
+fn check(call: &S3Call<'_>, bucket: &Bucket, equivalent: Action) -> S3Result<()> {
     let claimed = String::from_utf8_lossy(call.header(ACCOUNT_HEADER).unwrap_or_default());
     // Tools send the caller's account, and a key's grants can cover the buckets of another.
     if !call.access_key().is_some_and(|key| key.account.is_named_by(&claimed) || bucket.owner.is_named_by(&claimed)) {
@@ -68,7 +68,7 @@ fn tags_of(config: &BucketConfig) -> S3Result<Tags> {
     Ok(config.get::<BucketTagsRecord>().map_err(StoreError::from)?.cloned().unwrap_or_default().tags)
 }
 
-async fn change(call: &Call<'_>, bucket: &Bucket, added: &Tags, removed: &[&str]) -> S3Result<S3Response> {
+async fn change(call: &S3Call<'_>, bucket: &Bucket, added: &Tags, removed: &[&str]) -> S3Result<S3Response> {
     for _ in 0..ATTEMPTS {
         let config = call.store().bucket_config(bucket.id).await?;
         let mut tags = tags_of(&config)?;

@@ -3,7 +3,7 @@
 use cairn_store::api::Bucket;
 use http::StatusCode;
 
-use super::{Call, tagging};
+use super::{S3Call, tagging};
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::http::response::{self, S3Response};
@@ -12,7 +12,7 @@ use crate::xml::reader;
 /// The `x-amz-restore` header of an object in an archive class. Clients wait for it before they download.
 pub(super) const RESTORED: &str = "ongoing-request=\"false\", expiry-date=\"Fri, 01 Jan 2100 00:00:00 GMT\"";
 
-pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     let head = call.head_version(bucket).await?.map_err(tagging::version_error)?;
     if !document.is_empty() {

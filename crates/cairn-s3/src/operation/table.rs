@@ -15,7 +15,7 @@ use super::route::{Condition, Resource, Route};
 use super::unconfigured::Unconfigured::{self, Absent, Empty, EmptyList, NoSuchId, SetDefault};
 use super::unconfigured::{self, FixedSetting};
 use super::{
-    Call, abort_multipart_upload, acl, bucket_access, bucket_cors, bucket_encryption, bucket_policy, bucket_versioning,
+    S3Call, abort_multipart_upload, acl, bucket_access, bucket_cors, bucket_encryption, bucket_policy, bucket_versioning,
     complete_multipart_upload, copy_object, create_bucket, create_multipart_upload, delete_bucket, delete_object, delete_objects,
     get_bucket_location, get_object, get_object_attributes, head_bucket, list_buckets, list_multipart_uploads,
     list_object_versions, list_objects, list_parts, object_lock, post_object, put_object, tagging, upload_part, upload_part_copy,
@@ -68,7 +68,7 @@ macro_rules! operations {
             /// Authorizes the request and runs the operation's handler.
             pub(super) async fn dispatch(
                 self,
-                $call: &mut Call<'_>,
+                $call: &mut S3Call<'_>,
                 $info: &mut RequestInfo,
                 $cors_bucket: &OnceLock<Arc<Bucket>>,
             ) -> S3Result<S3Response> {

@@ -5,7 +5,7 @@ use cairn_store::api::{Bucket, BucketConfigChange, BucketTagsRecord, StoreError,
 use http::StatusCode;
 
 use super::context::Values;
-use super::{Call, delete_marker_error, object_headers};
+use super::{S3Call, delete_marker_error, object_headers};
 use crate::auth::authorizer::Action;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::query::Query;
@@ -35,24 +35,24 @@ pub enum TagTarget {
 
 // -- objects --------------------------------------------------------------------------------------------------------------------
 
-pub(super) async fn get_object(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn get_object(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let head = call.head_version(bucket).await?.map_err(version_error)?;
     let mut response = response::xml(document_of(&head.tags));
     object_headers::set_version(response.headers_mut(), head.version_id, head.versioning);
     Ok(response)
 }
 
-pub(super) async fn put_object(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put_object(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     let tags = parse_tagging(&document, TagTarget::Object)?;
     tag_object(call, bucket, tags, StatusCode::OK).await
 }
 
-pub(super) async fn delete_object(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn delete_object(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     tag_object(call, bucket, Tags::new(), StatusCode::NO_CONTENT).await
 }
 
-async fn tag_object(call: &Call<'_>, bucket: &Bucket, tags: Tags, status: StatusCode) -> S3Result<S3Response> {
+async fn tag_object(call: &S3Call<'_>, bucket: &Bucket, tags: Tags, status: StatusCode) -> S3Result<S3Response> {
     let values = Values { tags: Some(tags.clone()), ..Values::default() };
     let tagged = call.change_version(bucket, values, VersionChange::Tags(tags)).await?;
     let mut response = response::empty(status);
@@ -69,7 +69,7 @@ pub(super) fn version_error(error: StoreError) -> S3Error {
 }
 
 /// Parses the `x-amz-tagging` header of a write. Setting tags also requires permission to tag.
-pub(super) fn parse_for_write(call: &Call<'_>, bucket: &Bucket) -> S3Result<Tags> {
+pub(super) fn parse_for_write(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<Tags> {
     let Some(value) = call.header("x-amz-tagging") else { return Ok(Tags::new()) };
     let tags = parse_tagging_header(value)?;
     if !tags.is_empty() {
@@ -79,7 +79,7 @@ pub(super) fn parse_for_write(call: &Call<'_>, bucket: &Bucket) -> S3Result<Tags
 }
 
 /// Whether a copy replaces the source's tags. With `COPY`, AWS ignores `x-amz-tagging`.
-pub(super) fn copy_replaces(call: &Call<'_>) -> S3Result<bool> {
+pub(super) fn copy_replaces(call: &S3Call<'_>) -> S3Result<bool> {
     match call.header("x-amz-tagging-directive") {
         None | Some(b"COPY") => Ok(false),
         Some(b"REPLACE") => Ok(true),
@@ -93,7 +93,7 @@ pub(super) fn copy_replaces(call: &Call<'_>) -> S3Result<bool> {
 
 // -- buckets --------------------------------------------------------------------------------------------------------------------
 
-pub(super) async fn get_bucket(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn get_bucket(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let config = call.store().bucket_config(bucket.id).await?;
     let Some(BucketTagsRecord { tags }) = config.get().map_err(StoreError::from)? else {
         return Err(S3Error::new(&code::NO_SUCH_TAG_SET).field("BucketName", call.bucket_name));
@@ -101,7 +101,7 @@ pub(super) async fn get_bucket(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3R
     Ok(response::xml(document_of(tags)))
 }
 
-pub(super) async fn put_bucket(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn put_bucket(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     let tags = parse_tagging(&document, TagTarget::Bucket)?;
     call.store().change_bucket_config(bucket.id, bucket_change(tags)).await?;
@@ -117,7 +117,7 @@ pub(super) fn bucket_change(tags: Tags) -> BucketConfigChange {
     }
 }
 
-pub(super) async fn delete_bucket(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn delete_bucket(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     call.store().change_bucket_config(bucket.id, BucketConfigChange::delete::<BucketTagsRecord>()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }

@@ -5,7 +5,7 @@
 
 use http::StatusCode;
 
-use super::Call;
+use super::S3Call;
 use crate::auth::authorizer::Action;
 use crate::error::{Code, S3Error, S3Result, code};
 use crate::feature;
@@ -72,7 +72,7 @@ pub(super) fn specific_action(general: Action, query: &Query<'_>) -> Action {
     }
 }
 
-pub(super) async fn run(call: &mut Call<'_>, what: Unconfigured) -> S3Result<S3Response> {
+pub(super) async fn run(call: &mut S3Call<'_>, what: Unconfigured) -> S3Result<S3Response> {
     let mut writer = XmlWriter::new(512);
     match what {
         Unconfigured::Absent(code) => return Err(S3Error::new(code).field("BucketName", call.bucket_name)),
@@ -103,7 +103,7 @@ pub(super) async fn run(call: &mut Call<'_>, what: Unconfigured) -> S3Result<S3R
 }
 
 /// Succeeds only if the request sets the configuration to its default.
-async fn set_default(call: &mut Call<'_>, what: FixedSetting) -> S3Result<S3Response> {
+async fn set_default(call: &mut S3Call<'_>, what: FixedSetting) -> S3Result<S3Response> {
     let (operation, feature, root_name) = match what {
         FixedSetting::Abac => ("PutBucketAbac", &feature::ABAC, "AbacStatus"),
         FixedSetting::Logging => ("PutBucketLogging", &feature::LOGGING, "BucketLoggingStatus"),

@@ -9,7 +9,7 @@ use cairn_types::ObjectMetadata;
 use cairn_types::records::{AttributeChange, UploadHeadersRecord};
 
 use super::context::{RequestContext, Values};
-use super::{Call, Operation, tagging};
+use super::{Operation, S3Call, tagging};
 use crate::auth::authorizer::{AccessRequest, Action};
 use crate::error::S3Result;
 
@@ -43,13 +43,13 @@ pub(super) fn ignores_header(operation: Operation, name: &str) -> bool {
 }
 
 /// Whether any policy applies to this client in this bucket. Policies need store format 2, as the record does.
-fn has_policy(call: &Call<'_>, bucket: &Bucket) -> bool {
+fn has_policy(call: &S3Call<'_>, bucket: &Bucket) -> bool {
     let of_key = call.access_key().is_some_and(|key| key.scope.policy.is_some() || key.session.is_some());
     of_key || !matches!(call.bucket_facts(bucket).policy(), Ok(None))
 }
 
 /// Adds the request's headers to a new upload, if a policy could read them.
-pub(super) fn keep_headers(call: &Call<'_>, bucket: &Bucket, mut metadata: ObjectMetadata) -> ObjectMetadata {
+pub(super) fn keep_headers(call: &S3Call<'_>, bucket: &Bucket, mut metadata: ObjectMetadata) -> ObjectMetadata {
     let context = RequestContext::new(call, &call.access_request(Action::PutObject, Some(bucket), None), None);
     let value = |name: &str| {
         let value = context.header(name)?;
@@ -65,7 +65,7 @@ pub(super) fn keep_headers(call: &Call<'_>, bucket: &Bucket, mut metadata: Objec
 }
 
 /// Decides a denied request again with the facts of its upload. Returns `false` if it has no upload, or is still denied.
-pub(super) async fn is_allowed_by_upload(call: &Call<'_>, request: &AccessRequest<'_>, denial: Reason) -> S3Result<bool> {
+pub(super) async fn is_allowed_by_upload(call: &S3Call<'_>, request: &AccessRequest<'_>, denial: Reason) -> S3Result<bool> {
     let needs_initiator = match call.authorization.operation {
         Operation::UploadPart | Operation::UploadPartCopy | Operation::CompleteMultipartUpload => false,
         // An account that may write needs no further permission to list and abort the uploads that it started.

@@ -7,13 +7,13 @@ use http::header::HeaderName;
 
 use super::encryption::{self, Encryption};
 use super::put_object::DEFAULT_CHECKSUM;
-use super::{Call, body_or_store_error};
+use super::{S3Call, body_or_store_error};
 use crate::checksum::headers::{self, DeclaredDigests};
 use crate::checksum::to_text;
 use crate::error::{S3Error, S3Result};
 use crate::http::response::{self, S3Response};
 
-pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let part_number = call.part_number()?;
     let upload_name = UploadName { bucket: bucket.id, key: call.key()?.clone(), upload_id: call.upload_id()? };
     let declared = DeclaredDigests::parse(call.headers)?;

@@ -6,10 +6,10 @@ use std::ops::Range;
 use cairn_store::api::{Bucket, CopyPart, Digests, FoundUploadPart, ObjectHead, StoreError, UploadName, UploadPart};
 use cairn_types::ChecksumAlgorithm;
 
-use super::copy_source::{ATTEMPTS, Source, SourceHead};
+use super::copy_source::{ATTEMPTS, SourceHead, SourceObject};
 use super::encryption::{self, Encryption};
 use super::put_object::DEFAULT_CHECKSUM;
-use super::{Call, too_large};
+use super::{S3Call, too_large};
 use crate::checksum::{headers, to_text};
 use crate::error::{S3Error, S3Result};
 use crate::http::range::RangeRequest;
@@ -17,9 +17,9 @@ use crate::http::response::{self, S3Response};
 use crate::text::date;
 use crate::xml::writer::XmlWriter;
 
-pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let part_number = call.part_number()?;
-    let source = Source::find(call, bucket).await?;
+    let source = SourceObject::find(call, bucket).await?;
     let upload_name = UploadName { bucket: bucket.id, key: call.key()?.clone(), upload_id: call.upload_id()? };
     let requested = call.header("x-amz-copy-source-range").map(parse_range).transpose()?;
     let upload = call.store().upload(upload_name.clone()).await?;
@@ -81,8 +81,8 @@ fn resolve(requested: Option<(u64, u64)>, length: u64) -> S3Result<Range<u64>> {
 }
 
 async fn digests(
-    call: &Call<'_>,
-    source: &Source,
+    call: &S3Call<'_>,
+    source: &SourceObject,
     head: &SourceHead,
     range: Range<u64>,
     algorithm: ChecksumAlgorithm,
@@ -105,7 +105,7 @@ fn build_response(head: &ObjectHead, part: &FoundUploadPart, reports_checksum: b
     }
     writer.close("CopyPartResult");
     let mut response = response::xml(writer);
-    Source::set_version(response.headers_mut(), head);
+    SourceObject::set_version(response.headers_mut(), head);
     encryption.set_headers(response.headers_mut());
     response
 }

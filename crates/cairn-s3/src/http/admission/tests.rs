@@ -9,7 +9,7 @@ type Admitting = Pin<Box<dyn Future<Output = Result<RequestPermit, Refused>>>>;
 /// Sources from 100 on send writes, from the address that is 100 lower. Each address has its own tenant.
 fn source(number: u8) -> Requester {
     let party = Party::Tenant(TenantId((number % 100).into()));
-    Requester { party, source: Source::of([192, 0, 2, number % 100].into()), is_write: number >= 100 }
+    Requester { party, source: SourceAddress::of([192, 0, 2, number % 100].into()), is_write: number >= 100 }
 }
 
 fn admission(running_max: usize, bytes_max: u64, waiting_max: usize) -> Arc<Admission> {
