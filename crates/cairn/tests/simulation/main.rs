@@ -12,6 +12,7 @@ mod healing;
 mod history;
 mod lifecycle;
 mod mutations;
+mod remotes;
 mod second_faults;
 mod settings;
 mod workload;
