@@ -1,4 +1,4 @@
-"""Measures 4 KiB PUTs with and without a webhook, and the latency of an event. It prints figures and asserts none."""
+"""Measures 4 KiB PUTs with and without a webhook, and the latency of an event. It asserts all but the timings."""
 
 import json
 import os
@@ -8,6 +8,7 @@ import time
 from receivers import Changing
 
 ROUNDS, OBJECTS = 3, 20_000
+DELIVERY_SECONDS_MAX = 120
 
 
 class Benchmark(Changing):
@@ -15,9 +16,11 @@ class Benchmark(Changing):
         """Returns the rate, and how long the last event takes after the last PUT."""
         options = f"--endpoint {self.url.removeprefix('http://')} --bucket {bucket} --prefix {prefix} --objects {OBJECTS}"
         started = time.monotonic()
-        self.assertFalse(json.loads(self.output(f"{os.environ['CAIRN_TEST_LOAD']} {options} --connections 32 put")).get("errors"))
+        result = json.loads(self.output(f"{os.environ['CAIRN_TEST_LOAD']} {options} --connections 32 put"))
         ended = time.monotonic()
+        self.assertEqual((result["requests"], result["failed"]), (OBJECTS, 0), result)
         while any(queue["pending"] for queue in self.queues().values()):
+            self.assertLess(time.monotonic() - ended, DELIVERY_SECONDS_MAX, "the queues do not drain")
             time.sleep(0.05)
         return OBJECTS / (ended - started), time.monotonic() - ended
 
@@ -33,6 +36,8 @@ class Benchmark(Changing):
             self.notify(name, name)
         self.put("plain", "warm/")
         rounds = [{name: self.put(name, f"{number}/") for name in ["plain", *batches]} for number in range(ROUNDS)]
+        losses = {name: (queue["dropped"], queue.get("error")) for name, queue in self.queues().items()}
+        self.assertEqual(losses, dict.fromkeys(batches, (0, None)))
         plain = statistics.median(results["plain"][0] for results in rounds)
         for name, events in batches.items():
             ratio = statistics.median(results[name][0] / results["plain"][0] for results in rounds)
@@ -48,9 +53,11 @@ class Benchmark(Changing):
             self.s3.put_object(Bucket="plain", Key=str(number), Body=b"x" * 4096)
             acknowledged = time.monotonic()
             while len(webhook.records) <= number:
+                self.assertLess(time.monotonic() - acknowledged, DELIVERY_SECONDS_MAX, "the event does not arrive")
                 time.sleep(0.001)
             latencies.append(webhook.records[number]["arrived"] - acknowledged)
             time.sleep(number % 10 / 100)
+        self.assertEqual([record["s3"]["object"]["key"] for record in webhook.records], [str(number) for number in range(100)])
         print(f"{mode}: median latency {statistics.median(latencies) * 1000:.0f} ms", flush=True)
 
     def test_embedded(self) -> None:

@@ -1,13 +1,18 @@
-"""Compares an import with `rclone sync` between the same MinIO and Cairn. It prints figures and asserts none."""
+"""Compares an import with `rclone sync` between the same MinIO and Cairn. It asserts all but the timings."""
 
 import statistics
 import time
+from collections import Counter
 from pathlib import Path
 
 import sources
 from sources import Importing
 
 ROUNDS = 3
+# Twice what docs/reference/performance.md states.
+PEAK_MIB_MAX = 166
+# How much the peak may grow with ten times the objects.
+GROWTH_MAX = 1.25
 
 
 class Benchmark(Importing):
@@ -18,6 +23,10 @@ class Benchmark(Importing):
     def copy(self, bucket: str) -> None:
         self.admin(f"import start old/{bucket}")
         self.admin(f"import wait old/{bucket}")
+
+    def assert_copied(self, bucket: str, count: int, size: int) -> None:
+        pages = self.s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
+        self.assertEqual(Counter(item["Size"] for page in pages for item in page.get("Contents", [])), {size: count})
 
     def test_speed(self) -> None:
         self.embedded()
@@ -37,6 +46,7 @@ class Benchmark(Importing):
                 else:
                     self.copy(bucket)
                 seconds[tool].append(time.monotonic() - started)
+                self.assert_copied(bucket, count, size)
             own, peer = (statistics.median(times) for times in seconds.values())
             print(f"{count} x {size} B: import {own:.1f} s, rclone {peer:.1f} s, ratio {peer / own:.2f}", flush=True)
 
@@ -46,8 +56,13 @@ class Benchmark(Importing):
         source = sources.minio(self)
         self.rclone_remotes(source)
         self.admin(f"remote add old --s3 {source.url}")
-        for bucket, count in [("few", 2000), ("many", 20_000)]:
+        counts, peaks = {"few": 2000, "many": 20_000}, {}
+        for bucket, count in counts.items():
             self.fill(bucket, count, 4096)
             self.copy(bucket)
             status = Path(f"/proc/{self.gateway.process.pid}/status").read_text()
-            print(f"peak after {count} objects: {int(status.split('VmHWM:')[1].split()[0]) >> 10} MiB", flush=True)
+            peaks[bucket] = int(status.split("VmHWM:")[1].split()[0]) >> 10
+            print(f"peak after {count} objects: {peaks[bucket]} MiB", flush=True)
+        for bucket, count in counts.items():
+            self.assert_copied(bucket, count, 4096)
+        self.assertLessEqual(peaks["many"], min(PEAK_MIB_MAX, GROWTH_MAX * peaks["few"]), peaks)

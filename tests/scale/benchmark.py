@@ -1,4 +1,4 @@
-"""Compares a zone of 20,000 real volumes with one of 200. It prints figures and asserts none of them.
+"""Compares a zone of 20,000 real volumes with one of 200. It asserts all figures but the timings.
 
 The benchmark writes the volumes' seals and entries itself, because a gateway adopts a volume only when it is assigned one.
 """
@@ -22,6 +22,9 @@ COUNTS = [int(count) for count in os.environ.get("CAIRN_VOLUMES", "200 20000").s
 # A volume server keeps two files open for each volume.
 VOLUMES_PER_SERVER = min(5000, resource.getrlimit(resource.RLIMIT_NOFILE)[1] // 3)
 IDLE_SECONDS = 60
+TRAFFIC_RATIO_MAX = 1.5
+# Twice what docs/reference/performance.md states: the memory with few volumes, and that of each additional one.
+BASE_MIB_MAX, VOLUME_KIB_MAX = 182, 4
 NOTE = b"cluster 0 1"
 
 
@@ -201,3 +204,7 @@ class Benchmark(Store):
                 f"| {name} | {one:,.1f} | {other:,.1f} | {other / one:.2f} |",
                 flush=True,
             )
+        (_, traffic, *_, memory), (_, large_traffic, *_, large_memory) = small, large
+        self.assertLessEqual(large_traffic / traffic, TRAFFIC_RATIO_MAX)
+        self.assertLessEqual(memory, BASE_MIB_MAX)
+        self.assertLessEqual((large_memory - memory) * 1024 / (COUNTS[1] - COUNTS[0]), VOLUME_KIB_MAX)

@@ -1,4 +1,4 @@
-"""Measures reads and conversion of erasure-coded objects in embedded mode, beside MinIO. It prints figures and asserts none."""
+"""Measures reads and conversion of erasure-coded objects in embedded mode, beside MinIO. It asserts all but the timings."""
 
 import json
 import os
@@ -16,12 +16,13 @@ class Benchmark(Coded):
     def rate(self, address: str, operation: str) -> float:
         options = f"--endpoint {address} --bucket objects --objects {OBJECTS} --bytes {BYTES} --connections 16"
         started = time.monotonic()
-        result = self.output(
+        output = self.output(
             f"{os.environ['CAIRN_TEST_LOAD']} {options} {operation}",
             AWS_ACCESS_KEY_ID=KEY,
             AWS_SECRET_ACCESS_KEY=SECRET,
         )
-        self.assertFalse(json.loads(result or "{}").get("errors"), result)
+        result = json.loads(output)
+        self.assertEqual((result["failed"], result["bytes"]), (0, 0 if operation == "create-bucket" else OBJECTS * BYTES), result)
         return OBJECTS * BYTES / (time.monotonic() - started) / (1 << 20)
 
     def uncached(self, address: str, directory: str) -> float:
@@ -78,8 +79,8 @@ class Benchmark(Coded):
                 )
             )
 
-        gateway.run("job pause deletion")
-        gateway.run("storage-class set STANDARD --layout erasure-coded --accept-shared-disks")
+        for command in ["job pause deletion", "storage-class set STANDARD --layout erasure-coded --accept-shared-disks"]:
+            self.output(f"cairn admin --data embedded {command}")
         eventually("the conversion has begun", converted)
         first, started = converted(), time.monotonic()
         eventually("all is converted", lambda: converted() == OBJECTS)
@@ -88,6 +89,7 @@ class Benchmark(Coded):
             f"PUT {put:.0f} MiB/s, conversion {conversion:.0f} MiB/s, ratio {conversion / put:.2f}",
             flush=True,
         )
+        self.wait_until_coded(gateway, "STANDARD", OBJECTS * BYTES)
 
         for state in ("all zones", "a zone lost"):
             rates = [(self.uncached(cairn, "embedded"), self.uncached(minio, "minio")) for _ in range(ROUNDS)]

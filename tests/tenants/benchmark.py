@@ -1,4 +1,4 @@
-"""Measures fairness, the accuracy and the cost of limits, and the export of a month."""
+"""Measures fairness, the accuracy and the cost of limits, and the export of a month. It asserts all but the timings."""
 
 import json
 import os
@@ -13,6 +13,10 @@ from tenants import Flood, Provider, Tenant
 OBJECTS, BUCKETS, DAYS = 1000, 10_000, 31
 # One round of the cost varies by 6 %, which is more than the cost itself.
 FAIRNESS_ROUNDS, COST_ROUNDS = 9, 61
+# How far the accepted rate may be from its limit.
+TOLERANCE = 0.1
+# A quarter more than docs/reference/performance.md states.
+MEGABYTES_MAX = {"hours": 304, "days": 70}
 
 
 def numbers(*values: int) -> bytes:
@@ -26,17 +30,25 @@ def numbers(*values: int) -> bytes:
     return bytes(encoded)
 
 
+def accepted_rate(urls: list[str], spread: tuple[int, ...]) -> float:
+    """The successful requests per second of a flood with this many connections to each URL, once the limits have settled."""
+    with Flood([url for url, count in zip(urls, spread, strict=True) for _ in range(count)], pause=0.01) as flood:
+        time.sleep(3)
+        return flood.rate(6)
+
+
 class Benchmark(Provider):
     def load(self, tenant: Tenant, options: str) -> dict[str, Any]:
         """Linux schedules each session as one group. A client with 256 threads then gets no more CPU time than one with 4."""
         command = f"{os.environ['CAIRN_TEST_LOAD']} --endpoint {self.url.removeprefix('http://')} --bucket data {options}"
         result = json.loads(self.output(f"setsid --wait {command}", **tenant.keys))
         self.assertEqual(result["failed"], 0, result)
+        self.assertGreater(result["requests"], 0, result)
         return result
 
     def tenant(self, name: str) -> Tenant:
         tenant = Tenant(self.gateway, name)
-        self.load(tenant, f"--objects {OBJECTS} --connections 16 put")
+        self.assertEqual(self.load(tenant, f"--objects {OBJECTS} --connections 16 put")["requests"], OBJECTS)
         return tenant
 
     def test_fairness_embedded(self) -> None:
@@ -99,12 +111,15 @@ class Benchmark(Provider):
         for key, length in {"small": 1, "large": 250_000}.items():
             acme.s3.put_object(Bucket="data", Key=key, Body=bytes(length))
         for key, limit, per_second in [("small", "--requests 100", 100), ("large", "--bytes 10MB", 40)]:
-            self.admin(f"tenant set-limit acme {limit}")
             urls = [acme.url(gateway, key) for gateway in gateways]
+            self.admin("tenant set-limit acme --none")
+            unlimited = accepted_rate(urls, (3, 3, 3)) / per_second
+            self.assertGreater(unlimited, 1 + 2 * TOLERANCE, f"the clients are too slow to exceed {limit}")
+            self.admin(f"tenant set-limit acme {limit}")
             for spread in [(3, 3, 3), (9, 0, 0), (0, 1, 8)]:
-                with Flood([url for url, count in zip(urls, spread, strict=True) for _ in range(count)], pause=0.01) as flood:
-                    time.sleep(3)
-                    print(f"{limit} over {spread} connections: {flood.rate(6) / per_second:.2f} of the limit", flush=True)
+                share = accepted_rate(urls, spread) / per_second
+                print(f"{limit} over {spread} connections: {share:.2f} of the limit", flush=True)
+                self.assertAlmostEqual(share, 1, delta=TOLERANCE, msg=f"{limit} over {spread} connections")
 
     def test_export(self) -> None:
         """Every bucket is busy in every hour. The rows are inserted with SQL, because a gateway writes only the current day."""
@@ -113,15 +128,16 @@ class Benchmark(Provider):
         day = [value if value == 1 else 24 * value for value in hour]
         records = [numbers(24) + b"".join(numbers(each, *hour) for each in range(24)), numbers(1, 0, *day)]
         psql = f"PGOPTIONS=--search_path=cairn psql '{self.database}' -At"
-        for section, periods in enumerate(records):
+        for section, (unit, periods) in enumerate(zip(MEGABYTES_MAX, records, strict=True)):
             key = f"'\\x0{section}'::bytea || int4send(d) || int8send(100 + b / 10) || int8send(b)"
             names = "'\\x010b'::bytea || ('tenant-' || to_char(b / 10, 'FM0000'))::bytea || '\\x2b' || "
             names += "('bucket-' || md5(b::text) || '-000')::bytea"
             series = f"generate_series({today - DAYS}, {today - 1}) d, generate_series(0::bigint, {BUCKETS - 1}) b"
             insert = f"INSERT INTO meters SELECT {key}, {names} || '\\x{periods.hex()}00' FROM {series} ORDER BY 1"
             size = "SELECT pg_total_relation_size('meters') / 1000000"
-            sizes = self.output(f'{psql} -q -c "{size}" -c "{insert}" -c "{size}"').split()
-            print(f"{DAYS} days of {['hours', 'days'][section]}: {int(sizes[1]) - int(sizes[0])} MB", flush=True)
+            before, after = map(int, self.output(f'{psql} -q -c "{size}" -c "{insert}" -c "{size}"').split())
+            print(f"{DAYS} days of {unit}: {after - before} MB", flush=True)
+            self.assertIn(after - before, range(1, MEGABYTES_MAX[unit] + 1))
         first = time.strftime("%F", time.gmtime((today - DAYS) * 86400))
         for options, lines in [("--by tenant", BUCKETS // 10), ("--by bucket", BUCKETS), ("--step day", BUCKETS * DAYS)]:
             started = time.monotonic()

@@ -1,7 +1,8 @@
 //! Runs the steps of the test command, with one log for each, and prints a table of their times.
 //!
 //! The last line is `N passed, N failed`. A suite counts its tests, and any other step counts as one test. A suite whose tool is
-//! unavailable is reported as skipped, or as failed if `CI=true`.
+//! unavailable is reported as skipped, or as failed if `CI=true`. Benchmarks have their own table. They add nothing to the
+//! passed tests, but one whose assertion fails still fails the run.
 //!
 //! Tools are installed in the background during the build. Suites then start in the order of the table, as soon as their [`Load`]
 //! fits beside the running ones.
@@ -70,6 +71,7 @@ struct Row {
     name: String,
     outcome: Outcome,
     took: Duration,
+    is_benchmark: bool,
 }
 
 /// A suite that runs on its own thread, with its weight.
@@ -239,7 +241,7 @@ fn install(workspace: &Workspace, mode: Mode, tool: &Tool) -> anyhow::Result<Row
             Outcome::Skipped(format!("{error:#}"))
         }
     };
-    Ok(Row { name, outcome, took })
+    Ok(Row { name, outcome, took, is_benchmark: false })
 }
 
 fn not_run(step: &Step, outcome: Outcome) -> Row {
@@ -248,7 +250,7 @@ fn not_run(step: &Step, outcome: Outcome) -> Row {
         Outcome::Failed(_, reason) => println!("--> {:<22} FAILED: {reason}", step.name),
         Outcome::Skipped(reason) => println!("--> {:<22} SKIPPED: {reason}", step.name),
     }
-    Row { name: step.name.to_owned(), outcome, took: Duration::ZERO }
+    Row { name: step.name.to_owned(), outcome, took: Duration::ZERO, is_benchmark: step.is_benchmark }
 }
 
 fn run_step(workspace: &Workspace, mode: Mode, step: &'static Step) -> anyhow::Result<Row> {
@@ -258,14 +260,17 @@ fn run_step(workspace: &Workspace, mode: Mode, step: &'static Step) -> anyhow::R
     let outcome = outcome_of(mode, (step.run)(&mut context(workspace, mode, step.name, new_log(&path)?, step.minutes_max)));
     let took = started.elapsed();
     match &outcome {
-        Outcome::Passed(counts) => println!("    {:<22} ok in {}, {} passed", step.name, seconds(took), counts.passed),
+        Outcome::Passed(counts) => {
+            let verb = if step.is_benchmark { "measured" } else { "passed" };
+            println!("    {:<22} ok in {}, {} {verb}", step.name, seconds(took), counts.passed);
+        }
         Outcome::Failed(_, reason) => {
             println!("    {:<22} FAILED in {}: {reason}", step.name, seconds(took));
             show_tail(&path);
         }
         Outcome::Skipped(reason) => println!("    {:<22} SKIPPED: {reason}", step.name),
     }
-    Ok(Row { name: step.name.to_owned(), outcome, took })
+    Ok(Row { name: step.name.to_owned(), outcome, took, is_benchmark: step.is_benchmark })
 }
 
 fn outcome_of(mode: Mode, result: anyhow::Result<Counts>) -> Outcome {
@@ -299,9 +304,11 @@ fn log_of(workspace: &Workspace, row: &Row) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Prints the final table. It then repeats the reasons for failures, because some CI systems keep only the end of a long output.
-fn report(rows: &[Row], took: Duration, log_of: impl Fn(&Row) -> String) -> Counts {
-    println!("\n{:<22} {:>9} {:>7} {:>7}", "suite", "took", "passed", "failed");
+/// Prints the rows, if there are any, and returns their sum.
+fn table(kind: &str, verb: &str, rows: &[&Row]) -> Counts {
+    if !rows.is_empty() {
+        println!("\n{kind:<22} {:>9} {verb:>8} {:>7}", "took", "failed");
+    }
     let mut all = Counts::default();
     for row in rows {
         let took = seconds(row.took);
@@ -309,12 +316,20 @@ fn report(rows: &[Row], took: Duration, log_of: impl Fn(&Row) -> String) -> Coun
             // A tool has a time and no tests.
             Outcome::Passed(counts) if *counts == Counts::default() => println!("{:<22} {took:>9}", row.name),
             Outcome::Passed(counts) | Outcome::Failed(counts, _) => {
-                println!("{:<22} {took:>9} {:>7} {:>7}", row.name, counts.passed, counts.failed);
+                println!("{:<22} {took:>9} {:>8} {:>7}", row.name, counts.passed, counts.failed);
                 all = all.and(*counts);
             }
             Outcome::Skipped(_) => println!("{:<22} {took:>9} SKIPPED", row.name),
         }
     }
+    all
+}
+
+/// Prints the final tables. It then repeats the reasons for failures, because some CI systems keep only the end of a long output.
+fn report(rows: &[Row], took: Duration, log_of: impl Fn(&Row) -> String) -> Counts {
+    let (benchmarks, suites): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.is_benchmark);
+    let mut all = table("suite", "passed", &suites);
+    all.failed += table("benchmark", "measured", &benchmarks).failed;
     println!("{:<22} {:>9}\n", "all", seconds(took));
     let mut failed = Vec::new();
     for row in rows {

@@ -28,11 +28,15 @@ pub const SUITE: Step = Step {
     after: &["build"],
     load: Load::Heavy,
     minutes_max: 120,
+    is_benchmark: false,
     run: |context| anyhow::bail!("the step {} has no function", context.name),
 };
 
 /// The defaults of a step that only reads or compiles the source.
 const CHECK: Step = Step { when: When::Quick, after: &[], load: Load::Static, minutes_max: 5, ..SUITE };
+
+/// The defaults of a benchmark.
+const BENCHMARK: Step = Step { when: When::Long, load: Load::Exclusive, is_benchmark: true, ..SUITE };
 
 /// Every step, in the order in which they start.
 pub const STEPS: &[Step] = &[
@@ -162,21 +166,17 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "import-benchmark",
-        what: "prints the speed of an import beside rclone's, and its memory for ten times the objects",
-        when: When::Long,
+        what: "measures the speed of an import beside rclone's, and its memory for ten times the objects",
         needs: e2e::own_servers::IMPORT_TOOLS,
-        load: Load::Exclusive,
         run: e2e::own_servers::import_benchmark,
-        ..SUITE
+        ..BENCHMARK
     },
     Step {
         name: "change-benchmark",
-        what: "prints the rate of PUTs with a webhook beside that without one, and the latency of an event",
-        when: When::Long,
+        what: "measures the rate of PUTs with a webhook beside that without one, and the latency of an event",
         needs: &[&provision::BOTO3, &provision::POSTGRESQL, &provision::SEAWEEDFS, &provision::NGINX],
-        load: Load::Exclusive,
         run: e2e::own_servers::change_benchmark,
-        ..SUITE
+        ..BENCHMARK
     },
     Step {
         name: "change-faults",
@@ -189,13 +189,11 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "tenant-benchmark",
-        what: "prints a quiet tenant's latency beside a flood, the accuracy and cost of limits, and the time to export a month",
-        when: When::Long,
+        what: "measures a quiet tenant's latency beside a flood, the accuracy and cost of limits, and the time to export a month",
         needs: &[&provision::BOTO3, &provision::POSTGRESQL, &provision::SEAWEEDFS, &provision::NGINX],
-        load: Load::Exclusive,
         minutes_max: 20,
         run: e2e::own_servers::tenant_benchmark,
-        ..SUITE
+        ..BENCHMARK
     },
     Step {
         name: "metering-faults",
@@ -207,21 +205,17 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "erasure-benchmark",
-        what: "prints the rate of erasure-coded reads beside MinIO's, and of conversion beside PUTs",
-        when: When::Long,
+        what: "measures the rate of erasure-coded reads beside MinIO's, and of conversion beside PUTs",
         needs: e2e::own_servers::IMPORT_TOOLS,
-        load: Load::Exclusive,
         run: e2e::own_servers::erasure_benchmark,
-        ..SUITE
+        ..BENCHMARK
     },
     Step {
         name: "volume-benchmark",
-        what: "prints a gateway's idle work and PUT latency with 20,000 SeaweedFS volumes beside those with 200",
-        when: When::Long,
+        what: "measures a gateway's idle work and PUT latency with 20,000 SeaweedFS volumes beside those with 200",
         needs: e2e::own_servers::TOOLS,
-        load: Load::Exclusive,
         run: e2e::own_servers::volume_benchmark,
-        ..SUITE
+        ..BENCHMARK
     },
     Step {
         name: "large-repairs",
@@ -287,6 +281,7 @@ pub const STEPS: &[Step] = &[
         after: &[],
         minutes_max: 20,
         run: |context| cargo::seaweedfs(context, &provision::SEAWEEDFS_LARGE_DISK),
+        ..SUITE
     },
     Step {
         name: "seaweedfs-recent",
@@ -297,6 +292,7 @@ pub const STEPS: &[Step] = &[
         after: &[],
         minutes_max: 20,
         run: |context| cargo::seaweedfs(context, &provision::SEAWEEDFS_RECENT),
+        ..SUITE
     },
     Step {
         name: "catalog-copies",
@@ -642,6 +638,8 @@ pub struct Step {
     pub load: Load,
     /// After this time the step is stopped and fails.
     pub minutes_max: u64,
+    /// Whether it measures timings, which it cannot assert. Its cases do not count as passed tests.
+    pub is_benchmark: bool,
     /// Runs the step. An error counts as one failed test.
     pub run: fn(&mut Context<'_>) -> anyhow::Result<Counts>,
 }

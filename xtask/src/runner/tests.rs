@@ -23,7 +23,7 @@ fn selected(steps: &'static [Step], when: When, only: &[&str]) -> Vec<&'static s
 }
 
 fn row(name: &str, outcome: Outcome) -> Row {
-    Row { name: name.to_owned(), outcome, took: Duration::ZERO }
+    Row { name: name.to_owned(), outcome, took: Duration::ZERO, is_benchmark: false }
 }
 
 #[test]
@@ -68,6 +68,20 @@ fn the_report_sums_the_tests_of_all_steps() {
         row("three", Outcome::Skipped(String::new())),
     ];
     assert_eq!(report(&rows, Duration::ZERO, |_| String::new()), Counts { passed: 6, failed: 3 });
+}
+
+#[test]
+fn a_benchmark_adds_no_passed_test_but_can_fail_the_run() {
+    let benchmark = |outcome| Row { is_benchmark: true, ..row("benchmark", outcome) };
+    let rows = [
+        row("suite", Outcome::Passed(Counts { passed: 4, failed: 0 })),
+        benchmark(Outcome::Passed(Counts { passed: 6, failed: 0 })),
+        benchmark(Outcome::Failed(Counts { passed: 2, failed: 1 }, String::new())),
+    ];
+    assert_eq!(report(&rows, Duration::ZERO, |_| String::new()), Counts { passed: 4, failed: 1 });
+    for step in steps::STEPS {
+        assert_eq!(step.is_benchmark, step.name.ends_with("-benchmark"), "{}", step.name);
+    }
 }
 
 #[test]
