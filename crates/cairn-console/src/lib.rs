@@ -13,6 +13,7 @@ mod sign_in;
 pub mod sso;
 mod templates;
 mod user;
+mod values;
 mod visit;
 
 use std::sync::Arc;

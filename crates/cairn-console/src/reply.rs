@@ -10,19 +10,28 @@ use http::{HeaderValue, StatusCode};
 use serde_json::{Value, json};
 
 use crate::templates;
+use crate::values::{Values, values};
 
 pub type Outcome<T = Reply> = Result<T, Problem>;
 
 pub enum Reply {
     /// A template and its values.
-    Page(&'static str, Value),
+    Page(&'static str, minijinja::Value),
     /// A template that the submitted form shows as its result.
-    Fragment(&'static str, Value),
+    Fragment(&'static str, minijinja::Value),
     Json(Value),
     Raw(HttpResponse),
 }
 
 impl Reply {
+    pub fn page(template: &'static str, values: &impl Values) -> Self {
+        Self::Page(template, values.erased())
+    }
+
+    pub fn fragment(template: &'static str, values: &impl Values) -> Self {
+        Self::Fragment(template, values.erased())
+    }
+
     /// Reloads the page and shows a confirmation.
     pub fn done(message: impl Into<String>) -> Self {
         Self::Json(json!({ "message": message.into() }))
@@ -68,6 +77,11 @@ impl Problem {
         Self::new(StatusCode::NOT_FOUND, "The console has no such page. S3 clients use the gateway's S3 address.")
     }
 
+    /// The values of the error page, and the response to a form.
+    pub fn describe(self) -> impl Values {
+        values! { error: templates::sentence(&self.message), status: self.status.as_u16() }
+    }
+
     pub fn internal(error: impl std::fmt::Display) -> Self {
         tracing::warn!(%error, "console: a request failed");
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "The console failed. The gateway's log has the cause.")
@@ -101,22 +115,22 @@ pub fn optional<T>(outcome: Outcome<T>) -> Outcome<Option<T>> {
     }
 }
 
-/// Builds the response. `layout` holds the values that every page of the session has.
-pub fn respond(outcome: Outcome, layout: &Value, is_page: bool) -> HttpResponse {
+/// Builds the response. `shared` holds the values that every page of the session has.
+pub fn respond(outcome: Outcome, shared: &minijinja::Value, is_page: bool) -> HttpResponse {
     let html = |text: String| with_type("text/html; charset=utf-8", text);
     let response = outcome.and_then(|reply| {
         Ok(match reply {
-            Reply::Page(name, values) => html(templates::render(name, &values, layout)?),
+            Reply::Page(name, values) => html(templates::render(name, &values, shared)?),
             Reply::Fragment(name, values) => {
-                connections::json(StatusCode::OK, &json!({ "html": templates::render(name, &values, layout)? }))
+                connections::json(StatusCode::OK, &json!({ "html": templates::render(name, &values, shared)? }))
             }
             Reply::Json(value) => connections::json(StatusCode::OK, &value),
             Reply::Raw(response) => response,
         })
     });
-    response.unwrap_or_else(|Problem { status, message }| {
-        let values = json!({ "error": templates::sentence(&message), "status": status.as_u16() });
-        let page = is_page.then(|| templates::render("error.html", &values, layout).ok()).flatten();
+    response.unwrap_or_else(|problem| {
+        let (status, values) = (problem.status, problem.describe());
+        let page = is_page.then(|| templates::render("error.html", &values.erased(), shared).ok()).flatten();
         let mut response = page.map_or_else(|| connections::json(status, &values), html);
         *response.status_mut() = status;
         response

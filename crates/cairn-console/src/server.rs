@@ -10,14 +10,14 @@ use cairn_jobs::{Registration, Runner};
 use cairn_s3::{Client, Connection, ConnectionCounts, TlsVersion};
 use http::{HeaderValue, Method, Request, StatusCode};
 use hyper::body::Incoming;
-use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use crate::reply::{self, Outcome, Problem, Reply};
-use crate::sign_in::{self, Realm};
+use crate::sign_in::{self, Identity, Realm};
+use crate::values::{Values, values};
 use crate::visit::{Fields, Visit};
-use crate::{Console, admin, templates, user};
+use crate::{Console, Settings, admin, templates, user};
 
 /// Excess connections wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 256;
@@ -85,11 +85,10 @@ impl Console {
     ) -> HttpResponse {
         let (parts, body) = request.into_parts();
         let client = Client::of(&self.settings.s3.shared().config, Some(peer), tls_version, &parts.headers);
-        // Routes ignore empty segments, and a page can repeat its path in every row.
-        let mut layout = json!({ "path": format!("/{}", segments(parts.uri.path()).join("/")) });
         let mut visit = Visit { console: self, peer, tls_version, client, parts, fields: Fields::default() };
-        let outcome = Box::pin(route(&mut visit, body, &mut layout)).await;
-        let mut response = reply::respond(outcome, &layout, visit.is_get());
+        let mut session = Session::default();
+        let outcome = Box::pin(route(&mut visit, body, &mut session)).await;
+        let mut response = reply::respond(outcome, &shared_values(&visit, session).erased(), visit.is_get());
         for (name, value) in HEADERS {
             response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
         }
@@ -101,7 +100,29 @@ fn segments(path: &str) -> Vec<&str> {
     path.split('/').filter(|segment| !segment.is_empty()).collect()
 }
 
-async fn route(visit: &mut Visit, body: Incoming, layout: &mut Value) -> Outcome {
+/// What routing has found out about a request, which an error page shows too.
+#[derive(Default)]
+pub struct Session {
+    realm: Option<Realm>,
+    identity: Option<Identity>,
+}
+
+/// The values that every template receives.
+pub fn shared_values(visit: &Visit, Session { realm, identity }: Session) -> impl Values {
+    values! {
+        // Routes ignore empty segments, and a page can repeat its path in every row.
+        path: format!("/{}", segments(visit.parts.uri.path()).join("/")),
+        realm: realm.map_or("", Realm::name),
+        identity: identity.as_ref().map_or("", |identity| identity.owner.name()).to_owned(),
+        viewer: identity.map(Identity::describe),
+    }
+}
+
+pub fn sign_in_values(settings: &Settings) -> impl Values {
+    values! { tokens: settings.tokens.is_some(), sso: settings.sso.is_some() }
+}
+
+async fn route(visit: &mut Visit, body: Incoming, session: &mut Session) -> Outcome {
     let uri = visit.parts.uri.clone();
     let segments = segments(uri.path());
     if let (true, ["assets", _, name]) = (visit.is_get(), segments.as_slice()) {
@@ -112,15 +133,9 @@ async fn route(visit: &mut Visit, body: Incoming, layout: &mut Value) -> Outcome
         ["admin", rest @ ..] => (Realm::Admin, rest),
         all => (Realm::Key, all),
     };
-    layout["realm"] = realm.name().into();
+    session.realm = Some(realm);
     match (visit.is_get(), segments) {
-        (true, ["sign-in"]) => {
-            let settings = &visit.console.settings;
-            return Ok(Reply::Page(
-                "sign-in.html",
-                json!({ "tokens": settings.tokens.is_some(), "sso": settings.sso.is_some() }),
-            ));
-        }
+        (true, ["sign-in"]) => return Ok(Reply::page("sign-in.html", &sign_in_values(&visit.console.settings))),
         (_, ["sso", step]) => return single_sign_on(visit, step, body).await,
         (false, ["sign-in"]) => {
             visit.read_form(body, SIGN_IN_BYTES_MAX).await?;
@@ -135,13 +150,13 @@ async fn route(visit: &mut Visit, body: Incoming, layout: &mut Value) -> Outcome
         let message = "This browser has since signed in with another key or account. Reload the page.";
         return Err(Problem::new(StatusCode::CONFLICT, message));
     }
-    layout["identity"] = identity.owner.name().into();
-    layout["viewer"] = identity.describe();
-    if let (Realm::Admin, Some(viewer)) = (realm, identity.viewer()) {
+    let (viewer, key) = (identity.viewer(), identity.key.clone());
+    session.identity = Some(identity);
+    if let (Realm::Admin, Some(viewer)) = (realm, viewer) {
         visit.read_form(body, FORM_BYTES_MAX).await?;
-        return Box::pin(admin::Administrator::new(visit, viewer, identity.key).route(segments)).await;
+        return Box::pin(admin::Administrator::new(visit, viewer, key).route(segments)).await;
     }
-    let Some(key) = identity.key else { return signed_out(visit, realm) };
+    let Some(key) = key else { return signed_out(visit, realm) };
     if let (false, ["buckets", bucket, "upload"]) = (visit.is_get(), segments) {
         return user::upload::data(&user::User { visit, key }.bucket(bucket).await?, body).await;
     }
@@ -155,7 +170,7 @@ async fn single_sign_on(visit: &mut Visit, step: &str, body: Incoming) -> Outcom
     match (visit.is_get(), step) {
         (false, "start") => Box::pin(sso.start(visit)).await,
         // The page's script sends the provider's response on, with the secret of the attempt.
-        (true, "callback") => Ok(Reply::Page("sso-callback.html", json!({}))),
+        (true, "callback") => Ok(Reply::Page("sso-callback.html", minijinja::context! {})),
         (false, "finish") => Box::pin(sso.finish(visit)).await,
         _ => Err(Problem::no_page()),
     }

@@ -21,6 +21,7 @@ use crate::Console;
 use crate::reply::{Outcome, Problem, Reply};
 use crate::sessions::{self, LINK_SECONDS, NewRecord, Owner, Record};
 use crate::sso::person::Person;
+use crate::values::{Values, values};
 use crate::visit::Visit;
 
 /// Carries the session's second secret, which no other port of the host can read or set.
@@ -78,15 +79,15 @@ impl Identity {
     }
 
     /// The values from which a page chooses what to offer. The S3 service and the admin API decide again.
-    pub fn describe(&self) -> Value {
+    pub fn describe(self) -> impl Values {
         let authority = self.viewer().map(|viewer| viewer.authority());
         let role = authority.as_ref().map(|authority| match authority {
             Authority::Store => "store",
             Authority::Tenant(_) => "tenant",
             Authority::Member { .. } => "member",
         });
-        let person = if let Owner::Person(person) = &self.owner { Some(person) } else { None };
-        json!({ "role": role, "tenant": authority.as_ref().and_then(Authority::tenant), "person": person, "has_key": self.key.is_some() })
+        let person = if let Owner::Person(person) = self.owner { Some(person) } else { None };
+        values! { role, tenant: authority.as_ref().and_then(Authority::tenant).map(str::to_owned), person, has_key: self.key.is_some() }
     }
 
     /// The first page after signing in.

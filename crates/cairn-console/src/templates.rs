@@ -4,9 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::LazyLock;
 
 use http::header::CACHE_CONTROL;
-use minijinja::value::Serde;
-use minijinja::{AutoEscape, Environment, UndefinedBehavior, context};
-use serde_json::Value;
+use minijinja::{AutoEscape, Environment, UndefinedBehavior, Value, context};
 
 use crate::reply::{self, Outcome, Problem, Reply};
 
@@ -36,7 +34,7 @@ static ENVIRONMENT: LazyLock<Result<Environment<'static>, minijinja::Error>> = L
 fn environment() -> Result<Environment<'static>, minijinja::Error> {
     let mut environment = Environment::new();
     environment.set_auto_escape_callback(|_| AutoEscape::Html);
-    // The admin API and S3 leave out what is not set.
+    // The admin API and S3 leave out what is not set, so a render cannot tell that from an unknown field. The tests reject those.
     environment.set_undefined_behavior(UndefinedBehavior::Chainable);
     environment.add_filter("bytes", cairn_admin_client::bytes);
     environment.add_filter("number", cairn_admin_client::number);
@@ -54,10 +52,9 @@ fn environment() -> Result<Environment<'static>, minijinja::Error> {
     Ok(environment)
 }
 
-pub fn render(name: &str, values: &Value, layout: &Value) -> Outcome<String> {
+pub fn render(name: &str, values: &Value, shared: &Value) -> Outcome<String> {
     let template = ENVIRONMENT.as_ref().map_err(Problem::internal)?.get_template(name).map_err(Problem::internal)?;
-    let [values, layout] = [values, layout].map(|value| minijinja::Value::from(Serde(value)));
-    template.render(context! { ..values, ..layout }).map_err(Problem::internal)
+    template.render(context! { ..values.clone(), ..shared.clone() }).map_err(Problem::internal)
 }
 
 /// Serves an asset. Its URL has a hash of all assets, so an upgrade bypasses the browser's cache.
@@ -89,16 +86,6 @@ fn duration(seconds: u64) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// K5.
-    #[test]
-    fn no_template_turns_escaping_off() {
-        for (name, source) in TEMPLATES {
-            assert!(!source.replace(' ', "").contains("|safe") && !source.contains("autoescape"), "{name}");
-        }
-        let page = render("error.html", &serde_json::json!({ "error": "<b a=\"'>", "status": 400 }), &serde_json::json!({}));
-        assert!(page.unwrap().contains("&lt;b a=&quot;&#x27;&gt;"));
-    }
-}
+mod checker;
+#[cfg(test)]
+pub mod tests;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use cairn_admin_api::{UsageHistory, UsagePeriod, encode};
+use cairn_admin_api::{UsageFilter, UsagePeriod, UsageStep, endpoints};
 use cairn_admin_client::{bytes, number};
-use serde_json::{Value, json};
 
 use super::{Administrator, PAGE_SIZE};
 use crate::iso8601;
-use crate::reply::{Outcome, Problem, Reply};
+use crate::reply::{Outcome, Problem};
+use crate::values::{Values, values};
 
 const HOUR_SECONDS: u64 = 3600;
 /// The height of a plot's `viewBox`. Each bar is one unit wide.
@@ -17,16 +17,15 @@ const HEIGHT: u64 = 100;
 /// A time range that ends with the current hour or day.
 struct Range {
     name: &'static str,
-    /// The `step` of the admin API.
-    step: &'static str,
+    step: UsageStep,
     hours_per_period: u64,
     periods: u64,
 }
 
 const RANGES: [Range; 3] = [
-    Range { name: "48 hours", step: "hour", hours_per_period: 1, periods: 48 },
-    Range { name: "30 days", step: "day", hours_per_period: 24, periods: 30 },
-    Range { name: "365 days", step: "day", hours_per_period: 24, periods: 365 },
+    Range { name: "48 hours", step: UsageStep::Hour, hours_per_period: 1, periods: 48 },
+    Range { name: "30 days", step: UsageStep::Day, hours_per_period: 24, periods: 30 },
+    Range { name: "365 days", step: UsageStep::Day, hours_per_period: 24, periods: 365 },
 ];
 
 /// One bar of each plot.
@@ -75,31 +74,30 @@ impl Range {
 }
 
 impl Plot {
-    fn draw(&self, range: &Range, periods: &BTreeMap<String, Period>) -> Value {
+    fn draw(&self, range: &Range, periods: &BTreeMap<String, Period>) -> impl Values + use<> {
         let values: Vec<u64> = periods.values().map(self.value).collect();
         let peak = values.iter().copied().max().unwrap_or(0);
         let bar = |(start, value): (&String, &u64)| {
             let height = (u128::from(*value) * u128::from(HEIGHT)).div_ceil(peak.max(1).into()) as u64;
-            json!({ "height": height, "label": format!("{}: {}", range.label(start), (self.format)(*value)) })
+            values! { height, label: format!("{}: {}", range.label(start), (self.format)(*value)) }
         };
         let figure = if self.is_summed { values.iter().sum() } else { values.last().copied().unwrap_or(0) };
-        let bars: Vec<Value> = periods.keys().zip(&values).map(bar).collect();
-        json!({ "title": self.title, "figure": (self.format)(figure), "is_summed": self.is_summed, "peak": (self.format)(peak), "bars": bars })
+        let bars: Vec<_> = periods.keys().zip(&values).map(bar).collect();
+        values! { title: self.title, figure: (self.format)(figure), is_summed: self.is_summed, peak: (self.format)(peak), bars }
     }
 }
 
-pub async fn page(administrator: &Administrator<'_>) -> Outcome {
+pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let fields = &administrator.visit.fields;
     let wanted = fields.typed("range").unwrap_or(RANGES[0].name);
     let range = RANGES.iter().find(|range| range.name == wanted).ok_or_else(Problem::no_page)?;
     let mut periods = range.periods(administrator.visit.console.now() / HOUR_SECONDS);
-    let (tenant, bucket) = (encode(administrator.tenant()), fields.typed("bucket"));
-    let first = periods.keys().next().cloned().unwrap_or_default();
-    let mut path = format!("/v1/usage?tenant={tenant}&step={}&from={}", range.step, encode(&first));
-    path.extend(bucket.map(|name| format!("&bucket={}", encode(name))));
-    let (mut totals, mut after) = (BTreeMap::<String, UsagePeriod>::new(), String::new());
+    let (from, only) = (periods.keys().next().cloned().unwrap_or_default(), fields.typed("bucket"));
+    let (tenant, bucket) = (Some(administrator.tenant().to_owned()), only.map(str::to_owned));
+    let mut filter = UsageFilter { from, to: None, step: Some(range.step), tenant, bucket, after: None };
+    let mut totals = BTreeMap::<String, UsagePeriod>::new();
     loop {
-        let page: UsageHistory = administrator.get(&format!("{path}{after}")).await?;
+        let page = administrator.call(endpoints::GetUsage(filter.clone())).await?;
         for (name, used) in page.items.iter().flat_map(|item| item.periods.iter().map(|used| (&item.bucket, used))) {
             // An hour that has begun since the first request has no bar.
             if let Some(period) = periods.get_mut(&used.start) {
@@ -108,27 +106,27 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome {
             }
         }
         let Some(next) = page.next else { break };
-        after = format!("&after={}", encode(&next));
+        filter.after = Some(next);
     }
-    let mut values = json!({
-        "plots": PLOTS.each_ref().map(|plot| plot.draw(range, &periods)), "first": range.label(&first), "step": range.step,
-        "range": range.name, "ranges": RANGES.each_ref().map(|range| range.name), "only": bucket,
-        "bucket_count": totals.len(), "rows": busiest(totals),
-    });
-    administrator.add_tenants(&mut values).await?;
-    Ok(Reply::Page("admin/history.html", values))
+    let values = values! {
+        plots: PLOTS.each_ref().map(|plot| plot.draw(range, &periods)), first: range.label(&filter.from), step: range.step,
+        range: range.name, ranges: RANGES.each_ref().map(|range| range.name), only, bucket_count: totals.len(), rows: busiest(totals),
+    };
+    administrator.with_tenants(values).await
 }
 
 /// The rows of the buckets with the most requests.
-fn busiest(totals: BTreeMap<String, UsagePeriod>) -> Vec<Value> {
+fn busiest(totals: BTreeMap<String, UsagePeriod>) -> Vec<impl Values> {
     let mut totals = Vec::from_iter(totals);
     totals.sort_by_key(|(_, used)| std::cmp::Reverse(requests(used)));
-    let row = |(name, used): &(String, UsagePeriod)| json!({ "name": name, "requests": requests(used), "bytes_in": used.bytes_in, "bytes_out": used.bytes_out });
-    totals.iter().take(PAGE_SIZE as usize).map(row).collect()
+    let row = |(name, used)| values! { name, requests: requests(&used), bytes_in: used.bytes_in, bytes_out: used.bytes_out };
+    totals.into_iter().take(PAGE_SIZE as usize).map(row).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -138,7 +136,7 @@ mod tests {
         for (period, byte_hours) in periods.values_mut().rev().zip([6 * 500, 24 * 1000]) {
             period.used.byte_hours.insert("STANDARD".to_owned(), byte_hours);
         }
-        let plot = PLOTS[0].draw(range, &periods);
+        let plot = json!(PLOTS[0].draw(range, &periods));
         assert_eq!(plot["bars"][29], json!({ "height": 50, "label": "2024-10-04: 500 B" }));
         assert_eq!([&plot["bars"][28]["height"], &plot["bars"][0]["height"]], [100, 0]);
     }

@@ -1,11 +1,12 @@
 //! Lists, creates and narrows access keys.
 
-use cairn_admin_api::{Key, Scope, encode};
-use http::Method;
-use serde_json::{Value, json};
+use cairn_admin_api::{Access, CreatedKey, Grant, Key, KeyFilter, KeyOwner, KeyScope, NarrowKey, NewKey, Scope, endpoints};
+use serde::Deserialize;
+use serde::de::value::{self, StrDeserializer};
 
 use super::Administrator;
 use crate::reply::{Outcome, Problem, Reply};
+use crate::values::{Values, values};
 use crate::visit::Fields;
 
 /// The `NAMESPACE/NAME` of the Bucket resource that a key belongs to. The operator stores it in the description.
@@ -14,54 +15,62 @@ pub fn resource(key: &Key) -> Option<&str> {
     resource.contains('/').then_some(resource)
 }
 
-pub async fn page(administrator: &Administrator<'_>) -> Outcome {
-    let mut values = administrator.page_of_tenant("/v1/keys").await?;
-    for row in values["rows"].as_array_mut().into_iter().flatten() {
-        let key: Key = serde_json::from_value(row.clone()).map_err(Problem::internal)?;
-        row["permissions"] = cairn_admin_client::key_permissions(&key).into();
-        row["resource"] = resource(&key).into();
-        row["is_root"] = key.grants.iter().any(|grant| grant.scope == Scope::Store).into();
-        // The values of the form that narrows the key.
-        let names =
-            key.grants.iter().filter_map(|grant| if grant.scope == Scope::Tenant { Some("*") } else { grant.bucket.as_deref() });
-        row["buckets"] = names.collect::<Vec<_>>().join(", ").into();
-        // The form has one level for all buckets. For a key with several, it would remove access that the user means to keep.
-        let level = key.grants.first().map(|grant| grant.access);
-        row["access"] = json!(level.filter(|level| key.grants.iter().all(|grant| grant.access == *level)));
-    }
-    Ok(Reply::Page("admin/keys.html", values))
+pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
+    let filter = KeyFilter { tenant: Some(administrator.tenant().to_owned()), ..KeyFilter::default() };
+    let (keys, pager) = administrator.page(endpoints::ListKeys(filter)).await?;
+    administrator.with_tenants(values! { rows: keys.into_iter().map(row).collect::<Vec<_>>(), ..pager }).await
 }
 
-pub async fn create(administrator: &Administrator<'_>) -> Outcome {
+fn row(key: Key) -> impl Values {
+    let names =
+        key.grants.iter().filter_map(|grant| if grant.scope == Scope::Tenant { Some("*") } else { grant.bucket.as_deref() });
+    let level = key.grants.first().map(|grant| grant.access);
+    values! {
+        permissions: cairn_admin_client::key_permissions(&key), resource: resource(&key).map(str::to_owned),
+        is_root: key.grants.iter().any(|grant| grant.scope == Scope::Store),
+        // The values of the form that narrows the key.
+        buckets: names.collect::<Vec<_>>().join(", "),
+        // The form has one level for all buckets. For a key with several, it would remove access that the user means to keep.
+        access: level.filter(|level| key.grants.iter().all(|grant| grant.access == *level)),
+        ..key
+    }
+}
+
+pub async fn create(administrator: &Administrator<'_>) -> Outcome<CreatedKey> {
     let fields = &administrator.visit.fields;
-    let tenant = fields.required("tenant")?;
-    let request = json!({
-        "tenant": tenant, "account": own_account(administrator, tenant).await?, "grants": grants(fields)?,
-        "description": fields.typed("description"), "expires": fields.typed("expires"),
-        "scope": { "prefix": fields.typed("prefix"), "noDelete": fields.has("no_delete") },
-    });
-    Ok(Reply::Fragment("admin/new-key.html", administrator.call(Method::POST, "/v1/keys", Some(request)).await?))
+    let (tenant, text) = (fields.required("tenant")?, |name| fields.typed(name).map(str::to_owned));
+    let key = NewKey {
+        tenant: Some(tenant.to_owned()),
+        account: own_account(administrator, tenant).await?,
+        grants: grants(fields)?,
+        description: text("description"),
+        expires: text("expires"),
+        scope: KeyScope { prefix: text("prefix"), no_delete: fields.has("no_delete"), ..KeyScope::default() },
+        ..NewKey::default()
+    };
+    administrator.call(endpoints::CreateKey(key)).await
 }
 
 pub async fn narrow(administrator: &Administrator<'_>) -> Outcome {
     let fields = &administrator.visit.fields;
-    let path = format!("/v1/keys/{}/narrow", encode(fields.exact("id")));
-    let key: Key = administrator.call(Method::POST, &path, Some(json!({ "grants": grants(fields)? }))).await?;
+    let request = endpoints::NarrowKey(fields.exact("id").to_owned(), KeyOwner::default(), NarrowKey { grants: grants(fields)? });
+    let key = administrator.call(request).await?;
     Ok(Reply::done(format!("Access of {}: {}.", key.access_key_id, cairn_admin_client::key_permissions(&key))))
 }
 
 /// A person's keys belong to their account, so that an administrator finds them when the person leaves.
-async fn own_account<'a>(administrator: &'a Administrator<'_>, tenant: &str) -> Outcome<Option<&'a str>> {
+async fn own_account(administrator: &Administrator<'_>, tenant: &str) -> Outcome<Option<String>> {
     let Some(key) = &administrator.key else { return Ok(None) };
     let own = administrator.visit.database()?.store.tenant(key.tenant).await.map_err(cairn_admin_server::ApiError::from)?;
-    Ok(own.filter(|own| own.name.as_str() == tenant).map(|_| &*key.account_name))
+    Ok(own.filter(|own| own.name.as_str() == tenant).map(|_| key.account_name.to_string()))
 }
 
-fn grants(fields: &Fields) -> Outcome<Vec<Value>> {
-    let access = fields.required("access")?;
+fn grants(fields: &Fields) -> Outcome<Vec<Grant>> {
+    let access = Access::deserialize(StrDeserializer::<value::Error>::new(fields.required("access")?));
+    let access = access.map_err(|_| Problem::invalid("Choose the access."))?;
     let grant = |name| match name {
-        "*" => json!({ "scope": "tenant", "access": access }),
-        name => json!({ "scope": "bucket", "bucket": name, "access": access }),
+        "*" => Grant { scope: Scope::Tenant, bucket: None, access },
+        name => Grant { scope: Scope::Bucket, bucket: Some(name.to_owned()), access },
     };
     Ok(fields.required("buckets")?.split([',', ' ']).filter(|name| !name.is_empty()).map(grant).collect())
 }

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{CatalogStatus, DataState, StoreStatus, Zone};
+use cairn_admin_api::{CatalogStatus, DataState, StoreStatus, Zone, endpoints};
 use parking_lot::Mutex;
+use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::json;
 
 use super::Administrator;
-use crate::reply::{Outcome, Reply};
+use crate::reply::Outcome;
+use crate::values::{Values, values};
 
 /// The admin API counts under-replicated blobs up to this number.
 const COUNTED_MAX: u64 = 1000;
@@ -17,7 +18,7 @@ const CATALOG_TIMEOUT: Duration = Duration::from_secs(3);
 const OBSERVATION_GAP_MAX: u64 = 300;
 
 /// The state of the store, worst first. The template has the sentences.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 enum Verdict {
     Unwritable,
@@ -30,30 +31,29 @@ enum Verdict {
     Healthy,
 }
 
-pub async fn overview(administrator: &Administrator<'_>) -> Outcome {
+pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let console = &administrator.visit.console;
-    let catalog = tokio::time::timeout(CATALOG_TIMEOUT, administrator.get::<CatalogStatus>("/v1/catalog"));
+    let catalog = tokio::time::timeout(CATALOG_TIMEOUT, administrator.call(endpoints::GetCatalog()));
     let weak_points = tokio::time::timeout(CATALOG_TIMEOUT, (console.settings.weak_points)());
-    let (status, catalog, weak_points) = tokio::join!(administrator.get::<StoreStatus>("/v1/zones"), catalog, weak_points);
+    let (status, catalog, weak_points) = tokio::join!(administrator.call(endpoints::GetZones()), catalog, weak_points);
     let weak_points = weak_points.unwrap_or_else(|_| vec!["The check of the disks or the standbys timed out.".to_owned()]);
     let (status, catalog) = (status?, catalog.ok().and_then(Result::ok));
-    let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).collect();
+    let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).cloned().collect();
     let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
     let describe = |zone: &Zone| {
         let advice = cairn_admin_client::zone_advice(zone, &status);
-        json!({ "status": zone, "healthy": zone.is_healthy(), "advice": advice })
+        values! { status: zone.clone(), healthy: zone.is_healthy(), advice }
     };
     // Repair cannot finish while a zone is offline or data is unreadable.
     let backlog = backlog(&status).filter(|_| online == status.zones.len() && status.data_state() != DataState::Unreadable);
-    let values = json!({
-        "verdict": verdict(&status, &databases), "zones": status.zones.iter().map(describe).collect::<Vec<_>>(),
-        "store": status, "databases": databases, "clustered": administrator.visit.database()?.catalog.is_shared(),
-        "figures": status.verdict.as_ref().map(cairn_admin_client::verdict_sentences),
-        "time_notice": cairn_admin_client::catalog_time_notice(&status),
-        "weak_points": weak_points, "repairing": status.repair.is_at_work(), "counted_max": COUNTED_MAX,
-        "progress": console.repair.observe(backlog, console.now()), "traffic": console.traffic.plots(),
-    });
-    Ok(Reply::Page("admin/overview.html", values))
+    Ok(values! {
+        verdict: verdict(&status, &databases), zones: status.zones.iter().map(describe).collect::<Vec<_>>(),
+        clustered: administrator.visit.database()?.catalog.is_shared(),
+        figures: status.verdict.as_ref().map(cairn_admin_client::verdict_sentences),
+        time_notice: cairn_admin_client::catalog_time_notice(&status),
+        weak_points, repairing: status.repair.is_at_work(), counted_max: COUNTED_MAX,
+        progress: console.repair.observe(backlog, console.now()), traffic: console.traffic.plots(), store: status, databases,
+    })
 }
 
 /// Whether the zone is healthy, or needs only repair to become so.
@@ -61,7 +61,7 @@ fn is_in_service(zone: &Zone) -> bool {
     Zone { rebuild: None, ..zone.clone() }.is_healthy()
 }
 
-fn verdict(status: &StoreStatus, databases: &[&CatalogStatus]) -> Verdict {
+fn verdict(status: &StoreStatus, databases: &[CatalogStatus]) -> Verdict {
     let data = status.data_state();
     if !status.ready || !status.notices.is_empty() {
         Verdict::Unwritable
@@ -102,7 +102,7 @@ fn backlog(status: &StoreStatus) -> Option<Backlog> {
     Some(Backlog { amount: sizes.iter().map(|size| fullest - size).sum(), is_bytes: true })
 }
 
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
 struct Progress {
     done: u64,
     total: u64,

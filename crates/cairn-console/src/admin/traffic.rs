@@ -7,9 +7,9 @@ use std::time::Duration;
 use cairn_admin_client::{bytes, number};
 use cairn_s3::observe::RequestMetrics;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 
 use crate::Console;
+use crate::values::{Values, values};
 
 const INTERVAL_SECONDS: u64 = 10;
 const INTERVALS_MAX: usize = 360;
@@ -95,7 +95,7 @@ pub async fn record(console: Arc<Console>) {
 }
 
 impl History {
-    pub fn plots(&self) -> Value {
+    pub fn plots(&self) -> impl Values {
         let history = self.0.lock().clone();
         let span = history.len().saturating_sub(1).max(INTERVALS_MIN);
         let x = |age: usize| WIDTH - age * WIDTH / span;
@@ -104,10 +104,10 @@ impl History {
             let peak = values.iter().copied().max().unwrap_or(0);
             let point = |(age, value): (usize, &u64)| format!("{},{}", x(age), HEIGHT - value * HEIGHT / peak.max(1));
             let points = values.iter().enumerate().map(point).collect::<Vec<_>>().join(" ");
-            json!({ "title": title, "now": format(values.first().copied().unwrap_or(0)), "peak": format(peak), "points": points })
+            values! { title: *title, now: format(values.first().copied().unwrap_or(0)), peak: format(peak), points }
         });
         let start = x(history.len().saturating_sub(1));
-        json!({ "plots": plots.collect::<Vec<_>>(), "seconds": span as u64 * INTERVAL_SECONDS, "start": start })
+        values! { plots: plots.collect::<Vec<_>>(), seconds: span as u64 * INTERVAL_SECONDS, start }
     }
 }
 

@@ -1,40 +1,40 @@
 //! The buckets of a tenant with their usage and quotas, and the CSV export of the viewer's tenants.
 
 use cairn_admin_api::csv::{self, cell};
-use cairn_admin_api::{Bucket, Key, List, StorageClass, Tenant, encode};
+use cairn_admin_api::{Bucket, Key, KeyFilter, TenantFilter, endpoints};
 use cairn_admin_server::Authority;
 use http::header::CONTENT_DISPOSITION;
 
-use super::{Administrator, keys};
+use super::{Administrator, buckets_of, keys};
 use crate::reply::{self, Outcome, Problem, Reply};
+use crate::values::{Values, values};
 
 const HEADER: &str = "tenant,bucket,owner,public,objects,object_bytes,noncurrent_versions,noncurrent_bytes,uploads,\
                       upload_bytes,total_bytes,quota_objects,quota_bytes\r\n";
 
-pub async fn page(administrator: &Administrator<'_>) -> Outcome {
-    let mut values = administrator.page_of_tenant("/v1/buckets").await?;
-    let path = format!("/v1/keys?description=Kubernetes&tenant={}", encode(administrator.tenant()));
-    let operator_keys: Vec<Key> = administrator.all(&path).await?;
-    for row in values["rows"].as_array_mut().into_iter().flatten() {
-        let opens = |key: &&Key| key.grants.iter().any(|grant| grant.bucket.as_deref() == row["name"].as_str());
-        row["resource"] = operator_keys.iter().filter(opens).find_map(keys::resource).into();
+pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
+    let (buckets, pager) = administrator.page(buckets_of(administrator.tenant())).await?;
+    let (tenant, description) = (Some(administrator.tenant().to_owned()), Some("Kubernetes".to_owned()));
+    let operator_keys = administrator.all(endpoints::ListKeys(KeyFilter { tenant, description, ..KeyFilter::default() })).await?;
+    let row = |bucket: Bucket| {
+        let opens = |key: &&Key| key.grants.iter().any(|grant| grant.bucket.as_ref() == Some(&bucket.name));
+        let resource = operator_keys.iter().filter(opens).find_map(keys::resource).map(str::to_owned);
         // The form needs the exact value, not a rounded one.
-        row["quota_text"] = row["quota"]["bytes"].as_u64().map(super::exact_size).into();
-    }
+        values! { resource, quota_text: bucket.quota.bytes.map(super::exact_size), ..bucket }
+    };
+    let (rows, mut classes): (Vec<_>, _) = (buckets.into_iter().map(row).collect(), Vec::new());
     if administrator.authority == Authority::Store {
         // An offline catalog database must not hide the buckets of the others.
-        let mut classes: Vec<StorageClass> =
-            administrator.get::<List<_>>("/v1/storage-classes").await.map(|list| list.items).unwrap_or_default();
+        classes = administrator.call(endpoints::GetStorageClasses()).await.map(|list| list.items).unwrap_or_default();
         classes.retain(|class| class.usage.is_some_and(|usage| usage.versions > 0));
-        values["classes"] = serde_json::json!(classes);
     }
-    Ok(Reply::Page("admin/usage.html", values))
+    administrator.with_tenants(values! { rows, classes, ..pager }).await
 }
 
 pub async fn export(administrator: &Administrator<'_>) -> Outcome {
     let mut text = [csv::BYTE_ORDER_MARK, HEADER].concat();
-    for tenant in administrator.all::<Tenant>("/v1/tenants?").await? {
-        for bucket in administrator.all::<Bucket>(&format!("/v1/buckets?tenant={}", encode(&tenant.name))).await? {
+    for tenant in administrator.all(endpoints::ListTenants(TenantFilter::default())).await? {
+        for bucket in administrator.all(buckets_of(&tenant.name)).await? {
             if let Some(problem) = &bucket.problem {
                 return Err(Problem::unavailable(format!("The usage of {}/{} is unknown: {problem}", tenant.name, bucket.name)));
             }

@@ -3,12 +3,13 @@
 use aws_lc_rs::digest;
 use cairn_admin_api::Access;
 use cairn_admin_server::Authority;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// With the hash, an ID stays within the limit of an access key ID.
 const NAME_LENGTH_MAX: usize = 96;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Person {
     /// The name in logs, and that of the person's account and session key. See [`id`].
     pub id: String,

@@ -6,32 +6,28 @@ use cairn_s3_wire::xml::{leaf, node};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::xml;
 use super::{InBucket, prefix, rules};
 use crate::reply::{Outcome, Problem, Reply, optional};
+use crate::values::{Values, values};
 
 const VERSION: &str = "2012-10-17";
 const BLOCK: &str = "PublicAccessBlockConfiguration";
 const BLOCK_SETTINGS: [&str; 4] = ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];
 
-pub async fn page(bucket: &InBucket<'_>) -> Outcome {
+pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let text = read(bucket).await?;
     let published: Vec<_> = parse(&text)?.1.iter().filter_map(|statement| published_prefix(bucket.name, statement)).collect();
-    let block = match optional(bucket.request(Method::GET).subresource("publicAccessBlock").parse(BLOCK).await) {
-        Ok(block) => block.as_ref().map(xml::to_value).into(),
-        Err(problem) => json!({ "problem": problem.message }),
-    };
+    let block = bucket.configuration("publicAccessBlock", BLOCK).await;
     let (found, endpoint) = (bucket.allowed(Action::GetBucketPolicy), bucket.user.endpoint()?);
     let facts = found.map(|found| bucket_facts(found, bucket.inherited_block));
-    let values = json!({
-        "policy": text, "revision": rules::revision(&text), "published": published, "block": block,
-        "administered": facts.and_then(|facts| facts.public_prefixes().ok()).unwrap_or_default(),
-        "restricted": facts.is_some_and(|facts| facts.block.restrict_public_buckets),
-        "object_acls": facts.is_some_and(|facts| facts.acls_enabled() == Ok(true) && !facts.block.ignore_public_acls),
-        "base_url": found.map(|found| format!("{endpoint}/{}/", found.alias())),
-        "may": { "edit": bucket.offers(Action::PutBucketPolicy, ""), "block": bucket.offers(Action::PutBucketPublicAccessBlock, "") },
-    });
-    bucket.editor("user/access.html", values).await
+    Ok(values! {
+        revision: rules::revision(&text), policy: text, published, block,
+        administered: facts.and_then(|facts| facts.public_prefixes().ok()).unwrap_or_default(),
+        restricted: facts.is_some_and(|facts| facts.block.restrict_public_buckets),
+        object_acls: facts.is_some_and(|facts| facts.acls_enabled() == Ok(true) && !facts.block.ignore_public_acls),
+        base_url: found.map(|found| format!("{endpoint}/{}/", found.alias())),
+        may: values! { edit: bucket.offers(Action::PutBucketPolicy, ""), block: bucket.offers(Action::PutBucketPublicAccessBlock, "") },
+    })
 }
 
 pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {

@@ -7,12 +7,11 @@ use cairn_s3_wire::xml::{Element, leaf, node};
 use cairn_store::api::StoreError;
 use cairn_store::encryption::{EncryptionMode, NewKey, WrappingKey};
 use http::{Method, StatusCode};
-use serde_json::{Value, json};
 
 use super::s3::S3Request;
-use super::xml;
 use super::{InBucket, User};
-use crate::reply::{Outcome, Problem, Reply, optional};
+use crate::reply::{Outcome, Problem, Reply};
+use crate::values::{Values, values};
 
 const PAGE_SIZE: &str = "50";
 const ENCRYPTION: &str = "ServerSideEncryptionConfiguration";
@@ -24,38 +23,39 @@ pub async fn list(user: &User<'_>) -> Outcome {
     let request = request.query("prefix", search.as_deref()).query("continuation-token", fields.typed("after"));
     let listing = match (request.parse("ListAllMyBucketsResult").await, &search) {
         // A key policy can forbid the list and still allow a bucket, which the user then opens by its name.
-        (Err(problem), None) if problem.status == StatusCode::FORBIDDEN => {
-            return Ok(Reply::Page("user/buckets.html", json!({ "unlisted": true })));
-        }
+        (Err(problem), None) if problem.status == StatusCode::FORBIDDEN => None,
         (Err(problem), Some(name)) if problem.status == StatusCode::FORBIDDEN => {
             return Ok(Reply::redirect(&format!("/buckets/{}", cairn_admin_api::encode(name))));
         }
-        (listing, _) => listing?,
+        (listing, _) => Some(listing?),
     };
-    let entries = listing.child("Buckets").map_or(&[][..], |buckets| &buckets.children);
+    Ok(Reply::page("user/buckets.html", &listed(user, listing.as_ref(), search).await?))
+}
+
+/// `listing` is `None` if the key may not list buckets.
+pub async fn listed(user: &User<'_>, listing: Option<&Element>, search: Option<String>) -> Outcome<impl Values> {
+    let entries = listing.and_then(|listing| listing.child("Buckets")).map_or(&[][..], |buckets| &buckets.children);
     let rows: Vec<_> = entries.iter().map(|entry| row(user, entry)).collect();
     let buckets = futures::future::join_all(rows).await;
     let may_create = user.bucket("any-name").await.map(|any| InBucket { found: None, ..any })?.offers(Action::CreateBucket, "");
     // A key policy may allow only certain names.
-    let may_create = may_create || user.key.scope.policy.is_some() && user.key.own_buckets;
-    let (next, after) = (listing.child_text("ContinuationToken"), fields.has("after"));
-    let values = json!({ "buckets": buckets, "next": next, "after": after, "search": search, "may_create": may_create });
-    Ok(Reply::Page("user/buckets.html", values))
+    let may_create = listing.is_some() && (may_create || user.key.scope.policy.is_some() && user.key.own_buckets);
+    let (next, after) = (listing.and_then(|listing| listing.child_text("ContinuationToken")), user.visit.fields.has("after"));
+    Ok(values! { buckets, next, after, search, may_create, unlisted: listing.is_none() })
 }
 
 /// An unavailable catalog database affects only the rows of its own buckets.
-async fn row(user: &User<'_>, entry: &Element) -> Value {
+async fn row(user: &User<'_>, entry: &Element) -> impl Values {
     let name = entry.child_text("Name").unwrap_or_default();
-    let summary = async { user.bucket(name).await?.summary().await };
-    let mut row = summary.await.unwrap_or_else(|problem| json!({ "name": name, "problem": problem.message }));
-    row["created"] = entry.child_text("CreationDate").into();
-    row
+    let summary = async { user.bucket(name).await?.summary().await }.await;
+    let problem = summary.as_ref().err().map(|problem| problem.message.clone());
+    values! { name, created: entry.child_text("CreationDate"), problem, ..summary.ok() }
 }
 
-pub fn connect(user: &User<'_>) -> Outcome {
+pub fn connect(user: &User<'_>) -> Outcome<impl Values> {
     // The snippets are pasted into shells, so a link must not put arbitrary text into them.
     let name = user.visit.fields.typed("bucket").filter(|name| cairn_types::BucketName::is_valid(name)).unwrap_or("my-bucket");
-    Ok(Reply::Page("user/connect.html", json!({ "endpoint": user.endpoint()?, "region": user.region(), "name": name })))
+    Ok(values! { endpoint: user.endpoint()?, region: user.region(), name })
 }
 
 pub async fn create(bucket: &InBucket<'_>) -> Outcome {
@@ -73,24 +73,19 @@ pub async fn create(bucket: &InBucket<'_>) -> Outcome {
     Ok(Reply::done_at(&format!("/buckets/{}", bucket.name), "Bucket created."))
 }
 
-pub async fn settings(bucket: &InBucket<'_>) -> Outcome {
+pub async fn settings(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     bucket.request(Method::GET).subresource("versioning").bytes().await?;
-    let mut values = json!({ "may": {
-        "version": bucket.offers(Action::PutBucketVersioning, ""),
-        "encrypt": bucket.offers(Action::PutEncryptionConfiguration, ""),
-        "lock": bucket.offers(Action::PutBucketObjectLockConfiguration, ""),
-        "empty": bucket.offers(Action::DeleteObject, ""),
-        "delete": bucket.offers(Action::DeleteBucket, ""),
-    }});
-    for (name, subresource, root) in
-        [("encryption", "encryption", ENCRYPTION), ("lock", "object-lock", "ObjectLockConfiguration")]
-    {
-        values[name] = match optional(bucket.request(Method::GET).subresource(subresource).parse(root).await) {
-            Ok(document) => document.as_ref().map(xml::to_value).into(),
-            Err(problem) => json!({ "problem": problem.message }),
-        };
-    }
-    bucket.editor("user/settings.html", values).await
+    Ok(values! {
+        encryption: bucket.configuration("encryption", ENCRYPTION).await,
+        lock: bucket.configuration("object-lock", "ObjectLockConfiguration").await,
+        may: values! {
+            version: bucket.offers(Action::PutBucketVersioning, ""),
+            encrypt: bucket.offers(Action::PutEncryptionConfiguration, ""),
+            lock: bucket.offers(Action::PutBucketObjectLockConfiguration, ""),
+            empty: bucket.offers(Action::DeleteObject, ""),
+            delete: bucket.offers(Action::DeleteBucket, ""),
+        },
+    })
 }
 
 pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {

@@ -4,11 +4,11 @@ use cairn_admin_api::encode;
 use cairn_policy::Action;
 use cairn_types::ObjectKey;
 use http::{Method, StatusCode};
-use serde_json::{Value, json};
 
 use super::InBucket;
 use super::listing::{Entry, Kind, Listing, Position, Query};
 use crate::reply::{Outcome, Problem, Reply};
+use crate::values::{Values, values};
 
 pub const PAGE_SIZE: usize = 100;
 /// S3 lists only in the order of names, so another order needs the whole folder in memory.
@@ -22,17 +22,17 @@ pub fn split(key: &str) -> (&str, &str) {
 }
 
 /// The name and prefix of each folder on the way to `folder`. In a deep folder, the first stands for all that are omitted.
-pub fn breadcrumbs(folder: &str) -> Vec<Value> {
+pub fn breadcrumbs(folder: &str) -> Vec<impl Values + use<>> {
     let ends: Vec<usize> = folder.match_indices('/').map(|(at, _)| at).collect();
     let omitted = ends.len().saturating_sub(BREADCRUMBS_MAX);
     let link = |(index, &at): (usize, &usize)| {
         let name = if omitted > 0 && index == omitted { "…" } else { split(&folder[..at]).1 };
-        json!({ "name": name, "prefix": folder[..=at] })
+        values! { name: name.to_owned(), prefix: folder[..=at].to_owned() }
     };
     ends.iter().enumerate().skip(omitted).map(link).collect()
 }
 
-pub async fn page(bucket: &InBucket<'_>) -> Outcome {
+pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let fields = bucket.fields;
     // The page's script fetches the results of a search for a part of a name.
     let part = fields.typed("search").filter(|_| fields.exact("match") == "part");
@@ -58,21 +58,20 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome {
     // The empty object that stands for the folder itself.
     entries.retain(|entry| entry.key != folder || entry.size != Some(0) || entry.version.is_some());
     entries.sort_by_key(|entry| !entry.is_folder());
-    let values = json!({
-        "folder": folder, "search": part.unwrap_or(search), "finds": part.is_some() && !is_unlisted,
-        "scope": bucket.user.key.scope.prefix.as_deref(), "breadcrumbs": breadcrumbs(folder),
-        "entries": entries, "next": next.as_ref().map(Position::query), "after": fields.has("after"),
-        "sort": sort.unwrap_or("name"), "sorted_max": is_partly_sorted.then_some(SORTED_MAX),
-        "unlisted": is_unlisted, "versions": fields.has("versions"),
-        "may": {
-            "upload": may_upload,
-            "read": bucket.offers(Action::GetObject, prefix),
-            "delete": bucket.offers(Action::DeleteObject, prefix),
-            "versions": bucket.offers(Action::ListBucketVersions, prefix),
-            "restore": may_upload || bucket.offers(Action::DeleteObjectVersion, prefix),
+    Ok(values! {
+        folder: folder.to_owned(), search: part.unwrap_or(search).to_owned(), finds: part.is_some() && !is_unlisted,
+        scope: bucket.user.key.scope.prefix.as_deref(), breadcrumbs: breadcrumbs(folder),
+        entries, next: next.as_ref().map(Position::query), after: fields.has("after"),
+        sort: sort.unwrap_or("name"), sorted_max: is_partly_sorted.then_some(SORTED_MAX),
+        unlisted: is_unlisted, versions: fields.has("versions"),
+        may: values! {
+            upload: may_upload,
+            read: bucket.offers(Action::GetObject, prefix),
+            delete: bucket.offers(Action::DeleteObject, prefix),
+            versions: bucket.offers(Action::ListBucketVersions, prefix),
+            restore: may_upload || bucket.offers(Action::DeleteObjectVersion, prefix),
         },
-    });
-    bucket.page("user/folder.html", values).await
+    })
 }
 
 /// Returns the page at the offset in the field `after`, and whether the folder has more entries than were sorted.

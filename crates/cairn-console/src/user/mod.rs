@@ -14,9 +14,12 @@ mod rules;
 mod s3;
 mod search;
 mod selection;
+#[cfg(test)]
+pub mod tests;
 pub mod upload;
 mod xml;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cairn_policy::{Action, Decision, Object, Parameter, PlainContext, decide};
@@ -27,11 +30,11 @@ use cairn_s3_wire::sigv4;
 use cairn_store::api::{AccessKey, Bucket, PublicAccessBlock, StoreSettings as _, Versioning};
 use cairn_types::BucketName;
 use http::{HeaderMap, Method};
-use serde_json::{Value, json};
 
 use self::rules::Rules;
 use self::s3::S3Request;
-use crate::reply::{Outcome, Problem, Reply};
+use crate::reply::{Outcome, Problem, Reply, optional};
+use crate::values::{Values, values};
 use crate::visit::{Fields, Visit};
 
 /// A request in the session of an access key.
@@ -54,7 +57,7 @@ impl User<'_> {
     pub async fn route(&self, segments: &[&str]) -> Outcome {
         match (self.visit.is_get(), segments) {
             (true, [] | ["buckets"]) => buckets::list(self).await,
-            (true, ["connect"]) => buckets::connect(self),
+            (true, ["connect"]) => Ok(Reply::page("user/connect.html", &buckets::connect(self)?)),
             (false, ["buckets"]) => buckets::create(&self.bucket(self.visit.fields.required("name")?).await?).await,
             (true, ["buckets", name, rest @ ..]) => self.bucket(name).await?.get(rest).await,
             (false, ["buckets", name, rest @ ..]) => self.bucket(name).await?.post(rest).await,
@@ -125,14 +128,17 @@ impl User<'_> {
 impl InBucket<'_> {
     async fn get(&self, segments: &[&str]) -> Outcome {
         match segments {
-            [] => folder::page(self).await,
-            ["object"] => object::page(self).await,
+            [] => self.page("user/folder.html", folder::page(self).await?).await,
+            ["object"] => self.page("user/object.html", object::page(self).await?).await,
             ["content"] => content::download(self).await,
-            ["settings"] => buckets::settings(self).await,
-            ["access"] => access::page(self).await,
+            ["settings"] => self.editor("user/settings.html", buckets::settings(self).await?).await,
+            ["access"] => self.editor("user/access.html", access::page(self).await?).await,
             ["zip"] => archive::download(self).await,
-            ["uploads"] => upload::incomplete(self).await,
-            [page] => Rules::named(page)?.page(self).await,
+            ["uploads"] => self.page("user/uploads.html", upload::incomplete(self).await?).await,
+            [page] => {
+                let rules = Rules::named(page)?;
+                self.editor(rules.template, rules.page(self).await?).await
+            }
             _ => Err(Problem::no_page()),
         }
     }
@@ -140,14 +146,17 @@ impl InBucket<'_> {
     async fn post(&self, segments: &[&str]) -> Outcome {
         match segments {
             ["folder"] => folder::create(self).await,
-            ["search"] => search::step(self).await,
+            ["search"] => Ok(Reply::fragment("user/search-progress.html", &search::step(self).await?)),
             ["prefix"] => prefix::describe(self).await,
-            ["bulk", operation] => bulk::step(self, operation).await,
+            ["bulk", operation] => Ok(Reply::fragment("user/bulk-progress.html", &bulk::step(self, operation).await?)),
             ["upload", step] => upload::multipart(self, step).await,
+            ["object", "share"] => Ok(Reply::fragment("user/share-link.html", &object::share(self).await?)),
             ["object", action] => object::change(self, action).await,
             ["settings", action] => buckets::change(self, action).await,
             ["access", action] => access::change(self, action).await,
-            ["lifecycle", action, "preview"] => rules::preview_lifecycle(self, action).await,
+            ["lifecycle", action, "preview"] => {
+                Ok(Reply::fragment("user/lifecycle-preview.html", &rules::preview_lifecycle(self, action).await?))
+            }
             [page, action] => Rules::named(page)?.change(self, action).await,
             _ => Err(Problem::no_page()),
         }
@@ -205,44 +214,53 @@ impl InBucket<'_> {
     }
 
     /// What the key may know about the bucket.
-    async fn summary(&self) -> Outcome<Value> {
+    async fn summary(&self) -> Outcome<impl Values + use<>> {
         let is_public = |bucket| bucket_facts(bucket, self.inherited_block).is_public() == Ok(true);
-        let mut summary = json!({
-            "name": self.name,
-            "url": format!("/buckets/{}", self.name),
-            "public": self.allowed(Action::GetBucketPolicyStatus).map(is_public),
-            "locking": self.allowed(Action::GetBucketObjectLockConfiguration).is_some_and(|bucket| bucket.lock.is_some()),
-            "versioning": self.allowed(Action::GetBucketVersioning).map(|bucket| match bucket.versioning {
+        let mut tabs = BTreeMap::from([
+            ("access", self.offers(Action::GetBucketPolicy, "")),
+            ("uploads", self.offers(Action::ListBucketMultipartUploads, self.listable(""))),
+            ("settings", self.offers(Action::GetBucketVersioning, "")),
+        ]);
+        tabs.extend(Rules::pages().map(|(page, action)| (page, self.offers(action, ""))));
+        let listed = self.allowed(Action::ListBucketVersions);
+        let usage = match listed {
+            Some(bucket) => Some(self.user.visit.database()?.stores.get(bucket.id.database())?.usage(bucket.id).await?),
+            None => None,
+        };
+        Ok(values! {
+            name: self.name.to_owned(), url: format!("/buckets/{}", self.name), tabs,
+            public: self.allowed(Action::GetBucketPolicyStatus).map(is_public),
+            locking: self.allowed(Action::GetBucketObjectLockConfiguration).is_some_and(|bucket| bucket.lock.is_some()),
+            versioning: self.allowed(Action::GetBucketVersioning).map(|bucket| match bucket.versioning {
                 Versioning::Unversioned => "unversioned",
                 Versioning::Enabled => "enabled",
                 Versioning::Suspended => "suspended",
             }),
-            "tabs": {
-                "access": self.offers(Action::GetBucketPolicy, ""),
-                "uploads": self.offers(Action::ListBucketMultipartUploads, self.listable("")),
-                "settings": self.offers(Action::GetBucketVersioning, ""),
-            },
-        });
-        for (page, action) in Rules::pages() {
-            summary["tabs"][page] = self.offers(action, "").into();
-        }
-        if let Some(bucket) = self.allowed(Action::ListBucketVersions) {
-            let usage = self.user.visit.database()?.stores.get(bucket.id.database())?.usage(bucket.id).await?;
-            summary["usage"] = json!({ "objects": usage.objects, "totalBytes": usage.total_bytes() });
-            summary["quota"] = json!({ "objects": bucket.quota.objects, "bytes": bucket.quota.bytes });
-        }
-        Ok(summary)
+            usage: usage.map(|usage| values! { objects: usage.objects, totalBytes: usage.total_bytes() }),
+            quota: listed.map(|bucket| values! { objects: bucket.quota.objects, bytes: bucket.quota.bytes }),
+        })
     }
 
-    async fn page(&self, template: &'static str, mut values: Value) -> Outcome {
-        values["bucket"] = self.summary().await?;
-        Ok(Reply::Page(template, values))
+    /// Adds the values of `user/bucket.html` to those of a page.
+    async fn with_bucket(&self, managed: bool, values: impl Values) -> Outcome<impl Values> {
+        Ok(values! { bucket: self.summary().await?, managed, ..values })
+    }
+
+    async fn page(&self, template: &'static str, values: impl Values) -> Outcome {
+        Ok(Reply::page(template, &self.with_bucket(false, values).await?))
     }
 
     /// A page that edits the bucket's configuration, which the operator may revert in a namespace's tenant.
-    async fn editor(&self, template: &'static str, mut values: Value) -> Outcome {
+    async fn editor(&self, template: &'static str, values: impl Values) -> Outcome {
         let tenant = self.user.visit.database()?.store.tenant(self.user.key.tenant).await;
-        values["managed"] = tenant.ok().flatten().is_some_and(|tenant| tenant.uid.is_some()).into();
-        self.page(template, values).await
+        let is_managed = tenant.ok().flatten().is_some_and(|tenant| tenant.uid.is_some());
+        Ok(Reply::page(template, &self.with_bucket(is_managed, values).await?))
+    }
+
+    /// A configuration document, or why the key cannot read it. Neither is set if the bucket has none.
+    async fn configuration(&self, subresource: &'static str, root: &'static str) -> impl Values {
+        let read = optional(self.request(Method::GET).subresource(subresource).parse(root).await);
+        let document = read.as_ref().ok().and_then(Option::as_ref).map(xml::to_value);
+        values! { document, problem: read.err().map(|problem| problem.message) }
     }
 }

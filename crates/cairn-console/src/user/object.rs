@@ -1,5 +1,6 @@
 //! One object: its preview, properties, versions, tags and locks.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cairn_admin_api::encode;
@@ -9,7 +10,6 @@ use cairn_s3::text::date;
 use cairn_s3_wire::client;
 use cairn_s3_wire::xml::{leaf, node};
 use http::{HeaderMap, Method};
-use serde_json::{Map, Value, json};
 
 use super::bulk::{self, Existing};
 use super::listing::{Kind, Listing, Position, Query};
@@ -17,13 +17,14 @@ use super::xml;
 use super::{InBucket, content, folder, s3};
 use crate::iso8601;
 use crate::reply::{Outcome, Problem, Reply};
+use crate::values::{Values, values};
 
 /// How much of a text is shown.
 const TEXT_BYTES_MAX: u64 = 64 << 10;
 /// The limit of Signature Version 4.
 const SHARE_MAX: Duration = Duration::from_hours(7 * 24);
 
-pub async fn page(bucket: &InBucket<'_>) -> Outcome {
+pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let (key, version) = (bucket.fields.exact("key"), bucket.fields.typed("version"));
     let head = head(bucket).await;
     let mut history = Listing::default();
@@ -34,48 +35,47 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome {
         history.next.take_if(|_| history.entries.iter().any(|entry| entry.key != key));
         history.entries.retain(|entry| entry.key == key);
     }
-    let object = match head {
-        Ok(headers) => describe(bucket, &headers).await,
+    let (object, problem) = match head {
+        Ok(headers) => (Some(describe(bucket, &headers).await), None),
         Err(problem) if history.entries.is_empty() => return Err(problem),
-        Err(problem) => json!({ "problem": problem.message }),
+        Err(problem) => (None, Some(problem.message)),
     };
     let is_public = |_: &_| version.is_none() && bucket.decide(None, Action::GetObject, key).is_allowed();
     let public = bucket.allowed(Action::GetBucketPolicyStatus).filter(is_public);
     let (endpoint, (folder, name)) = (bucket.user.endpoint()?, folder::split(key));
-    let values = json!({
-        "key": key, "name": name, "version": version, "breadcrumbs": folder::breadcrumbs(folder), "object": object,
-        "history": history.entries, "next": history.next.as_ref().map(Position::query), "after": bucket.fields.has("after"),
-        "public_url": public.map(|found| format!("{endpoint}/{}/{}", found.alias(), s3::encode_key(key))),
-        "may": {
-            "restore": bucket.offers(Action::PutObject, key) && bucket.offers(Action::GetObjectVersion, key),
-            "delete": bucket.offers(Action::DeleteObject, key),
-            "delete_version": bucket.offers(Action::DeleteObjectVersion, key),
-            "tag": bucket.offers(version.map_or(Action::PutObjectTagging, |_| Action::PutObjectVersionTagging), key),
-            "retain": bucket.offers(Action::PutObjectRetention, key),
-            "bypass": bucket.offers(Action::BypassGovernanceRetention, key),
-            "hold": bucket.offers(Action::PutObjectLegalHold, key),
+    Ok(values! {
+        key, name, version, breadcrumbs: folder::breadcrumbs(folder), object, problem,
+        history: history.entries, next: history.next.as_ref().map(Position::query), after: bucket.fields.has("after"),
+        public_url: public.map(|found| format!("{endpoint}/{}/{}", found.alias(), s3::encode_key(key))),
+        may: values! {
+            restore: bucket.offers(Action::PutObject, key) && bucket.offers(Action::GetObjectVersion, key),
+            delete: bucket.offers(Action::DeleteObject, key),
+            delete_version: bucket.offers(Action::DeleteObjectVersion, key),
+            tag: bucket.offers(version.map_or(Action::PutObjectTagging, |_| Action::PutObjectVersionTagging), key),
+            retain: bucket.offers(Action::PutObjectRetention, key),
+            bypass: bucket.offers(Action::BypassGovernanceRetention, key),
+            hold: bucket.offers(Action::PutObjectLegalHold, key),
         },
-    });
-    bucket.page("user/object.html", values).await
+    })
 }
 
 async fn head(bucket: &InBucket<'_>) -> Outcome<HeaderMap> {
     bucket.head(bucket.fields.exact("key"), bucket.fields.typed("version")).await
 }
 
-async fn describe(bucket: &InBucket<'_>, headers: &HeaderMap) -> Value {
+async fn describe(bucket: &InBucket<'_>, headers: &HeaderMap) -> impl Values + use<> {
     let header = |name| client::header(headers, name);
     let size: u64 = header("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
     let media = content::media_type(header("content-type"), bucket.fields.exact("key"));
     let text = if media.is_none() && size > 0 { text(bucket).await } else { None };
     let tags = async { bucket.version(Method::GET)?.subresource("tagging").parse("Tagging").await }.await;
-    let all: Map<_, _> =
+    let all: BTreeMap<_, String> =
         headers.iter().map(|(name, value)| (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into())).collect();
-    json!({
-        "size": size, "headers": all, "modified": header("last-modified").and_then(date::parse_http).map(iso8601),
-        "media": media.and_then(|media| media.split('/').next()), "text": text, "text_max": TEXT_BYTES_MAX,
-        "tagging": tags.ok().as_ref().map(xml::to_value),
-    })
+    values! {
+        size, headers: all, modified: header("last-modified").and_then(date::parse_http).map(iso8601),
+        media: media.and_then(|media| media.split('/').next()), text, text_max: TEXT_BYTES_MAX,
+        tagging: tags.ok().as_ref().map(xml::to_value),
+    }
 }
 
 /// The start of the object, if it is UTF-8 text.
@@ -90,7 +90,6 @@ async fn text(bucket: &InBucket<'_>) -> Option<String> {
 pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {
     let (fields, key) = (bucket.fields, bucket.fields.exact("key"));
     let (subresource, document, message) = match action {
-        "share" => return share(bucket).await,
         "restore" => return restore(bucket).await,
         "delete" => {
             bucket.version(Method::DELETE)?.bytes().await?;
@@ -119,16 +118,13 @@ pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {
     request.subresource(subresource).document(&document).bytes().await.map(|_| Reply::done(message))
 }
 
-async fn share(bucket: &InBucket<'_>) -> Outcome {
+pub async fn share(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let lifetime = bucket.fields.parsed("lifetime", duration_in(Duration::from_secs(1)..=SHARE_MAX))?;
     let seconds = lifetime.ok_or_else(|| Problem::invalid("Choose how long the link works."))?.as_secs();
     head(bucket).await?;
     let key_ends = bucket.user.key.expires.map_or(u64::MAX, |expires| expires.0 / 1000);
     let expires = iso8601(key_ends.min(bucket.user.visit.console.now() + seconds));
-    Ok(Reply::Fragment(
-        "user/share-link.html",
-        json!({ "link": bucket.version(Method::GET)?.presign(seconds)?, "expires": expires }),
-    ))
+    Ok(values! { link: bucket.version(Method::GET)?.presign(seconds)?, expires })
 }
 
 /// Copies a version onto its key, so that it becomes current. With versioning suspended, that replaces the `null` version.

@@ -14,13 +14,14 @@ use cairn_s3_wire::client;
 use cairn_s3_wire::xml::node;
 use http::{Method, StatusCode};
 use md5::{Digest, Md5};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use super::rule_forms::{self, Form};
 use super::xml;
 use super::{InBucket, prefix, s3};
 use crate::reply::{Outcome, Problem, Reply, optional};
+use crate::values::{Values, values};
 use crate::visit::Fields;
 
 /// The part of a lifecycle configuration that is not in its document.
@@ -34,7 +35,7 @@ static PREVIEWS: Semaphore = Semaphore::const_new(2);
 pub struct Rules {
     subresource: &'static str,
     schema: Schema,
-    template: &'static str,
+    pub template: &'static str,
     read: Action,
     write: Action,
     /// Whether its form has a prefix.
@@ -103,23 +104,22 @@ impl Rules {
     }
 
     /// The field `edit` opens the form of the rule with that index.
-    pub async fn page(&self, bucket: &InBucket<'_>) -> Outcome {
+    pub async fn page(&self, bucket: &InBucket<'_>) -> Outcome<impl Values> {
         let (document, _) = self.read(bucket).await?;
         let rule = |(index, rule): (usize, &Element)| {
-            let Value::Object(mut members) = xml::to_value(rule) else { return None };
-            members.insert("index".to_owned(), index.into());
-            Some(members)
+            let Value::Object(members) = xml::to_value(rule) else { return None };
+            Some(values! { index, ..members })
         };
         let (text, rules) = (document.to_indented(), document.children.iter().enumerate().filter_map(rule).collect::<Vec<_>>());
-        let edited = bucket.fields.count("edit")?.and_then(|index| rules.iter().find(|rule| rule["index"] == index));
+        let edited =
+            bucket.fields.count("edit")?.and_then(|index| rule((index as usize, document.children.get(index as usize)?)));
         let (found, endpoints) = (bucket.allowed(self.read), &bucket.user.visit.database()?.endpoints);
-        let values = json!({
-            "rules": rules, "edited": edited, "settings": xml::to_value(&document), "revision": revision(&text), "document": text,
-            "urls": found.map(|found| endpoints.urls(&found.alias(), true)),
-            "needs_alias": found.is_some_and(|found| found.tenant != cairn_types::TenantId::DEFAULT),
-            "may": { "edit": bucket.offers(self.write, ""), "preview": may_preview(bucket) },
-        });
-        bucket.editor(self.template, values).await
+        Ok(values! {
+            rules, edited, settings: xml::to_value(&document), revision: revision(&text), document: text,
+            urls: found.map(|found| endpoints.urls(&found.alias(), true)),
+            needs_alias: found.is_some_and(|found| found.tenant != cairn_types::TenantId::DEFAULT),
+            may: values! { edit: bucket.offers(self.write, ""), preview: may_preview(bucket) },
+        })
     }
 
     pub async fn change(&self, bucket: &InBucket<'_>, action: &str) -> Outcome {
@@ -205,7 +205,7 @@ fn may_preview(bucket: &InBucket<'_>) -> bool {
 }
 
 /// Counts what the rules would do now, with the edit `action` applied. Nothing is saved.
-pub async fn preview_lifecycle(bucket: &InBucket<'_>, action: &str) -> Outcome {
+pub async fn preview_lifecycle(bucket: &InBucket<'_>, action: &str) -> Outcome<impl Values> {
     if !may_preview(bucket) {
         return Err(Problem::forbidden("A preview needs a key that may set lifecycle rules and list the whole bucket."));
     }
@@ -226,5 +226,5 @@ pub async fn preview_lifecycle(bucket: &InBucket<'_>, action: &str) -> Outcome {
             break;
         }
     }
-    Ok(Reply::Fragment("user/lifecycle-preview.html", json!({ "counts": counts, "partial": after.is_some() })))
+    Ok(values! { counts, partial: after.is_some() })
 }

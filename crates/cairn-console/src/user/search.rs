@@ -1,12 +1,14 @@
 //! Searches the names under a folder for a part, ignoring case. A request does one step, and `assets/listing.js` sends the next.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::InBucket;
 use super::listing::{self, Kind};
 use super::selection::{Cursor, Selection};
-use crate::reply::{Outcome, Problem, Reply};
+use crate::reply::{Outcome, Problem};
+use crate::values::{Values, values};
 
 const LISTINGS_PER_STEP: usize = 5;
 /// The page stops after this many names, until the user asks for more.
@@ -14,14 +16,15 @@ const NAMES_PER_RUN: u64 = 1_000_000;
 /// A form with all of them selected stays within the limit on its fields.
 const MATCHES_MAX: usize = 1000;
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 struct Progress {
+    #[schemars(skip)]
     cursor: Cursor,
     names: u64,
     matches: usize,
 }
 
-pub async fn step(bucket: &InBucket<'_>) -> Outcome {
+pub async fn step(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let fields = bucket.fields;
     // Users write *.jpg for a part of a name.
     let typed = fields.typed("search").ok_or_else(|| Problem::invalid("Enter a part of a name."))?;
@@ -42,10 +45,9 @@ pub async fn step(bucket: &InBucket<'_>) -> Outcome {
     matches.truncate(room);
     progress.matches += matches.len();
     let continues = !has_more_matches && !selection.is_finished(&progress.cursor);
-    let values = json!({
-        "url": format!("/buckets/{}", bucket.name), "folder": selection.base, "entries": matches, "progress": progress,
-        "next": continues.then(|| json!(progress).to_string()), "more_matches": has_more_matches,
-        "pauses": progress.names / NAMES_PER_RUN > runs,
-    });
-    Ok(Reply::Fragment("user/search-progress.html", values))
+    Ok(values! {
+        url: format!("/buckets/{}", bucket.name), folder: selection.base, entries: matches,
+        next: continues.then(|| json!(progress).to_string()), more_matches: has_more_matches,
+        pauses: progress.names / NAMES_PER_RUN > runs, progress,
+    })
 }

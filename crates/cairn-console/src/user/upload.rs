@@ -11,6 +11,7 @@ use serde_json::json;
 use super::InBucket;
 use super::listing::{Entry, Kind, Position, Query};
 use crate::reply::{Outcome, Problem, Reply};
+use crate::values::{Values, values};
 
 const PAGE_SIZE: usize = 25;
 
@@ -57,18 +58,17 @@ pub async fn multipart(bucket: &InBucket<'_>, step: &str) -> Outcome {
     }))
 }
 
-pub async fn incomplete(bucket: &InBucket<'_>) -> Outcome {
+pub async fn incomplete(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let query = Query { kind: Kind::Uploads, prefix: bucket.listable(""), has_folders: false };
     let mut listing = query.page(bucket, Position::of(bucket.fields).as_ref(), PAGE_SIZE).await?;
     for upload in &mut listing.entries {
         // The upload may have ended, or belong to a client whose parts this key cannot list.
         upload.size = uploaded_bytes(bucket, upload).await.ok();
     }
-    let values = json!({
-        "uploads": listing.entries, "next": listing.next.as_ref().map(Position::query), "after": bucket.fields.has("after"),
-        "may": { "abort": bucket.offers(Action::AbortMultipartUpload, query.prefix) },
-    });
-    bucket.page("user/uploads.html", values).await
+    Ok(values! {
+        uploads: listing.entries, next: listing.next.as_ref().map(Position::query), after: bucket.fields.has("after"),
+        may: values! { abort: bucket.offers(Action::AbortMultipartUpload, query.prefix) },
+    })
 }
 
 async fn uploaded_bytes(bucket: &InBucket<'_>, upload: &Entry) -> Outcome<u64> {

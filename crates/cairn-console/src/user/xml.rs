@@ -4,7 +4,7 @@ use cairn_s3_wire::xml::{Element, leaf, node};
 use serde_json::{Map, Value};
 
 /// The elements that a template gets as a list, because they can be repeated.
-const REPEATED: [&str; 10] = [
+pub const REPEATED: [&str; 10] = [
     "Tag",
     "Transition",
     "NoncurrentVersionTransition",

@@ -1,6 +1,7 @@
 //! Requests and reads one page of a listing of objects, versions or incomplete uploads.
 
 use http::Method;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::Request;
@@ -49,7 +50,7 @@ impl ListingKind {
 }
 
 /// The kind of an [`Entry`], by the name of its element.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub enum EntryKind {
     /// A current object.
     #[default]
@@ -65,7 +66,7 @@ pub enum EntryKind {
 }
 
 /// One entry of a listing. The caller decides which of the optional fields it requires.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Entry {
     /// What it is.
     pub kind: EntryKind,

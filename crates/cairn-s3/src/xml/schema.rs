@@ -56,7 +56,8 @@ impl Schema {
         Self { is_restriction: true, ..self }
     }
 
-    pub(super) fn children(&self) -> &'static [Self] {
+    /// The elements that this one can contain.
+    pub fn children(&self) -> &'static [Self] {
         if let Content::Elements(children) = self.content { children } else { &[] }
     }
 

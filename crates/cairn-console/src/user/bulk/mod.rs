@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use cairn_policy::Action;
 use cairn_store::api::Versioning;
 use http::StatusCode;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -20,7 +21,8 @@ pub use self::change::{Existing, copy};
 use super::listing::{self, Entry, Kind};
 use super::selection::{Cursor, Item, Selection};
 use super::{InBucket, archive};
-use crate::reply::{Outcome, Problem, Reply};
+use crate::reply::{Outcome, Problem};
+use crate::values::{Values, values};
 
 /// The entries of a step that changes them. Their escaped keys must fit the size limit of `DeleteObjects`.
 const CHANGES_PER_STEP: usize = 250;
@@ -29,7 +31,7 @@ const PREVIEW_MAX: u64 = 100_000;
 const EXAMPLES_MAX: usize = 5;
 const PROBLEMS_MAX: usize = 20;
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 enum Operation {
     Delete,
@@ -46,21 +48,21 @@ enum Operation {
     Zip,
 }
 
-/// How the page counts a task.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// How the page counts a task. With doc comments on the variants, the schema of [`Progress::counts`] would not list its keys.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 enum Effect {
-    /// The operation's main effect on an object or a version.
+    // The operation's main effect on an object or a version.
     Changed,
-    /// A rewind adds a delete marker.
+    // A rewind adds a delete marker.
     Hidden,
-    /// A delete marker is removed.
+    // A delete marker is removed.
     Marker,
     Aborted,
-    /// A move has made the copy, but could not delete the original.
+    // A move has made the copy, but could not delete the original.
     Copied,
     Unchanged,
-    /// Another object is in the way, or a client has written the key meanwhile.
+    // Another object is in the way, or a client has written the key meanwhile.
     Skipped,
     Failed,
 }
@@ -87,8 +89,9 @@ impl Task {
     }
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 struct Progress {
+    #[schemars(skip)]
     cursor: Cursor,
     /// Whether emptying a bucket has reached its second scan.
     is_second_scan: bool,
@@ -166,7 +169,7 @@ impl Step<'_> {
 ///
 /// With the field `prepare`, the first step changes nothing. The browser then has the start time, which Undo needs, even if the
 /// response to the first change is lost.
-pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome {
+pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome<impl Values> {
     let operation = serde_json::from_value(operation.into()).map_err(|_| Problem::no_page())?;
     let (fields, selection) = (bucket.fields, select(bucket, operation)?);
     let applies = fields.has("apply") && operation != Operation::Zip;
@@ -198,7 +201,7 @@ pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome {
     for (task, outcome) in tasks.iter().zip(outcomes) {
         step.progress.record(step.selection.relative(&task.entry.key), task, outcome);
     }
-    report(&step, operation, destination.as_ref())
+    report(step, operation, destination.as_ref())
 }
 
 fn select(bucket: &InBucket<'_>, operation: Operation) -> Outcome<Selection> {
@@ -231,17 +234,16 @@ fn archived(bucket: &InBucket<'_>, entry: Entry) -> Task {
     Task { entry, effect: Effect::Changed, change }
 }
 
-fn report(step: &Step<'_>, operation: Operation, destination: Option<&transfer::Destination<'_>>) -> Outcome {
+fn report(step: Step<'_>, operation: Operation, destination: Option<&transfer::Destination<'_>>) -> Outcome<impl Values + use<>> {
     let Step { bucket, selection, progress, applies, .. } = step;
     let (changes, is_finished) = (progress.changes(), selection.is_finished(&progress.cursor));
-    let link = if operation == Operation::Zip { Some(archive::link(bucket, selection, changes)?) } else { None };
-    let continues = !is_finished && (*applies || changes < PREVIEW_MAX);
-    let values = json!({
-        "operation": operation, "applies": applies, "progress": progress, "changes": changes, "finished": is_finished,
-        "next": continues.then(|| json!(progress).to_string()), "started": crate::iso8601(progress.started), "link": link,
-        "name": bucket.name, "folder": selection.base, "whole": selection.is_whole,
-        "destination": destination.map(transfer::Destination::describe),
-        "versioned": bucket.allowed(Action::GetBucketVersioning).is_some_and(|found| found.versioning == Versioning::Enabled),
-    });
-    Ok(Reply::Fragment("user/bulk-progress.html", values))
+    let link = if operation == Operation::Zip { Some(archive::link(bucket, &selection, changes)?) } else { None };
+    let continues = !is_finished && (applies || changes < PREVIEW_MAX);
+    Ok(values! {
+        operation, applies, changes, finished: is_finished,
+        next: continues.then(|| json!(progress).to_string()), started: crate::iso8601(progress.started), link,
+        name: bucket.name.to_owned(), folder: selection.base, whole: selection.is_whole, progress,
+        destination: destination.map(transfer::Destination::describe),
+        versioned: bucket.allowed(Action::GetBucketVersioning).is_some_and(|found| found.versioning == Versioning::Enabled),
+    })
 }

@@ -1,0 +1,53 @@
+//! The pages of an access key, for the test of the templates.
+
+use cairn_s3::xml::documents::{
+    CORS, ENCRYPTION, LIFECYCLE, NOTIFICATION, OBJECT_LOCK, PUBLIC_ACCESS_BLOCK, REPLICATION, TAGGING, WEBSITE,
+};
+use cairn_s3::xml::schema::Schema;
+use serde_json::{Map, Value, json};
+
+use super::rules::{self, Rules};
+use super::{InBucket, access, buckets, bulk, folder, object, search, upload, xml};
+use crate::templates::tests::Pages;
+
+/// The JSON schema of what [`xml::to_value`] returns for an element.
+fn converted(element: &Schema) -> Value {
+    let child = |child: &Schema| {
+        let one = converted(child);
+        (child.name.to_owned(), if xml::REPEATED.contains(&child.name) { json!({ "items": one }) } else { one })
+    };
+    json!({ "properties": element.children().iter().map(child).collect::<Map<_, _>>() })
+}
+
+pub fn add_pages(pages: &mut Pages) {
+    pages.add("user/buckets.html", |user| buckets::listed(user, None, None));
+    pages.add("user/connect.html", |user| async move { buckets::connect(user) });
+    pages.add("user/search-progress.html", search::step);
+    pages.add("user/bulk-progress.html", |bucket| bulk::step(bucket, ""));
+    pages.add("user/share-link.html", object::share);
+    pages.add("user/lifecycle-preview.html", |bucket| rules::preview_lifecycle(bucket, ""));
+
+    let bucket = pages.awaited(|bucket| InBucket::with_bucket(bucket, false, ()));
+    let rules = pages.awaited(|(rules, bucket)| Rules::page(rules, bucket));
+    for (template, values, documents) in [
+        ("user/folder.html", pages.awaited(folder::page), &[][..]),
+        ("user/uploads.html", pages.awaited(upload::incomplete), &[]),
+        ("user/object.html", pages.awaited(object::page), &[TAGGING]),
+        ("user/settings.html", pages.awaited(buckets::settings), &[ENCRYPTION, OBJECT_LOCK]),
+        ("user/access.html", pages.awaited(access::page), &[PUBLIC_ACCESS_BLOCK]),
+        ("user/cors.html", rules.clone(), &[CORS]),
+        ("user/website.html", rules.clone(), &[WEBSITE]),
+        ("user/notification.html", rules.clone(), &[NOTIFICATION]),
+        ("user/lifecycle.html", rules.clone(), &[LIFECYCLE]),
+        // It shares the macro that shows a filter with the lifecycle page.
+        ("user/replication.html", rules, &[REPLICATION, LIFECYCLE]),
+    ] {
+        // A page gets a whole document, or its rules.
+        let elements = documents.iter().flat_map(|root| root.children().iter().chain([root]));
+        pages.add_schemas(
+            template,
+            vec![values, bucket.clone()],
+            json!({ "anyOf": elements.map(converted).collect::<Vec<_>>() }),
+        );
+    }
+}
