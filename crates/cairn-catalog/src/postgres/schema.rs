@@ -3,9 +3,9 @@
 //! Migrations only add, so each release runs on the schema of the next one and gateways can be replaced one at a time. What a
 //! release no longer needs is dropped by the release after it.
 //!
-//! **New SQL reads columns, or declines.** It never parses or builds an encoded record, because nothing keeps such SQL in step with
-//! the record's Rust type. If a statement needs a field, give the field a column in `columns.rs`, or leave the command to the state
-//! machine. Migration 7 is the only exception. `schema/tests.rs` enforces the rule, and pins the offsets that migration 7 reads.
+//! **New SQL reads columns, or declines.** It never parses or builds an encoded record, because nothing keeps such SQL in step
+//! with the record's Rust type. If a statement needs a field, give the field a column in `columns.rs`, or leave the command to
+//! the state machine. Migration 7 is the only exception. `schema/tests.rs` enforces the rule, and pins the offsets that it reads.
 
 use cairn_types::StoreFormat;
 
