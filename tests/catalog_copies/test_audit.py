@@ -42,6 +42,7 @@ class Audit(Machine):
 
     def test_gateways_share_an_audit(self) -> None:
         first, second = self.first, self.serve("second", self.catalog)
+        self.assertRegex(second.run("job list").stdout, r"catalog-heartbeat +- +idle")
         started = first.admin(f"audit --no-wait {SLOW} --settle-seconds 1")["started"]
         self.assertIn("already running", second.run("audit --no-wait").stderr)
         eventually("the audit is done", lambda: report(second)["state"] == "done")

@@ -31,10 +31,15 @@ pub fn spawn_essential<T: Send + 'static>(name: &'static str, work: impl Future<
 
 /// Like [`spawn_essential`], for a thread.
 pub fn spawn_essential_thread(name: &str, work: impl FnOnce() + Send + 'static) -> std::io::Result<std::thread::JoinHandle<()>> {
-    let name = name.to_owned();
+    let (name, runtime) = (name.to_owned(), tokio::runtime::Handle::try_current());
     // Linux allows 15 bytes.
     std::thread::Builder::new().name(name.chars().take(15).collect()).spawn(move || {
-        catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|payload| end_process(&name, &describe_panic(&*payload)));
+        let Err(panic) = catch_unwind(AssertUnwindSafe(work)).map_err(|payload| describe_panic(&*payload)) else { return };
+        match runtime {
+            // Timers panic once their runtime has shut down. It then drops this task, so a normal exit keeps its status.
+            Ok(runtime) => drop(runtime.spawn(async move { end_process(&name, &panic) })),
+            Err(_) => end_process(&name, &panic),
+        }
     })
 }
 

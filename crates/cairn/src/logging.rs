@@ -75,6 +75,10 @@ impl LogFormat {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use cairn_disk::Executor as _;
+
     use super::*;
 
     /// The panic hook is global, so the test runs itself again in a child process and panics there.
@@ -92,24 +96,35 @@ mod tests {
         assert!(line["level"] == "ERROR" && message.contains("logging.rs") && message.ends_with("two\nlines"), "{line}");
     }
 
-    #[tokio::test]
-    async fn the_panic_of_an_essential_task_or_of_a_storage_worker_ends_the_process() {
-        if let Ok(kind) = std::env::var("CAIRN_TEST_PANIC") {
-            LogFormat::Text.install();
-            let work = async { panic!("a bug") };
-            match kind.as_str() {
-                "listener" => drop(cairn_jobs::spawn_essential("listener", work)),
-                _ => cairn_disk::Environment::real().executor.spawn_worker(&kind, Box::pin(work)),
+    /// What the child process of the next test does.
+    fn panic_in(task: &str) {
+        LogFormat::Text.install();
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let (executor, bug) = (cairn_disk::ThreadExecutor, async { panic!("a bug") });
+        runtime.block_on(async {
+            match task {
+                "listener" => drop(cairn_jobs::spawn_essential::<()>("listener", bug)),
+                "sequencer" => executor.spawn_worker(task, Box::pin(bug)),
+                _ => return executor.spawn_worker(task, Box::pin(tokio::time::sleep(Duration::from_secs(20)))),
             }
-            return tokio::time::sleep(std::time::Duration::from_secs(20)).await;
+            tokio::time::sleep(Duration::from_secs(20)).await;
+        });
+        drop(runtime);
+        std::thread::sleep(Duration::from_millis(300));
+    }
+
+    #[test]
+    fn the_panic_of_an_essential_task_ends_the_process_unless_it_is_exiting() {
+        if let Ok(task) = std::env::var("CAIRN_TEST_PANIC") {
+            return panic_in(&task);
         }
-        for kind in ["listener", "sequencer"] {
+        for (task, status) in [("listener", 1), ("sequencer", 1), ("outlives its runtime", 0)] {
             let mut child = std::process::Command::new(std::env::current_exe().unwrap());
-            child.args(["the_panic_of_an_essential_task", "--nocapture"]).env("CAIRN_TEST_PANIC", kind);
+            child.args(["the_panic_of_an_essential_task", "--nocapture"]).env("CAIRN_TEST_PANIC", task);
             let output = child.env("RUST_BACKTRACE", "0").output().unwrap();
             let log = String::from_utf8_lossy(&output.stderr);
-            assert!(log.contains(&format!("cairn: exiting because the task \"{kind}\" panicked: a bug.")), "{log}");
-            assert_eq!(output.status.code(), Some(1));
+            let is_logged = log.contains(&format!("cairn: exiting because the task \"{task}\" panicked: a bug."));
+            assert_eq!((output.status.code(), is_logged), (Some(status), status == 1), "{log}");
         }
     }
 }

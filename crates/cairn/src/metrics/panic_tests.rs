@@ -13,16 +13,17 @@ use cairn_catalog::prelude::*;
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
 use cairn_catalog::{Backend, BackendCatalog, CatalogFuture, CreateTenant, Fence, InMemoryCatalog, Limits};
 use cairn_disk::{Clock, Environment, SystemClock};
-use cairn_jobs::{JobState, JobStatus};
+use cairn_jobs::{JobState, JobStatus, RunEnd};
 use cairn_metrics::Exposition;
 use cairn_remote::Remotes;
 use cairn_store::api::{BucketConfigChange, CreateBucket, ObjectOwnership, ObjectStore as _};
+use cairn_store::audit::AuditOptions;
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::exposition;
 use cairn_testkit::test_store::{ACCOUNT, TestStore};
 use cairn_types::records::{NotificationRecord, NotificationRule};
-use cairn_types::{Incarnation, StoreFormat, TenantId, ZoneIndex};
+use cairn_types::{Incarnation, StoreFormat, TenantId, WallTime, ZoneIndex};
 use cairn_zone::Zone;
 use cairn_zone::memory::MemoryZone;
 use tokio::time::sleep;
@@ -44,10 +45,10 @@ impl Bug {
     }
 }
 
-fn start_store(catalog: Arc<dyn Catalog>) -> Arc<Store> {
+fn start_store(catalog: Arc<dyn Catalog>, runs_jobs: bool) -> Arc<Store> {
     let random = Environment::real().random;
     let zones = ZoneIndex::ALL.map(|_| Arc::new(MemoryZone::new(Incarnation(1))) as Arc<dyn Zone>);
-    let config = StoreConfig { runs_jobs: false, ..StoreConfig::default() };
+    let config = StoreConfig { runs_jobs, ..StoreConfig::default() };
     Store::start(StoreParts { catalog, zones, keys: KeyRing::new(MasterKey::generate(&*random)), random, config })
 }
 
@@ -62,10 +63,10 @@ async fn listed(store: &Store, name: &str) -> JobStatus {
     job
 }
 
-/// A catalog whose reads of a queue panic. Only delivery workers make them.
-struct BuggyQueues(Arc<InMemoryCatalog>, Arc<Bug>);
+/// A catalog in which some queries panic.
+struct BuggyCatalog(Arc<InMemoryCatalog>, Arc<Bug>, fn(&Query) -> bool);
 
-impl Backend for BuggyQueues {
+impl Backend for BuggyCatalog {
     fn limits(&self) -> &Limits {
         Backend::limits(self.0.machine())
     }
@@ -75,7 +76,7 @@ impl Backend for BuggyQueues {
     }
 
     fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
-        if matches!(query, Query::Changes(_)) {
+        if self.2(&query) {
             self.1.strike();
         }
         self.0.machine().query(query)
@@ -90,7 +91,7 @@ impl Backend for BuggyQueues {
     }
 }
 
-/// Leaves a closed queue, which only its worker deletes.
+/// Creates a bucket with a closed queue, which only its worker deletes.
 async fn close_a_queue(store: &Store) {
     let (tenant, name, object_ownership) = (TenantId::DEFAULT, "bucket".parse().unwrap(), ObjectOwnership::default());
     let bucket =
@@ -109,14 +110,30 @@ async fn close_a_queue(store: &Store) {
     store.change_bucket_config(bucket, BucketConfigChange::delete::<NotificationRecord>()).await.unwrap();
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_delivery_worker_that_panics_restarts_with_backoff_and_raises_the_alert() {
+/// A store with that bucket, and the bug in these queries.
+async fn buggy_store(is_buggy: fn(&Query) -> bool) -> (Arc<Store>, Arc<Bug>) {
     let (Environment { clock, random, .. }, bug) = (Environment::real(), Arc::new(Bug::default()));
-    let TestStore { store, catalog } = TestStore::with_root(clock.clone(), random, StoreFormat::CURRENT).await;
+    let TestStore { store, catalog } = TestStore::with_root(clock, random, StoreFormat::CURRENT).await;
     close_a_queue(&store).await;
     store.stop(Duration::from_secs(1)).await;
-    let store = start_store(Arc::new(BackendCatalog::new(BuggyQueues(catalog, bug.clone()))));
-    let remotes = Remotes::new(store.clone(), vec![store.clone()], clock);
+    (start_store(Arc::new(BackendCatalog::new(BuggyCatalog(catalog, bug.clone(), is_buggy))), true), bug)
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_audit_that_panics_fails_with_the_cause_and_raises_the_alert() {
+    let (store, bug) = buggy_store(|query| matches!(query, Query::ListVersions(_))).await;
+    bug.arm(true);
+    assert!(store.audits().start(AuditOptions::default(), WallTime(0)).await.unwrap());
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(store.audits().report().await.unwrap().unwrap().end, Some(RunEnd::Failed("panicked: a bug".to_owned())));
+    assert_eq!(listed(&store, "audit").await.panics, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delivery_worker_that_panics_restarts_with_backoff_and_raises_the_alert() {
+    // Only workers read the changes of a queue.
+    let (store, bug) = buggy_store(|query| matches!(query, Query::Changes(_))).await;
+    let remotes = Remotes::new(store.clone(), vec![store.clone()], Arc::new(SystemClock::new()));
     bug.arm(true);
     remotes.start_delivery("region");
 
@@ -166,7 +183,7 @@ async fn a_postgres_heartbeat_that_panics_restarts_and_raises_the_alert() {
     migrate(&settings).await.unwrap();
     let machine = PostgresMachine::new(settings, Limits::default(), Arc::new(BuggyClock(SystemClock::new(), bug.clone())));
     let catalog = Arc::new(PostgresCatalog::new(machine));
-    let store = start_store(catalog.clone());
+    let store = start_store(catalog.clone(), false);
     store.jobs().include(catalog.machine().jobs());
     let has_lease = || catalog.machine().verified_primary().is_some();
     until("the first heartbeat", has_lease).await;
