@@ -15,11 +15,11 @@ use cairn_catalog::{Backend, BackendCatalog, CatalogFuture, CreateTenant, Fence,
 use cairn_disk::{Clock, Environment, SystemClock};
 use cairn_jobs::{JobState, JobStatus, RunEnd};
 use cairn_metrics::Exposition;
-use cairn_remote::Remotes;
+use cairn_remote::{Remotes, TcpNetwork};
 use cairn_store::api::{BucketConfigChange, CreateBucket, ObjectOwnership, ObjectStore as _};
 use cairn_store::audit::AuditOptions;
 use cairn_store::secrets::{KeyRing, MasterKey};
-use cairn_store::{Store, StoreConfig, StoreParts};
+use cairn_store::{Databases, Store, StoreConfig, StoreParts};
 use cairn_testkit::exposition;
 use cairn_testkit::test_store::{ACCOUNT, TestStore};
 use cairn_types::records::{NotificationRecord, NotificationRule};
@@ -133,7 +133,7 @@ async fn an_audit_that_panics_fails_with_the_cause_and_raises_the_alert() {
 async fn a_delivery_worker_that_panics_restarts_with_backoff_and_raises_the_alert() {
     // Only workers read the changes of a queue.
     let (store, bug) = buggy_store(|query| matches!(query, Query::Changes(_))).await;
-    let remotes = Remotes::new(store.clone(), vec![store.clone()], Arc::new(SystemClock::new()));
+    let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &Environment::real(), Arc::new(TcpNetwork));
     bug.arm(true);
     remotes.start_delivery("region");
 
