@@ -134,7 +134,8 @@ impl XmlWriter {
         Bytes::from(self.out)
     }
 
-    fn element(&mut self, element: &Element) {
+    /// Writes an element with its descendants.
+    pub fn element(&mut self, element: &Element) {
         self.open(&element.name);
         self.contents(element);
         self.close(&element.name);

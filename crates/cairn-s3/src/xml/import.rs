@@ -79,16 +79,8 @@ impl Imported {
     /// Returns the document as a client would send it to the S3 API.
     #[must_use]
     pub fn to_xml(&self) -> Bytes {
-        fn write(writer: &mut XmlWriter, element: &Element) {
-            writer.open(&element.name);
-            writer.content(&element.text);
-            for child in &element.children {
-                write(writer, child);
-            }
-            writer.close(&element.name);
-        }
         let mut writer = XmlWriter::new(0);
-        write(&mut writer, &self.root);
+        writer.element(&self.root);
         writer.finish()
     }
 

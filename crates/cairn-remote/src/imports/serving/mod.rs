@@ -347,7 +347,7 @@ impl ObjectStore for ImportingStore {
         }
         Box::pin(async move {
             match self.unsettled(request.bucket, &request.key).await? {
-                Some(import) => with_source(import.read(request)).await?.map(|open| open.head),
+                Some(import) => with_source(import.read(request)).await?.map(|object| object.head),
                 None => self.objects().head_object(request).await,
             }
         })

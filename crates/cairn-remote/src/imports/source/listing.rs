@@ -227,9 +227,9 @@ impl SourceBucket {
                 }
             }
             // A common prefix that contains the marker is not listed, so it is found from the marker.
-            let open = after.filter(|after| after.starts_with(shared) && *after < bound && after.len() > index);
-            let open = open.filter(|after| after[index..].contains('/') && !after[index + 1..].starts_with(char::MAX));
-            let first = open
+            let in_prefix = after.filter(|after| after.starts_with(shared) && *after < bound && after.len() > index);
+            let in_prefix = in_prefix.filter(|after| after[index..].contains('/') && !after[index + 1..].starts_with(char::MAX));
+            let first = in_prefix
                 .or(siblings.entries.keys().map(String::as_str).find(|name| name.starts_with(shared)))
                 .filter(|first| *first < bound);
             if let Some(first) = first {
