@@ -153,7 +153,7 @@ async fn run(seed: u64) {
     remotes.start_delivery(REGION);
     let near = Endpoint::new(imports.serving(), &environment);
     let definition = || Definition {
-        service: RemoteService::S3 { url: "http://far.invalid".into(), region: REGION.into(), access_key_id: ROOT.into() },
+        service: RemoteService::S3 { url: "http://far".into(), region: REGION.into(), access_key_id: ROOT.into() },
         ca: None,
         secret: SECRET.to_owned(),
         grants: vec![RemoteGrant { tenant: None, bucket: Some("replica".to_owned()) }],
