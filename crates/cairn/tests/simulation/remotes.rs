@@ -1,6 +1,7 @@
 //! Imports a bucket from an in-memory remote, and replicates it back, over a network that delays and loses requests.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -120,15 +121,15 @@ impl Endpoint {
     }
 }
 
-/// Repeats an attempt until it returns a value, for up to ten simulated minutes.
-async fn eventually<T>(seed: u64, what: &str, attempt: impl AsyncFn() -> Option<T>) -> T {
+/// Repeats an attempt until it succeeds, for up to ten simulated minutes.
+async fn eventually<T, E: Debug>(seed: u64, what: &str, attempt: impl AsyncFn() -> Result<T, E>) -> T {
     for _ in 0..600 {
-        if let Some(value) = attempt().await {
+        if let Ok(value) = attempt().await {
             return value;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    panic!("seed {seed}: {what} did not succeed");
+    attempt().await.unwrap_or_else(|error| panic!("seed {seed}: {what} did not succeed: {error:?}"))
 }
 
 fn replicate_to(bucket: &str) -> Request {
@@ -150,6 +151,8 @@ async fn run(seed: u64) {
     let (store, far) = (start().await.store, Endpoint::new(start().await.store, &environment));
     let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(far.clone()));
     let imports = Imports::start(remotes.clone());
+    // The import job waits until the store has read which jobs are paused, and this store does not poll.
+    store.jobs().set_paused("import", false).await.unwrap();
     remotes.start_delivery(REGION);
     let near = Endpoint::new(imports.serving(), &environment);
     let definition = || Definition {
@@ -159,24 +162,33 @@ async fn run(seed: u64) {
         grants: vec![RemoteGrant { tenant: None, bucket: Some("replica".to_owned()) }],
         backlog_max: 1000,
     };
-    eventually(seed, "adding the remote", async || remotes.add("far", definition(), false).await.ok()).await;
+    eventually(seed, "adding the remote", async || remotes.add("far", definition(), false).await).await;
 
     far.create_versioned("photos").await;
     far.write_randomly("photos").await;
     let to = Destination { remote: "far".into(), name: "photos".parse().unwrap(), tenant: TenantId::DEFAULT, owner: ACCOUNT };
     let options = StartOptions { bytes_per_second: None, ignores_etags: false };
-    eventually(seed, "starting the import", async || imports.start_import(&to, options).await.ok()).await;
+    eventually(seed, "starting the import", async || imports.start_import(&to, options).await).await;
     let id: BucketId = store.bucket(TenantId::DEFAULT, "photos").await.unwrap().unwrap().id;
     far.write_randomly("photos").await;
-    eventually(seed, "the switch", async || imports.switch(id).await.ok()).await;
-    eventually(seed, "the import", async || imports.status(id).await.unwrap().source_can_be_turned_off.then_some(())).await;
+    eventually(seed, "the switch", async || imports.switch(id).await).await;
+    let is_imported = async || {
+        let status = imports.status(id).await.unwrap();
+        status.source_can_be_turned_off.then_some(()).ok_or(status)
+    };
+    eventually(seed, "the import", is_imported).await;
     assert!(near.history("photos").await == far.history("photos").await, "seed {seed}: the imported versions differ");
 
     far.create_versioned("replica").await;
     let refusal = near.call(replicate_to("photos")).await.unwrap_err();
     assert!(refusal.message.contains("may not replicate to photos"), "seed {seed}: N6: {refusal:?}");
-    eventually(seed, "configuring replication", async || near.call(replicate_to("replica")).await.ok()).await;
-    let is_replicated = async || (far.contents("replica").await == near.contents("photos").await).then_some(());
+    eventually(seed, "configuring replication", async || near.call(replicate_to("replica")).await).await;
+    let is_replicated = async || {
+        if far.contents("replica").await == near.contents("photos").await {
+            return Ok(());
+        }
+        Err(remotes.queues((0, 0), 1).await.unwrap().0.pop().map(|queue| queue.record))
+    };
     near.write_randomly("photos").await;
     eventually(seed, "replication", is_replicated).await;
 }
