@@ -8,6 +8,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_disk::{Environment, OpenMode};
@@ -22,6 +23,9 @@ use super::scan::{entry_of, read_intact, scan};
 use super::shared::{Owner, run_blocking, slot_of};
 use super::{OpenError, index_file};
 use crate::{CopyState, RetiredContents, RetiredCopy, ZoneError};
+
+/// The delay before a search lists a segment again after an error. A failing disk must not slow every search.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Some directories with a zone's old contents. Each has its chunks in `segments`.
 pub struct Retired {
@@ -39,8 +43,17 @@ struct Loaded {
     /// By generation and tag.
     segments: BTreeMap<(u64, u32), Vec<Arc<Segment>>>,
     signature: Option<u64>,
-    /// Every live record, by chunk ID. It takes 48 bytes for each, so only the first search builds it.
-    records: tokio::sync::OnceCell<Vec<Record>>,
+    index: tokio::sync::Mutex<Index>,
+}
+
+#[derive(Default)]
+struct Index {
+    /// Every live record, by chunk ID. It takes 48 bytes for each, so only a search builds it.
+    records: Vec<Record>,
+    /// The segments whose records are not in it yet.
+    unlisted: Vec<Arc<Segment>>,
+    /// When to list those, on the monotonic clock.
+    due: Duration,
 }
 
 /// A chunk ID, and the segment, offset and sequence of its record.
@@ -133,18 +146,26 @@ impl Retired {
         Some(segments.filter(|segment| address.offset < segment.data_end).cloned().collect())
     }
 
-    async fn index(&self, loaded: &Loaded) -> Vec<Record> {
-        let mut records = Vec::new();
-        for segment in loaded.segments.values().flatten() {
+    /// Adds the unlisted segments to the index. It changes the index only at the end, because the caller may drop the future.
+    async fn complete(&self, index: &mut Index) {
+        if index.unlisted.is_empty() || self.environment.clock.monotonic() < index.due {
+            return;
+        }
+        let (mut records, mut unlisted) = (Vec::new(), Vec::new());
+        for segment in &index.unlisted {
             match self.entries(segment).await {
                 Ok((entries, _)) => {
                     records.extend(entries.iter().map(|entry| (entry.id, Arc::clone(segment), entry.offset, entry.sequence)));
                 }
-                Err(error) => tracing::warn!(file = %segment.path.display(), %error, "cannot list a retired segment"),
+                Err(error) => {
+                    tracing::warn!(file = %segment.path.display(), %error, "cannot list a retired segment");
+                    unlisted.push(Arc::clone(segment));
+                }
             }
         }
+        records.append(&mut index.records);
         records.sort_by_key(|record| record.0);
-        records
+        *index = Index { records, unlisted, due: self.environment.clock.monotonic() + RETRY_DELAY };
     }
 }
 
@@ -178,6 +199,7 @@ async fn load(
             loaded.segments.entry((segment.header.generation, segment.tag())).or_default().push(Arc::clone(segment));
         }
     }
+    loaded.index.get_mut().unlisted = loaded.segments.values().flatten().cloned().collect();
     loaded.signature = (!loaded.files.is_empty()).then(|| hasher.finish());
     Ok(if loaded.signature == before.signature { before } else { Arc::new(loaded) })
 }
@@ -264,7 +286,9 @@ impl RetiredContents for Retired {
     fn find(&self, id: ChunkId) -> BoxFuture<'_, Result<Vec<RetiredCopy>, ZoneError>> {
         Box::pin(async move {
             let loaded = self.loaded.read().clone().unwrap_or_default();
-            let records = loaded.records.get_or_init(|| self.index(&loaded)).await;
+            let mut index = loaded.index.lock().await;
+            self.complete(&mut index).await;
+            let records = &index.records;
             let found = records[records.partition_point(|record| record.0 < id)..].iter().take_while(|record| record.0 == id);
             let copy = |(_, segment, offset, sequence): &Record| {
                 let SegmentHeader { incarnation, generation, .. } = segment.header;

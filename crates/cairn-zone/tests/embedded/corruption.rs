@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::common::{DIRECTORY, Machine, small};
 use bytes::Bytes;
+use cairn_testkit::sim_disk::Operation;
 use cairn_testkit::sim_environment::simulate;
 use cairn_testkit::zone_conformance::{chunk_id, delete, expect, payload, put, scan};
 use cairn_types::{Incarnation, Locator, SessionId, StoreId, ZoneIndex};
@@ -431,6 +432,28 @@ fn b13_a_corrupt_retired_record_does_not_hide_an_intact_one() {
         for (locator, bytes) in chunks.values() {
             assert_eq!(retired.read(locator, 0, bytes.len()).await.expect("read"), bytes);
         }
+    });
+}
+
+#[test]
+fn b13_a_transient_read_error_does_not_hide_retired_chunks() {
+    simulate(async {
+        let mut machine = Machine::new(7);
+        let zone = machine.open(no_reserve()).await;
+        fill(&zone, 0..2).await;
+        zone.close().await;
+        let directories = ["/data/retired-1-0", "/data/retired-2-0"].map(PathBuf::from);
+        for directory in &directories {
+            machine.disk.write_inside(&directory.join("segments"), &machine.disk.backup(Path::new(DIRECTORY)));
+        }
+        let Opening { environment, store, zone, .. } = machine.opening(no_reserve());
+        let retired = Retired::new(environment, store, zone);
+        retired.load(directories.to_vec()).await.expect("loaded");
+        let fault = machine.disk.fail(&directories[0], &[Operation::Read], std::io::ErrorKind::Other, 1);
+        assert_eq!(retired.find(chunk_id(1)).await.expect("a search").len(), 1, "the other directory is still searched");
+        machine.disk.lift(fault);
+        tokio::time::sleep(std::time::Duration::from_secs(10)).await;
+        assert_eq!(retired.find(chunk_id(1)).await.expect("a search").len(), 2);
     });
 }
 
