@@ -19,7 +19,7 @@ const CONNECTIONS_MAX: usize = 64;
 impl Admin {
     /// Explains why clients get 507, if they do. The gateway stays ready then, because clients must reach it to delete objects.
     pub fn space_shortage(&self) -> Option<String> {
-        self.open.get()?.databases().find_map(|database| space::shortage(self, database, space::full_zones(database)))
+        self.database.get()?.databases().find_map(|database| space::shortage(self, database, space::full_zones(database)))
     }
 
     /// Succeeds if the gateway accepts writes, apart from a lack of space, and otherwise explains why not.
@@ -27,14 +27,17 @@ impl Admin {
         if self.stopping.load(Ordering::Relaxed) {
             return Err("the gateway is shutting down".to_owned());
         }
-        let open = self.open.get().ok_or_else(|| self.starting())?;
-        if open.is_ready() { Ok(()) } else { Err(zones::why_not_ready(self, open)) }
+        let database = self.database.get().ok_or_else(|| self.starting())?;
+        if database.is_ready() { Ok(()) } else { Err(zones::why_not_ready(self, database)) }
     }
 
     /// Whether the gateway serves reads although PostgreSQL has no primary.
     pub fn serves_reads_without_a_primary(&self) -> bool {
         !self.stopping.load(Ordering::Relaxed)
-            && self.open.get().is_some_and(|open| open.below.reads_from_standbys() && open.below.has_two_zones())
+            && self
+                .database
+                .get()
+                .is_some_and(|database| database.backend.reads_from_standbys() && database.backend.has_two_zones())
     }
 }
 

@@ -55,7 +55,7 @@ pub struct Database {
     /// The database's catalog.
     pub catalog: Arc<dyn Catalog>,
     /// The storage engines.
-    pub below: Backend,
+    pub backend: Backend,
     /// The source of new credentials.
     pub random: Arc<dyn Random>,
     /// The store as S3 clients see it, across all databases.
@@ -77,12 +77,12 @@ pub struct Database {
 impl Database {
     /// Whether this database accepts writes.
     fn is_ready(&self) -> bool {
-        self.store.is_ready() && self.below.has_two_zones()
+        self.store.is_ready() && self.backend.has_two_zones()
     }
 
     /// Whether every PostgreSQL database has a verified primary. Always true in embedded mode.
     pub fn has_primaries(&self) -> bool {
-        self.databases().all(|database| match &database.below.form {
+        self.databases().all(|database| match &database.backend.form {
             Mode::Directories(_) => true,
             Mode::Clusters { catalog, .. } => catalog.machine().verified_primary().is_some(),
         })
@@ -104,7 +104,7 @@ pub trait LinkIssuer: Send + Sync {
 pub struct Admin {
     /// Each zone's name and location, in index order.
     zone_locations: Vec<(ZoneName, String)>,
-    open: OnceLock<Database>,
+    database: OnceLock<Database>,
     /// The region of the S3 service, which policies can check.
     region: OnceLock<String>,
     stopping: AtomicBool,
@@ -131,7 +131,7 @@ impl Admin {
     pub fn new(zone_locations: impl IntoIterator<Item = (ZoneName, String)>, load_destination: LoadDestination) -> Arc<Self> {
         Arc::new(Self {
             zone_locations: zone_locations.into_iter().collect(),
-            open: OnceLock::new(),
+            database: OnceLock::new(),
             region: OnceLock::new(),
             stopping: AtomicBool::new(false),
             vault_wait: parking_lot::Mutex::default(),
@@ -191,8 +191,8 @@ impl Admin {
     }
 
     /// Records that the store is open.
-    pub fn opened(&self, open: Database) {
-        let _ = self.open.set(open);
+    pub fn opened(&self, database: Database) {
+        let _ = self.database.set(database);
     }
 
     /// Records that the gateway is shutting down, which fails the readiness check.
@@ -201,7 +201,7 @@ impl Admin {
     }
 
     /// Returns the first database, or `Unavailable` while the store is being opened.
-    pub fn open(&self) -> ApiResult<&Database> {
-        self.open.get().ok_or_else(|| ApiError::unavailable(self.starting()))
+    pub fn database(&self) -> ApiResult<&Database> {
+        self.database.get().ok_or_else(|| ApiError::unavailable(self.starting()))
     }
 }

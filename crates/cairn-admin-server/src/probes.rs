@@ -43,21 +43,22 @@ impl Probes {
 impl Health for Probes {
     fn passes(&self, probe: Probe) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let Ok(open) = self.admin.open() else { return probe == Probe::Live };
+            let Ok(database) = self.admin.database() else { return probe == Probe::Live };
             match probe {
                 Probe::Live => true,
                 Probe::Ready => self.admin.readiness().is_ok() || self.admin.serves_reads_without_a_primary(),
                 Probe::Write => {
                     self.admin.readiness().is_ok()
-                        && open.has_primaries()
-                        && open.databases().all(Database::is_ready)
+                        && database.has_primaries()
+                        && database.databases().all(Database::is_ready)
                         && self.admin.space_shortage().is_none()
                 }
                 Probe::Read => {
-                    (open.has_primaries() || open.below.reads_from_standbys()) && open.databases().all(has_read_quorum)
+                    (database.has_primaries() || database.backend.reads_from_standbys())
+                        && database.databases().all(has_read_quorum)
                 }
                 // An embedded store has no other gateway.
-                Probe::Maintenance => matches!(open.below.form, Mode::Clusters { .. }) && self.is_fully_replicated().await,
+                Probe::Maintenance => matches!(database.backend.form, Mode::Clusters { .. }) && self.is_fully_replicated().await,
             }
         })
     }
@@ -69,6 +70,6 @@ fn has_read_quorum(database: &Database) -> bool {
     let readable = ZoneIndex::ALL
         .into_iter()
         .zip(&status.zones)
-        .filter(|(zone, health)| health.incarnation.is_some() && health.reads_pass && database.below.is_online(*zone));
+        .filter(|(zone, health)| health.incarnation.is_some() && health.reads_pass && database.backend.is_online(*zone));
     readable.count() >= 2
 }

@@ -31,7 +31,7 @@ pub struct RequestContext {
 impl RequestContext {
     /// The first database, or `Unavailable` while the store is being opened.
     pub fn database(&self) -> ApiResult<&Database> {
-        self.admin.open()
+        self.admin.database()
     }
 }
 

@@ -136,7 +136,7 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
     let Some(action) = operation.action else { return Ok(work.await?.response) };
     let entry = Entry::new(&operation, action, caller, inputs);
     let mutation = async move {
-        let database = admin.open()?;
+        let database = admin.database()?;
         let mutation_guard = admin.changing.lock().await;
         let outcome = work.await;
         entry.log(outcome.as_ref().map(|done| done.access_key_id.clone()));

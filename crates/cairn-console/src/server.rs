@@ -47,8 +47,8 @@ impl Console {
     pub async fn run(self: Arc<Self>, listener: TcpListener, mut stop: watch::Receiver<bool>) {
         let (jobs, console) = (Runner::default(), self.clone());
         jobs.start(Registration::watcher("console-traffic", move |_| admin::traffic::record(console.clone())));
-        if let Ok(open) = self.settings.admin.open() {
-            open.store.jobs().attach(&jobs);
+        if let Ok(database) = self.settings.admin.database() {
+            database.store.jobs().attach(&jobs);
         }
         let (slots, sources) = (connections::slots(CONNECTIONS_MAX), ConnectionCounts::new(CONNECTIONS_PER_SOURCE_MAX));
         while let Some((slot, (stream, peer))) = connections::next(&slots, || listener.accept(), &mut stop).await {

@@ -49,7 +49,8 @@ impl Realm {
 
     /// The name has a part of the store's ID, because the consoles of several stores can share a host name.
     fn cookie(self, visit: &Visit) -> Outcome<String> {
-        let (prefix, store) = (if visit.client.is_secure { "__Host-" } else { "" }, visit.database()?.below.store().to_string());
+        let (prefix, store) =
+            (if visit.client.is_secure { "__Host-" } else { "" }, visit.database()?.backend.store().to_string());
         Ok(format!("{prefix}{CONSOLE_COOKIE}{}-{store:.8}", self.name()))
     }
 }
@@ -266,7 +267,7 @@ impl Console {
     async fn link(&self, owner: Owner) -> Outcome<ConsoleLink> {
         let identity = self.identity(owner).await?.ok_or_else(|| Problem::forbidden("the token was removed"))?;
         let new = NewRecord { owner: &identity.owner, credential: &identity.credential, proof: None };
-        let ticket = self.sessions.create(self.settings.admin.open()?, new, self.now()).await?;
+        let ticket = self.sessions.create(self.settings.admin.database()?, new, self.now()).await?;
         let url = format!("{}{}#{ticket}", self.settings.url, Realm::Admin.sign_in_page());
         Ok(ConsoleLink { url, expires_in_seconds: LINK_SECONDS })
     }

@@ -30,7 +30,7 @@ pub struct Visit {
 
 impl Visit {
     pub fn database(&self) -> Outcome<&Database> {
-        Ok(self.console.settings.admin.open()?)
+        Ok(self.console.settings.admin.database()?)
     }
 
     pub fn is_get(&self) -> bool {

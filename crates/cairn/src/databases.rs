@@ -60,12 +60,12 @@ impl Services {
 
     /// The admin server's view of all databases.
     pub fn admin_view(&self, environment: &Environment, engines: &Engines) -> Database {
-        let one = |store: &Arc<Store>, catalog, below, additional| Database {
+        let one = |store: &Arc<Store>, catalog, backend, additional| Database {
             endpoints: cairn_admin_server::Endpoints::default(),
             default_object_ownership: cairn_store::api::ObjectOwnership::default(),
             store: store.clone(),
             catalog,
-            below,
+            backend,
             random: environment.random.clone(),
             objects: self.objects.clone(),
             stores: self.databases.clone(),
@@ -76,7 +76,7 @@ impl Services {
         let additional = self.databases.additional().iter().zip(engines.additional());
         let additional =
             additional.map(|(store, engines)| one(store, engines.catalog.clone(), Backend::clustered(engines), Vec::new()));
-        one(self.databases.first(), engines.catalog(), engines.below(), additional.collect())
+        one(self.databases.first(), engines.catalog(), engines.backend(), additional.collect())
     }
 }
 

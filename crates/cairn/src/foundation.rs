@@ -183,7 +183,7 @@ impl Engines {
     }
 
     /// The admin server's view of the engines.
-    pub fn below(&self) -> Backend {
+    pub fn backend(&self) -> Backend {
         match self {
             Self::Directories(engines, file) => Backend { file_keys: file.clone(), ..Backend::embedded(engines) },
             Self::Clusters(engines, file) => Backend { file_keys: file.clone(), ..Backend::clustered(engines) },

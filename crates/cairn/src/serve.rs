@@ -126,7 +126,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     };
     let default_object_ownership = options.default_object_ownership.into();
     engines.serve(&store);
-    let vault_check = master_key::monitor::start(&options.vault, engines.below().file_keys, &admin, &store);
+    let vault_check = master_key::monitor::start(&options.vault, engines.backend().file_keys, &admin, &store);
     admin.opened(Database { endpoints, default_object_ownership, ..services.admin_view(&environment, &engines) });
     let counted_buckets_max = options.monitoring.metrics_buckets;
     let mut limits = Limits { object_bytes_max: options.max_object_size, counted_buckets_max, ..options.limits.limits() };

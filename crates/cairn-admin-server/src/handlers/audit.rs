@@ -27,7 +27,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::StopAudit()| stop(&context.admin, context.database()?).await)
 }
 
-pub async fn start(admin: &Admin, open: &Database, request: &NewAudit) -> ApiResult<api::Audit> {
+pub async fn start(admin: &Admin, first: &Database, request: &NewAudit) -> ApiResult<api::Audit> {
     let mut config = AuditOptions::default();
     match request.bytes_per_second {
         Some(0) => return Err(ApiError::invalid("bytesPerSecond must be at least 1")),
@@ -41,45 +41,45 @@ pub async fn start(admin: &Admin, open: &Database, request: &NewAudit) -> ApiRes
         Some(seconds) => config.settle = Duration::from_secs(seconds),
         None => {}
     }
-    config.bytes_per_second = (config.bytes_per_second / (1 + open.additional.len() as u64)).max(1);
+    config.bytes_per_second = (config.bytes_per_second / (1 + first.additional.len() as u64)).max(1);
     let running = || ApiError::new(FailureCode::Exists, "an audit is already running; wait for it or stop it");
-    if reports(open).await?.iter().flatten().any(|report| report.end.is_none()) {
+    if reports(first).await?.iter().flatten().any(|report| report.end.is_none()) {
         return Err(running());
     }
     let date = wall_time();
-    for database in open.databases() {
+    for database in first.databases() {
         if !database.store.audits().start(config, date).await? {
             return Err(running());
         }
     }
-    get(admin, open).await
+    get(admin, first).await
 }
 
 /// The report of each catalog database.
-async fn reports(open: &Database) -> ApiResult<Vec<Option<AuditReport>>> {
-    Ok(try_join_all(open.databases().map(|database| database.store.audits().report())).await?)
+async fn reports(first: &Database) -> ApiResult<Vec<Option<AuditReport>>> {
+    Ok(try_join_all(first.databases().map(|database| database.store.audits().report())).await?)
 }
 
-pub async fn get(admin: &Admin, open: &Database) -> ApiResult<api::Audit> {
+pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
     let none = || ApiError::new(FailureCode::NotFound, "no audit has run yet; start one with `cairn admin audit`");
     let names: Vec<String> = admin.zone_locations.iter().map(|(name, _)| name.to_string()).collect();
-    let mut reports: Vec<_> = reports(open).await?.into_iter().flatten().collect();
+    let mut reports: Vec<_> = reports(database).await?.into_iter().flatten().collect();
     // A database that was added later, or in which the start failed, has no part in the latest audit.
     let latest = reports.iter().max_by_key(|report| (report.end.is_none(), report.started)).map(|report| report.started);
     reports.retain(|report| Some(report.started) == latest);
     let mut summaries = reports.iter().map(|report| shown(report, &names));
     let mut all = summaries.next().ok_or_else(none)?;
     summaries.for_each(|additional| merge(&mut all, additional));
-    if all.state == AuditState::Done && reports.len() < open.databases().count() {
+    if all.state == AuditState::Done && reports.len() < database.databases().count() {
         let reason = "it did not cover every catalog database. Run it again".to_owned();
         (all.state, all.reason, all.whole) = (AuditState::Failed, Some(reason), false);
     }
     all.paused = reports.iter().any(|report| report.end.is_none())
-        && open.store.jobs().statuses().iter().any(|job| job.name == JOB_NAME && job.state == JobState::Paused);
+        && database.store.jobs().statuses().iter().any(|job| job.name == JOB_NAME && job.state == JobState::Paused);
     let (mut tenants, until) = (TenantNames::default(), tokio::time::Instant::now() + NAMES_TIMEOUT);
     for damaged in reports.into_iter().flat_map(|report| report.damaged).take(DAMAGED_LISTED_MAX) {
         // The report must stay readable while the catalog is unavailable.
-        let tenant = tokio::time::timeout_at(until, tenants.name(&open.store, TenantId(damaged.tenant))).await;
+        let tenant = tokio::time::timeout_at(until, tenants.name(&database.store, TenantId(damaged.tenant))).await;
         all.damaged_objects.push(api::DamagedObject {
             tenant: tenant.ok().and_then(Result::ok).unwrap_or_else(|| TenantNames::unknown(TenantId(damaged.tenant))),
             bucket: damaged.bucket,
@@ -130,9 +130,9 @@ fn merge(all: &mut api::Audit, additional: api::Audit) {
     }
 }
 
-pub async fn stop(admin: &Admin, open: &Database) -> ApiResult<api::Audit> {
-    try_join_all(open.databases().map(|database| database.store.audits().stop())).await?;
-    get(admin, open).await
+pub async fn stop(admin: &Admin, first: &Database) -> ApiResult<api::Audit> {
+    try_join_all(first.databases().map(|database| database.store.audits().stop())).await?;
+    get(admin, first).await
 }
 
 fn shown(report: &AuditReport, names: &[String]) -> api::Audit {

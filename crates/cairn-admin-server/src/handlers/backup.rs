@@ -92,8 +92,8 @@ pub fn backup_contents(manifest: &Manifest) -> api::BackupContents {
 }
 
 fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
-    let open = admin.open()?;
-    let Mode::Directories(log) = &open.below.form else {
+    let database = admin.database()?;
+    let Mode::Directories(log) = &database.backend.form else {
         return Err(ApiError::invalid(
             "this store is clustered, and only an embedded store can be backed up this way. Back up PostgreSQL and the master key \
              file instead (docs/operations/clustered-backup.md).",
@@ -116,7 +116,7 @@ fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
     let environment = Environment::real();
     let run = Arc::new(BackupRun::new(environment.clone(), log.store(), path.clone()));
     *admin.backups.latest.lock() = Some((run.clone(), request.directory));
-    let (store, log, backup) = (open.store.clone(), log.clone(), run.clone());
+    let (store, log, backup) = (database.store.clone(), log.clone(), run.clone());
     // The backup's disk may hang, so only this thread touches it.
     let task = run.control.task(async move {
         let snapshot =
@@ -146,20 +146,20 @@ fn check_location(path: &Path, own: &[PathBuf]) -> Result<(), String> {
 }
 
 async fn export(admin: &Admin) -> ApiResult<ExportedMasterKeys> {
-    let (open, unverified) = (admin.open()?, super::vault::verify(admin).await?);
-    if open.below.key_shares.is_none() {
+    let (database, unverified) = (admin.database()?, super::vault::verify(admin).await?);
+    if database.backend.key_shares.is_none() {
         return Err(ApiError::invalid(
             "the master keys of a clustered store are in its --master-key-file. Copy that file instead.",
         ));
     }
     // A wrapped key stays wrapped, so that an export cannot bypass Vault (K1).
     let exported = |key: &MasterKey| {
-        let text = open.below.file_keys.ciphertext(key.id()).map_or_else(|| hex::encode(key.expose()), str::to_owned);
+        let text = database.backend.file_keys.ciphertext(key.id()).map_or_else(|| hex::encode(key.expose()), str::to_owned);
         ExportedMasterKey { id: key.id().to_string(), key: Secret(text) }
     };
     Ok(ExportedMasterKeys {
-        store: open.below.store().to_string(),
-        keys: open.store.key_ring().keys().map(exported).collect(),
+        store: database.backend.store().to_string(),
+        keys: database.store.key_ring().keys().map(exported).collect(),
         unverified,
     })
 }

@@ -25,39 +25,39 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
 }
 
-pub async fn get(open: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<BucketConfigDocument> {
-    let (kind, bucket) = find(open, tenant, name, kind).await?;
+pub async fn get(database: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<BucketConfigDocument> {
+    let (kind, bucket) = find(database, tenant, name, kind).await?;
     view(kind, &bucket)
 }
 
 /// Replaces a configuration, or without a document deletes it.
 pub async fn set(
-    open: &Database,
+    database: &Database,
     tenant: Option<&str>,
     name: &str,
     kind: &str,
     document: Option<&str>,
 ) -> ApiResult<BucketConfigDocument> {
-    let (kind, mut bucket) = find(open, tenant, name, kind).await?;
+    let (kind, mut bucket) = find(database, tenant, name, kind).await?;
     let change = match document {
         Some(document) => kind.import(&bucket, document).map_err(|error| rejected(kind.name, &error))?,
         None => (kind.delete)(),
     };
-    open.objects.change_bucket_config(bucket.id, change.clone()).await?;
+    database.objects.change_bucket_config(bucket.id, change.clone()).await?;
     if change == BucketConfigChange::delete::<OwnershipRecord>() {
         // Without that record, the S3 API reports this setting, which must not claim that ACLs are enabled.
-        open.objects.set_object_ownership(bucket.id, ObjectOwnership::BucketOwnerEnforced).await?;
+        database.objects.set_object_ownership(bucket.id, ObjectOwnership::BucketOwnerEnforced).await?;
     }
     bucket.config.apply(change);
     view(kind, &bucket)
 }
 
-async fn find(open: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<(&'static ConfigDocument, Bucket)> {
+async fn find(database: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<(&'static ConfigDocument, Bucket)> {
     let kind = ConfigDocument::ALL.iter().find(|known| known.name.eq_ignore_ascii_case(kind)).ok_or_else(|| {
         let names: Vec<_> = ConfigDocument::ALL.iter().map(|kind| kind.name).collect();
         ApiError::invalid(format!("there is no kind of configuration {kind:?}; use one of: {}", names.join(", ")))
     })?;
-    Ok((kind, find_with_settings(open, &find_tenant(&open.store, tenant).await?, name).await?))
+    Ok((kind, find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?))
 }
 
 fn view(kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<BucketConfigDocument> {

@@ -48,13 +48,13 @@ pub async fn find_bucket(store: &Store, tenant: &administered::Tenant, name: &st
 }
 
 /// Finds a bucket with its settings, which [`find_bucket`] lacks for a bucket in an additional database.
-pub async fn find_with_settings(open: &Database, tenant: &administered::Tenant, name: &str) -> ApiResult<stored::Bucket> {
-    let entry = find_bucket(&open.store, tenant, name).await?;
+pub async fn find_with_settings(database: &Database, tenant: &administered::Tenant, name: &str) -> ApiResult<stored::Bucket> {
+    let entry = find_bucket(&database.store, tenant, name).await?;
     if entry.id.database() == 0 {
         return Ok(entry);
     }
-    let cached = open.objects.bucket_by_id(entry.id).await?.ok_or(StoreError::NoSuchBucket)?;
-    Ok(stored::Bucket { config: open.objects.bucket_config(entry.id).await?, ..stored::Bucket::clone(&cached) })
+    let cached = database.objects.bucket_by_id(entry.id).await?.ok_or(StoreError::NoSuchBucket)?;
+    Ok(stored::Bucket { config: database.objects.bucket_config(entry.id).await?, ..stored::Bucket::clone(&cached) })
 }
 
 /// Parses the name for a new or restored bucket.
@@ -65,30 +65,30 @@ pub fn parse_new_name(name: &str) -> ApiResult<BucketName> {
     name.parse().map_err(|error: cairn_types::object::InvalidBucketName| ApiError::invalid(error.to_string()))
 }
 
-pub async fn list(open: &Database, tenant: Option<&str>, after: Option<&str>, limit: u32) -> ApiResult<List<Bucket>> {
-    let tenant = find_tenant(&open.store, tenant).await?;
+pub async fn list(database: &Database, tenant: Option<&str>, after: Option<&str>, limit: u32) -> ApiResult<List<Bucket>> {
+    let tenant = find_tenant(&database.store, tenant).await?;
     let after = after.map(str::to_owned);
     let request = ListBuckets { tenant: tenant.id, prefix: String::new(), after, limit: limit.min(PAGE_MAX) };
-    let page = open.objects.list_buckets(request).await?;
+    let page = database.objects.list_buckets(request).await?;
     let next = if page.is_truncated { page.entries.last().map(|last| last.name.to_string()) } else { None };
     let mut items = Vec::new();
     for found in page.entries {
         // A bucket that was deleted in the meantime is skipped.
-        items.extend(view(open, &tenant, &found).await?);
+        items.extend(view(database, &tenant, &found).await?);
     }
     Ok(List { items, next })
 }
 
-pub async fn get(open: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
-    let tenant = find_tenant(&open.store, tenant).await?;
-    let found = find_bucket(&open.store, &tenant, name).await?;
-    view(open, &tenant, &found).await?.ok_or_else(|| ApiError::from(StoreError::NoSuchBucket))
+pub async fn get(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
+    let tenant = find_tenant(&database.store, tenant).await?;
+    let found = find_bucket(&database.store, &tenant, name).await?;
+    view(database, &tenant, &found).await?.ok_or_else(|| ApiError::from(StoreError::NoSuchBucket))
 }
 
 /// Fails if no bucket may be created now.
-pub async fn check_names_are_known(open: &Database) -> ApiResult<()> {
+pub async fn check_names_are_known(database: &Database) -> ApiResult<()> {
     // A restored catalog may lack a bucket whose objects still exist. A new bucket with that name would hide them permanently.
-    if open.catalog.generations().await.map_err(administered::AdministrationError::from)?.has_unreviewed_loss() {
+    if database.catalog.generations().await.map_err(administered::AdministrationError::from)?.has_unreviewed_loss() {
         let message = "buckets cannot be created until the restored catalog is reviewed; see `cairn admin catalog status`. \
             Nothing was changed.";
         return Err(ApiError::new(FailureCode::Unavailable, message));
@@ -96,13 +96,13 @@ pub async fn check_names_are_known(open: &Database) -> ApiResult<()> {
     Ok(())
 }
 
-pub async fn create(open: &Database, request: NewBucket) -> ApiResult<Bucket> {
-    check_names_are_known(open).await?;
-    let tenant = find_tenant(&open.store, request.tenant.as_deref()).await?;
+pub async fn create(database: &Database, request: NewBucket) -> ApiResult<Bucket> {
+    check_names_are_known(database).await?;
+    let tenant = find_tenant(&database.store, request.tenant.as_deref()).await?;
     let name = parse_new_name(&request.name)?;
     let owner = match &request.account {
-        Some(account) => find_account(&open.store, &tenant, account).await?.id,
-        None => default_account(&open.store, &tenant).await?.id,
+        Some(account) => find_account(&database.store, &tenant, account).await?.id,
+        None => default_account(&database.store, &tenant).await?.id,
     };
     let request = CreateBucket {
         tenant: tenant.id,
@@ -113,11 +113,12 @@ pub async fn create(open: &Database, request: NewBucket) -> ApiResult<Bucket> {
         object_ownership: ObjectOwnership::default(),
         lock: None,
     };
-    let ownership = Some(open.default_object_ownership).filter(|ownership| *ownership != ObjectOwnership::BucketOwnerEnforced);
+    let ownership =
+        Some(database.default_object_ownership).filter(|ownership| *ownership != ObjectOwnership::BucketOwnerEnforced);
     let config = ownership.map(|ownership| stored::BucketConfigChange::put(&OwnershipRecord { ownership })).into_iter().collect();
-    let made = match open.objects.create_bucket(CreateBucket { config, ..request.clone() }).await {
+    let made = match database.objects.create_bucket(CreateBucket { config, ..request.clone() }).await {
         // As in the S3 API, ACLs stay disabled until the upgrade is finalized.
-        Err(StoreError::UpgradeRequired(_)) => open.objects.create_bucket(request).await,
+        Err(StoreError::UpgradeRequired(_)) => database.objects.create_bucket(request).await,
         outcome => outcome,
     };
     let made = made.map_err(|error| match error {
@@ -133,25 +134,25 @@ pub async fn create(open: &Database, request: NewBucket) -> ApiResult<Bucket> {
         ),
         other => other.into(),
     })?;
-    view(open, &tenant, &made).await?.ok_or_else(|| ApiError::from(StoreError::NoSuchBucket))
+    view(database, &tenant, &made).await?.ok_or_else(|| ApiError::from(StoreError::NoSuchBucket))
 }
 
-pub async fn set_versioning(open: &Database, tenant: Option<&str>, name: &str, request: SetVersioning) -> ApiResult<Bucket> {
-    let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
+pub async fn set_versioning(database: &Database, tenant: Option<&str>, name: &str, request: SetVersioning) -> ApiResult<Bucket> {
+    let found = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?;
     let versioning = if request.enabled { stored::Versioning::Enabled } else { stored::Versioning::Suspended };
-    open.objects.set_versioning(found.id, versioning).await?;
-    get(open, tenant, name).await
+    database.objects.set_versioning(found.id, versioning).await?;
+    get(database, tenant, name).await
 }
 
-pub async fn set_quota(open: &Database, tenant: Option<&str>, name: &str, request: Quota) -> ApiResult<Bucket> {
-    let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
+pub async fn set_quota(database: &Database, tenant: Option<&str>, name: &str, request: Quota) -> ApiResult<Bucket> {
+    let found = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?;
     let Quota { objects, bytes } = request;
-    open.objects.set_quota(found.id, stored::Quota { objects, bytes }).await?;
-    get(open, tenant, name).await
+    database.objects.set_quota(found.id, stored::Quota { objects, bytes }).await?;
+    get(database, tenant, name).await
 }
 
-pub async fn set_object_lock(open: &Database, tenant: Option<&str>, name: &str, request: ObjectLock) -> ApiResult<Bucket> {
-    let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
+pub async fn set_object_lock(database: &Database, tenant: Option<&str>, name: &str, request: ObjectLock) -> ApiResult<Bucket> {
+    let found = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?;
     let default_retention = request.default_retention.map(|DefaultRetention { mode, days }| {
         if !(1..=stored::RetentionPeriod::DAYS_MAX).contains(&days) {
             let message = format!("the retention period must be 1 to {} days, got {days}", stored::RetentionPeriod::DAYS_MAX);
@@ -164,14 +165,14 @@ pub async fn set_object_lock(open: &Database, tenant: Option<&str>, name: &str, 
         Ok(stored::DefaultRetention { mode, period: stored::RetentionPeriod::Days(days) })
     });
     let lock = stored::LockConfiguration { default_retention: default_retention.transpose()? };
-    open.objects.set_object_lock(found.id, lock).await?;
-    get(open, tenant, name).await
+    database.objects.set_object_lock(found.id, lock).await?;
+    get(database, tenant, name).await
 }
 
 /// Finds the bucket to delete. If the request has a creation time, a newer bucket with the same name does not match.
-pub async fn find_for_removal(open: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<stored::Bucket> {
+pub async fn find_for_removal(database: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<stored::Bucket> {
     let BucketRemoval { tenant, created } = removal;
-    let found = find_bucket(&open.store, &find_tenant(&open.store, tenant.as_deref()).await?, name).await?;
+    let found = find_bucket(&database.store, &find_tenant(&database.store, tenant.as_deref()).await?, name).await?;
     match created {
         Some(created) if *created != iso8601(found.created_ms) => Err(ApiError::not_found(format!(
             "the bucket {name} that was created at {created} no longer exists; another bucket now has its name"
@@ -180,9 +181,9 @@ pub async fn find_for_removal(open: &Database, name: &str, removal: &BucketRemov
     }
 }
 
-pub async fn delete(open: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<Empty> {
-    let found = find_for_removal(open, name, removal).await?;
-    match open.objects.delete_bucket(found.id).await {
+pub async fn delete(database: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<Empty> {
+    let found = find_for_removal(database, name, removal).await?;
+    match database.objects.delete_bucket(found.id).await {
         Err(StoreError::BucketNotEmpty) => {
             let message = "the bucket has objects, versions or delete markers; delete those first. Nothing was changed.";
             Err(ApiError::new(FailureCode::InUse, message))
@@ -193,14 +194,14 @@ pub async fn delete(open: &Database, name: &str, removal: &BucketRemoval) -> Api
 
 /// Describes a bucket from the database that holds it. For a bucket in an additional database, the first database has only the
 /// name and the owner. Returns `None` if the bucket was deleted.
-async fn view(open: &Database, tenant: &administered::Tenant, entry: &stored::Bucket) -> ApiResult<Option<Bucket>> {
+async fn view(database: &Database, tenant: &administered::Tenant, entry: &stored::Bucket) -> ApiResult<Option<Bucket>> {
     let lookup = async {
         if entry.id.database() == 0 {
-            return Ok(Some((entry.clone(), open.store.usage(entry.id).await?)));
+            return Ok(Some((entry.clone(), database.store.usage(entry.id).await?)));
         }
-        let found = open.objects.bucket(entry.tenant, entry.name.as_str()).await?;
+        let found = database.objects.bucket(entry.tenant, entry.name.as_str()).await?;
         let Some(found) = found.filter(|found| found.id == entry.id) else { return Ok(None) };
-        let usage = open.stores.get(found.id.database())?.usage(found.id).await?;
+        let usage = database.stores.get(found.id.database())?.usage(found.id).await?;
         Ok(Some((stored::Bucket::clone(&found), usage)))
     };
     let (found, usage, problem) = match lookup.await {
@@ -210,7 +211,7 @@ async fn view(open: &Database, tenant: &administered::Tenant, entry: &stored::Bu
         Err(error) if entry.id.database() != 0 => (entry.clone(), UsageRecord::default(), Some(error.to_string())),
         Err(error) => return Err(error.into()),
     };
-    let access = authorizer::bucket_facts(&found, open.objects.inherited_block(found.tenant).await?);
+    let access = authorizer::bucket_facts(&found, database.objects.inherited_block(found.tenant).await?);
     // The name's record has another creation time than the bucket, and would give a wrong alias.
     let alias = problem.is_none().then(|| found.alias());
     let has_website = matches!(found.config.get::<WebsiteRecord>(), Ok(Some(_)));
@@ -248,7 +249,7 @@ async fn view(open: &Database, tenant: &administered::Tenant, entry: &stored::Bu
             part_bytes: usage.part_bytes,
             total_bytes: usage.total_bytes(),
         },
-        urls: alias.as_ref().map(|alias| open.endpoints.urls(alias, has_website)).unwrap_or_default(),
+        urls: alias.as_ref().map(|alias| database.endpoints.urls(alias, has_website)).unwrap_or_default(),
         alias,
         problem,
     }))

@@ -39,8 +39,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
 }
 
-async fn find(open: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
-    find_with_settings(open, &find_tenant(&open.store, tenant).await?, name).await
+async fn find(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
+    find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await
 }
 
 /// Parses a position that consists of two parts.
@@ -49,13 +49,13 @@ fn position<A: std::str::FromStr, B: std::str::FromStr>(text: &str) -> ApiResult
     parsed.ok_or_else(|| ApiError::invalid("`after` must be the `next` value of the previous response"))
 }
 
-async fn queues(open: &Database, filter: &TenantFilter, hides_causes: bool) -> ApiResult<List<Queue>> {
-    let only = selected_tenant(&open.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
+async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> ApiResult<List<Queue>> {
+    let only = selected_tenant(&first.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
     let after = filter.after.as_deref().map(position).transpose()?.unwrap_or_default();
     let (mut found, mut next) = (Vec::new(), Some(after));
     // A position is that of any tenant's queue, so a tenant's list has none.
     while let Some(after) = next {
-        let (page, rest) = open.imports.remotes().queues(after, filter.limit.0).await?;
+        let (page, rest) = first.imports.remotes().queues(after, filter.limit.0).await?;
         found.extend(page.into_iter().filter(|queue| only.is_none_or(|only| only == queue.record.tenant)));
         next = rest;
         if only.is_none() {
@@ -65,7 +65,7 @@ async fn queues(open: &Database, filter: &TenantFilter, hides_causes: bool) -> A
     let (mut items, mut tenants) = (Vec::new(), TenantNames::default());
     for QueueStatus { record, lag } in found {
         items.push(Queue {
-            tenant: tenants.name(&open.store, record.tenant).await?,
+            tenant: tenants.name(&first.store, record.tenant).await?,
             bucket: record.bucket_name.to_string(),
             remote: record.remote,
             replicates: record.purpose == Purpose::Replication,
@@ -80,8 +80,8 @@ async fn queues(open: &Database, filter: &TenantFilter, hides_causes: bool) -> A
     Ok(List { items, next: next.map(|(database, queue)| format!("{database}:{queue}")) })
 }
 
-async fn failures(open: &Database, bucket: &Bucket, after: Option<&str>) -> ApiResult<List<ReplicationFailure>> {
-    let page = open.imports.remotes().failures(bucket, after.map(position).transpose()?).await?;
+async fn failures(database: &Database, bucket: &Bucket, after: Option<&str>) -> ApiResult<List<ReplicationFailure>> {
+    let page = database.imports.remotes().failures(bucket, after.map(position).transpose()?).await?;
     let next = page.entries.last().filter(|_| page.is_truncated).map(|((key, sequence), _)| format!("{key}:{sequence}"));
     let items = page.entries.into_iter().filter_map(|((key, _), failure)| {
         failure.map(|(id, cause)| ReplicationFailure { key: key.to_string(), version_id: id.to_string(), cause })
@@ -90,9 +90,9 @@ async fn failures(open: &Database, bucket: &Bucket, after: Option<&str>) -> ApiR
 }
 
 /// A rewind adds versions, which count towards the tenant's size.
-async fn check_size_quota(open: &Database, bucket: &Bucket) -> ApiResult<()> {
-    match open.metering.tenant_limits(bucket.tenant).await?.size {
-        Some(quota) if open.metering.tenant_size(bucket.tenant).await? >= quota => Err(ApiError::new(
+async fn check_size_quota(database: &Database, bucket: &Bucket) -> ApiResult<()> {
+    match database.metering.tenant_limits(bucket.tenant).await?.size {
+        Some(quota) if database.metering.tenant_size(bucket.tenant).await? >= quota => Err(ApiError::new(
             FailureCode::InUse,
             "the tenant has reached its size quota; delete versions, or ask for a higher quota",
         )),
@@ -100,7 +100,7 @@ async fn check_size_quota(open: &Database, bucket: &Bucket) -> ApiResult<()> {
     }
 }
 
-async fn rewind(open: &Database, bucket: &Bucket, request: RewindBucket) -> ApiResult<Rewind> {
+async fn rewind(database: &Database, bucket: &Bucket, request: RewindBucket) -> ApiResult<Rewind> {
     let (RewindBucket { to, prefix, apply, after }, now) = (request, wall_time());
     let to = cairn_config::value::past_time(&to, Duration::from_millis(now.0));
     let to = WallTime(to.map_err(|error| ApiError::invalid(format!("the time is invalid: {error}")))?.as_millis() as u64);
@@ -110,7 +110,7 @@ async fn rewind(open: &Database, bucket: &Bucket, request: RewindBucket) -> ApiR
             "the bucket was created at {created}, so a rewind to {to} would hide every object"
         )));
     }
-    let store = open.stores.get(bucket.id.database())?;
+    let store = database.stores.get(bucket.id.database())?;
     let step = if apply {
         store.rewind(bucket, to, &prefix, now).await
     } else {

@@ -29,9 +29,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 /// The status of all databases. An unavailable additional database is reported in its `problem` field.
-pub async fn catalog(open: &Database) -> ApiResult<CatalogStatus> {
-    let mut status = catalog_of(open).await?;
-    for database in &open.additional {
+pub async fn catalog(first: &Database) -> ApiResult<CatalogStatus> {
+    let mut status = catalog_of(first).await?;
+    for database in &first.additional {
         let outcome = catalog_of(database).await;
         status.further.push(outcome.unwrap_or_else(|error| CatalogStatus {
             may_lack: true,
@@ -42,9 +42,9 @@ pub async fn catalog(open: &Database) -> ApiResult<CatalogStatus> {
     Ok(status)
 }
 
-async fn catalog_of(open: &Database) -> ApiResult<CatalogStatus> {
-    let seen = open.catalog.generations().await.map_err(failed)?;
-    let primary = match &open.below.form {
+async fn catalog_of(database: &Database) -> ApiResult<CatalogStatus> {
+    let seen = database.catalog.generations().await.map_err(failed)?;
+    let primary = match &database.backend.form {
         Mode::Directories(_) => None,
         Mode::Clusters { catalog, .. } => catalog.machine().verified_primary().map(|primary| api::CatalogPrimary {
             host: primary.endpoint.host,
@@ -59,8 +59,8 @@ async fn catalog_of(open: &Database) -> ApiResult<CatalogStatus> {
         generation: now,
         reviewed,
         unattested,
-        zones_differ: open.below.differs_from_catalog(),
-        standby_reads_disabled: open.below.standby_reads_disabled(),
+        zones_differ: database.backend.differs_from_catalog(),
+        standby_reads_disabled: database.backend.standby_reads_disabled(),
         problem: None,
         further: Vec::new(),
     })
@@ -68,8 +68,8 @@ async fn catalog_of(open: &Database) -> ApiResult<CatalogStatus> {
 
 /// Selects a catalog database. With several there is no default: if the wrong one were marked as restored, garbage collection
 /// would continue on the right one.
-fn database(open: &Database, number: Option<usize>) -> ApiResult<&Database> {
-    let last = open.additional.len();
+fn database(first: &Database, number: Option<usize>) -> ApiResult<&Database> {
+    let last = first.additional.len();
     match number {
         None if last > 0 => Err(ApiError::invalid(format!(
             "the store has several catalog databases; choose one from 0 to {last} with --database"
@@ -77,31 +77,31 @@ fn database(open: &Database, number: Option<usize>) -> ApiResult<&Database> {
         number => {
             let number = number.unwrap_or_default();
             let none = || ApiError::invalid(format!("the store has no catalog database {number}; the last one is {last}"));
-            open.databases().nth(number).ok_or_else(none)
+            first.databases().nth(number).ok_or_else(none)
         }
     }
 }
 
 /// Pauses garbage collection (P5), and then takes over the clusters (P8).
-pub async fn restored(open: &Database, request: RestoredCatalog) -> ApiResult<CatalogStatus> {
-    let restored = database(open, request.database)?;
+pub async fn restored(first: &Database, request: RestoredCatalog) -> ApiResult<CatalogStatus> {
+    let restored = database(first, request.database)?;
     restored.catalog.note_restored().await.map_err(failed)?;
-    if let Mode::Clusters { states, .. } = &restored.below.form {
+    if let Mode::Clusters { states, .. } = &restored.backend.form {
         take_over(states).await.map_err(|reason| ApiError::new(FailureCode::InUse, reason))?;
     }
-    catalog(open).await
+    catalog(first).await
 }
 
 /// The review covers only the given generation and timeline, not later ones.
-pub async fn reviewed(open: &Database, request: ReviewedCatalog) -> ApiResult<CatalogStatus> {
+pub async fn reviewed(first: &Database, request: ReviewedCatalog) -> ApiResult<CatalogStatus> {
     let ReviewedCatalog { generation, unattested, database: number } = request;
     let seen = Generations { now: generation, reviewed: 0, unattested };
-    let reviewed = database(open, number)?;
-    if reviewed.below.differs_from_catalog() {
+    let reviewed = database(first, number)?;
+    if reviewed.backend.differs_from_catalog() {
         return refused("the SeaweedFS clusters do not match this catalog; see `cairn admin catalog status`");
     }
     reviewed.catalog.note_reviewed(seen).await.map_err(failed)?;
-    catalog(open).await
+    catalog(first).await
 }
 
 fn failed(error: cairn_catalog::CatalogError) -> ApiError {
@@ -116,11 +116,11 @@ fn failed(error: cairn_catalog::CatalogError) -> ApiError {
 const OUTAGE_MIN: Duration = Duration::from_secs(60);
 
 /// Finds a zone and its cluster by name.
-pub(super) fn find<'a>(admin: &Admin, open: &'a Database, name: &str) -> ApiResult<(ZoneIndex, &'a ClusterState)> {
+pub(super) fn find<'a>(admin: &Admin, database: &'a Database, name: &str) -> ApiResult<(ZoneIndex, &'a ClusterState)> {
     let zone =
         ZoneIndex::ALL.into_iter().zip(&admin.zone_locations).find_map(|(zone, (own, _))| (own.as_str() == name).then_some(zone));
     let zone = zone.ok_or_else(|| ApiError::not_found(format!("there is no zone {name:?}")))?;
-    match &open.below.form {
+    match &database.backend.form {
         Mode::Clusters { states, .. } => Ok((zone, &*states[zone.get()])),
         Mode::Directories(_) => Err(ApiError::invalid(
             "this command is for SeaweedFS zones. An embedded zone is rebuilt automatically when its directory is empty",
@@ -133,10 +133,10 @@ pub(super) fn refused<T>(message: &str) -> ApiResult<T> {
 }
 
 /// Starts a new incarnation of the zone in all databases.
-pub async fn replace(admin: &Admin, open: &Database, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
-    let (zone, _) = find(admin, open, name)?;
+pub async fn replace(admin: &Admin, first: &Database, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
+    let (zone, _) = find(admin, first, name)?;
     let mut incarnations = Vec::new();
-    for database in open.databases() {
+    for database in first.databases() {
         incarnations.push(database.catalog.zones().await.map_err(failed)?.zones[zone.get()].incarnation.0);
     }
     // An interruption or a restore can leave a database on an older incarnation. Only such databases advance.
@@ -151,21 +151,21 @@ pub async fn replace(admin: &Admin, open: &Database, name: &str, request: Replac
     if present != before {
         return refused(&format!("zone {name} is at incarnation {present}, not {before}"));
     }
-    let behind = open.databases().zip(incarnations).filter(|(_, incarnation)| *incarnation == before);
+    let behind = first.databases().zip(incarnations).filter(|(_, incarnation)| *incarnation == before);
     let losses: Vec<impact::Loss<'_>> = behind.map(|(database, _)| (database, None)).collect();
     for is_refreshed in [false, true] {
         for (database, _) in &losses {
             check_outage(admin, database, name).await?;
         }
         if !is_refreshed {
-            impact::refresh(open).await?;
+            impact::refresh(first).await?;
         }
     }
     let impact = impact::check(admin, zone, &losses, request.accept_data_loss).await?;
     for other in ZoneIndex::ALL.into_iter().filter(|other| *other != zone && !request.accept_data_loss) {
         // The figures cannot know what a quarantined volume has lost. With two zones offline, this gateway may be cut off.
         let is_doubtful = |(database, _): &impact::Loss<'_>| {
-            database.below.phase(other) != ZonePhase::Serving || database.below.has_unverified_volumes(other)
+            database.backend.phase(other) != ZonePhase::Serving || database.backend.has_unverified_volumes(other)
         };
         if losses.iter().any(is_doubtful) {
             let (other, _) = &admin.zone_locations[other.get()];
@@ -185,8 +185,8 @@ pub async fn replace(admin: &Admin, open: &Database, name: &str, request: Replac
 }
 
 /// Checks that the zone has been unavailable for long enough, and that the catalog can be trusted.
-async fn check_outage(admin: &Admin, open: &Database, name: &str) -> ApiResult<()> {
-    let (_, state) = find(admin, open, name)?;
+async fn check_outage(admin: &Admin, database: &Database, name: &str) -> ApiResult<()> {
+    let (_, state) = find(admin, database, name)?;
     match state.phase() {
         Phase::Unreachable(_) | Phase::Unproven(_) if state.lasts() >= OUTAGE_MIN => {}
         Phase::Serving => {
@@ -202,22 +202,22 @@ async fn check_outage(admin: &Admin, open: &Database, name: &str) -> ApiResult<(
             ));
         }
     }
-    if open.catalog.generations().await.map_err(failed)?.has_unreviewed_loss() {
+    if database.catalog.generations().await.map_err(failed)?.has_unreviewed_loss() {
         return refused("the catalog may have lost writes and must be reviewed first; see `cairn admin catalog status`");
     }
     Ok(())
 }
 
 /// Each volume belongs to one database.
-pub async fn decommission(admin: &Admin, open: &Database, name: &str, request: GiveUpVolumes) -> ApiResult<LostVolumes> {
+pub async fn decommission(admin: &Admin, first: &Database, name: &str, request: GiveUpVolumes) -> ApiResult<LostVolumes> {
     if request.volumes.is_empty() {
         return Err(ApiError::invalid("at least one volume is required"));
     }
-    let (zone, _) = find(admin, open, name)?;
-    impact::refresh(open).await?;
+    let (zone, _) = find(admin, first, name)?;
+    impact::refresh(first).await?;
     let mut volumes: BTreeSet<u32> = request.volumes.into_iter().collect();
     let mut by_database = Vec::new();
-    for database in open.databases() {
+    for database in first.databases() {
         let (_, state) = find(admin, database, name)?;
         let missing = state.missing();
         let (own_volumes, others) = volumes.into_iter().partition::<BTreeSet<u32>, _>(|volume| missing.contains(volume));

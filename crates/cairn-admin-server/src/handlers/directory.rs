@@ -187,15 +187,15 @@ pub async fn adopt_tenant(store: &Store, name: &str, request: AdoptTenant) -> Ap
 }
 
 /// Its accounts go with it, because keys and buckets create them without the caller's notice.
-pub async fn delete_tenant(open: &Database, name: &str) -> ApiResult<Empty> {
-    let store = &open.store;
+pub async fn delete_tenant(database: &Database, name: &str) -> ApiResult<Empty> {
+    let store = &database.store;
     let found = find_tenant(store, Some(name)).await?;
     if found.id == TenantId::DEFAULT {
         return Err(ApiError::new(FailureCode::InUse, "the default tenant cannot be deleted"));
     }
     let in_use = |what: &str| ApiError::new(FailureCode::InUse, format!("the tenant {name:?} {what}"));
     let accounts = accounts_where(store, |account| account.tenant == found.id).await?;
-    if let Some(possession) = first_possession(open, found.id, &accounts).await? {
+    if let Some(possession) = first_possession(database, found.id, &accounts).await? {
         return Err(in_use(&format!("still has {possession}. Nothing was changed.")));
     }
     let deletion = async {
@@ -213,20 +213,24 @@ pub async fn delete_tenant(open: &Database, name: &str) -> ApiResult<Empty> {
 }
 
 /// Describes something that keeps a tenant from being deleted, with the next step.
-async fn first_possession(open: &Database, tenant: TenantId, accounts: &[administered::Account]) -> ApiResult<Option<String>> {
+async fn first_possession(
+    database: &Database,
+    tenant: TenantId,
+    accounts: &[administered::Account],
+) -> ApiResult<Option<String>> {
     let request = ListBuckets { tenant, prefix: String::new(), after: None, limit: 1 };
-    if let Some(bucket) = open.objects.list_buckets(request).await?.entries.first() {
+    if let Some(bucket) = database.objects.list_buckets(request).await?.entries.first() {
         return Ok(Some(format!("the bucket {}; delete its buckets first", bucket.name)));
     }
     for account in accounts {
-        if let Some(key) = open.store.list_access_keys(Some(account.id), None, 1).await?.entries.first() {
+        if let Some(key) = database.store.list_access_keys(Some(account.id), None, 1).await?.entries.first() {
             return Ok(Some(match &key.details.role {
                 Some(role) => format!("the role {}; delete its roles first, with `cairn admin role delete`", role.name),
                 None => format!("the key {}; revoke its keys first", key.access_key_id),
             }));
         }
     }
-    let trashed = super::trash::of_tenant(&open.store, tenant).await?;
+    let trashed = super::trash::of_tenant(&database.store, tenant).await?;
     Ok(trashed
         .first()
         .map(|bucket| format!("the bucket {} in the trash; wait until it is purged, or restore and delete it", bucket.name)))

@@ -18,29 +18,30 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::RemoveDomain(domain)| remove(context.database()?, &domain).await)
 }
 
-pub async fn list(open: &Database, after: Option<String>, limit: u32) -> ApiResult<List<Domain>> {
-    let page = open.store.list_settings::<DomainRecord>("", after, limit).await?;
+pub async fn list(database: &Database, after: Option<String>, limit: u32) -> ApiResult<List<Domain>> {
+    let page = database.store.list_settings::<DomainRecord>("", after, limit).await?;
     let next = if page.is_truncated { page.entries.last().map(|(name, _)| name.clone()) } else { None };
     let mut items = Vec::new();
     for (name, record) in page.entries {
-        items.push(view(open, name, record).await?);
+        items.push(view(database, name, record).await?);
     }
     Ok(List { items, next })
 }
 
 /// Adding the same domain again succeeds.
-pub async fn add(open: &Database, request: NewDomain) -> ApiResult<Domain> {
+pub async fn add(database: &Database, request: NewDomain) -> ApiResult<Domain> {
     let name = parse_name(&request.domain)?;
-    if open.endpoints.is_own(&name) {
+    if database.endpoints.is_own(&name) {
         return Err(ApiError::invalid(format!(
             "the service itself uses {name} (--domain, --website-domain or --public-url); choose a name outside those domains"
         )));
     }
-    let tenant = find_tenant(&open.store, request.tenant.as_deref()).await?;
-    let alias = find_with_settings(open, &tenant, &request.bucket).await?.alias();
+    let tenant = find_tenant(&database.store, request.tenant.as_deref()).await?;
+    let alias = find_with_settings(database, &tenant, &request.bucket).await?.alias();
     let record = DomainRecord { alias, is_website: request.website };
-    match open.store.put_setting(&name, &record, SettingCondition::Absent).await {
-        Err(StoreError::PreconditionFailed) if open.store.setting::<DomainRecord>(&name).await?.as_ref() == Some(&record) => {}
+    match database.store.put_setting(&name, &record, SettingCondition::Absent).await {
+        Err(StoreError::PreconditionFailed) if database.store.setting::<DomainRecord>(&name).await?.as_ref() == Some(&record) => {
+        }
         Err(StoreError::PreconditionFailed) => {
             let message =
                 format!("the domain {name} is in use; run `cairn admin domain remove {name}` first. Nothing was changed.");
@@ -48,17 +49,17 @@ pub async fn add(open: &Database, request: NewDomain) -> ApiResult<Domain> {
         }
         outcome => outcome?,
     }
-    view(open, name, record).await
+    view(database, name, record).await
 }
 
-pub async fn remove(open: &Database, domain: &str) -> ApiResult<Empty> {
+pub async fn remove(database: &Database, domain: &str) -> ApiResult<Empty> {
     let name = parse_name(domain)?;
     // The cache may not know yet of a domain that another gateway has added.
-    let stored = open.store.list_settings::<DomainRecord>(&name, None, 1).await;
+    let stored = database.store.list_settings::<DomainRecord>(&name, None, 1).await;
     if stored.is_ok_and(|page| page.entries.iter().all(|(found, _)| *found != name)) {
         return Err(ApiError::not_found(format!("there is no custom domain {name}; see `cairn admin domain list`")));
     }
-    open.store.delete_setting::<DomainRecord>(&name, SettingCondition::None).await?;
+    database.store.delete_setting::<DomainRecord>(&name, SettingCondition::None).await?;
     Ok(Empty {})
 }
 
@@ -71,15 +72,15 @@ fn parse_name(text: &str) -> ApiResult<String> {
     })
 }
 
-async fn view(open: &Database, domain: String, record: DomainRecord) -> ApiResult<Domain> {
+async fn view(database: &Database, domain: String, record: DomainRecord) -> ApiResult<Domain> {
     let DomainRecord { alias, is_website } = record;
     let found = match alias_bucket_id(&alias) {
         // An unavailable additional database affects only its own buckets.
-        Some(id) => open.objects.bucket_by_id(id).await.ok().flatten().filter(|bucket| bucket.alias() == alias),
+        Some(id) => database.objects.bucket_by_id(id).await.ok().flatten().filter(|bucket| bucket.alias() == alias),
         None => None,
     };
     let tenant = match &found {
-        Some(bucket) => open.store.tenant(bucket.tenant).await?.map(|tenant| tenant.name.to_string()),
+        Some(bucket) => database.store.tenant(bucket.tenant).await?.map(|tenant| tenant.name.to_string()),
         None => None,
     };
     Ok(Domain { domain, alias, bucket: found.map(|bucket| bucket.name.to_string()), tenant, website: is_website })

@@ -29,9 +29,9 @@ fn failed(error: ZoneError) -> ApiError {
 /// Drains the server in all databases. A request that fails part of the way can be repeated.
 pub async fn drain(admin: &Arc<Admin>, name: &str, request: DrainServer) -> ApiResult<DrainedServer> {
     let server = request.server.trim().trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/');
-    let open = admin.open()?;
-    let (zone, mut clusters) = (find(admin, open, name)?.0, Vec::new());
-    for database in open.databases() {
+    let first = admin.database()?;
+    let (zone, mut clusters) = (find(admin, first, name)?.0, Vec::new());
+    for database in first.databases() {
         let cluster = find(admin, database, name)?.1.zone();
         clusters
             .push((database, cluster.ok_or_else(|| ApiError::unavailable(format!("the cluster of zone {name} is not open")))?));
@@ -43,7 +43,7 @@ pub async fn drain(admin: &Arc<Admin>, name: &str, request: DrainServer) -> ApiR
             .then_some(response)
             .ok_or_else(|| ApiError::not_found(format!("{server} is not being drained in zone {name}")));
     }
-    impact::refresh(open).await?;
+    impact::refresh(first).await?;
     let mut plans = Vec::new();
     for (database, cluster) in &clusters {
         plans.push((*database, cluster.plan_drain(server).await.map_err(failed)?));
@@ -58,7 +58,7 @@ pub async fn drain(admin: &Arc<Admin>, name: &str, request: DrainServer) -> ApiR
     }
     let is_accepted = request.accept_shared_disks && plans.iter().any(|(_, plan)| plan.servers_left < DISKS_NEEDED);
     if is_accepted {
-        response.accepting_classes = accept_in_classes(open, request.dry_run).await?;
+        response.accepting_classes = accept_in_classes(first, request.dry_run).await?;
     }
     for ((database, plan), (_, cluster)) in plans.iter().zip(&clusters).filter(|_| !request.dry_run) {
         if is_accepted {
@@ -119,12 +119,12 @@ fn objections(name: &str, request: &DrainServer, found: &DrainedServer) -> Optio
 }
 
 /// Lets the erasure-coded classes accept shared disks, so that `zone wait` does too. Returns those that did not yet.
-async fn accept_in_classes(open: &Database, is_dry_run: bool) -> ApiResult<Vec<String>> {
-    let (layouts, mut changed) = (open.store.class_layouts().await?, Vec::new());
+async fn accept_in_classes(database: &Database, is_dry_run: bool) -> ApiResult<Vec<String>> {
+    let (layouts, mut changed) = (database.store.class_layouts().await?, Vec::new());
     let strict = StorageClassRecord { layout: Layout::ErasureCoded, accepts_shared_disks: false };
     for class in StorageClass::ALL.into_iter().filter(|class| layouts.get(*class) == strict) {
         if !is_dry_run {
-            open.store.set_class_layout(class, StorageClassRecord { accepts_shared_disks: true, ..strict }).await?;
+            database.store.set_class_layout(class, StorageClassRecord { accepts_shared_disks: true, ..strict }).await?;
         }
         changed.push(class.name().to_owned());
     }

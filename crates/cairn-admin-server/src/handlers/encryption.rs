@@ -69,8 +69,8 @@ async fn enable(database: &Database, name: &str, query: InTenant, enabled: bool)
 }
 
 async fn status(admin: &Admin) -> ApiResult<EncryptionStatus> {
-    let open = admin.open()?;
-    let (store, file) = (&open.store, &open.below.file_keys);
+    let database = admin.database()?;
+    let (store, file) = (&database.store, &database.backend.file_keys);
     let keys = store.master_keys().await?;
     let setting: Option<StoreEncryptionRecord> = store.setting("").await?;
     let ids: BTreeSet<_> = keys.held.iter().chain(keys.in_use.keys()).chain([&keys.current]).collect();
@@ -90,7 +90,7 @@ async fn status(admin: &Admin) -> ApiResult<EncryptionStatus> {
             access_keys: used.access_keys,
             key_versions: used.key_versions,
             in_file: file.contains(*id).then_some(form),
-            shares: open.below.key_shares.as_ref().map(|shares| shares.share_count(*id)),
+            shares: database.backend.key_shares.as_ref().map(|shares| shares.share_count(*id)),
         });
     }
     master_keys.sort_by_key(|key| key.state);
@@ -106,15 +106,15 @@ async fn status(admin: &Admin) -> ApiResult<EncryptionStatus> {
 async fn rotate(admin: &Admin) -> ApiResult<EncryptionStatus> {
     // The store must not move to a key that no gateway can start with.
     vault::verify(admin).await?;
-    let open = admin.open()?;
-    let (store, file) = (&open.store, &open.below.file_keys);
+    let first_database = admin.database()?;
+    let (store, file) = (&first_database.store, &first_database.backend.file_keys);
     store.check_rotation().await?;
     let keys = store.master_keys().await?;
     let is_unfinished = keys.in_use.keys().any(|id| keys.retired.contains(id));
     // Once Vault wraps a key, a rotation never selects or generates one that is on a disk in the clear (K1).
     let is_eligible = |id| file.is_wrapped(id) || !file.has_wrapped();
     let spare = keys.held.iter().rfind(|id| **id != keys.current && !keys.retired.contains(id) && is_eligible(**id));
-    let to = match (&open.below.key_shares, spare) {
+    let to = match (&first_database.backend.key_shares, spare) {
         _ if is_unfinished => keys.current,
         // A spare key of an embedded store may be left from a crash, and lack a share (C4).
         (Some(shares), _) if !file.has_wrapped() => {
@@ -147,9 +147,9 @@ async fn rotate(admin: &Admin) -> ApiResult<EncryptionStatus> {
         error.message += " The rotation may be incomplete: run `cairn admin master-key rotate` again.";
         error
     };
-    if open.below.key_shares.is_none() {
+    if first_database.backend.key_shares.is_none() {
         // First, so that a gateway without the new key no longer starts.
-        for database in open.databases() {
+        for database in first_database.databases() {
             record_master_key(&*database.catalog, to).await.map_err(|error| incomplete(ApiError::unavailable(error.0)))?;
         }
     }
@@ -158,8 +158,8 @@ async fn rotate(admin: &Admin) -> ApiResult<EncryptionStatus> {
 }
 
 async fn destroy(admin: &Admin, id: &str) -> ApiResult<EncryptionStatus> {
-    let open = admin.open()?;
-    let keys = open.store.master_keys().await?;
+    let database = admin.database()?;
+    let keys = database.store.master_keys().await?;
     let Some(id) = keys.held.iter().copied().find(|held| held.to_string().eq_ignore_ascii_case(id.trim())) else {
         return Err(ApiError::not_found("there is no such master key; `cairn admin master-key status` lists them"));
     };
@@ -167,13 +167,13 @@ async fn destroy(admin: &Admin, id: &str) -> ApiResult<EncryptionStatus> {
         let message = format!("master key {id} is still in use. Run `cairn admin master-key rotate` first. Nothing was changed.");
         return Err(ApiError::new(FailureCode::InUse, message));
     }
-    let Some(shares) = open.below.key_shares.as_ref().filter(|_| !open.below.file_keys.contains(id)) else {
+    let Some(shares) = database.backend.key_shares.as_ref().filter(|_| !database.backend.file_keys.contains(id)) else {
         return Err(ApiError::invalid(format!(
             "master key {id} is unused, but Cairn does not change the master key file. Remove the key's line on every gateway once \
              you no longer need the backups from before the rotation. If the key also has shares, restart and destroy it \
              then."
         )));
     };
-    shares.destroy_key(&open.store, id).await.map_err(|error| ApiError::unavailable(error.0))?;
+    shares.destroy_key(&database.store, id).await.map_err(|error| ApiError::unavailable(error.0))?;
     status(admin).await
 }

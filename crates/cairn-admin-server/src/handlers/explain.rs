@@ -24,20 +24,20 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 pub async fn explain(admin: &Admin, query: AccessQuery) -> ApiResult<AccessExplanation> {
-    let open = admin.open()?;
+    let database = admin.database()?;
     let action = action(&query)?;
     let mut context = NotingContext { values: plain_context(&query, admin)?, notes: RefCell::default() };
-    let (access_key, tenant) = find_client(open, &query, WallTime(context.values.now_ms)).await?;
+    let (access_key, tenant) = find_client(database, &query, WallTime(context.values.now_ms)).await?;
     let bucket_name = query.bucket.as_deref().unwrap_or_default();
-    let bucket = find_bucket(open, tenant, bucket_name).await?;
+    let bucket = find_bucket(database, tenant, bucket_name).await?;
     if action == Action::PutObject {
         add_kms_key(&mut context.values.headers, bucket.as_deref());
     }
-    let inherited_block = open.objects.inherited_block(bucket.as_ref().map_or(tenant, |bucket| bucket.tenant)).await?;
+    let inherited_block = database.objects.inherited_block(bucket.as_ref().map_or(tenant, |bucket| bucket.tenant)).await?;
     let key = query.key.as_deref().filter(|_| action.resource_type() == ResourceType::Object);
     let head = match (&bucket, key) {
         (Some(bucket), Some(key)) if action.needs_existing_object() => {
-            find_version(open, bucket, key, query.version_id.as_deref()).await?
+            find_version(database, bucket, key, query.version_id.as_deref()).await?
         }
         _ => None,
     };
@@ -144,19 +144,19 @@ fn pairs(lines: Option<&str>, separator: char, problem: &str) -> ApiResult<Vec<(
 }
 
 /// Returns the client's credentials, and the tenant in which to find the bucket.
-async fn find_client(open: &Database, query: &AccessQuery, now: WallTime) -> ApiResult<(Option<Arc<AccessKey>>, TenantId)> {
-    let tenant = find_tenant(&open.store, query.tenant.as_deref()).await?;
+async fn find_client(database: &Database, query: &AccessQuery, now: WallTime) -> ApiResult<(Option<Arc<AccessKey>>, TenantId)> {
+    let tenant = find_tenant(&database.store, query.tenant.as_deref()).await?;
     let key = match (query.access_key_id.as_deref(), query.role.as_deref()) {
         (None, None) => return Ok((None, tenant.id)),
         (Some(_), Some(_)) => return Err(ApiError::invalid("name an access key or a role, not both")),
-        (Some(id), None) => open.objects.access_key(id).await?.filter(|key| !key.has_expired(now)).ok_or_else(|| {
+        (Some(id), None) => database.objects.access_key(id).await?.filter(|key| !key.has_expired(now)).ok_or_else(|| {
             ApiError::not_found(
                 "there is no such key, or it has expired, so all its requests are refused; see `cairn admin key list`. For \
                  temporary credentials, name their key or role.",
             )
         })?,
         (None, Some(name)) => {
-            let role = open.objects.credentials().role(tenant.name.as_str(), name).await?;
+            let role = database.objects.credentials().role(tenant.name.as_str(), name).await?;
             let role = role.ok_or_else(|| {
                 ApiError::not_found(format!("the tenant {} has no role {name:?}; see `cairn admin role list`", tenant.name))
             })?;
@@ -168,18 +168,23 @@ async fn find_client(open: &Database, query: &AccessQuery, now: WallTime) -> Api
     Ok((Some(key), tenant))
 }
 
-async fn find_bucket(open: &Database, tenant: TenantId, name: &str) -> ApiResult<Option<Arc<Bucket>>> {
+async fn find_bucket(database: &Database, tenant: TenantId, name: &str) -> ApiResult<Option<Arc<Bucket>>> {
     if name.is_empty() {
         return Ok(None);
     }
     name.parse::<BucketName>().map_err(|error| ApiError::invalid(error.to_string()))?;
     Ok(match alias_bucket_id(name) {
-        Some(id) => open.objects.bucket_by_id(id).await?.filter(|bucket| bucket.alias() == name),
-        None => open.objects.bucket(tenant, name).await?,
+        Some(id) => database.objects.bucket_by_id(id).await?.filter(|bucket| bucket.alias() == name),
+        None => database.objects.bucket(tenant, name).await?,
     })
 }
 
-async fn find_version(open: &Database, bucket: &Bucket, key: &str, version_id: Option<&str>) -> ApiResult<Option<ObjectHead>> {
+async fn find_version(
+    database: &Database,
+    bucket: &Bucket,
+    key: &str,
+    version_id: Option<&str>,
+) -> ApiResult<Option<ObjectHead>> {
     let key = key.parse::<ObjectKey>().map_err(|error| ApiError::invalid(error.to_string()))?;
     let version_id = version_id
         .map(|text| {
@@ -187,7 +192,7 @@ async fn find_version(open: &Database, bucket: &Bucket, key: &str, version_id: O
             id.ok_or_else(|| ApiError::invalid("a version ID is null or 32 hexadecimal digits"))
         })
         .transpose()?;
-    match open.objects.head_object(GetObject { bucket: bucket.id, key, version_id, part_number: None }).await {
+    match database.objects.head_object(GetObject { bucket: bucket.id, key, version_id, part_number: None }).await {
         Ok(head) => Ok(Some(head)),
         Err(StoreError::NoSuchKey | StoreError::NoSuchVersion | StoreError::IsDeleteMarker { .. }) => Ok(None),
         Err(error) => Err(error.into()),

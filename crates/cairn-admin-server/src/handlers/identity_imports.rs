@@ -27,14 +27,14 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::ImportIdentities(body)| import(context.database()?, body).await)
 }
 
-async fn import(open: &Database, request: NewIdentityImport) -> ApiResult<IdentityImport> {
+async fn import(database: &Database, request: NewIdentityImport) -> ApiResult<IdentityImport> {
     let NewIdentityImport { export, tenant, root_user, dry_run } = request;
-    let tenant = find_tenant(&open.store, tenant.as_deref()).await?;
+    let tenant = find_tenant(&database.store, tenant.as_deref()).await?;
     let source = if matches!(export, IdentitySource::Minio(_)) { "MinIO" } else { "SeaweedFS" };
     // Thousands of policies would hold up the requests that share this thread.
     let translated = tokio::task::spawn_blocking(move || translate(&export, root_user.as_deref())).await;
     let translated = translated.map_err(|_| ApiError::new(FailureCode::Internal, "the translation failed"))??;
-    let importer = Importer { open, tenant: &tenant, source, dry_run };
+    let importer = Importer { database, tenant: &tenant, source, dry_run };
     let mut identities = Vec::new();
     for ForeignIdentity { user, access_key_id, key, notes } in translated {
         let (outcome, reason) = match &key {
@@ -65,7 +65,7 @@ fn wall(seconds: u64) -> WallTime {
 }
 
 struct Importer<'a> {
-    open: &'a Database,
+    database: &'a Database,
     tenant: &'a Tenant,
     source: &'static str,
     dry_run: bool,
@@ -74,7 +74,7 @@ struct Importer<'a> {
 impl Importer<'_> {
     /// Returns the outcome, and its reason if the key does not work afterwards.
     async fn import(&self, user: &str, id: &str, key: &ForeignKey) -> ApiResult<(IdentityOutcome, Option<String>)> {
-        let store = &self.open.store;
+        let store = &self.database.store;
         let skipped = |reason: String| Ok((IdentityOutcome::Skipped, Some(reason)));
         let conflict = |difference: &str| {
             let reason = format!("A key with this ID exists {difference}. To replace it, revoke it and import again.");
@@ -91,7 +91,7 @@ impl Importer<'_> {
         let expires_wall = key.expires.map(wall);
         let mut expires = None;
         if let Some(ends) = expires_wall {
-            let now = now(self.open).await?;
+            let now = now(self.database).await?;
             if ends.0 <= now.wall.0 {
                 return skipped("The key has expired.".to_owned());
             }

@@ -62,8 +62,8 @@ impl Count {
 }
 
 /// Probes every cluster, so that a decision covers the failures of the last seconds.
-pub async fn refresh(open: &Database) -> ApiResult<()> {
-    let states = open.databases().flat_map(|database| match &database.below.form {
+pub async fn refresh(first: &Database) -> ApiResult<()> {
+    let states = first.databases().flat_map(|database| match &database.backend.form {
         Mode::Clusters { states, .. } => &states[..],
         Mode::Directories(_) => &[],
     });
@@ -75,7 +75,7 @@ pub async fn refresh(open: &Database) -> ApiResult<()> {
 /// The figures of the data that has a copy in what is lost. `None` if the count needs more time.
 async fn count(admin: &Admin, zone: ZoneIndex, losses: &[Loss<'_>]) -> ApiResult<Option<Figures>> {
     let inputs_of = |(database, volumes): &Loss<'_>| {
-        let faults = |zone: ZoneIndex| (database.below.incarnation(zone), database.below.slots[zone.get()].fault_signature());
+        let faults = |zone: ZoneIndex| (database.backend.incarnation(zone), database.backend.slots[zone.get()].fault_signature());
         (volumes.clone(), ZoneIndex::ALL.map(faults).to_vec())
     };
     let inputs = (zone, losses.iter().map(inputs_of).collect());
@@ -101,9 +101,9 @@ async fn is_redundant(zone: ZoneIndex, database: &Database) -> bool {
     let incomplete = database.catalog.incomplete_blobs(ListIncomplete { zones, from: None, limit: 1 });
     let Ok((view, incomplete)) = futures::try_join!(database.catalog.zones(), incomplete) else { return false };
     let is_sound = |other: ZoneIndex| {
-        database.below.is_online(other)
+        database.backend.is_online(other)
             && view.zones[other.get()].rebuild.is_none()
-            && database.below.slots[other.get()].fault_signature().is_none()
+            && database.backend.slots[other.get()].fault_signature().is_none()
     };
     incomplete.blobs.is_empty() && zones.iter().all(is_sound)
 }

@@ -43,16 +43,16 @@ fn parse_id(text: &str) -> ApiResult<BucketId> {
     text.parse().map(BucketId).map_err(|_| ApiError::invalid(format!("an import's ID is a number, not {text:?}")))
 }
 
-async fn destination(open: &Database, remote: String, bucket: &str, tenant: Option<&str>) -> ApiResult<Destination> {
-    let (name, tenant) = (parse_new_name(bucket)?, find_tenant(&open.store, tenant).await?);
-    Ok(Destination { remote, name, tenant: tenant.id, owner: default_account(&open.store, &tenant).await?.id })
+async fn destination(database: &Database, remote: String, bucket: &str, tenant: Option<&str>) -> ApiResult<Destination> {
+    let (name, tenant) = (parse_new_name(bucket)?, find_tenant(&database.store, tenant).await?);
+    Ok(Destination { remote, name, tenant: tenant.id, owner: default_account(&database.store, &tenant).await?.id })
 }
 
-async fn start(open: &Database, request: NewImport) -> ApiResult<Import> {
-    check_names_are_known(open).await?;
-    let to = destination(open, request.remote, &request.bucket, request.tenant.as_deref()).await?;
+async fn start(database: &Database, request: NewImport) -> ApiResult<Import> {
+    check_names_are_known(database).await?;
+    let to = destination(database, request.remote, &request.bucket, request.tenant.as_deref()).await?;
     let options = StartOptions { bytes_per_second: request.bytes_per_second, ignores_etags: request.ignore_etags };
-    Ok(open.imports.start_import(&to, options).await?)
+    Ok(database.imports.start_import(&to, options).await?)
 }
 
 impl From<RemoteError> for ApiError {

@@ -17,7 +17,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 pub(super) async fn list(admin: &Admin) -> ApiResult<List<Job>> {
-    let listings: Vec<_> = admin.open()?.databases().map(|database| database.store.jobs().list()).collect();
+    let listings: Vec<_> = admin.database()?.databases().map(|database| database.store.jobs().list()).collect();
     let mut items = Vec::new();
     for (database, listed) in futures::future::join_all(listings).await.into_iter().enumerate() {
         items.extend(listed.into_iter().map(|job| view(admin, database, job)));
@@ -55,8 +55,8 @@ fn view(admin: &Admin, database: usize, ListedJob { status, holder, is_standby }
 }
 
 /// Each catalog database has its own setting. After an error, repeating the request changes the remaining ones.
-async fn set_paused(open: &Database, name: &str, paused: bool) -> ApiResult<JobChange> {
-    let (name, statuses) = (name.trim().to_ascii_lowercase().replace('_', "-"), open.store.jobs().statuses());
+async fn set_paused(first: &Database, name: &str, paused: bool) -> ApiResult<JobChange> {
+    let (name, statuses) = (name.trim().to_ascii_lowercase().replace('_', "-"), first.store.jobs().statuses());
     let pausable: BTreeSet<&str> = statuses.iter().filter(|job| job.is_pausable).map(|job| job.name.as_str()).collect();
     if !pausable.contains(name.as_str()) {
         let choices = format!("these jobs can be paused: {}", Vec::from_iter(pausable).join(", "));
@@ -67,7 +67,7 @@ async fn set_paused(open: &Database, name: &str, paused: bool) -> ApiResult<JobC
         });
     }
     let mut changed = false;
-    for store in open.databases().map(|database| database.store.clone()).collect::<Vec<_>>() {
+    for store in first.databases().map(|database| database.store.clone()).collect::<Vec<_>>() {
         changed |= store.jobs().set_paused(&name, paused).await?;
     }
     Ok(JobChange { name, paused, changed })

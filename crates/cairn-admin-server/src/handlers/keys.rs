@@ -42,23 +42,23 @@ impl Names {
         Self { tenants: TenantNames::of(tenant), ..Self::default() }
     }
 
-    async fn bucket(&mut self, open: &Database, id: BucketId) -> ApiResult<Option<String>> {
+    async fn bucket(&mut self, database: &Database, id: BucketId) -> ApiResult<Option<String>> {
         if let Some(name) = self.buckets.get(&id) {
             return Ok(name.clone());
         }
-        let found = open.catalog.bucket(id).await.map_err(AdministrationError::from)?;
+        let found = database.catalog.bucket(id).await.map_err(AdministrationError::from)?;
         let name = found.map(|found| found.record.name.to_string());
         self.buckets.insert(id, name.clone());
         Ok(name)
     }
 
-    pub(super) async fn key(&mut self, open: &Database, found: AccessKeyInfo) -> ApiResult<Key> {
+    pub(super) async fn key(&mut self, database: &Database, found: AccessKeyInfo) -> ApiResult<Key> {
         let mut grants = Vec::new();
         for grant in &found.grants {
             let (scope, bucket) = match grant.scope {
                 records::GrantScope::Store => (Scope::Store, None),
                 records::GrantScope::Tenant => (Scope::Tenant, None),
-                records::GrantScope::Bucket(id) => (Scope::Bucket, self.bucket(open, id).await?),
+                records::GrantScope::Bucket(id) => (Scope::Bucket, self.bucket(database, id).await?),
             };
             let access = match grant.access {
                 records::Access::Read => Access::Read,
@@ -71,14 +71,14 @@ impl Names {
         let KeyScopeRecord { prefix, no_delete, deletable_prefix, policy } = scope;
         // An expiry that was set in store format 1 has only a deadline in catalog time.
         let expires = match (expires_wall, found.expires) {
-            (None, Some(deadline)) => Some(now(open).await?.date_of(deadline)),
+            (None, Some(deadline)) => Some(now(database).await?.date_of(deadline)),
             (date, _) => date,
         };
         Ok(Key {
             own_buckets,
             scope: KeyScope { prefix, no_delete, allow_delete: deletable_prefix, policy },
             last_used: last_used.map(|time| iso8601(time.0)),
-            tenant: self.tenants.name(&open.store, found.tenant).await?,
+            tenant: self.tenants.name(&database.store, found.tenant).await?,
             access_key_id: found.access_key_id,
             account: found.account_name,
             account_id: found.account.to_string(),
@@ -144,38 +144,38 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::RevokeKey(access_key_id, query)| revoke(context.database()?, &access_key_id, &query).await)
 }
 
-pub async fn list(open: &Database, filter: &KeyFilter, hides_root_keys: bool) -> ApiResult<List<Key>> {
-    let store = &open.store;
+pub async fn list(database: &Database, filter: &KeyFilter, hides_root_keys: bool) -> ApiResult<List<Key>> {
+    let store = &database.store;
     let KeyFilter { tenant, account, bucket, description, .. } = filter;
     let selection =
         Selection::new(store, tenant.as_deref(), account.as_deref(), bucket.as_deref(), description.as_deref()).await?;
     let is_shown = |key: &AccessKeyInfo| key.details.role.is_none() && selection.contains(key);
-    let page = next_page(open, &selection, filter, hides_root_keys).await?;
+    let page = next_page(database, &selection, filter, hides_root_keys).await?;
     let next = if page.is_truncated { page.entries.last().map(|last| last.access_key_id.clone()) } else { None };
     let mut names = Names::default();
     let mut items = Vec::new();
     for found in page.entries.into_iter().filter(is_shown) {
-        items.push(names.key(open, found).await?);
+        items.push(names.key(database, found).await?);
     }
     Ok(List { items, next })
 }
 
 /// Returns the next page that has a key which the caller may see, without the others, whose IDs `next` would reveal.
 async fn next_page(
-    open: &Database,
+    database: &Database,
     selection: &Selection<'_>,
     filter: &KeyFilter,
     hides_root_keys: bool,
 ) -> ApiResult<Page<AccessKeyInfo>> {
     let mut after = filter.after.clone();
     loop {
-        let indexed = match selection.tenant.filter(|_| selection.account.is_none() && open.has_primaries()) {
-            Some(tenant) => open.store.list_tenant_keys(tenant, after.clone(), filter.limit.0).await?,
+        let indexed = match selection.tenant.filter(|_| selection.account.is_none() && database.has_primaries()) {
+            Some(tenant) => database.store.list_tenant_keys(tenant, after.clone(), filter.limit.0).await?,
             None => None,
         };
         let mut page = match indexed {
             Some(page) => page,
-            None => open.store.list_access_keys(selection.account, after, filter.limit.0).await?,
+            None => database.store.list_access_keys(selection.account, after, filter.limit.0).await?,
         };
         after = page.entries.last().map(|last| last.access_key_id.clone());
         page.entries
@@ -186,8 +186,8 @@ async fn next_page(
     }
 }
 
-pub async fn create(open: &Database, request: NewKey, is_confined: bool) -> ApiResult<CreatedKey> {
-    let store = &open.store;
+pub async fn create(database: &Database, request: NewKey, is_confined: bool) -> ApiResult<CreatedKey> {
+    let store = &database.store;
     let NewKey { grants, own_buckets, scope, expires, tenant, account, description, credentials } = request;
     let description = checked_description(description)?;
     // The default account owns every bucket that the root key has created.
@@ -199,7 +199,7 @@ pub async fn create(open: &Database, request: NewKey, is_confined: bool) -> ApiR
     }
     let scope = stored_scope(scope)?;
     let expires = match expires {
-        Some(text) => Some(deadline(now(open).await?, &text)?),
+        Some(text) => Some(deadline(now(database).await?, &text)?),
         None => None,
     };
     let tenant = find_tenant(store, tenant.as_deref()).await?;
@@ -218,7 +218,7 @@ pub async fn create(open: &Database, request: NewKey, is_confined: bool) -> ApiR
     }
     let is_new = credentials.is_none();
     // The key is generated here so that no read can fail after the commit and lose the only copy of the secret.
-    let credentials = credentials.unwrap_or_else(|| Credentials::generate(&*open.random));
+    let credentials = credentials.unwrap_or_else(|| Credentials::generate(&*database.random));
     let details = KeyDetails { own_buckets, scope, expires_wall: expires.map(|ends| ends.wall), ..KeyDetails::default() };
     let new = NewAccessKey { account, grants, expires: expires.map(|ends| ends.catalog), description, details };
     let made = store.import_access_key(new, &credentials).await.map_err(|error| match error {
@@ -231,7 +231,7 @@ pub async fn create(open: &Database, request: NewKey, is_confined: bool) -> ApiR
         ),
         other => other.into(),
     })?;
-    let key = names.key(open, made).await?;
+    let key = names.key(database, made).await?;
     let secret_access_key = is_new.then(|| Secret(String::from_utf8_lossy(credentials.secret.expose()).into_owned()));
     Ok(CreatedKey { key, secret_access_key })
 }
@@ -325,8 +325,8 @@ fn check_prefix(prefix: &str) -> ApiResult<()> {
 }
 
 /// Reads both clocks.
-pub(super) async fn now(open: &Database) -> ApiResult<Now> {
-    let catalog = open.catalog.time().await.map_err(AdministrationError::from)?;
+pub(super) async fn now(database: &Database) -> ApiResult<Now> {
+    let catalog = database.catalog.time().await.map_err(AdministrationError::from)?;
     Ok(Now { catalog, wall: super::directory::wall_time() })
 }
 
@@ -392,20 +392,20 @@ async fn find(store: &Store, access_key_id: &str, owner: &KeyOwner) -> ApiResult
     found.filter(|key| is_owned(key) && !is_hidden(key)).ok_or_else(|| no_such_key(access_key_id))
 }
 
-async fn update(open: &Database, access_key_id: &str, change: AccessKeyChange) -> ApiResult<Key> {
-    match open.store.update_access_key(access_key_id, change).await {
+async fn update(database: &Database, access_key_id: &str, change: AccessKeyChange) -> ApiResult<Key> {
+    match database.store.update_access_key(access_key_id, change).await {
         Err(AdministrationError::NotFound(_)) => Err(no_such_key(access_key_id)),
-        outcome => Names::default().key(open, outcome?).await,
+        outcome => Names::default().key(database, outcome?).await,
     }
 }
 
-pub async fn narrow(open: &Database, access_key_id: &str, owner: &KeyOwner, request: NarrowKey) -> ApiResult<Key> {
-    let found = find(&open.store, access_key_id, owner).await?;
+pub async fn narrow(database: &Database, access_key_id: &str, owner: &KeyOwner, request: NarrowKey) -> ApiResult<Key> {
+    let found = find(&database.store, access_key_id, owner).await?;
     if found.details.own_buckets || is_root(&found) {
         return Err(ApiError::invalid("a root key or a key with its own buckets cannot be narrowed; create a new key instead"));
     }
-    let tenant = open.store.tenant(found.tenant).await?.ok_or_else(|| no_such_key(access_key_id))?;
-    let (grants, _) = stored_grants(&open.store, &tenant, &request.grants, &mut Names::default()).await?;
+    let tenant = database.store.tenant(found.tenant).await?.ok_or_else(|| no_such_key(access_key_id))?;
+    let (grants, _) = stored_grants(&database.store, &tenant, &request.grants, &mut Names::default()).await?;
     let covers = |old: &records::Grant, new: &records::Grant| {
         let is_inside =
             (old.scope == records::GrantScope::Tenant && new.scope != records::GrantScope::Store) || old.scope == new.scope;
@@ -414,36 +414,36 @@ pub async fn narrow(open: &Database, access_key_id: &str, owner: &KeyOwner, requ
     if !grants.iter().all(|new| found.grants.iter().any(|old| covers(old, new))) {
         return Err(ApiError::invalid("a key cannot gain access; create a new key for that. Nothing was changed."));
     }
-    update(open, access_key_id, AccessKeyChange { grants: Some(grants), ..AccessKeyChange::default() }).await
+    update(database, access_key_id, AccessKeyChange { grants: Some(grants), ..AccessKeyChange::default() }).await
 }
 
 /// An earlier expiry stays in effect.
-pub async fn expire(open: &Database, access_key_id: &str, owner: &KeyOwner, request: ExpireKey) -> ApiResult<Key> {
+pub async fn expire(database: &Database, access_key_id: &str, owner: &KeyOwner, request: ExpireKey) -> ApiResult<Key> {
     if request.seconds > EXPIRY_SECONDS_MAX {
         return Err(ApiError::invalid(format!("seconds must be at most {EXPIRY_SECONDS_MAX} (one year)")));
     }
-    let found = find(&open.store, access_key_id, owner).await?;
-    let now = now(open).await?;
+    let found = find(&database.store, access_key_id, owner).await?;
+    let now = now(database).await?;
     let lifetime = Duration::from_secs(request.seconds);
     let ends = now.deadline(found.expires.map_or(lifetime, |before| before.since(now.catalog).min(lifetime)));
     let catalog = found.expires.map_or(ends.catalog, |before| before.min(ends.catalog));
     let wall = found.details.expires_wall.map_or(ends.wall, |before| before.min(ends.wall));
     // Until an upgrade is finalized, a key expires by catalog time alone (U1).
-    let has_wall = open.store.format_status().await?.format >= KeyDetails::KIND.since;
+    let has_wall = database.store.format_status().await?.format >= KeyDetails::KIND.since;
     let change = AccessKeyChange {
         expires: Some(Some(catalog)),
         expires_wall: has_wall.then_some(Some(wall)),
         ..AccessKeyChange::default()
     };
-    update(open, access_key_id, change).await
+    update(database, access_key_id, change).await
 }
 
-pub async fn revoke(open: &Database, access_key_id: &str, owner: &KeyOwner) -> ApiResult<Empty> {
+pub async fn revoke(database: &Database, access_key_id: &str, owner: &KeyOwner) -> ApiResult<Empty> {
     // Without a restriction, a role can be revoked by its ID too.
     if owner.tenant.is_some() || owner.account.is_some() {
-        find(&open.store, access_key_id, owner).await?;
+        find(&database.store, access_key_id, owner).await?;
     }
-    match open.store.revoke_access_key(access_key_id).await {
+    match database.store.revoke_access_key(access_key_id).await {
         Err(AdministrationError::NotFound(_)) => Err(no_such_key(access_key_id)),
         outcome => Ok(outcome.map(|()| Empty {})?),
     }

@@ -38,16 +38,16 @@ fn invalid_position() -> ApiError {
 }
 
 /// Bucket ids sort by database, so one id is a position in all of them.
-pub async fn list(open: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LifecycleStatus>> {
+pub async fn list(first: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LifecycleStatus>> {
     let after = after.map(|id| id.parse().map(BucketId).map_err(|_| invalid_position())).transpose()?;
     let (mut items, mut tenants, mut left) = (Vec::new(), TenantNames::default(), limit);
-    for database in open.databases().skip(after.map_or(0, BucketId::database)) {
+    for database in first.databases().skip(after.map_or(0, BucketId::database)) {
         let status = database.store.lifecycle_status(after, left).await?;
         left = left.saturating_sub(status.buckets.len() as u32);
         let next = status.buckets.last().filter(|_| status.is_truncated || left == 0).map(|(last, _)| last.id.0.to_string());
         for (bucket, lag) in status.buckets.into_iter().filter(|(bucket, _)| bucket.record.trashed.is_none()) {
             items.push(LifecycleStatus {
-                tenant: tenants.name(&open.store, bucket.record.tenant).await?,
+                tenant: tenants.name(&first.store, bucket.record.tenant).await?,
                 bucket: bucket.record.name.to_string(),
                 paused: status.is_paused,
                 lag_seconds: lag.map(|lag| lag.as_secs()),
@@ -64,17 +64,17 @@ pub async fn list(open: &Database, after: Option<&str>, limit: u32) -> ApiResult
 
 /// Counts what lifecycle rules would delete now.
 pub async fn preview(
-    open: &Database,
+    database: &Database,
     tenant: Option<&str>,
     name: &str,
     request: PreviewLifecycle,
 ) -> ApiResult<LifecyclePreview> {
-    let bucket = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?.id;
+    let bucket = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?.id;
     let rules = if let Some(document) = request.configuration {
         let rules = Imported::read(&documents::LIFECYCLE, &document).and_then(|imported| imported_lifecycle(&imported));
         rules.map_err(|error| rejected("lifecycle", &error))?
     } else {
-        let config = open.objects.bucket_config(bucket).await?;
+        let config = database.objects.bucket_config(bucket).await?;
         let stored = config.get::<LifecycleRecord>().map_err(StoreError::from)?.cloned();
         stored
             .ok_or_else(|| ApiError::not_found(format!("the bucket {name} has no lifecycle rules; pass the rules to preview")))?
@@ -82,7 +82,8 @@ pub async fn preview(
     let decode = |text: String| LifecycleCursor::decode(&base64::decode(text.as_bytes())?.into()).ok();
     let from = request.after.map(|text| decode(text).ok_or_else(invalid_position)).transpose()?.unwrap_or_default();
     let wall = wall_time();
-    let (found, next) = open.stores.get(bucket.database())?.preview_lifecycle(bucket, rules, wall, from, PREVIEW_TIME).await?;
+    let (found, next) =
+        database.stores.get(bucket.database())?.preview_lifecycle(bucket, rules, wall, from, PREVIEW_TIME).await?;
     Ok(LifecyclePreview { counts: counts(&found), next: next.map(|cursor| base64::encode(&cursor.encode())) })
 }
 

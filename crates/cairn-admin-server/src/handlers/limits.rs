@@ -52,48 +52,48 @@ fn view(RateLimitRecord { requests, bytes }: RateLimitRecord) -> RateLimit {
     RateLimit { requests_per_second: requests, bytes_per_second: bytes }
 }
 
-async fn of_tenant(open: &Database, tenant: &Tenant) -> ApiResult<TenantLimits> {
-    let limits = open.metering.tenant_limits(tenant.id).await?;
+async fn of_tenant(database: &Database, tenant: &Tenant) -> ApiResult<TenantLimits> {
+    let limits = database.metering.tenant_limits(tenant.id).await?;
     Ok(TenantLimits {
         tenant: tenant.name.to_string(),
         rate: view(limits.rate),
         buckets_max: tenant.buckets_max,
         bytes_max: limits.size,
-        used_bytes: open.metering.tenant_size(tenant.id).await?,
+        used_bytes: database.metering.tenant_size(tenant.id).await?,
     })
 }
 
-async fn set_for_bucket(open: &Database, tenant: Option<&str>, name: &str, request: RateLimit) -> ApiResult<RateLimit> {
+async fn set_for_bucket(database: &Database, tenant: Option<&str>, name: &str, request: RateLimit) -> ApiResult<RateLimit> {
     let rate = record(request)?;
-    let bucket = find_with_settings(open, &find_tenant(&open.store, tenant).await?, name).await?;
+    let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
     let is_removed = rate == RateLimitRecord::default();
     let change = if is_removed { BucketConfigChange::delete::<RateLimitRecord>() } else { BucketConfigChange::put(&rate) };
-    open.objects.change_bucket_config(bucket.id, change).await?;
+    database.objects.change_bucket_config(bucket.id, change).await?;
     Ok(request)
 }
 
 /// Changes a tenant's limits. The condition keeps a stale cache from undoing what another gateway has just set.
 async fn update(
-    open: &Database,
+    database: &Database,
     tenant: &str,
     change: impl Fn(TenantLimitsRecord) -> TenantLimitsRecord,
 ) -> ApiResult<TenantLimits> {
-    let tenant = find_tenant(&open.store, Some(tenant)).await?;
+    let tenant = find_tenant(&database.store, Some(tenant)).await?;
     let name = TenantLimitsRecord::name(tenant.id);
     for _ in 0..ATTEMPTS {
-        let current = open.store.setting::<TenantLimitsRecord>(&name).await?;
+        let current = database.store.setting::<TenantLimitsRecord>(&name).await?;
         let changed = change(current.unwrap_or_default());
         let condition = current.map_or(SettingCondition::Absent, |current| SettingCondition::Equals(current.encode()));
         let outcome = if changed != TenantLimitsRecord::default() {
-            open.store.put_setting(&name, &changed, condition).await
-        } else if open.metering.is_supported().await? {
-            open.store.delete_setting::<TenantLimitsRecord>(&name, condition).await
+            database.store.put_setting(&name, &changed, condition).await
+        } else if database.metering.is_supported().await? {
+            database.store.delete_setting::<TenantLimitsRecord>(&name, condition).await
         } else {
             Ok(())
         };
         if outcome != Err(StoreError::PreconditionFailed) {
             outcome?;
-            return of_tenant(open, &tenant).await;
+            return of_tenant(database, &tenant).await;
         }
     }
     Err(ApiError::unavailable("another administrator is changing the tenant's limits. Nothing was changed; try again."))

@@ -68,11 +68,11 @@ fn parse_position(text: &str) -> Option<(usize, Cursor)> {
     Some((number.parse().ok()?, Cursor { is_noncurrent: table == "n", after }))
 }
 
-async fn list(open: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LostObject>> {
+async fn list(first_database: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LostObject>> {
     let invalid = || ApiError::invalid("`after` must be the `next` of the previous page");
     let (first, mut cursor) = after.map_or(Ok((0, Cursor::default())), |after| parse_position(after).ok_or_else(invalid))?;
     let (deadline, mut items, mut names) = (Instant::now() + SCAN_TIME, Vec::new(), BTreeMap::new());
-    for (number, database) in open.databases().enumerate().skip(first) {
+    for (number, database) in first_database.databases().enumerate().skip(first) {
         let replicator = database.store.replicator();
         let (verdict, losses) = (replicator.verdict().await, replicator.losses().await.map_err(unavailable)?);
         // Older figures may be out of date.
@@ -83,7 +83,7 @@ async fn list(open: &Database, after: Option<&str>, limit: u32) -> ApiResult<Lis
             let versions;
             (versions, next) = database.store.unreadable_versions(from, &losses).await?;
             for version in versions.iter().take(room) {
-                items.extend(lost_object(open, version, &mut names).await?);
+                items.extend(lost_object(first_database, version, &mut names).await?);
             }
             if let Some(last) = versions.get(room - 1) {
                 return Ok(List { items, next: Some(position(number, &last.cursor)) });
@@ -100,12 +100,12 @@ async fn list(open: &Database, after: Option<&str>, limit: u32) -> ApiResult<Lis
 type BucketNames = Option<(String, String, Option<String>)>;
 
 async fn lost_object(
-    open: &Database,
+    database: &Database,
     found: &UnreadableVersion,
     names: &mut BTreeMap<BucketId, BucketNames>,
 ) -> ApiResult<Option<LostObject>> {
     if let Entry::Vacant(entry) = names.entry(found.bucket) {
-        entry.insert(bucket_names(open, found.bucket).await.map_err(unavailable)?);
+        entry.insert(bucket_names(database, found.bucket).await.map_err(unavailable)?);
     }
     let state = match found.condition {
         Condition::Accepted => LossState::Accepted,
@@ -117,20 +117,21 @@ async fn lost_object(
     Ok(names[&found.bucket].clone().map(object))
 }
 
-async fn bucket_names(open: &Database, bucket: BucketId) -> cairn_catalog::CatalogResult<BucketNames> {
-    let holder = open.databases().nth(bucket.database()).unwrap_or(open);
+async fn bucket_names(database: &Database, bucket: BucketId) -> cairn_catalog::CatalogResult<BucketNames> {
+    let holder = database.databases().nth(bucket.database()).unwrap_or(database);
     let Some(record) = holder.catalog.bucket(bucket).await?.map(|found| found.record) else { return Ok(None) };
     let (tenant, name, trash_id) = match record.trashed {
         Some(trashed) => (trashed.tenant, trashed.name, Some(record.name.to_string())),
         None => (record.tenant, record.name, None),
     };
-    let tenant = open.catalog.tenant(tenant).await?.map_or_else(|| tenant.0.to_string(), |found| found.record.name.to_string());
+    let tenant =
+        database.catalog.tenant(tenant).await?.map_or_else(|| tenant.0.to_string(), |found| found.record.name.to_string());
     Ok(Some((tenant, name.to_string(), trash_id)))
 }
 
-async fn accept(open: &Database, AcceptLosses { confirm }: AcceptLosses) -> ApiResult<AcceptedLosses> {
+async fn accept(first: &Database, AcceptLosses { confirm }: AcceptLosses) -> ApiResult<AcceptedLosses> {
     let mut lost = api::Amount::default();
-    for database in open.databases() {
+    for database in first.databases() {
         lost = lost + amount(database.store.replicator().accept_losses(!confirm).await.map_err(unavailable)?);
     }
     Ok(AcceptedLosses { done: confirm, lost })

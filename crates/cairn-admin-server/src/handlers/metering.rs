@@ -26,19 +26,19 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     })
 }
 
-async fn history(open: &Database, filter: UsageFilter) -> ApiResult<UsageHistory> {
-    if !open.metering.is_supported().await? {
+async fn history(database: &Database, filter: UsageFilter) -> ApiResult<UsageHistory> {
+    if !database.metering.is_supported().await? {
         let message = "the store keeps no usage history until its upgrade is finalized. Run `cairn admin upgrade finalize`";
         return Err(ApiError::new(FailureCode::InUse, message));
     }
     let now = wall_time();
     let tenant = match (&filter.tenant, &filter.bucket) {
-        (Some(name), _) => open.store.tenant_by_name(name).await?.map(|tenant| tenant.id),
-        (None, Some(_)) => Some(find_tenant(&open.store, None).await?.id),
+        (Some(name), _) => database.store.tenant_by_name(name).await?.map(|tenant| tenant.id),
+        (None, Some(_)) => Some(find_tenant(&database.store, None).await?.id),
         (None, None) => None,
     };
     let query = HistoryQuery { tenant, ..parse(&filter, now)? };
-    let page = open.metering.history(&query).await?;
+    let page = database.metering.history(&query).await?;
     let last = page.entries.last().filter(|_| page.is_truncated);
     let next = last.map(|((tenant, bucket), _)| format!("{}-{}", tenant.0, bucket.0));
     let is_selected = |(_, found): &(_, BucketHistory)| {

@@ -39,7 +39,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 /// The gateway reads the configuration file, so the route accepts only local callers.
-pub fn start(admin: &Admin, open: &Database, request: NewMigration) -> ApiResult<api::Migration> {
+pub fn start(admin: &Admin, database: &Database, request: NewMigration) -> ApiResult<api::Migration> {
     let mut slot = admin.migration.lock();
     if let Some(present) = slot.as_ref()
         && present.state() != MigrationState::Stopped
@@ -50,7 +50,7 @@ pub fn start(admin: &Admin, open: &Database, request: NewMigration) -> ApiResult
             "a migration is already running or complete; see `cairn admin migrate status`",
         ));
     }
-    if !open.additional.is_empty() {
+    if !database.additional.is_empty() {
         return Err(ApiError::invalid("a store with several catalog databases cannot be migrated"));
     }
     let configuration = PathBuf::from(request.configuration);
@@ -65,7 +65,7 @@ pub fn start(admin: &Admin, open: &Database, request: NewMigration) -> ApiResult
         last: Mutex::default(),
         ending: watch::Sender::new(false),
     });
-    let (store, name) = (open.store.clone(), open.below.store().to_string());
+    let (store, name) = (database.store.clone(), database.backend.store().to_string());
     cairn_jobs::spawn_bounded(migration.run.task(migration.clone().move_into(store, name, destination)));
     *slot = Some(migration.clone());
     Ok(migration.shown())

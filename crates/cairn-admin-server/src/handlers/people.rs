@@ -21,7 +21,7 @@ pub fn session_grants(access: Access) -> Vec<Grant> {
 /// Returns the ID under which a person first signed in to a tenant. `id` is `NAME~HASH`, and only the hash identifies them, so a
 /// change of name cannot shed a Deny for their account.
 pub async fn established_id(admin: &Admin, tenant: &str, id: String) -> ApiResult<String> {
-    let store = &admin.open()?.store;
+    let store = &admin.database()?.store;
     let tenant = find_tenant(store, Some(tenant)).await?;
     // An account with exactly this name is not enough: concurrent first sign-ins under two names create two. The oldest counts.
     let suffix = &id[id.rfind('~').unwrap_or(0)..];
@@ -31,8 +31,8 @@ pub async fn established_id(admin: &Admin, tenant: &str, id: String) -> ApiResul
 
 /// Creates a person's account and session key if they are missing. A key with other access is replaced, which ends its sessions.
 pub async fn ensure_session_key(admin: &Admin, tenant: &str, id: &str, access: Access) -> ApiResult<()> {
-    let open = admin.open()?;
-    let (store, grants) = (&open.store, session_grants(access));
+    let database = admin.database()?;
+    let (store, grants) = (&database.store, session_grants(access));
     let tenant = find_tenant(store, Some(tenant)).await?;
     let existing = store.access_key_info(id).await?;
     if existing.as_ref().is_some_and(|key| key.tenant == tenant.id && key.grants == grants && key.expires.is_none()) {
@@ -49,7 +49,7 @@ pub async fn ensure_session_key(admin: &Admin, tenant: &str, id: &str, access: A
     let account = store.ensure_own_account(&tenant, id).await?.id;
     let description = "Console sessions and share links".to_owned();
     let new = NewAccessKey { account, grants, expires: None, description, details: KeyDetails::default() };
-    let credentials = Credentials { access_key_id: id.to_owned(), ..Credentials::generate(&*open.random) };
+    let credentials = Credentials { access_key_id: id.to_owned(), ..Credentials::generate(&*database.random) };
     match store.import_access_key(new, &credentials).await {
         Ok(_) => {
             let (tenant, action) = (tenant.name.as_str(), "create a person's session key");

@@ -17,21 +17,21 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::MakeBucketPrivate(name, query, _)| make_private(context.database()?, &name, &query).await)
 }
 
-pub async fn make_private(open: &Database, name: &str, which: &BucketRemoval) -> ApiResult<Bucket> {
-    withdraw_public_access(open, buckets::find_for_removal(open, name, which).await?.id).await?;
-    buckets::get(open, which.tenant.as_deref(), name).await
+pub async fn make_private(database: &Database, name: &str, which: &BucketRemoval) -> ApiResult<Bucket> {
+    withdraw_public_access(database, buckets::find_for_removal(database, name, which).await?.id).await?;
+    buckets::get(database, which.tenant.as_deref(), name).await
 }
 
 /// Leaves nothing that admits an anonymous client. No step grants anything, so an interrupted call can be repeated.
-pub async fn withdraw_public_access(open: &Database, bucket: BucketId) -> ApiResult<()> {
-    let config = open.objects.bucket_config(bucket).await?;
+pub async fn withdraw_public_access(database: &Database, bucket: BucketId) -> ApiResult<()> {
+    let config = database.objects.bucket_config(bucket).await?;
     // An unreadable record counts as public.
     let is_public =
         |record: &PolicyRecord| Policy::parse(&record.text, PolicyKind::Bucket).map_or(true, |policy| policy.is_public());
     let is_policy_public = config.get().map_or(true, |record| record.is_some_and(is_public));
     let has_acls = !matches!(config.get(), Ok(None | Some(OwnershipRecord { ownership: ObjectOwnership::BucketOwnerEnforced })));
     if is_policy_public || has_acls {
-        open.objects.set_public_access_block(bucket, Some(PublicAccessBlock::ALL)).await?;
+        database.objects.set_public_access_block(bucket, Some(PublicAccessBlock::ALL)).await?;
     }
     let mut changes = Vec::new();
     if !matches!(config.get::<PublicPrefixesRecord>(), Ok(None)) {
@@ -46,7 +46,7 @@ pub async fn withdraw_public_access(open: &Database, bucket: BucketId) -> ApiRes
         changes.extend(without_allows_for_everyone(&record.text));
     }
     for change in changes {
-        open.objects.change_bucket_config(bucket, change).await?;
+        database.objects.change_bucket_config(bucket, change).await?;
     }
     Ok(())
 }

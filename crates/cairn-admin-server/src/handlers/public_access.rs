@@ -31,15 +31,15 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::SetPublicAccessBlock(query, body)| set_block(context.database()?, &query, body).await)
 }
 
-pub async fn prefixes(open: &Database, tenant: Option<&str>, name: &str) -> ApiResult<PublicPrefixes> {
-    let bucket = find_with_settings(open, &find_tenant(&open.store, tenant).await?, name).await?;
+pub async fn prefixes(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<PublicPrefixes> {
+    let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
     let record = bucket.config.get::<PublicPrefixesRecord>().map_err(StoreError::from)?;
     Ok(PublicPrefixes { prefixes: record.map(|record| record.prefixes.clone()).unwrap_or_default() })
 }
 
 /// Replaces the public prefixes. An empty list deletes them.
 pub async fn set_prefixes(
-    open: &Database,
+    database: &Database,
     tenant: Option<&str>,
     name: &str,
     mut prefixes: Vec<String>,
@@ -47,19 +47,19 @@ pub async fn set_prefixes(
     prefixes.sort();
     prefixes.dedup();
     check_prefixes(&prefixes)?;
-    let tenant = find_tenant(&open.store, tenant).await?;
-    let bucket = find_with_settings(open, &tenant, name).await?;
+    let tenant = find_tenant(&database.store, tenant).await?;
+    let bucket = find_with_settings(database, &tenant, name).await?;
     let before = bucket.config.get::<PublicPrefixesRecord>().ok().flatten().map_or(&[][..], |record| &record.prefixes);
     // A block never prevents the removal of a public prefix.
     if prefixes.iter().any(|prefix| !before.contains(prefix)) {
-        check_not_blocked(open, &tenant, &bucket).await?;
+        check_not_blocked(database, &tenant, &bucket).await?;
     }
     let change = if prefixes.is_empty() {
         BucketConfigChange::delete::<PublicPrefixesRecord>()
     } else {
         BucketConfigChange::put(&PublicPrefixesRecord { prefixes: prefixes.clone() })
     };
-    open.objects.change_bucket_config(bucket.id, change).await?;
+    database.objects.change_bucket_config(bucket.id, change).await?;
     Ok(PublicPrefixes { prefixes })
 }
 
@@ -78,8 +78,8 @@ fn check_prefixes(prefixes: &[String]) -> ApiResult<()> {
     }
 }
 
-async fn check_not_blocked(open: &Database, tenant: &Tenant, bucket: &Bucket) -> ApiResult<()> {
-    let blocks = blocks_of(open, Some(tenant), Some(bucket)).await?;
+async fn check_not_blocked(database: &Database, tenant: &Tenant, bucket: &Bucket) -> ApiResult<()> {
+    let blocks = blocks_of(database, Some(tenant), Some(bucket)).await?;
     let levels = [
         (Some(blocks.service), "service", String::new()),
         (blocks.tenant, "tenant", format!(" --tenant {}", tenant.name)),
@@ -94,47 +94,47 @@ async fn check_not_blocked(open: &Database, tenant: &Tenant, bucket: &Bucket) ->
     }
 }
 
-pub async fn blocks(open: &Database, level: &BlockLevel) -> ApiResult<PublicAccessBlocks> {
-    let (tenant, bucket) = find_level(open, level).await?;
-    blocks_of(open, tenant.as_ref(), bucket.as_ref()).await
+pub async fn blocks(database: &Database, level: &BlockLevel) -> ApiResult<PublicAccessBlocks> {
+    let (tenant, bucket) = find_level(database, level).await?;
+    blocks_of(database, tenant.as_ref(), bucket.as_ref()).await
 }
 
-pub async fn set_block(open: &Database, level: &BlockLevel, block: PublicAccessBlock) -> ApiResult<PublicAccessBlocks> {
+pub async fn set_block(database: &Database, level: &BlockLevel, block: PublicAccessBlock) -> ApiResult<PublicAccessBlocks> {
     let PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets } = block;
     let block = stored::PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets };
-    let (tenant, bucket) = find_level(open, level).await?;
+    let (tenant, bucket) = find_level(database, level).await?;
     let name = PublicBlockRecord::name(tenant.map(|tenant| tenant.id));
     match bucket {
-        Some(bucket) => open.objects.set_public_access_block(bucket.id, Some(block)).await?,
+        Some(bucket) => database.objects.set_public_access_block(bucket.id, Some(block)).await?,
         None if block == stored::PublicAccessBlock::NONE => {
-            open.store.delete_setting::<PublicBlockRecord>(&name, SettingCondition::None).await?;
+            database.store.delete_setting::<PublicBlockRecord>(&name, SettingCondition::None).await?;
         }
-        None => open.store.put_setting(&name, &PublicBlockRecord { block }, SettingCondition::None).await?,
+        None => database.store.put_setting(&name, &PublicBlockRecord { block }, SettingCondition::None).await?,
     }
-    blocks(open, level).await
+    blocks(database, level).await
 }
 
-async fn find_level(open: &Database, level: &BlockLevel) -> ApiResult<(Option<Tenant>, Option<Bucket>)> {
+async fn find_level(database: &Database, level: &BlockLevel) -> ApiResult<(Option<Tenant>, Option<Bucket>)> {
     if level.tenant.is_none() && level.bucket.is_none() {
         return Ok((None, None));
     }
-    let tenant = find_tenant(&open.store, level.tenant.as_deref()).await?;
+    let tenant = find_tenant(&database.store, level.tenant.as_deref()).await?;
     let bucket = match &level.bucket {
-        Some(name) => Some(find_with_settings(open, &tenant, name).await?),
+        Some(name) => Some(find_with_settings(database, &tenant, name).await?),
         None => None,
     };
     Ok((Some(tenant), bucket))
 }
 
-async fn stored_block(open: &Database, tenant: Option<TenantId>) -> ApiResult<stored::PublicAccessBlock> {
-    let record = open.store.setting::<PublicBlockRecord>(&PublicBlockRecord::name(tenant)).await?;
+async fn stored_block(database: &Database, tenant: Option<TenantId>) -> ApiResult<stored::PublicAccessBlock> {
+    let record = database.store.setting::<PublicBlockRecord>(&PublicBlockRecord::name(tenant)).await?;
     Ok(record.map_or(stored::PublicAccessBlock::NONE, |record| record.block))
 }
 
-async fn blocks_of(open: &Database, tenant: Option<&Tenant>, bucket: Option<&Bucket>) -> ApiResult<PublicAccessBlocks> {
-    let service = stored_block(open, None).await?;
+async fn blocks_of(database: &Database, tenant: Option<&Tenant>, bucket: Option<&Bucket>) -> ApiResult<PublicAccessBlocks> {
+    let service = stored_block(database, None).await?;
     let tenant = match tenant {
-        Some(tenant) => Some(stored_block(open, Some(tenant.id)).await?),
+        Some(tenant) => Some(stored_block(database, Some(tenant.id)).await?),
         None => None,
     };
     let bucket = bucket.map(|bucket| bucket.public_access_block.unwrap_or(stored::PublicAccessBlock::NONE));

@@ -37,7 +37,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
 }
 
-async fn add(open: &Database, request: NewRemote) -> ApiResult<AddedRemote> {
+async fn add(database: &Database, request: NewRemote) -> ApiResult<AddedRemote> {
     let NewRemote {
         name,
         s3,
@@ -52,7 +52,7 @@ async fn add(open: &Database, request: NewRemote) -> ApiResult<AddedRemote> {
         backlog_limit,
         replace,
     } = request;
-    let (remotes, secret) = (open.imports.remotes(), secret.map(|secret| secret.0.trim().to_owned()));
+    let (remotes, secret) = (database.imports.remotes(), secret.map(|secret| secret.0.trim().to_owned()));
     let mut generated = None;
     let (service, secret) = match (s3, webhook, kafka, credentials) {
         (Some(url), None, None, Some(credentials)) if secret.is_none() && events_per_request.is_none() => {
@@ -72,7 +72,8 @@ async fn add(open: &Database, request: NewRemote) -> ApiResult<AddedRemote> {
                 None => remotes.webhook_secret(&name).await?,
                 given => given,
             };
-            let secret = secret.unwrap_or_else(|| generated.insert(Secret(cairn_remote::new_secret(&*open.random))).0.clone());
+            let secret =
+                secret.unwrap_or_else(|| generated.insert(Secret(cairn_remote::new_secret(&*database.random))).0.clone());
             (RemoteService::Webhook { url: url.trim().to_owned(), events_per_request }, secret)
         }
         (None, None, Some(KafkaTopic { brokers, topic, tls, sasl, username }), None)
@@ -101,12 +102,12 @@ async fn add(open: &Database, request: NewRemote) -> ApiResult<AddedRemote> {
             BACKLOG_RANGE.end()
         )));
     }
-    let grants = grants(open, allow, matches!(service, RemoteService::S3 { .. })).await?;
+    let grants = grants(database, allow, matches!(service, RemoteService::S3 { .. })).await?;
     let (record, problem) = remotes.add(&name, Definition { service, ca, secret, grants, backlog_max }, replace).await?;
-    Ok(AddedRemote { remote: view(open, name, record).await?, secret: generated, problem })
+    Ok(AddedRemote { remote: view(database, name, record).await?, secret: generated, problem })
 }
 
-async fn grants(open: &Database, allow: Vec<RemoteGrant>, is_s3: bool) -> ApiResult<Vec<records::RemoteGrant>> {
+async fn grants(database: &Database, allow: Vec<RemoteGrant>, is_s3: bool) -> ApiResult<Vec<records::RemoteGrant>> {
     if allow.len() > GRANTS_MAX {
         return Err(ApiError::invalid(format!("a remote can allow at most {GRANTS_MAX} tenants or buckets")));
     }
@@ -124,16 +125,16 @@ async fn grants(open: &Database, allow: Vec<RemoteGrant>, is_s3: bool) -> ApiRes
             }
         }
         let tenant =
-            if tenant.as_deref() == Some("*") { None } else { Some(find_tenant(&open.store, tenant.as_deref()).await?.id) };
+            if tenant.as_deref() == Some("*") { None } else { Some(find_tenant(&database.store, tenant.as_deref()).await?.id) };
         grants.push(records::RemoteGrant { tenant, bucket });
     }
     Ok(grants)
 }
 
-async fn view(open: &Database, name: String, record: RemoteRecord) -> ApiResult<Remote> {
+async fn view(database: &Database, name: String, record: RemoteRecord) -> ApiResult<Remote> {
     let (mut tenants, mut allow) = (TenantNames::default(), Vec::new());
     for records::RemoteGrant { tenant, bucket } in record.grants {
-        let tenant = if let Some(id) = tenant { tenants.name(&open.store, id).await? } else { "*".to_owned() };
+        let tenant = if let Some(id) = tenant { tenants.name(&database.store, id).await? } else { "*".to_owned() };
         allow.push(RemoteGrant { tenant: Some(tenant), bucket });
     }
     let (kind, address, user) = match record.service {

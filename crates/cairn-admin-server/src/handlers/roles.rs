@@ -24,10 +24,10 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::DeleteRole(name, query)| delete(context.database()?, query.tenant.as_deref(), &name).await)
 }
 
-async fn view(open: &Database, names: &mut Names, found: AccessKeyInfo) -> ApiResult<Option<Role>> {
+async fn view(database: &Database, names: &mut Names, found: AccessKeyInfo) -> ApiResult<Option<Role>> {
     let Some(RoleRecord { name, issuer, subjects, claims }) = found.details.role.clone() else { return Ok(None) };
     let Key { access_key_id: id, tenant, account, account_id, grants, scope, description, created, last_used, .. } =
-        names.key(open, found).await?;
+        names.key(database, found).await?;
     let (arn, claims) = (role_arn(&tenant, &name), claims.into_iter().collect());
     Ok(Some(Role {
         name,
@@ -47,24 +47,24 @@ async fn view(open: &Database, names: &mut Names, found: AccessKeyInfo) -> ApiRe
     }))
 }
 
-pub async fn list(open: &Database, filter: &RoleFilter) -> ApiResult<List<Role>> {
+pub async fn list(database: &Database, filter: &RoleFilter) -> ApiResult<List<Role>> {
     let RoleFilter { tenant, bucket, description, after, limit } = filter;
-    let selection = Selection::new(&open.store, tenant.as_deref(), None, bucket.as_deref(), description.as_deref()).await?;
+    let selection = Selection::new(&database.store, tenant.as_deref(), None, bucket.as_deref(), description.as_deref()).await?;
     // Keys are ordered by id, so the roles are adjacent.
     let after = after.as_deref().unwrap_or_default().max(ROLE_ID_PREFIX);
-    let page = open.store.list_access_keys(None, Some(after.to_owned()), limit.0).await?;
+    let page = database.store.list_access_keys(None, Some(after.to_owned()), limit.0).await?;
     let last = page.entries.last().map(|last| last.access_key_id.clone());
     let next = last.filter(|last| page.is_truncated && last.starts_with(ROLE_ID_PREFIX));
     let (mut names, mut items) = (Names::default(), Vec::new());
     for found in page.entries.into_iter().filter(|found| selection.contains(found)) {
-        items.extend(view(open, &mut names, found).await?);
+        items.extend(view(database, &mut names, found).await?);
     }
     Ok(List { items, next })
 }
 
 pub async fn create(admin: &Admin, request: NewRole) -> ApiResult<Role> {
-    let open = admin.open()?;
-    let store = &open.store;
+    let database = admin.database()?;
+    let store = &database.store;
     let NewRole { name, tenant, account, description, issuer, subjects, claims, grants, scope } = request;
     check_name(&name)?;
     let description = keys::checked_description(description)?;
@@ -79,7 +79,8 @@ pub async fn create(admin: &Admin, request: NewRole) -> ApiResult<Role> {
     let mut names = Names::of_tenant(&tenant);
     let (grants, owner) = keys::stored_grants(store, &tenant, &grants, &mut names).await?;
     let account = keys::owning_account(store, &tenant, account, owner).await?;
-    let credentials = Credentials { access_key_id: role_id(tenant.name.as_str(), &name), ..Credentials::generate(&*open.random) };
+    let credentials =
+        Credentials { access_key_id: role_id(tenant.name.as_str(), &name), ..Credentials::generate(&*database.random) };
     let new = NewAccessKey { account, grants, expires: None, description, details };
     let made = store.import_access_key(new, &credentials).await.map_err(|error| match error {
         AdministrationError::Exists(_) => ApiError::new(
@@ -88,12 +89,12 @@ pub async fn create(admin: &Admin, request: NewRole) -> ApiResult<Role> {
         ),
         other => other.into(),
     })?;
-    view(open, &mut names, made).await?.ok_or_else(|| ApiError::new(FailureCode::Internal, "the new key is not a role"))
+    view(database, &mut names, made).await?.ok_or_else(|| ApiError::new(FailureCode::Internal, "the new key is not a role"))
 }
 
-pub async fn delete(open: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Empty> {
-    let tenant = find_tenant(&open.store, tenant).await?;
-    match open.store.revoke_access_key(&role_id(tenant.name.as_str(), name)).await {
+pub async fn delete(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Empty> {
+    let tenant = find_tenant(&database.store, tenant).await?;
+    match database.store.revoke_access_key(&role_id(tenant.name.as_str(), name)).await {
         Err(AdministrationError::NotFound(_)) => Err(ApiError::not_found(format!(
             "there is no role {name:?} in the tenant {}; see `cairn admin role list`",
             tenant.name

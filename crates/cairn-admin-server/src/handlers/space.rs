@@ -6,8 +6,8 @@ use cairn_types::records::ZoneSet;
 use crate::{Admin, Database};
 
 /// The zones that get no writes for lack of space. Does no I/O.
-pub fn full_zones(open: &Database) -> ZoneSet {
-    let (reserved, status) = (in_reserve(open), open.store.status());
+pub fn full_zones(database: &Database) -> ZoneSet {
+    let (reserved, status) = (in_reserve(database), database.store.status());
     let is_full = |zone: &ZoneIndex| {
         let health = &status.zones[zone.get()];
         reserved.contains(*zone) || (health.incarnation.is_some() && health.is_full && !health.writes_pass)
@@ -15,15 +15,15 @@ pub fn full_zones(open: &Database) -> ZoneSet {
     ZoneIndex::ALL.into_iter().filter(is_full).collect()
 }
 
-fn in_reserve(open: &Database) -> ZoneSet {
-    open.below.full_zones.as_ref().map_or(ZoneSet::EMPTY, |zones| *zones.borrow())
+fn in_reserve(database: &Database) -> ZoneSet {
+    database.backend.full_zones.as_ref().map_or(ZoneSet::EMPTY, |zones| *zones.borrow())
 }
 
 /// Explains why writes are rejected while these zones are full, or returns `None` if two others can take them. `/readyz` serves
 /// this without authentication, so it must not contain paths.
-pub fn shortage(admin: &Admin, open: &Database, full: ZoneSet) -> Option<String> {
-    let is_reserved = !in_reserve(open).is_empty();
-    let others = ZoneIndex::ALL.into_iter().filter(|zone| !full.contains(*zone) && open.below.is_online(*zone));
+pub fn shortage(admin: &Admin, database: &Database, full: ZoneSet) -> Option<String> {
+    let is_reserved = !in_reserve(database).is_empty();
+    let others = ZoneIndex::ALL.into_iter().filter(|zone| !full.contains(*zone) && database.backend.is_online(*zone));
     if full.is_empty() || (!is_reserved && others.count() >= 2) {
         return None;
     }

@@ -20,10 +20,10 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
-    let (open, jobs) = (admin.open()?, super::jobs::list(admin).await?.items);
+    let (first, jobs) = (admin.database()?, super::jobs::list(admin).await?.items);
     let waiting = jobs.into_iter().filter(|job| job.name == "conversion").find_map(|job| job.waiting);
-    let layouts = open.store.class_layouts().await?;
-    let reports = futures::future::try_join_all(open.databases().map(|database| database.store.class_report())).await?;
+    let layouts = first.store.class_layouts().await?;
+    let reports = futures::future::try_join_all(first.databases().map(|database| database.store.class_report())).await?;
     // A sum without one database would look complete.
     let reports: Option<Vec<_>> = reports.into_iter().collect();
     let view = |(index, class): (usize, StorageClass)| {
@@ -51,7 +51,7 @@ async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
 }
 
 async fn set(admin: &Admin, name: &str, request: SetStorageClass) -> ApiResult<StorageClassChange> {
-    let (class, store) = (StorageClass::parse_typed(name).map_err(ApiError::not_found)?, &admin.open()?.store);
+    let (class, store) = (StorageClass::parse_typed(name).map_err(ApiError::not_found)?, &admin.database()?.store);
     let is_coded = request.layout == ClassLayout::ErasureCoded;
     if request.accept_shared_disks && !is_coded {
         return Err(ApiError::invalid("shared disks concern only erasure coding. Omit --accept-shared-disks"));
@@ -83,9 +83,9 @@ pub fn may_have_shards(database: &Database) -> bool {
 }
 
 /// The sums over all databases, if any data is erasure-coded or waits for conversion.
-pub async fn erasure_coding(open: &Database) -> Option<api::ErasureCoding> {
+pub async fn erasure_coding(first: &Database) -> Option<api::ErasureCoding> {
     let mut sum = api::ErasureCoding::default();
-    for database in open.databases().filter(|database| may_have_shards(database)) {
+    for database in first.databases().filter(|database| may_have_shards(database)) {
         let (mut layouts, mut report) = database.store.recent_class_report();
         if let Ok(Ok(Some(current))) = tokio::time::timeout(REPORT_TIMEOUT, database.store.current_class_report()).await {
             (layouts, report) = (current.layouts, Some(current.report));

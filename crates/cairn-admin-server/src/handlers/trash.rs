@@ -32,12 +32,12 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 /// Lists the buckets in the order in which the buckets were created.
-pub async fn list(open: &Database, filter: &TenantFilter) -> ApiResult<List<TrashedBucket>> {
-    let only = selected_tenant(&open.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
+pub async fn list(database: &Database, filter: &TenantFilter) -> ApiResult<List<TrashedBucket>> {
+    let only = selected_tenant(&database.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
     let mut after = filter.after.clone();
     // `next` must not be the ID of another tenant's bucket.
     let page = loop {
-        let mut page = open.store.trash(after, filter.limit.0).await?;
+        let mut page = database.store.trash(after, filter.limit.0).await?;
         after = page.entries.last().map(|last| id_text(last.id));
         page.entries.retain(|found| only.is_none_or(|only| only == found.tenant));
         if !page.entries.is_empty() || !page.is_truncated || after.is_none() {
@@ -47,7 +47,7 @@ pub async fn list(open: &Database, filter: &TenantFilter) -> ApiResult<List<Tras
     let next = if page.is_truncated { page.entries.last().map(|last| id_text(last.id)) } else { None };
     let mut items = Vec::new();
     for found in page.entries {
-        items.push(view(&open.store, found).await?);
+        items.push(view(&database.store, found).await?);
     }
     Ok(List { items, next })
 }
@@ -65,13 +65,13 @@ pub(super) async fn of_tenant(store: &Store, tenant: TenantId) -> ApiResult<Vec<
     }
 }
 
-pub async fn put(open: &Database, name: &str, removal: &BucketRemoval, is_confined: bool) -> ApiResult<TrashedBucket> {
-    let found = find_for_removal(open, name, removal).await?;
+pub async fn put(database: &Database, name: &str, removal: &BucketRemoval, is_confined: bool) -> ApiResult<TrashedBucket> {
+    let found = find_for_removal(database, name, removal).await?;
     if is_confined {
-        check_trash_size(open, found.tenant, found.id).await?;
+        check_trash_size(database, found.tenant, found.id).await?;
     }
-    match open.store.trash_bucket(found.id).await {
-        Ok(found) => view(&open.store, found).await,
+    match database.store.trash_bucket(found.id).await {
+        Ok(found) => view(&database.store, found).await,
         Err(AdministrationError::Store(StoreError::ObjectLock(refusal))) => {
             Err(ApiError::new(FailureCode::Retained, retained(name, refusal)))
         }
@@ -83,22 +83,22 @@ pub async fn put(open: &Database, name: &str, removal: &BucketRemoval, is_confin
     }
 }
 
-pub async fn restore(open: &Database, id: &str, tenant: Option<&str>, request: &RestoreBucket) -> ApiResult<Bucket> {
+pub async fn restore(database: &Database, id: &str, tenant: Option<&str>, request: &RestoreBucket) -> ApiResult<Bucket> {
     let unknown = || ApiError::not_found(format!("there is no bucket {id:?} in the trash"));
     let bucket = id.strip_prefix("trash-").and_then(|id| id.parse().ok()).map(BucketId).ok_or_else(unknown)?;
     let name = request.name.as_deref().map(buckets::parse_new_name).transpose()?;
     // No request reaches a bucket in the trash, so it is private before it is reachable again (A3).
-    let found = open.catalog.bucket(bucket).await.map_err(AdministrationError::from)?;
+    let found = database.catalog.bucket(bucket).await.map_err(AdministrationError::from)?;
     let trashed = found.and_then(|found| found.record.trashed).ok_or_else(unknown)?;
-    if let Some(tenant) = selected_tenant(&open.store, tenant).await? {
+    if let Some(tenant) = selected_tenant(&database.store, tenant).await? {
         if tenant.id != trashed.tenant {
             return Err(unknown());
         }
-        check_bucket_quota(open, &tenant).await?;
-        check_size_quota(open, &tenant, bucket).await?;
+        check_bucket_quota(database, &tenant).await?;
+        check_size_quota(database, &tenant, bucket).await?;
     }
     if name.as_ref().is_some_and(|name| *name != trashed.name)
-        && let Ok(Some(record)) = open.objects.bucket_config(bucket).await?.get::<PolicyRecord>()
+        && let Ok(Some(record)) = database.objects.bucket_config(bucket).await?.get::<PolicyRecord>()
         && Policy::parse(&record.text, PolicyKind::Bucket).is_ok_and(|policy| policy.depends_on_bucket_name())
     {
         return Err(ApiError::invalid(
@@ -106,8 +106,8 @@ pub async fn restore(open: &Database, id: &str, tenant: Option<&str>, request: &
              Restore it under its old name.",
         ));
     }
-    private::withdraw_public_access(open, bucket).await?;
-    let restored = open.store.restore_bucket(bucket, name).await.map_err(|error| match error {
+    private::withdraw_public_access(database, bucket).await?;
+    let restored = database.store.restore_bucket(bucket, name).await.map_err(|error| match error {
         AdministrationError::NotFound("bucket") => unknown(),
         AdministrationError::NotFound(_) => ApiError::not_found("the bucket cannot be restored, because its tenant was deleted"),
         AdministrationError::Store(StoreError::BucketExists { .. }) => {
@@ -115,46 +115,46 @@ pub async fn restore(open: &Database, id: &str, tenant: Option<&str>, request: &
         }
         other => other.into(),
     })?;
-    let tenant = open.store.tenant(restored.tenant).await?.map(|tenant| tenant.name.to_string());
-    buckets::get(open, tenant.as_deref(), restored.name.as_str()).await
+    let tenant = database.store.tenant(restored.tenant).await?.map(|tenant| tenant.name.to_string());
+    buckets::get(database, tenant.as_deref(), restored.name.as_str()).await
 }
 
 /// The trash is neither billed nor counted towards a quota. Without a bound of its own, a tenant could fill the store through it.
-async fn check_trash_size(open: &Database, tenant: TenantId, bucket: BucketId) -> ApiResult<()> {
+async fn check_trash_size(database: &Database, tenant: TenantId, bucket: BucketId) -> ApiResult<()> {
     let full = |why: &str| {
         let advice = "Empty the bucket and delete it, or wait until older buckets are purged. Nothing was changed.";
         Err(ApiError::new(FailureCode::InUse, format!("the tenant's trash {why}. {advice}")))
     };
-    let trashed: Vec<BucketId> = of_tenant(&open.store, tenant).await?.iter().map(|found| found.id).collect();
+    let trashed: Vec<BucketId> = of_tenant(&database.store, tenant).await?.iter().map(|found| found.id).collect();
     if trashed.len() >= CONFINED_BUCKETS_MAX {
         return full(&format!("already has {CONFINED_BUCKETS_MAX} buckets"));
     }
-    let Some(quota) = open.metering.tenant_limits(tenant).await?.size else { return Ok(()) };
-    let held: u64 = open.store.sizes(&trashed).await?.iter().sum();
+    let Some(quota) = database.metering.tenant_limits(tenant).await?.size else { return Ok(()) };
+    let held: u64 = database.store.sizes(&trashed).await?.iter().sum();
     // An empty trash takes any bucket, so that a tenant can get below a quota that was lowered.
-    if held > 0 && open.stores.get(bucket.database())?.usage(bucket).await?.total_bytes() > quota.saturating_sub(held) {
+    if held > 0 && database.stores.get(bucket.database())?.usage(bucket).await?.total_bytes() > quota.saturating_sub(held) {
         return full("would be larger than its size quota");
     }
     Ok(())
 }
 
 /// A tenant could otherwise exceed its quota by refilling the space of a bucket in the trash, and then restoring that bucket.
-async fn check_size_quota(open: &Database, tenant: &Tenant, bucket: BucketId) -> ApiResult<()> {
-    let Some(quota) = open.metering.tenant_limits(tenant.id).await?.size else { return Ok(()) };
-    let returning = open.store.usage(bucket).await?.total_bytes();
-    if returning > quota.saturating_sub(open.metering.tenant_size(tenant.id).await?) {
+async fn check_size_quota(database: &Database, tenant: &Tenant, bucket: BucketId) -> ApiResult<()> {
+    let Some(quota) = database.metering.tenant_limits(tenant.id).await?.size else { return Ok(()) };
+    let returning = database.store.usage(bucket).await?.total_bytes();
+    if returning > quota.saturating_sub(database.metering.tenant_size(tenant.id).await?) {
         let message = format!("the bucket does not fit in the size quota of the tenant {}. Nothing was restored.", tenant.name);
         return Err(ApiError::new(FailureCode::InUse, message));
     }
     Ok(())
 }
 
-async fn check_bucket_quota(open: &Database, tenant: &Tenant) -> ApiResult<()> {
+async fn check_bucket_quota(database: &Database, tenant: &Tenant) -> ApiResult<()> {
     let Some(buckets_max) = tenant.buckets_max else { return Ok(()) };
     let (mut after, mut count) = (None, 0);
     while count < buckets_max {
         let request = ListBuckets { tenant: tenant.id, prefix: String::new(), after, limit: LIST_LIMIT_MAX };
-        let page = open.objects.list_buckets(request).await?;
+        let page = database.objects.list_buckets(request).await?;
         count += page.entries.len() as u64;
         if !page.is_truncated && count < buckets_max {
             return Ok(());

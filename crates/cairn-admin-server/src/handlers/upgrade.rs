@@ -15,8 +15,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 /// Fails if any catalog database is unavailable, because its state decides whether a rollback is possible.
-pub async fn status(open: &Database) -> ApiResult<UpgradeStatus> {
-    let outcomes = join_all(open.databases().map(|database| database.store.format_status())).await;
+pub async fn status(first: &Database) -> ApiResult<UpgradeStatus> {
+    let outcomes = join_all(first.databases().map(|database| database.store.format_status())).await;
     let mut databases = Vec::new();
     for (database, outcome) in outcomes.into_iter().enumerate() {
         let status =
@@ -44,20 +44,20 @@ fn combine(databases: Vec<DatabaseFormat>, latest_format: u32) -> UpgradeStatus 
 }
 
 /// A database that fails does not cancel the others, and repeating the request completes it.
-pub async fn finalize(open: &Database) -> ApiResult<UpgradeStatus> {
+pub async fn finalize(first: &Database) -> ApiResult<UpgradeStatus> {
     let incomplete = |cause: String| {
         let message = format!("{cause}. The upgrade may be partly finalized; run `cairn admin upgrade finalize` again.");
         ApiError::new(FailureCode::OutcomeUnknown, message)
     };
-    let outcomes = join_all(open.databases().map(|database| database.store.raise_format(StoreFormat::CURRENT))).await;
+    let outcomes = join_all(first.databases().map(|database| database.store.raise_format(StoreFormat::CURRENT))).await;
     for (database, outcome) in outcomes.into_iter().enumerate() {
         outcome.map_err(|error| incomplete(format!("cannot finalize catalog database {database}: {error}")))?;
     }
-    if !open.additional.is_empty() {
+    if !first.additional.is_empty() {
         // Not left to the first request, so that backups of the first database have the key before any shard needs it.
-        open.store.ensure_store_key().await.map_err(|error| incomplete(format!("cannot create the store key: {error}")))?;
+        first.store.ensure_store_key().await.map_err(|error| incomplete(format!("cannot create the store key: {error}")))?;
     }
-    status(open).await.map_err(|error| incomplete(error.message))
+    status(first).await.map_err(|error| incomplete(error.message))
 }
 
 #[cfg(test)]

@@ -33,14 +33,14 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 /// The status, combined over all catalog databases.
 pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
-    let open = admin.open()?;
+    let first = admin.database()?;
     let reason = admin.readiness().err();
-    let mut status = status_of(admin, open, reason).await;
-    for (number, additional) in (1..).zip(&open.additional) {
+    let mut status = status_of(admin, first, reason).await;
+    for (number, additional) in (1..).zip(&first.additional) {
         let reason = (!additional.is_ready()).then(|| why_not_ready(admin, additional));
         merge(&mut status, number, status_of(admin, additional, reason).await);
     }
-    status.erasure_coding = super::storage_classes::erasure_coding(open).await;
+    status.erasure_coding = super::storage_classes::erasure_coding(first).await;
     let total_bytes = largest_size(&status.zones);
     for zone in status.zones.iter_mut().filter(|zone| zone.rebuild.is_some()) {
         let copied_bytes = zone.chunks.map_or(0, |chunks| chunks.bytes);
@@ -52,7 +52,7 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
         && matches!(status.data_state(), DataState::Degraded | DataState::AtRisk | DataState::Unknown)
     {
         let bytes_left: u64 = status.zones.iter().filter_map(|zone| Some(total_bytes - zone.chunks?.bytes)).sum();
-        let rate: u64 = open.databases().map(|database| database.store.jobs().counts()[repair::REPAIR_BYTES_PER_SECOND]).sum();
+        let rate: u64 = first.databases().map(|database| database.store.jobs().counts()[repair::REPAIR_BYTES_PER_SECOND]).sum();
         (status.repair.bytes_left, status.repair.seconds_left) = (Some(bytes_left), bytes_left.checked_div(rate));
     }
     Ok(status)
@@ -112,44 +112,44 @@ fn merge(all: &mut api::StoreStatus, number: usize, additional: api::StoreStatus
     repair.damage_cleared += other.damage_cleared;
 }
 
-async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> api::StoreStatus {
-    let status = open.store.status();
-    let (mut zones, mut full) = (Vec::new(), space::full_zones(open));
+async fn status_of(admin: &Admin, database: &Database, reason: Option<String>) -> api::StoreStatus {
+    let status = database.store.status();
+    let (mut zones, mut full) = (Vec::new(), space::full_zones(database));
     for (index, (name, path)) in ZoneIndex::ALL.into_iter().zip(&admin.zone_locations) {
-        let (chunks, chunks_reason) = match chunks(open, index).await {
+        let (chunks, chunks_reason) = match chunks(database, index).await {
             Ok(chunks) => (Some(chunks), None),
             Err(reason) => (None, Some(reason)),
         };
         let health = &status.zones[index.get()];
         let is_open = health.incarnation.is_some();
-        let phase = open.below.phase(index);
+        let phase = database.backend.phase(index);
         // The circuit breaker does not show this until a write has been attempted.
         let is_unwritable = matches!(phase, api::ZonePhase::Unproven { .. } | api::ZonePhase::Unreachable { .. });
         let free_bytes = chunks.and_then(|chunks| chunks.free_bytes);
         if free_bytes.is_some_and(|free| free == 0 || (health.is_full && free < FREE_BYTES_MIN)) {
             full = full.with(index);
         }
-        let (missing_volumes, quarantined_volumes) = open.below.unhealthy_volumes(index);
+        let (missing_volumes, quarantined_volumes) = database.backend.unhealthy_volumes(index);
         zones.push(api::Zone {
             name: name.to_string(),
             path: path.clone(),
-            incarnation: open.below.incarnation(index),
+            incarnation: database.backend.incarnation(index),
             phase,
             chunks,
             chunks_reason,
-            kept_aside: open.below.slots[index.get()].kept_aside(),
-            notices: open.below.notices(index),
+            kept_aside: database.backend.slots[index.get()].kept_aside(),
+            notices: database.backend.notices(index),
             takes_writes: is_open && health.writes_pass && !is_unwritable && !full.contains(index),
             takes_reads: is_open && health.reads_pass,
             is_full: is_open && (health.is_full || full.contains(index)),
             rebuild: None,
-            drains: open.below.drains(index),
+            drains: database.backend.drains(index),
             missing_volumes,
             quarantined_volumes,
         });
     }
-    let verdict = open.store.replicator().verdict_within(CATALOG_TIMEOUT);
-    let (backlog, verdict, catalog_time_lag_seconds) = tokio::join!(backlog(open), verdict, catalog_time_lag(open));
+    let verdict = database.store.replicator().verdict_within(CATALOG_TIMEOUT);
+    let (backlog, verdict, catalog_time_lag_seconds) = tokio::join!(backlog(database), verdict, catalog_time_lag(database));
     // What is still in the index then is lost, and accepted.
     let settle = |backlog: Backlog| Backlog { refilling: ZoneSet::EMPTY, incomplete_blobs: 0, ..backlog };
     let has_only_accepted = verdict.is_healthy() && verdict.figures.is_some_and(|figures| figures.accepted.chunks > 0);
@@ -159,11 +159,11 @@ async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> ap
         // A zone that is as large as the others lacks only stragglers.
         let is_smaller = zone.chunks.is_none_or(|chunks| chunks.bytes < fullest - fullest / 100);
         let lacks_data = |backlog: Backlog| backlog.scanning.contains(index) || (is_smaller && backlog.refilling.contains(index));
-        zone.rebuild = (open.below.is_online(index) && backlog.is_some_and(lacks_data)).then(api::Rebuild::default);
+        zone.rebuild = (database.backend.is_online(index) && backlog.is_some_and(lacks_data)).then(api::Rebuild::default);
     }
-    let repair = repair(&open.store, backlog, verdict.unreadable_chunks());
-    let reason = reason.or_else(|| space::shortage(admin, open, full));
-    let store = open.below.store().to_string();
+    let repair = repair(&database.store, backlog, verdict.unreadable_chunks());
+    let reason = reason.or_else(|| space::shortage(admin, database, full));
+    let store = database.backend.store().to_string();
     api::StoreStatus {
         store,
         ready: reason.is_none(),
@@ -178,13 +178,13 @@ async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> ap
 }
 
 /// How many seconds catalog time is behind the wall clock (T1).
-async fn catalog_time_lag(open: &Database) -> Option<i64> {
-    let now = tokio::time::timeout(CATALOG_TIMEOUT, super::keys::now(open)).await.ok()?.ok()?;
+async fn catalog_time_lag(database: &Database) -> Option<i64> {
+    let now = tokio::time::timeout(CATALOG_TIMEOUT, super::keys::now(database)).await.ok()?.ok()?;
     Some(now.lag().as_secs().cast_signed() - now.lead().as_secs().cast_signed())
 }
 
-async fn chunks(open: &Database, zone: ZoneIndex) -> Result<api::Chunks, String> {
-    match tokio::time::timeout(USAGE_TIMEOUT, open.below.slots[zone.get()].usage()).await {
+async fn chunks(database: &Database, zone: ZoneIndex) -> Result<api::Chunks, String> {
+    match tokio::time::timeout(USAGE_TIMEOUT, database.backend.slots[zone.get()].usage()).await {
         Ok(Ok(usage)) => Ok(api::Chunks { count: usage.chunks, bytes: usage.bytes, free_bytes: usage.free_bytes }),
         Ok(Err(cairn_zone::ZoneError::Offline(reason))) => Err(reason),
         Ok(Err(error)) => Err(error.to_string()),
@@ -206,13 +206,13 @@ struct Backlog {
 ///
 /// Repair's own count is only as fresh as its last scan. Before the first scan, or just after a zone has lost its data, it would
 /// report nothing to repair, and an administrator might take the next zone offline.
-async fn backlog(open: &Database) -> Option<Backlog> {
-    let incomplete = |zones, limit| open.catalog.incomplete_blobs(ListIncomplete { zones, from: None, limit });
+async fn backlog(database: &Database) -> Option<Backlog> {
+    let incomplete = |zones, limit| database.catalog.incomplete_blobs(ListIncomplete { zones, from: None, limit });
     let query = async {
-        let view = open.catalog.zones().await.ok()?;
+        let view = database.catalog.zones().await.ok()?;
         let incomplete_blobs = incomplete(ZoneSet::ALL, INCOMPLETE_COUNTED_MAX).await.ok()?.blobs.len() as u64;
         let (mut scanning, mut refilling) = (ZoneSet::EMPTY, ZoneSet::EMPTY);
-        for ((index, zone), rebuilt) in ZoneIndex::ALL.into_iter().zip(&view.zones).zip(&open.below.rebuilt) {
+        for ((index, zone), rebuilt) in ZoneIndex::ALL.into_iter().zip(&view.zones).zip(&database.backend.rebuilt) {
             if zone.rebuild.is_some() {
                 scanning = scanning.with(index);
             } else if zone.incarnation.0 > rebuilt.load(Ordering::Relaxed).max(1) {
@@ -248,20 +248,20 @@ fn repair(store: &Store, backlog: Option<Backlog>, chunks_without_copy: u64) -> 
 }
 
 /// Explains why the store does not accept writes. `/readyz` serves this without authentication, so it must not contain paths.
-pub fn why_not_ready(admin: &Admin, open: &Database) -> String {
-    let status = open.store.status();
+pub fn why_not_ready(admin: &Admin, database: &Database) -> String {
+    let status = database.store.status();
     let takes = |index: &ZoneIndex| {
         let health = &status.zones[index.get()];
-        health.incarnation.is_some() && health.writes_pass && open.below.is_online(*index)
+        health.incarnation.is_some() && health.writes_pass && database.backend.is_online(*index)
     };
     let taking = ZoneIndex::ALL.iter().filter(|index| takes(index)).count();
     if taking >= 2 {
-        return open.catalog.outage_cause().unwrap_or("the store has no writer session yet").to_owned();
+        return database.catalog.outage_cause().unwrap_or("the store has no writer session yet").to_owned();
     }
     let mut reasons = Vec::new();
     for (index, (name, _)) in ZoneIndex::ALL.into_iter().zip(&admin.zone_locations) {
         let health = &status.zones[index.get()];
-        let reason = match open.below.phase(index) {
+        let reason = match database.backend.phase(index) {
             ZonePhase::Opening => "opening",
             ZonePhase::CatchingUp { .. } => "catching up",
             ZonePhase::Rebuilding { .. } => "rebuilding",

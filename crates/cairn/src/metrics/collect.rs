@@ -66,16 +66,16 @@ pub async fn collect(
         .sample(&["succeeded"], sign_ons.succeeded.get())
         .sample(&["refused"], sign_ons.refused.get())
         .sample(&["failed"], sign_ons.failed.get());
-    if let Ok(open) = admin.open() {
+    if let Ok(first) = admin.database() {
         if let Some(service) = service {
-            buckets(&mut text, service, open).await;
+            buckets(&mut text, service, first).await;
         }
         if let Ok(status) = zone_status(admin).await {
-            let stores: Vec<_> = open.databases().map(|database| database.store.status()).collect();
-            zones(&mut text, open, &status, &stores);
-            catalog(&mut text, open);
-            review(&mut text, open).await;
-            backups(&mut text, admin, open).await;
+            let stores: Vec<_> = first.databases().map(|database| database.store.status()).collect();
+            zones(&mut text, first, &status, &stores);
+            catalog(&mut text, first);
+            review(&mut text, first).await;
+            backups(&mut text, admin, first).await;
             if let Some(lag) = status.catalog_time_lag_seconds {
                 text.single(&CATALOG_TIME_LAG, lag);
             }
@@ -83,9 +83,9 @@ pub async fn collect(
             if let Some(found) = status.verdict {
                 verdict(&mut text, found);
             }
-            jobs(&mut text, open);
-            storage_classes(&mut text, open, status.erasure_coding.unwrap_or_default());
-            data_path(&mut text, open, &stores);
+            jobs(&mut text, first);
+            storage_classes(&mut text, first, status.erasure_coding.unwrap_or_default());
+            data_path(&mut text, first, &stores);
         }
     }
     if let Some(process) = Process::read() {
@@ -149,7 +149,7 @@ fn tls(text: &mut Exposition, certificates: &[Arc<Certificates>]) {
     }
 }
 
-async fn buckets(text: &mut Exposition, service: &S3Service, open: &Database) {
+async fn buckets(text: &mut Exposition, service: &S3Service, database: &Database) {
     let table = &service.metrics().buckets;
     let mut names = TenantNames::default();
     // A tenant name may have been reused. Buckets with the same labels are then summed, because a series may appear only once.
@@ -158,13 +158,13 @@ async fn buckets(text: &mut Exposition, service: &S3Service, open: &Database) {
     let until = Instant::now() + USAGE_TIMEOUT;
     for (tenant, bucket, counts) in table.each() {
         // The scrape must succeed without a catalog primary, in order to report that.
-        let name = tokio::time::timeout_at(until, names.name(&open.store, tenant)).await;
+        let name = tokio::time::timeout_at(until, names.name(&database.store, tenant)).await;
         let name = name.ok().and_then(Result::ok).unwrap_or_else(|| TenantNames::unknown(tenant));
         let series = (name, bucket.to_string());
         used.entry(series.clone()).or_insert((tenant, bucket));
         counted.entry(series).or_default().push(counts);
     }
-    let held = usages(open, used).await;
+    let held = usages(database, used).await;
     counted.entry((String::new(), OTHER_BUCKETS.to_owned())).or_default().push(table.other());
     let sum = |all: &[&BucketCounts], of: fn(&BucketCounts) -> u64| all.iter().map(|counts| of(counts)).sum::<u64>();
     let mut samples = text.family(&BUCKET_REQUESTS);
@@ -194,13 +194,13 @@ async fn buckets(text: &mut Exposition, service: &S3Service, open: &Database) {
 
 /// Returns the usage of each bucket that responds in time. An unavailable database does not block the others.
 async fn usages<Series: Ord + Send>(
-    open: &Database,
+    database: &Database,
     used: BTreeMap<Series, (TenantId, &BucketName)>,
 ) -> BTreeMap<Series, UsageRecord> {
     let until = Instant::now() + USAGE_TIMEOUT;
     let mut results: Vec<BoxFuture<'_, Option<(Series, UsageRecord)>>> = Vec::new();
     for (series, (tenant, bucket)) in used {
-        let result = async move { Some((series, tokio::time::timeout_at(until, usage(open, tenant, bucket)).await.ok()??)) };
+        let result = async move { Some((series, tokio::time::timeout_at(until, usage(database, tenant, bucket)).await.ok()??)) };
         results.push(Box::pin(result));
     }
     let mut results = futures::stream::iter(results).buffer_unordered(USAGE_CONCURRENCY);
@@ -212,9 +212,9 @@ async fn usages<Series: Ord + Send>(
 }
 
 /// Returns `None` if the bucket no longer exists or the catalog is unavailable.
-async fn usage(open: &Database, tenant: TenantId, name: &BucketName) -> Option<UsageRecord> {
-    let found = open.objects.bucket(tenant, name.as_str()).await.ok()??;
-    open.stores.get(found.id.database()).ok()?.usage(found.id).await.ok()
+async fn usage(database: &Database, tenant: TenantId, name: &BucketName) -> Option<UsageRecord> {
+    let found = database.objects.bucket(tenant, name.as_str()).await.ok()??;
+    database.stores.get(found.id.database()).ok()?.usage(found.id).await.ok()
 }
 
 fn state(phase: &ZonePhase) -> &'static str {
@@ -231,7 +231,7 @@ fn state(phase: &ZonePhase) -> &'static str {
     }
 }
 
-fn zones(text: &mut Exposition, open: &Database, status: &api::StoreStatus, stores: &[StoreStatus]) {
+fn zones(text: &mut Exposition, first: &Database, status: &api::StoreStatus, stores: &[StoreStatus]) {
     let zones = &status.zones;
     let mut samples = text.family(&ZONE_STATE);
     for zone in zones {
@@ -256,8 +256,8 @@ fn zones(text: &mut Exposition, open: &Database, status: &api::StoreStatus, stor
     each(&ZONE_STORED, &|zone| zone.chunks.map(|chunks| chunks.bytes));
     each(&ZONE_FREE, &|zone| zone.chunks.and_then(|chunks| chunks.free_bytes));
 
-    let mut operations = open.store.zone_operations();
-    for database in &open.additional {
+    let mut operations = first.store.zone_operations();
+    for database in &first.additional {
         for (all, counts) in operations.as_flattened_mut().iter_mut().zip(database.store.zone_operations().as_flattened()) {
             all.times.add(&counts.times);
             all.bytes += counts.bytes;
@@ -288,14 +288,14 @@ fn zones(text: &mut Exposition, open: &Database, status: &api::StoreStatus, stor
     }
     let mut samples = text.family(&ZONE_UNSUPPORTED);
     for (index, zone) in ZoneIndex::ALL.into_iter().zip(zones) {
-        samples.sample(&[&zone.name], open.below.unsupported_servers(index) as u64);
+        samples.sample(&[&zone.name], first.backend.unsupported_servers(index) as u64);
     }
     let mut samples = text.family(&ZONE_VOLUMES);
     for zone in zones {
         samples.sample(&[&zone.name, "missing"], zone.missing_volumes.len() as u64);
         samples.sample(&[&zone.name, "quarantined"], zone.quarantined_volumes.len() as u64);
     }
-    let Some(log) = open.below.log() else { return };
+    let Some(log) = first.backend.log() else { return };
     let statistics = log.statistics();
     let mut samples = text.family(&ZONE_LAG);
     for (zone, index) in zones.iter().zip(ZoneIndex::ALL) {
@@ -307,11 +307,11 @@ fn zones(text: &mut Exposition, open: &Database, status: &api::StoreStatus, stor
     }
 }
 
-fn catalog(text: &mut Exposition, open: &Database) {
-    text.single(&CATALOG_PRIMARY, u8::from(open.has_primaries()));
-    let is_disabled = open.databases().any(|database| database.below.standby_reads_disabled().is_some());
+fn catalog(text: &mut Exposition, first: &Database) {
+    text.single(&CATALOG_PRIMARY, u8::from(first.has_primaries()));
+    let is_disabled = first.databases().any(|database| database.backend.standby_reads_disabled().is_some());
     text.single(&CATALOG_STANDBY_READS_DISABLED, u8::from(is_disabled));
-    let Some(log) = open.below.log() else { return };
+    let Some(log) = first.backend.log() else { return };
     let statistics = log.statistics();
     text.family(&CATALOG_COMMANDS).histogram(&[], &statistics.batch_commands.snapshot(), 1);
     text.family(&CATALOG_BYTES).histogram(&[], &statistics.batch_bytes.snapshot(), 1);
@@ -321,23 +321,23 @@ fn catalog(text: &mut Exposition, open: &Database) {
     text.single(&CATALOG_EPOCH, log.epoch());
 }
 
-async fn review(text: &mut Exposition, open: &Database) {
+async fn review(text: &mut Exposition, first: &Database) {
     // The query would wait for a primary.
-    if !open.has_primaries() {
+    if !first.has_primaries() {
         return;
     }
-    let queries: Vec<_> = open.databases().map(|database| database.catalog.generations()).collect();
+    let queries: Vec<_> = first.databases().map(|database| database.catalog.generations()).collect();
     if let Ok(Ok(all)) = tokio::time::timeout(USAGE_TIMEOUT, futures::future::try_join_all(queries)).await {
-        let differs = open.databases().any(|database| database.below.differs_from_catalog());
+        let differs = first.databases().any(|database| database.backend.differs_from_catalog());
         text.single(&CATALOG_NEEDS_REVIEW, u8::from(differs || all.iter().any(cairn_catalog::Generations::has_unreviewed_loss)));
     }
 }
 
-async fn backups(text: &mut Exposition, admin: &Admin, open: &Database) {
-    if open.below.log().is_none() {
+async fn backups(text: &mut Exposition, admin: &Admin, database: &Database) {
+    if database.backend.log().is_none() {
         return;
     }
-    if let Ok(Ok(taken_ms)) = tokio::time::timeout(USAGE_TIMEOUT, cairn_store::backup::last_backup_ms(&*open.catalog)).await {
+    if let Ok(Ok(taken_ms)) = tokio::time::timeout(USAGE_TIMEOUT, cairn_store::backup::last_backup_ms(&*database.catalog)).await {
         text.single(&BACKUP_TIME, taken_ms.unwrap_or(0) / 1000);
     }
     text.single(&BACKUP_FAILED, u8::from(admin.backups.latest().is_some_and(|latest| latest.state == api::BackupState::Failed)));
@@ -381,8 +381,8 @@ fn verdict(text: &mut Exposition, verdict: api::Verdict) {
     text.single(&DATA_AGE, verdict.age_seconds);
 }
 
-fn storage_classes(text: &mut Exposition, open: &Database, coding: api::ErasureCoding) {
-    let reports: Vec<_> = open.databases().filter_map(|database| database.store.recent_class_report().1).collect();
+fn storage_classes(text: &mut Exposition, first: &Database, coding: api::ErasureCoding) {
+    let reports: Vec<_> = first.databases().filter_map(|database| database.store.recent_class_report().1).collect();
     let mut samples = text.family(&CLASS_BYTES);
     for (index, class) in StorageClass::ALL.into_iter().enumerate().filter(|_| !reports.is_empty()) {
         let mut sum = |kind, bytes: fn(&ClassUsage) -> u64| {
@@ -412,8 +412,8 @@ pub(super) fn job_health(text: &mut Exposition, jobs: &[JobStatus]) {
     each(&JOB_PANICS, |all| all.iter().map(|job| job.panics).sum());
 }
 
-fn jobs(text: &mut Exposition, open: &Database) {
-    let mut jobs: Vec<JobStatus> = open.databases().flat_map(|database| database.store.jobs().statuses()).collect();
+fn jobs(text: &mut Exposition, first_database: &Database) {
+    let mut jobs: Vec<JobStatus> = first_database.databases().flat_map(|database| database.store.jobs().statuses()).collect();
     jobs.sort_by(|first, second| first.name.cmp(&second.name));
     job_health(text, &jobs);
     let counts = Counts::total(&jobs);
@@ -458,14 +458,14 @@ fn jobs(text: &mut Exposition, open: &Database) {
     text.single(&SCRUB_BYTES, counts[scrub::BYTES_SCRUBBED]);
     text.single(&SCRUB_PERIOD, highest(scrub::SCRUB_PERIOD_SECONDS));
     text.single(&SCRUB_ESTIMATE, highest(scrub::SCRUB_ESTIMATE_SECONDS));
-    let scans = open.databases().map(|database| database.store.jobs().counts()[scrub::SCRUB_SCANS]);
+    let scans = first_database.databases().map(|database| database.store.jobs().counts()[scrub::SCRUB_SCANS]);
     text.single(&SCRUB_SCANS, scans.min().unwrap_or(0));
     text.single(&ORPHANS_DELETED, counts[collector::ORPHANS_DELETED]);
 }
 
-fn data_path(text: &mut Exposition, open: &Database, stores: &[StoreStatus]) {
+fn data_path(text: &mut Exposition, first: &Database, stores: &[StoreStatus]) {
     let sum = |counter: fn(&Counters) -> &AtomicU64| -> u64 {
-        open.databases().map(|database| counter(database.store.counters()).load(Ordering::Relaxed)).sum()
+        first.databases().map(|database| counter(database.store.counters()).load(Ordering::Relaxed)).sum()
     };
     text.family(&CHUNKS_WRITTEN)
         .sample(&["safe"], sum(|all| &all.chunks_written))

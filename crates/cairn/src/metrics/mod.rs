@@ -92,8 +92,8 @@ impl Metrics {
             return connections::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET and HEAD are allowed.\n");
         }
         let collecting = async {
-            match (path, self.admin.open()) {
-                (BUCKETS_PATH, Ok(open)) => sizes::collect(open).await,
+            match (path, self.admin.database()) {
+                (BUCKETS_PATH, Ok(database)) => sizes::collect(database).await,
                 (BUCKETS_PATH, Err(_)) => Ok(String::new()),
                 _ => Ok(self.text().await),
             }

@@ -10,8 +10,8 @@ use cairn_metrics::Exposition;
 use super::families::{BUCKET_PHYSICAL_SIZE, BUCKET_SIZE, TENANT_QUOTA, TENANT_SIZE};
 
 /// Returns the latest sample in Prometheus's text format.
-pub async fn collect(open: &Database) -> ApiResult<String> {
-    let (sizes, mut text) = (open.metering.bucket_sizes(), Exposition::new());
+pub async fn collect(database: &Database) -> ApiResult<String> {
+    let (sizes, mut text) = (database.metering.bucket_sizes(), Exposition::new());
     if sizes.is_empty() {
         return Ok(text.finish());
     }
@@ -19,9 +19,9 @@ pub async fn collect(open: &Database) -> ApiResult<String> {
     for size in sizes.iter() {
         *totals.entry(size.bucket.tenant).or_default() += size.bytes.0.iter().sum::<u64>();
     }
-    let (names, mut tenants) = (TenantNames::all(&open.store).await?, Vec::new());
+    let (names, mut tenants) = (TenantNames::all(&database.store).await?, Vec::new());
     for (tenant, total) in totals {
-        tenants.push((names.known(tenant), total, open.metering.tenant_limits(tenant).await?.size));
+        tenants.push((names.known(tenant), total, database.metering.tenant_limits(tenant).await?.size));
     }
     for (family, is_physical) in [(&BUCKET_SIZE, false), (&BUCKET_PHYSICAL_SIZE, true)] {
         let mut samples = text.family(family);

@@ -352,7 +352,7 @@ impl StoreHandle {
 
 /// One of several concurrent clients.
 pub struct Client {
-    pub front: StoreHandle,
+    pub handle: StoreHandle,
     pub random: ChaCha8Rng,
     pub operations_max: u32,
     /// The client disconnects early in one of this many operations.
@@ -362,12 +362,12 @@ pub struct Client {
 impl Client {
     pub async fn run(mut self) {
         for _ in 0..self.operations_max {
-            if !self.front.disk.is_alive() {
+            if !self.handle.disk.is_alive() {
                 return;
             }
             let (is_versioned, key) = (self.random.random_bool(0.4), KEYS[self.random.random_range(0..KEYS.len())]);
             let object_name = ObjectName { is_versioned, key };
-            if self.front.history.lock().has_capacity(&object_name) {
+            if self.handle.history.lock().has_capacity(&object_name) {
                 self.one(&object_name).await;
             }
             if self.random.random_bool(0.4) {
@@ -380,25 +380,25 @@ impl Client {
         match self.random.random_range(0..24) {
             0..7 => self.put(object_name).await,
             7..11 => {
-                self.front.get(object_name, None, &mut self.random, false).await;
+                self.handle.get(object_name, None, &mut self.random, false).await;
             }
             11 | 12 if object_name.is_versioned => {
                 if let Some(version) = self.version(object_name) {
-                    self.front.get(object_name, Some(version), &mut self.random, false).await;
+                    self.handle.get(object_name, Some(version), &mut self.random, false).await;
                 }
             }
             11..13 => {
-                self.front.head(object_name).await;
+                self.handle.head(object_name).await;
             }
             13 | 14 => self.delete(object_name).await,
             15 if object_name.is_versioned => self.remove(object_name).await,
             15 | 16 => self.copy(object_name).await,
             17 | 18 => {
                 let limit = self.random.random_range(1..8);
-                self.front.list(object_name.is_versioned, limit).await;
+                self.handle.list(object_name.is_versioned, limit).await;
             }
             19 => {
-                self.front.list_versions(object_name.is_versioned).await;
+                self.handle.list_versions(object_name.is_versioned).await;
             }
             _ => self.upload(object_name).await,
         }
@@ -409,11 +409,11 @@ impl Client {
         if self.random.random_range(0..self.patience) == 0 {
             let patience = Duration::from_micros(self.random.random_range(0..40_000));
             return match tokio::time::timeout(patience, request).await {
-                Ok(response) => self.front.classify(response),
+                Ok(response) => self.handle.classify(response),
                 Err(_) => Reply::NoResponse,
             };
         }
-        self.front.classify(request.await)
+        self.handle.classify(request.await)
     }
 
     fn length(&mut self) -> usize {
@@ -438,14 +438,14 @@ impl Client {
     }
 
     fn version(&mut self, object_name: &ObjectName) -> Option<(Number, VersionId)> {
-        let versions = self.front.history.lock().versions_of(object_name);
+        let versions = self.handle.history.lock().versions_of(object_name);
         (!versions.is_empty()).then(|| versions[self.random.random_range(0..versions.len())])
     }
 
     async fn condition(&mut self, object_name: &ObjectName) -> (Condition, WriteCondition) {
         match self.random.random_range(0..10) {
             0..2 => (Condition::Absent, WriteCondition::Absent),
-            2 => match self.front.head(object_name).await {
+            2 => match self.handle.head(object_name).await {
                 Some((head, ..)) => (Condition::Matches(head.etag), WriteCondition::Matches(vec![head.etag])),
                 None => (Condition::None, WriteCondition::None),
             },
@@ -455,14 +455,14 @@ impl Client {
 
     /// Records the call of a write.
     fn begin(&self, object_name: &ObjectName, number: Number, content: Content, etag: ETag, condition: Condition) {
-        let mut history = self.front.history.lock();
+        let mut history = self.handle.history.lock();
         history.made.insert(number, WrittenVersion { object: Some((content, etag)), version_id: None });
         history.begin(object_name, number, Event::Put(condition));
     }
 
     /// Records the outcome of a write.
     fn end(&self, object_name: &ObjectName, number: Number, condition: Condition, reply: Reply<cairn_store::api::Written>) {
-        let mut history = self.front.history.lock();
+        let mut history = self.handle.history.lock();
         match reply {
             Reply::TestResponse(written) => {
                 if let Some(made) = history.made.get_mut(&number) {
@@ -486,10 +486,10 @@ impl Client {
 
     async fn put(&mut self, object_name: &ObjectName) {
         let (condition, requested) = self.condition(object_name).await;
-        let number = self.front.history.lock().number();
+        let number = self.handle.history.lock().number();
         let content = Content::new(number, self.length());
         let mut body = self.body(&content);
-        let bucket = self.front.bucket(object_name);
+        let bucket = self.handle.bucket(object_name);
         let request = PutObject {
             event: cairn_types::records::Event::Put,
             bucket,
@@ -501,22 +501,22 @@ impl Client {
             storage_class: StorageClass::Standard,
         };
         self.begin(object_name, number, content, body.etag, condition);
-        let store = self.front.store.clone();
+        let store = self.handle.store.clone();
         let reply = self.change(store.put_object(request, &mut body)).await;
         self.end(object_name, number, condition, reply);
     }
 
     async fn copy(&mut self, object_name: &ObjectName) {
         let from = ObjectName { is_versioned: self.random.random_bool(0.4), key: KEYS[self.random.random_range(0..KEYS.len())] };
-        if !self.front.history.lock().has_capacity(&from) {
+        if !self.handle.history.lock().has_capacity(&from) {
             return;
         }
-        let Some((head, _, content)) = self.front.head(&from).await else { return };
+        let Some((head, _, content)) = self.handle.head(&from).await else { return };
         let (condition, requested) = self.condition(object_name).await;
-        let number = self.front.history.lock().number();
+        let number = self.handle.history.lock().number();
         let request = CopyObject {
             source: self.source(&from, &head),
-            bucket: self.front.bucket(object_name),
+            bucket: self.handle.bucket(object_name),
             key: key(object_name),
             metadata: metadata(number),
             tags: Vec::new(),
@@ -526,18 +526,18 @@ impl Client {
             storage_class: StorageClass::Standard,
         };
         self.begin(object_name, number, content, head.etag, condition);
-        let store = self.front.store.clone();
+        let store = self.handle.store.clone();
         let reply = self.change(store.copy_object(request)).await;
         self.end(object_name, number, condition, reply);
     }
 
     fn source(&self, from: &ObjectName, head: &ObjectHead) -> SourceVersion {
-        SourceVersion { bucket: self.front.bucket(from), key: key(from), version_id: head.version_id, sequence: head.sequence }
+        SourceVersion { bucket: self.handle.bucket(from), key: key(from), version_id: head.version_id, sequence: head.sequence }
     }
 
     async fn delete(&mut self, object_name: &ObjectName) {
         let number = {
-            let mut history = self.front.history.lock();
+            let mut history = self.handle.history.lock();
             let number = history.number();
             history.made.insert(number, WrittenVersion { object: None, version_id: None });
             history.begin(object_name, number, Event::Delete);
@@ -545,10 +545,10 @@ impl Client {
         };
         let target =
             DeleteTarget { key: key(object_name), version_id: None, condition: WriteCondition::None, bypasses_governance: false };
-        let request = DeleteVersion { bucket: self.front.bucket(object_name), target };
-        let store = self.front.store.clone();
+        let request = DeleteVersion { bucket: self.handle.bucket(object_name), target };
+        let store = self.handle.store.clone();
         let reply = self.change(store.delete_object(request)).await;
-        let mut history = self.front.history.lock();
+        let mut history = self.handle.history.lock();
         match reply {
             Reply::TestResponse(deleted) => {
                 if let Some(made) = history.made.get_mut(&number) {
@@ -565,7 +565,7 @@ impl Client {
     async fn remove(&mut self, object_name: &ObjectName) {
         let Some((gone, id)) = self.version(object_name) else { return };
         let number = {
-            let mut history = self.front.history.lock();
+            let mut history = self.handle.history.lock();
             let number = history.number();
             history.begin(object_name, number, Event::Remove(gone));
             number
@@ -576,9 +576,9 @@ impl Client {
             condition: WriteCondition::None,
             bypasses_governance: false,
         };
-        let store = self.front.store.clone();
-        let reply = self.change(store.delete_object(DeleteVersion { bucket: self.front.bucket(object_name), target })).await;
-        let mut history = self.front.history.lock();
+        let store = self.handle.store.clone();
+        let reply = self.change(store.delete_object(DeleteVersion { bucket: self.handle.bucket(object_name), target })).await;
+        let mut history = self.handle.history.lock();
         match reply {
             Reply::TestResponse(_) => {
                 history.count("remove");
@@ -592,7 +592,7 @@ impl Client {
     /// Resumes an open upload or starts one, and runs a few operations on it.
     async fn upload(&mut self, object_name: &ObjectName) {
         let left = {
-            let mut history = self.front.history.lock();
+            let mut history = self.handle.history.lock();
             let open: Vec<usize> = (0..history.uploads.len())
                 .filter(|index| {
                     let upload = &history.uploads[*index];
@@ -617,7 +617,7 @@ impl Client {
                 0..6 => self.put_part(index).await,
                 6 | 7 => self.copy_part(index).await,
                 8 => {
-                    self.front.check_parts(index).await;
+                    self.handle.check_parts(index).await;
                     true
                 }
                 9 | 10 => self.complete(index).await,
@@ -627,13 +627,13 @@ impl Client {
                 break;
             }
         }
-        self.front.history.lock().uploads[index].is_taken = false;
+        self.handle.history.lock().uploads[index].is_taken = false;
     }
 
     async fn begin_upload(&mut self, object_name: &ObjectName) -> Option<usize> {
-        let number = self.front.history.lock().number();
-        let bucket = self.front.bucket(object_name);
-        let (metadata, initiator) = (metadata(number), self.front.account);
+        let number = self.handle.history.lock().number();
+        let bucket = self.handle.bucket(object_name);
+        let (metadata, initiator) = (metadata(number), self.handle.account);
         let request = CreateUpload {
             bucket,
             key: key(object_name),
@@ -646,10 +646,10 @@ impl Client {
                 storage_class: StorageClass::Standard,
             },
         };
-        let store = self.front.store.clone();
+        let store = self.handle.store.clone();
         let Reply::TestResponse(upload_id) = self.change(store.create_upload(request)).await else { return None };
         let name = UploadName { bucket, key: key(object_name), upload_id };
-        let mut history = self.front.history.lock();
+        let mut history = self.handle.history.lock();
         let state = UploadState::Open;
         history.uploads.push(UploadNote {
             object_name: object_name.clone(),
@@ -664,7 +664,7 @@ impl Client {
 
     /// Records the call of a part upload, and returns its write number and content.
     fn begin_part(&self, index: usize, part_number: u32, content: impl FnOnce(Number) -> Content) -> (Number, Content) {
-        let mut history = self.front.history.lock();
+        let mut history = self.handle.history.lock();
         let number = history.number();
         let content = content(number);
         let length = content.length();
@@ -675,7 +675,7 @@ impl Client {
     }
 
     fn end_part(&self, index: usize, part_number: u32, number: Number, reply: &Reply<FoundUploadPart>) -> bool {
-        let mut history = self.front.history.lock();
+        let mut history = self.handle.history.lock();
         let parts = history.uploads[index].parts.entry(part_number).or_default();
         match reply {
             Reply::TestResponse(_) => {
@@ -703,18 +703,18 @@ impl Client {
         let (part_number, length) = (self.random.random_range(1..6), self.length().max(1));
         let (number, content) = self.begin_part(index, part_number, |number| Content::new(number, length));
         let mut body = self.body(&content);
-        let upload = self.front.history.lock().uploads[index].name.clone();
-        let store = self.front.store.clone();
+        let upload = self.handle.history.lock().uploads[index].name.clone();
+        let store = self.handle.store.clone();
         let reply = self.change(store.upload_part(UploadPart { upload, part_number }, &mut body)).await;
         self.end_part(index, part_number, number, &reply)
     }
 
     async fn copy_part(&mut self, index: usize) -> bool {
         let from = ObjectName { is_versioned: self.random.random_bool(0.4), key: KEYS[self.random.random_range(0..KEYS.len())] };
-        if !self.front.history.lock().has_capacity(&from) {
+        if !self.handle.history.lock().has_capacity(&from) {
             return true;
         }
-        let Some((head, _, source)) = self.front.head(&from).await else { return true };
+        let Some((head, _, source)) = self.handle.head(&from).await else { return true };
         if head.length == 0 {
             return true;
         }
@@ -723,27 +723,27 @@ impl Client {
         let part_number = self.random.random_range(1..6);
         let (number, _) = self.begin_part(index, part_number, |_| source.slice(start..end));
         let request = CopyPart {
-            upload: self.front.history.lock().uploads[index].name.clone(),
+            upload: self.handle.history.lock().uploads[index].name.clone(),
             part_number,
             source: self.source(&from, &head),
             range: start as u64..end as u64,
             digests: Digests { etag: tag(number), checksum: None },
         };
-        let store = self.front.store.clone();
+        let store = self.handle.store.clone();
         let reply = self.change(store.copy_part(request)).await;
         self.end_part(index, part_number, number, &reply)
     }
 
     async fn complete(&mut self, index: usize) -> bool {
-        let Some(mut parts) = self.front.check_parts(index).await else { return false };
+        let Some(mut parts) = self.handle.check_parts(index).await else { return false };
         if parts.len() > 1 && self.random.random_bool(0.2) {
             parts.remove(self.random.random_range(0..parts.len()));
         }
         if parts.is_empty() {
             return true;
         }
-        let note = self.front.history.lock().uploads[index].clone();
-        if !self.front.history.lock().has_capacity(&note.object_name) {
+        let note = self.handle.history.lock().uploads[index].clone();
+        if !self.handle.history.lock().has_capacity(&note.object_name) {
             return true;
         }
         let (condition, requested) = self.condition(&note.object_name).await;
@@ -758,29 +758,29 @@ impl Client {
         };
         self.begin(&note.object_name, note.number, content, etag, condition);
         // The state stays unknown if the process dies before it responds.
-        self.front.history.lock().uploads[index].state = UploadState::Unknown;
-        let store = self.front.store.clone();
+        self.handle.history.lock().uploads[index].state = UploadState::Unknown;
+        let store = self.handle.store.clone();
         let reply = self.change(store.complete_upload(request)).await;
         if matches!(reply, Reply::Refused(_)) {
-            self.front.history.lock().uploads[index].state = UploadState::Open;
+            self.handle.history.lock().uploads[index].state = UploadState::Open;
         }
         self.end(&note.object_name, note.number, condition, reply);
-        self.front.history.lock().uploads[index].state == UploadState::Open
+        self.handle.history.lock().uploads[index].state == UploadState::Open
     }
 
     async fn abort(&mut self, index: usize) -> bool {
         let name = {
-            let mut history = self.front.history.lock();
+            let mut history = self.handle.history.lock();
             history.uploads[index].state = UploadState::Unknown;
             history.uploads[index].name.clone()
         };
-        let store = self.front.store.clone();
+        let store = self.handle.store.clone();
         let state = match self.change(store.abort_upload(name)).await {
             Reply::TestResponse(()) => UploadState::Aborted,
             Reply::Refused(_) => UploadState::Open,
             Reply::NoResponse => UploadState::Unknown,
         };
-        self.front.history.lock().uploads[index].state = state;
+        self.handle.history.lock().uploads[index].state = state;
         false
     }
 }

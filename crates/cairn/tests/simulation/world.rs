@@ -72,7 +72,7 @@ pub struct Process {
     pub clock: Arc<SimClock>,
     pub engines: Engines,
     pub store: Arc<Store>,
-    pub front: StoreHandle,
+    pub handle: StoreHandle,
 }
 
 /// Why a run ended early.
@@ -253,13 +253,13 @@ impl World {
             Err(error) => return Err(Ended::Bug(format!("it did not start: {error}"))),
         };
         if self.random.random_bool(0.5) {
-            let _ = process.front.check_all(&mut self.random).await;
+            let _ = process.handle.check_all(&mut self.random).await;
         }
         let clients = self.random.random_range(2..6);
         let mut working: Vec<tokio::task::JoinHandle<()>> = Vec::new();
         for _ in 0..clients {
             let client = Client {
-                front: process.front.clone(),
+                handle: process.handle.clone(),
                 random: ChaCha8Rng::seed_from_u64(self.random.random()),
                 operations_max: self.random.random_range(10..40),
                 patience: if self.random.random_bool(0.3) { 4 } else { 40 },
@@ -293,7 +293,7 @@ impl World {
     async fn calm(&mut self, clock: &Arc<SimClock>) -> Result<(), Ended> {
         self.disk.set_delay_max(Duration::ZERO);
         let process = self.start(clock).await.map_err(|error| Ended::Bug(format!("it did not start: {error}")))?;
-        if let Err(unanswered) = process.front.check_all(&mut self.random).await {
+        if let Err(unanswered) = process.handle.check_all(&mut self.random).await {
             return Err(Ended::Bug(format!("{unanswered} requests got no response although there are no faults")));
         }
         if let Some((zone, files)) = self.restore_while_serving.take() {
@@ -302,9 +302,9 @@ impl World {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         let mut random = ChaCha8Rng::seed_from_u64(self.random.random());
-        Client { front: process.front.clone(), random: random.clone(), operations_max: 10, patience: 1000 }.run().await;
+        Client { handle: process.handle.clone(), random: random.clone(), operations_max: 10, patience: 1000 }.run().await;
         healing::heal(&process, &self.disk, &self.engine.boot(&self.disk)).await.map_err(Ended::Bug)?;
-        if process.front.check_all(&mut random).await.is_err() {
+        if process.handle.check_all(&mut random).await.is_err() {
             return Err(Ended::Bug("requests got no response after the store had healed".to_owned()));
         }
         let mut history = self.history.lock();
@@ -329,8 +329,8 @@ impl World {
         engines.serve(&store);
         let (account, plain, versioned) = set_up(&store).await.map_err(|error| error.to_string())?;
         let (history, disk) = (self.history.clone(), self.disk.clone());
-        let front = StoreHandle { store: store.clone(), account, plain, versioned, history, disk };
-        Ok(Process { environment, clock: clock.clone(), engines, store, front })
+        let handle = StoreHandle { store: store.clone(), account, plain, versioned, history, disk };
+        Ok(Process { environment, clock: clock.clone(), engines, store, handle })
     }
 
     fn remember(&mut self, fault: Fault, millis: u64) {
