@@ -246,7 +246,7 @@ impl SimCatalog {
     pub fn volume_index(&self) -> (Option<BlobId>, std::collections::BTreeSet<bytes::Bytes>) {
         let (mut keys, mut from) = (std::collections::BTreeSet::new(), bytes::Bytes::new());
         loop {
-            let catalog: &dyn cairn_catalog::Catalog = &self.state;
+            let catalog: &dyn cairn_catalog::Catalog = &*self.state;
             let found = immediately(Box::pin(crate::volume_index::NOTE.entries(catalog.into(), &[], &from, u32::MAX)));
             keys.extend(found.page.entries.iter().map(|(key, _)| key.clone()));
             match found.next {
