@@ -4,6 +4,7 @@
 //! translation is removed from an `Allow` and added to a `Deny`, with a note.
 
 mod minio;
+mod minio_bucket;
 mod minio_condition;
 mod minio_policy;
 mod rules;
@@ -15,6 +16,7 @@ use std::fmt;
 use serde::Deserialize;
 
 pub use self::minio::from_minio;
+pub use self::minio_bucket::from_minio_bucket_policy;
 pub use self::seaweedfs::from_seaweedfs;
 
 /// An export cannot be read. The text never quotes the export, which holds secrets.

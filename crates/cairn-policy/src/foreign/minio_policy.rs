@@ -31,7 +31,7 @@ impl Subject<'_> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Statement {
+pub(super) struct Statement {
     #[serde(default, rename = "Sid")]
     _sid: Value,
     effect: String,
@@ -40,11 +40,11 @@ struct Statement {
     #[serde(default, deserialize_with = "strings")]
     not_action: Vec<String>,
     #[serde(default, deserialize_with = "strings")]
-    resource: Vec<String>,
+    pub resource: Vec<String>,
     #[serde(default, deserialize_with = "strings")]
-    not_resource: Vec<String>,
+    pub not_resource: Vec<String>,
     #[serde(default)]
-    condition: Value,
+    pub condition: Value,
 }
 
 fn strings<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
@@ -96,7 +96,7 @@ pub(super) fn add_policy(
 }
 
 impl Statement {
-    fn is_valid(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         ["Allow", "Deny"].contains(&self.effect.as_str())
             && self.action.is_empty() != self.not_action.is_empty()
             && (self.resource.is_empty() || self.not_resource.is_empty())
@@ -104,15 +104,21 @@ impl Statement {
     }
 
     /// Whether the statement covers an action of MinIO, which is given without `s3:`.
-    fn names(&self, action: &str) -> bool {
+    pub fn names(&self, action: &str) -> bool {
         let name = format!("s3:{action}");
         let matches =
             |pattern: &String| glob_matches(pattern, &name) || action == "GetObject" && pattern == "s3:GetObjectVersion";
         if self.action.is_empty() { !self.not_action.iter().any(matches) } else { self.action.iter().any(matches) }
     }
 
+    /// Whether AWS would read this action, which is given with `s3:`, into the statement.
+    pub fn names_literally(&self, name: &str) -> bool {
+        let matches = |pattern: &String| glob_matches(pattern, name);
+        if self.action.is_empty() { !self.not_action.iter().any(matches) } else { self.action.iter().any(matches) }
+    }
+
     /// Whether the statement covers the requests that Cairn authorizes with this action.
-    fn covers(&self, action: Action, effect: Effect) -> bool {
+    pub fn covers(&self, action: Action, effect: Effect) -> bool {
         use Action as A;
         let is_deny = effect == Effect::Deny;
         match action {

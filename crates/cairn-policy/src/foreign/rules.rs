@@ -155,7 +155,7 @@ impl Rules {
     }
 }
 
-fn statement(effect: &str, actions: &[&str], extent: &Extent) -> Value {
+pub(super) fn statement(effect: &str, actions: &[&str], extent: &Extent) -> Value {
     let resources: Vec<_> = extent.paths.iter().map(|path| format!("arn:aws:s3:::{path}")).collect();
     let mut statement = json!({"Effect": effect, "Action": actions});
     statement[if extent.is_negated { "NotResource" } else { "Resource" }] = resources.into();
