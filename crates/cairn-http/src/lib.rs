@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 pub use origin::{Origin, OriginError};
-pub use server::Server;
+pub use server::{Proxy, Server};
 pub use stream::Body;
 use stream::Receiving;
 

@@ -1,4 +1,4 @@
-//! Builds a path-style request, and signs it with Signature Version 4.
+//! Builds a request, and signs it with Signature Version 4.
 
 use std::borrow::Cow;
 
@@ -48,6 +48,7 @@ pub struct Request {
     path: String,
     query: Vec<(Cow<'static, str>, Cow<'static, str>)>,
     headers: Vec<(String, String)>,
+    accept_encoding: Option<HeaderValue>,
     body: Bytes,
     /// The value of `x-amz-content-sha256`.
     payload_hash: &'static str,
@@ -56,7 +57,8 @@ pub struct Request {
 impl Request {
     /// Starts a request to a path that is already encoded.
     pub fn new(method: Method, path: String) -> Self {
-        Self { method, path, query: Vec::new(), headers: Vec::new(), body: Bytes::new(), payload_hash: EMPTY_SHA256_HEXADECIMAL }
+        let (query, headers, body) = (Vec::new(), Vec::new(), Bytes::new());
+        Self { method, path, query, headers, accept_encoding: None, body, payload_hash: EMPTY_SHA256_HEXADECIMAL }
     }
 
     /// Starts a request to a bucket.
@@ -87,6 +89,20 @@ impl Request {
         self
     }
 
+    /// Sets `Accept-Encoding`. It is not signed, because the front ends of some services change it.
+    pub fn accept_encoding(self, encoding: &'static str) -> Self {
+        Self { accept_encoding: Some(HeaderValue::from_static(encoding)), ..self }
+    }
+
+    /// Removes the bucket from the path and returns it, for a server that expects it in the host name.
+    pub fn take_bucket(&mut self) -> Option<String> {
+        let path = self.path.strip_prefix('/').filter(|path| !path.is_empty())?;
+        let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
+        let bucket = bucket.to_owned();
+        self.path = format!("/{key}");
+        Some(bucket)
+    }
+
     /// Sets the body, with its length and its MD5. This hashes all of it.
     pub fn body(self, body: Bytes) -> Self {
         let (length, digest) = (body.len().to_string(), base64::encode(&Md5::digest(&body)));
@@ -115,6 +131,7 @@ impl Request {
         let (credential, signature) = (signer.credential(), self.signature(signer, &headers, &names, self.payload_hash));
         let authorization = format!("{ALGORITHM} Credential={credential}, SignedHeaders={names}, Signature={signature}");
         headers.extend(header_map([("authorization", &*authorization)])?);
+        headers.extend(self.accept_encoding.clone().map(|value| (http::header::ACCEPT_ENCODING, value)));
         let request = http::Request::builder().method(&self.method).uri(self.target()).body(self.body.clone());
         let mut request = request.map_err(|_| InvalidRequest::Target)?;
         *request.headers_mut() = headers;
