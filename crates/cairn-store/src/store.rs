@@ -160,6 +160,12 @@ impl Store {
         has_session && writable.count() >= 2 && !self.core.stopping.load(Ordering::Relaxed)
     }
 
+    /// The notes of this store's catalog database.
+    #[must_use]
+    pub fn note_access(&self) -> cairn_catalog::notes::NoteAccess<'_> {
+        self.core.notes()
+    }
+
     /// The background jobs.
     #[must_use]
     pub fn jobs(&self) -> &Jobs {

@@ -61,5 +61,9 @@ pub const AUDIT_DAMAGED: Kind = Kind::new("audit-1 damaged", 1, Discard, Retry(u
 pub const JOB_REPORTS: Kind = Kind::new("jobs-1", 1, Discard, Yield);
 /// For each bucket, its latest rewind.
 pub const REWIND: Kind = Kind::new("rewind-1-", 1, Discard, Yield);
+/// For each importing bucket, the age of its copy and the result of its last check (I6).
+pub const IMPORT: Kind = Kind::new("import-1-", 1, Discard, Retry(32));
+/// For each remote, the buckets that an administrator has decided not to import (I6).
+pub const LEFT_OUT_BUCKETS: Kind = Kind::new("left-out-1-", 1, Discard, Retry(32));
 /// For each shard, the console's sessions and sign-in links (K4).
 pub const CONSOLE_SESSIONS: Kind = Kind::new("console/sessions/", 1, Discard, Retry(usize::MAX));
