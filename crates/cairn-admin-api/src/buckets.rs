@@ -144,6 +144,10 @@ pub struct Bucket {
     /// The URLs with that alias. They serve only what the bucket makes public.
     #[serde(default)]
     pub urls: crate::BucketUrls,
+    /// Set if release 0.3.0 imported the bucket's policy, and MinIO reads that policy differently: the policy that keeps MinIO's
+    /// meaning. It is empty if the bucket needs none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suggested_policy: Option<String>,
     /// Set if the usage is unknown because the bucket's catalog database is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,

@@ -23,11 +23,27 @@ crate::endpoint::endpoints! {
     /// Hand the bucket to its clients. Stop all writes to the source first.
     SwitchImport path(id: IMPORT) -> Import = post("/v1/imports/{id}/switch", "switch an import").fails(&[NotFound, InUse]);
 
-    /// End an import. Before the switch, this deletes its bucket.
+    /// Switch an import. If its source is lost, end it and hand over the copy as it is. `notes` then says what that lacks.
+    ForceImportSwitch path(id: IMPORT) -> Import
+        = post("/v1/imports/{id}/force-switch", "force the switch of an import").fails(&[NotFound, InUse]);
+
+    /// Let an import continue although its source is another server, or is much emptier.
+    ConfirmImportSource path(id: IMPORT) -> Import
+        = post("/v1/imports/{id}/confirm", "confirm the source of an import").fails(&[NotFound, InUse]);
+
+    /// Accept what an import reports, so that its verdict no longer depends on it.
+    AcceptImportFinding path(id: IMPORT) body(AcceptFinding) -> Import
+        = post("/v1/imports/{id}/accept", "accept a finding of an import").fails(&[NotFound, InUse]);
+
+    /// Accept that a bucket of a remote is not imported.
+    AcceptLeftOutBucket path(name: REMOTE) body(LeftOutBucket) -> RemoteBuckets
+        = post("/v1/remotes/{name}/left-out", "leave a bucket out of an import").fails(&[NotFound]);
+
+    /// End an import. Before the switch, this moves its bucket to the trash or deletes it.
     CancelImport path(id: IMPORT) body(CancelImport) -> Import
         = post("/v1/imports/{id}/cancel", "cancel an import").fails(&[NotFound, InUse]);
 
-    /// List the buckets of a remote.
+    /// List the buckets of a remote, and those that no import covers.
     GetRemoteBuckets path(name: REMOTE) -> RemoteBuckets = get("/v1/remotes/{name}/buckets").fails(&[NotFound]);
 }
 
@@ -37,6 +53,28 @@ crate::endpoint::endpoints! {
 pub struct RemoteBuckets {
     /// Their names.
     pub buckets: Vec<String>,
+    /// Those that are neither imported nor accepted. While there are any, the remote cannot be turned off.
+    #[serde(default)]
+    pub left_out: Vec<String>,
+    /// Those that an administrator has decided not to import.
+    #[serde(default)]
+    pub accepted: Vec<String>,
+}
+
+/// A bucket of a remote that need not be imported.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct LeftOutBucket {
+    /// The bucket's name.
+    pub bucket: String,
+}
+
+/// A finding of an import.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AcceptFinding {
+    /// A reported key. It is settled with what can be read of it. Without a key, the source's count of objects is accepted.
+    pub key: Option<String>,
 }
 
 /// What an import would do with one page of a source bucket.
@@ -79,12 +117,15 @@ pub struct NewImport {
 }
 
 /// Ends an import.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CancelImport {
     /// Required between the switch and the end of the import. The bucket then keeps only what has been copied.
     #[serde(default)]
     pub force: bool,
+    /// Before the switch, deletes the copy at once instead of moving it to the trash.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub purge: bool,
 }
 
 /// The phase of an import.
@@ -106,6 +147,7 @@ pub enum ImportPhase {
 /// The import of one bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[expect(clippy::struct_excessive_bools, reason = "fields of the API")]
 pub struct Import {
     /// The import's ID.
     pub id: String,
@@ -133,8 +175,21 @@ pub struct Import {
     pub last_pass: Option<ImportPass>,
     /// Whether `lastPass` started after the last request for a pass, and the import has nothing more to do but retry failures.
     pub up_to_date: bool,
-    /// Whether the last comparison found everything of the source in the bucket, and no change after the switch.
+    /// Whether the last comparison found everything of the source in the bucket, and no change after the switch. It says
+    /// nothing about the remote's other buckets.
     pub source_can_be_turned_off: bool,
+    /// Why that is false, although no key is reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+    /// How many objects the source itself has counted since the switch, if it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_count: Option<u64>,
+    /// How many reported keys administrators have accepted.
+    #[serde(default)]
+    pub accepted_keys: u64,
+    /// Whether this request has moved the copy to the trash.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub trashed: bool,
     /// Why the import cannot continue. It keeps retrying.
     pub error: Option<String>,
     /// Whether that error needs an administrator.
@@ -162,7 +217,7 @@ pub struct ImportPass {
 }
 
 /// A key that an import reports.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ImportedKey {
     /// The object key.
@@ -175,6 +230,9 @@ pub struct ImportedKey {
     pub changed: bool,
     /// Whether it has a version that no checksum or ETag verifies.
     pub unverified: bool,
+    /// Whether an administrator has accepted the finding.
+    #[serde(default)]
+    pub accepted: bool,
 }
 
 /// Selects a page of a source bucket.

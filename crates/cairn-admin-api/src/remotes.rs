@@ -12,6 +12,10 @@ crate::endpoint::endpoints! {
     /// Define a remote. The gateway first connects to it.
     AddRemote body(NewRemote) -> AddedRemote = post("/v1/remotes", "add a remote").fails(&[NotFound, InUse]);
 
+    /// Change the named parts of a remote. The gateway first connects to it, unless only grants or the limit change.
+    ChangeRemote path(name: REMOTE) body(RemoteChange) -> AddedRemote
+        = post("/v1/remotes/{name}", "change a remote").fails(&[NotFound, InUse]);
+
     /// Remove a remote, and the records of its complete imports.
     RemoveRemote path(name: REMOTE) -> Empty = delete("/v1/remotes/{name}", "remove a remote").fails(&[NotFound, InUse]);
 }
@@ -26,6 +30,9 @@ pub struct NewRemote {
     pub s3: Option<String>,
     /// For S3, the region in signatures. Defaults to `us-east-1`.
     pub region: Option<String>,
+    /// For S3, whether the bucket goes into the host name instead of the path.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub virtual_hosted: bool,
     /// For S3, the access key. The secret is stored encrypted.
     pub credentials: Option<Credentials>,
     /// The URL of a webhook.
@@ -46,6 +53,38 @@ pub struct NewRemote {
     /// Whether to replace a remote of the same name.
     #[serde(default)]
     pub replace: bool,
+}
+
+/// Changes a remote. What is absent stays as it is.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RemoteChange {
+    /// The URL of an S3 remote.
+    pub s3: Option<String>,
+    /// Its region.
+    pub region: Option<String>,
+    /// Whether it has virtual-hosted addressing.
+    pub virtual_hosted: Option<bool>,
+    /// Its access key.
+    pub credentials: Option<Credentials>,
+    /// The URL of a webhook.
+    pub webhook: Option<String>,
+    /// The most events in one request to it.
+    pub events_per_request: Option<u32>,
+    /// The bootstrap servers of a Kafka topic.
+    pub brokers: Option<String>,
+    /// A webhook's signing secret, or the password for SASL.
+    pub secret: Option<Secret>,
+    /// The CA certificates, in PEM. An empty text selects the gateway's system store.
+    pub ca: Option<String>,
+    /// The grants to add.
+    #[serde(default)]
+    pub allow: Vec<RemoteGrant>,
+    /// The grants to remove.
+    #[serde(default)]
+    pub disallow: Vec<RemoteGrant>,
+    /// The most changes that wait for it in each catalog database.
+    pub backlog_limit: Option<u64>,
 }
 
 /// A Kafka topic, and how to reach it.
@@ -83,7 +122,7 @@ pub struct Remote {
     pub name: String,
     /// `s3`, `webhook` or `kafka`.
     pub kind: String,
-    /// The URL without its query, or the brokers and the topic.
+    /// The URL without its query, or the brokers and the topic. With virtual-hosted addressing, `*` stands for the bucket.
     pub address: String,
     /// The access key ID, or the user for SASL.
     pub user: Option<String>,
@@ -108,4 +147,7 @@ pub struct AddedRemote {
     pub secret: Option<Secret>,
     /// Why the webhook did not accept the test event.
     pub problem: Option<String>,
+    /// The buckets that use the remote, and whose grant this request has dropped.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }

@@ -147,6 +147,9 @@ logged_inputs! {
     brokers = "/kafka/brokers",
     topic = "/kafka/topic",
     allow = "/allow",
+    disallow = "/disallow",
+    virtual_hosted = "/virtualHosted",
+    new_brokers = "/brokers",
     backlog_limit = "/backlogLimit",
     to = "/to",
     key_prefix = "/prefix",
@@ -155,6 +158,8 @@ logged_inputs! {
     import = "/import",
     ignore_etags = "/ignoreEtags",
     force = "/force",
+    purge = "/purge",
+    object_key = "/key",
     server = "/server",
     cancel = "/cancel",
     layout = "/layout",
@@ -200,7 +205,7 @@ impl Entry {
             *url = uri.as_ref().and_then(http::Uri::host).unwrap_or("(invalid)").into();
         }
         let mut action = action;
-        if let Some(mut credentials) = inputs.remove("credentials") {
+        if let Some(mut credentials) = inputs.remove("credentials").filter(Value::is_object) {
             inputs.insert("accessKeyId".to_owned(), credentials["accessKeyId"].take());
             if collection == "keys" {
                 action = "import a key";

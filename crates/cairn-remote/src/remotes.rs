@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_disk::Environment;
@@ -46,7 +47,18 @@ pub(crate) enum Client {
     Kafka(Kafka),
 }
 
+/// A remote that was just stored.
+pub struct Added {
+    /// The stored record.
+    pub record: RemoteRecord,
+    /// Why a webhook rejected the test event. Its receiver may still need the secret.
+    pub problem: Option<String>,
+    /// The buckets that use the remote, and no longer may.
+    pub warnings: Vec<String>,
+}
+
 /// A remote as an administrator defines it.
+#[derive(Clone)]
 pub struct Definition {
     /// See [`RemoteRecord::service`].
     pub service: RemoteService,
@@ -85,8 +97,30 @@ impl Remotes {
         self.databases.get(database)
     }
 
-    /// Checks a remote and stores it. Also returns why a webhook rejected the test event: its receiver may still need the secret.
-    pub async fn add(&self, name: &str, definition: Definition, replaces: bool) -> RemoteResult<(RemoteRecord, Option<String>)> {
+    /// Checks a remote and stores it.
+    pub async fn add(&self, name: &str, definition: Definition, replaces: bool) -> RemoteResult<Added> {
+        self.put(name, definition, replaces, true).await
+    }
+
+    /// The record of a remote, if it exists.
+    pub async fn record(&self, name: &str) -> RemoteResult<Option<RemoteRecord>> {
+        Ok(self.objects.setting(name).await?)
+    }
+
+    /// The definition of a stored remote, with its secret.
+    pub async fn definition(&self, name: &str) -> RemoteResult<Definition> {
+        let record = RemoteRecord::decode(&self.stored(name).await?)?;
+        let secret = self.secret(name, &record).await?;
+        Ok(Definition { service: record.service, ca: record.ca, secret, grants: record.grants, backlog_max: record.backlog_max })
+    }
+
+    /// Replaces a definition. A change of only the grants or the limit also works while the remote is down.
+    pub async fn change(&self, name: &str, old: &Definition, new: Definition) -> RemoteResult<Added> {
+        let connects = (&old.service, &old.ca, &old.secret) != (&new.service, &new.ca, &new.secret);
+        self.put(name, new, true, connects).await
+    }
+
+    async fn put(&self, name: &str, definition: Definition, replaces: bool, connects: bool) -> RemoteResult<Added> {
         let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         if !name.starts_with(|first: char| first.is_ascii_alphanumeric())
             || name.len() > NAME_LENGTH_MAX
@@ -95,9 +129,11 @@ impl Remotes {
             let rule = "letters, digits, '-', '_' and '.', and start with a letter or a digit";
             return Err(RemoteError::Invalid(format!("a remote's name must have at most {NAME_LENGTH_MAX} {rule}")));
         }
-        let exists = || RemoteError::Conflict(format!("the remote {name} exists; pass --replace to change it"));
+        let exists = || {
+            RemoteError::Conflict(format!("the remote {name} exists; change it with `cairn admin remote set`, or pass --replace"))
+        };
         let Definition { service, ca, secret, grants, backlog_max } = definition;
-        let old: Option<RemoteRecord> = self.objects.setting(name).await?;
+        let old = self.record(name).await?;
         match &old {
             Some(_) if !replaces => return Err(exists()),
             Some(old) if matches!(old.service, RemoteService::S3 { .. }) != matches!(service, RemoteService::S3 { .. }) => {
@@ -106,7 +142,8 @@ impl Remotes {
             _ => {}
         }
         let problem = match self.new_client(&service, ca.as_deref(), &secret)? {
-            Client::S3(client) => client.check().await.map(|()| None)?,
+            _ if !connects => None,
+            Client::S3(client) => client.bucket_list(Duration::ZERO).await.map(|_| None)?,
             Client::Kafka(kafka) => kafka.partitions().await.map(|_| None)?,
             Client::Webhook(webhook) => webhook.test().await.err().map(|error| error.to_string()),
         };
@@ -121,12 +158,16 @@ impl Remotes {
             Err(StoreError::PreconditionFailed) => return Err(exists()),
             stored => stored?,
         }
-        if old.is_some_and(|old| old.service.address() != record.service.address()) {
+        if old.as_ref().is_some_and(|old| old.service.address() != record.service.address()) {
             // The new address may be another server, which lacks the replicas.
             self.objects.wait_for_cache_expiry().await;
             self.compare_all(name).await?;
         }
-        Ok((record, problem))
+        let warnings = match old {
+            Some(old) => self.lost_grants(name, &old, &record).await?,
+            None => Vec::new(),
+        };
+        Ok(Added { record, problem, warnings })
     }
 
     /// Lists the remotes by name.
@@ -136,7 +177,7 @@ impl Remotes {
 
     /// The signing secret of a webhook, if the remote exists and is one.
     pub async fn webhook_secret(&self, name: &str) -> RemoteResult<Option<String>> {
-        match self.objects.setting::<RemoteRecord>(name).await? {
+        match self.record(name).await? {
             Some(record) if matches!(record.service, RemoteService::Webhook { .. }) => self.secret(name, &record).await.map(Some),
             _ => Ok(None),
         }
@@ -167,7 +208,7 @@ impl Remotes {
         let (environment, network) = (&self.environment, &*self.network);
         Ok(match service {
             RemoteService::S3 { url, region, access_key_id } => {
-                Client::S3(Arc::new(S3Client::new(url, region, ca, (access_key_id, secret), environment, network)?))
+                Client::S3(Arc::new(S3Client::new(url, region, ca, (access_key_id, secret), environment, self.network.clone())?))
             }
             RemoteService::Webhook { url, events_per_request } => {
                 Client::Webhook(Webhook::new(url, *events_per_request, ca, secret, environment.clock.clone(), network)?)
@@ -198,10 +239,5 @@ impl Remotes {
             Client::S3(client) => Ok(client.clone()),
             _ => Err(RemoteError::Invalid(format!("the remote {name} is not an S3 service"))),
         }
-    }
-
-    /// The names of the buckets that a remote's credentials can list.
-    pub async fn buckets(&self, name: &str) -> RemoteResult<Vec<String>> {
-        self.s3_client(name).await?.buckets().await
     }
 }

@@ -1,5 +1,6 @@
 //! `cairn admin import`. The admin API imports one bucket per request, and these commands apply it to all buckets of a remote.
 
+mod findings;
 mod report;
 
 use std::time::Duration;
@@ -64,6 +65,9 @@ pub enum ImportCommand {
         /// The buckets.
         #[command(flatten)]
         selection: Selection,
+        /// If the source is lost, end the import and hand over the copy as it is
+        #[arg(long)]
+        force: bool,
     },
     /// Run a pass and wait for it; exits with 0 if everything is copied and the source has not changed since the switch
     Wait {
@@ -86,7 +90,19 @@ pub enum ImportCommand {
         #[arg(long)]
         all_keys: bool,
     },
-    /// End an import: before the switch this deletes the copy, and after it the bucket stays
+    /// Accept a bucket that is not imported, or reported keys, so that the verdict no longer depends on them
+    Accept(findings::AcceptArguments),
+    /// Let an import continue although its source is another server, or is much emptier
+    ///
+    /// The import then removes from the copy what the source lacks, unless a key is settled.
+    Confirm {
+        /// The buckets.
+        #[command(flatten)]
+        selection: Selection,
+    },
+    /// List the buckets whose policy release 0.3.0 imported with another meaning; exits with 1 if there are any
+    CheckPolicies,
+    /// End an import: before the switch this moves the copy to the trash, and after it the bucket stays
     Cancel {
         /// The buckets.
         #[command(flatten)]
@@ -94,6 +110,9 @@ pub enum ImportCommand {
         /// End it although the bucket still reads from the source, and give up what has not been copied
         #[arg(long)]
         force: bool,
+        /// Delete the copy at once instead of moving it to the trash
+        #[arg(long)]
+        purge: bool,
     },
 }
 
@@ -103,7 +122,7 @@ impl Selection {
         source.split_once('/').map_or((source, None), |(remote, bucket)| (remote, Some(bucket)))
     }
 
-    /// The selected buckets of the remote.
+    /// The selected buckets of the remote. A bucket that was accepted as left out must be named.
     async fn buckets(&self, client: &Client) -> ClientResult<Vec<String>> {
         let (remote, None) = self.parts() else { return Ok(self.parts().1.into_iter().map(str::to_owned).collect()) };
         let found = client.call(endpoints::GetRemoteBuckets(remote.to_owned())).await?;
@@ -113,7 +132,7 @@ impl Selection {
                 format!("the remote's key sees no buckets; name one as {remote}/BUCKET"),
             ));
         }
-        Ok(found.buckets)
+        Ok(found.buckets.into_iter().filter(|bucket| !found.accepted.contains(bucket)).collect())
     }
 
     fn contains(&self, import: &Import) -> bool {
@@ -161,6 +180,8 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
     let buckets = |imports: &[Import]| count(imports.len() as u64, "bucket", "buckets");
     let text = match command {
         ImportCommand::Users(arguments) => return import_users::run(client, output, arguments).await,
+        ImportCommand::Accept(arguments) => return findings::accept(client, output, arguments).await,
+        ImportCommand::CheckPolicies => return findings::check_policies(client, output).await,
         ImportCommand::Plan { selection, check_all } => return plan(client, output, &selection, check_all).await,
         ImportCommand::Wait { selection, timeout } => return wait(client, output, &selection, timeout).await,
         ImportCommand::Status { source, tenant, all_keys } => {
@@ -170,7 +191,10 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
             } else {
                 selection.imports(client).await?
             };
-            let report = read_report(client, imports, all_keys).await?;
+            let mut report = read_report(client, imports, all_keys).await?;
+            if report.source_can_be_turned_off {
+                findings::cover_remotes(client, &selection, &mut report).await;
+            }
             return output.result(&report, || report.text());
         }
         ImportCommand::Start { selection, bandwidth, ignore_etags } => {
@@ -184,16 +208,36 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
             }
             format!("{}Importing {}. Next: cairn admin import wait {}\n", report::notes(&done), buckets(&done), selection.source)
         }
-        ImportCommand::Switch { selection } => {
-            for import in selection.imports(client).await? {
-                done.extend(failures.keep(&import.bucket, client.call(endpoints::SwitchImport(import.id)).await));
+        ImportCommand::Switch { selection, force } => {
+            let imports = selection.imports(client).await?;
+            // The reported keys are forgotten when an import ends.
+            let before = read_report(client, if force { imports.clone() } else { Vec::new() }, true).await?;
+            for import in imports {
+                let switched = if force {
+                    client.call(endpoints::ForceImportSwitch(import.id)).await
+                } else {
+                    client.call(endpoints::SwitchImport(import.id)).await
+                };
+                done.extend(failures.keep(&import.bucket, switched));
             }
-            let next = format!("Keep the source running until `cairn admin import wait {}` succeeds.", selection.source);
-            format!("{}Switched {}. Point their clients at Cairn now.\n{next}\n", report::notes(&done), buckets(&done))
+            let is_ended = |id: &str| done.iter().any(|import| import.id == id && import.phase == ImportPhase::Closed);
+            let lacking: String = before.items.iter().filter(|item| is_ended(&item.import.id)).map(Reported::key_lines).collect();
+            let next = if done.iter().all(|import| is_ended(&import.id)) {
+                "The import has ended, and no longer reads from the source.".to_owned()
+            } else {
+                format!("Keep the source running until `cairn admin import wait {}` succeeds.", selection.source)
+            };
+            format!("{}{lacking}Switched {}. Point their clients at Cairn now.\n{next}\n", report::notes(&done), buckets(&done))
         }
-        ImportCommand::Cancel { selection, force } => {
+        ImportCommand::Confirm { selection } => {
             for import in selection.imports(client).await? {
-                let request = endpoints::CancelImport(import.id, CancelImport { force });
+                done.extend(failures.keep(&import.bucket, client.call(endpoints::ConfirmImportSource(import.id)).await));
+            }
+            format!("Confirmed the source of {}. Next: cairn admin import wait {}\n", buckets(&done), selection.source)
+        }
+        ImportCommand::Cancel { selection, force, purge } => {
+            for import in selection.imports(client).await? {
+                let request = endpoints::CancelImport(import.id, CancelImport { force, purge });
                 done.extend(failures.keep(&import.bucket, client.call(request).await));
             }
             let mut progress = Progress::new(output);
@@ -203,6 +247,10 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             let line = |import: &Import| match import.phase {
+                _ if import.trashed => format!(
+                    "Cancelled the import of {0}, and moved the copy to the trash. `cairn admin bucket restore {0}` brings it back.\n",
+                    import.bucket
+                ),
                 ImportPhase::Cancelled => format!("Cancelled the import of {}, and deleted the copy.\n", import.bucket),
                 _ => format!("Ended the import of {}. The bucket stays.\n", import.bucket),
             };
@@ -273,7 +321,8 @@ async fn wait(client: &Client, output: Output, selection: &Selection, timeout: O
         tokio::time::sleep(POLL_INTERVAL / 2).await;
     };
     drop(progress);
-    let report = read_report(client, imports, false).await?;
+    let mut report = read_report(client, imports, false).await?;
+    findings::cover_remotes(client, selection, &mut report).await;
     output.result(&report, || report.text())?;
     report.problem().map_or(Ok(()), |problem| Err(Failure::new(FailureCode::InUse, problem)))
 }
@@ -290,5 +339,5 @@ async fn read_report(client: &Client, imports: Vec<Import>, all_keys: bool) -> C
         items.push(Reported { import, keys: page.items, more_keys: page.next.is_some() });
     }
     let source_can_be_turned_off = !items.is_empty() && items.iter().all(|item| item.import.source_can_be_turned_off);
-    Ok(Report { items, source_can_be_turned_off })
+    Ok(Report { items, source_can_be_turned_off, remotes: Vec::new() })
 }

@@ -3,7 +3,9 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use cairn_admin_api::{AddedRemote, Credentials, Failure, KafkaTopic, NewRemote, Page, Remote, RemoteGrant, Secret, endpoints};
+use cairn_admin_api::{
+    AddedRemote, Credentials, Failure, KafkaTopic, NewRemote, Page, Remote, RemoteChange, RemoteGrant, Secret, endpoints,
+};
 use clap::{ArgGroup, Args, Subcommand};
 
 use crate::output::Output;
@@ -27,6 +29,9 @@ pub struct AddArguments {
     /// The region in signatures [default: us-east-1]
     #[arg(long, conflicts_with_all = ["webhook", "kafka"], help_heading = "S3")]
     region: Option<String>,
+    /// Put the bucket into the host name instead of the path, as some services require
+    #[arg(long, conflicts_with_all = ["webhook", "kafka"], help_heading = "S3")]
+    virtual_hosted: bool,
     /// Let a tenant replicate to this bucket of the remote; a final * stands for any text. Repeat it for more
     #[arg(long, value_name = "[TENANT=]BUCKET", conflicts_with_all = ["webhook", "kafka"], help_heading = "S3")]
     allow: Vec<String>,
@@ -63,7 +68,7 @@ pub struct AddArguments {
     /// The CA certificates that verify the remote, in PEM [default: those of the gateway's system]
     #[arg(long, value_name = "FILE")]
     remote_ca: Option<PathBuf>,
-    /// Replace the whole definition of the remote of this name, for example to change its key
+    /// Replace the whole definition of the remote of this name; `remote set` changes only what it names
     #[arg(long)]
     replace: bool,
 }
@@ -72,12 +77,7 @@ impl AddArguments {
     fn request(self) -> ClientResult<NewRemote> {
         let Self { name, s3, region, webhook, events_per_request, tls, sasl, username, backlog_limit, replace, .. } = self;
         let ca = self.remote_ca.map(|file| cairn_config::file::read_pem(&file).map(|pem| pem.to_string())).transpose();
-        let buckets = self.allow.into_iter().map(|text| match text.split_once('=') {
-            Some((tenant, bucket)) => RemoteGrant { tenant: Some(tenant.to_owned()), bucket: Some(bucket.to_owned()) },
-            None => RemoteGrant { tenant: None, bucket: Some(text) },
-        });
-        let tenants = self.tenant.into_iter().map(|tenant| RemoteGrant { tenant: Some(tenant), bucket: None });
-        let mut allow: Vec<_> = buckets.chain(tenants).collect();
+        let mut allow = grants(self.allow, self.tenant);
         if allow.is_empty() && s3.is_none() {
             allow.push(RemoteGrant { tenant: None, bucket: None });
         }
@@ -87,6 +87,7 @@ impl AddArguments {
             credentials: s3.is_some().then(|| read_credentials(self.credentials.as_deref())).transpose()?,
             kafka: self.kafka.map(|brokers| KafkaTopic { brokers, topic, tls, sasl, username }),
             secret: self.secret_file.as_deref().map(super::read_document).transpose()?.map(Secret),
+            virtual_hosted: self.virtual_hosted,
             name,
             s3,
             region,
@@ -99,19 +100,103 @@ impl AddArguments {
     }
 }
 
+/// The arguments of `cairn admin remote set`.
+#[derive(Debug, Clone, Args)]
+pub struct SetArguments {
+    /// The remote's name
+    name: String,
+    /// The URL of the S3 API
+    #[arg(long, value_name = "URL", help_heading = "S3")]
+    s3: Option<String>,
+    /// A file with the new access key, as for `remote add`. Without FILE, it is AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    #[arg(long, value_name = "FILE", help_heading = "S3")]
+    #[expect(clippy::option_option, reason = "clap's form of an option whose value is optional")]
+    credentials: Option<Option<PathBuf>>,
+    /// The region in signatures
+    #[arg(long, help_heading = "S3")]
+    region: Option<String>,
+    /// Whether the bucket goes into the host name instead of the path
+    #[arg(long, value_name = "BOOLEAN", num_args = 0..=1, default_missing_value = "true", help_heading = "S3")]
+    #[arg(value_parser = cairn_config::value::boolean)]
+    virtual_hosted: Option<bool>,
+    /// Also let a tenant replicate to this bucket. Repeat it for more
+    #[arg(long, value_name = "[TENANT=]BUCKET", help_heading = "S3")]
+    allow: Vec<String>,
+    /// Remove a grant of --allow
+    #[arg(long, value_name = "[TENANT=]BUCKET", help_heading = "S3")]
+    disallow: Vec<String>,
+    /// The URL that receives events
+    #[arg(long, value_name = "URL", help_heading = "Webhook")]
+    webhook: Option<String>,
+    /// The most events in one request
+    #[arg(long, value_name = "N", help_heading = "Webhook")]
+    events_per_request: Option<u32>,
+    /// The bootstrap servers
+    #[arg(long, value_name = "BROKERS", help_heading = "Kafka")]
+    kafka: Option<String>,
+    /// A file with the new password for SASL, or with a webhook's new signing secret. "-" is standard input
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+    /// Also let this tenant send events to the remote. Repeat it for more
+    #[arg(long)]
+    tenant: Vec<String>,
+    /// Remove a grant of --tenant
+    #[arg(long, value_name = "TENANT")]
+    remove_tenant: Vec<String>,
+    /// The most changes that wait for the remote in each catalog database
+    #[arg(long, value_name = "N")]
+    backlog_limit: Option<u64>,
+    /// The CA certificates that verify the remote, in PEM
+    #[arg(long, value_name = "FILE")]
+    remote_ca: Option<PathBuf>,
+    /// Verify the remote with the CA certificates of the gateway's system
+    #[arg(long, conflicts_with = "remote_ca")]
+    system_ca: bool,
+}
+
+impl SetArguments {
+    fn request(self) -> ClientResult<endpoints::ChangeRemote> {
+        let Self { s3, region, virtual_hosted, webhook, events_per_request, kafka: brokers, backlog_limit, .. } = self;
+        let ca = self.remote_ca.map(|file| cairn_config::file::read_pem(&file).map(|pem| pem.to_string())).transpose();
+        let change = RemoteChange {
+            credentials: self.credentials.map(|file| read_credentials(file.as_deref())).transpose()?,
+            secret: self.secret_file.as_deref().map(super::read_document).transpose()?.map(Secret),
+            ca: ca.map_err(Failure::invalid)?.or(self.system_ca.then(String::new)),
+            allow: grants(self.allow, self.tenant),
+            disallow: grants(self.disallow, self.remove_tenant),
+            s3,
+            region,
+            virtual_hosted,
+            webhook,
+            events_per_request,
+            brokers,
+            backlog_limit,
+        };
+        Ok(endpoints::ChangeRemote(self.name, change))
+    }
+}
+
+fn grants(buckets: Vec<String>, tenants: Vec<String>) -> Vec<RemoteGrant> {
+    let buckets = buckets.into_iter().map(|text| match text.split_once('=') {
+        Some((tenant, bucket)) => RemoteGrant { tenant: Some(tenant.to_owned()), bucket: Some(bucket.to_owned()) },
+        None => RemoteGrant { tenant: None, bucket: Some(text) },
+    });
+    buckets.chain(tenants.into_iter().map(|tenant| RemoteGrant { tenant: Some(tenant), bucket: None })).collect()
+}
+
 fn allowed(remote: &Remote) -> String {
     let grants = remote.allow.iter().map(|grant| grant.tenant.iter().chain(&grant.bucket).cloned().collect::<Vec<_>>().join("="));
     grants.reduce(|all, grant| format!("{all}, {grant}")).unwrap_or_else(|| "-".to_owned())
 }
 
-fn added(AddedRemote { remote, secret, problem }: &AddedRemote) -> String {
+fn added(done: &str, AddedRemote { remote, secret, problem, warnings }: &AddedRemote) -> String {
     let (name, arn, allowed) = (&remote.name, &remote.arn, allowed(remote));
     let mut text = match remote.kind.as_str() {
-        "s3" if remote.allow.is_empty() => format!("Added the remote {name}. Next: cairn admin import plan {name}\n"),
+        "s3" if remote.allow.is_empty() => format!("{done} the remote {name}. Next: cairn admin import plan {name}\n"),
         "s3" => {
-            format!("Added the remote {name}.\nRole for replication: {arn}\nTenants and their destination buckets: {allowed}\n")
+            format!("{done} the remote {name}.\nRole for replication: {arn}\nTenants and their destination buckets: {allowed}\n")
         }
-        _ => format!("Added the remote {name}.\nARN for notifications: {arn}\nTenants that may use it: {allowed}\n"),
+        _ => format!("{done} the remote {name}.\nARN for notifications: {arn}\nTenants that may use it: {allowed}\n"),
     };
     if let Some(Secret(secret)) = secret {
         let _ = writeln!(text, "Signing secret, shown only now: {secret}");
@@ -121,6 +206,9 @@ fn added(AddedRemote { remote, secret, problem }: &AddedRemote) -> String {
             text,
             "\nWarning: the test event was not accepted, because {problem}. Events will wait until it accepts them."
         );
+    }
+    for warning in warnings {
+        let _ = writeln!(text, "Warning: {warning}, so its changes wait. `cairn admin remote set {name}` can allow it again.");
     }
     text
 }
@@ -132,6 +220,8 @@ pub enum RemoteCommand {
     ///
     /// The gateway connects to it first, and stores its secret encrypted.
     Add(Box<AddArguments>),
+    /// Change some settings of a remote, and keep the others
+    Set(Box<SetArguments>),
     /// List the remotes, without their secrets
     List,
     /// Remove a remote, and the records of its complete imports; their buckets stay
@@ -146,7 +236,11 @@ pub async fn run(client: &Client, output: Output, command: RemoteCommand) -> Cli
     match command {
         RemoteCommand::Add(arguments) => {
             let remote = client.call(endpoints::AddRemote(arguments.request()?)).await?;
-            output.result(&remote, || added(&remote))
+            output.result(&remote, || added("Added", &remote))
+        }
+        RemoteCommand::Set(arguments) => {
+            let remote = client.call(arguments.request()?).await?;
+            output.result(&remote, || added("Changed", &remote))
         }
         RemoteCommand::List => {
             output.list(client.list(endpoints::ListRemotes(Page::default())).await?, |remotes: &[Remote]| {

@@ -152,6 +152,7 @@ pub fn bucket(name: &str, usage: Usage) -> Bucket {
         objects_can_be_public: false,
         alias: None,
         urls: cairn_admin_api::BucketUrls::default(),
+        suggested_policy: None,
         versioning: Versioning::Enabled,
         created: "2026-03-01T09:08:07.006Z".to_owned(),
         usage,

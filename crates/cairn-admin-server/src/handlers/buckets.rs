@@ -239,6 +239,7 @@ async fn view(database: &Database, tenant: &administered::Tenant, entry: &stored
         public: access.is_public() == Ok(true),
         objects_can_be_public: access.acls_enabled() == Ok(true) && !access.block.ignore_public_acls,
         created: iso8601(found.created_ms),
+        suggested_policy: cairn_remote::suggested_policy(&found),
         usage: Usage {
             objects: usage.objects,
             object_bytes: usage.object_bytes,

@@ -34,8 +34,23 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             Ok(Box::pin(context.database()?.imports.request_pass(parse_id(&id)?)).await?)
         })
         .on(async |context, endpoints::SwitchImport(id)| Ok(Box::pin(context.database()?.imports.switch(parse_id(&id)?)).await?))
+        .on(async |context, endpoints::ForceImportSwitch(id)| {
+            Ok(Box::pin(context.database()?.imports.force_switch(parse_id(&id)?)).await?)
+        })
+        .on(async |context, endpoints::ConfirmImportSource(id)| {
+            Ok(Box::pin(context.database()?.imports.confirm_source(parse_id(&id)?)).await?)
+        })
+        .on(async |context, endpoints::AcceptImportFinding(id, body)| {
+            Ok(Box::pin(context.database()?.imports.accept(parse_id(&id)?, body.key.as_deref())).await?)
+        })
+        .on(async |context, endpoints::GetRemoteBuckets(name)| {
+            Ok(Box::pin(context.database()?.imports.remote_buckets(&name)).await?)
+        })
+        .on(async |context, endpoints::AcceptLeftOutBucket(name, body)| {
+            Ok(Box::pin(context.database()?.imports.accept_left_out(&name, &body.bucket)).await?)
+        })
         .on(async |context, endpoints::CancelImport(id, body)| {
-            Ok(context.database()?.imports.cancel(parse_id(&id)?, body.force).await?)
+            Ok(Box::pin(context.database()?.imports.cancel(parse_id(&id)?, body)).await?)
         })
 }
 

@@ -1,9 +1,9 @@
 //! Remotes. `cairn-remote` checks and stores them.
 
-use cairn_admin_api::{AddedRemote, Empty, KafkaTopic, List, NewRemote, Remote, RemoteBuckets, RemoteGrant, Secret, endpoints};
-use cairn_remote::Definition;
-use cairn_types::BucketName;
+use cairn_admin_api::{AddedRemote, Empty, KafkaTopic, List, NewRemote, Remote, RemoteChange, RemoteGrant, Secret, endpoints};
+use cairn_remote::{Added, Definition, VIRTUAL_HOST};
 use cairn_types::records::{self, RemoteRecord, RemoteService};
+use cairn_types::{BucketName, TenantId};
 
 use super::directory::{TenantNames, find_tenant};
 use crate::Database;
@@ -32,9 +32,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::RemoveRemote(name)| {
             Ok(context.database()?.imports.remove_remote(&name).await.map(|()| Empty {})?)
         })
-        .on(async |context, endpoints::GetRemoteBuckets(name)| {
-            Ok(RemoteBuckets { buckets: context.database()?.imports.remotes().buckets(&name).await? })
-        })
+        .on(async |context, endpoints::ChangeRemote(name, body)| Box::pin(change(context.database()?, name, body)).await)
 }
 
 async fn add(database: &Database, request: NewRemote) -> ApiResult<AddedRemote> {
@@ -42,13 +40,14 @@ async fn add(database: &Database, request: NewRemote) -> ApiResult<AddedRemote> 
         name,
         s3,
         region,
+        virtual_hosted,
         credentials,
         webhook,
         events_per_request,
         kafka,
         secret,
         ca,
-        allow,
+        mut allow,
         backlog_limit,
         replace,
     } = request;
@@ -57,17 +56,14 @@ async fn add(database: &Database, request: NewRemote) -> ApiResult<AddedRemote> 
     let (service, secret) = match (s3, webhook, kafka, credentials) {
         (Some(url), None, None, Some(credentials)) if secret.is_none() && events_per_request.is_none() => {
             let service = RemoteService::S3 {
-                url: url.trim().trim_end_matches('/').to_ascii_lowercase(),
+                url: s3_url(&url, virtual_hosted || url.contains(VIRTUAL_HOST)),
                 region: region.map_or_else(|| DEFAULT_REGION.to_owned(), |region| region.trim().to_owned()),
                 access_key_id: credentials.access_key_id.trim().to_owned(),
             };
             (service, credentials.secret_access_key.0.trim().to_owned())
         }
         (None, Some(url), None, None) if region.is_none() => {
-            let events_per_request = events_per_request.unwrap_or(1);
-            if !(1..=EVENTS_PER_REQUEST_MAX).contains(&events_per_request) {
-                return Err(ApiError::invalid(format!("a request can have 1 to {EVENTS_PER_REQUEST_MAX} events")));
-            }
+            let events_per_request = check_batch(events_per_request.unwrap_or(1))?;
             let secret = match secret {
                 None => remotes.webhook_secret(&name).await?,
                 given => given,
@@ -84,7 +80,7 @@ async fn add(database: &Database, request: NewRemote) -> ApiResult<AddedRemote> 
                     "SASL needs a mechanism, a user and a password: --sasl, --username and --secret-file",
                 ));
             }
-            let brokers = brokers.split([',', ' ']).filter(|broker| !broker.is_empty()).collect::<Vec<_>>().join(",");
+            let brokers = broker_list(&brokers);
             let sasl = sasl.map(|name| name.trim().to_ascii_uppercase().replace('_', "-")).zip(username);
             (RemoteService::Kafka { brokers, topic, uses_tls: tls || ca.is_some(), sasl }, secret.unwrap_or_default())
         }
@@ -94,22 +90,99 @@ async fn add(database: &Database, request: NewRemote) -> ApiResult<AddedRemote> 
             ));
         }
     };
-    let backlog_max = backlog_limit.unwrap_or(BACKLOG_DEFAULT);
-    if !BACKLOG_RANGE.contains(&backlog_max) {
-        return Err(ApiError::invalid(format!(
-            "the backlog limit must be {} to {} changes",
-            BACKLOG_RANGE.start(),
-            BACKLOG_RANGE.end()
-        )));
+    let backlog_max = check_backlog(backlog_limit.unwrap_or(BACKLOG_DEFAULT))?;
+    let is_s3 = matches!(service, RemoteService::S3 { .. });
+    // A request that names no tenant means the default one. That must not give it a remote that belongs to others.
+    if let Some(old) = remotes.record(&name).await?.filter(|old| !(is_s3 && old.grants.is_empty()))
+        && !old.grants.iter().any(|grant| grant.tenant.is_none_or(|tenant| tenant == TenantId::DEFAULT))
+    {
+        allow.retain(|grant| grant.tenant.is_some());
     }
-    let grants = grants(database, allow, matches!(service, RemoteService::S3 { .. })).await?;
-    let (record, problem) = remotes.add(&name, Definition { service, ca, secret, grants, backlog_max }, replace).await?;
-    Ok(AddedRemote { remote: view(database, name, record).await?, secret: generated, problem })
+    let grants = grants(database, allow, is_s3).await?;
+    let added = remotes.add(&name, Definition { service, ca, secret, grants, backlog_max }, replace).await?;
+    Ok(AddedRemote { secret: generated, ..added_view(database, name, added).await? })
+}
+
+async fn change(database: &Database, name: String, mut request: RemoteChange) -> ApiResult<AddedRemote> {
+    if request == RemoteChange::default() {
+        return Err(ApiError::invalid("name something to change; see `cairn admin remote set --help`"));
+    }
+    let old = database.imports.remotes().definition(&name).await?;
+    let (mut new, trimmed) = (old.clone(), |text: String| text.trim().to_owned());
+    let mut secret = None;
+    match &mut new.service {
+        RemoteService::S3 { url, region, access_key_id } => {
+            let is_virtual = request.virtual_hosted.take().unwrap_or(url.contains(VIRTUAL_HOST));
+            *url = s3_url(&request.s3.take().unwrap_or_else(|| url.clone()), is_virtual);
+            *region = request.region.take().map_or_else(|| region.clone(), trimmed);
+            if let Some(credentials) = request.credentials.take() {
+                (*access_key_id, secret) = (trimmed(credentials.access_key_id), Some(credentials.secret_access_key));
+            }
+        }
+        RemoteService::Webhook { url, events_per_request } => {
+            *url = request.webhook.take().map_or_else(|| url.clone(), trimmed);
+            *events_per_request = check_batch(request.events_per_request.take().unwrap_or(*events_per_request))?;
+            secret = request.secret.take();
+        }
+        RemoteService::Kafka { brokers, uses_tls, sasl, .. } => {
+            *brokers = request.brokers.take().map_or_else(|| brokers.clone(), |given| broker_list(&given));
+            *uses_tls |= request.ca.as_ref().is_some_and(|ca| !ca.is_empty());
+            secret = request.secret.take_if(|_| sasl.is_some());
+        }
+    }
+    new.secret = secret.map_or(new.secret, |secret| trimmed(secret.0));
+    new.ca = request.ca.take().or(new.ca).filter(|ca| !ca.is_empty());
+    new.backlog_max = check_backlog(request.backlog_limit.take().unwrap_or(new.backlog_max))?;
+    let is_s3 = matches!(new.service, RemoteService::S3 { .. });
+    let removed = grants(database, std::mem::take(&mut request.disallow), is_s3).await?;
+    let added = grants(database, std::mem::take(&mut request.allow), is_s3).await?;
+    if request != RemoteChange::default() {
+        return Err(ApiError::invalid(format!(
+            "an option does not apply to the kind of the remote {name}. Nothing was changed."
+        )));
+    } else if removed.iter().any(|grant| !new.grants.contains(grant)) {
+        return Err(ApiError::not_found("the remote has no such grant; see `cairn admin remote list`. Nothing was changed."));
+    }
+    new.grants.retain(|grant| !removed.contains(grant) && !added.contains(grant));
+    new.grants.extend(added);
+    if new.grants.len() > GRANTS_MAX {
+        return Err(too_many_grants());
+    }
+    let added = database.imports.remotes().change(&name, &old, new).await?;
+    added_view(database, name, added).await
+}
+
+async fn added_view(database: &Database, name: String, Added { record, problem, warnings }: Added) -> ApiResult<AddedRemote> {
+    Ok(AddedRemote { remote: view(database, name, record).await?, secret: None, problem, warnings })
+}
+
+fn s3_url(url: &str, is_virtual_hosted: bool) -> String {
+    let url = url.trim().trim_end_matches('/').to_ascii_lowercase().replace(VIRTUAL_HOST, "://");
+    if is_virtual_hosted { url.replacen("://", VIRTUAL_HOST, 1) } else { url }
+}
+
+fn broker_list(text: &str) -> String {
+    text.split([',', ' ']).filter(|broker| !broker.is_empty()).collect::<Vec<_>>().join(",")
+}
+
+fn check_batch(events: u32) -> ApiResult<u32> {
+    let invalid = || ApiError::invalid(format!("a request can have 1 to {EVENTS_PER_REQUEST_MAX} events"));
+    (1..=EVENTS_PER_REQUEST_MAX).contains(&events).then_some(events).ok_or_else(invalid)
+}
+
+fn check_backlog(limit: u64) -> ApiResult<u64> {
+    let (least, most) = BACKLOG_RANGE.into_inner();
+    let invalid = || ApiError::invalid(format!("the backlog limit must be {least} to {most} changes"));
+    BACKLOG_RANGE.contains(&limit).then_some(limit).ok_or_else(invalid)
+}
+
+fn too_many_grants() -> ApiError {
+    ApiError::invalid(format!("a remote can allow at most {GRANTS_MAX} tenants or buckets"))
 }
 
 async fn grants(database: &Database, allow: Vec<RemoteGrant>, is_s3: bool) -> ApiResult<Vec<records::RemoteGrant>> {
     if allow.len() > GRANTS_MAX {
-        return Err(ApiError::invalid(format!("a remote can allow at most {GRANTS_MAX} tenants or buckets")));
+        return Err(too_many_grants());
     }
     let is_pattern =
         |text: &str| BucketName::is_valid(&text.strip_suffix('*').map_or(text.to_owned(), |start| format!("{start}any")));

@@ -4,17 +4,20 @@
 //! and still runs the code that signs, retries and parses. Kafka's library opens its own connections.
 
 mod s3;
+mod tcp;
+mod tls;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_http::{Body, Client, Error, Limits, Origin, Server};
+use cairn_http::{Body, Client, Error, Limits, Origin};
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use tokio_rustls::rustls::ClientConfig;
 
-pub use self::s3::{Answer, S3Client};
-use crate::{RemoteError, RemoteResult};
+pub use self::s3::{Answer, S3Client, VIRTUAL_HOST};
+pub use self::tcp::TcpNetwork;
+pub use self::tls::trusting;
 
 /// How a gateway reaches its remotes.
 pub trait Network: Send + Sync {
@@ -28,22 +31,8 @@ pub trait Transport: Send + Sync {
     fn send(&self, request: Request<Bytes>) -> BoxFuture<'_, Result<Response<Body>, Error>>;
 }
 
-/// The real network.
-pub struct TcpNetwork;
-
-impl Network for TcpNetwork {
-    fn connect(&self, origin: &Origin, tls: Option<Arc<ClientConfig>>, limits: Limits) -> Box<dyn Transport> {
-        Box::new(Client::new(Server::tcp(origin, tls), limits))
-    }
-}
-
 impl Transport for Client {
     fn send(&self, request: Request<Bytes>) -> BoxFuture<'_, Result<Response<Body>, Error>> {
         Box::pin(self.stream(request))
     }
-}
-
-/// Trusts a remote's CA certificates, or the system's.
-pub fn trusting(ca: Option<&str>) -> RemoteResult<Arc<ClientConfig>> {
-    cairn_config::tls::trusting(ca).map(Arc::new).map_err(|cause| RemoteError::Invalid(format!("the CA cannot be used: {cause}")))
 }

@@ -1,5 +1,7 @@
 //! The client of an S3 remote. It adds a transport, retries and messages for administrators to `cairn_s3_wire::client`.
 
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,11 +10,16 @@ use cairn_http::{Body, Limits, Origin};
 use cairn_s3_wire::client::{ErrorResponse, Request, Signer};
 use cairn_s3_wire::xml;
 use http::{HeaderMap, Method, Response, StatusCode, Uri};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
+use tokio_rustls::rustls::ClientConfig;
 
 use super::{Network, Transport, trusting};
 use crate::{RemoteError, RemoteResult};
 
+/// What stands for the bucket in the stored URL of a remote with virtual-hosted addressing, as in `https://*.s3.example`.
+pub const VIRTUAL_HOST: &str = "://*.";
 /// The largest XML document. A page of 1,000 versions with the longest keys has 4 MB.
 const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 const LIMITS: Limits =
@@ -31,7 +38,7 @@ impl From<ErrorResponse> for RemoteError {
     fn from(ErrorResponse { status, code, message, .. }: ErrorResponse) -> Self {
         let advice = match code.as_str() {
             "InvalidAccessKeyId" | "SignatureDoesNotMatch" => " Check the remote's access key and secret.",
-            "AuthorizationHeaderMalformed" | "PermanentRedirect" => " Check the remote's URL and --region.",
+            "AuthorizationHeaderMalformed" | "PermanentRedirect" => " Check the remote's URL, --region and --virtual-hosted.",
             "AccessDenied" => " The remote's key must be allowed to read the bucket's versions and all its configuration.",
             _ => "",
         };
@@ -55,13 +62,28 @@ fn is_transient(status: StatusCode) -> bool {
 /// What the remote responded. The outer error of a function that returns it means that there was no response.
 pub type Answer<T> = Result<T, ErrorResponse>;
 
-/// An S3 endpoint with credentials.
-pub struct S3Client {
+/// The creation date of each bucket, or an empty text. `None` if the remote's key may not list the buckets.
+type BucketList = Option<Arc<BTreeMap<String, String>>>;
+
+/// The connections to one host name.
+struct Host {
+    name: String,
     transport: Box<dyn Transport>,
     /// Has a longer timeout.
     upload_transport: Box<dyn Transport>,
+}
+
+/// An S3 endpoint with credentials.
+pub struct S3Client {
     url: String,
-    host: String,
+    origin: Origin,
+    tls: Option<Arc<ClientConfig>>,
+    is_virtual_hosted: bool,
+    network: Arc<dyn Network>,
+    /// By the bucket in their name.
+    hosts: Mutex<HashMap<Option<String>, Arc<Host>>>,
+    /// The last list, and when it was requested.
+    buckets: tokio::sync::Mutex<Option<(Instant, BucketList)>>,
     region: String,
     access_key_id: String,
     secret: String,
@@ -76,22 +98,28 @@ impl S3Client {
         ca: Option<&str>,
         key: (&str, &str),
         environment: &Environment,
-        network: &dyn Network,
+        network: Arc<dyn Network>,
     ) -> RemoteResult<Self> {
         let invalid = |cause: &dyn std::fmt::Display| {
             RemoteError::Invalid(format!("the URL must look like https://minio.example:9000, but {cause}"))
         };
+        let (is_virtual_hosted, url) = (url.contains(VIRTUAL_HOST), url.replace(VIRTUAL_HOST, "://"));
         let uri: Uri = url.parse().map_err(|_| invalid(&"it is not a URL"))?;
         let origin = Origin::of(&uri).map_err(|error| invalid(&error))?;
         if uri.path() != "/" || uri.query().is_some() {
             return Err(invalid(&"it has a path. Name the bucket later, as REMOTE/BUCKET"));
         }
-        let tls = origin.is_https.then(|| trusting(ca)).transpose()?;
+        if is_virtual_hosted && origin.host.parse::<std::net::IpAddr>().is_ok() {
+            return Err(RemoteError::Invalid("virtual-hosted addressing needs a host name, and not an IP address".to_owned()));
+        }
         Ok(Self {
-            transport: network.connect(&origin, tls.clone(), LIMITS),
-            upload_transport: network.connect(&origin, tls, Limits { timeout: UPLOAD_TIMEOUT, ..LIMITS }),
-            url: url.to_owned(),
-            host: origin.authority.to_str().unwrap_or_default().to_owned(),
+            url,
+            tls: origin.is_https.then(|| trusting(ca)).transpose()?,
+            origin,
+            is_virtual_hosted,
+            network,
+            hosts: Mutex::default(),
+            buckets: tokio::sync::Mutex::default(),
             region: region.to_owned(),
             access_key_id: key.0.to_owned(),
             secret: key.1.to_owned(),
@@ -99,24 +127,57 @@ impl S3Client {
         })
     }
 
-    /// Fails unless the endpoint speaks S3 and knows the credentials. They need not be allowed to list the buckets.
-    pub async fn check(&self) -> RemoteResult<()> {
-        match self.fetch(&Request::new(Method::GET, "/".to_owned())).await? {
-            Err(refusal) if refusal.code == "AccessDenied" => Ok(()),
-            answer => self.bucket_names(&answer?.1).map(drop),
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// The buckets as they were less than `age_max` before this call. Concurrent callers share a request.
+    pub async fn bucket_list(&self, age_max: Duration) -> RemoteResult<BucketList> {
+        let called = Instant::now();
+        let mut cached = self.buckets.lock().await;
+        if let Some((_, list)) = cached.as_ref().filter(|(requested, _)| *requested + age_max > called) {
+            return Ok(list.clone());
+        }
+        let requested = Instant::now();
+        Ok(cached.insert((requested, self.list_buckets().await?)).1.clone())
+    }
+
+    async fn list_buckets(&self) -> RemoteResult<BucketList> {
+        let (mut all, mut token) = (BTreeMap::new(), None);
+        loop {
+            let request = Request::new(Method::GET, "/".to_owned()).query("continuation-token", token.as_deref());
+            let (headers, document) = match self.fetch(&request).await? {
+                Err(refusal) if refusal.code == "AccessDenied" => return Ok(None),
+                answer => answer?,
+            };
+            let root = xml::parse(&document, "ListAllMyBucketsResult").map_err(|_| {
+                RemoteError::Invalid(format!("{} is not an S3 endpoint. Use the port of the S3 API, not of a console", self.url))
+            })?;
+            let known = all.len();
+            for bucket in root.children_named("Buckets").flat_map(|buckets| buckets.children_named("Bucket")) {
+                let field = |name| bucket.child_text(name).unwrap_or_default().to_owned();
+                // AWS changes this date with a bucket's configuration.
+                let is_stable = headers.get("server").is_none_or(|server| server != "AmazonS3");
+                all.insert(field("Name"), if is_stable { field("CreationDate") } else { String::new() });
+            }
+            token = root.child_text("ContinuationToken").filter(|token| !token.is_empty()).map(str::to_owned);
+            if token.is_none() || all.len() == known {
+                return Ok(Some(Arc::new(all)));
+            }
         }
     }
 
-    pub async fn buckets(&self) -> RemoteResult<Vec<String>> {
-        self.bucket_names(&self.fetch(&Request::new(Method::GET, "/".to_owned())).await??.1)
-    }
-
-    fn bucket_names(&self, document: &[u8]) -> RemoteResult<Vec<String>> {
-        let root = xml::parse(document, "ListAllMyBucketsResult").map_err(|_| {
-            RemoteError::Invalid(format!("{} is not an S3 endpoint. Use the port of the S3 API, not of a console", self.url))
-        })?;
-        let buckets = root.children_named("Buckets").flat_map(|buckets| buckets.children_named("Bucket"));
-        Ok(buckets.filter_map(|bucket| bucket.child_text("Name")).map(str::to_owned).collect())
+    fn host(&self, bucket: Option<String>) -> RemoteResult<Arc<Host>> {
+        let prefix = bucket.as_ref().map(|bucket| format!("{bucket}.")).unwrap_or_default();
+        let name = format!("{prefix}{}", self.origin.authority.to_str().unwrap_or_default());
+        let authority = name.parse().map_err(|_| RemoteError::Invalid(format!("{name:?} is not a host name")))?;
+        let connect = || {
+            let origin = Origin { host: format!("{prefix}{}", self.origin.host), authority, ..self.origin.clone() };
+            let transport = |limits| self.network.connect(&origin, self.tls.clone(), limits);
+            let upload_transport = transport(Limits { timeout: UPLOAD_TIMEOUT, ..LIMITS });
+            Arc::new(Host { name, transport: transport(LIMITS), upload_transport })
+        };
+        Ok(self.hosts.lock().entry(bucket).or_insert_with(connect).clone())
     }
 
     pub fn failure(&self, error: &cairn_http::Error) -> RemoteError {
@@ -166,11 +227,12 @@ impl S3Client {
     }
 
     async fn stream_once(&self, request: &Request) -> RemoteResult<Answer<Response<Body>>> {
-        let Self { access_key_id, secret, region, host, .. } = self;
-        let signer =
-            Signer { access_key_id, secret: secret.as_bytes(), region, host, now: self.environment.clock.wall().as_secs() };
+        let (Self { access_key_id, secret, region, .. }, mut request) = (self, request.clone());
+        let host = self.host(if self.is_virtual_hosted { request.take_bucket() } else { None })?;
+        let now = self.environment.clock.wall().as_secs();
+        let signer = Signer { access_key_id, secret: secret.as_bytes(), region, host: &host.name, now };
         let request = request.sign(&signer).map_err(|error| RemoteError::Invalid(format!("cannot sign a request: {error}")))?;
-        let transport = if request.body().len() > SMALL_BODY_BYTES { &self.upload_transport } else { &self.transport };
+        let transport = if request.body().len() > SMALL_BODY_BYTES { &host.upload_transport } else { &host.transport };
         let response = transport.send(request).await.map_err(|error| self.failure(&error))?;
         if response.status().is_success() {
             return Ok(Ok(response));

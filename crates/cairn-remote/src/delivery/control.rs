@@ -111,6 +111,25 @@ impl Remotes {
         Ok(found)
     }
 
+    /// Describes each bucket that uses a remote, and that only its old record allows.
+    pub(crate) async fn lost_grants(&self, remote: &str, old: &RemoteRecord, new: &RemoteRecord) -> RemoteResult<Vec<String>> {
+        let mut lost = Vec::new();
+        for (_, queue) in self.queues_of(remote).await? {
+            let mut destination = None;
+            if queue.purpose == Purpose::Replication {
+                let config = self.objects.bucket_config(queue.bucket).await?;
+                destination = config.get::<ReplicationRecord>()?.map(|rules| rules.bucket.clone());
+            }
+            if old.allows(queue.tenant, destination.as_deref()) && !new.allows(queue.tenant, destination.as_deref()) {
+                let purpose = destination.map_or("send events".to_owned(), |bucket| format!("replicate to {bucket}"));
+                let tenant = self.store(0)?.tenant(queue.tenant).await.ok().flatten();
+                let tenant = tenant.map(|tenant| format!(" of the tenant {}", tenant.name)).unwrap_or_default();
+                lost.push(format!("the bucket {}{tenant} may no longer {purpose}", queue.bucket_name));
+            }
+        }
+        Ok(lost)
+    }
+
     /// Fails if a bucket's configuration names the remote.
     pub(crate) async fn check_unused(&self, remote: &str) -> RemoteResult<()> {
         let Some((_, queue)) = self.queues_of(remote).await?.pop() else { return Ok(()) };

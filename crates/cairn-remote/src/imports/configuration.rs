@@ -8,11 +8,12 @@ use cairn_s3_wire::client::header;
 use cairn_s3_wire::text::date;
 use cairn_s3_wire::xml::{self, Element};
 use cairn_store::api::{
-    BucketConfigChange, BucketSetting, BucketTagsRecord, LockConfiguration, ObjectOwnership, PublicAccessBlock, Versioning,
+    Bucket, BucketConfigChange, BucketSetting, BucketTagsRecord, LockConfiguration, ObjectOwnership, PublicAccessBlock,
+    Versioning,
 };
 use cairn_store::encryption::{DefaultEncryption, EncryptionRecord};
 use cairn_types::codec::Record as _;
-use cairn_types::records::{AclRecord, OwnershipRecord, Permission, PolicyRecord};
+use cairn_types::records::{AclRecord, ImportRecord, OwnershipRecord, Permission, PolicyRecord};
 use cairn_types::{AccountId, WallTime};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -33,6 +34,8 @@ pub struct Configuration {
     pub lock: Option<LockConfiguration>,
     pub settings: Vec<Setting>,
     pub notes: Vec<String>,
+    /// What applications will notice, although nothing is left out. Only the plan shows it.
+    pub differences: Vec<String>,
     pub reads_acls: bool,
     pub default_encryption: Option<DefaultEncryption>,
     /// The source's clock.
@@ -55,6 +58,12 @@ impl SourceBucket {
             Ok((_, document)) => Ok(Some(String::from_utf8_lossy(&document).into_owned()).filter(|text| !text.trim().is_empty())),
             Err(refusal)
                 if matches!(refusal.status.as_u16(), 404 | 405 | 501) && !matches!(&*refusal.code, "" | "NoSuchBucket") =>
+            {
+                Ok(None)
+            }
+            // Garage sends no error document. For a policy, that could be a proxy's response, which must not widen access.
+            Err(refusal)
+                if refusal.status.as_u16() == 404 && refusal.code.is_empty() && ["cors", "lifecycle"].contains(&name) =>
             {
                 Ok(None)
             }
@@ -86,7 +95,8 @@ impl SourceBucket {
             lock: lock
                 .map_err(|error| RemoteError::Invalid(format!("its Object Lock cannot be imported: {}", error.message())))?,
             settings: Vec::new(),
-            notes: Vec::new(),
+            notes: blind_spot(software).map(str::to_owned).into_iter().collect(),
+            differences: Vec::new(),
             reads_acls: false,
             default_encryption: None,
             now: header(&headers, "date").and_then(date::parse_http).map(|seconds| WallTime(seconds * 1000)),
@@ -96,6 +106,7 @@ impl SourceBucket {
         }
         self.read_access(&mut all, (name, owner), block, software).await?;
         self.read_documents(&mut all).await?;
+        all.differences = differences(software, !is_absent(&all.settings, "cors"));
         for (name, what) in [("notification", "Event notifications"), ("replication", "Replication rules")] {
             // These are only reported, so the key need not be allowed to read them.
             let text = self.subresource(name).await.unwrap_or_default().unwrap_or_default();
@@ -126,7 +137,7 @@ impl SourceBucket {
 
         let blocks_policy = own.restrict_public_buckets || inherited.block_public_policy;
         let text = self.subresource("policy").await?;
-        let change = text.and_then(|text| policy::translate(&text, name, blocks_policy, &mut all.notes));
+        let change = text.and_then(|text| policy::translate(&text, name, software, blocks_policy, &mut all.notes));
         all.add("policy", change.unwrap_or_else(BucketConfigChange::delete::<PolicyRecord>));
 
         let ownership =
@@ -199,6 +210,56 @@ impl SourceBucket {
     }
 }
 
+fn is_absent(settings: &[Setting], name: &str) -> bool {
+    let is_deleted = |setting: &Setting| matches!(&setting.change, BucketSetting::Config(change) if change.value.is_none());
+    settings.iter().any(|setting| setting.name == name && is_deleted(setting))
+}
+
+/// What neither the copy nor its check can see (I6).
+fn blind_spot(software: Software) -> Option<&'static str> {
+    match software {
+        Software::Conformant => None,
+        Software::Minio => Some(
+            "No check can see a key below another key, such as a/b beside a, because MinIO serves it but does not list it. \
+             Such a key is imported only if a client requests it between the switch and the end of the import",
+        ),
+        Software::Seaweedfs | Software::Unknown => {
+            Some("No check can see an object or an older version that the source serves but leaves out of both its listings")
+        }
+    }
+}
+
+/// Where a source accepts more than S3 does.
+fn differences(software: Software, has_cors: bool) -> Vec<String> {
+    let source = match software {
+        Software::Conformant => return Vec::new(),
+        Software::Minio => "MinIO",
+        Software::Seaweedfs => "SeaweedFS",
+        Software::Unknown => "The source, if it is like MinIO,",
+    };
+    let cors = "allows every origin by default, and Cairn none. For browsers, set CORS rules with `cairn admin bucket config set \
+                BUCKET cors FILE`";
+    let acl = "accepts x-amz-acl, and Cairn rejects a public ACL unless ACLs are enabled. For applications that send one, set \
+               ObjectWriter with `cairn admin bucket config set BUCKET ownership FILE`. The ACL then makes the object public";
+    let slash = "ignores a slash at the start of a key. In Cairn, /a and a are different keys, and no option changes that. Remove \
+                 the slash in the application";
+    [(!has_cors).then_some(cors), Some(acl), Some(slash)].into_iter().flatten().map(|text| format!("{source} {text}")).collect()
+}
+
+/// The note on lifecycle rules that the source had at an earlier pass. Cairn does not keep them, because they delete data.
+pub fn removed_lifecycle(bucket: &Bucket, record: &ImportRecord, settings: &[Setting]) -> Option<String> {
+    const START: &str = "The source no longer has its lifecycle rules, so the bucket has none";
+    const RULES_BYTES_MAX: usize = 4096;
+    let setting = settings.iter().find(|setting| setting.name == "lifecycle").filter(|_| is_absent(settings, "lifecycle"))?;
+    if !record.documents.iter().any(|(name, digest)| name == setting.name && *digest != setting.digest) {
+        return record.notes.iter().find(|note| note.starts_with(START)).cloned();
+    }
+    let rules = (ConfigDocument::ALL.iter().find(|kind| kind.name == setting.name)?.read)(bucket).ok()??.finish();
+    let rules = (rules.len() <= RULES_BYTES_MAX).then(|| format!(". They were: {}", String::from_utf8_lossy(&rules)));
+    let advice = "If you only stopped them for the switch, set them with `cairn admin bucket config set BUCKET lifecycle FILE`";
+    Some(format!("{START}. {advice}{}", rules.unwrap_or_default()))
+}
+
 /// Returns a lifecycle configuration without the rules that `check` rejects, or `None` if none remains.
 fn usable_rules(text: &str, check: impl Fn(&str) -> Option<cairn_s3::error::S3Error>, notes: &mut Vec<String>) -> Option<String> {
     let document = |rules: &str| format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>");
@@ -207,6 +268,10 @@ fn usable_rules(text: &str, check: impl Fn(&str) -> Option<cairn_s3::error::S3Er
         let rule = format!("<Rule>{rule}</Rule>");
         match check(&document(&rule)) {
             Some(error) => notes.push(format!("Lifecycle rule {number} is left out: {}", error.message())),
+            None if rule.contains(">Disabled<") => {
+                notes.push(format!("Lifecycle rule {number} is disabled on the source, and stays disabled here"));
+                kept.push_str(&rule);
+            }
             None => kept.push_str(&rule),
         }
     }

@@ -1,19 +1,20 @@
-//! What an administrator does with an import: start, switch, cancel and inspect it.
+//! What an administrator does with an import: start it, request passes and switch it.
 
-use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_admin_api as api;
-use cairn_catalog::ListImportedKeys;
 use cairn_catalog::state::derived_sequence;
 use cairn_store::api::{
     Bucket, BucketConfigChange, BucketSetting, CreateBucket, ObjectOwnership, StoreError, StoreSettings as _, Tags, Versioning,
 };
 use cairn_store::encryption::DefaultEncryption;
-use cairn_types::records::{ImportPass, ImportPhase, ImportProgress, ImportRecord, PausedJobRecord};
+use cairn_types::records::{ImportPhase, ImportProgress, ImportRecord};
 use cairn_types::{AccountId, BucketId, BucketName, ObjectKey, TenantId, WallTime};
 
 use super::Imports;
-use super::configuration::Configuration;
+use super::configuration::{Configuration, removed_lifecycle};
+use super::guard::SOURCE;
+use super::policy::TRANSLATED;
 use super::source::{Entry, SourceBucket, SourceVersion};
 use crate::{RemoteError, RemoteResult};
 
@@ -43,8 +44,17 @@ pub struct StartOptions {
     pub ignores_etags: bool,
 }
 
-fn no_import() -> RemoteError {
+pub(super) fn no_import() -> RemoteError {
     RemoteError::NotFound("there is no such import; see `cairn admin import status`".to_owned())
+}
+
+fn advise_force(error: RemoteError) -> RemoteError {
+    match error {
+        RemoteError::Unavailable(why) => {
+            RemoteError::Unavailable(format!("{why}. If the source is lost for good, --force hands over the copy as it is"))
+        }
+        error => error,
+    }
 }
 
 impl Imports {
@@ -116,7 +126,7 @@ impl Imports {
             ignores_etags: false,
             reads_acls: false,
             hides_etags: matches!(configuration.default_encryption, Some(DefaultEncryption::Kms(_))),
-            documents: Vec::new(),
+            documents: vec![(SOURCE.to_owned(), source.identity(Duration::ZERO).await?)],
             notes: Vec::new(),
         };
         let request = CreateBucket {
@@ -144,25 +154,32 @@ impl Imports {
 
     /// Applies what has changed in the source's configuration, and keeps an administrator's changes to the rest. Returns the
     /// source's time.
-    async fn refresh(&self, bucket: &Bucket, record: &ImportRecord) -> RemoteResult<Option<WallTime>> {
+    async fn refresh(&self, id: BucketId) -> RemoteResult<Option<WallTime>> {
+        let import = self.running(id).await?;
+        import.check_identity(Duration::ZERO).await?;
+        let (bucket, record): (&Bucket, _) = (&import.bucket, &import.record);
         let name = record.source_bucket.parse().unwrap_or_else(|_| bucket.name.clone());
         let to = Destination { remote: record.remote.clone(), name, tenant: bucket.tenant, owner: bucket.owner };
-        let (_, source) = self.read_configuration(&to).await?;
+        let (_, mut source) = self.read_configuration(&to).await?;
         if source.versioning != Versioning::Unversioned && source.versioning != bucket.versioning {
             self.objects.set_versioning(bucket.id, source.versioning).await?;
         }
         if let Some(lock) = source.lock.filter(|lock| Some(*lock) != bucket.lock) {
             self.objects.configure_bucket(bucket.id, BucketSetting::ObjectLock(lock)).await?;
         }
+        source.notes.extend(removed_lifecycle(bucket, record, &source.settings));
+        let is_first = record.documents.iter().all(|(name, _)| name == SOURCE);
         let documents: Vec<_> = source.settings.iter().map(|setting| (setting.name.to_owned(), setting.digest)).collect();
         for (setting, document) in source.settings.into_iter().zip(&documents) {
             let is_absent = matches!(&setting.change, BucketSetting::Config(change) if change.value.is_none());
-            if !(record.documents.contains(document) || (is_absent && record.documents.is_empty())) {
+            if !(record.documents.contains(document) || (is_absent && is_first)) {
                 self.objects.configure_bucket(bucket.id, setting.change).await?;
             }
         }
         self.change_record(bucket.id, ImportPhase::Copying, |record| {
-            (record.documents, record.notes, record.reads_acls) = (documents.clone(), source.notes.clone(), source.reads_acls);
+            record.documents.retain(|(name, _)| name == SOURCE);
+            record.documents.extend(documents.iter().cloned().chain([(TRANSLATED.to_owned(), [0; 16])]));
+            (record.notes, record.reads_acls) = (source.notes.clone(), source.reads_acls);
         })
         .await?;
         Ok(source.now)
@@ -170,14 +187,13 @@ impl Imports {
 
     /// Requests a pass that starts after this call. After the switch, it is a comparison with the source.
     pub async fn request_pass(&self, id: BucketId) -> RemoteResult<api::Import> {
-        let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
-        if record.phase == ImportPhase::Copying {
-            self.refresh(&bucket, &record).await?;
+        if self.stored(id).await?.ok_or_else(no_import)?.1.phase == ImportPhase::Copying {
+            self.refresh(id).await?;
         }
         self.wake(id).await
     }
 
-    async fn wake(&self, id: BucketId) -> RemoteResult<api::Import> {
+    pub(super) async fn wake(&self, id: BucketId) -> RemoteResult<api::Import> {
         let request = |progress: &mut ImportProgress| (progress.requested, progress.error) = (progress.requested + 1, None);
         let progress = self.store(id.database())?.change_import(id, request).await?;
         self.work.notify_one();
@@ -190,8 +206,9 @@ impl Imports {
         match record.phase {
             ImportPhase::Copying => {
                 let now = self
-                    .refresh(&bucket, &record)
-                    .await?
+                    .refresh(id)
+                    .await
+                    .map_err(advise_force)?
                     .unwrap_or(WallTime(self.remotes.environment.clock.wall().as_millis() as u64));
                 // Every gateway must have the final configuration before it admits a client (R3).
                 if self.stored(id).await?.is_none_or(|(refreshed, _)| refreshed != bucket) {
@@ -204,25 +221,6 @@ impl Imports {
             ImportPhase::Switched | ImportPhase::Complete => self.status(id).await,
             ImportPhase::Closed | ImportPhase::Cancelled => Err(no_import()),
         }
-    }
-
-    /// Ends an import. Before the switch that deletes the bucket. After it, `force` gives up the keys that are not settled.
-    pub async fn cancel(&self, id: BucketId, force: bool) -> RemoteResult<api::Import> {
-        let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
-        let (to, shown) = match record.phase {
-            ImportPhase::Copying | ImportPhase::Cancelled => (ImportPhase::Cancelled, api::ImportPhase::Cancelled),
-            ImportPhase::Switched if !force => {
-                return Err(RemoteError::Conflict(format!(
-                    "clients use the bucket {}, and it still reads from the source. With --force it keeps only what has been \
-                     copied, which may be outdated and lacks locks",
-                    bucket.name
-                )));
-            }
-            _ => (ImportPhase::Closed, api::ImportPhase::Closed),
-        };
-        let status = self.status(id).await?;
-        self.advance(id, record.phase, to).await?;
-        Ok(api::Import { phase: shown, ..status })
     }
 
     pub(crate) async fn advance(&self, id: BucketId, from: ImportPhase, to: ImportPhase) -> RemoteResult<()> {
@@ -254,101 +252,5 @@ impl Imports {
                 changed => return Ok(changed?),
             }
         }
-    }
-
-    /// The state of one import.
-    pub async fn status(&self, id: BucketId) -> RemoteResult<api::Import> {
-        let progress = self.store(id.database())?.import_progress(id).await;
-        let progress = progress.map_err(|error| if error == StoreError::NoSuchBucket { no_import() } else { error.into() })?;
-        self.view(id, progress).await?.ok_or_else(no_import)
-    }
-
-    /// Lists the imports that have not been closed.
-    pub async fn list(&self, after: Option<BucketId>, limit: u32) -> RemoteResult<api::List<api::Import>> {
-        let mut rest = self.all().await?.into_iter().filter(|(id, _)| after.is_none_or(|after| *id > after));
-        let page: Vec<_> = rest.by_ref().take(limit as usize).collect();
-        let next = rest.next().and(page.last()).map(|(id, _)| id.0.to_string());
-        let mut items = Vec::new();
-        for (id, progress) in page {
-            items.extend(self.view(id, progress).await?.filter(|import| import.phase != api::ImportPhase::Closed));
-        }
-        Ok(api::List { items, next })
-    }
-
-    /// Lists the keys that an import reports.
-    pub async fn reported_keys(
-        &self,
-        id: BucketId,
-        after: Option<String>,
-        limit: u32,
-    ) -> RemoteResult<api::List<api::ImportedKey>> {
-        let request = ListImportedKeys { bucket: id, only_reported: true, after, limit };
-        let page = self.store(id.database())?.list_imported_keys(request).await?;
-        let next = page.entries.last().filter(|_| page.is_truncated).map(|(key, _)| key.as_str().to_owned());
-        let items = page.entries.into_iter().map(|(key, record)| api::ImportedKey {
-            key: key.as_str().to_owned(),
-            failure: record.failure,
-            unreadable: record.unreadable,
-            changed: record.has_changed,
-            unverified: record.is_unverified,
-        });
-        Ok(api::List { items: items.collect(), next })
-    }
-
-    /// `progress` is read before the phase, so that a pass from before the switch never counts as the final comparison.
-    async fn view(&self, id: BucketId, progress: ImportProgress) -> RemoteResult<Option<api::Import>> {
-        let Some((bucket, record)): Option<(Arc<Bucket>, _)> = self.stored(id).await? else { return Ok(None) };
-        let usage = match self.store(id.database())?.usage(id).await {
-            Err(StoreError::NoSuchBucket) => return Ok(None),
-            usage => usage?,
-        };
-        let tenant = self.store(0)?.tenant(bucket.tenant).await.map_err(|error| StoreError::Unavailable(error.to_string()))?;
-        let is_switched = record.switched.is_some();
-        let finished = progress.finished.filter(|pass| (pass.phase != ImportPhase::Copying) == is_switched);
-        let is_answered = finished.as_ref().is_some_and(|pass| {
-            pass.request == progress.requested && (record.phase != ImportPhase::Switched || pass.counts.failed > 0)
-        });
-        let is_clean =
-            finished.as_ref().is_some_and(|pass| pass.counts.failed + pass.counts.unreadable + pass.counts.changed == 0);
-        let in_trash = (bucket.tenant == TenantId::TRASH).then(|| ("the bucket is in the trash".to_owned(), true));
-        let paused = self.objects.setting::<PausedJobRecord>(super::job::NAME).await?.filter(|_| !is_answered);
-        let paused = paused.map(|_| ("the job is paused; run `cairn admin job resume import`".to_owned(), false));
-        let (error, is_blocked) = in_trash.or(paused).or(progress.error).unzip();
-        Ok(Some(api::Import {
-            id: id.0.to_string(),
-            remote: record.remote,
-            bucket: record.source_bucket,
-            tenant: tenant.map(|tenant| tenant.name.to_string()).unwrap_or_default(),
-            phase: match record.phase {
-                ImportPhase::Copying => api::ImportPhase::Copying,
-                ImportPhase::Switched => api::ImportPhase::Switched,
-                ImportPhase::Complete => api::ImportPhase::Complete,
-                ImportPhase::Closed => api::ImportPhase::Closed,
-                ImportPhase::Cancelled => api::ImportPhase::Cancelled,
-            },
-            bytes_per_second: record.bytes_per_second,
-            source_versions: progress.survey.is_finished.then_some(progress.survey.versions),
-            source_bytes: progress.survey.is_finished.then_some(progress.survey.bytes),
-            versions: usage.objects + usage.noncurrent_versions + usage.delete_markers,
-            bytes: usage.total_bytes(),
-            pass: progress.running.as_ref().map(counts),
-            last_pass: finished.as_ref().map(counts),
-            up_to_date: is_answered,
-            source_can_be_turned_off: record.phase == ImportPhase::Complete && is_answered && is_clean,
-            error,
-            blocked: is_blocked.unwrap_or_default(),
-            notes: record.notes,
-        }))
-    }
-}
-
-fn counts(ImportPass { counts, .. }: &ImportPass) -> api::ImportPass {
-    api::ImportPass {
-        versions: counts.versions,
-        bytes: counts.bytes,
-        failed_keys: counts.failed,
-        unreadable_keys: counts.unreadable,
-        changed_keys: counts.changed,
-        unverified_keys: counts.unverified,
     }
 }

@@ -101,7 +101,7 @@ impl Import {
 
     /// Describes a version. It has a lock only after the switch (I5).
     pub(crate) async fn describe(&self, key: &str, version: Option<&str>, headers: &HeaderMap) -> RemoteResult<Described> {
-        let reads = (self.record.reads_acls, self.record.phase != ImportPhase::Copying);
+        let reads = (self.record.reads_acls, self.record.phase != ImportPhase::Copying, self.accepted_failure.is_some());
         self.source.describe(&self.bucket, (key, version), headers, reads).await
     }
 

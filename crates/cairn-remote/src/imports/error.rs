@@ -10,6 +10,8 @@ impl RemoteError {
         use StoreError::{BucketState, Internal, NoSuchUpload, NoSuchVersion, ObjectLock};
         match self {
             Self::Store(error) => matches!(error, BucketState(_) | Internal(_) | NoSuchUpload | NoSuchVersion | ObjectLock(_)),
+            // The import has stopped (I7).
+            Self::Conflict(_) => false,
             _ => true,
         }
     }

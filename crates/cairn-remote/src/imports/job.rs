@@ -1,6 +1,6 @@
-//! The background job. In each round it advances every import that has work by one page of the source's listing.
+//! The background job. In each round it advances every import that has work by one page of a listing.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -15,7 +15,9 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
-use super::key::Known;
+use super::check::CHECKING;
+use super::guard::recorded_source;
+use super::key::{Known, count};
 use super::source::Entry;
 use super::{Import, Imports, copy};
 use crate::{RemoteError, RemoteResult};
@@ -78,6 +80,7 @@ pub fn registration(imports: &Arc<Imports>) -> Registration {
         transfers: Arc::new(Semaphore::new(KEYS_AT_ONCE)),
         limiters: Mutex::default(),
         delays: Mutex::default(),
+        counted: Mutex::default(),
     };
     Registration::new(NAME, POLL_INTERVAL, create).lease("import").progress(counters::KEYS).pausable().cancellable()
 }
@@ -91,6 +94,8 @@ struct Importer {
     #[allow(clippy::type_complexity, reason = "a map of one kind of value")]
     limiters: Mutex<HashMap<(String, u64), Arc<Mutex<(Instant, RateLimiter)>>>>,
     delays: Mutex<HashMap<BucketId, Delay>>,
+    /// The imports that are passing through a range of deleted keys, and whose source was counted at its start (I7).
+    counted: Mutex<HashSet<BucketId>>,
 }
 
 /// The backoff of one import. An administrator's request ends it.
@@ -201,23 +206,60 @@ impl Importer {
         before: &ImportProgress,
     ) -> RemoteResult<bool> {
         let id = import.bucket.id;
-        if pass.phase == ImportPhase::Copying && pass.position.is_none() {
-            copy::abort_uploads(&import.store, id).await?;
+        if recorded_source(&import.record).is_none() {
+            return imports.adopt_source(&import).await.map(|()| true);
+        }
+        import.check_identity(Duration::ZERO).await?;
+        if pass.position.is_none() {
+            self.counted.lock().remove(&id);
+            let now = imports.remotes.environment.clock.wall().as_millis() as u64;
+            imports.change_note(id, |note| note.pass_started = Some(now)).await?;
+            if pass.phase == ImportPhase::Copying {
+                copy::abort_uploads(&import.store, id).await?;
+            }
         }
         let survey = async {
-            let survey = import.survey(before.survey.clone()).await?;
-            import.store.change_import(id, |progress| progress.survey = survey.clone()).await?;
+            if !before.survey.is_finished {
+                let survey = import.survey(before.survey.clone()).await?;
+                import.store.change_import(id, |progress| progress.survey = survey.clone()).await?;
+            }
+            RemoteResult::Ok(())
+        };
+        let page = async {
+            let token = if let Some(token) = pass.position.clone().as_deref().and_then(|position| position.strip_prefix(CHECKING))
+            {
+                self.context.advance(counters::KEYS, 1);
+                import.check_page(token, &mut pass.counts).await?
+            } else {
+                self.page(&import, &mut pass, before.survey.versions).await?;
+                pass.position.is_none().then(String::new)
+            };
+            let unchecked = pass.position.take().filter(|position| !position.starts_with(CHECKING));
+            pass.position = token.map(|token| format!("{CHECKING}{token}")).or(unchecked);
             RemoteResult::Ok(())
         };
         // The survey is only an estimate, so the pass does not depend on it.
-        let (paged, _) = tokio::join!(self.page(&import, &mut pass), survey);
+        let (paged, _) = tokio::join!(Box::pin(page), survey);
         paged?;
+        if pass.position.is_none() {
+            let source_count = match import.record.switched {
+                Some(switched) => import.source.own_count(switched).await?,
+                None => None,
+            };
+            import.check_identity(Duration::ZERO).await?;
+            imports
+                .change_note(id, |note| {
+                    (note.copied_at, note.checked_request) = (note.pass_started, Some(pass.request));
+                    note.source_count = source_count.or(note.source_count);
+                })
+                .await?;
+        }
         let (is_finished, ImportCounts { failed, imported, versions, bytes, .. }) = (pass.position.is_none(), pass.counts);
         let is_second =
             before.finished.as_ref().is_some_and(|last| last.phase == ImportPhase::Switched && last.counts.failed == 0);
         if is_finished && pass.phase == ImportPhase::Switched && is_second && failed + imported == 0 {
-            // Until the next commit, the status must not show the previous pass as the last one.
-            import.store.change_import(id, |progress| progress.finished = None).await?;
+            // Until the next commit, the status must not take the previous pass for the answer.
+            import.store.change_import(id, |progress| progress.finished.iter_mut().for_each(|last| last.request = 0)).await?;
             copy::abort_uploads(&import.store, id).await?;
             imports.change_record(id, ImportPhase::Switched, |record| record.phase = ImportPhase::Complete).await?;
         }
@@ -235,12 +277,14 @@ impl Importer {
         Ok(true)
     }
 
-    /// Merges a page of the source's listing with the key records, and imports the keys that differ.
-    async fn page(&self, import: &Arc<Import>, pass: &mut ImportPass) -> RemoteResult<()> {
+    /// Merges a page of the source's listing with the key records, and imports the keys that differ. `before` is the
+    /// number of versions that the source had.
+    async fn page(&self, import: &Arc<Import>, pass: &mut ImportPass, before: u64) -> RemoteResult<()> {
         let after = pass.position.clone();
         let request = ListImportedKeys { bucket: import.bucket.id, only_reported: false, after: after.clone(), limit: PAGE };
         let records = import.store.list_imported_keys(request).await?;
         let listed = import.source.page("", None, after.as_deref(), PAGE).await?;
+        import.check_identity(Duration::ZERO).await?;
         let last_record = records.entries.last().filter(|_| records.is_truncated).map(|(key, _)| key.as_str().to_owned());
         let mut through = last_record.into_iter().chain(listed.through).min();
         let mut keys: BTreeMap<ObjectKey, Known> = BTreeMap::new();
@@ -251,6 +295,14 @@ impl Importer {
             keys.entry(key.clone()).or_insert(Known { key, record: None, versions: None }).versions = Some(versions);
         }
         keys.retain(|key, _| through.as_deref().is_none_or(|through| key.as_str() <= through));
+        let copied = keys.values().filter(|known| known.record.as_ref().is_some_and(|it| it.digest.is_some() && !it.is_settled));
+        let (missing, listed): (Vec<_>, Vec<_>) = copied.partition(|known| known.versions.is_none());
+        if missing.len() <= listed.len() {
+            self.counted.lock().remove(&import.bucket.id);
+        } else if !self.counted.lock().contains(&import.bucket.id) {
+            import.check_not_emptied(before).await?;
+            self.counted.lock().insert(import.bucket.id);
+        }
 
         let (mut counts, mut work, mut work_bytes) = (pass.counts, Vec::new(), 0);
         for known in keys.into_values() {
@@ -258,7 +310,7 @@ impl Importer {
             let bytes = versions.iter().fold(0, |sum: u64, version| sum.saturating_add(version.length));
             (counts.versions, counts.bytes) = (counts.versions + versions.len() as u64, counts.bytes.saturating_add(bytes));
             if import.is_unchanged(&known) {
-                count(&mut counts, &known);
+                count(&mut counts, &known, false);
                 self.context.advance(counters::KEYS, 1);
                 continue;
             }
@@ -282,20 +334,11 @@ impl Importer {
         while let Some(joined) = tasks.join_next().await {
             let (known, is_imported) =
                 cairn_jobs::resume_panic(joined).ok_or_else(|| StoreError::Internal("a copy was cancelled".to_owned()))??;
-            counts.imported += u64::from(is_imported);
-            count(&mut counts, &known);
+            count(&mut counts, &known, is_imported);
         }
         (pass.position, pass.counts) = (through, counts);
         Ok(())
     }
-}
-
-fn count(counts: &mut ImportCounts, known: &Known) {
-    let Some(record) = &known.record else { return };
-    counts.unverified += u64::from(record.is_unverified);
-    counts.unreadable += u64::from(record.unreadable.is_some());
-    counts.failed += u64::from(record.failure.is_some());
-    counts.changed += u64::from(record.has_changed);
 }
 
 /// The pass to continue or to start, if there is one.
@@ -314,8 +357,8 @@ async fn record_changed(imports: &Imports, id: BucketId, record: &ImportRecord) 
         let _ = tokio::time::timeout(POLL_INTERVAL, imports.work.notified()).await;
         let is_same = |found: &ImportRecord| {
             let is_own_change = (record.phase, found.phase) == (ImportPhase::Switched, ImportPhase::Complete);
-            is_own_change
-                || ImportRecord { documents: record.documents.clone(), notes: record.notes.clone(), ..found.clone() } == *record
+            let rest = ImportRecord { documents: record.documents.clone(), notes: record.notes.clone(), ..found.clone() };
+            is_own_change || (rest == *record && recorded_source(found) == recorded_source(record))
         };
         if imports.stored(id).await.is_ok_and(|stored| !stored.is_some_and(|(_, found)| is_same(&found))) {
             return;
@@ -341,26 +384,8 @@ async fn delete_copy(imports: &Imports, bucket: BucketId) -> RemoteResult<()> {
 }
 
 impl Import {
-    /// Imports a key, or records why that fails. Returns whether it was copied or settled without a change after the switch.
-    async fn import_or_report(&self, mut known: Known) -> RemoteResult<(Known, bool)> {
-        let was_settled = known.record.as_ref().is_some_and(|record| record.is_settled);
-        let mut result = self.import_key(&mut known).await;
-        if result.as_ref().is_err_and(RemoteError::affects_one_key) {
-            // An outage of the source fails the whole page here, and is not recorded for each key.
-            self.source.page("", None, None, 1).await?;
-            result = self.import_key(&mut known).await;
-        }
-        match &result {
-            Err(error) if error.affects_one_key() => self.record_failure(&mut known, error).await?,
-            Err(error) => return Err(error.clone()),
-            Ok(()) => {}
-        }
-        let has_changed = known.record.as_ref().is_some_and(|record| record.has_changed);
-        Ok((known, result.is_ok() && !was_settled && !has_changed))
-    }
-
     /// Counts some more pages of the source.
-    async fn survey(&self, mut survey: ImportSurvey) -> RemoteResult<ImportSurvey> {
+    pub(super) async fn survey(&self, mut survey: ImportSurvey) -> RemoteResult<ImportSurvey> {
         for _ in 0..SURVEY_PAGES {
             if survey.is_finished {
                 break;
@@ -368,6 +393,9 @@ impl Import {
             let page = self.source.page("", None, survey.position.as_deref(), PAGE).await?;
             for version in page.entries.into_iter().filter_map(Entry::into_key).flat_map(|(_, versions)| versions) {
                 (survey.versions, survey.bytes) = (survey.versions + 1, survey.bytes.saturating_add(version.length));
+            }
+            if let Some(pacer) = &self.pacer {
+                pacer.context.advance(counters::KEYS, 1);
             }
             (survey.is_finished, survey.position) = (page.through.is_none(), page.through);
         }

@@ -1,21 +1,40 @@
 //! Makes one key equal to the source's, and settles it after the switch (I1, I2, I4). The job and clients' writes both use this.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use cairn_catalog::{IMPORT_STEPS_MAX, ImportedVersion, KeyImport, VersionAttributes};
-use cairn_store::api::{ListEntry, ListScope, ListVersions, ListedRow, ObjectStore as _, StoreError, VersionPosition};
-use cairn_types::records::{ImportPhase, ImportedKeyRecord};
-use cairn_types::{ObjectKey, VersionId};
+use cairn_store::api::{
+    ListEntry, ListScope, ListVersions, ListedRow, ObjectStore as _, StoreError, VersionPosition, Versioning,
+};
+use cairn_types::records::{ImportCounts, ImportPhase, ImportedKeyRecord};
+use cairn_types::{ObjectKey, VersionId, WallTime};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Import;
-use super::source::SourceVersion;
+use super::source::{SourceVersion, is_unlisted, unlisted};
 use crate::{RemoteError, RemoteResult};
 
 /// How often an import starts over because another gateway imports the same key. Each time, that gateway has made progress.
 const ATTEMPTS_MAX: u32 = 20;
 /// The source's `Date` header has whole seconds.
 const CLOCK_RESOLUTION_MS: u64 = 1000;
+/// How [`ImportedKeyRecord::unreadable`] starts for an accepted key. Release 0.3.0 still counts that as a finding.
+const ACCEPTED: &str = "an administrator accepted that ";
+
+pub fn is_accepted(record: &ImportedKeyRecord) -> bool {
+    record.unreadable.as_ref().is_some_and(|text| text.starts_with(ACCEPTED))
+}
+
+/// Adds a key to the counts of a pass.
+pub fn count(counts: &mut ImportCounts, known: &Known, is_imported: bool) {
+    counts.imported += u64::from(is_imported);
+    let Some(record) = &known.record else { return };
+    counts.unverified += u64::from(record.is_unverified);
+    counts.unreadable += u64::from(record.unreadable.is_some() && !is_accepted(record));
+    counts.failed += u64::from(record.failure.is_some());
+    counts.changed += u64::from(record.has_changed);
+}
 
 /// A key whose record was read before its versions on the source (I2).
 pub struct Known {
@@ -90,9 +109,14 @@ impl Import {
             let is_final = was_settled || self.record.phase == ImportPhase::Complete;
             let versions = match known.versions.take().filter(|_| !is_final) {
                 Some(versions) => versions,
-                None => self.source.versions(&known.key).await?,
+                None => self.confirmed_lookup(known).await?,
             };
             let record = known.record.clone().unwrap_or_default();
+            // Without versioning, the object that the source serves is all that a key has.
+            let may_hide_versions = self.bucket.versioning != Versioning::Unversioned;
+            if may_hide_versions && is_unlisted(&versions) && self.accepted_failure.is_none() && !is_accepted(&record) {
+                return Err(unlisted());
+            }
             let (key, stored) = (&known.key, &mut known.record);
             let mut steps = Steps { import: self, key, stored, record, remove: Vec::new(), update: Vec::new() };
             let result =
@@ -114,16 +138,90 @@ impl Import {
         Err(StoreError::Busy("another gateway is importing the key".to_owned()).into())
     }
 
+    /// Looks a key up, and makes sure that no other server has responded. That does not matter for a key that neither side has.
+    async fn confirmed_lookup(&self, known: &Known) -> RemoteResult<Vec<SourceVersion>> {
+        let versions = self.source.lookup(&known.key).await?;
+        if known.record.is_some() || !versions.is_empty() {
+            self.check_identity(Duration::ZERO).await?;
+        }
+        Ok(versions)
+    }
+
     /// Stores why a key could not be imported.
     pub(crate) async fn record_failure(&self, known: &mut Known, error: &RemoteError) -> RemoteResult<()> {
         let record = ImportedKeyRecord { failure: Some(error.to_string()), ..known.record.clone().unwrap_or_default() };
+        self.put_record(known, record).await
+    }
+
+    /// Imports a key, or records why that fails. Returns whether it was copied or settled without a change after the switch.
+    pub(super) async fn import_or_report(&self, mut known: Known) -> RemoteResult<(Known, bool)> {
+        let (was_settled, was_listed) = (known.record.as_ref().is_some_and(|record| record.is_settled), known.versions.is_some());
+        let mut result = self.import_key(&mut known).await;
+        if result.as_ref().is_err_and(RemoteError::affects_one_key) {
+            // An outage of the source fails the whole page here, and is not recorded for each key.
+            self.source.page("", None, None, 1).await?;
+            result = self.import_key(&mut known).await;
+        }
+        let record = known.record.clone().unwrap_or_default();
+        // After the switch, a listed key cannot have been deleted in the meantime.
+        if result.is_ok() && was_listed && record.is_settled && !record.has_changed && record.digest == Some(self.digest(&[])) {
+            result = Err(RemoteError::Invalid("the source lists it, but has no object under this name".to_owned()));
+        }
+        match &result {
+            Err(error) if !error.affects_one_key() => return Err(error.clone()),
+            Err(error) if !is_accepted(&record) => self.record_failure(&mut known, error).await?,
+            _ => {}
+        }
+        Ok((known, result.is_ok() && !was_settled && !record.has_changed))
+    }
+
+    /// Whether an administrator gives up what has failed. A fault that may pass must be the one that the import had reported.
+    fn leaves_out(&self, error: &RemoteError) -> bool {
+        let is_covered = |reported: &String| !error.is_transient() || *reported == error.to_string();
+        error.affects_one_key() && self.accepted_failure.as_ref().is_some_and(is_covered)
+    }
+
+    /// Settles a reported key with what can be read of it. It is reported again only if it changes on the source.
+    pub(super) async fn accept(&self, known: &mut Known) -> RemoteResult<()> {
+        let reported = known.record.clone().unwrap_or_default();
+        let changed = reported.has_changed.then(|| "it changed on the source after the switch".to_owned());
+        let finding = reported.failure.or(changed).or(reported.unreadable).unwrap_or_default();
+        // An outage of the source must not pass for a fault of this key.
+        self.source.page("", None, None, 1).await?;
+        if !reported.is_settled {
+            self.import_key(known).await.or_else(|error| if self.leaves_out(&error) { Ok(()) } else { Err(error) })?;
+        }
+        let record = ImportedKeyRecord {
+            is_settled: true,
+            digest: self.source.lookup(&known.key).await.ok().map(|versions| self.digest(&versions)),
+            unreadable: Some(format!("{ACCEPTED}{}", finding.trim_start_matches(ACCEPTED))),
+            failure: None,
+            has_changed: false,
+            ..known.record.clone().unwrap_or_default()
+        };
+        self.put_record(known, record).await
+    }
+
+    pub(super) async fn put_record(&self, known: &mut Known, record: ImportedKeyRecord) -> RemoteResult<()> {
         let (key, stored) = (&known.key, &mut known.record);
         Steps { import: self, key, stored, record, remove: Vec::new(), update: Vec::new() }.commit(None).await
     }
 
     async fn compare(&self, steps: &mut Steps<'_>, versions: &[SourceVersion]) -> RemoteResult<()> {
         let record = &mut steps.record;
-        record.has_changed |= *record.digest.get_or_insert(self.digest(&[])) != self.digest(versions);
+        let settled = self.digest(if is_accepted(record) { versions } else { &[] });
+        let settled = *record.digest.get_or_insert(settled);
+        // A key that was imported without a listing has a date in whole seconds.
+        let in_seconds = |version: &SourceVersion| SourceVersion {
+            last_modified: WallTime(version.last_modified.0 / 1000 * 1000),
+            ..version.clone()
+        };
+        if settled != self.digest(versions) && !matches!(versions, [only] if settled == self.digest(&[in_seconds(only)])) {
+            if is_unlisted(versions) {
+                return Err(unlisted());
+            }
+            record.has_changed = true;
+        }
         (record.is_settled, record.failure) = (true, None);
         if steps.stored.as_ref() == Some(&steps.record) { Ok(()) } else { steps.commit(None).await }
     }
@@ -154,6 +252,10 @@ impl Import {
             let copied = match if version.is_marker { Ok(None) } else { self.copy(key, version).await.map(Some) } {
                 Err(RemoteError::Untransferable(why)) => {
                     steps.record.unreadable = Some(format!("the version {} was left out, because {why}", version.id));
+                    newest_unreadable = is_last.then_some(*version);
+                    continue;
+                }
+                Err(error) if self.leaves_out(&error) => {
                     newest_unreadable = is_last.then_some(*version);
                     continue;
                 }
@@ -216,6 +318,9 @@ impl Import {
                         continue;
                     }
                 }
+            }
+            if steps.remove.is_empty() {
+                self.check_before_removal().await?;
             }
             steps.remove.push(id);
             steps.commit_if_full().await?;

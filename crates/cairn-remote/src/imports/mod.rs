@@ -1,20 +1,25 @@
-//! Imports buckets from a remote (ADR 40, rules I1 to I5).
+//! Imports buckets from a remote (ADR 40 and 51, rules I1 to I8).
 //!
 //! - `control` has the administrator's operations, `plan` their preview, and `configuration` translates a bucket's settings.
 //! - `key` makes one key equal to the source's, with `copy` for the data. The background `job` runs it for all keys.
 //! - `source` reads the remote's bucket, and hides the differences between servers.
+//! - `check` compares the copy with other evidence, `verdict` judges it, and `guard` and `ending` keep it through mistakes.
 //! - `serving` answers S3 requests to a bucket during its import.
 
+mod check;
 mod configuration;
 mod control;
 mod copy;
+mod ending;
 mod error;
+mod guard;
 mod job;
 mod key;
 mod plan;
 mod policy;
 mod serving;
 mod source;
+mod verdict;
 
 use std::sync::Arc;
 
@@ -26,6 +31,7 @@ use tokio::sync::Notify;
 
 pub use self::control::{Destination, StartOptions};
 pub use self::job::counters;
+pub use self::policy::suggested_policy;
 use self::source::SourceBucket;
 pub use self::source::fuzz_listing;
 use crate::{RemoteError, RemoteResult, Remotes};
@@ -97,11 +103,20 @@ impl Imports {
     async fn connect(&self, bucket: Arc<Bucket>, record: ImportRecord) -> RemoteResult<Import> {
         let source = SourceBucket::connect(&self.remotes, &record.remote, &record.source_bucket).await?;
         let store = self.store(bucket.id.database())?.clone();
-        Ok(Import { bucket, record, source, store, objects: self.objects.clone(), pacer: None })
+        Ok(Import { bucket, record, source, store, objects: self.objects.clone(), pacer: None, accepted_failure: None })
+    }
+
+    /// Connects an import that has not ended.
+    async fn running(&self, id: BucketId) -> RemoteResult<Import> {
+        let found =
+            self.stored(id).await?.filter(|(_, record)| !matches!(record.phase, ImportPhase::Closed | ImportPhase::Cancelled));
+        let (bucket, record) = found.ok_or_else(control::no_import)?;
+        self.connect(bucket, record).await
     }
 }
 
 /// One bucket's import, in the phase that `record` has.
+#[derive(Clone)]
 struct Import {
     bucket: Arc<Bucket>,
     record: ImportRecord,
@@ -111,4 +126,6 @@ struct Import {
     objects: Arc<dyn ObjectStore>,
     /// Set for the background job. Requests of clients are not paced.
     pacer: Option<job::Pacer>,
+    /// Set while an administrator accepts a key: the failure that was reported for it.
+    accepted_failure: Option<String>,
 }

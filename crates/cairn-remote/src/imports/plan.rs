@@ -1,8 +1,6 @@
 //! Previews an import, one page of the source's listing at a time. It changes nothing.
 
 use cairn_admin_api::{ImportPlan, ImportedKey};
-use cairn_s3_wire::client::ListingKind::Uploads;
-use cairn_s3_wire::xml;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::source::{Entry, SourceBucket};
@@ -18,16 +16,13 @@ impl Imports {
         let mut plan = ImportPlan::default();
         let source = SourceBucket::connect(&self.remotes, &to.remote, to.name.as_str()).await?;
         if after.is_none() {
-            plan.notes = self.read_configuration(to).await?.1.notes;
+            let (_, configuration) = self.read_configuration(to).await?;
+            plan.notes = [configuration.notes, configuration.differences].concat();
             match self.existing(to).await {
                 Err(RemoteError::Conflict(problem)) => plan.problem = Some(problem),
                 found => drop(found?),
             }
-            let uploads = source.client.fetch(&Uploads.request(&source.name, ("", None), (None, None), 1)).await?;
-            let uploads = uploads.ok().and_then(|(_, document)| xml::parse(&document, Uploads.root()).ok());
-            if uploads.is_some_and(|root| root.child("Upload").is_some()) {
-                plan.notes.push("Open multipart uploads do not move".to_owned());
-            }
+            plan.notes.extend(source.open_uploads().await?.map(str::to_owned));
         }
         let page = source.page("", None, after, PAGE).await?;
         let keys: Vec<_> = page.entries.into_iter().filter_map(Entry::into_key).collect();
@@ -43,7 +38,7 @@ impl Imports {
                         Err(RemoteError::Invalid(failure)) => (Some(failure), None),
                         Err(error) => return Err(error),
                     };
-                    Ok(ImportedKey { key: key.as_str().to_owned(), failure, unreadable, changed: false, unverified: false })
+                    Ok(ImportedKey { key: key.as_str().to_owned(), failure, unreadable, ..ImportedKey::default() })
                 });
             }
         }

@@ -1,11 +1,39 @@
-//! Translates a bucket policy. What has no exact translation allows less, and never more.
+//! Translates a bucket policy. What has no exact translation allows less, and never more (I8).
 
 use cairn_policy::Policy;
-use cairn_store::api::BucketConfigChange;
+use cairn_policy::foreign::from_minio_bucket_policy;
+use cairn_store::api::{Bucket, BucketConfigChange};
+use cairn_types::codec::Record as _;
+use cairn_types::records::{ImportRecord, PolicyRecord};
 use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::source::Software;
+
+/// The entry of [`ImportRecord::documents`] that says that the policy was read by the rules of its server.
+pub const TRANSLATED: &str = "translated-policy";
+
+/// For a policy that release 0.3.0 imported and that is unchanged, what it should be if it came from MinIO. `None` if
+/// it is the same, and an empty text if no statement remains.
+pub fn suggested_policy(bucket: &Bucket) -> Option<String> {
+    let (import, policy) = (bucket.config.get::<ImportRecord>().ok()??, bucket.config.get::<PolicyRecord>().ok()??);
+    let imported = ("policy".to_owned(), xxh3_128(&policy.encode()).to_be_bytes());
+    if !import.documents.contains(&imported) || import.documents.iter().any(|(name, _)| name == TRANSLATED) {
+        return None;
+    }
+    let change = translate(&policy.text, &import.source_bucket, Software::Minio, false, &mut Vec::new());
+    let suggested = change.and_then(|change| PolicyRecord::decode(&change.value?).ok()).map(|record| record.text);
+    Some(suggested.unwrap_or_default()).filter(|text| *text != policy.text)
+}
 
 /// Returns the change that stores the policy, or `None` if no statement remains.
-pub fn translate(text: &str, bucket: &str, blocks_public: bool, notes: &mut Vec<String>) -> Option<BucketConfigChange> {
+pub fn translate(
+    text: &str,
+    bucket: &str,
+    software: Software,
+    blocks_public: bool,
+    notes: &mut Vec<String>,
+) -> Option<BucketConfigChange> {
     let source: Value = serde_json::from_str(text).unwrap_or_default();
     let document = |statements: &[Value]| {
         json!({ "Version": source.get("Version").cloned().unwrap_or(json!("2008-10-17")), "Statement": statements }).to_string()
@@ -20,7 +48,30 @@ pub fn translate(text: &str, bucket: &str, blocks_public: bool, notes: &mut Vec<
     let arn = format!("arn:aws:s3:::{bucket}");
     let deny_all = json!({ "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": [arn, format!("{arn}/*")] });
     let mut kept = Vec::new();
-    for (number, statement) in (1..).zip(&statements) {
+    if software != Software::Conformant {
+        let translated = from_minio_bucket_policy(&statements, bucket, software != Software::Minio, notes);
+        if software != Software::Minio && translated != statements {
+            let readings = "a Deny applies to every client as on AWS, and to versions as on MinIO";
+            notes
+                .push(format!("Cairn does not know how the source reads its policy, and takes the narrower reading: {readings}"));
+        } else if translated != statements {
+            notes.push("The policy is rewritten to apply only to anonymous clients, as it does on MinIO".to_owned());
+        }
+        match parse(&translated) {
+            _ if translated.is_empty() => {}
+            Ok(policy) if policy.is_public() && blocks_public => {
+                notes.push("The policy's grants are left out: Block Public Access forbids them".to_owned());
+            }
+            Ok(_) => kept = translated,
+            Err(error) => notes.push(format!("The policy's grants are left out: {error}")),
+        }
+    }
+    let is_read_as_aws = |statement: &Value| match software {
+        Software::Conformant => true,
+        Software::Minio => false,
+        Software::Seaweedfs | Software::Unknown => statement["Effect"] != "Allow",
+    };
+    for (number, statement) in (1..).zip(&statements).filter(|(_, statement)| is_read_as_aws(statement)) {
         let problem = match parse(std::slice::from_ref(statement)) {
             Err(error) => error.to_string(),
             Ok(_) if !is_about_everyone(statement) => "it names accounts of the source".to_owned(),
@@ -75,14 +126,11 @@ fn names_accounts(statement: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use cairn_types::codec::Record as _;
-    use cairn_types::records::PolicyRecord;
-
     use super::*;
 
     fn translated(statements: &Value, blocks_public: bool) -> (Value, usize) {
         let (text, mut notes) = (json!({ "Version": "2012-10-17", "Statement": statements }).to_string(), Vec::new());
-        let stored = translate(&text, "data", blocks_public, &mut notes)
+        let stored = translate(&text, "data", Software::Conformant, blocks_public, &mut notes)
             .map(|change| PolicyRecord::decode(&change.value.unwrap()).unwrap());
         (
             stored.map_or(Value::Null, |stored| serde_json::from_str::<Value>(&stored.text).unwrap()["Statement"].take()),
@@ -102,5 +150,21 @@ mod tests {
         assert_eq!(translated(&json!([statement("Deny", user, "s3:DeleteObject")]), false), (json!([everyone]), 1));
         let anything = statement("Deny", json!("*"), "s3:*");
         assert_eq!(translated(&json!([statement("Deny", json!("*"), "s3:Unheard")]), false), (json!([anything]), 1));
+    }
+
+    /// I8.
+    #[test]
+    fn an_unknown_server_gets_the_denials_of_both_readings() {
+        let statement = |effect: &str, action: &str| json!({ "Effect": effect, "Principal": "*", "Action": action, "Resource": "arn:aws:s3:::data/*" });
+        let deny = statement("Deny", "s3:GetObject");
+        let (text, mut notes) = (json!({ "Statement": [statement("Allow", "s3:Get*"), deny] }).to_string(), Vec::new());
+        let change = translate(&text, "data", Software::Unknown, false, &mut notes).unwrap();
+        let stored: Value = serde_json::from_str(&PolicyRecord::decode(&change.value.unwrap()).unwrap().text).unwrap();
+        let denials: Vec<_> = stored["Statement"].as_array().unwrap().iter().filter(|found| found["Effect"] == "Deny").collect();
+        assert_eq!(denials[0]["Action"], json!(["s3:GetObject", "s3:GetObjectVersion"]));
+        assert_eq!(*denials[1], deny);
+        assert!(notes.iter().any(|note| note.contains("narrower reading")), "{notes:?}");
+        // The condition on anonymous clients must not hide a public grant.
+        assert!(translate(&text, "data", Software::Minio, true, &mut notes).is_none());
     }
 }

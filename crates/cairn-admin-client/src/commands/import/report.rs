@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use cairn_admin_api::{Import, ImportPhase, ImportPlan, ImportedKey};
+use cairn_admin_api::{Import, ImportPhase, ImportPlan, ImportedKey, RemoteBuckets};
 use serde::Serialize;
 
 use crate::progress::{Progress, percent};
@@ -33,8 +33,9 @@ pub fn plan(buckets: &[Planned]) -> String {
     let mut text = table_of(buckets, "", ["BUCKET", "VERSIONS", "DELETE MARKERS", "SIZE"], |Planned { bucket, plan }| {
         row([bucket, &number(plan.versions), &number(plan.delete_markers), &bytes(plan.bytes)])
     });
+    text += &bucket_notes(&buckets.iter().map(|Planned { bucket, plan }| (&**bucket, &*plan.notes)).collect::<Vec<_>>());
     for Planned { bucket, plan } in buckets {
-        text += &lines(bucket, plan.notes.iter().cloned().chain(plan.keys.iter().map(key_line)));
+        text += &lines(bucket, plan.keys.iter().map(key_line));
     }
     let sum = |field: fn(&ImportPlan) -> u64| buckets.iter().map(|bucket| field(&bucket.plan)).sum::<u64>();
     let (versions, checked) = (sum(|plan| plan.versions), sum(|plan| plan.checked_versions));
@@ -50,8 +51,16 @@ fn lines(bucket: &str, texts: impl Iterator<Item = String>) -> String {
     texts.fold(String::new(), |all, text| all + bucket + ": " + text.replace(char::is_control, " ").trim_end_matches('.') + ".\n")
 }
 
-pub fn notes(imports: &[Import]) -> String {
-    imports.iter().map(|import| lines(&import.bucket, import.notes.iter().cloned())).collect()
+/// A note that several buckets all have is printed once.
+fn bucket_notes(buckets: &[(&str, &[String])]) -> String {
+    let first = buckets.first().filter(|_| buckets.len() > 1).map_or(&[][..], |(_, notes)| notes);
+    let common: Vec<_> = first.iter().filter(|note| buckets.iter().all(|(_, notes)| notes.contains(note))).cloned().collect();
+    let own = buckets.iter().map(|(bucket, notes)| lines(bucket, notes.iter().filter(|note| !common.contains(note)).cloned()));
+    own.collect::<String>() + &lines("Every bucket", common.into_iter())
+}
+
+pub fn notes<'a>(imports: impl IntoIterator<Item = &'a Import>) -> String {
+    bucket_notes(&imports.into_iter().map(|import| (&*import.bucket, &*import.notes)).collect::<Vec<_>>())
 }
 
 fn key_line(key: &ImportedKey) -> String {
@@ -91,12 +100,46 @@ pub struct Reported {
     pub more_keys: bool,
 }
 
+impl Reported {
+    pub fn key_lines(&self) -> String {
+        let more = self.more_keys.then(|| "`cairn admin import status --all-keys` lists more keys".to_owned());
+        lines(&self.import.bucket, self.keys.iter().map(key_line).chain(more))
+    }
+}
+
+/// The buckets that a remote has now.
+#[derive(Serialize)]
+pub struct Coverage {
+    pub remote: String,
+    #[serde(flatten)]
+    pub buckets: Option<RemoteBuckets>,
+    /// Why they are unknown.
+    pub error: Option<String>,
+}
+
+impl Coverage {
+    pub fn problem(&self) -> Option<String> {
+        let remote = &self.remote;
+        match (&self.buckets, &self.error) {
+            (Some(buckets), _) if buckets.left_out.is_empty() => None,
+            (Some(RemoteBuckets { left_out, .. }), _) => Some(format!(
+                "These buckets of {remote} are not imported: {}. Import each with `cairn admin import start {remote}/BUCKET`, or \
+                 leave it out with `cairn admin import accept {remote}/BUCKET`.",
+                left_out.join(", ").replace(char::is_control, " ")
+            )),
+            (None, error) => Some(format!("It is unknown whether {remote} has other buckets: {}", error.as_deref()?)),
+        }
+    }
+}
+
 /// The state of some imports.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
     pub items: Vec<Reported>,
     pub source_can_be_turned_off: bool,
+    /// Empty if the command names a bucket or a tenant.
+    pub remotes: Vec<Coverage>,
 }
 
 impl Report {
@@ -119,7 +162,10 @@ impl Report {
             .filter(|(keys, _)| *keys > 0)
             .map(|(keys, what)| format!("{} {what}", count(*keys, "key", "keys")))
             .collect();
-        (!parts.is_empty()).then(|| format!("Not everything is imported: {}.", parts.join(", ")))
+        let keys = (!parts.is_empty()).then(|| format!("Not everything is imported: {}.", parts.join(", ")));
+        let buckets = imports().filter_map(|import| Some(format!("{}: {}.", import.bucket, import.problem.as_ref()?)));
+        let all = keys.into_iter().chain(buckets).chain(self.remotes.iter().filter_map(Coverage::problem));
+        all.reduce(|all, problem| format!("{all} {problem}"))
     }
 
     pub fn text(&self) -> String {
@@ -146,16 +192,28 @@ impl Report {
                 pass,
             ])
         });
-        for Reported { import, keys, more_keys } in &self.items {
-            let more = more_keys.then(|| "`cairn admin import status --all-keys` lists more keys".to_owned());
-            text += &lines(
-                &import.bucket,
-                import.error.iter().chain(&import.notes).cloned().chain(keys.iter().map(key_line)).chain(more),
-            );
+        text += &notes(self.items.iter().map(|item| &item.import));
+        for item in &self.items {
+            let Import { bucket, error, problem, accepted_keys, .. } = &item.import;
+            let accepted = (*accepted_keys > 0).then(|| format!("{} accepted", count(*accepted_keys, "key was", "keys were")));
+            text += &(lines(bucket, error.iter().chain(problem).cloned().chain(accepted)) + &item.key_lines());
+        }
+        for coverage in &self.remotes {
+            let accepted = coverage.buckets.iter().flat_map(|buckets| &buckets.accepted);
+            text.extend(accepted.map(|bucket| lines(bucket, std::iter::once("It was accepted as left out".to_owned()))));
+            text.extend(coverage.problem().map(|problem| problem + "\n"));
+        }
+        let uncounted = self.items.iter().filter(|item| item.import.source_count.is_none()).count() as u64;
+        if self.source_can_be_turned_off && uncounted > 0 {
+            let _ =
+                writeln!(text, "For {}, the source has no current count to compare with.", count(uncounted, "bucket", "buckets"));
         }
         let is_copied = |item: &Reported| item.import.up_to_date && item.import.phase == ImportPhase::Copying;
         text + match self.items.as_slice() {
             [] => "",
+            _ if self.source_can_be_turned_off && !self.remotes.is_empty() => {
+                "Every bucket that the remote's key can see is complete or accepted, so the source can be turned off.\n"
+            }
             _ if self.source_can_be_turned_off => "These buckets are complete. For them, the source can be turned off.\n",
             items if items.iter().all(is_copied) && self.problem().is_none() => {
                 "The copy has caught up. Stop all writes to the source, then run `cairn admin import switch`.\n"

@@ -12,7 +12,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::read::NO_SEQUENCE;
 use crate::imports::Import;
-use crate::imports::source::{Entry, SourceVersion};
+use crate::imports::source::{Entry, SourceVersion, is_unlisted, unlisted};
 use crate::{RemoteError, RemoteResult};
 
 /// How many keys or common prefixes are checked on the source at once.
@@ -175,7 +175,10 @@ impl Import {
             && key.as_str().starts_with(prefix)
             && listing.folder(key.as_str()).is_none()
         {
-            let versions = self.source.versions(key).await?;
+            let versions = self.source.lookup(key).await?;
+            if is_unlisted(&versions) {
+                return Err(unlisted());
+            }
             let skipped = versions.iter().position(|version| version.id == *id).map_or(0, |index| index + 1);
             names.insert(key.as_str().to_owned(), rows(key, versions, skipped, false));
         }

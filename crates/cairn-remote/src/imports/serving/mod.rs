@@ -15,7 +15,7 @@ use bytes::Bytes;
 #[allow(clippy::wildcard_imports, reason = "this module implements the whole API")]
 use cairn_store::api::*;
 use cairn_store::encryption::KeyService;
-use cairn_types::records::{ImportPhase, ImportRecord};
+use cairn_types::records::{ImportPhase, ImportRecord, ImportedKeyRecord};
 use cairn_types::{AccountId, BucketId, ObjectKey, TenantId, UploadId};
 use futures::future::{BoxFuture, Shared};
 use futures::{FutureExt as _, StreamExt as _, stream};
@@ -23,6 +23,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::time::{Instant, timeout_at};
 
 use crate::imports::copy::IMPORTER;
+use crate::imports::guard::is_emptied;
 use crate::imports::key::Known;
 use crate::imports::{Import, Imports};
 use crate::{RemoteError, RemoteResult};
@@ -33,6 +34,8 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 const SETTLING_MAX: usize = 256;
 /// How many keys of one `DeleteObjects` settle at once.
 const DELETES_AT_ONCE: usize = 16;
+/// How long a client's request trusts an earlier check of the source's identity. A removal always checks again (I7).
+const IDENTITY_AGE_MAX: Duration = Duration::from_secs(5);
 const READ_ONLY: &str = "The bucket is being imported, and accepts writes only after `cairn admin import switch`.";
 
 type Settling = Shared<BoxFuture<'static, StoreResult<()>>>;
@@ -103,18 +106,34 @@ impl ImportingStore {
             Some(record) => (cached, record),
             None => self.imports.stored(id).await?.ok_or(StoreError::NoSuchBucket)?,
         };
-        self.imports
-            .connect(bucket, ImportRecord { phase: ImportPhase::Switched, ..record })
-            .await
-            .map_err(RemoteError::for_client)
+        with_source(async {
+            let import = self.imports.connect(bucket, ImportRecord { phase: ImportPhase::Switched, ..record }).await?;
+            import.check_identity(IDENTITY_AGE_MAX).await?;
+            if is_emptied(&import.store.import_progress(id).await?) {
+                return Err(RemoteError::Unavailable("the import has stopped at an emptied source".to_owned()));
+            }
+            Ok(import)
+        })
+        .await
     }
 
-    /// Returns the import if this key must be read from the source (I3).
-    async fn unsettled(&self, bucket: BucketId, key: &ObjectKey) -> StoreResult<Option<Import>> {
-        match self.state(bucket, Some(key)).await? {
-            (_, Some(_)) => self.switched(bucket).await.map(Some),
-            (_, None) => Ok(None),
+    /// Opens a key from the source if it is not settled (I3), and makes sure that the import will not end without it (I6).
+    async fn open_unsettled(&self, request: &GetObject) -> StoreResult<Option<OpenObject>> {
+        let (bucket, key) = (request.bucket, &request.key);
+        let (_, Some(mut known)) = self.state(bucket, Some(key)).await? else { return Ok(None) };
+        let import = self.switched(bucket).await?;
+        let object = with_source(import.clone().read(request.clone())).await??;
+        if known.record.as_ref().is_some_and(|record| record.digest.is_some() || record.failure.is_some()) {
+            return Ok(Some(object));
         }
+        // Every pass looks up the keys that have a record, even if the source does not list them.
+        let has_record = known.record.is_some() || import.put_record(&mut known, ImportedKeyRecord::default()).await.is_ok();
+        let last_pass = import.store.import_progress(bucket).await?.finished;
+        // Until a pass has finished after the switch, a whole one is still to come.
+        if has_record && last_pass.is_none_or(|pass| pass.phase == ImportPhase::Copying) {
+            return Ok(Some(object));
+        }
+        Box::pin(self.settle(bucket, key, Instant::now() + WAIT_MAX)).await.map(|_| None)
     }
 
     /// Makes a key of a switched bucket local. Returns the phase in which it was local.
@@ -334,8 +353,8 @@ impl ObjectStore for ImportingStore {
             return self.objects().get_object(request);
         }
         Box::pin(async move {
-            match self.unsettled(request.bucket, &request.key).await? {
-                Some(import) => with_source(import.read(request)).await?,
+            match self.open_unsettled(&request).await? {
+                Some(object) => Ok(object),
                 None => self.objects().get_object(request).await,
             }
         })
@@ -346,8 +365,8 @@ impl ObjectStore for ImportingStore {
             return self.objects().head_object(request);
         }
         Box::pin(async move {
-            match self.unsettled(request.bucket, &request.key).await? {
-                Some(import) => with_source(import.read(request)).await?.map(|object| object.head),
+            match self.open_unsettled(&request).await? {
+                Some(object) => Ok(object.head),
                 None => self.objects().head_object(request).await,
             }
         })

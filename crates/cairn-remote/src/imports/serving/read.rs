@@ -13,7 +13,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 
 use crate::imports::Import;
-use crate::imports::source::{SourceVersion, content_range};
+use crate::imports::source::{SourceVersion, content_range, is_unlisted, unlisted};
 use crate::{RemoteError, RemoteResult};
 
 /// The sequence number of a version that is not in the catalog. A commit that expects it fails with `SourceChanged`.
@@ -54,8 +54,10 @@ impl Import {
             let version = header(&headers, "x-amz-version-id").map(str::to_owned);
             (headers, version)
         } else {
-            let versions = self.source.versions(&key).await?;
+            let versions = self.source.lookup(&key).await?;
+            let may_hide_versions = is_unlisted(&versions);
             match versions.into_iter().find(|version| version_id.is_none_or(|id| id == version.id)) {
+                None if may_hide_versions => return Err(unlisted()),
                 None => return Ok(Err(if version_id.is_some() { StoreError::NoSuchVersion } else { StoreError::NoSuchKey })),
                 Some(SourceVersion { is_marker: true, id, last_modified, .. }) => {
                     return Ok(Err(StoreError::IsDeleteMarker { version_id: id, last_modified_ms: last_modified.0 }));

@@ -35,6 +35,8 @@ pub struct SourceVersion {
     pub source_id: Option<String>,
     pub last_modified: WallTime,
     pub is_marker: bool,
+    /// `false` for a current version that the source serves but does not list.
+    pub is_listed: bool,
     pub length: u64,
     pub etag: String,
     pub storage_class: StorageClass,
@@ -50,6 +52,15 @@ impl SourceVersion {
     pub fn parse_etag(text: &str) -> Option<ETag> {
         ETag::parse(&text.trim_matches('"').to_ascii_lowercase())
     }
+}
+
+/// Whether the result of a lookup may lack versions.
+pub fn is_unlisted(versions: &[SourceVersion]) -> bool {
+    versions.first().is_some_and(|newest| !newest.is_listed)
+}
+
+pub fn unlisted() -> RemoteError {
+    RemoteError::Unavailable("the source has the object, but does not list it".to_owned())
 }
 
 /// A key with all its versions, newest first.
@@ -104,11 +115,14 @@ impl SourceBucket {
         Ok(SourcePage { entries, through })
     }
 
-    /// The versions of one key, newest first. It fails if the source serves an object that its listing lacks (I3).
-    pub async fn versions(&self, key: &ObjectKey) -> RemoteResult<Vec<SourceVersion>> {
-        let versions = self.listed_versions(key.as_str()).await?;
-        if versions.first().is_none_or(|newest| newest.is_marker) && self.current_if_plain(key.as_str()).await?.is_some() {
-            return Err(RemoteError::Unavailable("the source has the object, but does not list it".to_owned()));
+    /// The versions of one key, newest first. An object that the source serves but does not list comes first.
+    pub async fn lookup(&self, key: &ObjectKey) -> RemoteResult<Vec<SourceVersion>> {
+        let mut versions = self.listed_versions(key.as_str()).await?;
+        if versions.first().is_none_or(|newest| newest.is_marker)
+            && let Some(served) = self.served(key).await?
+        {
+            versions.retain(|version| version.id != served.id);
+            versions.insert(0, served);
         }
         Ok(versions)
     }
@@ -279,7 +293,7 @@ impl SourceBucket {
             }
             answer => (Versions, answer?),
         };
-        let mut page = read_page(&parse(&document, kind.root())?)?;
+        let mut page = read_page(&parse(&document, kind.root())?, Software::of(&headers))?;
         page.may_skip = matches!(Software::of(&headers), Software::Seaweedfs | Software::Unknown);
         let is_new = |name: &str| after.is_none_or(|after| name > after || (after_version.is_some() && name == after));
         page.entries.retain(|name, _| is_new(name));
@@ -292,12 +306,32 @@ fn marker_after((name, versions): (&String, &Vec<SourceVersion>)) -> String {
     if versions.is_empty() { format!("{name}{}", char::MAX) } else { name.clone() }
 }
 
-fn object_key(name: &str) -> RemoteResult<ObjectKey> {
+pub(super) fn object_key(name: &str) -> RemoteResult<ObjectKey> {
     name.parse().map_err(|error| RemoteError::Invalid(format!("rename the key {name:?} on the source: {error}")))
 }
 
-fn read_page(root: &Element) -> RemoteResult<RawPage> {
-    let invalid = |what: &str| RemoteError::Invalid(format!("an entry of the source's listing has no valid {what}"));
+pub(super) fn invalid_entry(what: &str) -> RemoteError {
+    RemoteError::Invalid(format!("an entry of the source's listing has no valid {what}"))
+}
+
+/// Orders a key's entries if the source has listed one kind before the other, as Backblaze B2 does with delete markers.
+fn interleave(versions: &mut Vec<SourceVersion>, latest: Option<VersionId>) {
+    let split = versions.iter().position(|version| version.is_marker != versions[0].is_marker).unwrap_or(versions.len());
+    if versions[split..].iter().all(|version| version.is_marker != versions[0].is_marker) {
+        let mut second = versions.split_off(split).into_iter().peekable();
+        for version in std::mem::take(versions) {
+            versions.extend(std::iter::from_fn(|| second.next_if(|other| other.last_modified > version.last_modified)));
+            versions.push(version);
+        }
+        versions.extend(second);
+    }
+    if let Some(index) = versions.iter().position(|version| Some(version.id) == latest) {
+        versions[..=index].rotate_right(1);
+    }
+}
+
+fn read_page(root: &Element, software: Software) -> RemoteResult<RawPage> {
+    let (invalid, mut latest) = (invalid_entry, BTreeMap::new());
     let listed = ListingPage::read(root).map_err(|InvalidListing(field)| invalid(field))?;
     let mut page = RawPage { is_truncated: listed.is_truncated, ..RawPage::default() };
     for entry in listed.entries {
@@ -311,18 +345,25 @@ fn read_page(root: &Element) -> RemoteResult<RawPage> {
             last_modified: WallTime(entry.modified_ms().ok_or_else(|| invalid("LastModified"))?),
             source_id: entry.version,
             is_marker,
+            is_listed: true,
             length: entry.size.or(is_marker.then_some(0)).ok_or_else(|| invalid("Size"))?,
             etag: entry.etag.unwrap_or_default(),
             storage_class: StorageClass::ALL.into_iter().find(|known| Some(known.name()) == class).unwrap_or_default(),
         };
+        if entry.latest && software == Software::Unknown {
+            latest.entry(entry.key.clone()).or_insert(version.id);
+        }
         page.entries.entry(entry.key).or_default().push(version);
+    }
+    for (key, versions) in page.entries.iter_mut().filter(|(_, versions)| software == Software::Unknown && versions.len() > 1) {
+        interleave(versions, latest.get(key).copied());
     }
     Ok(page)
 }
 
 /// A fuzz target: no listing makes the parser panic, and every version id is printed as it was parsed.
 pub fn fuzz_listing(data: &[u8]) {
-    let Ok(page) = parse(data, "ListVersionsResult").and_then(|root| read_page(&root)) else { return };
+    let Ok(page) = parse(data, "ListVersionsResult").and_then(|root| read_page(&root, Software::Unknown)) else { return };
     for version in page.entries.values().flatten() {
         assert_eq!(VersionId::parse_any(&version.id.to_string()), Some(version.id));
     }

@@ -1,5 +1,6 @@
 //! Reads the bucket that an import copies. It sends only GET and HEAD requests.
 
+mod evidence;
 mod listing;
 mod object;
 
@@ -10,7 +11,8 @@ use cairn_s3_wire::client::{Request, header};
 use cairn_s3_wire::xml::{self, Element};
 use http::{HeaderMap, Method};
 
-pub use self::listing::{Entry, SourceVersion, fuzz_listing};
+pub use self::evidence::CurrentObject;
+pub use self::listing::{Entry, SourceVersion, fuzz_listing, is_unlisted, unlisted};
 pub use self::object::{Described, content_range, public_grants};
 use crate::client::{Answer, S3Client};
 use crate::{RemoteError, RemoteResult, Remotes};
@@ -20,7 +22,7 @@ use crate::{RemoteError, RemoteResult, Remotes};
 pub enum Software {
     Minio,
     Seaweedfs,
-    /// Cairn or AWS.
+    /// Cairn or AWS. They read policies alike.
     Conformant,
     /// Anything else, or a proxy.
     Unknown,

@@ -40,14 +40,27 @@ impl SourceBucket {
         range: Option<&str>,
     ) -> RemoteResult<Answer<Response<Body>>> {
         let part = part.map(|number| number.to_string());
+        let is_get = method == Method::GET;
         let request = Request::object(method, &self.name, key).query("partNumber", part.as_deref()).query("versionId", version);
         let (name, value) = range.map_or(("x-amz-checksum-mode", "ENABLED"), |range| ("range", range));
-        self.client.stream(&request.header(name, value)).await
+        // Without this, Cloudflare R2 and Google Cloud Storage decompress an object that was stored with gzip.
+        let request = request.header(name, value).accept_encoding("gzip");
+        let answer = self.client.stream(&request).await?;
+        let is_compressed = match &answer {
+            Ok(response) => is_compressed_in_transit(response.headers()),
+            // A compressed error document has no readable code.
+            Err(refusal) => is_get && refusal.code.is_empty(),
+        };
+        if is_compressed { self.client.stream(&request.accept_encoding("identity")).await } else { Ok(answer) }
     }
 
     /// The headers of a key's current version. `None` does not prove that it has none, because a HEAD has no error document.
     pub async fn current(&self, key: &str) -> RemoteResult<Option<HeaderMap>> {
-        match self.object(Method::HEAD, (key, None), None, None).await? {
+        self.current_by(Method::HEAD, key).await
+    }
+
+    pub(super) async fn current_by(&self, method: Method, key: &str) -> RemoteResult<Option<HeaderMap>> {
+        match self.object(method, (key, None), None, None).await? {
             Ok(response) => Ok(Some(response.into_parts().0.headers)),
             Err(refusal) if matches!(refusal.status.as_u16(), 400 | 404 | 405) => Ok(None),
             Err(refusal) => Err(refusal.into()),
@@ -58,8 +71,7 @@ impl SourceBucket {
     /// `a//b` or `a\b`, which would bypass a policy, and with an empty object for a directory. Only a listing decides about such
     /// keys.
     pub async fn current_if_plain(&self, key: &str) -> RemoteResult<Option<HeaderMap>> {
-        let is_special = |part: &str| matches!(part, "" | "." | ".." | ".uploads") || part.ends_with(VERSIONS_SUFFIX);
-        if key.split('/').any(is_special) || key.contains(|character: char| character == '\\' || character.is_control()) {
+        if !is_plain(key) {
             return Ok(None);
         }
         Ok(self.current(key).await?.filter(|headers| header(headers, "content-length") != Some("0")))
@@ -121,13 +133,14 @@ impl SourceBucket {
         }
     }
 
-    /// Completes a version's headers with its tags and, if asked, its ACL and its lock.
+    /// Completes a version's headers with its tags and, if asked, its ACL and its lock. `skips_denied` takes what the
+    /// key may not read as absent.
     pub async fn describe(
         &self,
         bucket: &Bucket,
         (key, version): (&str, Option<&str>),
         headers: &HeaderMap,
-        (reads_acl, reads_lock): (bool, bool),
+        (reads_acl, reads_lock, skips_denied): (bool, bool, bool),
     ) -> RemoteResult<Described> {
         let invalid = |what: &str| RemoteError::Invalid(format!("the source's response has {what}"));
         let (mut metadata, storage_class) = foreign::stored_headers(headers).map_err(|error| invalid(error.message()))?;
@@ -138,11 +151,13 @@ impl SourceBucket {
             Ok((_, document)) => parse(&document, root).map(Some),
             Err(refusal) if refusal.code.starts_with("NoSuchObjectL") || refusal.code.starts_with("ObjectLockConf") => Ok(None),
             Err(refusal) if refusal.code == "NoSuchTagSet" || refusal.status == StatusCode::NOT_IMPLEMENTED => Ok(None),
+            Err(refusal) if skips_denied && refusal.status == StatusCode::FORBIDDEN => Ok(None),
             Err(refusal) => Err(refusal.into()),
         };
         let mut tags = Tags::new();
         let count = header(headers, "x-amz-tagging-count");
-        if count.map_or(Software::of(headers) == Software::Unknown, |count| count != "0") {
+        // AWS also omits the count if the key may not read the tags.
+        if count.map_or(!matches!(Software::of(headers), Software::Minio | Software::Seaweedfs), |count| count != "0") {
             tags = subresource("tagging", "Tagging").await?.as_ref().map(read_tags).unwrap_or_default();
         }
         if reads_acl
@@ -178,6 +193,18 @@ impl SourceBucket {
         let was_encrypted = headers.contains_key("x-amz-server-side-encryption");
         Ok(Described { attributes, has_etag: etag.is_some(), length, was_encrypted })
     }
+}
+
+/// Whether no source takes this key for another.
+pub(super) fn is_plain(key: &str) -> bool {
+    let is_special = |part: &str| matches!(part, "" | "." | ".." | ".uploads") || part.ends_with(VERSIONS_SUFFIX);
+    !key.split('/').any(is_special) && !key.contains(|character: char| character == '\\' || character.is_control())
+}
+
+/// A proxy that compresses a response removes its length, or weakens its ETag.
+fn is_compressed_in_transit(headers: &HeaderMap) -> bool {
+    header(headers, "content-encoding") == Some("gzip")
+        && (!headers.contains_key("content-length") || header(headers, "etag").is_some_and(|etag| etag.starts_with("W/")))
 }
 
 /// Reads tags without the limits of the S3 API, which the source has already applied in its own way.

@@ -1,0 +1,114 @@
+//! The second half of a pass. It compares the copy with evidence that the copy did not use (I6).
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use cairn_store::api::{GetObject, ListEntry, ListObjects, ListPosition, ListScope, ObjectStore as _, StoreError};
+use cairn_types::records::{ImportCounts, ImportPhase, ImportedKeyRecord};
+use cairn_types::{ETag, ObjectKey};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use super::Import;
+use super::key::{Known, count};
+use super::source::{CurrentObject, SourceVersion};
+use crate::{RemoteError, RemoteResult};
+
+/// A pass's position while it checks. The source's continuation token follows it. It sorts after every key, so a gateway of
+/// release 0.3.0 ends the pass.
+pub const CHECKING: &str = "\u{10FFFF}\u{10FFFF}\u{10FFFF} check ";
+const PAGE: u32 = 1000;
+const LOOKUPS_AT_ONCE: usize = 16;
+
+impl CurrentObject {
+    /// ETags of different forms prove nothing.
+    fn matches(&self, length: u64, etag: Option<ETag>) -> bool {
+        self.length == length && self.etag.zip(etag).is_none_or(|(own, other)| own.part_count != other.part_count || own == other)
+    }
+
+    fn is_newest_of(&self, versions: &[SourceVersion]) -> bool {
+        versions
+            .first()
+            .is_some_and(|newest| !newest.is_marker && self.matches(newest.length, SourceVersion::parse_etag(&newest.etag)))
+    }
+}
+
+impl Import {
+    /// Checks one page of `ListObjectsV2`, and returns the token of the next.
+    pub(super) async fn check_page(&self, token: &str, counts: &mut ImportCounts) -> RemoteResult<Option<String>> {
+        let (listed, next) = self.source.current_objects("", Some(token).filter(|token| !token.is_empty()), PAGE).await?;
+        self.check_identity(Duration::ZERO).await?;
+        let scope = ListScope { bucket: self.bucket.id, prefix: String::new(), delimiter: None, limit: PAGE };
+        let after = listed.iter().map(|object| object.key.as_str()).min().map(|first| ListPosition::Key(first.to_owned()));
+        let mut local = HashMap::new();
+        for entry in self.store.list_objects(ListObjects { scope, after }).await?.entries {
+            if let ListEntry::Item(object) = entry {
+                local.insert(object.key, (object.version.length, object.version.etag));
+            }
+        }
+        let suspects = listed.into_iter().filter(|object| !self.has_copy(object, local.get(&object.key).copied()));
+        let checks: Vec<_> = suspects.map(|object| Box::pin(self.check_object(object))).collect();
+        let mut checked = stream::iter(checks).buffer_unordered(LOOKUPS_AT_ONCE);
+        while let Some(finding) = checked.try_next().await? {
+            if let Some((known, is_imported)) = finding {
+                count(counts, &known, is_imported);
+            }
+        }
+        Ok(next)
+    }
+
+    fn has_copy(&self, object: &CurrentObject, local: Option<(u64, ETag)>) -> bool {
+        local.is_some_and(|(length, etag)| object.matches(length, Some(etag).filter(|_| !self.record.hides_etags)))
+    }
+
+    /// Explains an object that the bucket lacks: a client has changed it, or it is imported now, or it is reported. Returns a key
+    /// that the pass has not counted yet.
+    async fn check_object(&self, object: CurrentObject) -> RemoteResult<Option<(Known, bool)>> {
+        let request = GetObject { bucket: self.bucket.id, key: object.key.clone(), version_id: None, part_number: None };
+        match self.store.head_object(request).await {
+            Ok(head) if self.has_copy(&object, Some((head.length, head.etag))) => return Ok(None),
+            Ok(_) | Err(StoreError::NoSuchKey | StoreError::IsDeleteMarker { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+        // SeaweedFS lists an object that is also a directory under the directory's name.
+        let alias = object.key.as_str().strip_suffix('/').filter(|_| object.length > 0).and_then(|key| key.parse().ok());
+        for key in [alias, Some(object.key.clone())].into_iter().flatten() {
+            let mut known = self.known(key).await?;
+            if known.record.as_ref().is_some_and(has_finding) {
+                return Ok(None);
+            }
+            match self.source.lookup(&known.key).await {
+                Ok(versions) if !object.is_newest_of(&versions) => continue,
+                Ok(versions) => known.versions = Some(versions),
+                // The import below reports the cause.
+                Err(_) => {}
+            }
+            if self.is_unchanged(&known) && known.versions.is_some() {
+                return Ok(None);
+            }
+            // The first half has counted an unverified key.
+            let is_new = known.record.is_none();
+            let (mut known, is_imported) = self.import_or_report(known).await?;
+            known.record.iter_mut().for_each(|record| record.is_unverified &= is_new);
+            return Ok(Some((known, is_imported)));
+        }
+        // Before the switch, the object may just have been written or deleted.
+        if self.record.phase == ImportPhase::Copying && self.source.current_object(&object.key).await?.as_ref() != Some(&object) {
+            return Ok(None);
+        }
+        let finding = format!("ListObjectsV2 shows it with {} bytes, but the source's list of versions does not", object.length);
+        let mut known = self.known(object.key).await?;
+        self.record_failure(&mut known, &RemoteError::Invalid(finding)).await?;
+        Ok(Some((known, false)))
+    }
+
+    /// Reads a key's record.
+    pub(super) async fn known(&self, key: ObjectKey) -> RemoteResult<Known> {
+        let mut found = self.store.imported_keys(self.bucket.id, std::slice::from_ref(&key)).await?;
+        Ok(Known { key, record: found.records.pop().flatten(), versions: None })
+    }
+}
+
+/// Whether the import reports more about a key than that it is unverified.
+pub fn has_finding(record: &ImportedKeyRecord) -> bool {
+    record.failure.is_some() || record.unreadable.is_some() || record.has_changed
+}

@@ -1,0 +1,110 @@
+//! Ends an import early, without destroying a copy that may be the only one.
+
+use std::time::Duration;
+
+use cairn_admin_api as api;
+use cairn_s3_wire::text::date;
+use cairn_store::administration::AdministrationError;
+use cairn_store::api::StoreError;
+use cairn_types::BucketId;
+use cairn_types::records::ImportPhase;
+
+use super::Imports;
+use super::control::no_import;
+use super::guard::is_emptied;
+use crate::{RemoteError, RemoteResult};
+
+/// A source that does not respond for this long counts as lost.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
+
+impl Imports {
+    /// Why the source cannot supply the bucket now, if it cannot.
+    async fn source_fault(&self, id: BucketId) -> RemoteResult<Option<String>> {
+        let import = self.running(id).await?;
+        let progress = import.store.import_progress(id).await?;
+        let probe = async {
+            import.check_identity(Duration::ZERO).await?;
+            import.source.is_empty().await
+        };
+        Ok(match tokio::time::timeout(PROBE_TIMEOUT, Box::pin(probe)).await {
+            Ok(Ok(is_empty)) if is_emptied(&progress) || (is_empty && progress.survey.versions > 0) => {
+                Some("it is much emptier than it was".to_owned())
+            }
+            Ok(Ok(_)) => None,
+            Ok(Err(RemoteError::Conflict(_))) => Some("the remote leads to another server or bucket".to_owned()),
+            Ok(Err(error)) => Some(error.to_string()),
+            Err(_) => Some(format!("it did not respond within {} s", PROBE_TIMEOUT.as_secs())),
+        })
+    }
+
+    /// Like [`Self::switch`]. If the source is lost, it hands over the copy as it is, and its notes say what that lacks.
+    pub async fn force_switch(&self, id: BucketId) -> RemoteResult<api::Import> {
+        let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
+        let needs_source = matches!(record.phase, ImportPhase::Copying | ImportPhase::Switched);
+        let fault = if needs_source { self.source_fault(id).await? } else { None };
+        let Some(fault) = fault else { return self.switch(id).await };
+        let status = self.status(id).await?;
+        let mut notes = vec![format!("The source is lost: {fault}")];
+        notes.push(match self.note(id).await?.copied_at {
+            Some(time) => {
+                let age = (self.remotes.environment.clock.wall().as_millis() as u64).saturating_sub(time) / 60_000;
+                let time = date::iso8601_string(time);
+                format!("The copy may lack every change since {time}, which was {} h {} min ago", age / 60, age % 60)
+            }
+            None if status.last_pass.is_some() => "The age of the copy is unknown".to_owned(),
+            None => "No pass has finished, so objects are missing, and an older version of a key may be current".to_owned(),
+        });
+        let counted = status.source_versions.map_or("an unknown number".to_owned(), |versions| versions.to_string());
+        notes.push(format!("The copy has {} versions, and the source had {counted}", status.versions));
+        notes.push("Later changes of tags and ACLs are missing too".to_owned());
+        if bucket.lock.is_some() {
+            notes.push("Versions that were copied before the switch have no retention and no legal hold".to_owned());
+        }
+        self.advance(id, record.phase, ImportPhase::Closed).await?;
+        self.objects.wait_for_cache_expiry().await;
+        Ok(api::Import { phase: api::ImportPhase::Closed, notes, error: None, blocked: false, ..status })
+    }
+
+    /// Ends an import. Before the switch that removes the bucket. After it, `force` gives up the keys that are not settled.
+    pub async fn cancel(&self, id: BucketId, api::CancelImport { force, purge }: api::CancelImport) -> RemoteResult<api::Import> {
+        let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
+        let status = self.status(id).await?;
+        let (to, phase, trashed) = match record.phase {
+            ImportPhase::Copying if !purge && self.trash(id).await? => (ImportPhase::Closed, api::ImportPhase::Cancelled, true),
+            ImportPhase::Copying | ImportPhase::Cancelled => (ImportPhase::Cancelled, api::ImportPhase::Cancelled, false),
+            _ if purge => {
+                let advice = "cancel without --purge, and use `cairn admin bucket delete`";
+                return Err(RemoteError::Conflict(format!("clients use the bucket {}; {advice}", bucket.name)));
+            }
+            ImportPhase::Switched if !force => {
+                return Err(RemoteError::Conflict(format!(
+                    "clients use the bucket {}, and it still reads from the source. With --force it keeps only what has been \
+                     copied, which may be outdated and lacks locks",
+                    bucket.name
+                )));
+            }
+            _ => (ImportPhase::Closed, api::ImportPhase::Closed, false),
+        };
+        self.advance(id, record.phase, to).await?;
+        if trashed {
+            self.objects.wait_for_cache_expiry().await;
+        }
+        Ok(api::Import { phase, trashed, ..status })
+    }
+
+    /// Moves the copy to the trash. Returns `false` if the trash cannot take it, and the source still has the bucket.
+    async fn trash(&self, id: BucketId) -> RemoteResult<bool> {
+        match self.store(0)?.trash_bucket(id).await {
+            Ok(_) => Ok(true),
+            Err(AdministrationError::Store(StoreError::BucketState(why))) => match self.source_fault(id).await? {
+                None => Ok(false),
+                Some(fault) => Err(RemoteError::Conflict(format!(
+                    "the copy may be the only one, because the source fails ({fault}), and {why}. Keep it with `cairn admin \
+                     import switch --force`, or delete it with --purge"
+                ))),
+            },
+            Err(AdministrationError::Store(error)) => Err(error.into()),
+            Err(error) => Err(RemoteError::Conflict(error.to_string())),
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Decides whether a source can be turned off, and records what an administrator has accepted (I6).
+
+use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
+
+use cairn_admin_api as api;
+use cairn_catalog::ListImportedKeys;
+use cairn_catalog::notes::{IMPORT, LEFT_OUT_BUCKETS, Note};
+use cairn_store::api::{StoreError, StoreSettings as _};
+use cairn_types::records::{ImportPass, ImportPhase, ImportProgress, PausedJobRecord};
+use cairn_types::{BucketId, TenantId};
+use serde::{Deserialize, Serialize};
+
+use super::check::has_finding;
+use super::control::no_import;
+use super::key::is_accepted;
+use super::{Import, Imports};
+use crate::{RemoteError, RemoteResult};
+
+/// What is known of an import beside its progress. Without it, the import needs another pass.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ImportNote {
+    /// When the running pass started, in Unix milliseconds.
+    pub pass_started: Option<u64>,
+    /// When the last finished pass started.
+    pub copied_at: Option<u64>,
+    /// The request that the last pass with a check has answered. Release 0.3.0 did not check.
+    pub checked_request: Option<u64>,
+    /// The number of objects that the source itself has counted since the switch.
+    pub source_count: Option<u64>,
+    /// The count that an administrator has accepted.
+    pub accepted_count: Option<u64>,
+    /// How many keys administrators have accepted.
+    pub accepted_keys: u64,
+}
+
+const NOTE: Note<ImportNote> = IMPORT.json();
+/// The creation date of each accepted bucket, so that a later bucket of the same name is not accepted.
+const LEFT_OUT: Note<BTreeMap<String, String>> = LEFT_OUT_BUCKETS.json();
+
+fn unavailable(error: impl std::fmt::Display) -> StoreError {
+    StoreError::Unavailable(error.to_string())
+}
+
+impl ImportNote {
+    /// Why a pass without findings still does not prove that the copy is complete.
+    fn problem(&self, pass: &ImportPass) -> Option<String> {
+        if self.checked_request != Some(pass.request) {
+            return Some("The last pass was not checked with a second listing; run `cairn admin import wait`".to_owned());
+        }
+        let (counted, listed) = (self.source_count.filter(|_| self.source_count > self.accepted_count)?, pass.counts.versions);
+        (counted > listed).then(|| {
+            format!(
+                "The source counts {counted} objects, but lists only {listed}. Its count can lag behind deletions. If nothing is \
+                 missing, run `cairn admin import accept` for this bucket"
+            )
+        })
+    }
+}
+
+impl Imports {
+    pub(super) async fn note(&self, id: BucketId) -> RemoteResult<ImportNote> {
+        let (_, note) = NOTE.of(id.0).load(self.store(id.database())?.note_access()).await.map_err(unavailable)?;
+        Ok(note.unwrap_or_default())
+    }
+
+    pub(super) async fn change_note(&self, id: BucketId, change: impl Fn(&mut ImportNote) + Send + Sync) -> RemoteResult<()> {
+        let changed = |old: Option<ImportNote>| {
+            let mut note = old.unwrap_or_default();
+            change(&mut note);
+            Some(note)
+        };
+        NOTE.of(id.0).update(self.store(id.database())?.note_access(), changed).await.map_err(unavailable)?;
+        Ok(())
+    }
+
+    /// The buckets that a remote has now, and those of them that no import covers.
+    pub async fn remote_buckets(&self, remote: &str) -> RemoteResult<api::RemoteBuckets> {
+        let buckets = self.listed_buckets(remote).await?;
+        let (_, accepted) = LEFT_OUT.of(remote).load(self.store(0)?.note_access()).await.map_err(unavailable)?;
+        let (accepted, mut imported) = (accepted.unwrap_or_default(), HashSet::new());
+        for (id, _) in self.all().await? {
+            let is_ended = |phase| matches!(phase, ImportPhase::Closed | ImportPhase::Cancelled);
+            let found = self.stored(id).await?.filter(|(_, record)| record.remote == remote && !is_ended(record.phase));
+            imported.extend(found.map(|(_, record)| record.source_bucket));
+        }
+        let others = buckets.keys().filter(|name| !imported.contains(*name)).cloned();
+        let (accepted, left_out) = others.partition(|name| accepted.get(name) == buckets.get(name));
+        Ok(api::RemoteBuckets { buckets: buckets.into_keys().collect(), left_out, accepted })
+    }
+
+    async fn listed_buckets(&self, remote: &str) -> RemoteResult<BTreeMap<String, String>> {
+        let denied = || RemoteError::Invalid(format!("the remote's key may not list its buckets; name one as {remote}/BUCKET"));
+        let buckets = self.remotes.s3_client(remote).await?.bucket_list(Duration::ZERO).await?.ok_or_else(denied)?;
+        Ok(BTreeMap::clone(&buckets))
+    }
+
+    /// Records that a bucket of a remote need not be imported.
+    pub async fn accept_left_out(&self, remote: &str, bucket: &str) -> RemoteResult<api::RemoteBuckets> {
+        let missing = || RemoteError::NotFound(format!("the source has no bucket {bucket:?}"));
+        let created = self.listed_buckets(remote).await?.remove(bucket).ok_or_else(missing)?;
+        let add = |accepted: Option<BTreeMap<String, String>>| {
+            let mut accepted = accepted.unwrap_or_default();
+            accepted.insert(bucket.to_owned(), created.clone());
+            Some(accepted)
+        };
+        LEFT_OUT.of(remote).update(self.store(0)?.note_access(), add).await.map_err(unavailable)?;
+        self.remote_buckets(remote).await
+    }
+
+    /// Accepts what an import reports about a key, or without one about the source's count.
+    pub async fn accept(&self, id: BucketId, key: Option<&str>) -> RemoteResult<api::Import> {
+        let import = self.running(id).await?;
+        if import.record.phase == ImportPhase::Copying {
+            return Err(RemoteError::Conflict("findings can be accepted only after `cairn admin import switch`".to_owned()));
+        }
+        let Some(key) = key else {
+            if self.status(id).await?.problem.is_none() {
+                let advice = "name a reported key with --key, or all of them with --all-keys";
+                return Err(RemoteError::Invalid(format!("the bucket is imported, and its count is not in doubt; {advice}")));
+            }
+            self.change_note(id, |note| note.accepted_count = note.source_count).await?;
+            return self.status(id).await;
+        };
+        let unknown = || RemoteError::NotFound(format!("the import reports no problem with the key {key:?}"));
+        let mut known = import.known(key.parse().map_err(|_| unknown())?).await?;
+        let record = known.record.as_ref().filter(|record| has_finding(record)).ok_or_else(unknown)?;
+        let is_new = !is_accepted(record);
+        let import = Import { accepted_failure: Some(record.failure.clone().unwrap_or_default()), ..import };
+        import.check_identity(Duration::ZERO).await?;
+        Box::pin(import.accept(&mut known)).await?;
+        self.change_note(id, |note| note.accepted_keys += u64::from(is_new)).await?;
+        self.wake(id).await
+    }
+
+    /// Lists the keys that an import reports.
+    pub async fn reported_keys(
+        &self,
+        id: BucketId,
+        after: Option<String>,
+        limit: u32,
+    ) -> RemoteResult<api::List<api::ImportedKey>> {
+        let request = ListImportedKeys { bucket: id, only_reported: true, after, limit };
+        let page = self.store(id.database())?.list_imported_keys(request).await?;
+        let next = page.entries.last().filter(|_| page.is_truncated).map(|(key, _)| key.as_str().to_owned());
+        let items = page.entries.into_iter().map(|(key, record)| api::ImportedKey {
+            key: key.as_str().to_owned(),
+            accepted: is_accepted(&record) && !record.has_changed && record.failure.is_none(),
+            failure: record.failure,
+            unreadable: record.unreadable,
+            changed: record.has_changed,
+            unverified: record.is_unverified,
+        });
+        Ok(api::List { items: items.collect(), next })
+    }
+
+    /// The state of one import.
+    pub async fn status(&self, id: BucketId) -> RemoteResult<api::Import> {
+        let progress = self.store(id.database())?.import_progress(id).await;
+        let progress = progress.map_err(|error| if error == StoreError::NoSuchBucket { no_import() } else { error.into() })?;
+        self.view(id, progress).await?.ok_or_else(no_import)
+    }
+
+    /// Lists the imports that have not been closed.
+    pub async fn list(&self, after: Option<BucketId>, limit: u32) -> RemoteResult<api::List<api::Import>> {
+        let mut rest = self.all().await?.into_iter().filter(|(id, _)| after.is_none_or(|after| *id > after));
+        let page: Vec<_> = rest.by_ref().take(limit as usize).collect();
+        let next = rest.next().and(page.last()).map(|(id, _)| id.0.to_string());
+        let mut items = Vec::new();
+        for (id, progress) in page {
+            items.extend(self.view(id, progress).await?.filter(|import| import.phase != api::ImportPhase::Closed));
+        }
+        Ok(api::List { items, next })
+    }
+
+    /// `progress` is read before the phase, so that a pass from before the switch never counts as the final comparison.
+    pub(super) async fn view(&self, id: BucketId, progress: ImportProgress) -> RemoteResult<Option<api::Import>> {
+        let Some((bucket, record)) = self.stored(id).await? else { return Ok(None) };
+        let usage = match self.store(id.database())?.usage(id).await {
+            Err(StoreError::NoSuchBucket) => return Ok(None),
+            usage => usage?,
+        };
+        let tenant = self.store(0)?.tenant(bucket.tenant).await.map_err(unavailable)?;
+        let is_switched = record.switched.is_some();
+        let finished = progress.finished.filter(|pass| (pass.phase != ImportPhase::Copying) == is_switched);
+        let is_answered = finished.as_ref().is_some_and(|pass| {
+            pass.request == progress.requested && (record.phase != ImportPhase::Switched || pass.counts.failed > 0)
+        });
+        let is_clean =
+            finished.as_ref().is_some_and(|pass| pass.counts.failed + pass.counts.unreadable + pass.counts.changed == 0);
+        let note = self.note(id).await?;
+        let is_compared = record.phase == ImportPhase::Complete && is_answered && is_clean;
+        let problem = finished.as_ref().filter(|_| is_compared).and_then(|pass| note.problem(pass));
+        let in_trash = (bucket.tenant == TenantId::TRASH).then(|| ("the bucket is in the trash".to_owned(), true));
+        let paused = self.objects.setting::<PausedJobRecord>(super::job::NAME).await?.filter(|_| !is_answered);
+        let paused = paused.map(|_| ("the job is paused; run `cairn admin job resume import`".to_owned(), false));
+        let (error, is_blocked) = in_trash.or(paused).or(progress.error).unzip();
+        Ok(Some(api::Import {
+            id: id.0.to_string(),
+            remote: record.remote,
+            bucket: record.source_bucket,
+            tenant: tenant.map(|tenant| tenant.name.to_string()).unwrap_or_default(),
+            phase: match record.phase {
+                ImportPhase::Copying => api::ImportPhase::Copying,
+                ImportPhase::Switched => api::ImportPhase::Switched,
+                ImportPhase::Complete => api::ImportPhase::Complete,
+                ImportPhase::Closed => api::ImportPhase::Closed,
+                ImportPhase::Cancelled => api::ImportPhase::Cancelled,
+            },
+            bytes_per_second: record.bytes_per_second,
+            source_versions: progress.survey.is_finished.then_some(progress.survey.versions),
+            source_bytes: progress.survey.is_finished.then_some(progress.survey.bytes),
+            versions: usage.objects + usage.noncurrent_versions + usage.delete_markers,
+            bytes: usage.total_bytes(),
+            pass: progress.running.as_ref().map(counts),
+            last_pass: finished.as_ref().map(counts),
+            up_to_date: is_answered,
+            source_can_be_turned_off: is_compared && problem.is_none() && error.is_none(),
+            problem,
+            source_count: note.source_count,
+            accepted_keys: note.accepted_keys,
+            trashed: false,
+            error,
+            blocked: is_blocked.unwrap_or_default(),
+            notes: record.notes,
+        }))
+    }
+}
+
+fn counts(ImportPass { counts, .. }: &ImportPass) -> api::ImportPass {
+    api::ImportPass {
+        versions: counts.versions,
+        bytes: counts.bytes,
+        failed_keys: counts.failed,
+        unreadable_keys: counts.unreadable,
+        changed_keys: counts.changed,
+        unverified_keys: counts.unverified,
+    }
+}
