@@ -18,9 +18,9 @@ LONG = "CAIRN_LONG" in os.environ
 CREDENTIALS = {"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET}
 
 
-def client(url: str, attempts: int = 1, **options: Any) -> Any:
+def client(url: str, attempts: int = 1, key: tuple[str, str] = (KEY, SECRET), **options: Any) -> Any:
     config = Config(retries={"total_max_attempts": attempts}, request_checksum_calculation="when_required")
-    session = boto3.session.Session(KEY, SECRET, region_name="us-east-1")
+    session = boto3.session.Session(*key, region_name="us-east-1")
     return session.client("s3", endpoint_url=url, config=config, **options)
 
 
@@ -56,16 +56,15 @@ class Source:
             return False
 
 
-def minio(machine: Machine, tls: bool = False) -> Source:
+def minio(machine: Machine, name: str = "minio", tls: bool = False) -> Source:
     port, ca = machine.ports.pop(), None
     if tls:
         machine.output(
             "mkdir certs; openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=minio -days 2"
-            " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:false"
-            " -keyout certs/private.key -out certs/public.crt"
+            " -addext subjectAltName=IP:127.0.0.1 -keyout certs/private.key -out certs/public.crt"
         )
         ca = str(machine.directory / "certs/public.crt")
-    command = ["minio", "server", "--certs-dir", "certs", "--address", f"127.0.0.1:{port}", "minio"]
+    command = ["minio", "server", "--certs-dir", "certs", "--address", f"127.0.0.1:{port}", name]
     variables = {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET}
     variables["MINIO_KMS_SECRET_KEY"] = "test:" + "A" * 43 + "="
     return Source(machine, f"http{'s' * tls}://127.0.0.1:{port}", command, ca, **variables)
@@ -80,6 +79,34 @@ def seaweedfs(machine: Machine) -> Source:
     options += ["-dir=weed", "-ip=127.0.0.1", "-master.peers=none", "-master.telemetry=false", "-master.volumeSizeLimitMB=64"]
     options += ["-volume.max=64", "-s3", "-s3.config=s3.json", "-s3.port.iceberg=0"]
     return Source(machine, f"http://127.0.0.1:{ports['s3.port']}", ["weed", "-logtostderr", "server", *options])
+
+
+class Garage(Source):
+    """Accepts only keys of its own format, and serves S3 only after it has a layout."""
+
+    KEY = ("GK" + "1" * 24, "2" * 64)
+
+    def is_up(self) -> bool:
+        node = self.machine.shell("garage node id --quiet && garage status", **self.variables)
+        if node.returncode == 0:
+            self.s3 = client(self.url, key=self.KEY)
+            self.machine.output(
+                f"garage layout assign --zone one --capacity 1G {node.stdout.split('@')[0]}; garage layout apply --version 1;"
+                f"garage key import --yes -n test {' '.join(self.KEY)}; garage key allow --create-bucket {self.KEY[0]}",
+                **self.variables,
+            )
+        return node.returncode == 0
+
+
+def garage(machine: Machine) -> tuple[Source, dict[str, str]]:
+    """Also returns the variables with its key."""
+    rpc, s3 = (f"127.0.0.1:{machine.ports.pop()}" for _ in range(2))
+    (machine.directory / "garage.toml").write_text(
+        f'metadata_dir = "garage/meta"\ndata_dir = "garage/data"\nreplication_factor = 1\nrpc_secret = "{"3" * 64}"\n'
+        f'rpc_bind_addr = "{rpc}"\nrpc_public_addr = "{rpc}"\n[s3_api]\ns3_region = "us-east-1"\napi_bind_addr = "{s3}"\n'
+    )
+    source = Garage(machine, f"http://{s3}", ["garage", "server"], GARAGE_CONFIG_FILE="garage.toml")
+    return source, dict(zip(CREDENTIALS, Garage.KEY, strict=True))
 
 
 def cairn(machine: Machine) -> Source:

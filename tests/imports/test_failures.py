@@ -77,7 +77,7 @@ class Failures(Importing):
         self.refused("import wait old", "does not match its ETag")
         self.assertEqual([item["Key"] for item in new.list_objects_v2(Bucket="data")["Contents"]], ["b", "c", "folder/d"])
         proxy.change = lambda target, body: EMPTY if "versions=" in target else body
-        self.refused("import wait old", "does not list it")
+        self.refused("import wait old", "much emptier")
         self.assertEqual(new.list_objects_v2(Bucket="data")["KeyCount"], 3)
 
         # I3: no 404 and no short listing.

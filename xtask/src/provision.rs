@@ -181,6 +181,10 @@ pub const MINIO_GO_LOAD: Tool = Tool {
     recipe: Recipe::GoProgram { project: "tests/bench/minio-go", program: "minio-go-load", others: &[] },
 };
 
+/// Garage as the source of an import. It only runs as a separate program.
+pub const GARAGE_SOURCE: Tool =
+    Tool { name: "garage-source", recipe: Recipe::Conda { packages: &["garage==2.2.0"], program: "garage" } };
+
 /// Garage, an optional peer in the benchmark. It takes a long time to build, so no test uses it.
 pub const GARAGE: Tool = Tool { name: "garage", recipe: Recipe::Cargo { package: "garage", version: "2.5.0" } };
 

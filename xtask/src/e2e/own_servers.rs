@@ -14,7 +14,8 @@ use crate::steps::{Context, Counts};
 /// The tools of [`catalog_copies`].
 pub const TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS];
 /// The tools of [`imports`].
-pub const IMPORT_TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC, &RCLONE, &RESTIC, &DATA_LAKE];
+pub const IMPORT_TOOLS: &[&Tool] =
+    &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC, &RCLONE, &RESTIC, &DATA_LAKE, &provision::GARAGE_SOURCE];
 /// The tools of [`changes`].
 pub const CHANGE_TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC];
 /// The tools of [`vault`].

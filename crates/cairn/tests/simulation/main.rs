@@ -10,6 +10,7 @@ mod body;
 mod copies;
 mod healing;
 mod history;
+mod imports;
 mod lifecycle;
 mod mutations;
 mod remotes;

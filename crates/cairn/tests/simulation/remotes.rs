@@ -1,6 +1,6 @@
 //! Imports a bucket from an in-memory remote, and replicates it back, over a network that delays and loses requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ const LOSS_PERIOD: u64 = 12;
 
 /// An S3 service in this process. As a [`Network`], it is the server behind every address.
 #[derive(Clone)]
-struct Endpoint {
+pub struct Endpoint {
     service: S3Service,
     environment: Environment,
 }
@@ -58,30 +58,30 @@ impl Transport for Endpoint {
 }
 
 impl Endpoint {
-    fn new(store: Arc<dyn ObjectStore>, environment: &Environment) -> Self {
+    pub fn new(store: Arc<dyn ObjectStore>, environment: &Environment) -> Self {
         let service = S3Service::new(store, Config::default(), environment.clock.clone(), &*environment.random);
         Self { service, environment: environment.clone() }
     }
 
-    fn random_below(&self, bound: u64) -> u64 {
+    pub fn random_below(&self, bound: u64) -> u64 {
         self.environment.random.next_u64() % bound
     }
 
-    async fn serve(&self, request: http::Request<Bytes>) -> Response<Bytes> {
+    pub async fn serve(&self, request: http::Request<Bytes>) -> Response<Bytes> {
         let request = request.map(|body| Inbound::from_memory((!body.is_empty()).then_some(body)));
         let (head, body) = Box::pin(self.service.call(None, request)).await.into_parts();
         Response::from_parts(head, body.collect().await.unwrap().to_bytes())
     }
 
     /// Sends a client's request, which no fault affects.
-    async fn call(&self, request: Request) -> Result<Bytes, ErrorResponse> {
+    pub async fn call(&self, request: Request) -> Result<Bytes, ErrorResponse> {
         let now = self.environment.clock.wall().as_secs();
         let signer = Signer { access_key_id: ROOT, secret: SECRET.as_bytes(), region: REGION, host: "s3", now };
         let (head, body) = self.serve(request.sign(&signer).unwrap()).await.into_parts();
         if head.status.is_success() { Ok(body) } else { Err(ErrorResponse::read(head.status, &head.headers, &body)) }
     }
 
-    async fn create_versioned(&self, bucket: &str) {
+    pub async fn create_versioned(&self, bucket: &str) {
         self.call(Request::bucket(Method::PUT, bucket)).await.unwrap();
         let enabled = node("VersioningConfiguration", [leaf("Status", "Enabled")]);
         self.call(Request::bucket(Method::PUT, bucket).subresource("versioning").document(&enabled)).await.unwrap();
@@ -103,7 +103,7 @@ impl Endpoint {
     }
 
     /// The versions of each key, newest first. A delete marker has no data.
-    async fn history(&self, bucket: &str) -> BTreeMap<String, Vec<Option<Bytes>>> {
+    pub async fn history(&self, bucket: &str) -> BTreeMap<String, Vec<Option<Bytes>>> {
         let page = self.call(ListingKind::Versions.request(bucket, ("", None), (None, None), 1000)).await.unwrap();
         let mut history = BTreeMap::<_, Vec<_>>::new();
         for entry in ListingPage::read(&xml::parse(&page, ListingKind::Versions.root()).unwrap()).unwrap().entries {
@@ -114,15 +114,16 @@ impl Endpoint {
         history
     }
 
-    /// Each key's data, newest first, and whether the key has a current object. Replication omits redundant delete markers.
-    async fn contents(&self, bucket: &str) -> Vec<(String, bool, Vec<Bytes>)> {
+    /// Each key's current data and the data of all its versions. Existing objects can reach a replica after newer ones, and the
+    /// current version is then sent again, so the order and the number of versions can differ.
+    async fn contents(&self, bucket: &str) -> Vec<(String, Option<Bytes>, BTreeSet<Bytes>)> {
         let history = self.history(bucket).await.into_iter().filter(|(_, versions)| versions.iter().any(Option::is_some));
-        history.map(|(key, versions)| (key, versions[0].is_some(), versions.into_iter().flatten().collect())).collect()
+        history.map(|(key, versions)| (key, versions[0].clone(), versions.into_iter().flatten().collect())).collect()
     }
 }
 
 /// Repeats an attempt until it succeeds, for up to ten simulated minutes.
-async fn eventually<T, E: Debug>(seed: u64, what: &str, attempt: impl AsyncFn() -> Result<T, E>) -> T {
+pub async fn eventually<T, E: Debug>(seed: u64, what: &str, attempt: impl AsyncFn() -> Result<T, E>) -> T {
     for _ in 0..600 {
         if let Ok(value) = attempt().await {
             return value;
@@ -130,6 +131,16 @@ async fn eventually<T, E: Debug>(seed: u64, what: &str, attempt: impl AsyncFn() 
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     attempt().await.unwrap_or_else(|error| panic!("seed {seed}: {what} did not succeed: {error:?}"))
+}
+
+pub fn definition() -> Definition {
+    Definition {
+        service: RemoteService::S3 { url: "http://far".into(), region: REGION.into(), access_key_id: ROOT.into() },
+        ca: None,
+        secret: SECRET.to_owned(),
+        grants: vec![RemoteGrant { tenant: None, bucket: Some("replica".to_owned()) }],
+        backlog_max: 1000,
+    }
 }
 
 fn replicate_to(bucket: &str) -> Request {
@@ -155,13 +166,6 @@ async fn run(seed: u64) {
     store.jobs().set_paused("import", false).await.unwrap();
     remotes.start_delivery(REGION);
     let near = Endpoint::new(imports.serving(), &environment);
-    let definition = || Definition {
-        service: RemoteService::S3 { url: "http://far".into(), region: REGION.into(), access_key_id: ROOT.into() },
-        ca: None,
-        secret: SECRET.to_owned(),
-        grants: vec![RemoteGrant { tenant: None, bucket: Some("replica".to_owned()) }],
-        backlog_max: 1000,
-    };
     eventually(seed, "adding the remote", async || remotes.add("far", definition(), false).await).await;
 
     far.create_versioned("photos").await;

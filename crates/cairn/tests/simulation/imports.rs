@@ -1,0 +1,238 @@
+//! Imports from a source that lists out of order, omits entries, fails, changes and is replaced. The oracle reads both stores
+//! directly, so it shares no evidence with the import.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_http::{Body, Error, Limits, Origin};
+use cairn_remote::{Destination, Imports, Network, Remotes, StartOptions, Transport};
+use cairn_s3_wire::client::{ListingKind, ListingPage, Request};
+use cairn_s3_wire::xml;
+use cairn_store::Databases;
+use cairn_store::api::ObjectStore as _;
+use cairn_testkit::sim_disk::SimDisk;
+use cairn_testkit::sim_environment::{SimClock, environment, simulate};
+use cairn_testkit::test_store::{ACCOUNT, TestStore};
+use cairn_types::{BucketId, StoreFormat, TenantId};
+use futures::future::BoxFuture;
+use http::{Method, Response};
+use parking_lot::Mutex;
+use tokio_rustls::rustls::ClientConfig;
+
+use crate::remotes::{Endpoint, definition, eventually};
+
+const BUCKET: &str = "photos";
+const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+/// Only `ListObjectsV2` shows this key.
+const HALF_HIDDEN: &str = "half";
+/// No listing shows this key.
+const HIDDEN: &str = "hidden";
+
+#[derive(Default)]
+struct Faults {
+    /// The source's address leads to the other server.
+    is_replaced: bool,
+    is_lossy: bool,
+    /// Each of these keys is missing from one listing of versions.
+    omissions: Vec<&'static str>,
+}
+
+#[derive(Clone)]
+struct Source {
+    real: Endpoint,
+    other: Endpoint,
+    faults: Arc<Mutex<Faults>>,
+}
+
+impl Network for Source {
+    fn connect(&self, _: &Origin, _: Option<Arc<ClientConfig>>, _: Limits) -> Box<dyn Transport> {
+        Box::new(self.clone())
+    }
+}
+
+impl Transport for Source {
+    fn send(&self, request: http::Request<Bytes>) -> BoxFuture<'_, Result<Response<Body>, Error>> {
+        Box::pin(async move {
+            let delay = Duration::from_millis(1 + self.real.random_below(30));
+            tokio::time::sleep(delay).await;
+            if self.faults.lock().is_lossy && self.real.random_below(5) == 0 {
+                return Err(Error::TimedOut(delay));
+            }
+            let server = if self.faults.lock().is_replaced { &self.other } else { &self.real };
+            let mut response = server.serve(request).await;
+            response.headers_mut().remove("server");
+            let pieces = |body: Bytes| futures::stream::iter((!body.is_empty()).then_some(Ok(body)));
+            Ok(response.map(|body| Body::new(pieces(self.distort(body)))))
+        })
+    }
+}
+
+impl Source {
+    fn distort(&self, body: Bytes) -> Bytes {
+        let Ok(mut page) = xml::parse(&body, "ListVersionsResult").or_else(|_| xml::parse(&body, "ListBucketResult")) else {
+            return body;
+        };
+        let mut omitted = vec![HIDDEN];
+        if page.name == "ListVersionsResult" {
+            omitted.push(HALF_HIDDEN);
+            omitted.extend((self.real.random_below(4) == 0).then(|| self.faults.lock().omissions.pop()).flatten());
+        }
+        page.children.retain(|entry| entry.child_text("Key").is_none_or(|key| !omitted.contains(&key)));
+        page.children.sort_by_key(|entry| entry.name != "DeleteMarker");
+        page.to_document()
+    }
+}
+
+/// The key, the ID and the ETag of each version and delete marker, newest first.
+async fn versions(store: &Endpoint) -> Vec<(String, Option<String>, Option<String>)> {
+    let page = store.call(ListingKind::Versions.request(BUCKET, ("", None), (None, None), 1000)).await.unwrap();
+    let page = ListingPage::read(&xml::parse(&page, ListingKind::Versions.root()).unwrap()).unwrap();
+    page.entries.into_iter().map(|entry| (entry.key, entry.version, entry.etag)).collect()
+}
+
+async fn write(store: &Endpoint, key: &str, deletes: bool) {
+    // Listings have dates in whole seconds, and only those order a delete marker among versions.
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+    let body = Bytes::from(store.random_below(u64::MAX).to_string());
+    let request =
+        if deletes { Request::object(Method::DELETE, BUCKET, key) } else { Request::object(Method::PUT, BUCKET, key).body(body) };
+    store.call(request).await.unwrap();
+}
+
+async fn write_randomly(store: &Endpoint, count: usize) {
+    for _ in 0..count {
+        // The first key always stays, so the source is never empty.
+        let index = store.random_below(KEYS.len() as u64) as usize;
+        write(store, KEYS[index], index > 0 && store.random_below(4) == 0).await;
+    }
+}
+
+/// I4, I7: fails when a version that the copy had disappears, although the source still has it.
+async fn watch(seed: u64, copy: &Endpoint, source: &Endpoint) {
+    let mut copied = Vec::new();
+    loop {
+        let (now, original) = (versions(copy).await, versions(source).await);
+        let lost = copied.iter().find(|version| original.contains(version) && !now.contains(version));
+        assert!(lost.is_none(), "seed {seed}: the import deleted {lost:?}");
+        copied = now;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}
+
+/// Requests a pass, and returns whether the source can be turned off after it.
+async fn wait(seed: u64, imports: &Imports, id: BucketId) -> bool {
+    eventually(seed, "requesting a pass", async || imports.request_pass(id).await).await;
+    let status = async || {
+        let status = imports.status(id).await.unwrap();
+        if status.up_to_date { Ok(status) } else { Err(status) }
+    };
+    eventually(seed, "a pass", status).await.source_can_be_turned_off
+}
+
+/// Leads the remote to another server for a while. The import must stop.
+async fn replace_source(seed: u64, source: &Source, imports: &Imports, id: BucketId) {
+    source.faults.lock().is_replaced = true;
+    let is_stopped = async || {
+        let refusal = imports.request_pass(id).await.err().map(|error| error.to_string());
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let error = refusal.or(imports.status(id).await.unwrap().error).unwrap_or_default();
+        error.contains("another server").then_some(()).ok_or(error)
+    };
+    eventually(seed, "stopping at another server", is_stopped).await;
+    assert!(!imports.status(id).await.unwrap().source_can_be_turned_off, "seed {seed}");
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    source.faults.lock().is_replaced = false;
+}
+
+async fn run(seed: u64) {
+    let environment = environment(&SimDisk::new(seed), Arc::new(SimClock::new()), seed);
+    let start =
+        async || TestStore::with_root(environment.clock.clone(), environment.random.clone(), StoreFormat::CURRENT).await.store;
+    let (real, other) = (Endpoint::new(start().await, &environment), Endpoint::new(start().await, &environment));
+    let (source, store) = (Source { real: real.clone(), other, faults: Arc::default() }, start().await);
+    let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(source.clone()));
+    let imports = Imports::start(remotes.clone());
+    store.jobs().set_paused("import", false).await.unwrap();
+    let (copy, client) = (Endpoint::new(store.clone(), &environment), Endpoint::new(imports.serving(), &environment));
+    let (chance, is_versioned) = (|| real.random_below(2) == 0, seed.is_multiple_of(2));
+
+    if is_versioned {
+        real.create_versioned(BUCKET).await;
+    } else {
+        real.call(Request::bucket(Method::PUT, BUCKET)).await.unwrap();
+    }
+    for key in [KEYS[0], HALF_HIDDEN, HIDDEN] {
+        write(&real, key, false).await;
+    }
+    write_randomly(&real, 10).await;
+    source.other.create_versioned(BUCKET).await;
+    write_randomly(&source.other, 3).await;
+    remotes.add("far", definition(), false).await.unwrap();
+    let to = Destination { remote: "far".into(), name: BUCKET.parse().unwrap(), tenant: TenantId::DEFAULT, owner: ACCOUNT };
+    imports.start_import(&to, StartOptions { bytes_per_second: None, ignores_etags: false }).await.unwrap();
+    let id = store.bucket(TenantId::DEFAULT, BUCKET).await.unwrap().unwrap().id;
+
+    let scenario = async {
+        let omissions: Vec<_> = KEYS.into_iter().filter(|_| chance()).collect();
+        // Only these keys may need an administrator.
+        let mut suspect: BTreeSet<&str> = omissions.iter().copied().chain([HALF_HIDDEN, HIDDEN]).collect();
+        *source.faults.lock() = Faults { is_replaced: false, is_lossy: true, omissions: omissions.clone() };
+        write_randomly(&real, 6).await;
+        if chance() {
+            replace_source(seed, &source, &imports, id).await;
+        }
+        assert!(!wait(seed, &imports, id).await, "seed {seed}: complete before the switch");
+        write_randomly(&real, 4).await;
+        source.faults.lock().omissions = omissions;
+        eventually(seed, "the switch", async || imports.switch(id).await).await;
+        let is_served = chance() && client.call(Request::object(Method::GET, BUCKET, HIDDEN)).await.is_ok();
+        if chance() {
+            replace_source(seed, &source, &imports, id).await;
+        }
+        if chance() {
+            suspect.insert("late");
+            write(&real, "late", false).await;
+        }
+
+        let mut accepted = BTreeSet::new();
+        for round in 0.. {
+            if wait(seed, &imports, id).await {
+                break;
+            }
+            assert!(round < 12, "seed {seed}: the import does not end: {:?}", imports.reported_keys(id, None, 100).await);
+            if round == 2 {
+                *source.faults.lock() = Faults::default();
+            }
+            let reported = imports.reported_keys(id, None, 100).await.unwrap().items;
+            for key in reported.into_iter().filter(|key| round > 4 && !key.accepted) {
+                assert!(suspect.contains(&*key.key), "seed {seed}: {key:?} is reported without a cause");
+                imports.accept(id, Some(&key.key)).await.unwrap();
+                accepted.insert(key.key);
+            }
+        }
+
+        // I6: the source can be turned off, so the copy has everything that was not named or declared invisible.
+        let (mut original, mut imported) = (real.history(BUCKET).await, client.history(BUCKET).await);
+        for key in [Some(HALF_HIDDEN), is_served.then_some(HIDDEN)].into_iter().flatten() {
+            assert_eq!(imported.get(key), original.get(key), "seed {seed}: {key} has vanished");
+        }
+        for history in [&mut original, &mut imported] {
+            history.retain(|key, _| key != HIDDEN && !accepted.contains(key));
+        }
+        assert_eq!(imported, original, "seed {seed}: success was reported, but the copy differs");
+    };
+    tokio::select! {
+        biased;
+        () = Box::pin(scenario) => {}
+        () = watch(seed, &copy, &real) => {}
+    }
+}
+
+#[test]
+fn no_faulty_source_causes_a_false_success_or_loses_the_copy() {
+    for seed in cairn_testkit::seeds::range(12, 400) {
+        simulate(Box::pin(run(seed)));
+    }
+}
