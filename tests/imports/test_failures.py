@@ -71,8 +71,9 @@ class Failures(Importing):
             old.put_object(Bucket="data", Key=key, Body=b"x" * (100_000 if key == "large" else 10))
         self.admin(f"remote add old --s3 {proxy.url}")
 
+        corrupt = re.compile("/data/(a|large)").match
         # I4: neither a corrupt transfer nor a falsely empty listing changes the copy.
-        proxy.change = lambda target, body: body.replace(b"x", b"y", 1) if re.match("/data/(a|large)", target) else body
+        proxy.change = lambda target, body: body.replace(b"x", b"y", 1) if corrupt(target) else body
         self.admin("import start old")
         self.refused("import wait old", "does not match its ETag")
         self.assertEqual([item["Key"] for item in new.list_objects_v2(Bucket="data")["Contents"]], ["b", "c", "folder/d"])
@@ -81,8 +82,12 @@ class Failures(Importing):
         self.assertEqual(new.list_objects_v2(Bucket="data")["KeyCount"], 3)
 
         # I3: no 404 and no short listing.
+        self.refused("import switch old", "switch --force")
+        lie, proxy.change = proxy.change, lambda target, body: body.replace(b"x", b"y", 1) if corrupt(target) else body
+        self.refused("import wait old", "does not match its ETag")
         self.admin("job pause import")
         self.admin("import switch old")
+        proxy.change = lie
         self.assertEqual(error_of(lambda: new.list_objects_v2(Bucket="data"))[0], 503)
         proxy.change = lambda target, body: body
         new.delete_object(Bucket="data", Key="folder/d")

@@ -6,6 +6,8 @@ import urllib.request
 from typing import Any
 
 import sources
+from botocore.exceptions import ClientError
+from servers import eventually
 from sources import Importing, Source, error_of
 
 SAFE = "the source can be turned off"
@@ -23,6 +25,13 @@ def keys_of(s3: Any, bucket: str) -> list[str]:
 
 def read(s3: Any, bucket: str, key: str) -> bytes:
     return s3.get_object(Bucket=bucket, Key=key)["Body"].read()
+
+
+def status_of(s3: Any, bucket: str) -> int:
+    try:
+        return s3.head_object(Bucket=bucket, Key="a")["ResponseMetadata"]["HTTPStatusCode"]
+    except ClientError as error:
+        return error.response["ResponseMetadata"]["HTTPStatusCode"]
 
 
 def preflight(url: str) -> int:
@@ -108,9 +117,14 @@ class Verdict(Importing):
         self.admin("job resume import")
         self.unsafe("leads to another server")
 
+        self.admin("job pause import")
         for key in "ab":
             source.s3.delete_object(Bucket="emptied", Key=key)
         self.admin(f"remote set old --s3 {source.url}")
+        eventually("the gateway uses the new address", lambda: status_of(self.s3, "files") == 200)
+        self.assertEqual(status_of(self.s3, "emptied"), 503)
+        self.assertEqual(error_of(lambda: keys_of(self.s3, "emptied"))[0], 503)
+        self.admin("job resume import")
         self.unsafe("much emptier: it lists 0 versions, and had 2")
         for request in [self.s3.get_object, self.s3.delete_object]:
             self.assertEqual(error_of(lambda request=request: request(Bucket="emptied", Key="a"))[0], 503)
@@ -137,6 +151,8 @@ class Verdict(Importing):
         for bucket in ["files", "cancelled"]:
             self.assertEqual(read(new, bucket, "a"), b"a")
             new.put_object(Bucket=bucket, Key="b", Body=b"b")
+        source.start()
+        self.refused("import start old/files", "an import that has ended")
         self.admin("remote remove old")
 
     def test_a_bucket_cannot_be_its_own_source(self) -> None:

@@ -13,7 +13,7 @@ use cairn_types::{AccountId, BucketId, BucketName, ObjectKey, TenantId, WallTime
 
 use super::Imports;
 use super::configuration::{Configuration, removed_lifecycle};
-use super::guard::SOURCE;
+use super::guard::{SOURCE, is_emptied};
 use super::policy::TRANSLATED;
 use super::source::{Entry, SourceBucket, SourceVersion};
 use crate::{RemoteError, RemoteResult};
@@ -82,6 +82,9 @@ impl Imports {
         let problem = match self.stored(entry.id).await?.map(|(_, record)| record) {
             Some(record) if record.phase == ImportPhase::Cancelled => "is still being deleted; try again soon",
             Some(record) if record.remote == to.remote && record.phase != ImportPhase::Closed => return Ok(Some(entry.id)),
+            Some(record) if record.remote == to.remote => {
+                "holds the copy of an import that has ended. To keep it as it is, run `cairn admin import accept` for it"
+            }
             _ => "exists here, and an import creates its own; delete it, or choose another --tenant",
         };
         Err(RemoteError::Conflict(format!("the bucket {} {problem}", to.name)))
@@ -205,6 +208,10 @@ impl Imports {
         let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
         match record.phase {
             ImportPhase::Copying => {
+                let progress = self.store(id.database())?.import_progress(id).await?;
+                if let Some((why, _)) = progress.error.as_ref().filter(|_| is_emptied(&progress)) {
+                    return Err(RemoteError::Conflict(why.clone()));
+                }
                 let now = self
                     .refresh(id)
                     .await

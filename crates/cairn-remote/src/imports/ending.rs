@@ -55,7 +55,7 @@ impl Imports {
             None => "No pass has finished, so objects are missing, and an older version of a key may be current".to_owned(),
         });
         let counted = status.source_versions.map_or("an unknown number".to_owned(), |versions| versions.to_string());
-        notes.push(format!("The copy has {} versions, and the source had {counted}", status.versions));
+        notes.push(format!("The copy has {} versions, and the source had {counted} when it was last counted", status.versions));
         notes.push("Later changes of tags and ACLs are missing too".to_owned());
         if bucket.lock.is_some() {
             notes.push("Versions that were copied before the switch have no retention and no legal hold".to_owned());

@@ -51,7 +51,8 @@ impl Import {
         let ImportRecord { remote, source_bucket, .. } = &self.record;
         RemoteError::Conflict(format!(
             "{why}. The copy is unchanged. If the remote is wrong, correct it with `cairn admin remote set {remote}`. If it is \
-             right, run `cairn admin import confirm {remote}/{source_bucket}`, which removes what the source lacks"
+             right, run `cairn admin import confirm {remote}/{source_bucket}`, which removes what the source lacks. \
+             If the source's data is lost, keep the copy with `cairn admin import switch --force`"
         ))
     }
 
@@ -66,8 +67,8 @@ impl Import {
         }
     }
 
-    /// Runs before the first removal from a key. A client's request can get here before the job has counted the source.
-    pub(super) async fn check_before_removal(&self) -> RemoteResult<()> {
+    /// Runs before a copy is removed or hidden. A client's request can get here before the job has counted the source.
+    pub(super) async fn check_before_loss(&self) -> RemoteResult<()> {
         self.check_identity(Duration::ZERO).await?;
         if self.pacer.is_none() && self.source.is_empty().await? {
             self.check_not_emptied(self.store.import_progress(self.bucket.id).await?.survey.versions).await?;

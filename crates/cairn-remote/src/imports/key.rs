@@ -320,7 +320,7 @@ impl Import {
                 }
             }
             if steps.remove.is_empty() {
-                self.check_before_removal().await?;
+                self.check_before_loss().await?;
             }
             steps.remove.push(id);
             steps.commit_if_full().await?;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::check::has_finding;
 use super::control::no_import;
 use super::key::is_accepted;
-use super::{Import, Imports};
+use super::{Import, Imports, suggested_policy};
 use crate::{RemoteError, RemoteResult};
 
 /// What is known of an import beside its progress. Without it, the import needs another pass.
@@ -192,6 +192,9 @@ impl Imports {
         let note = self.note(id).await?;
         let is_compared = record.phase == ImportPhase::Complete && is_answered && is_clean;
         let problem = finished.as_ref().filter(|_| is_compared).and_then(|pass| note.problem(pass));
+        let policy =
+            "Release 0.3.0 imported the policy, which may allow more than on the source; run `cairn admin import check-policies`";
+        let policy = suggested_policy(&bucket).map(|_| policy.to_owned());
         let in_trash = (bucket.tenant == TenantId::TRASH).then(|| ("the bucket is in the trash".to_owned(), true));
         let paused = self.objects.setting::<PausedJobRecord>(super::job::NAME).await?.filter(|_| !is_answered);
         let paused = paused.map(|_| ("the job is paused; run `cairn admin job resume import`".to_owned(), false));
@@ -223,7 +226,7 @@ impl Imports {
             trashed: false,
             error,
             blocked: is_blocked.unwrap_or_default(),
-            notes: record.notes,
+            notes: record.notes.into_iter().chain(policy).collect(),
         }))
     }
 }

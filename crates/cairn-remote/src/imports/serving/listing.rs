@@ -240,6 +240,9 @@ impl Import {
                 absent.push(self.confirm_absent(key));
             }
         }
+        if !absent.is_empty() {
+            self.check_before_loss().await?;
+        }
         stream::iter(absent).buffer_unordered(CHECKS_AT_ONCE).try_collect::<()>().await?;
         for (name, entries) in &mut names {
             entries.retain(|entry| matches!(entry, ListEntry::Prefix(_)) || settled(name) != Some(true));

@@ -122,8 +122,13 @@ impl ImportingStore {
         let (bucket, key) = (request.bucket, &request.key);
         let (_, Some(mut known)) = self.state(bucket, Some(key)).await? else { return Ok(None) };
         let import = self.switched(bucket).await?;
-        let object = with_source(import.clone().read(request.clone())).await??;
-        if known.record.as_ref().is_some_and(|record| record.digest.is_some() || record.failure.is_some()) {
+        let object = with_source(import.clone().read(request.clone())).await?;
+        let is_copied = known.record.as_ref().is_some_and(|record| record.digest.is_some());
+        if object.is_err() && is_copied {
+            with_source(import.check_before_loss()).await?;
+        }
+        let object = object?;
+        if is_copied || known.record.as_ref().is_some_and(|record| record.failure.is_some()) {
             return Ok(Some(object));
         }
         // Every pass looks up the keys that have a record, even if the source does not list them.
