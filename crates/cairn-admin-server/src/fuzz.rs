@@ -1,11 +1,14 @@
 //! Fuzz entry points. They panic when a property that callers rely on does not hold.
 
+use std::any::TypeId;
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use cairn_admin_api::tokens::{self, TOKEN_LENGTH_MAX, Token};
-use cairn_admin_api::{Endpoint, Inputs, KeyFilter, LIST_LIMIT_MAX, encode};
+use cairn_admin_api::{Endpoint, Inputs, KeyFilter, LIST_LIMIT_MAX, Message, encode};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
+use serde_json::{Map, Value};
 
 use crate::network::Tokens;
 use crate::network::authenticate::{Presented, presented};
@@ -24,32 +27,46 @@ pub fn request(data: &[u8]) {
         let encoded =
             query.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value.as_str().unwrap_or_default())));
         assert_eq!(parse_query(&encoded.collect::<Vec<_>>().join("&")).as_ref(), Ok(&query), "a query changed in a round trip");
+        ROUND_TRIPS.queries.values().for_each(|round_trip| round_trip(&query));
         if let Ok(KeyFilter { limit, .. }) = serde_json::from_value(query.into()) {
             assert!((1..=LIST_LIMIT_MAX).contains(&limit.0));
         }
     }
-    for round_trip in &*ROUND_TRIPS {
-        round_trip(query, body);
+    ROUND_TRIPS.bodies.values().for_each(|round_trip| round_trip(body));
+}
+
+/// A round trip for each type of query and of body that an endpoint takes.
+#[derive(Default)]
+pub(crate) struct RoundTrips {
+    queries: BTreeMap<TypeId, fn(&Query)>,
+    bodies: BTreeMap<TypeId, fn(&str)>,
+}
+
+type Query = Map<String, Value>;
+
+static ROUND_TRIPS: LazyLock<RoundTrips> = LazyLock::new(|| crate::handlers::routes().round_trips);
+
+impl RoundTrips {
+    pub(crate) fn add<E: Endpoint>(&mut self) {
+        self.queries.insert(TypeId::of::<E::Query>(), query_round_trip::<E>);
+        self.bodies.insert(TypeId::of::<E::Body>(), body_round_trip::<E::Body>);
     }
 }
 
-pub(crate) type RoundTrip = fn(&str, &str);
+/// The server gets the same query from a client that sends it again.
+fn query_round_trip<E: Endpoint>(query: &Query) {
+    let read = |query: &Query| <E::Query as serde::Deserialize>::deserialize(query).ok();
+    let Some(parsed) = read(query) else { return };
+    // The client refuses a URL that is too long.
+    let Ok(sent) = Inputs::new(&E::OPERATION, &[&String::new(); 2], &parsed, &()).request(&E::OPERATION) else { return };
+    let again = parse_query(sent.uri().query().unwrap_or_default()).ok().and_then(|query| read(&query));
+    assert!(again == Some(parsed), "a query changed in a round trip");
+}
 
-static ROUND_TRIPS: LazyLock<Vec<RoundTrip>> = LazyLock::new(|| crate::handlers::routes().round_trips);
-
-/// An endpoint that accepts a query or a body gets the same one from a client that sends it again.
-pub(crate) fn round_trip<E: Endpoint>(query: &str, body: &str) {
-    let read_query = |text: &str| serde_json::from_value::<E::Query>(parse_query(text).ok()?.into()).ok();
-    let read_body = |text: &[u8]| serde_json::from_slice::<E::Body>(text).ok();
-    if let Some(parsed) = read_body(body.as_bytes()) {
-        let again = serde_json::to_vec(&parsed).ok().and_then(|encoded| read_body(&encoded));
-        assert!(again == Some(parsed), "a request body changed in a round trip");
-    }
-    if let Some(parsed) = read_query(query) {
-        // The client refuses a URL that is too long.
-        let Ok(sent) = Inputs::new(&E::OPERATION, &[&String::new(); 2], &parsed, &()).request(&E::OPERATION) else { return };
-        assert!(read_query(sent.uri().query().unwrap_or_default()) == Some(parsed), "a query changed in a round trip");
-    }
+fn body_round_trip<T: Message>(body: &str) {
+    let Ok(parsed) = serde_json::from_str::<T>(body) else { return };
+    let again = serde_json::to_vec(&parsed).and_then(|encoded| serde_json::from_slice::<T>(&encoded));
+    assert!(again.is_ok_and(|again| again == parsed), "a request body changed in a round trip");
 }
 
 /// A token file. Each token is long enough and is found under its name, and the file survives a round trip.

@@ -31,7 +31,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The router and its OpenAPI document.
 pub static API: LazyLock<(Router, OpenApi)> = LazyLock::new(|| {
     let mut document = openapi::begin();
-    let router = handlers::routes().router.finish_api(&mut document);
+    let router = handlers::routes().router().finish_api(&mut document);
     (router.fallback(unknown_path).method_not_allowed_fallback(async || ApiError::method_not_allowed()), document)
 });
 
@@ -75,9 +75,8 @@ async fn route(mut request: Request<Body>) -> ApiResult<Response> {
 /// The endpoints that have a handler.
 #[derive(Default)]
 pub struct Routes {
-    router: ApiRouter,
-    /// The fuzz check of each endpoint.
-    pub round_trips: Vec<fuzz::RoundTrip>,
+    endpoints: Vec<(Operation, Arc<Prepare>, Describe)>,
+    pub round_trips: fuzz::RoundTrips,
 }
 
 /// A validated request: its inputs, and the work that produces its response. The work starts when it is first polled.
@@ -107,22 +106,25 @@ impl Routes {
             };
             Ok((inputs, Box::pin(work)))
         };
-        self.round_trips.push(fuzz::round_trip::<E>);
-        self.add(E::OPERATION, Arc::new(prepare), openapi::describe::<E>)
+        self.round_trips.add::<E>();
+        self.endpoints.push((E::OPERATION, Arc::new(prepare), openapi::describe::<E>));
+        self
     }
 
-    /// The part of [`Self::on`] that need not be compiled for each endpoint.
-    fn add(self, operation: Operation, prepare: Arc<Prepare>, describe: fn(TransformOperation) -> TransformOperation) -> Self {
-        let handler = async move |request: Request<Body>| serve(operation, &*prepare, request).await.into_response();
-        let route = match operation.method {
-            Method::Get => get_with(handler, describe),
-            Method::Post => post_with(handler, describe),
-            Method::Delete => delete_with(handler, describe),
-        };
-        Self { router: self.router.api_route(operation.path, route), ..self }
+    fn router(self) -> ApiRouter {
+        self.endpoints.into_iter().fold(ApiRouter::new(), |router, (operation, prepare, describe)| {
+            let handler = async move |request: Request<Body>| serve(operation, &*prepare, request).await.into_response();
+            let route = match operation.method {
+                Method::Get => get_with(handler, describe),
+                Method::Post => post_with(handler, describe),
+                Method::Delete => delete_with(handler, describe),
+            };
+            router.api_route(operation.path, route)
+        })
     }
 }
 
+type Describe = fn(TransformOperation) -> TransformOperation;
 type Prepare = dyn Fn(RequestContext, Authorized) -> ApiResult<Prepared> + Send + Sync;
 
 async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) -> ApiResult<Response> {

@@ -39,7 +39,7 @@ fn every_declared_endpoint_has_a_handler() {
 #[tokio::test]
 async fn paths_and_queries_are_decoded_once() {
     let echo = async |_, endpoints::GetTenant(name)| Err(ApiError::not_found(name));
-    let router = Routes::default().on(echo).router.finish_api(&mut OpenApi::default());
+    let router = Routes::default().on(echo).router().finish_api(&mut OpenApi::default());
     for (path, id) in [("/v1/tenants/a%2Fb%252e", "a/b%2e"), ("/v1/%74enants/%C3%A9+", "é+"), ("/v1/tenants/", "")] {
         let mut request = request("GET", &request::normalize_path(path).unwrap(), "");
         request.extensions_mut().insert(Admin::unopened());
