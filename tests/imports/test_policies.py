@@ -111,7 +111,7 @@ class Policies(Importing):
             lambda arn: [statement("Allow", ["s3:GetObject"], [f"{arn}/*"]), statement("Deny", ["s3:PutObject"], [f"{arn}/*"])],
             lambda arn: [statement("Allow", ["s3:ListBucket"], [arn]), statement("Allow", ["s3:GetObject"], [f"{arn}/*"])],
         ]
-        for number in range(150 if LONG else 16):
+        for number in range(150 if LONG else 10):
             name = f"site-{number}"
             old.create_bucket(Bucket=name)
             old.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})

@@ -153,6 +153,9 @@ def common_fields(recorded: Any, found: Any) -> Any:
 
 def differences(recorded: Any, found: Any, path: str, is_rollback: bool) -> Iterator[str]:
     if isinstance(recorded, dict) and isinstance(found, dict):
+        if "was not checked" in str(found.get("problem")):
+            # The verdict of release 0.3.0 on an import rested on one listing, so later releases withhold it (I6).
+            recorded = recorded | {"sourceCanBeTurnedOff": False}
         for name, value in recorded.items():
             yield from differences(value, found.get(name, "(missing)"), f"{path} > {name}", is_rollback)
     elif isinstance(recorded, list) and isinstance(found, list) and len(recorded) == len(found):

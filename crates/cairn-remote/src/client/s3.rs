@@ -142,6 +142,13 @@ impl S3Client {
         Ok(cached.insert((requested, self.list_buckets().await?)).1.clone())
     }
 
+    /// The canonical ID of the account of the remote's key.
+    pub async fn account(&self) -> RemoteResult<Option<String>> {
+        let (_, document) = self.fetch(&Request::new(Method::GET, "/".to_owned())).await??;
+        let root = xml::parse(&document, "ListAllMyBucketsResult").unwrap_or_default();
+        Ok(root.child("Owner").and_then(|owner| owner.child_text("ID")).map(str::to_owned))
+    }
+
     async fn list_buckets(&self) -> RemoteResult<BucketList> {
         let (mut all, mut token) = (BTreeMap::new(), None);
         loop {

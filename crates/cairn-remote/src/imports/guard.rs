@@ -78,7 +78,10 @@ impl Import {
 
     async fn check_not_itself(&self, age_max: Duration) -> RemoteResult<()> {
         let own = date::iso8601_whole_seconds(self.bucket.created_ms);
-        if self.source.creation_date(age_max).await?.is_some_and(|created| created.as_bytes() == own) {
+        // Another tenant's bucket of this name can be from the same second.
+        if self.source.creation_date(age_max).await?.is_some_and(|created| created.as_bytes() == own)
+            && self.source.client.account().await? == Some(self.bucket.owner.to_string())
+        {
             return Err(RemoteError::Conflict(format!(
                 "the remote leads to this store, and a bucket cannot be its own source. Give it the source's address with \
                  `cairn admin remote set {} --s3 URL`",
