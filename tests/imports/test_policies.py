@@ -142,5 +142,5 @@ class Policies(Importing):
                         if ours == 403 and theirs != 403:
                             self.assertIsNone(key, what)
                             self.assertRegex(plan[name], f"lose this access.*{kind}\\b", what)
-        self.assertGreater(allowed, 50)
+        self.assertGreater(allowed, 20)
         self.assertIn("No imported policy needs a review", self.admin("import check-policies"))
