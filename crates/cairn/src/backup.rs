@@ -177,9 +177,9 @@ async fn verify(directory: &Path, key_file: Option<&Path>, vault: &VaultOptions,
         return Ok(());
     }
     Err(failed(format!(
-        "{} damaged. Delete the listed files and run `cairn backup create` again. If the store is lost, restore with \
+        "{} damaged. Delete the listed blob files and run `cairn backup create` again. If the store is lost, restore with \
          --skip-damaged.",
-        count(damage.len() as u64, "blob file is", "blob files are")
+        count(damage.len() as u64, "file is", "files are")
     )))
 }
 

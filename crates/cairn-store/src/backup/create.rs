@@ -156,7 +156,7 @@ impl BackupRun {
             io::ErrorKind::WouldBlock => refused("is in use by another process"),
             _ => at(path)(error),
         })?;
-        if let Some(owner) = self.directory.read_document::<Owner>(OWNER).await? {
+        if let Some(owner) = self.directory.owner().await? {
             if owner.store != self.store_id {
                 return Err(refused(&format!("holds a backup of another store, {}. Name a new directory", owner.store)));
             }

@@ -163,6 +163,19 @@ impl Directory {
         serde_json::from_value(document).map(Some).map_err(|_| corrupt())
     }
 
+    /// Reads the file that says which store and history the directory belongs to.
+    pub async fn owner(&self) -> BackupResult<Option<Owner>> {
+        match self.read_document(OWNER).await {
+            Err(BackupError::Damaged(..)) => Err(self.lost_owner()),
+            other => other,
+        }
+    }
+
+    pub fn lost_owner(&self) -> BackupError {
+        let what = "is missing or corrupt. A restore does not need it, but the next backup needs a new directory";
+        BackupError::Damaged(self.path.join(OWNER), what)
+    }
+
     /// Replaces a JSON file atomically and durably.
     pub async fn write_document(&self, name: &str, document: &impl Serialize) -> BackupResult<()> {
         let writer = self.create(name, 0).await?;

@@ -70,7 +70,10 @@ impl Backup {
 
     /// Reads every file and verifies its checksums. `progress` gets the bytes of the blobs that are done.
     pub async fn verify(&self, mut progress: impl FnMut(u64)) -> BackupResult<Damage> {
-        self.read(None, true, &mut progress).await
+        let mut damage = self.read(None, true, &mut progress).await?;
+        // A restore does not need this file, but the next backup does.
+        damage.extend(self.directory.owner().await.and_then(|owner| owner.ok_or_else(|| self.directory.lost_owner())).err());
+        Ok(damage)
     }
 
     /// Marks a new catalog, so that no gateway serves it until [`Backup::restore`] has finished (S6).

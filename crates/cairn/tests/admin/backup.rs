@@ -354,4 +354,10 @@ async fn wrong_directories_and_wrong_keys_are_refused() {
     scratch.assert_fails(&target, &format!("{RESTORE} --zone a=a --zone b=b --zone c=copy"), &["copy is not empty"]);
     scratch.assert_fails(&scratch.path("backup/store"), RESTORE, &["inside the backup"]);
     assert!(!target.exists() && scratch.files() == files);
+
+    // A backup that cannot be continued does not verify.
+    std::fs::write(scratch.path("backup/cairn-backup"), "corrupt").unwrap();
+    for line in ["verify backup --master-key-file keys", "create backup"] {
+        scratch.assert_fails(&service.data, line, &["cairn-backup", "a new directory"]);
+    }
 }
