@@ -33,11 +33,13 @@ class Rewind(Changing):
     def test_embedded(self) -> None:
         self.embedded()
         self.undo_and_redo()
+        self.gaps_in_the_history()
 
     @unittest.skipUnless(LONG, "needs --long")
     def test_clustered(self) -> None:
         self.clustered()
         self.undo_and_redo()
+        self.gaps_in_the_history()
 
     def undo_and_redo(self) -> None:
         s3 = self.s3
@@ -70,13 +72,39 @@ class Rewind(Changing):
         self.admin(undo)
         self.assertEqual(contents(s3, "data"), damaged)
 
-        # The quota interrupts the rewind. It resumes, and leaves alone the key that was written meanwhile.
-        self.admin("bucket set-quota data --size 1")
-        self.refused(f"bucket rewind data --to {to} --apply", "To resume")
-        self.admin("bucket set-quota data")
-        s3.put_object(Bucket="data", Key="b/other", Body=b"newer")
-        self.assertEqual(self.counts(f"--to {to} --apply")[2], 1)
+        # The quota interrupts the rewind. With --resume, it leaves alone the key that was written meanwhile.
+        def interrupt() -> None:
+            self.admin("bucket set-quota data --size 1")
+            self.refused(f"bucket rewind data --to {to} --apply", "--resume")
+            self.admin("bucket set-quota data")
+
+        interrupt()
+        self.put("b/other", b"newer")
+        self.assertEqual(self.counts(f"--to {to} --apply --resume")[2], 1)
         self.assertEqual(contents(s3, "data"), before | {"b/other": b"newer"})
+
+        # Without it, the rewind does what its preview counts.
+        interrupt()
+        for key in before:
+            self.put(key, b"ransom")
+        preview = self.counts(f"--to {to}")
+        self.assertEqual((preview, self.counts(f"--to {to} --apply")), ([len(before), 0, 0], preview))
+        self.assertEqual(contents(s3, "data"), before)
+
+    def gaps_in_the_history(self) -> None:
+        def is_doubtful(to: str) -> bool:
+            return bool(self.gateway.admin(f"bucket rewind plain --to {to}")["mayBeIncomplete"])
+
+        self.put("deleted", bucket="plain")
+        unversioned = now()
+        self.s3.delete_object(Bucket="plain", Key="deleted")
+        self.s3.put_bucket_versioning(Bucket="plain", VersioningConfiguration={"Status": "Enabled"})
+        version, whole = self.put("key", bucket="plain"), now()
+        self.assertEqual((is_doubtful(unversioned), is_doubtful(whole)), (True, False))
+        self.s3.delete_object(Bucket="plain", Key="key", VersionId=version)
+        # The deletion is recorded with the end of its second.
+        time.sleep(1)
+        self.assertEqual((is_doubtful(whole), is_doubtful(now())), (True, False))
 
     def test_expired_versions_are_reported(self) -> None:
         self.environment["CAIRN_LIFECYCLE_DAY"] = "1s"

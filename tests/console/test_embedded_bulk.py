@@ -4,7 +4,7 @@ import json
 import time
 import unittest
 import zipfile
-from datetime import datetime
+from datetime import UTC, datetime
 from zoneinfo import ZoneInfo
 
 from harness import LONG, ROOT, BrowserTest, Session, eventually
@@ -105,8 +105,9 @@ class Undo(BrowserTest):
         gateway.bucket("ledger", "d/null")
         gateway.versioned_bucket("ledger", "d/changed", "d/deleted", "d/old", "d/tagged")
         s3.delete_object(Bucket="ledger", Key="d/old")
-        before = datetime.now(ZoneInfo(self.time_zone))
+        # The form has whole seconds.
         time.sleep(1.1)
+        before = datetime.now(ZoneInfo(self.time_zone))
         # More versions of one key than a step lists.
         s3.delete_objects(Bucket="ledger", Delete={"Objects": [{"Key": "d/changed"}] * 300})
         gateway.put("ledger", "d/changed", "d/new\n", body=b"ransom")
@@ -151,6 +152,24 @@ class Undo(BrowserTest):
         self.assertEqual(0, self.versions("ledger"))
         self.save("Close")
         self.save("Delete bucket", confirm=True)
+
+    def test_a_rewind_is_exact_and_keeps_acls_that_the_key_may_set(self) -> None:
+        gateway, s3 = self.gateway, self.gateway.s3
+        s3.create_bucket(Bucket="exact", ObjectOwnership="ObjectWriter")
+        s3.delete_public_access_block(Bucket="exact")
+        s3.put_bucket_versioning(Bucket="exact", VersioningConfiguration={"Status": "Enabled"})
+        s3.put_object(Bucket="exact", Key="a", Body=b"good", ACL="public-read")
+        time.sleep(0.02)
+        form, grants = {"time": datetime.now(UTC).isoformat(), "apply": "on"}, s3.get_object_acl(Bucket="exact", Key="a")["Grants"]
+        time.sleep(0.02)
+        s3.put_object(Bucket="exact", Key="a", Body=b"ransom")
+        deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::exact/*"}
+        statement = deny | {"Condition": {"StringEquals": {"s3:x-amz-acl": "public-read"}}}
+        s3.put_bucket_policy(Bucket="exact", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+        self.assertIn("1 failed", Session(gateway, ROOT).send("/buckets/exact/bulk/rewind", form).text)
+        s3.delete_bucket_policy(Bucket="exact")
+        Session(gateway, ROOT).send("/buckets/exact/bulk/rewind", form)
+        self.assertEqual((b"good", grants), (gateway.read("exact", "a"), s3.get_object_acl(Bucket="exact", Key="a")["Grants"]))
 
     def test_a_key_that_cannot_delete_versions_restores_with_a_copy(self) -> None:
         gateway = self.gateway

@@ -11,6 +11,30 @@ crate::endpoint::endpoints! {
     CompareReplica path(name: BUCKET) query(InTenant) -> Empty
         = post("/v1/buckets/{name}/replication/compare", "compare a bucket with its replica").fails(&[NotFound]);
 
+    /// Retry the failed versions and delete markers of one key.
+    RetryReplication path(name: BUCKET) query(InTenant) body(RetryReplication) -> Empty
+        = post("/v1/buckets/{name}/replication/retry", "retry the replication of a key").fails(&[NotFound]);
+
+    /// Compare one page of a bucket's versions with its replica. It changes neither bucket, and the last page records the result.
+    VerifyReplica path(name: BUCKET) query(InTenant) body(VerifyReplica) -> VerifiedPage
+        = get_by_post("/v1/buckets/{name}/replication/verify").fails(&[NotFound, InUse]);
+
+    /// Set how often a bucket's replica is verified.
+    ScheduleVerification path(name: BUCKET) query(InTenant) body(ScheduleVerification) -> Empty
+        = post("/v1/buckets/{name}/replication/schedule", "schedule the verification of a replica").fails(&[NotFound, InUse]);
+
+    /// List a bucket's events and delete markers that are set aside. A page can be empty.
+    ListRejectedChanges path(name: BUCKET) query(BucketFilter) -> List<RejectedChange>
+        = get("/v1/buckets/{name}/rejected").fails(&[NotFound]);
+
+    /// Send the events that are set aside again.
+    RetryEvents path(name: BUCKET) query(InTenant) body(EventSelection) -> ResolvedEvents
+        = post("/v1/buckets/{name}/events/retry", "retry rejected events").fails(&[NotFound]);
+
+    /// Drop the rejected event of a key, and send its later ones. Without a key, drop all events that are set aside.
+    DiscardEvents path(name: BUCKET) query(InTenant) body(EventSelection) -> ResolvedEvents
+        = post("/v1/buckets/{name}/events/discard", "discard rejected events").fails(&[NotFound]);
+
     /// List the versions that could not be replicated. A page can be empty.
     ListReplicationFailures path(name: BUCKET) query(BucketFilter) -> List<ReplicationFailure>
         = get("/v1/buckets/{name}/replication/failures").fails(&[NotFound]);
@@ -32,18 +56,163 @@ pub struct Queue {
     pub remote: String,
     /// Whether the changes are replicated. Otherwise they are sent as events.
     pub replicates: bool,
-    /// The number of changes. Above 500 it is an estimate.
+    /// The number of changes, with the events that are set aside. Above 500 it is an estimate.
     pub pending: u64,
-    /// The age of the oldest change that has not arrived; absent if all have.
+    /// The age of the oldest change that has not arrived and is not set aside; absent if there is none.
     pub lag_seconds: Option<u64>,
-    /// The changes that the backlog limit has dropped.
+    /// The changes that the backlog limit has dropped, or an administrator has discarded.
     pub dropped: u64,
-    /// The failed attempts to replicate a version since the last comparison started.
+    /// The versions that have failed since the last comparison started, and the delete markers that are set aside.
     pub failed: u64,
     /// Whether a comparison with the destination bucket has been requested and has not finished.
     pub comparing: bool,
     /// Why the last attempt failed.
     pub error: Option<String>,
+    /// The changes that the remote has rejected, and the events that wait for them.
+    #[serde(default)]
+    pub set_aside: u64,
+    /// The first of the rejected changes. Only a store administrator sees them.
+    #[serde(default)]
+    pub rejected: Vec<RejectedChange>,
+    /// Whether the bucket is in the trash. Another bucket can then have its name.
+    #[serde(default)]
+    pub in_trash: bool,
+    /// The URL of the destination bucket. Only a store administrator sees it.
+    pub destination: Option<String>,
+    /// For replication, the prefixes of the enabled rules.
+    #[serde(default)]
+    pub prefixes: Vec<String>,
+    /// The interval of the replica's scheduled verification.
+    pub verify_every_seconds: Option<u64>,
+    /// The last verification of the replica.
+    pub verified: Option<Verification>,
+}
+
+/// The result of a verification.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Verification {
+    /// When it started, in ISO 8601.
+    pub time: String,
+    /// Its differences, without those of the kinds `pending` and `extra`.
+    pub differences: u64,
+    /// Its differences of the kind `extra`.
+    pub extra: u64,
+}
+
+/// One step of a verification.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct VerifyReplica {
+    /// Only keys with this prefix are compared. The result of a part of the bucket is not recorded.
+    #[serde(default)]
+    pub prefix: String,
+    /// The `next` value of the previous response.
+    pub after: Option<String>,
+}
+
+/// What one step of a verification has found.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct VerifiedPage {
+    /// The versions that were compared.
+    pub versions: u64,
+    /// The versions under the rules' common prefix that no rule covers.
+    pub uncovered: u64,
+    /// The differences, by key.
+    pub differences: Vec<Difference>,
+    /// Whether the destination's versions were listed. Otherwise each replica was looked up, and extra objects are unknown.
+    pub listed: bool,
+    /// The position of the next step; absent after the last.
+    pub next: Option<String>,
+}
+
+/// A difference between a bucket and its replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Difference {
+    /// The object key.
+    pub key: String,
+    /// The ID of the bucket's version or delete marker; absent if only the destination has the key.
+    pub version_id: Option<String>,
+    /// What differs.
+    pub kind: DifferenceKind,
+    /// The same in words.
+    pub detail: String,
+}
+
+/// What differs between a bucket and its replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum DifferenceKind {
+    /// The destination lacks the version, and nothing is sending it.
+    Missing,
+    /// Its replica has another size or ETag.
+    Different,
+    /// The destination has another current object, or has one although the key is deleted, or has none.
+    Current,
+    /// The version has the status `FAILED`.
+    Failed,
+    /// A change from before the verification is still on its way.
+    Pending,
+    /// The store that the bucket was imported from has an object that the bucket no longer has.
+    Deleted,
+    /// The destination has an object that replication has not written.
+    Extra,
+}
+
+/// The schedule of a replica's verification.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ScheduleVerification {
+    /// The interval, from a minute to a year. Without it, the schedule is removed.
+    pub every_seconds: Option<u64>,
+}
+
+/// Names the key to retry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RetryReplication {
+    /// The object key.
+    pub key: String,
+}
+
+/// A change that a remote has rejected, or an event that waits for one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RejectedChange {
+    /// The remote's name.
+    pub remote: String,
+    /// Whether it is a delete marker that could not be replicated. Otherwise it is an event.
+    pub replicates: bool,
+    /// The object key.
+    pub key: String,
+    /// The ID of the version or the delete marker.
+    pub version_id: Option<String>,
+    /// The event's name.
+    pub event: String,
+    /// The time of the change, in ISO 8601.
+    pub time: String,
+    /// Why it was rejected; absent for an event that only waits for an earlier one.
+    pub cause: Option<String>,
+}
+
+/// Selects among a bucket's events that are set aside.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct EventSelection {
+    /// Only those of this object key.
+    pub key: Option<String>,
+    /// Only those for this remote.
+    pub remote: Option<String>,
+}
+
+/// The result of retrying or discarding events.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ResolvedEvents {
+    /// Their number.
+    pub events: u64,
 }
 
 /// A version that could not be replicated.
@@ -72,6 +241,9 @@ pub struct RewindBucket {
     pub apply: bool,
     /// For a preview, the `position` of the previous response. The counts are those of one step.
     pub after: Option<String>,
+    /// Whether to ignore an unfinished rewind with the same time and prefix. With `apply`, pass it only in the first step.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restart: bool,
 }
 
 /// The progress of a rewind.
@@ -96,6 +268,8 @@ pub struct Rewind {
     pub skipped: u64,
     /// The keys whose version of that time may be gone.
     pub uncertain: u64,
-    /// Whether a lifecycle rule may have deleted versions of that time.
+    /// Whether the bucket's history may lack versions of that time.
     pub may_be_incomplete: bool,
+    /// The time from which the history is known to be complete, if that is after `to`.
+    pub complete_since: Option<String>,
 }

@@ -17,7 +17,8 @@ crate::endpoint::endpoints! {
         = post("/v1/remotes/{name}", "change a remote").fails(&[NotFound, InUse]);
 
     /// Remove a remote, and the records of its complete imports.
-    RemoveRemote path(name: REMOTE) -> Empty = delete("/v1/remotes/{name}", "remove a remote").fails(&[NotFound, InUse]);
+    RemoveRemote path(name: REMOTE) -> RemovedRemote
+        = delete("/v1/remotes/{name}", "remove a remote").fails(&[NotFound, InUse]);
 }
 
 /// Defines a remote. It has exactly one of `s3`, `webhook` and `kafka`.
@@ -50,6 +51,9 @@ pub struct NewRemote {
     pub allow: Vec<RemoteGrant>,
     /// The most changes that wait for it in each catalog database. Defaults to 1,000,000.
     pub backlog_limit: Option<u64>,
+    /// For S3, whether replicas get no tags, because the service rejects them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub omit_tags: bool,
     /// Whether to replace a remote of the same name.
     #[serde(default)]
     pub replace: bool,
@@ -65,6 +69,9 @@ pub struct RemoteChange {
     pub region: Option<String>,
     /// Whether it has virtual-hosted addressing.
     pub virtual_hosted: Option<bool>,
+    /// Whether its replicas get no tags.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub omit_tags: Option<bool>,
     /// Its access key.
     pub credentials: Option<Credentials>,
     /// The URL of a webhook.
@@ -134,6 +141,18 @@ pub struct Remote {
     pub backlog_limit: u64,
     /// Whether it has CA certificates of its own.
     pub has_ca: bool,
+    /// Whether its replicas get no tags.
+    #[serde(default)]
+    pub omit_tags: bool,
+}
+
+/// What the removal of a remote has given up.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RemovedRemote {
+    /// For each deleted bucket whose events were still waiting, a description of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub discarded: Vec<String>,
 }
 
 /// A remote that was just defined.

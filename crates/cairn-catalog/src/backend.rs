@@ -182,6 +182,7 @@ impl<Machine: Backend> ObjectCatalog for BackendCatalog<Machine> {
         version_exists = VersionExists(version: SourceVersion) -> bool;
         list_objects = ListObjects(request: ListObjects) -> ObjectPage;
         list_versions = ListVersions(request: ListVersions) -> VersionPage;
+        history_start = HistoryStart(bucket: BucketId) -> Option<cairn_types::WallTime>;
         scan_versions = ScanVersions(request: ScanVersions) -> Page<(ObjectKey, VersionRow)>;
     }
 }
@@ -234,6 +235,7 @@ impl<Machine: Backend> ChangeCatalog for BackendCatalog<Machine> {
         queues = Queues(request: ListAfter<u64>) -> Page<(u64, QueueRecord)>;
         waiting_queues = WaitingQueues(after: u64) -> Page<u64>;
         changes = Changes(request: ListChanges) -> QueuePage;
+        set_aside = SetAside(request: crate::ListSetAside) -> Page<crate::SetAsideChange>;
     }
 }
 

@@ -80,7 +80,7 @@ impl MemoryState {
 
     fn submit(&mut self, limits: &Limits, now: Now, lag: usize, command: Command) -> CatalogResult<Outcome> {
         let snapshot = self.store.snapshot();
-        let sequenced = sequence(&snapshot, &self.overlay, limits, now, command);
+        let sequenced = sequence(&snapshot, &self.overlay, limits, now, command, crate::requester());
         drop(snapshot);
         if !sequenced.writes.is_empty() {
             self.last_batch += 1;

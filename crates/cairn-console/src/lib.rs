@@ -72,6 +72,10 @@ impl Console {
     fn now(&self) -> u64 {
         self.settings.s3.shared().clock.wall().as_secs()
     }
+
+    fn now_ms(&self) -> u64 {
+        self.settings.s3.shared().clock.wall().as_millis() as u64
+    }
 }
 
 /// Formats seconds since the Unix epoch as ISO 8601.

@@ -11,6 +11,12 @@ pub enum RemoteError {
     /// The remote did not respond or reported a fault of its own. A retry may succeed.
     #[error("{0}")]
     Unavailable(String),
+    /// The remote or this store asks for a later attempt. That says nothing about the request.
+    #[error("{0}")]
+    Busy(String),
+    /// The remote refused a change. The cause can be that change, or something that affects all.
+    #[error("{0}")]
+    Refused(String),
     /// The request, the remote's definition or the source's response is wrong.
     #[error("{0}")]
     Invalid(String),
@@ -38,10 +44,22 @@ fn advice(error: &StoreError) -> String {
 }
 
 impl RemoteError {
+    /// The error for a remote's response to a change.
+    pub(crate) fn of_status(status: http::StatusCode, message: String) -> Self {
+        match status.as_u16() {
+            429 | 503 | 507 => Self::Busy(message),
+            408 | 409 | 500 | 502.. => Self::Unavailable(message),
+            _ => Self::Refused(message),
+        }
+    }
+
     /// Whether the error may end without an administrator.
     pub(crate) fn is_transient(&self) -> bool {
         use StoreError::{Busy, OutcomeUnknown, PreconditionFailed, Unavailable};
-        matches!(self, Self::Unavailable(_) | Self::Store(Busy(_) | Unavailable(_) | OutcomeUnknown(_) | PreconditionFailed))
+        matches!(
+            self,
+            Self::Unavailable(_) | Self::Busy(_) | Self::Store(Busy(_) | Unavailable(_) | OutcomeUnknown(_) | PreconditionFailed)
+        )
     }
 }
 

@@ -6,20 +6,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_disk::Environment;
-use cairn_store::api::{ObjectStore, Page, SettingCondition, StoreError, StoreResult, StoreSettings as _};
+use cairn_store::api::{ChangeStoreSetting, ObjectStore, Page, SettingCondition, StoreError, StoreResult, StoreSettings as _};
 use cairn_store::encryption::{DataKey, EncryptionMode, NewKey, WrappingKey};
 use cairn_store::{Databases, Store};
+use cairn_types::StoreFormat;
 use cairn_types::codec::Record as _;
-use cairn_types::records::{OfStore, Registered, RemoteGrant, RemoteRecord, RemoteService};
+use cairn_types::records::{Kind, KindChange, OfStore, Registered, RemoteGrant, RemoteRecord, RemoteService};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::client::{Network, S3Client, trusting};
-use crate::delivery::{Kafka, Webhook};
+use crate::delivery::{Kafka, Uploads, Webhook};
 use crate::{RemoteError, RemoteResult};
 
 const NAME_LENGTH_MAX: usize = 63;
-/// The most requests that one gateway sends to a remote at once. An upload counts once for every 4 MiB.
+/// The most requests that one gateway sends to a remote at once. A small upload counts once for every 4 MiB.
 pub(crate) const REQUESTS_AT_ONCE: u32 = 64;
 
 /// The remotes of a store.
@@ -39,6 +40,7 @@ pub(crate) struct Remote {
     pub client: Client,
     /// Each remote has its own permits, so that one that hangs delays no other.
     pub requests: Semaphore,
+    pub uploads: Uploads,
 }
 
 pub(crate) enum Client {
@@ -70,6 +72,8 @@ pub struct Definition {
     pub grants: Vec<RemoteGrant>,
     /// See [`RemoteRecord::backlog_max`].
     pub backlog_max: u64,
+    /// See [`RemoteRecord::omits_tags`].
+    pub omits_tags: bool,
 }
 
 /// Binds a secret to its remote and its address, so that a changed row cannot send it elsewhere.
@@ -111,7 +115,8 @@ impl Remotes {
     pub async fn definition(&self, name: &str) -> RemoteResult<Definition> {
         let record = RemoteRecord::decode(&self.stored(name).await?)?;
         let secret = self.secret(name, &record).await?;
-        Ok(Definition { service: record.service, ca: record.ca, secret, grants: record.grants, backlog_max: record.backlog_max })
+        let RemoteRecord { service, ca, grants, backlog_max, omits_tags, .. } = record;
+        Ok(Definition { service, ca, secret, grants, backlog_max, omits_tags })
     }
 
     /// Replaces a definition. A change of only the grants or the limit also works while the remote is down.
@@ -132,7 +137,7 @@ impl Remotes {
         let exists = || {
             RemoteError::Conflict(format!("the remote {name} exists; change it with `cairn admin remote set`, or pass --replace"))
         };
-        let Definition { service, ca, secret, grants, backlog_max } = definition;
+        let Definition { service, ca, secret, grants, backlog_max, omits_tags } = definition;
         let old = self.record(name).await?;
         match &old {
             Some(_) if !replaces => return Err(exists()),
@@ -149,19 +154,20 @@ impl Remotes {
         };
         let key = NewKey::generate(EncryptionMode::Store, WrappingKey::Managed(self.objects.key_service())).await?;
         let secret = key.seal_secret(secret.as_bytes(), &context(name, &service))?;
-        let record = RemoteRecord { service, ca, secret, grants, backlog_max };
-        match self
-            .objects
-            .put_setting(name, &record, if replaces { SettingCondition::None } else { SettingCondition::Absent })
-            .await
-        {
+        let record = RemoteRecord { service, ca, secret, grants, backlog_max, omits_tags };
+        let (mut change, condition) =
+            (KindChange::put(&record), if replaces { SettingCondition::None } else { SettingCondition::Absent });
+        if omits_tags {
+            change.kind = Kind { name: "a remote without tags", since: StoreFormat::V4, ..change.kind };
+        }
+        match self.objects.change_store_setting(ChangeStoreSetting { name: name.to_owned(), change, condition }).await {
             Err(StoreError::PreconditionFailed) => return Err(exists()),
             stored => stored?,
         }
-        if old.as_ref().is_some_and(|old| old.service.address() != record.service.address()) {
-            // The new address may be another server, which lacks the replicas.
+        if old.as_ref().is_some_and(|old| old.service.address() != record.service.address() || (old.omits_tags && !omits_tags)) {
+            // The new address may be another server, which lacks the replicas (N8).
             self.objects.wait_for_cache_expiry().await;
-            self.compare_all(name).await?;
+            self.restart_all(name).await?;
         }
         let warnings = match old {
             Some(old) => self.lost_grants(name, &old, &record).await?,
@@ -228,7 +234,8 @@ impl Remotes {
         }
         let record = RemoteRecord::decode(&stored)?;
         let client = self.new_client(&record.service, record.ca.as_deref(), &self.secret(name, &record).await?)?;
-        let remote = Arc::new(Remote { record, client, requests: Semaphore::new(REQUESTS_AT_ONCE as usize) });
+        let remote =
+            Arc::new(Remote { record, client, requests: Semaphore::new(REQUESTS_AT_ONCE as usize), uploads: Uploads::default() });
         self.clients.lock().insert(name.to_owned(), (stored, remote.clone()));
         Ok(remote)
     }

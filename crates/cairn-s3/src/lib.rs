@@ -37,3 +37,4 @@ pub use http::service::S3Service;
 pub use http::sources::{ConnectionCounts, HeldConnection, SourceAddress};
 pub use http::transport::Connection;
 pub use ipnet::IpNet;
+pub use operation::Rewinding;

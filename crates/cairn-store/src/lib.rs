@@ -41,5 +41,5 @@ pub use databases::Databases;
 pub use identity::{administration, key_shares, secrets};
 pub use objects::import::StagedBody;
 pub use objects::lifecycle::{LifecycleConfig, LifecycleStatus};
-pub use objects::rewind::Rewind;
+pub use objects::rewind::{Rewind, RewindAction, RewindStep, restoring_copy};
 pub use store::{ConfigValidator, Store, StoreParts, StoreStatus};

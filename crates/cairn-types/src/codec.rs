@@ -86,18 +86,35 @@ pub trait Record: Sized {
 }
 
 /// Implements [`Field`] for a struct. The order given here is the order on disk.
+///
+/// A field after `;` was added by a later store format. It is omitted while it has its default value, so that older versions can
+/// read the record until then (U1). Such a struct must be the last part of its record.
 macro_rules! fields {
-    ($type:ty { $($field:ident),* $(,)? }) => {
+    ($type:ty { $($field:ident),* $(,)? $(; $added:ident)? }) => {
         impl $crate::codec::Field for $type {
             fn write(&self, out: &mut Vec<u8>) {
                 $($crate::codec::Field::write(&self.$field, out);)*
+                $($crate::codec::write_added(&self.$added, out);)?
             }
 
             fn read(from: &mut bytes::Bytes) -> Result<Self, $crate::codec::Problem> {
-                Ok(Self { $($field: $crate::codec::Field::read(from)?,)* })
+                Ok(Self { $($field: $crate::codec::Field::read(from)?,)* $($added: $crate::codec::read_added(from)?)? })
             }
         }
     };
+}
+
+pub(crate) fn write_added<T: Field + Default + PartialEq>(value: &T, out: &mut Vec<u8>) {
+    if *value != T::default() {
+        value.write(out);
+    }
+}
+
+pub(crate) fn read_added<T: Field + Default + PartialEq>(from: &mut Bytes) -> Result<T, Problem> {
+    if from.is_empty() {
+        return Ok(T::default());
+    }
+    Some(T::read(from)?).filter(|value| *value != T::default()).ok_or(Problem::Long)
 }
 
 /// Implements [`Record`] for a [`Field`] that has only format 1.

@@ -11,10 +11,12 @@ impl StoreFormat {
     pub const V1: Self = Self(1);
     /// What release 0.2.0 writes. Adds the bucket configuration table and the extended attributes of object versions.
     pub const V2: Self = Self(2);
-    /// What releases 0.3.0 and 0.4.0 write. Allows the records that release 0.2.0 cannot read, or would ignore.
+    /// What release 0.3.0 writes. Allows the records that release 0.2.0 cannot read, or would ignore.
     pub const V3: Self = Self(3);
+    /// What release 0.4.0 writes. Allows the records and fields that release 0.3.0 cannot read, or would not keep current.
+    pub const V4: Self = Self(4);
     /// The newest format that this build supports.
-    pub const CURRENT: Self = Self::V3;
+    pub const CURRENT: Self = Self::V4;
 }
 
 impl fmt::Display for StoreFormat {

@@ -143,11 +143,11 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     if long {
         suite.check("`down` cleans up after `up` and its guard are killed", |suite| suite.killed_up(Killed::UpAndGuard))?;
         suite.check("reads are served while more writers wait than a gateway admits", Suite::waiting_writers)?;
-        let title = format!("a rolling upgrade from {} fails no request", PREVIOUS.version);
-        suite.check(&title, |suite| suite.rolling_upgrade(&PREVIOUS))?;
-        let title =
-            format!("a rolling upgrade from {} fails no request, and finalizing locks a paused gateway out", SECOND.version);
-        suite.check(&title, |suite| suite.rolling_upgrade(&SECOND))?;
+        for release in [&PREVIOUS, &SECOND] {
+            let title =
+                format!("a rolling upgrade from {} fails no request, and finalizing locks a paused gateway out", release.version);
+            suite.check(&title, |suite| suite.rolling_upgrade(release))?;
+        }
         for (build, weed) in [("standard", &provision::SEAWEEDFS), ("large-disk", &provision::SEAWEEDFS_LARGE_DISK)] {
             let title = format!("six gateways write to 8 volume slots of the {build} build without filling them");
             suite.check(&title, |suite| suite.six_gateways(weed))?;

@@ -1,14 +1,13 @@
-//! `cairn admin notification` and `cairn admin replication`.
+//! `cairn admin notification`, and the status of queues, which `cairn admin replication` shares.
 
 use std::fmt::Write as _;
 
-use cairn_admin_api::{Bucket, BucketFilter, Failure, FailureCode, Queue, ReplicationFailure, TenantFilter, endpoints};
-use clap::Subcommand;
+use cairn_admin_api::{BucketFilter, EventSelection, Queue, RejectedChange, TenantFilter, endpoints};
+use clap::{ArgGroup, Args, Subcommand};
 
 use super::bucket_access::BucketArguments;
 use crate::output::Output;
-use crate::progress::{POLL_INTERVAL, Progress};
-use crate::render::{count, number, row, span, table_of};
+use crate::render::{count, minute, number, row, span, table_of};
 use crate::{Client, ClientResult};
 
 /// The subcommands of `cairn admin notification`.
@@ -16,99 +15,110 @@ use crate::{Client, ClientResult};
 pub enum NotificationCommand {
     /// Show the events that wait for each bucket's destinations
     Status,
+    /// List a bucket's events that a webhook has rejected, and the later ones of their keys
+    Failures(BucketArguments),
+    /// Send those events again
+    Retry(EventArguments),
+    /// Drop the rejected event of a key for good, and send its later ones
+    #[command(group(ArgGroup::new("which").required(true).args(["key", "all"])))]
+    Discard {
+        /// The events
+        #[command(flatten)]
+        events: EventArguments,
+        /// Drop every event of the bucket that is set aside, including the later ones of each key
+        #[arg(long)]
+        all: bool,
+    },
 }
 
-/// The subcommands of `cairn admin replication`.
-#[derive(Debug, Clone, Subcommand)]
-pub enum ReplicationCommand {
-    /// Show each replicated bucket with the age of its oldest pending change
-    Status,
-    /// Wait until a bucket's replica has every change; fails if a version could not be replicated
-    Wait(BucketArguments),
-    /// List the versions of a bucket that could not be replicated; this reads the whole bucket's metadata
-    Failures(BucketArguments),
-    /// Compare a bucket with its replica in the background, send what is missing, and retry failed versions
-    Compare(BucketArguments),
+/// Selects among a bucket's events.
+#[derive(Debug, Clone, Args)]
+pub struct EventArguments {
+    #[command(flatten)]
+    bucket: BucketArguments,
+    /// Only the events of this object key, without URL encoding
+    #[arg(long)]
+    key: Option<String>,
+    /// Only the events for this remote
+    #[arg(long)]
+    remote: Option<String>,
 }
 
 /// Runs the command.
 pub async fn notification(client: &Client, output: Output, command: NotificationCommand) -> ClientResult<()> {
     match command {
-        NotificationCommand::Status => output.list(queues(client, false).await?, |queues| status(queues, false)),
-    }
-}
-
-/// Runs the command.
-pub async fn replication(client: &Client, output: Output, command: ReplicationCommand) -> ClientResult<()> {
-    match command {
-        ReplicationCommand::Status => output.list(queues(client, true).await?, |queues| status(queues, true)),
-        ReplicationCommand::Wait(bucket) => wait(client, output, &bucket).await,
-        ReplicationCommand::Failures(bucket) => output.list(failures(client, &bucket).await?, |failures| {
-            table_of(failures, "No version has failed.\n", ["KEY", "VERSION", "CAUSE"], |failure| {
-                row([&format!("{:?}", failure.key), &failure.version_id, &failure.cause])
+        NotificationCommand::Status => output.list(queues(client, false).await?, status),
+        NotificationCommand::Failures(bucket) => output.list(rejected(client, &bucket, false).await?, |events| {
+            table_of(events, "No event is set aside.\n", ["KEY", "EVENT", "TIME", "REMOTE", "CAUSE"], |event| {
+                let cause = event.cause.as_deref().unwrap_or("waits for an earlier event");
+                row([&format!("{:?}", event.key), &event.event, &minute(&event.time), &event.remote, cause])
             })
         }),
-        ReplicationCommand::Compare(bucket) => {
-            let requested = client.call(bucket.request(endpoints::CompareReplica)).await?;
-            output
-                .result(&requested, || format!("Requested a comparison. Next: cairn admin replication wait {}\n", bucket.words()))
+        NotificationCommand::Retry(EventArguments { bucket, key, remote }) => {
+            let retried = client.call(bucket.change(endpoints::RetryEvents, EventSelection { key, remote })).await?;
+            output.result(&retried, || format!("Sending {} again.\n", count(retried.events, "event", "events")))
+        }
+        NotificationCommand::Discard { events: EventArguments { bucket, key, remote }, .. } => {
+            let discarded = client.call(bucket.change(endpoints::DiscardEvents, EventSelection { key, remote })).await?;
+            output.result(&discarded, || format!("Discarded {}.\n", count(discarded.events, "event", "events")))
         }
     }
 }
 
-async fn queues(client: &Client, replicates: bool) -> ClientResult<Vec<Queue>> {
+pub(super) async fn queues(client: &Client, replicates: bool) -> ClientResult<Vec<Queue>> {
     let all = client.list(endpoints::ListQueues(TenantFilter::default())).await?;
     Ok(all.into_iter().filter(|queue| queue.replicates == replicates).collect())
 }
 
-async fn failures(client: &Client, bucket: &BucketArguments) -> ClientResult<Vec<ReplicationFailure>> {
-    client.list(endpoints::ListReplicationFailures(bucket.name.clone(), BucketFilter::of(bucket.tenant.clone()))).await
+pub(super) async fn rejected(client: &Client, bucket: &BucketArguments, replicates: bool) -> ClientResult<Vec<RejectedChange>> {
+    let all = client.list(endpoints::ListRejectedChanges(bucket.name.clone(), BucketFilter::of(bucket.tenant.clone()))).await?;
+    Ok(all.into_iter().filter(|change| change.replicates == replicates).collect())
 }
 
-fn status(queues: &[Queue], replicates: bool) -> String {
-    let (empty, losses) =
-        if replicates { ("No bucket is replicated.\n", "FAILED") } else { ("No bucket sends events.\n", "DROPPED") };
-    let mut text = table_of(queues, empty, ["BUCKET", "TENANT", "REMOTE", "STATE", "PENDING", "LAG", losses], |queue| {
-        let state = match queue {
-            Queue { error: Some(_), .. } => "retrying",
-            Queue { comparing: true, .. } => "comparing",
-            Queue { pending: 1.., .. } => "sending",
-            _ => "idle",
-        };
-        let (lag, losses) =
-            (queue.lag_seconds.map_or_else(|| "-".to_owned(), span), if replicates { queue.failed } else { queue.dropped });
-        row([&queue.bucket, &queue.tenant, &queue.remote, state, &number(queue.pending), &lag, &number(losses)])
-    });
+/// The columns that every queue has: the bucket, the tenant, the remote, the state, the pending changes and the lag.
+pub(super) fn columns(queue: &Queue) -> Vec<String> {
+    let state = match queue {
+        Queue { error: Some(_), .. } => "retrying",
+        Queue { comparing: true, .. } => "comparing",
+        Queue { lag_seconds: Some(_), .. } => "sending",
+        Queue { replicates: true, prefixes, .. } if prefixes.is_empty() => "disabled",
+        Queue { set_aside: 1.., .. } | Queue { failed: 1.., .. } => "incomplete",
+        _ => "idle",
+    };
+    let bucket = format!("{}{}", queue.bucket, if queue.in_trash { " (in the trash)" } else { "" });
+    row([
+        &bucket,
+        &queue.tenant,
+        &queue.remote,
+        state,
+        &number(queue.pending),
+        &queue.lag_seconds.map_or_else(|| "-".to_owned(), span),
+    ])
+}
+
+/// Names what each queue is retrying, and the first changes that its remote has rejected.
+pub(super) fn problems(queues: &[Queue]) -> String {
+    let mut text = String::new();
     for queue in queues {
         if let Some(error) = &queue.error {
             let _ = writeln!(text, "\n{} to {}: {error}", queue.bucket, queue.remote);
         }
-    }
-    if queues.iter().any(|queue| queue.failed > 0) {
-        text += "\n`cairn admin replication failures BUCKET` lists the failed versions.\n";
+        if !queue.rejected.is_empty() {
+            let _ = writeln!(text, "\n{} has rejected changes of {}:", queue.remote, queue.bucket);
+        }
+        for RejectedChange { key, event, cause, .. } in &queue.rejected {
+            let _ = writeln!(text, "  {key:?} ({event}): {}", cause.as_deref().unwrap_or_default());
+        }
     }
     text
 }
 
-async fn wait(client: &Client, output: Output, arguments: &BucketArguments) -> ClientResult<()> {
-    let (Bucket { tenant, name, .. }, mut progress) =
-        (client.call(arguments.request(endpoints::GetBucket)).await?, Progress::new(output));
-    let queue = loop {
-        let found = queues(client, true).await?.into_iter().find(|queue| queue.tenant == tenant && queue.bucket == name);
-        let queue = found.ok_or_else(|| Failure::invalid(format!("the bucket {name} has no replication configuration")))?;
-        if queue.lag_seconds.is_none() {
-            break queue;
-        }
-        let activity = queue.error.as_deref().unwrap_or(if queue.comparing { "comparing" } else { "sending" });
-        progress.show(&format!("{} pending: {activity}.", count(queue.pending, "change is", "changes are")), None);
-        tokio::time::sleep(POLL_INTERVAL).await;
-    };
-    drop(progress);
-    let failed = if queue.failed > 0 { failures(client, arguments).await?.len() as u64 } else { 0 };
-    if failed > 0 {
-        let (failed, bucket) = (count(failed, "version", "versions"), arguments.words());
-        let message = format!("{failed} could not be replicated; see `cairn admin replication failures {bucket}`");
-        return Err(Failure { code: FailureCode::InUse, ..Failure::invalid(message) });
+fn status(queues: &[Queue]) -> String {
+    let header = ["BUCKET", "TENANT", "REMOTE", "STATE", "PENDING", "LAG", "DROPPED", "SET ASIDE"];
+    let cells = |queue: &Queue| [columns(queue), row([&number(queue.dropped), &number(queue.set_aside)])].concat();
+    let mut text = table_of(queues, "No bucket sends events.\n", header, cells) + &problems(queues);
+    if queues.iter().any(|queue| queue.set_aside > 0) {
+        text += "\n`cairn admin notification failures BUCKET` lists all events that are set aside. `retry` or `discard` them.\n";
     }
-    output.result(&queue, || format!("The remote {} has every change of {name} that a rule covers.\n", queue.remote))
+    text
 }

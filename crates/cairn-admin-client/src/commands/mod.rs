@@ -22,6 +22,8 @@ pub mod loss;
 pub mod migrate;
 pub mod public_access;
 pub mod remote;
+pub mod replication;
+mod replication_policy;
 pub mod rewind;
 pub mod role;
 pub mod storage_class;

@@ -16,6 +16,7 @@ use crate::{Client, ClientResult};
 #[derive(Debug, Clone, Args)]
 #[command(group(ArgGroup::new("kind").required(true)))]
 #[allow(rustdoc::bare_urls, reason = "this is help text")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct AddArguments {
     /// The remote's name
     name: String,
@@ -35,6 +36,9 @@ pub struct AddArguments {
     /// Let a tenant replicate to this bucket of the remote; a final * stands for any text. Repeat it for more
     #[arg(long, value_name = "[TENANT=]BUCKET", conflicts_with_all = ["webhook", "kafka"], help_heading = "S3")]
     allow: Vec<String>,
+    /// Replicate no tags, for a service that rejects them, such as Backblaze B2
+    #[arg(long, conflicts_with_all = ["webhook", "kafka"], help_heading = "S3")]
+    omit_tags: bool,
     /// The URL that receives events
     #[arg(long, value_name = "URL", group = "kind", help_heading = "Webhook")]
     webhook: Option<String>,
@@ -88,6 +92,7 @@ impl AddArguments {
             kafka: self.kafka.map(|brokers| KafkaTopic { brokers, topic, tls, sasl, username }),
             secret: self.secret_file.as_deref().map(super::read_document).transpose()?.map(Secret),
             virtual_hosted: self.virtual_hosted,
+            omit_tags: self.omit_tags,
             name,
             s3,
             region,
@@ -119,6 +124,10 @@ pub struct SetArguments {
     #[arg(long, value_name = "BOOLEAN", num_args = 0..=1, default_missing_value = "true", help_heading = "S3")]
     #[arg(value_parser = cairn_config::value::boolean)]
     virtual_hosted: Option<bool>,
+    /// Whether replicas get no tags
+    #[arg(long, value_name = "BOOLEAN", num_args = 0..=1, default_missing_value = "true", help_heading = "S3")]
+    #[arg(value_parser = cairn_config::value::boolean)]
+    omit_tags: Option<bool>,
     /// Also let a tenant replicate to this bucket. Repeat it for more
     #[arg(long, value_name = "[TENANT=]BUCKET", help_heading = "S3")]
     allow: Vec<String>,
@@ -163,6 +172,7 @@ impl SetArguments {
             secret: self.secret_file.as_deref().map(super::read_document).transpose()?.map(Secret),
             ca: ca.map_err(Failure::invalid)?.or(self.system_ca.then(String::new)),
             allow: grants(self.allow, self.tenant),
+            omit_tags: self.omit_tags,
             disallow: grants(self.disallow, self.remove_tenant),
             s3,
             region,
@@ -198,6 +208,9 @@ fn added(done: &str, AddedRemote { remote, secret, problem, warnings }: &AddedRe
         }
         _ => format!("{done} the remote {name}.\nARN for notifications: {arn}\nTenants that may use it: {allowed}\n"),
     };
+    if remote.omit_tags {
+        text += "Replicas get no tags.\n";
+    }
     if let Some(Secret(secret)) = secret {
         let _ = writeln!(text, "Signing secret, shown only now: {secret}");
     }
@@ -258,7 +271,8 @@ pub async fn run(client: &Client, output: Output, command: RemoteCommand) -> Cli
         }
         RemoteCommand::Remove { name } => {
             let removed = client.call(endpoints::RemoveRemote(name.clone())).await?;
-            output.result(&removed, || format!("Removed the remote {name}.\n"))
+            let discarded = removed.discarded.iter().map(|events| format!("This has discarded {events}.\n"));
+            output.result(&removed, || std::iter::once(format!("Removed the remote {name}.\n")).chain(discarded).collect())
         }
     }
 }

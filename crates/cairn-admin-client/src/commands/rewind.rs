@@ -22,9 +22,12 @@ pub struct RewindArguments {
     /// Only keys that start with this
     #[arg(long)]
     prefix: Option<String>,
-    /// Change the bucket, or resume an interrupted rewind to the same time; without it, the command only counts
+    /// Change the bucket; without it, the command only counts
     #[arg(long)]
     apply: bool,
+    /// Continue an interrupted rewind to the same time, and leave alone the keys that were written since it started
+    #[arg(long)]
+    resume: bool,
 }
 
 fn keys(rewind: &Rewind) -> u64 {
@@ -32,27 +35,30 @@ fn keys(rewind: &Rewind) -> u64 {
 }
 
 pub(super) async fn run(client: &Client, output: Output, arguments: RewindArguments) -> ClientResult<()> {
-    let RewindArguments { bucket, to, prefix, apply } = arguments;
-    let mut request = RewindBucket { to, prefix: prefix.unwrap_or_default(), apply, after: None };
+    let RewindArguments { bucket, to, prefix, apply, resume } = arguments;
+    let mut request = RewindBucket { to, prefix: prefix.unwrap_or_default(), apply, after: None, restart: !resume };
     let prefix = Some(&request.prefix).filter(|prefix| !prefix.is_empty());
     let option = prefix.map(|prefix| format!(" --prefix '{}'", prefix.replace('\'', r"'\''"))).unwrap_or_default();
     let command = |to: &str| format!("cairn admin bucket rewind {} --to {to}{option} --apply", bucket.words());
     let (mut total, mut progress) = (Rewind::default(), Progress::new(output));
     while !total.finished {
         let step = client.call(bucket.change(endpoints::RewindBucket, request.clone())).await.map_err(|failure| {
-            let resume = format!("{}. To resume, run: {}", failure.message.trim_end_matches('.'), command(&total.to));
+            let resume = format!("{}. To resume, run: {} --resume", failure.message.trim_end_matches('.'), command(&total.to));
             if apply && !total.to.is_empty() { Failure { message: resume, ..failure } } else { failure }
         })?;
         if apply && total.to.is_empty() && !step.finished {
-            output.remark(&format!("If this is interrupted, resume it with: {}", command(&step.to)));
+            output.remark(&format!("If this is interrupted, resume it with: {} --resume", command(&step.to)));
         }
         (request.to, request.after) = (step.to.clone(), step.position.clone());
+        request.restart &= !apply;
         let before = if apply { Rewind::default() } else { total };
         total = Rewind {
             unchanged: before.unchanged + step.unchanged,
             restored: before.restored + step.restored,
             removed: before.removed + step.removed,
+            skipped: before.skipped + step.skipped,
             uncertain: before.uncertain + step.uncertain,
+            may_be_incomplete: before.may_be_incomplete || step.may_be_incomplete,
             ..step
         };
         progress.show(&format!("Examined {}.", count(keys(&total), "key", "keys")), None);
@@ -71,14 +77,22 @@ pub(super) async fn run(client: &Client, output: Output, arguments: RewindArgume
             row(["Skip: written since the start", &number(total.skipped)]),
         ];
         let mut text = format!("Rewind of {} to {}:\n\n{}\n", bucket.name, total.to, table(&rows));
-        if total.may_be_incomplete {
-            text += "The result may be incomplete: a lifecycle rule may have expired versions of that time.\n";
+        if let Some(since) = &total.complete_since {
+            let _ = writeln!(
+                text,
+                "Warning: the result may be incomplete. The bucket is known to have every version only since {since}. Before that, \
+                 versioning was off, or versions were deleted permanently."
+            );
+        } else if total.may_be_incomplete {
+            text += "Warning: the result may be incomplete. A lifecycle rule may have expired versions of that time, or the store's \
+                     upgrade is not finalized, and it does not record the deletion of versions.\n";
         }
         if total.uncertain > 0 {
             let _ = writeln!(text, "For {}, the version of that time may be gone.", count(total.uncertain, "key", "keys"));
         }
         let _ = match (total.restored + total.removed, apply) {
             (0, _) => writeln!(text, "There is nothing to change."),
+            (_, false) if resume => writeln!(text, "Nothing was changed. To apply it, run: {} --resume", command(&total.to)),
             (_, false) => writeln!(text, "Nothing was changed. To apply it, run: {}", command(&total.to)),
             (_, true) => writeln!(text, "To undo it, run: {}", command(&total.started)),
         };

@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{Empty, FailureCode, List, Queue, ReplicationFailure, Rewind, RewindBucket, TenantFilter, endpoints};
-use cairn_remote::QueueStatus;
+use cairn_admin_api::{
+    Empty, EventSelection, FailureCode, InTenant, List, Queue, RejectedChange, ReplicationFailure, ResolvedEvents, Rewind,
+    RewindBucket, TenantFilter, Verification, endpoints,
+};
+use cairn_catalog::SetAsideChange;
+use cairn_remote::{QueueStatus, Resolution, Selection};
 use cairn_store::api::{Bucket, StoreError};
-use cairn_types::WallTime;
-use cairn_types::records::Purpose;
+use cairn_types::records::{Purpose, QueueRecord};
+use cairn_types::{ObjectKey, WallTime};
 
 use super::buckets::find_with_settings;
 use super::directory::{TenantNames, find_tenant, iso8601, selected_tenant, wall_time};
@@ -16,14 +20,44 @@ use crate::router::Routes;
 
 /// A cause can have the address of a remote, which belongs to the store.
 const HIDDEN_CAUSE: &str = "the last delivery failed and is being retried; a store administrator can see the cause";
+/// The limits on the interval of a scheduled verification, in seconds.
+const VERIFY_INTERVALS: std::ops::RangeInclusive<u64> = 60..=366 * 86_400;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::ListQueues(query)| queues(context.database()?, &query, context.caller.is_confined()).await)
         .on(async |context, endpoints::CompareReplica(name, query)| {
             let database = context.database()?;
-            database.imports.remotes().compare(&find(database, query.tenant.as_deref(), &name).await?).await?;
+            database.imports.remotes().compare(&find(database, query.tenant.as_deref(), &name).await?, None).await?;
             Ok(Empty {})
+        })
+        .on(async |context, endpoints::RetryReplication(name, query, body)| {
+            let (database, key) = (context.database()?, object_key(&body.key)?);
+            database.imports.remotes().compare(&find(database, query.tenant.as_deref(), &name).await?, Some(key)).await?;
+            Ok(Empty {})
+        })
+        .on(async |context, endpoints::VerifyReplica(name, query, body)| {
+            let database = context.database()?;
+            let bucket = find(database, query.tenant.as_deref(), &name).await?;
+            Ok(Box::pin(database.imports.remotes().verify(bucket.id, body)).await?)
+        })
+        .on(async |context, endpoints::ScheduleVerification(name, query, body)| {
+            if body.every_seconds.is_some_and(|seconds| !VERIFY_INTERVALS.contains(&seconds)) {
+                return Err(ApiError::invalid("the interval of a verification must be from a minute to a year"));
+            }
+            let database = context.database()?;
+            let bucket = find(database, query.tenant.as_deref(), &name).await?;
+            database.imports.remotes().schedule_verification(&bucket, body.every_seconds.map(Duration::from_secs)).await?;
+            Ok(Empty {})
+        })
+        .on(async |context, endpoints::ListRejectedChanges(name, query)| {
+            rejected(context.database()?, query.tenant.as_deref(), &name, query.after.as_deref()).await
+        })
+        .on(async |context, endpoints::RetryEvents(name, query, body)| {
+            resolve(context.database()?, (&query, &name), body, Resolution::Retry).await
+        })
+        .on(async |context, endpoints::DiscardEvents(name, query, body)| {
+            resolve(context.database()?, (&query, &name), body, Resolution::Discard).await
         })
         .on(async |context, endpoints::ListReplicationFailures(name, query)| {
             let database = context.database()?;
@@ -41,6 +75,10 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 async fn find(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
     find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await
+}
+
+fn object_key(text: &str) -> ApiResult<ObjectKey> {
+    text.parse().map_err(|error| ApiError::invalid(format!("the key is invalid: {error}")))
 }
 
 /// Parses a position that consists of two parts.
@@ -63,18 +101,31 @@ async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> 
         }
     }
     let (mut items, mut tenants) = (Vec::new(), TenantNames::default());
-    for QueueStatus { record, lag } in found {
+    for QueueStatus { record, lag, is_in_trash, destination, prefixes, rejected } in found {
+        let (state, checks, replicates) = (&record.state, &record.state.checks, record.purpose == Purpose::Replication);
+        let (markers, events) = if replicates { (checks.set_aside, 0) } else { (0, checks.set_aside) };
         items.push(Queue {
             tenant: tenants.name(&first.store, record.tenant).await?,
             bucket: record.bucket_name.to_string(),
-            remote: record.remote,
-            replicates: record.purpose == Purpose::Replication,
-            pending: record.state.backlog,
+            remote: record.remote.clone(),
+            replicates,
+            pending: state.backlog + events,
             lag_seconds: lag.map(|lag| lag.as_secs()),
-            dropped: record.state.dropped,
-            failed: record.state.failed,
-            comparing: record.state.needs_comparison(),
-            error: record.state.error.map(|cause| if hides_causes { HIDDEN_CAUSE.to_owned() } else { cause }),
+            dropped: state.dropped,
+            failed: state.failed + markers,
+            comparing: state.needs_comparison(),
+            error: state.error.clone().map(|cause| if hides_causes { HIDDEN_CAUSE.to_owned() } else { cause }),
+            set_aside: checks.set_aside,
+            rejected: rejected.into_iter().filter(|_| !hides_causes).map(|change| rejected_view(&record, change)).collect(),
+            in_trash: is_in_trash,
+            destination: destination.filter(|_| !hides_causes),
+            prefixes,
+            verify_every_seconds: checks.verify_every,
+            verified: checks.verified.map(|last| Verification {
+                time: iso8601(last.time.0),
+                differences: last.differences,
+                extra: last.extra,
+            }),
         });
     }
     Ok(List { items, next: next.map(|(database, queue)| format!("{database}:{queue}")) })
@@ -89,6 +140,49 @@ async fn failures(database: &Database, bucket: &Bucket, after: Option<&str>) -> 
     Ok(List { items: items.collect(), next })
 }
 
+fn rejected_view(queue: &QueueRecord, SetAsideChange { change, cause, is_first }: SetAsideChange) -> RejectedChange {
+    let replicates = queue.purpose == Purpose::Replication;
+    RejectedChange {
+        remote: queue.remote.clone(),
+        replicates,
+        key: change.record.key.to_string(),
+        version_id: change.version_id(queue.bucket).map(|id| id.to_string()),
+        event: change.record.event.name().to_owned(),
+        time: iso8601(change.record.time.0),
+        cause: (is_first || replicates).then_some(cause),
+    }
+}
+
+/// A position is `KEY:SEQUENCE:QUEUE`. The start of a queue has no key.
+async fn rejected(
+    database: &Database,
+    tenant: Option<&str>,
+    bucket: &str,
+    after: Option<&str>,
+) -> ApiResult<List<RejectedChange>> {
+    let (change, queue): (String, u64) = after.map(position).transpose()?.unwrap_or_default();
+    let after = (!change.is_empty()).then(|| position(&change)).transpose()?;
+    let tenant = find_tenant(&database.store, tenant).await?.id;
+    let Some(page) = database.imports.remotes().set_aside((tenant, bucket), (queue, after)).await? else {
+        return Ok(List { items: Vec::new(), next: None });
+    };
+    let (queue, change) = page.next;
+    let next = format!("{}:{queue}", change.map(|(key, sequence)| format!("{key}:{sequence}")).unwrap_or_default());
+    Ok(List { items: page.changes.into_iter().map(|change| rejected_view(&page.queue, change)).collect(), next: Some(next) })
+}
+
+async fn resolve(
+    database: &Database,
+    (query, bucket): (&InTenant, &str),
+    EventSelection { key, remote }: EventSelection,
+    resolution: Resolution,
+) -> ApiResult<ResolvedEvents> {
+    let (tenant, key) =
+        (find_tenant(&database.store, query.tenant.as_deref()).await?.id, key.as_deref().map(object_key).transpose()?);
+    let selection = Selection { tenant, bucket, remote: remote.as_deref(), key };
+    Ok(ResolvedEvents { events: Box::pin(database.imports.remotes().resolve_events(selection, resolution)).await? })
+}
+
 /// A rewind adds versions, which count towards the tenant's size.
 async fn check_size_quota(database: &Database, bucket: &Bucket) -> ApiResult<()> {
     match database.metering.tenant_limits(bucket.tenant).await?.size {
@@ -101,25 +195,22 @@ async fn check_size_quota(database: &Database, bucket: &Bucket) -> ApiResult<()>
 }
 
 async fn rewind(database: &Database, bucket: &Bucket, request: RewindBucket) -> ApiResult<Rewind> {
-    let (RewindBucket { to, prefix, apply, after }, now) = (request, wall_time());
+    let (RewindBucket { to, prefix, apply, after, restart }, now) = (request, wall_time());
     let to = cairn_config::value::past_time(&to, Duration::from_millis(now.0));
     let to = WallTime(to.map_err(|error| ApiError::invalid(format!("the time is invalid: {error}")))?.as_millis() as u64);
-    if to.0 < bucket.created_ms && !bucket.is_imported() {
-        let (to, created) = (iso8601(to.0), iso8601(bucket.created_ms));
-        return Err(ApiError::invalid(format!(
-            "the bucket was created at {created}, so a rewind to {to} would hide every object"
-        )));
-    }
     let store = database.stores.get(bucket.id.database())?;
     let step = if apply {
-        store.rewind(bucket, to, &prefix, now).await
+        store.rewind(bucket, (to, &prefix), restart, after, now).await
     } else {
-        store.preview_rewind(bucket, (to, &prefix), after, now).await
+        store.preview_rewind(bucket, (to, &prefix), restart, after, now).await
     };
     let step = step.map_err(|error| match error {
         StoreError::PreconditionFailed => ApiError::new(FailureCode::InUse, "another rewind of this bucket is running"),
         StoreError::QuotaExceeded => {
             ApiError::new(FailureCode::InUse, "the bucket's quota is exceeded; raise it with `cairn admin bucket set-quota`")
+        }
+        StoreError::BucketState(why) if to.0 < bucket.created_ms && !bucket.is_imported() => {
+            ApiError::invalid(format!("{why}. The bucket was created at {}", iso8601(bucket.created_ms)))
         }
         other => other.into(),
     })?;
@@ -134,5 +225,6 @@ async fn rewind(database: &Database, bucket: &Bucket, request: RewindBucket) -> 
         skipped: step.skipped,
         uncertain: step.uncertain,
         may_be_incomplete: step.may_be_incomplete,
+        complete_since: step.complete_since.map(iso8601),
     })
 }

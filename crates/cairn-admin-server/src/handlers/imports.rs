@@ -73,8 +73,8 @@ async fn start(database: &Database, request: NewImport) -> ApiResult<Import> {
 impl From<RemoteError> for ApiError {
     fn from(error: RemoteError) -> Self {
         match error {
-            RemoteError::Unavailable(why) => Self::unavailable(why),
-            RemoteError::Invalid(why) | RemoteError::Untransferable(why) => Self::invalid(why),
+            RemoteError::Unavailable(why) | RemoteError::Busy(why) => Self::unavailable(why),
+            RemoteError::Invalid(why) | RemoteError::Refused(why) | RemoteError::Untransferable(why) => Self::invalid(why),
             RemoteError::NotFound(why) => Self::not_found(why),
             RemoteError::Conflict(why) => Self::new(FailureCode::InUse, why),
             RemoteError::Store(StoreError::QuotaExceeded) => Self::new(

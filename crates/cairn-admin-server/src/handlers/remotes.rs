@@ -1,6 +1,8 @@
 //! Remotes. `cairn-remote` checks and stores them.
 
-use cairn_admin_api::{AddedRemote, Empty, KafkaTopic, List, NewRemote, Remote, RemoteChange, RemoteGrant, Secret, endpoints};
+use cairn_admin_api::{
+    AddedRemote, KafkaTopic, List, NewRemote, Remote, RemoteChange, RemoteGrant, RemovedRemote, Secret, endpoints,
+};
 use cairn_remote::{Added, Definition, VIRTUAL_HOST};
 use cairn_types::records::{self, RemoteRecord, RemoteService};
 use cairn_types::{BucketName, TenantId};
@@ -30,7 +32,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
         .on(async |context, endpoints::AddRemote(body)| Box::pin(add(context.database()?, body)).await)
         .on(async |context, endpoints::RemoveRemote(name)| {
-            Ok(context.database()?.imports.remove_remote(&name).await.map(|()| Empty {})?)
+            Ok(RemovedRemote { discarded: context.database()?.imports.remove_remote(&name).await? })
         })
         .on(async |context, endpoints::ChangeRemote(name, body)| Box::pin(change(context.database()?, name, body)).await)
 }
@@ -49,6 +51,7 @@ async fn add(database: &Database, request: NewRemote) -> ApiResult<AddedRemote> 
         ca,
         mut allow,
         backlog_limit,
+        omit_tags,
         replace,
     } = request;
     let (remotes, secret) = (database.imports.remotes(), secret.map(|secret| secret.0.trim().to_owned()));
@@ -92,6 +95,9 @@ async fn add(database: &Database, request: NewRemote) -> ApiResult<AddedRemote> 
     };
     let backlog_max = check_backlog(backlog_limit.unwrap_or(BACKLOG_DEFAULT))?;
     let is_s3 = matches!(service, RemoteService::S3 { .. });
+    if omit_tags && !is_s3 {
+        return Err(ApiError::invalid("only an S3 remote can omit tags"));
+    }
     // A request that names no tenant means the default one. That must not give it a remote that belongs to others.
     if let Some(old) = remotes.record(&name).await?.filter(|old| !(is_s3 && old.grants.is_empty()))
         && !old.grants.iter().any(|grant| grant.tenant.is_none_or(|tenant| tenant == TenantId::DEFAULT))
@@ -99,7 +105,8 @@ async fn add(database: &Database, request: NewRemote) -> ApiResult<AddedRemote> 
         allow.retain(|grant| grant.tenant.is_some());
     }
     let grants = grants(database, allow, is_s3).await?;
-    let added = remotes.add(&name, Definition { service, ca, secret, grants, backlog_max }, replace).await?;
+    let added =
+        remotes.add(&name, Definition { service, ca, secret, grants, backlog_max, omits_tags: omit_tags }, replace).await?;
     Ok(AddedRemote { secret: generated, ..added_view(database, name, added).await? })
 }
 
@@ -115,6 +122,7 @@ async fn change(database: &Database, name: String, mut request: RemoteChange) ->
             let is_virtual = request.virtual_hosted.take().unwrap_or(url.contains(VIRTUAL_HOST));
             *url = s3_url(&request.s3.take().unwrap_or_else(|| url.clone()), is_virtual);
             *region = request.region.take().map_or_else(|| region.clone(), trimmed);
+            new.omits_tags = request.omit_tags.take().unwrap_or(new.omits_tags);
             if let Some(credentials) = request.credentials.take() {
                 (*access_key_id, secret) = (trimmed(credentials.access_key_id), Some(credentials.secret_access_key));
             }
@@ -226,5 +234,6 @@ async fn view(database: &Database, name: String, record: RemoteRecord) -> ApiRes
         allow,
         backlog_limit: record.backlog_max,
         has_ca: record.ca.is_some(),
+        omit_tags: record.omits_tags,
     })
 }

@@ -1,6 +1,8 @@
 //! The queues of changes for notifications and replication (ADR 43).
 
-use cairn_types::records::{ChangeRecord, ChangedVersion, QueueRecord};
+use std::collections::BTreeSet;
+
+use cairn_types::records::{ChangeRecord, ChangedVersion, QueueRecord, ReplicaSample, Verification};
 use cairn_types::{BucketId, ObjectKey, VersionId, WallTime};
 
 use super::{ListAfter, Page};
@@ -18,6 +20,9 @@ pub trait ChangeCatalog {
     /// Reads a queue and its oldest changes, in one snapshot.
     fn changes(&self, request: ListChanges) -> CatalogFuture<'_, QueuePage>;
 
+    /// Lists the changes that are set aside, by key and then in order (N7).
+    fn set_aside(&self, request: ListSetAside) -> CatalogFuture<'_, Page<SetAsideChange>>;
+
     /// Deletes changes and updates the queue's state. A queue that no longer exists is not an error.
     fn update_queue(&self, request: UpdateQueue) -> CatalogFuture<'_, ()>;
 }
@@ -27,7 +32,7 @@ pub trait ChangeCatalog {
 pub struct ListChanges {
     /// The queue's ID.
     pub queue: u64,
-    /// Lists only higher sequence numbers. A delivery must pass 0, because commits can still add lower ones (N2).
+    /// Lists only higher sequence numbers. A delivery of events must pass 0, because commits can still add lower ones (N2).
     pub after: u64,
     /// The maximum number of changes.
     pub limit: u32,
@@ -40,6 +45,8 @@ pub struct QueuePage {
     pub queue: Option<QueueRecord>,
     /// The changes, in the order of their sequence numbers.
     pub changes: Vec<Change>,
+    /// The sequence numbers of the events that must wait for an earlier one that is set aside (N7).
+    pub held: BTreeSet<u64>,
 }
 
 impl QueuePage {
@@ -61,6 +68,12 @@ pub struct Change {
 }
 
 impl Change {
+    /// Its key and its sequence number.
+    #[must_use]
+    pub fn id(&self) -> ChangeId {
+        (self.record.key.clone(), self.sequence)
+    }
+
     /// The ID of the version or delete marker; `None` if the bucket was never versioned.
     #[must_use]
     pub fn version_id(&self, bucket: BucketId) -> Option<VersionId> {
@@ -71,6 +84,31 @@ impl Change {
             ChangedVersion::Id(id) => Some(id),
         }
     }
+}
+
+/// Identifies a change by its key and its sequence number.
+pub type ChangeId = (ObjectKey, u64);
+
+/// See [`ChangeCatalog::set_aside`].
+#[derive(Debug, Clone)]
+pub struct ListSetAside {
+    /// The queue's ID.
+    pub queue: u64,
+    /// Lists only later changes.
+    pub after: Option<ChangeId>,
+    /// The maximum number of changes.
+    pub limit: u32,
+}
+
+/// A change that is set aside.
+#[derive(Debug, Clone)]
+pub struct SetAsideChange {
+    /// The change.
+    pub change: Change,
+    /// Why the remote rejected it, or an earlier change of its key.
+    pub cause: String,
+    /// Whether it is the earliest of its key.
+    pub is_first: bool,
 }
 
 /// See [`ChangeCatalog::update_queue`].
@@ -95,6 +133,28 @@ pub enum QueueUpdate {
     Report(u64, Option<String>),
     /// A version could not be replicated.
     Failed,
+    /// A version that had failed was replicated.
+    Recovered,
+    /// The remote has rejected this change, for this cause (N7).
+    Reject(Box<Change>, String),
+    /// Sets aside those of these events that must still wait for an earlier one.
+    Hold(Vec<Change>),
+    /// Returns changes that are set aside to the queue.
+    Release(Vec<ChangeId>),
+    /// Deletes changes that are set aside, and counts them as dropped.
+    Discard(Vec<ChangeId>),
+    /// Asks replication to retry one key.
+    Retry(ObjectKey),
+    /// Replaces the sample, unless the replication has left this epoch (N8).
+    Sample(u64, Option<ReplicaSample>),
+    /// Records a verification, unless the replication has left this epoch.
+    Verified(u64, Verification),
+    /// Sets the interval of the scheduled verification, in seconds.
+    Schedule(Option<u64>),
+    /// Derives the subscriptions of the replication rules again. Release 0.3.0 did not subscribe to deletions.
+    Resubscribe,
+    /// Gives up the changes of a closed queue.
+    Abandon,
     /// Requests a comparison.
     Compare,
     /// Requests a comparison, unless one was requested in this generation of the catalog (P5).

@@ -46,6 +46,10 @@ pub trait ObjectCatalog {
 
     /// Like `list_versions`, with the whole rows.
     fn scan_versions(&self, request: ScanVersions) -> CatalogFuture<'_, Page<(ObjectKey, VersionRow)>>;
+
+    /// The time from which versioning was enabled, and no version that was current then or later has been deleted. `None` if the
+    /// store's format does not record that.
+    fn history_start(&self, bucket: BucketId) -> CatalogFuture<'_, Option<WallTime>>;
 }
 
 /// The data of a version or part.

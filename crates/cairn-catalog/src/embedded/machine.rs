@@ -26,7 +26,9 @@ use super::log::replicated::Replicated;
 use super::log::sequencer::{Context, Machine, Unavailable};
 use super::log::writes::encoded_length;
 use crate::state::{Command, Outcome, Overlay, Query, QueryResult, run_query, sequence};
-use crate::{Backend, BackendCatalog, CatalogError, CatalogFuture, CatalogResult, Fence, Limits, RetireIncarnation};
+use crate::{
+    Backend, BackendCatalog, CatalogError, CatalogFuture, CatalogResult, Fence, Limits, RetireIncarnation, SharedRequester,
+};
 
 /// How often a hung read checks whether reads have failed over to another zone.
 const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -44,7 +46,7 @@ pub struct CatalogMachine {
 #[allow(clippy::large_enum_variant, reason = "nearly all values are the large variant")]
 pub enum LogRequest {
     /// A catalog command.
-    Change(Command),
+    Change(Command, SharedRequester),
     /// Reports that this zone's state is unreadable, so that reads fail over to another zone.
     Failover(Arc<dyn KeyValue>, Unreadable),
 }
@@ -66,8 +68,13 @@ impl CatalogMachine {
     }
 
     /// The outer error is a failure of the key-value store. It leaves none of the command's writes in the batch.
-    fn run(&self, batch: &mut PendingBatch, command: Command) -> Result<CatalogResult<Outcome>, KeyValueError> {
-        let sequenced = sequence(&batch.view, &batch.pending, &self.limits, batch.now, command);
+    fn run(
+        &self,
+        batch: &mut PendingBatch,
+        command: Command,
+        requester: SharedRequester,
+    ) -> Result<CatalogResult<Outcome>, KeyValueError> {
+        let sequenced = sequence(&batch.view, &batch.pending, &self.limits, batch.now, command, requester);
         if let Some(unreadable) = batch.view.failure() {
             return Err(unreadable.into());
         }
@@ -90,7 +97,7 @@ impl Machine for CatalogMachine {
 
     fn evaluate(&self, batch: &mut PendingBatch, request: &LogRequest) -> Result<CatalogResult<Outcome>, KeyValueError> {
         match request {
-            LogRequest::Change(command) => self.run(batch, command.clone()),
+            LogRequest::Change(command, requester) => self.run(batch, command.clone(), requester.clone()),
             LogRequest::Failover(state, unreadable) if Arc::ptr_eq(state, &batch.state) => Err(unreadable.clone().into()),
             LogRequest::Failover(..) => {
                 Ok(Err(CatalogError::Refused("reads have already failed over to another zone".to_owned())))
@@ -101,7 +108,7 @@ impl Machine for CatalogMachine {
     fn retire(&self, batch: &mut PendingBatch, zone: ZoneIndex, incarnation: Incarnation) -> Result<(), KeyValueError> {
         // The log's marks and the rows must change together, or lost copies would count as present (B2).
         let retirement = Command::RetireIncarnation(RetireIncarnation { zone, incarnation, spares_last_copies: false });
-        self.run(batch, retirement)?.map(|_| ()).map_err(|error| KeyValueError::Stalled { detail: error.to_string() })
+        self.run(batch, retirement, None)?.map(|_| ()).map_err(|error| KeyValueError::Stalled { detail: error.to_string() })
     }
 
     fn size_bytes(&self, batch: &PendingBatch) -> usize {
@@ -176,7 +183,7 @@ impl LogMachine {
         if command.adds_data() && !self.has_free_space.load(Ordering::Relaxed) {
             return Err(CatalogError::OutOfSpace("the remaining space on the zones' disks is reserved for deletions".to_owned()));
         }
-        match tokio::time::timeout(self.wait_max, self.log.submit(LogRequest::Change(command))).await {
+        match tokio::time::timeout(self.wait_max, self.log.submit(LogRequest::Change(command, crate::requester()))).await {
             Ok(Ok(result)) => result,
             Ok(Err(Unavailable::Refused(reason))) => Err(CatalogError::Unavailable(reason)),
             Ok(Err(Unavailable::Unknown(reason))) => Err(CatalogError::OutcomeUnknown(reason)),

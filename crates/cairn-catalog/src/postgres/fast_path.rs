@@ -4,7 +4,7 @@
 //! the [`allow_list`]. A declined command has changed nothing, and the state machine runs it.
 
 use cairn_types::codec::Record;
-use cairn_types::records::{AbandonedRecord, Event, Extent, ManifestId, Versioning, encrypted_length};
+use cairn_types::records::{AbandonedRecord, Event, Extent, ManifestId, Requester, Versioning, encrypted_length};
 use cairn_types::{BucketId, ETag, ObjectKey, SessionId, StoreFormat, VersionId, WallTime};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -31,6 +31,8 @@ use crate::{
 const ATTEMPTS_MAX: u32 = 4;
 /// The SQLSTATE with which `other_case` declines a command.
 const DECLINED: &str = "CN003";
+/// A change ends with its requester only if every gateway can read that (U1).
+const HAS_FORMAT_4: &str = "key = 'format' AND value >= int8send(4::bigint)";
 /// The `status` of a statement that has committed, and of one that found nothing to delete.
 const COMMITTED: i16 = 0;
 const UNCHANGED: i16 = 1;
@@ -151,7 +153,11 @@ impl FastPath<'_> {
         if let Some((key, version)) = change {
             let (event, etag) = version.map(|(event, etag)| (event as i32, etag)).unzip();
             all.extend(parameters![bucket_key, key.as_bytes().to_vec(), event, [encode(&key), encode(&etag)].concat()]);
-            let rest = placeholders(all.len() - 3, all.len());
+            let mut rest = placeholders(all.len() - 3, all.len());
+            if let Some(requester) = crate::requester() {
+                all.extend(parameters![encode(&Some(Requester::clone(&requester)))]);
+                rest = format!("{rest} || coalesce((SELECT ${}::bytea FROM meta WHERE {HAS_FORMAT_4}), '')", all.len());
+            }
             text = format!("{text}, LATERAL log_change(r.status, r.sequence, r.wall_ms, r.kept, r.length, {rest})");
         }
         let statement = connection.statement(&text).await?;

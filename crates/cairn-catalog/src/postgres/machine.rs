@@ -194,11 +194,11 @@ impl Backend for PostgresMachine {
         // by then is dropped.
         let (caller, response) = oneshot::channel();
         let (inner, running) = (self.inner.clone(), self.inner.running.clone());
-        cairn_jobs::spawn_bounded(async move {
+        cairn_jobs::spawn_bounded(crate::on_behalf_of(crate::requester(), async move {
             let result = inner.run(command, &caller).await;
             drop(running);
             let _ = caller.send(result);
-        });
+        }));
         Box::pin(async {
             response.await.unwrap_or_else(|_| Err(CatalogError::OutcomeUnknown("the commit was aborted".to_owned())))
         })
@@ -360,7 +360,7 @@ impl Inner {
         }
         cache.store(tables::META, Bytes::from_static(tables::META_TIME), Some(tables::number_value(now.catalog.0)));
         for _ in 0..EVALUATIONS_MAX {
-            let sequenced = sequence(&cache, &Overlay::default(), &self.limits, now, command.clone());
+            let sequenced = sequence(&cache, &Overlay::default(), &self.limits, now, command.clone(), crate::requester());
             if cache.is_missing() {
                 fetch_missing(connection, &mut cache, Purpose::Write).await?;
                 continue;

@@ -44,11 +44,12 @@ impl Prefetch {
         }
     }
 
-    /// Adds a bucket's record, usage and subscribers, which every write to it reads.
+    /// Adds a bucket's record, usage and subscribers, and the store format, which every write to it reads.
     fn bucket(&mut self, bucket: BucketId) {
         self.point(tables::BUCKETS, tables::bucket_key(bucket));
         self.point(tables::USAGE, tables::bucket_key(bucket));
         self.point(tables::SUBSCRIBERS, tables::bucket_key(bucket));
+        self.meta(tables::META_FORMAT);
     }
 
     fn meters(&mut self, bucket: &MeteredBucket, hour: Hour) {
@@ -274,6 +275,10 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
             all.meta(tables::META_FORMAT);
             all.with_prefix(tables::DEMANDS, &[], 2048);
         }
+        Command::UpdateQueue(request) if request.update.is_some() => {
+            all.meta(tables::META_FORMAT);
+            all.point(tables::QUEUES, tables::number_value(request.queue));
+        }
         Command::SaveNote(request) => all.note(&request.name),
         Command::SaveNoteEntries(request) => {
             all.meta(tables::META_FORMAT);
@@ -297,6 +302,7 @@ fn deletions(all: &mut Prefetch, bucket: BucketId, targets: &[crate::DeleteTarge
         all.current(bucket, &target.key);
         if let Some(id) = target.version_id {
             all.version(bucket, &target.key, id);
+            all.with_prefix(tables::HISTORY_STARTS, &tables::bucket_key(bucket), 2);
             // The version that may become current next.
             all.with_prefix(tables::NONCURRENT, &tables::rows_of_key(bucket, target.key.as_bytes()), 4);
         } else {
@@ -310,6 +316,7 @@ fn lifecycle_actions(all: &mut Prefetch, request: &ApplyLifecycle) {
     all.bucket(bucket);
     all.meta(tables::META_UNREVIEWED_LOSS);
     all.zones();
+    all.with_prefix(tables::HISTORY_STARTS, &tables::bucket_key(bucket), 2);
     all.point(tables::LIFECYCLE, tables::bucket_key(bucket));
     all.point(tables::BUCKET_CONFIG, tables::bucket_config_key(bucket, lifecycle::KIND));
     all.point(tables::BUCKET_CONFIG, tables::bucket_config_key(bucket, subscribers::REPLICATION));

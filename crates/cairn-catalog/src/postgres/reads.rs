@@ -28,6 +28,7 @@ pub(super) fn access_for(query: &Query) -> Access {
         | Query::Imports(_)
         | Query::WaitingQueues(_)
         | Query::Changes(_)
+        | Query::SetAside(_)
         | Query::BlobPage(_)
         | Query::IncompleteBlobs(_)
         | Query::AreReferenced(_)

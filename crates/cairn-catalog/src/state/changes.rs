@@ -8,16 +8,18 @@ use std::ops::Bound;
 use bytes::Bytes;
 use cairn_types::codec::Record;
 use cairn_types::records::{
-    ChangeRecord, ChangedVersion, Event, Purpose, QueueRecord, SubscribersRecord, VersionSummary, Versioning,
+    ChangeRecord, ChangedVersion, Event, Kind, Purpose, QueueRecord, SubscribersRecord, VersionSummary, Versioning,
 };
-use cairn_types::{BucketId, VersionId};
+use cairn_types::{BucketId, StoreFormat, VersionId};
 
 use super::directory::bucket_record;
 use super::listing::object_key;
 use super::reader::{StateReader, record, skip_within};
 use super::tables::{CHANGES, Key, QUEUES, SUBSCRIBERS, bucket_key, number_value, read_number};
 use super::transaction::Transaction;
+use super::upgrade::format;
 use super::versions::version_id;
+use super::{set_aside, subscribers};
 use crate::{CatalogResult, Change, ListAfter, ListChanges, Page, QueuePage, QueueUpdate, UpdateQueue};
 
 /// The most queues that one query seeks. On PostgreSQL, each costs a round trip.
@@ -72,7 +74,10 @@ pub(super) fn log(
         id => ChangedVersion::Id(id),
     };
     let (length, etag) = (object.map_or(0, |version| version.length), object.map(|version| version.etag));
-    let row = ChangeRecord { event, version, time: transaction.now().wall, length, key: object_key(key)?, etag }.encode();
+    let has_requester = transaction.requester.is_some() && format(transaction)? >= StoreFormat::V4;
+    let requester = transaction.requester.as_deref().filter(|_| has_requester).cloned();
+    let row =
+        ChangeRecord { event, version, time: transaction.now().wall, length, key: object_key(key)?, etag, requester }.encode();
     for queue in queues {
         transaction.put(CHANGES, change_key(queue, sequence), row.clone());
     }
@@ -82,7 +87,9 @@ pub(super) fn log(
 /// Stores a queue's record, and whether it has work besides its changes.
 pub(super) fn save(transaction: &mut Transaction<'_>, id: u64, queue: &QueueRecord) {
     transaction.put_record(QUEUES, number_value(id), queue);
-    if queue.is_closed || queue.state.needs_comparison() {
+    // Events that are set aside count towards the backlog, which the queue's worker limits (N3).
+    let has_backlog = queue.state.checks.set_aside > 0 && queue.purpose != Purpose::Replication;
+    if queue.is_closed || queue.state.needs_comparison() || has_backlog {
         transaction.put(CHANGES, change_key(id, 0), Bytes::new());
     } else {
         transaction.delete(CHANGES, change_key(id, 0));
@@ -98,20 +105,26 @@ fn after(reader: &(impl StateReader + ?Sized), queue: u64, sequence: u64) -> imp
 }
 
 /// Whether a queue has delivered the change with this sequence number. The caller holds the lock of that change's key.
-pub(super) fn has_delivered(reader: &impl StateReader, queue: u64, sequence: u64) -> CatalogResult<bool> {
+pub(super) fn has_delivered(reader: &impl StateReader, queue: u64, key: &[u8], sequence: u64) -> CatalogResult<bool> {
     // The row comes first, because the commit that drops it also requests the comparison.
     let is_queued = reader.get(CHANGES, &change_key(queue, sequence))?.is_some();
     let found: Option<QueueRecord> = record(reader, QUEUES, &number_value(queue))?;
-    Ok(!is_queued && found.is_none_or(|queue| !queue.state.needs_comparison()))
+    let Some(QueueRecord { state, .. }) = found.filter(|_| !is_queued) else { return Ok(!is_queued) };
+    Ok(!state.needs_comparison() && (state.checks.set_aside == 0 || !set_aside::contains(reader, queue, key, sequence)?))
 }
 
 /// See [`crate::ChangeCatalog::changes`].
 pub(super) fn list(reader: &dyn StateReader, limit_max: u32, request: ListChanges) -> CatalogResult<QueuePage> {
     let changes = after(reader, request.queue, request.after).take(request.limit.min(limit_max) as usize);
-    Ok(QueuePage {
-        changes: changes.collect::<CatalogResult<_>>()?,
-        queue: record(reader, QUEUES, &number_value(request.queue))?,
-    })
+    let changes: Vec<Change> = changes.collect::<CatalogResult<_>>()?;
+    let queue: Option<QueueRecord> = record(reader, QUEUES, &number_value(request.queue))?;
+    let held = match &queue {
+        Some(QueueRecord { purpose: Purpose::Notifications(_), state, .. }) if state.checks.set_aside > 0 => {
+            set_aside::held(reader, request.queue, &changes)?
+        }
+        _ => BTreeSet::new(),
+    };
+    Ok(QueuePage { queue, changes, held })
 }
 
 /// See [`crate::ChangeCatalog::queues`].
@@ -133,6 +146,22 @@ pub(super) fn waiting(reader: &dyn StateReader, mut after: u64) -> CatalogResult
     Ok(Page { is_truncated: entries.len() == SEEKS_MAX, entries })
 }
 
+/// What an update needs of the store's format (U1).
+pub(super) fn kind_of(request: &UpdateQueue) -> Option<Kind> {
+    let name = match request.update.as_ref()? {
+        QueueUpdate::Reject(..) => "setting a rejected change aside",
+        QueueUpdate::Schedule(Some(_)) => "a scheduled verification",
+        _ => return None,
+    };
+    Some(Kind { number: 0, name, since: StoreFormat::V4 })
+}
+
+/// Whether the result of a check can be stored, and is still about the bucket's destination.
+fn is_current(transaction: &Transaction<'_>, bucket: BucketId, epoch: u64) -> CatalogResult<bool> {
+    Ok(format(transaction)? >= StoreFormat::V4
+        && subscribers::replication(transaction, bucket)?.is_some_and(|rules| rules.epoch() == epoch))
+}
+
 /// See [`crate::ChangeCatalog::update_queue`].
 pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) -> CatalogResult<()> {
     let UpdateQueue { bucket: _, queue: id, remove, update } = request;
@@ -151,6 +180,30 @@ pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) ->
         }
         QueueUpdate::Report(backlog, error) => (state.backlog, state.error) = (backlog, error),
         QueueUpdate::Failed => state.failed += 1,
+        QueueUpdate::Recovered => state.failed = state.failed.saturating_sub(1),
+        QueueUpdate::Reject(change, cause) => set_aside::reject(transaction, (id, &mut queue), &change, cause)?,
+        QueueUpdate::Hold(changes) => set_aside::hold(transaction, (id, &mut queue), &changes)?,
+        QueueUpdate::Release(changes) => {
+            for (sequence, row) in set_aside::take(transaction, (id, &mut queue), &changes)? {
+                transaction.put(CHANGES, change_key(id, sequence), row);
+            }
+        }
+        QueueUpdate::Discard(changes) => {
+            let count = set_aside::take(transaction, (id, &mut queue), &changes)?.len();
+            queue.state.dropped += count as u64;
+        }
+        QueueUpdate::Retry(key) if is_replication => {
+            let (event, version, sequence) = (Event::RETRY, ChangedVersion::Unversioned, transaction.next_sequence()?);
+            let change = ChangeRecord { event, version, time: now, length: 0, key, etag: None, requester: None };
+            transaction.put_record(CHANGES, change_key(id, sequence), &change);
+        }
+        QueueUpdate::Sample(epoch, sample) if is_current(transaction, queue.bucket, epoch)? => state.checks.sample = sample,
+        QueueUpdate::Verified(epoch, result) if is_current(transaction, queue.bucket, epoch)? => {
+            state.checks.verified = state.checks.verified.filter(|last| last.time > result.time).or(Some(result));
+        }
+        QueueUpdate::Schedule(interval) => state.checks.verify_every = interval,
+        QueueUpdate::Resubscribe => return subscribers::resubscribe(transaction, queue.bucket),
+        QueueUpdate::Abandon if queue.is_closed => queue.purpose = Purpose::Discarded,
         QueueUpdate::Compare if is_replication => state.request_comparison(now),
         QueueUpdate::Restored(generation) if is_replication && generation != state.generation => {
             state.generation = generation;
@@ -164,14 +217,15 @@ pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) ->
             }
             state.comparing = position.map(|key| (request, Some(key)));
         }
-        QueueUpdate::Delete if queue.is_closed => {
+        QueueUpdate::Delete if queue.is_closed && state.checks.set_aside == 0 => {
             if after(transaction, id, 0).next().transpose()?.is_none() {
                 transaction.delete(QUEUES, number_value(id));
                 transaction.delete(CHANGES, change_key(id, 0));
             }
             return Ok(());
         }
-        QueueUpdate::Compare | QueueUpdate::Restored(_) | QueueUpdate::Compared(..) | QueueUpdate::Delete => return Ok(()),
+        // Its condition does not hold.
+        _ => return Ok(()),
     }
     save(transaction, id, &queue);
     Ok(())

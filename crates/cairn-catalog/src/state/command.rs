@@ -3,14 +3,16 @@
 use bytes::Bytes;
 use cairn_types::records::{BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, QueueRecord, UsageRecord, VersionRow};
 use cairn_types::records::{MeterRecord, SizeSample};
-use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId};
+use cairn_types::{
+    AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId, WallTime,
+};
 
 use super::quota::QuotaCheck;
 use super::reader::StateReader;
 use super::tables::{META_EPOCH, META_TIME};
 use super::transaction::{Transaction, meta};
 use super::{blobs, directory, listing, migration, notes, queries, sessions, store_settings, upgrade, uploads, versions, zones};
-use super::{changes, conversion, imports, lifecycle, metering};
+use super::{changes, conversion, history, imports, lifecycle, metering, set_aside};
 use crate::{
     AccessKeyName, AddLocatorsBatch, AddOutcome, AdoptTenant, AdvanceRebuild, AssignedNumbers, BlobPage, CatalogError,
     CatalogResult, ChangeVersion, Changed, ChunkLocation, ClearLocatorsBatch, CloseSilentSessions, CompleteUpload,
@@ -28,7 +30,7 @@ use crate::{ApplyLifecycle, LifecycleApplied, LifecycleBuckets, LifecycleScan, S
 use crate::{ChangeStoreSetting, ListStoreSettings, StoreSettingName};
 use crate::{ConvertBlob, ListNoteEntries, NoteEntries, SaveNoteEntries};
 use crate::{ImportKey, ImportedKeys, ListImportedKeys, SaveImport};
-use crate::{ListChanges, QueuePage, ScanVersions, UpdateQueue};
+use crate::{ListChanges, ListSetAside, QueuePage, ScanVersions, SetAsideChange, UpdateQueue};
 
 /// Declares an enum of requests and the enum of their results.
 macro_rules! operations {
@@ -147,6 +149,8 @@ operations! {
     Queues(ListAfter<u64>) -> Page<(u64, QueueRecord)>;
     WaitingQueues(u64) -> Page<u64>;
     Changes(ListChanges) -> QueuePage;
+    SetAside(ListSetAside) -> Page<SetAsideChange>;
+    HistoryStart(BucketId) -> Option<WallTime>;
     Blobs(Vec<BlobId>) -> Vec<Option<FoundBlob>>;
     BlobPage(ListBlobs) -> BlobPage<BlobId>;
     IncompleteBlobs(ListIncomplete) -> BlobPage<IncompletePosition>;
@@ -326,6 +330,8 @@ pub fn run_query(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, qu
         Query::BlobsPendingDeletion(request) => {
             QueryResult::BlobsPendingDeletion(queries::pending_deletion(reader, page, time()?, &request)?)
         }
+        Query::SetAside(request) => QueryResult::SetAside(set_aside::list(reader, page, &request)?),
+        Query::HistoryStart(bucket) => QueryResult::HistoryStart(history::start(reader, bucket)?),
         Query::Sessions(()) => QueryResult::Sessions(sessions::view(reader)?),
         Query::Leases(()) => QueryResult::Leases(sessions::leases(reader)?),
         Query::NoteEntries(request) => QueryResult::NoteEntries(notes::entries(reader, page, &request)?),

@@ -9,9 +9,9 @@ use cairn_types::{AccountId, BucketId, BucketName, CatalogTime, TenantId};
 use super::bucket_config;
 use super::reader::{StateReader, Table, queue_with_prefix, record, rows_with_prefix};
 use super::tables::{
-    ACCESS_KEYS, ACCOUNT_BUCKETS, ACCOUNT_KEYS, ACCOUNTS, BUCKET_NAMES, BUCKETS, CURRENT, Key, NONCURRENT, RETAINED,
-    TENANT_ACCOUNTS, TENANT_NAMES, TENANTS, UPLOADS, USAGE, account_key, bucket_key, bucket_name_key, number_value, prefix_end,
-    read_number, read_retained_key, read_upload_key, tenant_key,
+    ACCESS_KEYS, ACCOUNT_BUCKETS, ACCOUNT_KEYS, ACCOUNTS, BUCKET_NAMES, BUCKETS, CURRENT, HISTORY_STARTS, Key, NONCURRENT,
+    RETAINED, TENANT_ACCOUNTS, TENANT_NAMES, TENANTS, UPLOADS, USAGE, account_key, bucket_key, bucket_name_key, number_value,
+    prefix_end, read_number, read_retained_key, read_upload_key, tenant_key,
 };
 use super::transaction::Transaction;
 use super::uploads::abandon;
@@ -450,9 +450,10 @@ pub(super) fn delete_bucket(transaction: &mut Transaction<'_>, request: DeleteBu
     transaction.delete(BUCKETS, bucket_key(id));
     transaction.delete(USAGE, bucket_key(id));
     bucket_config::delete_all(transaction, id)?;
-    let days: Vec<_> = rows_with_prefix(transaction, RETAINED, &prefix).collect::<CatalogResult<_>>()?;
-    for (day, _) in days {
-        transaction.delete(RETAINED, day);
+    for table in [RETAINED, HISTORY_STARTS] {
+        for (time, _) in rows_with_prefix(transaction, table, &prefix).collect::<CatalogResult<Vec<_>>>()? {
+            transaction.delete(table, time);
+        }
     }
     // In a sharded store, the name may be in another database.
     let name = bucket_name_key(record.tenant, record.name.as_str().as_bytes());
@@ -544,6 +545,10 @@ pub(super) fn set_versioning(transaction: &mut Transaction<'_>, request: SetVers
         return Err(CatalogError::BucketState(
             "The bucket has a replication configuration. Delete it before you suspend versioning",
         ));
+    }
+    if request.versioning == Versioning::Enabled {
+        // Until now, writes and deletions have destroyed versions.
+        super::history::gap_until(transaction, request.bucket, transaction.now().wall)?;
     }
     record.versioning = request.versioning;
     record.revision += 1;

@@ -216,6 +216,9 @@ impl Batch {
         if action == Action::Remove || (action == Action::Expire && self.versioning == Versioning::Unversioned) {
             changes::log(transaction, bucket, key, Event::Expire, Subject::Removed(row_id(&row)))?;
         }
+        if let (Action::Remove, Standing::Noncurrent { since, .. }) = (action, standing) {
+            super::history::gap_until(transaction, bucket, since.wall)?;
+        }
         match (action, row) {
             (Action::Remove, row) => remove_noncurrent(transaction, bucket, key, row, false)?,
             (Action::Expire, VersionRow::Version(version)) if self.versioning == Versioning::Unversioned => {
@@ -249,7 +252,7 @@ impl Batch {
                 Candidate::of(key, version).status(Some(rules)).is_some_and(ReplicationStatus::is_outstanding)
             }
             VersionRow::Marker(marker) => {
-                rules.covers_marker(key, marker.sequence) && !changes::has_delivered(reader, rules.queue, marker.sequence)?
+                rules.covers_marker(key, marker.sequence) && !changes::has_delivered(reader, rules.queue, key, marker.sequence)?
             }
         })
     }

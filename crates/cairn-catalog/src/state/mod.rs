@@ -16,6 +16,7 @@ mod command;
 mod conditions;
 mod conversion;
 mod directory;
+mod history;
 pub(crate) mod imports;
 mod keys;
 pub(crate) mod lifecycle;
@@ -28,6 +29,7 @@ pub(crate) mod quota;
 pub mod reader;
 mod row;
 mod sessions;
+mod set_aside;
 mod store_settings;
 pub(crate) mod subscribers;
 pub mod tables;
@@ -65,8 +67,16 @@ pub struct Sequenced {
 
 /// Evaluates one command. `pending` holds the writes of all earlier commands that `reader` does not show yet.
 #[must_use]
-pub fn sequence(reader: &dyn StateReader, pending: &Overlay, limits: &Limits, now: Now, command: Command) -> Sequenced {
+pub fn sequence(
+    reader: &dyn StateReader,
+    pending: &Overlay,
+    limits: &Limits,
+    now: Now,
+    command: Command,
+    requester: crate::SharedRequester,
+) -> Sequenced {
     let evaluated = Transaction::new(reader, pending, limits, now).and_then(|mut transaction| {
+        transaction.requester = requester;
         let outcome = evaluate(&mut transaction, command)?;
         if transaction.own_bytes() > WRITES_MAX {
             return Err(CatalogError::Refused(format!(

@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use cairn_types::BucketId;
 use cairn_types::codec::Record;
 use cairn_types::records::{
     NotificationRecord, NotificationRule, OfBucket, Purpose, QueueRecord, QueueState, Registered, ReplicationRecord,
     SubscribersRecord, Subscription, Versioning,
 };
+use cairn_types::{BucketId, StoreFormat};
 
 use super::directory::bucket_record;
 use super::reader::{StateReader, record};
@@ -131,14 +131,22 @@ pub(super) fn replication_changes(
             ));
         }
         let old = replication(transaction, bucket)?.filter(|old| (&old.remote, &old.bucket) == (&new.remote, &new.bucket));
+        let verify_every = unused.values().find_map(|queue| queue.state.checks.verify_every);
         let (id, mut queue) = match old.as_ref().and_then(|old| unused.remove_entry(&old.queue)) {
             Some(found) => found,
             None => subscribers.new_queue(transaction, &new.remote)?,
         };
-        new.queue = id;
+        let restarts = old.is_some() && new.restarted == ReplicationRecord::RESTART;
+        (new.queue, new.restarted) = (id, old.as_ref().and_then(|old| old.restarted));
+        queue.state.checks.verify_every = verify_every;
+        // In an older format, the comparison alone finds what the destination lacks.
+        if restarts && super::upgrade::format(transaction)? >= StoreFormat::V4 {
+            new.restarted = Some(transaction.next_sequence()?);
+            (queue.state.checks.sample, queue.state.checks.verified) = (None, None);
+        }
         // The new rules may cover versions that have no change in the queue.
         let covers_existing = new.rules.iter().any(|rule| rule.existing_objects == Some(true));
-        if old.map_or(covers_existing, |old| old.rules != new.rules) {
+        if restarts || old.map_or(covers_existing, |old| old.rules != new.rules) {
             queue.state.request_comparison(transaction.now().wall);
         }
         subscribers.subscriptions.extend(new.subscriptions());
@@ -146,6 +154,18 @@ pub(super) fn replication_changes(
     }
     subscribers.save(transaction, unused);
     Ok(new.map(|record| record.encode()))
+}
+
+/// See [`crate::QueueUpdate::Resubscribe`]. It does not wait for running commits, because it closes no queue.
+pub(super) fn resubscribe(transaction: &mut Transaction<'_>, bucket: BucketId) -> CatalogResult<()> {
+    let Some(rules) = replication(transaction, bucket)? else { return Ok(()) };
+    let mut subscribers = Subscribers::read(transaction, bucket)?;
+    if rules.subscriptions().any(|subscription| !subscribers.subscriptions.contains(&subscription)) {
+        subscribers.subscriptions.retain(|subscription| subscription.queue != rules.queue);
+        subscribers.subscriptions.extend(rules.subscriptions());
+        subscribers.save(transaction, BTreeMap::new());
+    }
+    Ok(())
 }
 
 /// Closes the queues of a deleted bucket. Its notifications are still delivered.

@@ -129,6 +129,8 @@ tables! {
     NULL_VERSIONS = 3, Plain("null_versions"), Copied;
     /// `(bucket, descending day)` → nothing. The days on which retention periods end; the first row is the latest.
     RETAINED = 31, Plain("retained"), Copied;
+    /// `(bucket, descending time)` → nothing. The first row is the time before which the bucket's history may lack versions.
+    HISTORY_STARTS = 46, Plain("history_starts"), Copied;
     /// `(bucket, escaped key, version id)` → the sequence of an imported version or marker, whose id is not derived from it.
     FOREIGN_IDS = 35, Plain("foreign_ids"), Copied;
 
@@ -145,6 +147,8 @@ tables! {
     QUEUES = 41, Plain("queues"), Copied;
     /// `(queue, sequence)` → [`cairn_types::records::ChangeRecord`], until it is delivered.
     CHANGES = 42, Plain("changes"), Copied;
+    /// `(queue, escaped key, sequence)` → a change that is set aside. Sequence 0 → [`cairn_types::records::RejectionRecord`].
+    SET_ASIDE = 45, Plain("set_aside"), Copied;
 
     /// `(resolution, day, tenant, bucket)` → [`cairn_types::records::MeterRecord`], and `(2, day, writer)` → its last batch.
     METERS = 43, Plain("meters"), Copied;
@@ -175,6 +179,8 @@ pub const META_EPOCH: &[u8] = b"epoch";
 pub const META_SESSION: &[u8] = b"session";
 /// In [`META`]: the store format (U1). Absent in format 1.
 pub const META_FORMAT: &[u8] = b"format";
+/// In [`META`]: when a store with buckets got format 4, in Unix milliseconds. [`HISTORY_STARTS`] knows no earlier gap.
+pub const META_HISTORY_START: &[u8] = b"history";
 /// In [`META`]: how often the catalog has lost acknowledged commits (P5). Only the PostgreSQL backend sets it.
 pub const META_GENERATION: &[u8] = b"generation";
 /// In [`META`]: nonzero while the catalog may have lost acknowledged commits and no administrator has reviewed that (P5).

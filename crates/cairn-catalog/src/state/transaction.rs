@@ -21,6 +21,8 @@ pub struct Transaction<'a> {
     own_bytes: usize,
     limits: &'a Limits,
     now: Now,
+    /// The S3 request that the command serves.
+    pub(super) requester: crate::SharedRequester,
 }
 
 impl<'a> Transaction<'a> {
@@ -33,7 +35,7 @@ impl<'a> Transaction<'a> {
         let floor = floor.map_or(Ok(0), |row| read_number(&row))?;
         // Catalog time never goes back, even after a restart or failover (T1).
         let now = Now { catalog: now.catalog.max(CatalogTime(floor)), ..now };
-        Ok(Self { reader, pending, own: Overlay::default(), own_bytes: 0, limits, now })
+        Ok(Self { reader, pending, own: Overlay::default(), own_bytes: 0, limits, now, requester: None })
     }
 
     /// The time of this commit.

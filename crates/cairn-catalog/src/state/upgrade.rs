@@ -4,8 +4,8 @@ use cairn_types::StoreFormat;
 use cairn_types::records::{KeyDetails, Kind, OfStore, Registered, StorageClassRecord, VersionChange};
 
 use super::Command;
-use super::reader::StateReader;
-use super::tables::META_FORMAT;
+use super::reader::{StateReader, rows_with_prefix};
+use super::tables::{BUCKETS, META_FORMAT, META_HISTORY_START};
 use super::transaction::{Transaction, meta};
 use crate::{BucketSetting, CatalogError, CatalogResult, ChangeVersion, ConfigureBucket, CopyVersion, PutVersion};
 
@@ -17,8 +17,15 @@ pub(super) fn format(reader: &(impl StateReader + ?Sized)) -> CatalogResult<Stor
 
 /// Never lowers the format. The caller has raised the backend's fence first (U2).
 pub(super) fn raise(transaction: &mut Transaction<'_>, to: StoreFormat) -> CatalogResult<()> {
-    if format(transaction)? < to {
+    let from = format(transaction)?;
+    if from < to {
         transaction.set_meta(META_FORMAT, to.0.into());
+    }
+    if from < StoreFormat::V4
+        && to >= StoreFormat::V4
+        && rows_with_prefix(transaction, BUCKETS, &[]).next().transpose()?.is_some()
+    {
+        transaction.set_meta(META_HISTORY_START, transaction.now().wall.0);
     }
     Ok(())
 }
@@ -48,6 +55,7 @@ pub(crate) fn newest_kind(command: &Command) -> Option<Kind> {
             change.value.as_ref().map(|_| change.kind)
         }
         Command::ChangeStoreSetting(request) => request.change.value.as_ref().map(|_| request.change.kind),
+        Command::UpdateQueue(request) => super::changes::kind_of(request),
         Command::SaveNoteEntries(_) => Some(super::notes::ENTRIES),
         Command::AddTraffic(_) | Command::AddSizes(_) | Command::ExchangeDemand(_) => Some(super::metering::KIND),
         Command::ConvertBlob(_) => Some(<StorageClassRecord as Registered<OfStore>>::KIND),

@@ -638,6 +638,9 @@ fn delete_target(
         }
         None => return add_delete_marker(transaction, bucket, key, versioning, current, Event::DeleteMarker),
     };
+    if deleted.changed && versioning != Versioning::Unversioned {
+        super::history::deleted(transaction, bucket)?;
+    }
     if deleted.changed {
         log(transaction, bucket, key, Event::Delete, changes::Subject::Removed(version_id.unwrap_or(VersionId::Null)))?;
     }
@@ -653,6 +656,7 @@ pub(super) fn remove_several(
 ) -> CatalogResult<()> {
     let mut promotions = PendingPromotions::default();
     for id in ids {
+        super::history::deleted(transaction, bucket)?;
         let current = current(transaction, bucket, key)?;
         delete_one(transaction, bucket, key, current, *id, false, &mut promotions)?;
     }

@@ -142,7 +142,7 @@ impl Filled {
     fn sequence(&self, command: Command) -> (Outcome, [usize; 4]) {
         let counted = Counted::new(self.store.snapshot());
         let now = Now { catalog: CatalogTime(1), wall: WallTime(1) };
-        let sequenced = sequence(&counted, &Overlay::default(), &Limits::default(), now, command);
+        let sequenced = sequence(&counted, &Overlay::default(), &Limits::default(), now, command, None);
         let bytes = sequenced.writes.iter().map(encoded_length).sum();
         let cost = [counted.rows.get(), counted.seeks.get(), sequenced.writes.len(), bytes];
         (sequenced.result.expect("an outcome"), cost)
@@ -164,7 +164,7 @@ impl Filled {
     /// The writes of a command.
     fn writes(&self, command: Command) -> Vec<Write> {
         let now = Now { catalog: CatalogTime(1), wall: WallTime(1) };
-        let sequenced = sequence(&self.store.snapshot(), &Overlay::default(), &Limits::default(), now, command);
+        let sequenced = sequence(&self.store.snapshot(), &Overlay::default(), &Limits::default(), now, command, None);
         sequenced.result.expect("an outcome");
         sequenced.writes
     }
@@ -440,7 +440,7 @@ async fn deleting_the_versions_of_a_key_needs_one_seek() {
         let counted = Counted::new(subject.catalog.machine().snapshot().expect("the rows"));
         let now = Now { catalog: CatalogTime(1 << 40), wall: WallTime(1 << 40) };
         let sequenced =
-            sequence(&counted, &Overlay::default(), &Limits::default(), now, Command::DeleteVersions(request.clone()));
+            sequence(&counted, &Overlay::default(), &Limits::default(), now, Command::DeleteVersions(request.clone()), None);
         sequenced.result.expect("deleted");
         assert_eq!((counted.scans.get(), counted.skips.get()), (1, 1), "{name}");
         let outcomes = subject.catalog.delete_versions(request).await.expect("deleted");
@@ -454,7 +454,7 @@ async fn deleting_the_versions_of_a_key_needs_one_seek() {
 async fn the_reaper_uses_the_gap_cache() {
     let counted = Counted::new(Filled::new().await.store.snapshot());
     let (now, reap) = (Now { catalog: CatalogTime(1), wall: WallTime(1) }, Command::Reap(cairn_catalog::Reap { limit: 10 }));
-    sequence(&counted, &Overlay::default(), &Limits::default(), now, reap).result.expect("reaped");
+    sequence(&counted, &Overlay::default(), &Limits::default(), now, reap, None).result.expect("reaped");
     assert_eq!((counted.scans.get(), counted.skips.get()), (2, 2));
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_s3::Rewinding;
 use cairn_s3::body::Inbound;
 use cairn_s3::http::response::S3Response;
 use cairn_s3_wire::client::{ErrorResponse, InvalidRequest, Request, Signer};
@@ -27,11 +28,12 @@ pub struct S3Request<'a> {
     request: Request,
     /// A body that can be sent only once.
     stream: Option<Inbound>,
+    rewinding: Option<Rewinding>,
 }
 
 impl<'a> S3Request<'a> {
     pub fn new(user: &'a User<'a>, request: Request) -> Self {
-        Self { user, request: request.unsigned_payload(), stream: None }
+        Self { user, request: request.unsigned_payload(), stream: None, rewinding: None }
     }
 
     pub fn query<'v>(self, name: &'static str, value: impl Into<Option<&'v str>>) -> Self {
@@ -58,9 +60,14 @@ impl<'a> S3Request<'a> {
         Self { stream: Some(body), ..self }.header("content-length", length)
     }
 
+    /// Makes it the write of a rewind, which needs the key's newest row to have this sequence number.
+    pub fn rewinding(self, newest: u64) -> Self {
+        Self { rewinding: Some(Rewinding(newest)), ..self }
+    }
+
     /// Sends the request, and repeats it after `SlowDown` as an SDK would. An error response becomes a [`Problem`].
     pub async fn send(self) -> Outcome<S3Response> {
-        let Self { user, request, mut stream } = self;
+        let Self { user, request, mut stream, rewinding } = self;
         let (visit, mut request) = (user.visit, request.sign(&signer(user, HOST))?);
         for name in FORWARDED {
             for value in visit.parts.headers.get_all(name) {
@@ -69,6 +76,9 @@ impl<'a> S3Request<'a> {
         }
         if let Some(version) = visit.tls_version {
             request.extensions_mut().insert(version);
+        }
+        if let Some(rewinding) = rewinding {
+            request.extensions_mut().insert(rewinding);
         }
         let mut retries = if stream.is_some() { 0 } else { RETRIES_MAX };
         loop {

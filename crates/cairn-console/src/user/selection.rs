@@ -83,6 +83,11 @@ impl Selection {
         cursor.item >= self.items.len()
     }
 
+    /// The position after the last item.
+    pub fn end(&self) -> Cursor {
+        Cursor { item: self.items.len(), position: None }
+    }
+
     /// Returns the next `limit` entries, or fewer at the end.
     pub async fn entries(&self, bucket: &InBucket<'_>, cursor: &mut Cursor, limit: usize) -> Outcome<Vec<Entry>> {
         let mut entries = Vec::new();

@@ -42,7 +42,7 @@ impl From<ErrorResponse> for RemoteError {
             "AccessDenied" => " The remote's key must be allowed to read the bucket's versions and all its configuration.",
             _ => "",
         };
-        let answer = format!("the source answered {} {code} {message:?}.{advice}", status.as_u16());
+        let answer = format!("the remote answered {} {code} {message:?}.{advice}", status.as_u16());
         if code == "InvalidObjectState" {
             Self::Invalid("it is archived; restore it on the source".to_owned())
         } else if status == StatusCode::BAD_REQUEST && message.to_ascii_lowercase().contains("encrypt") {

@@ -3,11 +3,11 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use cairn_catalog::QueueUpdate;
+use cairn_catalog::{ListSetAside, QueueUpdate};
 use cairn_store::api::StoreSettings as _;
 use cairn_store::jobs::Context;
-use cairn_types::WallTime;
 use cairn_types::records::{Purpose, RemoteRecord};
+use cairn_types::{BucketId, WallTime};
 use parking_lot::Mutex;
 
 use super::counters;
@@ -16,7 +16,9 @@ use crate::RemoteResult;
 
 /// How often a busy queue is counted.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The interval grows by this much for each busy queue, which bounds the queries of all of them.
+/// How often a queue is read while none of its tasks ends.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Each interval grows by this much for each busy queue, which bounds the queries of all of them.
 const INTERVAL_PER_QUEUE: Duration = Duration::from_millis(20);
 
 struct Backlog {
@@ -33,6 +35,15 @@ struct Backlog {
 pub struct Backlogs(Mutex<HashMap<u64, Backlog>>);
 
 impl Backlogs {
+    fn stretched(&self, interval: Duration) -> Duration {
+        interval + INTERVAL_PER_QUEUE * self.0.lock().len() as u32
+    }
+
+    /// How long a worker waits for its tasks before it looks for new changes.
+    pub fn poll_interval(&self) -> Duration {
+        self.stretched(POLL_INTERVAL)
+    }
+
     /// Sets the job's gauges.
     pub fn publish(&self, context: &Context, now: WallTime) {
         let all = self.0.lock();
@@ -76,11 +87,20 @@ impl Worker {
     pub async fn watch_backlog(&self, error: &Mutex<Option<String>>) {
         let (_registered, mut pages) = (Registered(self), VecDeque::new());
         loop {
-            let busy = self.backlogs.0.lock().len() as u32;
-            tokio::time::sleep(INTERVAL + INTERVAL_PER_QUEUE * busy).await;
+            tokio::time::sleep(self.backlogs.stretched(INTERVAL)).await;
             // The delivery reports the errors of the catalog.
             while self.apply_limit(&mut pages, error).await.unwrap_or(false) {}
         }
+    }
+
+    /// Drops the first of the changes that are set aside, and returns their number.
+    pub async fn drop_set_aside(&self, bucket: BucketId, limit: u32) -> RemoteResult<u64> {
+        let page = self.store.set_aside(ListSetAside { queue: self.queue, after: None, limit }).await?;
+        if !page.entries.is_empty() {
+            let changes = page.entries.iter().map(|entry| entry.change.id()).collect();
+            self.update(bucket, Vec::new(), Some(QueueUpdate::Discard(changes))).await;
+        }
+        Ok(page.entries.len() as u64)
     }
 
     /// Counts the queue, and drops at most one page. Returns whether it dropped any.
@@ -108,7 +128,15 @@ impl Worker {
             self.remotes.objects.setting::<RemoteRecord>(&queue.remote).await?.map_or(u64::from(PAGE), |one| one.backlog_max);
         let first = head.changes.first().map(|change| change.record.time);
         let is_replication = queue.purpose == Purpose::Replication;
-        let excess = self.backlogs.excess(self.queue, Backlog { remote: queue.remote, limit, length, is_replication, oldest });
+        // A comparison would find a dropped delete marker again, and set it aside again.
+        let set_aside = if is_replication { 0 } else { queue.state.checks.set_aside };
+        let backlog = Backlog { remote: queue.remote, limit, length: length + set_aside, is_replication, oldest };
+        let excess = self.backlogs.excess(self.queue, backlog);
+        if excess > 0 && set_aside > 0 {
+            let dropped = self.drop_set_aside(queue.bucket, excess.min(PAGE.into()) as u32).await?;
+            self.context.add(counters::DROPPED, dropped);
+            return Ok(dropped > 0);
+        }
         if let Some(first) = first.filter(|_| excess > 0) {
             let remove: Vec<u64> = head.changes.iter().take(excess as usize).map(|change| change.sequence).collect();
             self.context.add(counters::DROPPED, if is_replication { 0 } else { remove.len() as u64 });

@@ -1,77 +1,44 @@
-//! Checks the destinations of a configuration (N6), and shows and controls the queues for administrators.
+//! Shows the queues to administrators, and has their operations on replication and on the queues of a remote.
 
 use std::time::Duration;
 
-use cairn_catalog::{QueueUpdate, ScanVersions, UpdateQueue};
-use cairn_store::ConfigValidator;
-use cairn_store::api::{Bucket, BucketConfigChange, Page, StoreError, StoreResult};
-use cairn_types::codec::Record as _;
+use cairn_catalog::{ListSetAside, QueueUpdate, ScanVersions, SetAsideChange, UpdateQueue};
+use cairn_store::api::{Bucket, BucketConfigChange, Page, StoreError};
 use cairn_types::records::{
-    Candidate, NotificationRecord, OfBucket, Purpose, QueueRecord, Registered, RemoteRecord, ReplicaRecord, ReplicationRecord,
-    ReplicationStatus, VersionRow,
+    Candidate, Purpose, QueueRecord, RemoteRecord, ReplicaRecord, ReplicationRecord, ReplicationStatus, VersionRow,
 };
-use cairn_types::{BucketId, ObjectKey, TenantId, VersionId};
-use futures::future::BoxFuture;
+use cairn_types::{BucketId, ObjectKey, VersionId};
 
-use super::destination::Destination;
 use super::worker::PAGE;
 use crate::{RemoteError, RemoteResult, Remotes};
+
+/// The most rejected changes that a queue's status names.
+const EXAMPLES_MAX: usize = 10;
 
 /// A queue as administrators see it.
 pub struct QueueStatus {
     /// Its record, with the current number of changes, and the bucket's current name.
     pub record: QueueRecord,
-    /// The age of the oldest change that has not arrived.
+    /// The age of the oldest change that has not arrived, and is not set aside.
     pub lag: Option<Duration>,
-}
-
-fn decoded<T: Registered<OfBucket>>(change: &BucketConfigChange) -> StoreResult<Option<T>> {
-    Ok(change.value.as_ref().filter(|_| change.kind == T::KIND).map(T::decode).transpose()?)
-}
-
-impl ConfigValidator for Remotes {
-    fn validate<'a>(&'a self, bucket: BucketId, change: &'a BucketConfigChange) -> BoxFuture<'a, StoreResult<()>> {
-        Box::pin(self.check_destinations(bucket, change))
-    }
+    /// Whether the bucket is in the trash.
+    pub is_in_trash: bool,
+    /// For replication, the URL of the destination bucket.
+    pub destination: Option<String>,
+    /// For replication, the prefixes of the enabled rules.
+    pub prefixes: Vec<String>,
+    /// The first of the changes that the remote has rejected.
+    pub rejected: Vec<SetAsideChange>,
 }
 
 impl Remotes {
-    /// Fails unless the bucket may use the remotes that a change of its configuration names.
-    async fn check_destinations(&self, bucket: BucketId, change: &BucketConfigChange) -> StoreResult<()> {
-        let (notifications, replication) = (decoded::<NotificationRecord>(change)?, decoded::<ReplicationRecord>(change)?);
-        if notifications.is_none() && replication.is_none() {
-            return Ok(());
-        }
-        let tenant = self.objects.bucket_by_id(bucket).await?.ok_or(StoreError::NoSuchBucket)?.tenant;
-        for rule in notifications.iter().flat_map(|record| &record.rules) {
-            self.check_grant(&rule.remote, tenant, None).await?;
-        }
-        let Some(ReplicationRecord { remote, bucket, .. }) = replication else { return Ok(()) };
-        self.check_grant(&remote, tenant, Some(&bucket)).await?;
-        match async { Destination::connect(self.connected(&remote).await?, self.s3_client(&remote).await?, &bucket).await }.await
-        {
-            Ok(destination) => destination.map(drop).map_err(StoreError::Destination),
-            Err(RemoteError::Store(error)) => Err(error),
-            // The cause names the remote's address, which only administrators may see.
-            Err(error) => {
-                tracing::warn!(remote, %error, "cannot check the destination of a replication configuration");
-                Err(StoreError::Unavailable(format!("The remote {remote} cannot be reached. The gateway's log has the cause.")))
-            }
-        }
-    }
-
-    /// A tenant cannot tell a remote that it may not use from one that does not exist.
-    async fn check_grant(&self, name: &str, tenant: TenantId, bucket: Option<&str>) -> StoreResult<()> {
-        match self.stored(name).await {
-            Ok(stored) if RemoteRecord::decode(&stored)?.allows(tenant, bucket) => Ok(()),
-            Err(RemoteError::Store(error)) => Err(error),
-            _ => {
-                let purpose = bucket.map_or_else(|| "send events to".to_owned(), |bucket| format!("replicate to {bucket} on"));
-                Err(StoreError::Destination(format!(
-                    "this tenant may not {purpose} a remote named {name:?}. An administrator allows that with `cairn admin remote add`"
-                )))
-            }
-        }
+    /// A bucket as the catalog has it now, and whether it is in the trash.
+    pub(super) async fn stored_bucket(&self, id: BucketId) -> RemoteResult<Option<(Bucket, bool)>> {
+        let found = self.store(id.database())?.stored_bucket(id).await?;
+        Ok(found.map(|found| {
+            let is_in_trash = found.record.trashed.is_some();
+            (found.into(), is_in_trash)
+        }))
     }
 
     /// Lists the queues after a position, which is a database and a queue's ID. Also returns the position of the next page.
@@ -94,21 +61,38 @@ impl Remotes {
             let (state, length) = (&mut record.state, head.changes.len() as u64);
             state.backlog = if length < PAGE.into() { length } else { state.backlog.max(length) };
             state.error = state.error.take().filter(|_| oldest.is_some());
-            if let Some(bucket) = self.objects.bucket_by_id(record.bucket).await? {
-                record.bucket_name = bucket.name.clone();
+            let mut rejected = Vec::new();
+            if state.checks.set_aside > 0 {
+                let page = store.set_aside(ListSetAside { queue: id, after: None, limit: PAGE }).await?;
+                rejected.extend(page.entries.into_iter().filter(|entry| entry.is_first).take(EXAMPLES_MAX));
             }
-            all.push(QueueStatus { record, lag: oldest.map(|oldest| self.now().since(oldest)) });
+            let lag = oldest.map(|oldest| self.now().since(oldest));
+            let mut status = QueueStatus { record, lag, is_in_trash: false, destination: None, prefixes: Vec::new(), rejected };
+            if let Some((bucket, is_in_trash)) = self.stored_bucket(status.record.bucket).await? {
+                if let Some(rules) = bucket.config.get::<ReplicationRecord>()?.filter(|rules| rules.queue == id) {
+                    let remote = self.record(&rules.remote).await?;
+                    status.destination = remote.map(|remote| format!("{}/{}", remote.service.address(), rules.bucket));
+                    status.prefixes = rules.enabled().map(|rule| rule.filter.prefix.clone().unwrap_or_default()).collect();
+                }
+                (status.record.bucket_name, status.is_in_trash) = (bucket.name, is_in_trash);
+            }
+            all.push(status);
         }
         Ok((all, next))
     }
 
-    /// The open queues of a remote, in all databases.
-    async fn queues_of(&self, remote: &str) -> RemoteResult<Vec<(u64, QueueRecord)>> {
+    /// The queues that are wanted, in all databases.
+    pub(super) async fn queues_where(&self, is_wanted: impl Fn(&QueueRecord) -> bool) -> RemoteResult<Vec<(u64, QueueRecord)>> {
         let mut found = Vec::new();
         for store in self.databases.all() {
-            found.extend(store.queues_where(|queue| queue.remote == remote && !queue.is_closed).await?);
+            found.extend(store.queues_where(|queue| queue.purpose != Purpose::Discarded && is_wanted(queue)).await?);
         }
         Ok(found)
+    }
+
+    /// The open queues of a remote.
+    async fn queues_of(&self, remote: &str) -> RemoteResult<Vec<(u64, QueueRecord)>> {
+        self.queues_where(|queue| queue.remote == remote && !queue.is_closed).await
     }
 
     /// Describes each bucket that uses a remote, and that only its old record allows.
@@ -133,33 +117,90 @@ impl Remotes {
     /// Fails if a bucket's configuration names the remote.
     pub(crate) async fn check_unused(&self, remote: &str) -> RemoteResult<()> {
         let Some((_, queue)) = self.queues_of(remote).await?.pop() else { return Ok(()) };
+        let is_in_trash = self.stored_bucket(queue.bucket).await?.is_some_and(|(_, is_in_trash)| is_in_trash);
         let (bucket, kind) =
             (queue.bucket_name, if queue.purpose == Purpose::Replication { "replication" } else { "notification" });
-        Err(RemoteError::Conflict(format!(
-            "the bucket {bucket} uses the remote {remote}; see `cairn admin {kind} status`, and delete that configuration first"
-        )))
+        let advice = if is_in_trash {
+            format!(
+                "it is in the trash. Wait until it expires, or run `cairn admin bucket restore` and delete its {kind} configuration"
+            )
+        } else {
+            format!("see `cairn admin {kind} status`, and delete that configuration first")
+        };
+        Err(RemoteError::Conflict(format!("the bucket {bucket} uses the remote {remote}; {advice}")))
     }
 
-    pub(crate) async fn compare_all(&self, remote: &str) -> RemoteResult<()> {
-        for (queue, record) in self.queues_of(remote).await? {
-            self.request_comparison(record.bucket, queue).await?;
+    /// Discards the events of deleted buckets that still wait for a remote, and describes them.
+    pub(crate) async fn abandon_queues(&self, remote: &str) -> RemoteResult<Vec<String>> {
+        let mut discarded = Vec::new();
+        for (id, queue) in self.queues_where(|queue| queue.remote == remote && queue.is_closed).await? {
+            let head = self.store(queue.bucket.database())?.changes(id, 0, PAGE).await?.changes.len() as u64;
+            let count = if head < PAGE.into() { head } else { head.max(queue.state.backlog) } + queue.state.checks.set_aside;
+            self.update_queue(queue.bucket, id, QueueUpdate::Abandon).await?;
+            if count > 0 {
+                let noun = if count == 1 { "event" } else { "events" };
+                discarded.push(format!("{count} waiting {noun} of the deleted bucket {}", queue.bucket_name));
+            }
+        }
+        Ok(discarded)
+    }
+
+    /// Makes every version pending that is replicated to this remote (N8).
+    pub(crate) async fn restart_all(&self, remote: &str) -> RemoteResult<()> {
+        for (queue, record) in
+            self.queues_of(remote).await?.into_iter().filter(|(_, queue)| queue.purpose == Purpose::Replication)
+        {
+            let restarted = match self.stored_bucket(record.bucket).await? {
+                Some((bucket, false)) => self.restart(&bucket).await?,
+                _ => false,
+            };
+            if !restarted {
+                self.update_queue(record.bucket, queue, QueueUpdate::Compare).await?;
+            }
         }
         Ok(())
     }
 
-    async fn request_comparison(&self, bucket: BucketId, queue: u64) -> RemoteResult<()> {
-        let request = UpdateQueue { bucket, queue, remove: Vec::new(), update: Some(QueueUpdate::Compare) };
+    /// Starts a new epoch of a bucket's replication, with a comparison (N8). Returns `false` if its rules have changed meanwhile.
+    pub(super) async fn restart(&self, bucket: &Bucket) -> RemoteResult<bool> {
+        let Some(rules) = bucket.config.get::<ReplicationRecord>()? else { return Ok(false) };
+        let change = BucketConfigChange::put(&ReplicationRecord { restarted: ReplicationRecord::RESTART, ..rules.clone() });
+        match self.objects.change_bucket_config(bucket.id, change.if_unchanged(&bucket.config)).await {
+            Err(StoreError::PreconditionFailed | StoreError::NoSuchBucket) => Ok(false),
+            changed => Ok(changed.map(|()| true)?),
+        }
+    }
+
+    pub(super) async fn update_queue(&self, bucket: BucketId, queue: u64, update: QueueUpdate) -> RemoteResult<()> {
+        let request = UpdateQueue { bucket, queue, remove: Vec::new(), update: Some(update) };
         Ok(self.store(bucket.database())?.update_queue(request).await?)
     }
 
     async fn rules(&self, bucket: &Bucket) -> RemoteResult<ReplicationRecord> {
-        let missing = || RemoteError::NotFound(format!("the bucket {} has no replication configuration", bucket.name));
-        self.objects.bucket_config(bucket.id).await?.get()?.cloned().ok_or_else(missing)
+        self.objects.bucket_config(bucket.id).await?.get()?.cloned().ok_or_else(|| not_replicated(bucket))
     }
 
-    /// Requests a comparison of a bucket with its replica.
-    pub async fn compare(&self, bucket: &Bucket) -> RemoteResult<()> {
-        self.request_comparison(bucket.id, self.rules(bucket).await?.queue).await
+    /// Retries the failed versions and delete markers of one key. Without a key, it compares the whole bucket with its replica.
+    pub async fn compare(&self, bucket: &Bucket, key: Option<ObjectKey>) -> RemoteResult<()> {
+        let queue = self.rules(bucket).await?.queue;
+        if let Some(key) = &key {
+            let (prefix, after) = (key.to_string(), Some((key.clone(), u64::MAX)));
+            let page = self
+                .store(bucket.id.database())?
+                .scan_versions(ScanVersions { bucket: bucket.id, prefix, after, limit: 1 })
+                .await?;
+            if page.entries.first().is_none_or(|(found, _)| found != key) {
+                return Err(RemoteError::NotFound(format!("the bucket {} has no key {:?}", bucket.name, key.as_str())));
+            }
+        }
+        self.resolve_all((bucket.id, queue), key.as_ref(), QueueUpdate::Release).await?;
+        self.update_queue(bucket.id, queue, key.map_or(QueueUpdate::Compare, QueueUpdate::Retry)).await
+    }
+
+    /// Sets how often a bucket's replica is verified.
+    pub async fn schedule_verification(&self, bucket: &Bucket, interval: Option<Duration>) -> RemoteResult<()> {
+        let update = QueueUpdate::Schedule(interval.map(|interval| interval.as_secs()));
+        self.update_queue(bucket.id, self.rules(bucket).await?.queue, update).await
     }
 
     /// Examines one page of a bucket's versions. Each entry is a position, with the ID and the cause if that version has failed.
@@ -181,4 +222,8 @@ impl Remotes {
         let page = self.store(bucket.id.database())?.scan_versions(request).await?;
         Ok(page.map(|(key, row)| ((key.clone(), row.position()), failure(&key, &row))))
     }
+}
+
+pub(super) fn not_replicated(bucket: &Bucket) -> RemoteError {
+    RemoteError::NotFound(format!("the bucket {} has no replication configuration", bucket.name))
 }

@@ -4,23 +4,23 @@ use std::collections::BTreeMap;
 
 use cairn_catalog::Change;
 use cairn_s3_wire::text::{date, percent};
-use cairn_types::records::{NotificationRule, QueueRecord};
+use cairn_types::records::{Purpose, QueueRecord, Subscription};
 use cairn_types::{VersionId, WallTime};
 use futures::future::join_all;
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::worker::{Delivered, Worker};
+use super::attempts::{Stalled, Turn};
+use super::worker::{Outcome, PAGE, Work, Worker};
 use crate::remotes::{Client, Remote};
 use crate::{RemoteError, RemoteResult};
 
-/// The number of requests that one queue sends to a webhook at once.
-const WEBHOOK_LANES: usize = 32;
 /// A hundred events with the longest keys fit Kafka's default limit for a batch.
 const KAFKA_BATCH: usize = 100;
+/// What AWS reports as the identity and the address for a change that no client has made. Parsers accept no other name.
+const SERVICE: &str = "s3.amazonaws.com";
 
 pub struct Notification {
-    pub sequence: u64,
     /// `BUCKET/KEY`.
     pub subject: String,
     pub time: WallTime,
@@ -34,63 +34,170 @@ pub fn message(events: &[Notification]) -> String {
 }
 
 pub fn not_allowed(remote: &str) -> RemoteError {
-    RemoteError::Invalid(format!("the remote {remote} no longer allows this bucket's tenant to use it"))
+    RemoteError::Conflict(format!("the remote {remote} no longer allows this bucket's tenant to use it"))
 }
 
-impl Worker {
-    pub async fn notify(&self, queue: &QueueRecord, rules: &[NotificationRule], changes: &[Change]) -> RemoteResult<Delivered> {
-        let remote = self.remotes.connected(&queue.remote).await?;
-        if !remote.record.allows(queue.tenant, None) {
-            return Err(not_allowed(&queue.remote));
-        }
-        let lane_count = match &remote.client {
-            Client::Kafka(kafka) => kafka.partitions().await?.len(),
-            _ => WEBHOOK_LANES,
+/// Sends the events of one queue, with its rules as they were when the queue was read.
+pub struct Notifier<'a> {
+    worker: &'a Worker,
+    queue: QueueRecord,
+    /// The bucket's current name.
+    bucket: String,
+    /// What all events have in common.
+    template: Value,
+    /// Each rule with its ID.
+    rules: Vec<(Subscription, String)>,
+    /// The most events that one task sends, unless they are all of one key.
+    group_length: usize,
+}
+
+impl<'a> Notifier<'a> {
+    pub async fn new(worker: &'a Worker, queue: &QueueRecord) -> RemoteResult<Self> {
+        let group_length = match &allowed_remote(worker, queue).await?.client {
+            Client::Webhook(webhook) => webhook.events_per_request,
+            _ => PAGE as usize,
         };
         // The bucket may have been restored from the trash under another name.
-        let bucket = self.remotes.objects.bucket_by_id(queue.bucket).await?;
-        let name = bucket.as_ref().map_or(&queue.bucket_name, |bucket| &bucket.name);
-        let tenant =
-            self.remotes.store(0)?.tenant(queue.tenant).await.map_err(|error| RemoteError::Unavailable(error.to_string()))?;
-        let mut record = json!({
+        let bucket = worker.remotes.objects.bucket_by_id(queue.bucket).await?;
+        let bucket = bucket.as_ref().map_or(&queue.bucket_name, |bucket| &bucket.name).to_string();
+        let tenant = worker.remotes.store(0)?.tenant(queue.tenant).await.map_err(|error| RemoteError::Busy(error.to_string()))?;
+        let template = json!({
             "eventVersion": "2.1",
             "eventSource": "aws:s3",
-            "awsRegion": &*self.region,
-            "userIdentity": { "principalId": "" },
-            "requestParameters": { "sourceIPAddress": "" },
-            "responseElements": {},
+            "awsRegion": &*worker.region,
             "s3": {
                 "s3SchemaVersion": "1.0",
                 "bucket": {
-                    "name": name.as_str(),
+                    "name": bucket,
                     "ownerIdentity": { "principalId": queue.owner.to_string() },
-                    "arn": format!("arn:aws:s3:::{name}"),
+                    "arn": format!("arn:aws:s3:::{bucket}"),
                 },
             },
             "cairn": { "tenant": tenant.map(|tenant| tenant.name.to_string()) },
         });
-        let subscriptions: Vec<_> = rules.iter().map(|rule| (rule.subscription(self.queue), rule.id.as_str())).collect();
-        let mut lanes: BTreeMap<usize, Vec<Notification>> = BTreeMap::new();
-        for change in changes {
-            let (event, key, time) = (change.record.event, &change.record.key, change.record.time);
-            let rule = subscriptions.iter().find(|(subscription, _)| subscription.selects(event, key.as_bytes()));
-            record["eventTime"] = date::iso8601_string(time.0).into();
-            record["eventName"] = event.name().into();
-            record["s3"]["configurationId"] = rule.map_or("", |(_, id)| id).into();
-            record["s3"]["object"] = object(change, change.version_id(queue.bucket));
-            let notification =
-                Notification { sequence: change.sequence, subject: format!("{name}/{key}"), time, record: record.to_string() };
-            lanes.entry((xxh3_64(key.as_bytes()) % lane_count as u64) as usize).or_default().push(notification);
+        let rules = if let Purpose::Notifications(rules) = &queue.purpose { rules.as_slice() } else { &[] };
+        let rules = rules.iter().map(|rule| (rule.subscription(worker.queue), rule.id.clone())).collect();
+        Ok(Self { worker, queue: queue.clone(), bucket, template, rules, group_length })
+    }
+
+    /// Divides the work among tasks. A key that has failed is sent alone, because it may have failed for another in its batch.
+    pub fn groups(&self, all: Vec<Work>) -> Vec<Vec<Work>> {
+        let (mut groups, mut room) = (Vec::<Vec<Work>>::new(), 0);
+        for work in all {
+            let length = if work.turn == Turn::First { work.changes.len() } else { usize::MAX };
+            if let Some(group) = groups.last_mut().filter(|_| length <= room) {
+                group.push(work);
+            } else {
+                groups.push(vec![work]);
+                room = self.group_length;
+            }
+            room = room.saturating_sub(length);
         }
-        let lanes = join_all(lanes.iter().map(|(lane, events)| send(&remote, (*lane, lane_count), events))).await;
-        Ok(lanes.into_iter().fold(Delivered::default(), Delivered::and))
+        groups
+    }
+
+    /// Whether a webhook accepts a message without events.
+    pub async fn probe(&self) -> bool {
+        match allowed_remote(self.worker, &self.queue).await.as_deref() {
+            Ok(Remote { client: Client::Webhook(webhook), .. }) => webhook.send(message(&[])).await.is_ok(),
+            _ => false,
+        }
+    }
+
+    /// Sends the events of a group.
+    pub async fn send(&self, group: Vec<Work>) -> Vec<Outcome> {
+        let connect = async {
+            let remote = allowed_remote(self.worker, &self.queue).await?;
+            let lanes = if let Client::Kafka(kafka) = &remote.client { kafka.partitions().await? } else { 1 };
+            RemoteResult::Ok((remote, lanes))
+        };
+        let (remote, lane_count) = match connect.await {
+            Ok(connected) => connected,
+            Err(error) => return outcomes(group, 0, Some(&RemoteError::Busy(error.to_string()))),
+        };
+        let mut lanes: BTreeMap<usize, Vec<Work>> = BTreeMap::new();
+        for work in group {
+            lanes.entry((xxh3_64(work.key.as_bytes()) % lane_count as u64) as usize).or_default().push(work);
+        }
+        let lanes = lanes.into_iter().map(|(lane, group)| self.send_lane(&remote, (lane, lane_count), group));
+        join_all(lanes).await.into_iter().flatten().collect()
+    }
+
+    /// Sends events in order, up to the first failure. `lane` is a partition's number and the number of partitions.
+    async fn send_lane(&self, remote: &Remote, lane: (usize, usize), group: Vec<Work>) -> Vec<Outcome> {
+        let (changes, turn): (Vec<&Change>, _) = (group.iter().flat_map(|work| &work.changes).collect(), group[0].turn);
+        let batch_length = match &remote.client {
+            Client::Webhook(webhook) if turn == Turn::First => webhook.events_per_request.max(1),
+            Client::Webhook(_) => 1,
+            _ => KAFKA_BATCH,
+        };
+        let (mut sent, mut error) = (0, None);
+        for batch in changes.chunks(batch_length) {
+            let events: Vec<_> = batch.iter().map(|change| self.notification(change)).collect();
+            let _permit = remote.requests.acquire().await;
+            let result = match &remote.client {
+                Client::Webhook(webhook) => webhook.send(message(&events)).await,
+                // Kafka does not judge single events.
+                Client::Kafka(kafka) => kafka.send(lane, &events).await.map_err(|error| RemoteError::Busy(error.to_string())),
+                Client::S3(_) => Err(RemoteError::Busy("an S3 service cannot receive notifications".to_owned())),
+            };
+            error = result.err();
+            if error.is_some() {
+                break;
+            }
+            sent += batch.len();
+        }
+        if let Some(cause) = error.as_ref().filter(|error| sent == 0 && turn.rejects(changes[0].sequence, error)) {
+            error = self.worker.reject(self.queue.bucket, changes[0].clone(), cause).await.err();
+        }
+        outcomes(group, sent, error.as_ref())
+    }
+
+    fn notification(&self, change: &Change) -> Notification {
+        let (event, key, time) = (change.record.event, &change.record.key, change.record.time);
+        let rule = self.rules.iter().find(|(subscription, _)| subscription.selects(event, key.as_bytes()));
+        let (sequencer, requester) = (format!("{:016X}", change.sequence), change.record.requester.as_ref());
+        let principal = requester.map_or(SERVICE, |one| one.access_key_id.as_deref().unwrap_or("Anonymous"));
+        let (request_id, host_id) = requester.map_or((&*sequencer, "cairn"), |one| (&one.request_id, &one.host_id));
+        let mut record = self.template.clone();
+        record["eventTime"] = date::iso8601_string(time.0).into();
+        record["eventName"] = event.name().into();
+        record["userIdentity"] = json!({ "principalId": principal });
+        record["requestParameters"] =
+            json!({ "sourceIPAddress": requester.and_then(|one| one.address.as_deref()).unwrap_or(SERVICE) });
+        record["responseElements"] = json!({ "x-amz-request-id": request_id, "x-amz-id-2": host_id });
+        record["s3"]["configurationId"] = rule.map_or("", |(_, id)| id).into();
+        record["s3"]["object"] = object(change, &sequencer, change.version_id(self.queue.bucket));
+        Notification { subject: format!("{}/{key}", self.bucket), time, record: record.to_string() }
     }
 }
 
-fn object(change: &Change, version_id: Option<VersionId>) -> Value {
+/// The queue's remote, if it allows the bucket's tenant (N6).
+async fn allowed_remote(worker: &Worker, queue: &QueueRecord) -> RemoteResult<std::sync::Arc<Remote>> {
+    let remote = worker.remotes.connected(&queue.remote).await?;
+    if remote.record.allows(queue.tenant, None) { Ok(remote) } else { Err(not_allowed(&queue.remote)) }
+}
+
+/// The outcomes of a group whose first `sent` events have arrived.
+fn outcomes(group: Vec<Work>, mut sent: usize, error: Option<&RemoteError>) -> Vec<Outcome> {
+    let outcome = |Work { key, changes, .. }| {
+        let (arrived, rest) = changes.split_at(sent.min(changes.len()));
+        sent -= arrived.len();
+        let stalled = rest.first().zip(error).map(|(change, error)| Stalled { at: change.sequence, error: error.clone() });
+        Outcome {
+            key,
+            finished: arrived.iter().map(|change| change.sequence).collect(),
+            is_accepted: !arrived.is_empty(),
+            stalled,
+        }
+    };
+    group.into_iter().map(outcome).collect()
+}
+
+fn object(change: &Change, sequencer: &str, version_id: Option<VersionId>) -> Value {
     // AWS encodes the key like a form value, and keeps its slashes.
     let key = percent::encode(change.record.key.as_str(), true).replace("%20", "+");
-    let mut object = json!({ "key": key, "sequencer": format!("{:016X}", change.sequence) });
+    let mut object = json!({ "key": key, "sequencer": sequencer });
     if let Some(etag) = change.record.etag {
         (object["size"], object["eTag"]) = (change.record.length.into(), etag.to_string().into());
     }
@@ -98,23 +205,4 @@ fn object(change: &Change, version_id: Option<VersionId>) -> Value {
         object["versionId"] = id.to_string().into();
     }
     object
-}
-
-/// Sends the events of one lane in order, up to the first failure. `lane` is its number and the number of lanes.
-async fn send(remote: &Remote, lane: (usize, usize), events: &[Notification]) -> Delivered {
-    let mut delivered = Delivered::default();
-    let batch_length = if let Client::Webhook(webhook) = &remote.client { webhook.events_per_request } else { KAFKA_BATCH };
-    for batch in events.chunks(batch_length.max(1)) {
-        let _permit = remote.requests.acquire().await;
-        let sent = match &remote.client {
-            Client::Webhook(webhook) => webhook.send(message(batch)).await,
-            Client::Kafka(kafka) => kafka.send(lane, batch).await,
-            Client::S3(_) => Err(RemoteError::Invalid("an S3 service cannot receive notifications".to_owned())),
-        };
-        if let Err(error) = sent {
-            return Delivered { error: Some(error), ..delivered };
-        }
-        delivered.sequences.extend(batch.iter().map(|event| event.sequence));
-    }
-    delivered
 }

@@ -8,10 +8,11 @@ use cairn_jobs::Children;
 use cairn_store::Store;
 use cairn_store::jobs::{Context, Job, Registration, Round};
 use cairn_types::WallTime;
-use cairn_types::records::{Purpose, QueueRecord};
+use cairn_types::records::Purpose;
 use tokio::time::Instant;
 
 use super::backlog::Backlogs;
+use super::checks::Checks;
 use super::worker::Worker;
 use crate::{RemoteResult, Remotes};
 
@@ -35,6 +36,16 @@ pub mod counters {
     pub const EVENT_AGE: Counter = Counter("seconds_of_event_lag");
     /// The age of the oldest change that a destination bucket may lack.
     pub const REPLICATION_AGE: Counter = Counter("seconds_of_replication_lag");
+    /// The events that are set aside.
+    pub const SET_ASIDE: Counter = Counter("events_set_aside");
+    /// The versions and delete markers that have failed, and have not been retried.
+    pub const REJECTED: Counter = Counter("changes_not_replicated");
+    /// The differences that the last verification of each replica has found.
+    pub const DIFFERENCES: Counter = Counter("replica_differences");
+    /// The highest age of a replica's last verification.
+    pub const VERIFY_AGE: Counter = Counter("seconds_since_verification");
+    /// The longest time for which a scheduled verification has been due.
+    pub const VERIFY_OVERDUE: Counter = Counter("seconds_of_overdue_verification");
 }
 
 /// How often the job looks for changes. Half of it adds to the median latency of an event.
@@ -53,6 +64,8 @@ impl Remotes {
                 database,
                 region: region.clone(),
                 workers: Children::new(context.clone()),
+                checks: Checks::new(context.clone()),
+                since: None,
                 context,
                 backlogs: Arc::default(),
                 next_check: Instant::now(),
@@ -76,8 +89,11 @@ struct Delivery {
     context: Arc<Context>,
     backlogs: Arc<Backlogs>,
     workers: Children<u64>,
+    checks: Checks,
+    /// When this gateway took the job over.
+    since: Option<WallTime>,
     next_check: Instant,
-    /// The generation of the catalog for which every replication queue has had its comparison requested.
+    /// The generation of the catalog for which the replication queues were prepared.
     generation: Option<u64>,
 }
 
@@ -86,24 +102,32 @@ impl Job for Delivery {
         Box::pin(async {
             let Some(remotes) = self.remotes.upgrade() else { return Ok(false) };
             let store = remotes.store(self.database)?.clone();
-            if Instant::now() >= self.next_check {
+            let is_due = Instant::now() >= self.next_check;
+            if is_due {
                 self.backlogs.publish(&self.context, remotes.now());
                 if store.queues(None, 1).await?.entries.is_empty() || !self.context.has_lease().await? {
                     self.workers.retain(|_| false);
+                    self.checks.stop();
+                    (self.since, self.generation) = (None, None);
                     drop((remotes, store));
                     tokio::time::sleep(CHECK_INTERVAL).await;
                     return Ok(false);
                 }
-                self.compare_after_restore(&store).await?;
+                self.take_over(&store).await?;
                 self.next_check = Instant::now() + CHECK_INTERVAL;
+            }
+            let (context, backlogs, region) = (self.context.clone(), self.backlogs.clone(), self.region.clone());
+            let since = *self.since.get_or_insert_with(|| remotes.now());
+            let template = Worker { remotes, store: store.clone(), context, backlogs, region, queue: 0, since };
+            if is_due {
+                self.checks.run(&template).await?;
             }
             let mut after = 0;
             loop {
                 let page = store.waiting_queues(after).await?;
                 for queue in page.entries {
                     after = queue;
-                    let (context, backlogs, region) = (self.context.clone(), self.backlogs.clone(), self.region.clone());
-                    let worker = Worker { remotes: remotes.clone(), store: store.clone(), context, backlogs, region, queue };
+                    let worker = Worker { queue, ..template.clone() };
                     self.workers.start(queue, move || worker.clone().run());
                 }
                 if !page.is_truncated {
@@ -115,14 +139,17 @@ impl Job for Delivery {
 }
 
 impl Delivery {
-    /// After a restore, the catalog may not know what the destinations hold (P5).
-    async fn compare_after_restore(&mut self, store: &Store) -> RemoteResult<()> {
+    /// Prepares the replication queues. After a restore, the catalog may not know what the destinations hold (P5).
+    async fn take_over(&mut self, store: &Store) -> RemoteResult<()> {
         let generation = store.catalog_generations().await?.now.cast_unsigned();
         if self.generation != Some(generation) {
-            let is_stale = |record: &QueueRecord| record.purpose == Purpose::Replication && record.state.generation != generation;
-            for (queue, record) in store.queues_where(is_stale).await? {
-                let update = Some(QueueUpdate::Restored(generation));
-                store.update_queue(UpdateQueue { bucket: record.bucket, queue, remove: Vec::new(), update }).await?;
+            for (queue, record) in store.queues_where(|record| record.purpose == Purpose::Replication).await? {
+                let restored = (record.state.generation != generation).then_some(QueueUpdate::Restored(generation));
+                for update in restored.into_iter().chain([QueueUpdate::Resubscribe]) {
+                    store
+                        .update_queue(UpdateQueue { bucket: record.bucket, queue, remove: Vec::new(), update: Some(update) })
+                        .await?;
+                }
             }
             self.generation = Some(generation);
         }

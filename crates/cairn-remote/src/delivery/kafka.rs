@@ -1,32 +1,61 @@
 //! Produces events to a Kafka topic. A message counts as delivered when all in-sync replicas have it.
+//!
+//! A broker that enforces a quota stores a batch, and asks the producer to pause. rskafka's client then sends the batch again,
+//! which multiplies the events and never ends. So this module uses only the library's protocol layer, and pauses itself.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
+use std::io::Cursor;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use rskafka::BackoffConfig;
-use rskafka::chrono::DateTime;
-use rskafka::client::partition::{Compression, PartitionClient, UnknownTopicHandling};
-use rskafka::client::{ClientBuilder, Credentials, SaslConfig};
-use rskafka::record::Record;
+use rskafka::client::{Credentials, SaslConfig};
+use rskafka::messenger::Messenger;
+use rskafka::protocol::messages::{
+    MetadataRequest, MetadataRequestTopic, ProduceRequest, ProduceRequestPartitionData, ProduceRequestTopicData,
+    ReadVersionedType, RequestBody, WriteVersionedType,
+};
+use rskafka::protocol::primitives::{Boolean, Int16, Int32, NullableString, Records, String_};
+use rskafka::protocol::record::{ControlBatchOrRecords, Record, RecordBatch, RecordBatchCompression, RecordBatchTimestampType};
+use tokio::io::{AsyncRead, AsyncWrite, BufStream};
+use tokio::net::TcpStream;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 
 use super::events::{Notification, message};
 use crate::{RemoteError, RemoteResult};
 
-/// The deadline for connecting to all partitions, and for one batch.
+/// The deadline for one request, without the pause before it.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the library repeats a request by itself. The worker's backoff covers longer outages.
-const RETRY_PERIOD: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a leader waits for its replicas, in milliseconds.
+const REPLICA_TIMEOUT_MS: i32 = 15_000;
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+type Connection = Messenger<BufStream<Box<dyn Stream>>>;
+
+trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for T {}
+
+/// A broker gets one request at a time, because it reads none during a pause.
+#[derive(Default)]
+struct Broker {
+    connection: Option<Connection>,
+    paused_until: Option<Instant>,
+}
 
 pub struct Kafka {
     brokers: String,
     topic: String,
     tls: Option<Arc<ClientConfig>>,
     sasl: Option<SaslConfig>,
-    /// The client of each partition, in order. A failure discards them, so that the next attempt finds the current leaders.
-    partitions: Mutex<Option<Arc<[PartitionClient]>>>,
+    /// By `HOST:PORT`.
+    connections: parking_lot::Mutex<HashMap<String, Arc<Mutex<Broker>>>>,
+    /// The address of each partition's leader, if it has one. A failure discards them.
+    leaders: Mutex<Option<Arc<[Option<String>]>>>,
 }
 
 impl Kafka {
@@ -57,62 +86,155 @@ impl Kafka {
             topic: topic.to_owned(),
             tls,
             sasl: sasl.transpose()?,
-            partitions: Mutex::default(),
+            connections: parking_lot::Mutex::default(),
+            leaders: Mutex::default(),
         })
     }
 
-    /// Connects if necessary. The result is never empty.
-    pub async fn partitions(&self) -> RemoteResult<Arc<[PartitionClient]>> {
-        if let Some(partitions) = self.partitions.lock().clone() {
-            return Ok(partitions);
+    /// The number of the topic's partitions, which is at least one.
+    pub async fn partitions(&self) -> RemoteResult<usize> {
+        Ok(self.leaders().await?.len())
+    }
+
+    async fn leaders(&self) -> RemoteResult<Arc<[Option<String>]>> {
+        let mut known = self.leaders.lock().await;
+        if let Some(leaders) = &*known {
+            return Ok(leaders.clone());
         }
-        let partitions: Arc<[_]> = self.attempt(Box::pin(self.connect())).await?.into();
+        let mut found = Err(Failure::from("there is no broker"));
+        for address in self.brokers.split(',') {
+            let topics = Some(vec![MetadataRequestTopic { name: String_(self.topic.clone()) }]);
+            let request = MetadataRequest { topics, allow_auto_topic_creation: Some(Boolean(false)) };
+            found = self.request(address, request, |response| response.throttle_time_ms).await;
+            if found.is_ok() {
+                break;
+            }
+        }
+        let found = found.map_err(|cause| self.failed(&cause))?;
+        let mut partitions: Vec<_> = found.topics.iter().flat_map(|topic| &topic.partitions).collect();
         if partitions.is_empty() {
             let topic = &self.topic;
             return Err(RemoteError::Invalid(format!("Kafka has no topic {topic:?} that this user may see; create it first")));
         }
-        Ok(self.partitions.lock().insert(partitions).clone())
-    }
-
-    async fn connect(&self) -> Result<Vec<PartitionClient>, rskafka::client::error::Error> {
-        let backoff = BackoffConfig { deadline: Some(RETRY_PERIOD), ..BackoffConfig::default() };
-        let mut builder = ClientBuilder::new(self.brokers.split(',').map(str::to_owned).collect()).client_id("cairn");
-        if let Some(tls) = &self.tls {
-            builder = builder.tls_config(tls.clone());
-        }
-        if let Some(sasl) = &self.sasl {
-            builder = builder.sasl_config(sasl.clone());
-        }
-        let client = builder.backoff_config(backoff).build().await?;
-        let numbers =
-            client.list_topics().await?.into_iter().filter(|topic| topic.name == self.topic).flat_map(|topic| topic.partitions);
-        let numbers: Vec<i32> = numbers.collect();
-        let connect = |number| client.partition_client(self.topic.clone(), number, UnknownTopicHandling::Error);
-        futures::future::try_join_all(numbers.into_iter().map(connect)).await
+        partitions.sort_by_key(|partition| partition.partition_index.0);
+        let leaders = partitions.iter().map(|partition| {
+            let leader = found.brokers.iter().find(|broker| broker.node_id == partition.leader_id)?;
+            Some(format!("{}:{}", leader.host.0, leader.port.0))
+        });
+        Ok(known.insert(leaders.collect()).clone())
     }
 
     /// Appends the events to a partition, which the caller chose among `count`.
     pub async fn send(&self, (partition, count): (usize, usize), events: &[Notification]) -> RemoteResult<()> {
-        let partitions = self.partitions().await?;
-        let changed = || RemoteError::Unavailable("the number of the topic's partitions has changed".to_owned());
-        let partition = partitions.get(partition).filter(|_| partitions.len() == count).ok_or_else(changed)?;
-        let records = events.iter().map(|event| Record {
-            key: Some(event.subject.clone().into_bytes()),
-            value: Some(message(std::slice::from_ref(event)).into_bytes()),
-            headers: BTreeMap::new(),
-            timestamp: DateTime::from_timestamp_millis(event.time.0.cast_signed()).unwrap_or_default(),
-        });
-        self.attempt(Box::pin(partition.produce(records.collect(), Compression::NoCompression))).await.map(drop)
+        let leaders = self.leaders().await?;
+        let cause: Failure = match leaders.get(partition).filter(|_| leaders.len() == count) {
+            Some(Some(leader)) => {
+                match self.request(leader, self.batch(partition, events), |response| response.throttle_time_ms).await {
+                    Ok(response) => {
+                        match response.responses.first().and_then(|topic| topic.partition_responses.first()).map(|one| one.error)
+                        {
+                            Some(None) => return Ok(()),
+                            Some(Some(error)) => format!("the leader of partition {partition} answered {error:?}").into(),
+                            None => "the response lacks the partition".into(),
+                        }
+                    }
+                    Err(cause) => cause,
+                }
+            }
+            Some(None) => format!("partition {partition} has no leader").into(),
+            None => "the number of the topic's partitions has changed".into(),
+        };
+        *self.leaders.lock().await = None;
+        Err(self.failed(&cause))
     }
 
-    async fn attempt<T>(&self, request: impl Future<Output = Result<T, rskafka::client::error::Error>>) -> RemoteResult<T> {
-        let cause = match tokio::time::timeout(TIMEOUT, request).await {
-            Ok(Ok(result)) => return Ok(result),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no response within {} s", TIMEOUT.as_secs()),
+    fn batch(&self, partition: usize, events: &[Notification]) -> ProduceRequest {
+        let times = || events.iter().map(|event| event.time.0.cast_signed());
+        let first_timestamp = times().next().unwrap_or_default();
+        let records = (0..).zip(events).map(|(offset_delta, event)| Record {
+            key: Some(event.subject.clone().into_bytes()),
+            value: Some(message(std::slice::from_ref(event)).into_bytes()),
+            timestamp_delta: event.time.0.cast_signed() - first_timestamp,
+            offset_delta,
+            headers: Vec::new(),
+        });
+        let records: Vec<Record> = records.collect();
+        // The producer has no ID, so it is neither idempotent nor transactional.
+        let batch = RecordBatch {
+            first_timestamp,
+            max_timestamp: times().max().unwrap_or_default(),
+            timestamp_type: RecordBatchTimestampType::CreateTime,
+            compression: RecordBatchCompression::NoCompression,
+            base_offset: 0,
+            last_offset_delta: records.last().map_or(0, |last| last.offset_delta),
+            records: ControlBatchOrRecords::Records(records),
+            partition_leader_epoch: -1,
+            producer_id: -1,
+            producer_epoch: -1,
+            base_sequence: -1,
+            is_transactional: false,
         };
-        *self.partitions.lock() = None;
-        let advice = "Check the brokers, and the remote's TLS and SASL options";
-        Err(RemoteError::Unavailable(format!("Kafka at {} failed: {}. {advice}", self.brokers, cause.trim_end_matches('.'))))
+        let data =
+            ProduceRequestPartitionData { index: Int32(i32::try_from(partition).unwrap_or(-1)), records: Records(vec![batch]) };
+        ProduceRequest {
+            topic_data: vec![ProduceRequestTopicData { name: String_(self.topic.clone()), partition_data: vec![data] }],
+            acks: Int16(-1),
+            timeout_ms: Int32(REPLICA_TIMEOUT_MS),
+            transactional_id: NullableString(None),
+        }
+    }
+
+    /// Sends one request after the broker's pause. `pause` reads the next one from the response, in milliseconds.
+    async fn request<R>(
+        &self,
+        address: &str,
+        request: R,
+        pause: fn(&R::ResponseBody) -> Option<Int32>,
+    ) -> Result<R::ResponseBody, Failure>
+    where
+        R: RequestBody + WriteVersionedType<Vec<u8>> + Send,
+        R::ResponseBody: ReadVersionedType<Cursor<Vec<u8>>>,
+    {
+        let broker = self.connections.lock().entry(address.to_owned()).or_default().clone();
+        let mut broker = broker.lock().await;
+        if let Some(until) = broker.paused_until {
+            tokio::time::sleep_until(until).await;
+        }
+        // The connection is kept only if the request succeeds.
+        let connection = broker.connection.take();
+        let attempt = async {
+            let connection = if let Some(open) = connection { open } else { Box::pin(self.connect(address)).await? };
+            let response = connection.request(request).await?;
+            Ok::<_, Failure>((connection, response))
+        };
+        let timed_out = |_| format!("no response within {} s", TIMEOUT.as_secs());
+        let (connection, response) = tokio::time::timeout(TIMEOUT, attempt).await.map_err(timed_out)??;
+        let pause = pause(&response).and_then(|pause| u64::try_from(pause.0).ok()).filter(|pause| *pause > 0);
+        *broker =
+            Broker { connection: Some(connection), paused_until: pause.map(|ms| Instant::now() + Duration::from_millis(ms)) };
+        Ok(response)
+    }
+
+    async fn connect(&self, address: &str) -> Result<Connection, Failure> {
+        let (host, port) = address.rsplit_once(':').ok_or("a broker has no port")?;
+        let (host, port): (_, u16) = (host.trim_matches(['[', ']']), port.parse()?);
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect((host, port))).await;
+        let socket = connected.map_err(|_| format!("no connection to {address} within {} s", CONNECT_TIMEOUT.as_secs()))??;
+        socket.set_nodelay(true)?;
+        let stream: Box<dyn Stream> = match &self.tls {
+            Some(tls) => Box::new(TlsConnector::from(tls.clone()).connect(host.to_owned().try_into()?, socket).await?),
+            None => Box::new(socket),
+        };
+        let mut connection = Messenger::new(BufStream::new(stream), RESPONSE_BYTES_MAX, "cairn".into());
+        connection.sync_versions().await?;
+        if let Some(sasl) = &self.sasl {
+            connection.do_sasl(sasl.clone()).await?;
+        }
+        Ok(connection)
+    }
+
+    fn failed(&self, cause: &Failure) -> RemoteError {
+        let (cause, advice) = (cause.to_string(), "Check the brokers, and the remote's TLS and SASL options");
+        RemoteError::Unavailable(format!("Kafka at {} failed: {}. {advice}", self.brokers, cause.trim_end_matches('.')))
     }
 }

@@ -1,22 +1,29 @@
-//! Delivers the catalog's queues of changes to remotes (ADR 43, rules N1 to N6).
+//! Delivers the catalog's queues of changes to remotes (ADR 43 and 52, rules N1 to N9).
 //!
 //! - `job` starts a `worker` for each queue that has work. Beside it, `backlog` counts the queue and applies the limit.
+//! - `attempts` decides when a key that has failed is sent again, and when its change counts as rejected.
 //! - `events` turns changes into notifications, which `webhook` and `kafka` send.
-//! - `replication` decides what a destination bucket needs, and `destination` sends it.
-//! - `control` checks configurations, and has the administrator's operations.
+//! - `replication` keeps a destination bucket current, and verifies it. `checks` does that on a schedule.
+//! - `validator` checks configurations. `control` and `rejected` have the administrator's operations.
 
+mod attempts;
 mod backlog;
+mod checks;
 mod control;
-mod destination;
 mod events;
 mod job;
 mod kafka;
+mod rejected;
 mod replication;
+mod search;
+mod validator;
 mod webhook;
 mod worker;
 
 pub use self::control::QueueStatus;
 pub use self::job::counters;
 pub(crate) use self::kafka::Kafka;
+pub use self::rejected::{Resolution, Selection, SetAsidePage};
+pub(crate) use self::replication::Uploads;
 pub(crate) use self::webhook::Webhook;
 pub use self::webhook::new_secret;

@@ -83,11 +83,15 @@ impl Webhook {
             .header("webhook-signature", format!("v1,{}", base64::encode(&signature.into_bytes())))
             .body(Bytes::from(message))
             .map_err(|error| RemoteError::Invalid(format!("cannot build a request to the webhook: {error}")))?;
-        let failed =
-            |cause: &dyn std::fmt::Display| RemoteError::Unavailable(format!("the webhook at {} failed: {cause}", self.host));
-        let (head, body) = self.transport.send(request).await.map_err(|error| failed(&error))?.into_parts();
+        let failed = |cause: &dyn std::fmt::Display| format!("the webhook at {} failed: {cause}", self.host);
+        let (head, body) =
+            self.transport.send(request).await.map_err(|error| RemoteError::Unavailable(failed(&error)))?.into_parts();
         // Only the status counts. Reading the body lets the client use the connection again.
         let _ = tokio::time::timeout(LIMITS.timeout, body.collect(RESPONSE_BYTES_MAX)).await;
-        if head.status.is_success() { Ok(()) } else { Err(failed(&format_args!("it answered {}", head.status))) }
+        if head.status.is_success() {
+            Ok(())
+        } else {
+            Err(RemoteError::of_status(head.status, failed(&format_args!("it answered {}", head.status))))
+        }
     }
 }

@@ -1,25 +1,43 @@
-//! Empties one queue: delivers a page of changes, deletes those that arrived, and repeats (N2).
+//! Empties one queue. It reads the queue again and again, starts a task for each key that is due, and deletes the changes that
+//! have arrived (N2). No task waits for another, so a slow or failing key holds up no other (N7).
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::{QueuePage, QueueUpdate, UpdateQueue};
+use cairn_catalog::{Change, QueuePage, QueueUpdate, UpdateQueue};
 use cairn_store::Store;
+use cairn_store::api::StoreError;
 use cairn_store::jobs::Context;
 use cairn_types::records::{Purpose, QueueRecord};
-use cairn_types::{Backoff, BucketId};
+use cairn_types::{BucketId, ObjectKey, WallTime};
+use futures::StreamExt as _;
+use futures::channel::mpsc;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
+use super::attempts::{Attempts, BACKOFF, Stalled, Turn};
 use super::backlog::Backlogs;
 use super::counters;
+use super::events::Notifier;
+use super::replication::{ComparedPage, Comparison, Sender};
+use super::search::later_events;
 use crate::{RemoteError, RemoteResult, Remotes};
 
-/// The most changes that one step reads.
+/// The most changes that one query reads.
 pub const PAGE: u32 = 500;
 /// The delay before the result of a delivery is committed again.
 pub const COMMIT_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The delay after a step that failed.
-const BACKOFF: Backoff = Backoff { min: Duration::from_millis(200), max: Duration::from_secs(10) };
+/// The most keys of a replication queue that are being sent or have failed. Later keys wait for one of them.
+const WINDOW_KEYS: usize = 2000;
+/// The most pages that are read to find other keys than those.
+pub const WINDOW_PAGES: usize = 20;
+/// The most requests that one queue sends to a webhook at once.
+const EVENT_SLOTS: usize = 32;
+/// How long the result of a task can wait for the results of others.
+const COMMIT_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub struct Worker {
@@ -30,89 +48,109 @@ pub struct Worker {
     pub backlogs: Arc<Backlogs>,
     pub region: Arc<str>,
     pub queue: u64,
+    /// When this gateway took the job over. Another one may have sent an earlier change.
+    pub since: WallTime,
 }
 
-/// What became of a page of changes.
-#[derive(Default)]
-pub struct Delivered {
-    /// The sequence numbers of those that arrived.
-    pub sequences: Vec<u64>,
-    /// Why the others did not.
-    pub error: Option<RemoteError>,
+/// One attempt for one key.
+pub struct Work {
+    pub key: ObjectKey,
+    /// In order.
+    pub changes: Vec<Change>,
+    pub turn: Turn,
+    /// Whether a comparison has found a difference.
+    pub is_compared: bool,
 }
 
-impl Delivered {
-    pub fn and(mut self, other: Self) -> Self {
-        self.sequences.extend(other.sequences);
-        Self { error: self.error.or(other.error), ..self }
-    }
+/// What became of a [`Work`].
+pub struct Outcome {
+    pub key: ObjectKey,
+    /// The changes that need no other attempt.
+    pub finished: Vec<u64>,
+    /// Whether the remote accepted an event or an upload.
+    pub is_accepted: bool,
+    pub stalled: Option<Stalled>,
+}
+
+/// The result of a task.
+enum Done {
+    /// The attempts that started at this time, and the comparison that they served.
+    Keys(Instant, Option<u64>, Vec<Outcome>),
+    Probe(Instant, bool),
+    Page(u64, RemoteResult<ComparedPage>),
+}
+
+struct Dispatcher<'a> {
+    worker: &'a Worker,
+    sender: &'a Sender<'a>,
+    event_slots: &'a Semaphore,
+    tasks: mpsc::UnboundedSender<BoxFuture<'a, Done>>,
+    done: mpsc::UnboundedReceiver<Done>,
+    task_count: usize,
+    running: BTreeSet<ObjectKey>,
+    is_probing: bool,
+    attempts: Attempts,
+    comparison: Option<Comparison>,
 }
 
 impl Worker {
     /// Runs until the queue has no work.
     pub async fn run(self) {
-        let error = Mutex::new(None);
-        let deliver = async {
-            let mut delay = Duration::ZERO;
+        let (error, sender, event_slots) = (Mutex::new(None), Sender::new(&self), Semaphore::new(EVENT_SLOTS));
+        let ((tasks, started), (results, done)) = (mpsc::unbounded(), mpsc::unbounded());
+        let (worker, sender, event_slots, running, attempts) =
+            (&self, &sender, &event_slots, BTreeSet::new(), Attempts::default());
+        let mut dispatcher = Dispatcher {
+            worker,
+            sender,
+            event_slots,
+            tasks,
+            done,
+            task_count: 0,
+            running,
+            is_probing: false,
+            attempts,
+            comparison: None,
+        };
+        let run_tasks = async {
+            let (mut started, mut running) = (started, futures::stream::FuturesUnordered::new());
             loop {
-                match self.step(&mut delay).await {
-                    Ok(false) => return,
-                    Ok(true) => *error.lock() = None,
-                    Err(cause) => {
-                        let text = cause.to_string();
-                        if error.lock().replace(text.clone()).is_none() {
-                            tracing::warn!(queue = self.queue, error = text, "cannot deliver changes; retrying");
-                        }
-                        delay = BACKOFF.after(delay).max(BACKOFF.min);
-                        tokio::time::sleep(delay).await;
-                    }
+                tokio::select! {
+                    biased;
+                    Some(task) = started.next() => running.push(task),
+                    Some(result) = running.next() => drop(results.unbounded_send(result)),
+                    else => return,
                 }
             }
         };
-        tokio::select! {
-            () = deliver => {}
-            () = self.watch_backlog(&error) => {}
-        }
-    }
-
-    /// Returns whether more work may follow. Progress resets `delay`, even if a part of the page fails.
-    async fn step(&self, delay: &mut Duration) -> RemoteResult<bool> {
-        let QueuePage { queue, changes } = self.store.changes(self.queue, 0, PAGE).await?;
-        let Some(queue) = queue else { return Ok(false) };
-        if changes.is_empty() && (queue.is_closed || !queue.state.needs_comparison()) {
-            if queue.is_closed {
-                self.update(queue.bucket, Vec::new(), Some(QueueUpdate::Delete)).await;
-            } else if queue.state.backlog > 0 || queue.state.error.is_some() {
-                self.update(queue.bucket, Vec::new(), Some(QueueUpdate::Report(0, None))).await;
-            }
-            return Ok(false);
-        }
-        let mut replication = None;
-        let Delivered { sequences, error } = match &queue.purpose {
-            _ if self.is_abandoned(&queue).await => {
-                self.update(queue.bucket, changes.iter().map(|change| change.sequence).collect(), None).await;
-                return Ok(true);
-            }
-            Purpose::Notifications(rules) => self.notify(&queue, rules, &changes).await?,
-            _ => replication.insert(self.replication(&queue).await?).deliver(&changes).await,
+        let abandoned = tokio::select! {
+            biased;
+            abandoned = dispatcher.run(&error) => abandoned,
+            () = run_tasks => None,
+            () = self.watch_backlog(&error) => None,
         };
-        if !sequences.is_empty() {
-            *delay = Duration::ZERO;
-            self.context.advance(counters::DELIVERED, sequences.len() as u64);
-            self.update(queue.bucket, sequences, None).await;
+        if let Some(bucket) = abandoned {
+            // The job starts another worker if this fails.
+            let _ = self.discard(bucket).await.inspect_err(|error| tracing::debug!(%error, "cannot discard a queue"));
         }
-        error.map_or(Ok(()), Err)?;
-        if let Some(replication) = replication.filter(|_| queue.state.needs_comparison()) {
-            replication.compare(&queue.state).await?;
-            *delay = Duration::ZERO;
-        }
-        Ok(true)
     }
 
     /// Whether the configuration was removed, or both the bucket and the remote.
     async fn is_abandoned(&self, queue: &QueueRecord) -> bool {
         queue.purpose == Purpose::Discarded
             || (queue.is_closed && matches!(self.remotes.stored(&queue.remote).await, Err(RemoteError::NotFound(_))))
+    }
+
+    async fn discard(&self, bucket: BucketId) -> RemoteResult<()> {
+        while self.drop_set_aside(bucket, PAGE).await? > 0 {}
+        loop {
+            let changes = self.store.changes(self.queue, 0, PAGE).await?.changes;
+            let update = changes.is_empty().then_some(QueueUpdate::Delete);
+            self.update(bucket, changes.iter().map(|change| change.sequence).collect(), update).await;
+            if changes.is_empty() {
+                return Ok(());
+            }
+        }
     }
 
     /// Retries until the catalog commits. A store that accepts no writes must not send the same page for ever.
@@ -122,5 +160,215 @@ impl Worker {
             tracing::debug!(queue = self.queue, %error, "cannot update a queue of changes; retrying");
             tokio::time::sleep(COMMIT_RETRY_DELAY).await;
         }
+    }
+
+    /// Sets a change aside (N7).
+    pub async fn reject(&self, bucket: BucketId, change: Change, cause: &RemoteError) -> RemoteResult<()> {
+        let (key, update) = (change.record.key.clone(), Some(QueueUpdate::Reject(Box::new(change), cause.to_string())));
+        match self.store.update_queue(UpdateQueue { bucket, queue: self.queue, remove: Vec::new(), update }).await {
+            Err(StoreError::UpgradeRequired(_)) => {
+                Err(RemoteError::Busy(format!("{cause}. It can be set aside after `cairn admin upgrade finalize`")))
+            }
+            rejected => {
+                rejected?;
+                tracing::warn!(queue = self.queue, key = key.as_str(), %cause, "set a rejected change aside");
+                Ok(())
+            }
+        }
+    }
+}
+
+impl<'a> Dispatcher<'a> {
+    /// Returns when the queue has no work. Returns the bucket if its queue must be discarded.
+    async fn run(&mut self, error: &Mutex<Option<String>>) -> Option<BucketId> {
+        let mut delay = Duration::ZERO;
+        loop {
+            let stepped = match self.worker.store.changes(self.worker.queue, 0, PAGE).await {
+                Ok(QueuePage { queue: None, .. }) => return None,
+                Ok(QueuePage { queue: Some(queue), .. }) if self.worker.is_abandoned(&queue).await => return Some(queue.bucket),
+                Ok(QueuePage { queue: Some(queue), changes, held }) => Box::pin(self.step(&queue, changes, &held)).await,
+                Err(error) => Err(error.into()),
+            };
+            let cause = match &stepped {
+                Ok(false) => return None,
+                Ok(true) => self.attempts.cause().or_else(|| self.comparison.as_ref()?.error.clone()),
+                Err(cause) => Some(cause.to_string()),
+            };
+            if let (None, Some(cause)) = (std::mem::replace(&mut *error.lock(), cause.clone()), cause) {
+                tracing::warn!(queue = self.worker.queue, error = cause, "cannot deliver changes; retrying");
+            }
+            delay = if stepped.is_ok() { Duration::ZERO } else { BACKOFF.after(delay).max(BACKOFF.min) };
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+        }
+    }
+
+    /// Handles one reading of the queue's first page. Returns whether more work may follow.
+    async fn step(&mut self, queue: &QueueRecord, mut changes: Vec<Change>, held: &BTreeSet<u64>) -> RemoteResult<bool> {
+        let (worker, state, bucket) = (self.worker, &queue.state, queue.bucket);
+        let limits_backlog = state.checks.set_aside > 0 && queue.purpose != Purpose::Replication;
+        if changes.is_empty() && self.task_count == 0 && !state.needs_comparison() && !limits_backlog {
+            if queue.is_closed {
+                worker.update(bucket, Vec::new(), Some(QueueUpdate::Delete)).await;
+            } else if state.backlog > 0 || state.error.is_some() {
+                worker.update(bucket, Vec::new(), Some(QueueUpdate::Report(0, None))).await;
+            }
+            return Ok(false);
+        }
+        if !held.is_empty() {
+            let held = changes.extract_if(.., |change| held.contains(&change.sequence)).collect();
+            worker.update(bucket, Vec::new(), Some(QueueUpdate::Hold(held))).await;
+        }
+        let started = match &queue.purpose {
+            Purpose::Notifications(_) => self.start_events(queue, changes).await,
+            _ => self.start_replication(queue, changes).await,
+        };
+        let finished = self.collect(started.is_err() || !held.is_empty()).await;
+        let sample = self.sender.first_sample(state);
+        if !finished.is_empty() || sample.is_some() {
+            worker.context.advance(counters::DELIVERED, finished.len() as u64);
+            worker.update(bucket, finished, sample).await;
+        }
+        if let Some(progress) = self.comparison.as_mut().and_then(Comparison::checkpoint) {
+            worker.update(bucket, Vec::new(), Some(progress)).await;
+        }
+        started.map(|()| true)
+    }
+
+    fn start(&mut self, task: impl Future<Output = Done> + Send + 'a) {
+        self.task_count += 1;
+        let _ = self.tasks.unbounded_send(Box::pin(task));
+    }
+
+    /// Returns the work of the keys that are due, and counts them as running.
+    fn due(&mut self, changes: Vec<Change>, now: Instant) -> Vec<Work> {
+        let mut by_key: BTreeMap<ObjectKey, (Vec<Change>, bool)> = BTreeMap::new();
+        for key in self.comparison.iter().flat_map(Comparison::keys) {
+            by_key.entry(key.clone()).or_default().1 = true;
+        }
+        for change in changes {
+            by_key.entry(change.record.key.clone()).or_default().0.push(change);
+        }
+        self.attempts.retain(|key| by_key.contains_key(key));
+        let trial = self.attempts.trial(now, |key| self.running.contains(key));
+        let mut due = Vec::new();
+        for (key, (changes, is_compared)) in by_key {
+            if !self.running.contains(&key)
+                && let Some(turn) = self.attempts.start(&key, now, trial.as_ref())
+            {
+                self.running.insert(key.clone());
+                due.push(Work { key, changes, turn, is_compared });
+            }
+        }
+        due.sort_by_key(|work| work.changes.first().map_or(u64::MAX, |change| change.sequence));
+        due
+    }
+
+    /// Events come from the queue's first page, because only one snapshot shows every earlier event of a key (N2).
+    async fn start_events(&mut self, queue: &QueueRecord, changes: Vec<Change>) -> RemoteResult<()> {
+        if changes.is_empty() {
+            self.attempts.retain(|_| false);
+            return Ok(());
+        }
+        let (notifier, slots) = (Arc::new(Notifier::new(self.worker, queue).await?), self.event_slots);
+        let now = Instant::now();
+        self.attempts.doubts_probes = true;
+        // If failing keys fill the page, the remote gets no other event that it could accept.
+        let is_full = changes.len() == PAGE as usize && changes.iter().all(|change| self.attempts.is_failing(&change.record.key));
+        let mut later = Vec::new();
+        if is_full && self.attempts.start_search(now) {
+            later = later_events(self.worker, |key| !self.running.contains(key) && !self.attempts.is_failing(key)).await?;
+        }
+        if !self.is_probing && self.attempts.start_probe(now) {
+            let notifier = notifier.clone();
+            self.is_probing = true;
+            self.start(async move { Done::Probe(now, notifier.probe().await) });
+        }
+        let mut due = self.due(changes, now);
+        for change in later {
+            self.running.insert(change.record.key.clone());
+            due.push(Work { key: change.record.key.clone(), changes: vec![change], turn: Turn::Retry, is_compared: false });
+        }
+        for group in notifier.groups(due) {
+            let notifier = notifier.clone();
+            self.start(async move {
+                let _slot = slots.acquire().await;
+                Done::Keys(now, None, notifier.send(group).await)
+            });
+        }
+        Ok(())
+    }
+
+    /// Replication takes the order of a key's changes from its versions, so it can read past the keys that are busy.
+    async fn start_replication(&mut self, queue: &QueueRecord, mut changes: Vec<Change>) -> RemoteResult<()> {
+        let (worker, sender, bucket) = (self.worker, self.sender, queue.bucket);
+        for pages in 1..WINDOW_PAGES {
+            let is_busy = |key: &ObjectKey| self.running.contains(key) || self.attempts.is_failing(key);
+            let is_enough = changes.iter().filter(|change| !is_busy(&change.record.key)).count() >= PAGE as usize / 2
+                || self.running.len().saturating_sub(sender.large_uploads()).max(self.attempts.count()) >= WINDOW_KEYS
+                    && pages * PAGE as usize >= WINDOW_KEYS;
+            let Some(last) = changes.get(pages * PAGE as usize - 1).filter(|_| !is_enough) else { break };
+            changes.extend(worker.store.changes(worker.queue, last.sequence, PAGE).await?.changes);
+        }
+        let now = Instant::now();
+        self.comparison = Comparison::follow(self.comparison.take(), &queue.state);
+        if let Some((request, after)) = self.comparison.as_mut().and_then(|comparison| comparison.start_page(now)) {
+            self.start(async move { Done::Page(request, sender.compare(bucket, now, after).await) });
+        }
+        if !self.is_probing && self.attempts.start_probe(now) {
+            self.is_probing = true;
+            self.start(async move { Done::Probe(now, sender.probe(bucket, now).await) });
+        }
+        for work in self.due(changes, now) {
+            let request = self.comparison.as_ref().filter(|_| work.is_compared).map(|comparison| comparison.request);
+            self.start(async move { Done::Keys(now, request, vec![sender.send(bucket, now, work).await]) });
+        }
+        if queue.state.needs_comparison() && queue.state.comparing.is_none() {
+            worker.update(bucket, Vec::new(), Some(QueueUpdate::StartComparison)).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until the queue should be read again, and returns the changes that have arrived.
+    async fn collect(&mut self, is_brief: bool) -> Vec<u64> {
+        let wait = if is_brief { Duration::ZERO } else { self.worker.backlogs.poll_interval() };
+        let (mut finished, mut deadline) = (Vec::new(), Instant::now() + wait);
+        while let Ok(Some(done)) = tokio::time::timeout_at(deadline, self.done.next()).await {
+            let now = Instant::now();
+            (deadline, self.task_count) = (deadline.min(now + COMMIT_DELAY), self.task_count - 1);
+            match done {
+                Done::Keys(started, request, outcomes) => {
+                    for Outcome { key, finished: sequences, is_accepted, stalled } in outcomes {
+                        finished.extend(sequences);
+                        self.running.remove(&key);
+                        if is_accepted {
+                            self.attempts.accepted(started);
+                        }
+                        if let Some(comparison) =
+                            self.comparison.as_mut().filter(|one| Some(one.request) == request && stalled.is_none())
+                        {
+                            comparison.repaired(&key);
+                        }
+                        self.attempts.ended(key, (started, now), stalled);
+                    }
+                }
+                Done::Probe(started, has_succeeded) => {
+                    self.is_probing = false;
+                    if has_succeeded {
+                        self.attempts.probed(started);
+                    }
+                }
+                Done::Page(request, page) => {
+                    if let Some(comparison) = self.comparison.as_mut().filter(|comparison| comparison.request == request) {
+                        comparison.add_page(page, now);
+                    }
+                }
+            }
+            if self.task_count == 0 {
+                break;
+            }
+        }
+        finished
     }
 }

@@ -76,7 +76,7 @@ impl Import {
             if known.record.as_ref().is_some_and(has_finding) {
                 return Ok(None);
             }
-            match self.source.lookup(&known.key).await {
+            match self.confirmed_lookup(&known).await {
                 Ok(versions) if !object.is_newest_of(&versions) => continue,
                 Ok(versions) => known.versions = Some(versions),
                 // The import below reports the cause.

@@ -139,7 +139,7 @@ impl Import {
     }
 
     /// Looks a key up, and makes sure that no other server has responded. That does not matter for a key that neither side has.
-    async fn confirmed_lookup(&self, known: &Known) -> RemoteResult<Vec<SourceVersion>> {
+    pub(super) async fn confirmed_lookup(&self, known: &Known) -> RemoteResult<Vec<SourceVersion>> {
         let versions = self.source.lookup(&known.key).await?;
         if known.record.is_some() || !versions.is_empty() {
             self.check_identity(Duration::ZERO).await?;
@@ -193,7 +193,7 @@ impl Import {
         }
         let record = ImportedKeyRecord {
             is_settled: true,
-            digest: self.source.lookup(&known.key).await.ok().map(|versions| self.digest(&versions)),
+            digest: self.confirmed_lookup(known).await.ok().map(|versions| self.digest(&versions)),
             unreadable: Some(format!("{ACCEPTED}{}", finding.trim_start_matches(ACCEPTED))),
             failure: None,
             has_changed: false,

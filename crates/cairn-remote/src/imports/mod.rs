@@ -18,7 +18,7 @@ mod key;
 mod plan;
 mod policy;
 mod serving;
-mod source;
+pub(crate) mod source;
 mod verdict;
 
 use std::sync::Arc;
@@ -70,7 +70,8 @@ impl Imports {
     }
 
     /// Removes a remote, and closes its complete imports. It fails while an import or a bucket needs the remote.
-    pub async fn remove_remote(&self, name: &str) -> RemoteResult<()> {
+    /// Describes the events that the removal discards.
+    pub async fn remove_remote(&self, name: &str) -> RemoteResult<Vec<String>> {
         self.remotes.stored(name).await?;
         self.remotes.check_unused(name).await?;
         let mut complete = Vec::new();
@@ -90,7 +91,8 @@ impl Imports {
         for id in complete {
             self.advance(id, ImportPhase::Complete, ImportPhase::Closed).await?;
         }
-        self.remotes.delete(name).await
+        self.remotes.delete(name).await?;
+        self.remotes.abandon_queues(name).await
     }
 
     /// Reads an import's bucket and record from the catalog. `None` if the bucket is gone or was not imported.

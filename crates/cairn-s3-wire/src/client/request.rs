@@ -48,7 +48,7 @@ pub struct Request {
     path: String,
     query: Vec<(Cow<'static, str>, Cow<'static, str>)>,
     headers: Vec<(String, String)>,
-    accept_encoding: Option<HeaderValue>,
+    unsigned_headers: Vec<(&'static str, HeaderValue)>,
     body: Bytes,
     /// The value of `x-amz-content-sha256`.
     payload_hash: &'static str,
@@ -58,7 +58,7 @@ impl Request {
     /// Starts a request to a path that is already encoded.
     pub fn new(method: Method, path: String) -> Self {
         let (query, headers, body) = (Vec::new(), Vec::new(), Bytes::new());
-        Self { method, path, query, headers, accept_encoding: None, body, payload_hash: EMPTY_SHA256_HEXADECIMAL }
+        Self { method, path, query, headers, unsigned_headers: Vec::new(), body, payload_hash: EMPTY_SHA256_HEXADECIMAL }
     }
 
     /// Starts a request to a bucket.
@@ -91,7 +91,13 @@ impl Request {
 
     /// Sets `Accept-Encoding`. It is not signed, because the front ends of some services change it.
     pub fn accept_encoding(self, encoding: &'static str) -> Self {
-        Self { accept_encoding: Some(HeaderValue::from_static(encoding)), ..self }
+        self.unsigned_header("accept-encoding", HeaderValue::from_static(encoding))
+    }
+
+    /// Adds a header that the signature does not cover. Its name must be in lower case.
+    pub fn unsigned_header(mut self, name: &'static str, value: HeaderValue) -> Self {
+        self.unsigned_headers.push((name, value));
+        self
     }
 
     /// Removes the bucket from the path and returns it, for a server that expects it in the host name.
@@ -131,7 +137,7 @@ impl Request {
         let (credential, signature) = (signer.credential(), self.signature(signer, &headers, &names, self.payload_hash));
         let authorization = format!("{ALGORITHM} Credential={credential}, SignedHeaders={names}, Signature={signature}");
         headers.extend(header_map([("authorization", &*authorization)])?);
-        headers.extend(self.accept_encoding.clone().map(|value| (http::header::ACCEPT_ENCODING, value)));
+        headers.extend(self.unsigned_headers.iter().map(|(name, value)| (HeaderName::from_static(name), value.clone())));
         let request = http::Request::builder().method(&self.method).uri(self.target()).body(self.body.clone());
         let mut request = request.map_err(|_| InvalidRequest::Target)?;
         *request.headers_mut() = headers;

@@ -36,7 +36,7 @@ pub struct Shared {
     pub(crate) metering: OnceLock<Arc<Metering>>,
     pub(super) health: OnceLock<Arc<dyn Health>>,
     pub(super) authenticator: Authenticator,
-    pub(super) request_ids: RequestIds,
+    pub(crate) request_ids: RequestIds,
     pub(super) admission: Arc<Admission>,
     /// The threads that hash large bodies.
     pub(crate) digests: Option<DigestThreads>,

@@ -26,6 +26,8 @@ const STATUS_ABANDONED: u16 = 499;
 /// The details that become known while a request is handled.
 #[derive(Default)]
 pub(crate) struct RequestInfo {
+    /// The ID in the response.
+    pub request_id: Option<RequestId>,
     /// Where the request came from.
     pub client: Client,
     /// What the host addresses. A custom domain is known only once the request is admitted.
@@ -74,6 +76,7 @@ impl<'a> ActiveRequest<'a> {
         let started = shared.clock.monotonic();
         let endpoint = Endpoint::in_own_domain(&shared.config, parts);
         let info = RequestInfo {
+            request_id: Some(request_id),
             client: Client::of(&shared.config, peer, parts.extensions.get().copied(), &parts.headers),
             ..RequestInfo { is_own_domain: endpoint.is_some(), endpoint: endpoint.unwrap_or_default(), ..RequestInfo::default() }
         };

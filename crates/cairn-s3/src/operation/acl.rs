@@ -10,6 +10,7 @@ use http::{HeaderMap, StatusCode};
 
 use super::accounts::AccountNames;
 use super::authorize::{blocked, denied};
+use super::context::Values;
 use super::{S3Call, delete_marker_error, metadata, object_headers};
 use crate::auth::authorizer::{self, Action};
 use crate::error::{S3Error, S3Result, code};
@@ -129,6 +130,40 @@ pub(super) async fn new_metadata(call: &S3Call<'_>, bucket: &Bucket) -> S3Result
         metadata.attributes.apply(AttributeChange::put(&acl));
     }
     Ok(metadata)
+}
+
+/// Fails unless the client may give a new version the ACL of an earlier one. A rewind does that.
+pub(super) async fn check_restored(call: &S3Call<'_>, bucket: &Bucket, metadata: &ObjectMetadata) -> S3Result<()> {
+    let acl = of_object(call, bucket, metadata)?;
+    if acl.is_public() && call.effective_block(bucket).await?.block_public_acls {
+        return Err(blocked("ACLs", "BlockPublicAcls"));
+    }
+    if acl != AclRecord::private(bucket.owner) {
+        let values = Values { headers: headers_of(&acl, bucket.owner), ..Values::default() };
+        for action in [Action::PutObjectAcl, Action::PutObject] {
+            call.check(&call.access_request(action, Some(bucket), Some(call.key()?.as_str())), Some(&values))?;
+        }
+    }
+    Ok(())
+}
+
+/// The headers with which a client would ask for an ACL. Policy conditions read them.
+fn headers_of(acl: &AclRecord, bucket_owner: AccountId) -> Vec<(&'static str, String)> {
+    let expands_to_it = |name: &&str| CannedAcl::parse(name).is_some_and(|canned| canned.expand(acl.owner, bucket_owner) == *acl);
+    let names =
+        ["private", "public-read", "public-read-write", "authenticated-read", "bucket-owner-full-control", "bucket-owner-read"];
+    if let Some(name) = names.into_iter().find(expands_to_it) {
+        return vec![("x-amz-acl", name.to_owned())];
+    }
+    let text = |grant: &AclGrant| match grant.grantee {
+        Grantee::Account(account) => format!("id={account}"),
+        group => GROUPS.iter().filter(|(_, known)| *known == group).flat_map(|(uri, _)| ["uri=", uri]).collect(),
+    };
+    let header = |(name, permission)| {
+        let grantees: Vec<String> = acl.grants.iter().filter(|grant| grant.permission == permission).map(text).collect();
+        (!grantees.is_empty()).then(|| (name, grantees.join(",")))
+    };
+    GRANT_HEADERS.into_iter().filter_map(header).collect()
 }
 
 /// Returns the ACL of a version or an upload that is in effect.

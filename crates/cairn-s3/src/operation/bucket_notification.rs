@@ -51,7 +51,16 @@ fn parse(document: &[u8]) -> S3Result<BucketConfigChange> {
     if root.children.len() > RULES_MAX {
         return Err(invalid(format_args!("The configuration can have at most {RULES_MAX} rules")));
     }
-    let mut rules: Vec<NotificationRule> = root.children.iter().map(parse_rule).collect::<S3Result<_>>()?;
+    let mut rules: Vec<NotificationRule> = Vec::new();
+    for rule in root.children.iter().map(parse_rule) {
+        let rule = rule?;
+        let effect = |rule: &NotificationRule| (rule.arn.clone(), rule.subscription(0));
+        // `mc event add` appends a rule without an ID, even if the bucket has it. A second copy would have no effect.
+        match rules.iter_mut().find(|known| rule.id.is_empty() && effect(known) == effect(&rule)) {
+            Some(known) => known.events = rule.events,
+            None => rules.push(rule),
+        }
+    }
     assign_ids("Id", rules.iter_mut().map(|rule| &mut rule.id).collect())?;
     if rules.iter().map(|rule| &rule.remote).collect::<BTreeSet<_>>().len() > REMOTES_MAX {
         return Err(S3Error::invalid_request(format!("A bucket can notify at most {REMOTES_MAX} destinations.")));
@@ -94,16 +103,16 @@ fn parse_rule(rule: &Element) -> S3Result<NotificationRule> {
     };
     let mut events: Vec<String> = Vec::new();
     for name in rule.children_named("Event").map(Element::word) {
-        // `mc event add` asks for reads by default. They are no changes, so the stored rule omits them.
-        if name.starts_with("s3:ObjectAccessed:") || events.iter().any(|known| known == name) {
+        if events.iter().any(|known| known == name) {
             continue;
         }
-        if Event::selected_by(name) == 0 {
+        // `mc event add` asks for reads by default. They cause no events, but `mc event rm` finds the rule only if it has them.
+        if Event::selected_by(name) == 0 && !(name.starts_with("s3:ObjectAccessed:") && name.len() <= NAME_BYTES_MAX) {
             return Err(S3Error::invalid_argument("Event", name, "The event is not supported for notifications"));
         }
         events.push(name.to_owned());
     }
-    if events.is_empty() {
+    if events.iter().all(|name| Event::selected_by(name) == 0) {
         let message = "A rule needs an event such as s3:ObjectCreated:*. Reads cause no events";
         return Err(S3Error::invalid_argument("Event", "", message));
     }

@@ -106,7 +106,14 @@ fn parse(document: &[u8]) -> S3Result<ReplicationRecord> {
     let [bucket] = buckets[..] else {
         return Err(S3Error::not_implemented("A second destination bucket", &feature::OTHER_REPLICATION));
     };
-    Ok(ReplicationRecord { role: role.to_owned(), remote: remote.to_owned(), bucket: bucket.to_owned(), queue: 0, rules })
+    Ok(ReplicationRecord {
+        role: role.to_owned(),
+        remote: remote.to_owned(),
+        bucket: bucket.to_owned(),
+        queue: 0,
+        rules,
+        restarted: None,
+    })
 }
 
 fn is_enabled(parent: &Element) -> S3Result<bool> {

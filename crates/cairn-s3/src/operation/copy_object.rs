@@ -26,6 +26,9 @@ use crate::xml::writer::XmlWriter;
 const COPIED_BYTES_MAX: u64 = 5 << 30;
 
 pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+    if let Some(condition) = super::rewind::condition(call) {
+        return Box::pin(super::rewind::restore(call, bucket, condition)).await;
+    }
     let replaces = match call.header("x-amz-metadata-directive") {
         None | Some(b"COPY") => false,
         Some(b"REPLACE") => true,

@@ -97,7 +97,7 @@ impl SourceObject {
     }
 
     /// Looks up the source, and decides the read with what it finds. The outer error is a denial or a failure of the store.
-    async fn lookup(&self, call: &S3Call<'_>) -> S3Result<Result<ObjectHead, StoreError>> {
+    pub(super) async fn lookup(&self, call: &S3Call<'_>) -> S3Result<Result<ObjectHead, StoreError>> {
         let found = call.store().head_object(self.request(self.version_id)).await;
         let object = match &found {
             Ok(head) => authorizer::found(head),

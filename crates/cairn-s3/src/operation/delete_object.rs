@@ -10,10 +10,15 @@ use crate::http::condition::delete_condition;
 use crate::http::response::{self, S3Response};
 
 pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+    let version_id = call.version_id(bucket)?;
+    let condition = match super::rewind::condition(call) {
+        Some(condition) => condition,
+        None => call.authorize_precondition(bucket, call.key()?, delete_condition(call.headers)?).await?,
+    };
     let target = DeleteTarget {
         key: call.key()?.clone(),
-        version_id: call.version_id(bucket)?,
-        condition: call.authorize_precondition(bucket, call.key()?, delete_condition(call.headers)?).await?,
+        version_id,
+        condition,
         bypasses_governance: object_lock::bypasses_governance(call, bucket, call.key()?, None),
     };
     let deleted = call.store().delete_object(DeleteVersion { bucket: bucket.id, target }).await?;

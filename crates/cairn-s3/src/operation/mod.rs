@@ -50,6 +50,7 @@ mod precondition;
 mod put_object;
 mod resource_tags;
 mod restore_object;
+mod rewind;
 mod route;
 mod signed_headers;
 mod table;
@@ -64,7 +65,8 @@ mod website;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use cairn_store::api::{AccessKey, Bucket, ObjectStore, StoreError};
+use cairn_store::api::{AccessKey, Bucket, ObjectStore, StoreError, on_behalf_of};
+use cairn_types::records::Requester;
 use cairn_types::{ChecksumAlgorithm, ObjectKey, TenantId, UploadId, VersionId};
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderMap, request::Parts};
@@ -87,6 +89,7 @@ pub use encryption::{KMS_KEY, key_name as kms_key_name, kms_key_of_write};
 pub use lifecycle::document::{parse_lifecycle, write_lifecycle};
 pub use lifecycle::imported_lifecycle;
 pub use object_lock::{parse_legal_hold, parse_lock_configuration, parse_retention};
+pub use rewind::Rewinding;
 pub use route::route;
 pub use table::{Operation, OperationLabel};
 pub(crate) use tagging::{TAG_KEY_CHARACTERS_MAX, TAG_VALUE_CHARACTERS_MAX, is_valid_tag_text};
@@ -179,7 +182,16 @@ pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
         ));
     }
     let change = audit_log::BucketChange::begin(&call, operation);
-    let outcome = operation.dispatch(&mut call, info, cors_bucket).await;
+    // A form's access key is not known yet, and `post_object` adds it.
+    let requester = info.request_id.filter(|_| !parts.method.is_safe()).map(|id| {
+        Arc::new(Requester {
+            request_id: id.as_str().to_owned(),
+            host_id: shared.request_ids.host_id().to_str().unwrap_or_default().to_owned(),
+            address: info.client.address.map(|address| address.to_string()),
+            access_key_id: call.access_key().map(|key| key.access_key_id.to_string()),
+        })
+    });
+    let outcome = on_behalf_of(requester, operation.dispatch(&mut call, info, cors_bucket)).await;
     if let Some(change) = change {
         change.finish(&outcome);
     }

@@ -7,7 +7,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use cairn_store::api::{Bucket, PutObject, Written};
+use cairn_store::api::{Bucket, PutObject, Written, on_behalf_of, requester};
+use cairn_types::records::Requester;
 use cairn_types::{ChecksumAlgorithm, ObjectKey};
 use http::header::{CONTENT_TYPE, HeaderName, LOCATION};
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -250,7 +251,9 @@ async fn upload(
     let location = location(&call, &key);
     let mut body =
         VerifiedBody::new(call.inbound, expectations).with_digest_threads(shared.digests.as_ref()).with_reservation(reservation);
-    let outcome = encryption.put_object(&*shared.store, request, &mut body).await;
+    let access_key_id = info.key.as_ref().map(|key| key.access_key_id.to_string());
+    let signer = requester().map(|unsigned| Arc::new(Requester { access_key_id, ..Requester::clone(&unsigned) }));
+    let outcome = on_behalf_of(signer, encryption.put_object(&*shared.store, request, &mut body)).await;
     let written = outcome.map_err(|error| body_or_store_error(&mut body, error))?;
     let mut response = build_response(&form, &bucket, &key, &written, &location);
     encryption.set_headers(response.headers_mut());

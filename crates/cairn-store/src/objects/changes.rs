@@ -1,6 +1,6 @@
 //! The store's part of notifications and replication: access to the change queues and to whole versions (ADR 43).
 
-use cairn_catalog::{Generations, ListAfter, ListChanges, QueuePage, ScanVersions, UpdateQueue};
+use cairn_catalog::{Generations, ListAfter, ListChanges, ListSetAside, QueuePage, ScanVersions, SetAsideChange, UpdateQueue};
 use cairn_types::records::{QueueRecord, VersionRow};
 use cairn_types::{BucketId, ObjectKey};
 
@@ -37,6 +37,11 @@ impl Store {
     /// See [`cairn_catalog::ChangeCatalog::changes`].
     pub async fn changes(&self, queue: u64, after: u64, limit: u32) -> StoreResult<QueuePage> {
         self.core.query(|catalog| catalog.changes(ListChanges { queue, after, limit })).await
+    }
+
+    /// See [`cairn_catalog::ChangeCatalog::set_aside`].
+    pub async fn set_aside(&self, request: ListSetAside) -> StoreResult<Page<SetAsideChange>> {
+        self.core.query(|catalog| catalog.set_aside(request.clone())).await
     }
 
     /// See [`cairn_catalog::ChangeCatalog::update_queue`].

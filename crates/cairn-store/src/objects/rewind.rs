@@ -1,15 +1,19 @@
-//! Returns a versioned bucket to how it was at an earlier time, by adding versions and delete markers (ADR 43).
+//! Returns a versioned bucket to how it was at an earlier time, by adding versions and delete markers (ADR 43, ADR 52).
+//!
+//! [`Store::plan_rewind`] is the only planner. The admin API applies its plan here, and the console through the S3 service.
 
 use std::time::Duration;
 
+use cairn_catalog::FoundVersion;
 use cairn_catalog::notes::{Note, REWIND};
 use cairn_types::records::{AttributeChange, LifecycleRecord, ReplicaRecord, VersionRecord, VersionRow};
-use cairn_types::{ObjectKey, ObjectMetadata, VersionId, WallTime, WriteCondition};
+use cairn_types::{BucketId, ObjectKey, ObjectMetadata, VersionId, WallTime, WriteCondition};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
 use crate::api::{
-    Bucket, CopyObject, DeleteTarget, DeleteVersion, ObjectStore as _, SourceVersion, StoreError, StoreResult, Versioning,
+    Bucket, CopyObject, DeleteTarget, DeleteVersion, ObjectHead, ObjectStore as _, SourceVersion, StoreError, StoreResult,
+    Versioning,
 };
 use crate::store::Store;
 
@@ -42,8 +46,35 @@ pub struct Rewind {
     pub skipped: u64,
     /// The keys whose version of that time may be gone.
     pub uncertain: u64,
-    /// Whether a lifecycle rule may have deleted versions of that time.
+    /// Whether the bucket's history may lack versions of that time.
     pub may_be_incomplete: bool,
+    /// The time from which the history is known to be complete, if that is after `to`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub complete_since: Option<u64>,
+}
+
+/// What a rewind does with a key.
+#[derive(Debug, Clone)]
+pub enum RewindAction {
+    /// It already is as at that time.
+    Keep,
+    /// It was written after the start.
+    Skip,
+    /// It gets a delete marker.
+    Hide,
+    /// It gets a copy of this version.
+    Restore(Box<ObjectHead>),
+}
+
+/// One key of a rewind's plan.
+#[derive(Debug, Clone)]
+pub struct RewindStep {
+    /// The key.
+    pub key: ObjectKey,
+    /// The sequence number of its newest version or delete marker. The action needs that to be unchanged.
+    pub newest: u64,
+    /// What it needs.
+    pub action: RewindAction,
 }
 
 /// The rows of a key that a rewind needs.
@@ -65,49 +96,103 @@ enum Outcome {
 }
 
 /// A version's headers and attributes, without the replication state, which belongs to that version alone.
-fn metadata_of(version: &VersionRecord) -> ObjectMetadata {
-    let mut metadata = version.details.metadata.clone();
+fn metadata_of(metadata: &ObjectMetadata) -> ObjectMetadata {
+    let mut metadata = metadata.clone();
     metadata.attributes.apply(AttributeChange::delete::<ReplicaRecord>());
     metadata
 }
 
 fn is_same(first: &VersionRecord, second: &VersionRecord) -> bool {
-    let parts = |version: &VersionRecord| (version.summary.etag, version.summary.length, version.details.tags.clone());
-    parts(first) == parts(second) && metadata_of(first) == metadata_of(second)
+    let parts = |VersionRecord { summary, details }: &VersionRecord| {
+        (summary.etag, summary.length, details.tags.clone(), metadata_of(&details.metadata))
+    };
+    parts(first) == parts(second)
+}
+
+/// The copy that makes a version current again, with its encryption, tags and ACL.
+#[must_use]
+pub fn restoring_copy(bucket: BucketId, key: ObjectKey, version: ObjectHead, condition: WriteCondition) -> CopyObject {
+    let ObjectHead { version_id, sequence, metadata, tags, checksum, storage_class, .. } = version;
+    let source = SourceVersion { bucket, key: key.clone(), version_id, sequence };
+    CopyObject { source, bucket, key, metadata: metadata_of(&metadata), tags, checksum, condition, lock: None, storage_class }
+}
+
+fn plan_key((key, history): (ObjectKey, History), started: u64) -> Option<RewindStep> {
+    let newest = history.newest?;
+    let wanted = if let Some(VersionRow::Version(version)) = history.wanted { Some(version) } else { None };
+    let action = match (wanted, &newest) {
+        (None, VersionRow::Marker(_)) => RewindAction::Keep,
+        (Some(wanted), VersionRow::Version(current)) if is_same(&wanted, current) => RewindAction::Keep,
+        _ if newest.position() > started => RewindAction::Skip,
+        (None, _) => RewindAction::Hide,
+        (Some(version), _) => {
+            let found = FoundVersion { version, versioning: Versioning::Enabled, part: None, content: None };
+            RewindAction::Restore(Box::new(found.into()))
+        }
+    };
+    Some(RewindStep { key, newest: newest.position(), action })
 }
 
 impl Store {
-    /// Continues the bucket's unfinished rewind if it has this time and prefix, and otherwise starts one. It handles one page of
-    /// keys. Errors: [`StoreError::BucketState`], and [`StoreError::PreconditionFailed`] if another caller did the same.
-    pub async fn rewind(&self, bucket: &Bucket, to: WallTime, prefix: &str, now: WallTime) -> StoreResult<Rewind> {
+    /// Describes a rewind that starts now, and changes nothing. Errors: [`StoreError::BucketState`].
+    pub async fn begin_rewind(&self, bucket: &Bucket, to: WallTime, prefix: &str, now: WallTime) -> StoreResult<Rewind> {
+        check_bucket(bucket)?;
+        if to.0 < bucket.created_ms && !bucket.is_imported() {
+            return Err(StoreError::BucketState("the bucket was created after that time, so the rewind would hide every object"));
+        }
+        let sequence = self.core.query(|catalog| catalog.assigned_numbers()).await?.sequence;
+        Ok(Rewind { to: to.0, prefix: prefix.to_owned(), started: now.0, sequence, ..Rewind::default() })
+    }
+
+    /// The note's revision, and the bucket's unfinished rewind if it has this time and prefix.
+    async fn unfinished_rewind(&self, bucket: &Bucket, (to, prefix): (WallTime, &str)) -> StoreResult<(u64, Option<Rewind>)> {
         let (revision, stored) = self.core.query(|catalog| NOTE.of(bucket.id.0).load(catalog)).await?;
-        let unfinished = stored.filter(|stored| !stored.is_finished && (stored.to, stored.prefix.as_str()) == (to.0, prefix));
-        let rewind = if let Some(rewind) = unfinished {
-            self.rewind_page(bucket, rewind, now, true).await?
-        } else {
+        Ok((revision, stored.filter(|stored| !stored.is_finished && (stored.to, stored.prefix.as_str()) == (to.0, prefix))))
+    }
+
+    /// Handles one page of keys of the bucket's unfinished rewind. It starts a rewind if there is none, or with `restarts`.
+    /// Errors: [`StoreError::BucketState`], and [`StoreError::PreconditionFailed`] if another caller did the same, or
+    /// has replaced the rewind that this caller has taken to `position`.
+    pub async fn rewind(
+        &self,
+        bucket: &Bucket,
+        scope: (WallTime, &str),
+        restarts: bool,
+        position: Option<String>,
+        now: WallTime,
+    ) -> StoreResult<Rewind> {
+        let (revision, unfinished) = self.unfinished_rewind(bucket, scope).await?;
+        let rewind = match unfinished.filter(|_| !restarts) {
+            Some(rewind) => self.rewind_page(bucket, rewind, now, true).await?,
+            None if position.is_some() && !restarts => return Err(StoreError::PreconditionFailed),
             // The start is stored before anything changes, so that a resumed rewind knows which writes are newer.
-            let sequence = self.core.query(|catalog| catalog.assigned_numbers()).await?.sequence;
-            check_bucket(bucket)?;
-            Rewind { to: to.0, prefix: prefix.to_owned(), started: now.0, sequence, ..Rewind::default() }
+            None => self.begin_rewind(bucket, scope.0, scope.1, now).await?,
         };
         let is_saved = self.core.change(|catalog| NOTE.of(bucket.id.0).save(catalog, revision, &rewind)).await?;
         if is_saved { Ok(rewind) } else { Err(StoreError::PreconditionFailed) }
     }
 
-    /// Counts what a rewind would do with the page of keys after `position`.
+    /// Counts what [`Store::rewind`] would do with the page of keys after `position`. The first page also has the counts of the
+    /// rewind that it would continue.
     pub async fn preview_rewind(
         &self,
         bucket: &Bucket,
-        (to, prefix): (WallTime, &str),
+        scope: (WallTime, &str),
+        restarts: bool,
         position: Option<String>,
         now: WallTime,
     ) -> StoreResult<Rewind> {
-        let rewind =
-            Rewind { to: to.0, prefix: prefix.to_owned(), started: now.0, sequence: u64::MAX, position, ..Rewind::default() };
+        let new = Rewind { position, ..self.begin_rewind(bucket, scope.0, scope.1, now).await? };
+        let rewind = match self.unfinished_rewind(bucket, scope).await?.1.filter(|_| !restarts) {
+            Some(unfinished) if new.position.is_none() => unfinished,
+            Some(Rewind { started, sequence, .. }) => Rewind { started, sequence, ..new },
+            None => new,
+        };
         self.rewind_page(bucket, rewind, now, false).await
     }
 
-    async fn rewind_page(&self, bucket: &Bucket, mut rewind: Rewind, now: WallTime, applies: bool) -> StoreResult<Rewind> {
+    /// Plans the next page of keys. It advances the rewind's position, and adds its warnings.
+    pub async fn plan_rewind(&self, bucket: &Bucket, rewind: &mut Rewind, now: WallTime) -> StoreResult<Vec<RewindStep>> {
         check_bucket(bucket)?;
         let (to, started) = (WallTime(rewind.to), rewind.sequence);
         let fold = |history: &mut History, _: &ObjectKey, row: VersionRow| {
@@ -121,6 +206,11 @@ impl Store {
         };
         let after = rewind.position.as_deref().and_then(|key| key.parse().ok());
         let page = self.fold_keys((bucket.id, &rewind.prefix), after, fold).await?;
+
+        // This is read after the page, so that it covers every version that the page lacks.
+        let start = self.core.query(|catalog| catalog.history_start(bucket.id)).await?;
+        rewind.complete_since = start.map(|start| start.0.max(bucket.created_ms)).filter(|start| *start > to.0);
+        rewind.may_be_incomplete |= start.is_none() || rewind.complete_since.is_some();
 
         // A version of that time became noncurrent later, so it has expired only if a rule's period has passed since.
         let rules = bucket.config.get::<LifecycleRecord>()?.into_iter().flat_map(|record| &record.rules);
@@ -141,8 +231,13 @@ impl Store {
 
         rewind.position = page.entries.last().map(|(key, _)| key.to_string());
         rewind.is_finished = !page.is_truncated;
-        let keys = page.entries.into_iter().map(|(key, history)| self.rewind_key(bucket, key, history, started, applies));
-        let outcomes: Vec<Outcome> = stream::iter(keys.collect::<Vec<_>>()).buffer_unordered(KEYS_AT_ONCE).try_collect().await?;
+        Ok(page.entries.into_iter().filter_map(|entry| plan_key(entry, started)).collect())
+    }
+
+    async fn rewind_page(&self, bucket: &Bucket, mut rewind: Rewind, now: WallTime, applies: bool) -> StoreResult<Rewind> {
+        let steps = self.plan_rewind(bucket, &mut rewind, now).await?;
+        let keys: Vec<_> = steps.into_iter().map(|step| self.rewind_key(bucket.id, step, applies)).collect();
+        let outcomes: Vec<Outcome> = stream::iter(keys).buffer_unordered(KEYS_AT_ONCE).try_collect().await?;
         for outcome in outcomes {
             *match outcome {
                 Outcome::Unchanged => &mut rewind.unchanged,
@@ -155,33 +250,19 @@ impl Store {
         Ok(rewind)
     }
 
-    async fn rewind_key(
-        &self,
-        bucket: &Bucket,
-        key: ObjectKey,
-        history: History,
-        started: u64,
-        applies: bool,
-    ) -> StoreResult<Outcome> {
-        let Some(newest) = history.newest else { return Ok(Outcome::Unchanged) };
-        let (bucket, condition) = (bucket.id, WriteCondition::Newest(newest.position()));
-        let wanted = if let Some(VersionRow::Version(version)) = history.wanted { Some(version) } else { None };
-        let changed = match (wanted, &newest) {
-            (None, VersionRow::Marker(_)) => Ok(Outcome::Unchanged),
-            (Some(wanted), VersionRow::Version(current)) if is_same(&wanted, current) => Ok(Outcome::Unchanged),
-            _ if newest.position() > started => Ok(Outcome::Skipped),
-            (None, _) if !applies => Ok(Outcome::Removed),
-            (Some(_), _) if !applies => Ok(Outcome::Restored),
-            (None, _) => {
+    async fn rewind_key(&self, bucket: BucketId, step: RewindStep, applies: bool) -> StoreResult<Outcome> {
+        let (key, condition) = (step.key, WriteCondition::Newest(step.newest));
+        let changed = match step.action {
+            RewindAction::Keep => Ok(Outcome::Unchanged),
+            RewindAction::Skip => Ok(Outcome::Skipped),
+            RewindAction::Hide if !applies => Ok(Outcome::Removed),
+            RewindAction::Restore(_) if !applies => Ok(Outcome::Restored),
+            RewindAction::Hide => {
                 let target = DeleteTarget { key, version_id: None, condition, bypasses_governance: false };
                 self.delete_object(DeleteVersion { bucket, target }).await.map(|_| Outcome::Removed)
             }
-            (Some(wanted), _) => {
-                let (metadata, summary) = (metadata_of(&wanted), wanted.summary);
-                let source = SourceVersion { bucket, key: key.clone(), version_id: summary.id, sequence: summary.sequence };
-                let (tags, checksum, storage_class) = (wanted.details.tags, summary.checksum, summary.storage_class);
-                let request = CopyObject { source, bucket, key, metadata, tags, checksum, condition, lock: None, storage_class };
-                self.copy_object(request).await.map(|_| Outcome::Restored)
+            RewindAction::Restore(version) => {
+                self.copy_object(restoring_copy(bucket, key, *version, condition)).await.map(|_| Outcome::Restored)
             }
         };
         match changed {

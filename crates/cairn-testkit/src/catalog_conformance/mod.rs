@@ -5,6 +5,7 @@
 //! sequences of operations with a reference model.
 
 pub mod blobs;
+pub mod changes;
 pub mod conditions;
 pub mod directory;
 pub mod imports;
@@ -136,6 +137,9 @@ pub async fn run_all(make: &Make) {
         lifecycle::keeps_an_older_null_version_while_suspended;
         lifecycle::decides_again_in_the_commit;
         lifecycle::rejects_a_batch_that_may_be_out_of_date;
+        changes::name_their_requester_from_format_4_on;
+        changes::wait_behind_a_rejected_one;
+        changes::history_starts_after_the_last_lost_version;
         imports::keep_foreign_ids;
         imports::commit_only_on_the_state_that_was_read;
         metering::count_each_batch_once;

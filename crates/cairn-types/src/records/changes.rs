@@ -65,11 +65,8 @@ impl Event {
         Self::ALL.iter().filter(is_selected).fold(0, |set, event| set | event.bit())
     }
 
-    /// Whether the commit added a delete marker.
-    #[must_use]
-    pub fn adds_marker(self) -> bool {
-        matches!(self, Self::DeleteMarker | Self::ExpireMarker)
-    }
+    /// In a replication queue, asks to retry a key. No replication rule subscribes to this event.
+    pub const RETRY: Self = Self::Transition;
 }
 
 /// A bucket's notification configuration.
@@ -151,6 +148,30 @@ pub struct ChangeRecord {
     pub key: ObjectKey,
     /// The version's ETag; `None` for a deletion.
     pub etag: Option<ETag>,
+    /// The S3 request that made the change. Store format 4.
+    pub requester: Option<Requester>,
+}
+
+/// An S3 request, as its events name it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Requester {
+    /// The `x-amz-request-id` of the response.
+    pub request_id: String,
+    /// Its `x-amz-id-2`.
+    pub host_id: String,
+    /// The client's IP address.
+    pub address: Option<String>,
+    /// The access key ID; `None` for an anonymous client.
+    pub access_key_id: Option<String>,
+}
+
+/// Precedes the changes of one key that are set aside (N7).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RejectionRecord {
+    /// The lowest sequence number among them.
+    pub first: u64,
+    /// Why the remote rejected a change.
+    pub cause: String,
 }
 
 /// The version of a change. The first three numbers are those of [`super::Versioning`].
@@ -219,6 +240,43 @@ pub struct QueueState {
     pub comparing: Option<(u64, Option<ObjectKey>)>,
     /// The time of the oldest change that only a comparison can find. It is set while one is outstanding.
     pub behind_since: Option<WallTime>,
+    /// What store format 4 has added.
+    pub checks: QueueChecks,
+}
+
+/// What the checks of a queue's remote have found.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct QueueChecks {
+    /// The number of changes that are set aside (N7).
+    pub set_aside: u64,
+    /// A replica whose absence shows that the destination has lost data (N8).
+    pub sample: Option<ReplicaSample>,
+    /// The interval of the scheduled verification, in seconds.
+    pub verify_every: Option<u64>,
+    /// The last verification of this destination.
+    pub verified: Option<Verification>,
+}
+
+/// One version that was replicated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaSample {
+    /// Its key.
+    pub key: ObjectKey,
+    /// Its ID in this store.
+    pub version_id: VersionId,
+    /// Its ID at the destination.
+    pub replica_id: String,
+}
+
+/// The result of a verification of a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Verification {
+    /// When it started.
+    pub time: WallTime,
+    /// The versions and delete markers that the destination lacked, and that were not on their way.
+    pub differences: u64,
+    /// The objects at the destination that replication has not written.
+    pub extra: u64,
 }
 
 impl QueueState {
@@ -241,12 +299,18 @@ fields!(NotificationRule { id, element, arn, remote, events, prefix, suffix });
 fields!(NotificationRecord { rules });
 fields!(Subscription { queue, events, prefix, suffix });
 fields!(SubscribersRecord { subscriptions });
-fields!(ChangeRecord { event, version, time, length, key, etag });
-fields!(QueueState { backlog, error, dropped, failed, generation, requested, compared, comparing, behind_since });
+fields!(ChangeRecord { event, version, time, length, key, etag; requester });
+fields!(Requester { request_id, host_id, address, access_key_id });
+fields!(RejectionRecord { first, cause });
+fields!(QueueState { backlog, error, dropped, failed, generation, requested, compared, comparing, behind_since; checks });
+fields!(QueueChecks { set_aside, sample, verify_every, verified });
+fields!(ReplicaSample { key, version_id, replica_id });
+fields!(Verification { time, differences, extra });
 fields!(QueueRecord { bucket, tenant, owner, bucket_name, remote, purpose, is_closed, state });
 record!(NotificationRecord, "notification configuration");
 record!(SubscribersRecord, "subscribers");
 record!(ChangeRecord, "change");
+record!(RejectionRecord, "rejection");
 record!(QueueRecord, "queue");
 
 #[cfg(test)]
@@ -254,14 +318,17 @@ mod tests {
     use super::*;
     use crate::records::tests::assert_encoding;
 
-    /// Invariant 8: these bytes are store format 3.
+    /// Invariant 8: these bytes are store format 3, and with a requester format 4.
     #[test]
     fn the_records_that_sql_knows_keep_their_encoding() {
         let subscriptions = vec![Subscription { queue: 300, events: 3, prefix: "a/".into(), suffix: Bytes::new() }];
         assert_encoding(&SubscribersRecord { subscriptions }, b"\x01\x01\xac\x02\x03\x02a/\x00");
         let (event, version, key) = (Event::DeleteMarker, ChangedVersion::Derived, "k".parse().unwrap());
-        let change = ChangeRecord { event, version, time: WallTime(7), length: 0, key, etag: None };
+        let change = ChangeRecord { event, version, time: WallTime(7), length: 0, key, etag: None, requester: None };
         assert_encoding(&change, b"\x01\x05\x01\x07\x00\x01k\x00");
+        let requester = Requester { request_id: "r".into(), host_id: "h".into(), address: None, access_key_id: Some("a".into()) };
+        let change = ChangeRecord { requester: Some(requester), ..change };
+        assert_encoding(&change, b"\x01\x05\x01\x07\x00\x01k\x00\x01\x01r\x01h\x00\x01\x01a");
     }
 
     #[test]

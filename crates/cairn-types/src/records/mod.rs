@@ -31,8 +31,8 @@ pub use blob::{
 };
 pub use bucket_settings::{BucketTagsRecord, CorsMethod, CorsRecord, CorsRule, Tags};
 pub use changes::{
-    ChangeRecord, ChangedVersion, Event, NotificationRecord, NotificationRule, Purpose, QueueRecord, QueueState,
-    SubscribersRecord, Subscription,
+    ChangeRecord, ChangedVersion, Event, NotificationRecord, NotificationRule, Purpose, QueueChecks, QueueRecord, QueueState,
+    RejectionRecord, ReplicaSample, Requester, SubscribersRecord, Subscription, Verification,
 };
 pub use directory::{
     Access, AccountRecord, BucketRecord, Grant, GrantScope, InvalidTenantName, ObjectOwnership, PublicAccessBlock, Quota,

@@ -19,6 +19,8 @@ pub struct RemoteRecord {
     pub grants: Vec<RemoteGrant>,
     /// The most changes that wait for it in one catalog database.
     pub backlog_max: u64,
+    /// Whether replicas get no tags. Store format 4.
+    pub omits_tags: bool,
 }
 
 /// Lets the buckets of a tenant use a remote.
@@ -100,5 +102,5 @@ numbered!(RemoteService, "a remote's service" {
 });
 fields!(SealedSecret { key, ciphertext });
 fields!(RemoteGrant { tenant, bucket });
-fields!(RemoteRecord { service, ca, secret, grants, backlog_max });
+fields!(RemoteRecord { service, ca, secret, grants, backlog_max; omits_tags });
 record!(RemoteRecord, "remote");

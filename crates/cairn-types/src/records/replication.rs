@@ -21,6 +21,8 @@ pub struct ReplicationRecord {
     pub queue: u64,
     /// The rules, in the client's order.
     pub rules: Vec<ReplicationRule>,
+    /// The sequence number at which the destination last counted as replaced (N8). Store format 4.
+    pub restarted: Option<u64>,
 }
 
 /// One replication rule.
@@ -53,8 +55,8 @@ pub enum ReplicaRecord {
     Received,
     /// The last attempt to replicate it.
     Sent {
-        /// The queue that made the attempt.
-        queue: u64,
+        /// The [`ReplicationRecord::epoch`] of the attempt.
+        epoch: u64,
         /// The replica's version ID, if it was stored.
         version_id: Option<String>,
         /// The [`Candidate::digest`] of what was sent.
@@ -134,7 +136,7 @@ impl<'a> Candidate<'a> {
         }
         let rules = rules.filter(|rules| rules.rule_for(self).is_some())?;
         Some(match self.replica() {
-            Some(ReplicaRecord::Sent { queue, digest, failure, .. }) if (*queue, *digest) == (rules.queue, self.digest()) => {
+            Some(ReplicaRecord::Sent { epoch, digest, failure, .. }) if (*epoch, *digest) == (rules.epoch(), self.digest()) => {
                 if failure.is_some() {
                     ReplicationStatus::Failed
                 } else {
@@ -147,6 +149,20 @@ impl<'a> Candidate<'a> {
 }
 
 impl ReplicationRecord {
+    /// As the value of [`Self::restarted`] in a change, asks the catalog for a new epoch.
+    pub const RESTART: Option<u64> = Some(0);
+
+    /// Identifies the destination and its contents. An attempt of another epoch says nothing about them.
+    #[must_use]
+    pub fn epoch(&self) -> u64 {
+        self.restarted.unwrap_or(self.queue)
+    }
+
+    /// The rules that have an effect.
+    pub fn enabled(&self) -> impl Iterator<Item = &ReplicationRule> {
+        self.rules.iter().filter(|rule| rule.is_enabled)
+    }
+
     /// The rule with the highest priority that covers a version or delete marker.
     fn covering(&self, key: &[u8], sequence: u64, tags: &[(String, String)]) -> Option<&ReplicationRule> {
         let covers = |rule: &&ReplicationRule| {
@@ -176,7 +192,7 @@ impl ReplicationRecord {
     #[must_use]
     pub fn replica_id<'a>(&self, version: &Candidate<'a>) -> Option<&'a str> {
         match version.replica()? {
-            ReplicaRecord::Sent { queue, version_id, .. } if *queue == self.queue => version_id.as_deref(),
+            ReplicaRecord::Sent { epoch, version_id, .. } if *epoch == self.epoch() => version_id.as_deref(),
             _ => None,
         }
     }
@@ -185,17 +201,19 @@ impl ReplicationRecord {
     pub fn subscriptions(&self) -> impl Iterator<Item = Subscription> {
         use Event as E;
         self.rules.iter().map(|rule| {
-            let versions =
-                [E::Put, E::Post, E::Copy, E::CompleteUpload, E::PutTags, E::DeleteTags, E::PutRetention, E::PutLegalHold];
+            // The deletion of a version or a delete marker can make an older version current.
+            let versions = [E::Put, E::Post, E::Copy, E::CompleteUpload, E::Delete];
+            let attributes = [E::PutTags, E::DeleteTags, E::PutRetention, E::PutLegalHold];
             let markers = [E::DeleteMarker, E::ExpireMarker].into_iter().filter(|_| rule.delete_markers);
-            let events = versions.into_iter().chain(markers).filter(|_| rule.is_enabled).fold(0, |set, event| set | event.bit());
+            let events = versions.into_iter().chain(attributes).chain(markers);
+            let events = events.filter(|_| rule.is_enabled).fold(0, |set, event| set | event.bit());
             let prefix = bytes::Bytes::copy_from_slice(rule.filter.key_prefix());
             Subscription { queue: self.queue, events, prefix, suffix: bytes::Bytes::new() }
         })
     }
 }
 
-numbered!(ReplicaRecord, "a replication state" { 1 => Received, 2 => Sent { queue, version_id, digest, failure } });
+numbered!(ReplicaRecord, "a replication state" { 1 => Received, 2 => Sent { epoch, version_id, digest, failure } });
 fields!(ReplicationRule {
     id,
     priority,
@@ -207,6 +225,6 @@ fields!(ReplicationRule {
     storage_class,
     kms_key
 });
-fields!(ReplicationRecord { role, remote, bucket, queue, rules });
+fields!(ReplicationRecord { role, remote, bucket, queue, rules; restarted });
 record!(ReplicationRecord, "replication configuration");
 record!(ReplicaRecord, "replication state");

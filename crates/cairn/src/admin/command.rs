@@ -9,7 +9,9 @@ use cairn_admin_api::{Failure, FailureCode};
 use cairn_admin_client::commands::{
     account, audit, bucket, catalog, encryption, explain, key, lifecycle, loss, migrate, role, tenant, upgrade, usage, zone,
 };
-use cairn_admin_client::commands::{changes, console, domain, import, job, public_access, remote, storage_class, usage_history};
+use cairn_admin_client::commands::{
+    changes, console, domain, import, job, public_access, remote, replication, storage_class, usage_history,
+};
 use cairn_admin_client::endpoint::{Endpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult};
@@ -97,7 +99,7 @@ pub enum AdminCommand {
     Notification(changes::NotificationCommand),
     /// Show and check the replication of buckets to other S3 services
     #[command(subcommand)]
-    Replication(changes::ReplicationCommand),
+    Replication(replication::ReplicationCommand),
     /// Move buckets and users in from MinIO, SeaweedFS or another S3 service
     #[command(subcommand)]
     Import(import::ImportCommand),
@@ -277,7 +279,7 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
         AdminCommand::Role(command) => role::run(&client, output, command).await,
         AdminCommand::Remote(command) => remote::run(&client, output, command).await,
         AdminCommand::Notification(command) => changes::notification(&client, output, command).await,
-        AdminCommand::Replication(command) => changes::replication(&client, output, command).await,
+        AdminCommand::Replication(command) => replication::run(&client, output, command).await,
         AdminCommand::Import(command) => import::run(&client, output, command).await,
         AdminCommand::StorageClass(command) => storage_class::run(&client, output, command).await,
         AdminCommand::Loss(command) => loss::run(&client, output, command).await,

@@ -434,6 +434,11 @@ fn jobs(text: &mut Exposition, first_database: &Database) {
     text.single(&REPLICATION_LAG, highest(delivery_counters::REPLICATION_AGE));
     text.single(&REPLICATION_BYTES, counts[delivery_counters::BYTES]);
     text.single(&REPLICATION_FAILURES, counts[delivery_counters::FAILED]);
+    text.single(&EVENTS_SET_ASIDE, counts[delivery_counters::SET_ASIDE]);
+    text.single(&REPLICATION_REJECTED, counts[delivery_counters::REJECTED]);
+    text.single(&REPLICATION_DIFFERENCES, counts[delivery_counters::DIFFERENCES]);
+    text.single(&REPLICATION_VERIFY_AGE, highest(delivery_counters::VERIFY_AGE));
+    text.single(&REPLICATION_VERIFY_OVERDUE, highest(delivery_counters::VERIFY_OVERDUE));
     text.single(&METERING_UNSAVED, highest(cairn_store::metering::UNSAVED_SECONDS));
     text.single(&IMPORT_BYTES, counts[import_counters::BYTES]);
     text.single(&IMPORT_KEYS, counts[import_counters::KEYS]);

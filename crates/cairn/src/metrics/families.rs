@@ -175,6 +175,16 @@ families! {
         "Bytes that were sent to destination buckets.";
     REPLICATION_FAILURES = "cairn_replication_failures_total" Counter []
         "Attempts that gave a version the replication status FAILED.";
+    EVENTS_SET_ASIDE = "cairn_events_set_aside" Gauge []
+        "Notifications that a webhook has rejected, and the later ones of their keys.";
+    REPLICATION_REJECTED = "cairn_replication_failed_changes" Gauge []
+        "Versions and delete markers that have failed since the last comparison started.";
+    REPLICATION_DIFFERENCES = "cairn_replication_differences" Gauge []
+        "Differences that the last verification of each replica has found, without pending changes and extra objects.";
+    REPLICATION_VERIFY_AGE = "cairn_replication_verify_age_seconds" Gauge []
+        "The highest age of a replica's last verification. A replica that was never verified does not count.";
+    REPLICATION_VERIFY_OVERDUE = "cairn_replication_verify_overdue_seconds" Gauge []
+        "The longest time for which a scheduled verification has been due and has not finished.";
     IMPORT_BYTES = "cairn_import_bytes_total" Counter []
         "Bytes that the import job has read from sources.";
     IMPORT_KEYS = "cairn_import_keys_total" Counter []

@@ -23,8 +23,8 @@ pub struct Release {
     pub format: u32,
     /// The environment variable that can name its binary.
     variable: &'static str,
-    /// Part of its message when the PostgreSQL schema requires a newer release. `None` if it supports the latest format.
-    schema_refusal: Option<&'static str>,
+    /// Part of its message when the PostgreSQL schema requires a newer release.
+    schema_refusal: &'static str,
 }
 
 /// The first release.
@@ -33,19 +33,24 @@ pub const FIRST: Release = Release {
     commit: "704e3a1",
     format: 1,
     variable: "CAIRN_FIRST_BINARY",
-    schema_refusal: Some("schema is of version"),
+    schema_refusal: "schema is of version",
 };
-/// The latest release that finalizing locks out.
+/// The second release.
 pub const SECOND: Release = Release {
     version: "0.2.0",
     commit: "e982850",
     format: 2,
     variable: "CAIRN_SECOND_BINARY",
-    schema_refusal: Some("needs a Cairn that knows version 7; this one knows 6"),
+    schema_refusal: "needs a Cairn that knows version 8; this one knows 6",
 };
 /// The latest release.
-pub const PREVIOUS: Release =
-    Release { version: "0.3.0", commit: "a7fb70c", format: 3, variable: PREVIOUS_BINARY, schema_refusal: None };
+pub const PREVIOUS: Release = Release {
+    version: "0.3.0",
+    commit: "a7fb70c",
+    format: 3,
+    variable: PREVIOUS_BINARY,
+    schema_refusal: "needs a Cairn that knows version 8; this one knows 7",
+};
 
 impl Release {
     /// The release's binary. Unless its variable names one, the first call builds it from this repository's history.
@@ -122,18 +127,12 @@ fn check(
         gateway.finalize_upgrade()?;
         gateway.stop()
     })?;
-    if let Some(schema_refusal) = release.schema_refusal {
-        checks.run("the released binary refuses to start", |context| {
-            let Err(error) = store.serve(context, previous) else { bail!("it serves a finalized store") };
-            let cause = if mode == Mode::Embedded { "a newer version of Cairn wrote it" } else { schema_refusal };
-            ensure!(format!("{error:#}").contains(cause), "{error:#}");
-            Ok(())
-        })?;
-    } else {
-        checks.run("the released binary has the latest format, and still reads everything", |context| {
-            roll_back(&mut store, context)
-        })?;
-    }
+    checks.run("the released binary refuses to start", |context| {
+        let Err(error) = store.serve(context, previous) else { bail!("it serves a finalized store") };
+        let cause = if mode == Mode::Embedded { "a newer version of Cairn wrote it" } else { release.schema_refusal };
+        ensure!(format!("{error:#}").contains(cause), "{error:#}");
+        Ok(())
+    })?;
     checks.run("the released binary changed nothing", |context| {
         let gateway = store.serve(context, &current)?;
         context.run(gateway.script(context, "snapshot.py").args(["verify", "upgraded.json"]))?;

@@ -62,33 +62,22 @@ impl Suite<'_, '_> {
         install(previous, link)?;
         self.restart_gateway(STRAGGLER)?;
         let status = self.administer(Zone::Geneva, &["upgrade", "status"])?;
-        let is_older = status["latestFormat"] != format;
-        ensure!(
-            status["format"] == format && status["canRollBack"] == is_older && status["olderGateways"] == is_older,
-            "{status}"
-        );
+        ensure!(status["format"] == format && status["canRollBack"] == true && status["olderGateways"] == true, "{status}");
         let ensure_load_runs = || {
             let took = began.elapsed();
             ensure!(took < LOAD, "the load ended before the upgrade, which took {took:?}");
             Ok(())
         };
         install(&current, link)?;
-        if is_older {
-            // The kernel queues these requests while the gateway is paused, so they are the first thing that it sees afterwards.
-            self.lab()?.hang(STRAGGLER, Some(gateway::NAME))?;
-            let mut requests = self.requests_to_straggler("queued")?;
-            self.finalize_upgrade()?;
-            self.lab()?.heal(STRAGGLER)?;
-            ensure_load_runs()?;
-            requests.extend(self.requests_to_straggler("resumed")?);
-            Self::expect_refusals(requests)?;
-            self.restart_gateway(STRAGGLER)?;
-        } else {
-            // The straggler has the latest format, so it keeps serving its share of the load.
-            self.finalize_upgrade()?;
-            self.restart_gateway(STRAGGLER)?;
-            ensure_load_runs()?;
-        }
+        // The kernel queues these requests while the gateway is paused, so they are the first thing that it sees afterwards.
+        self.lab()?.hang(STRAGGLER, Some(gateway::NAME))?;
+        let mut requests = self.requests_to_straggler("queued")?;
+        self.finalize_upgrade()?;
+        self.lab()?.heal(STRAGGLER)?;
+        ensure_load_runs()?;
+        requests.extend(self.requests_to_straggler("resumed")?);
+        Self::expect_refusals(requests)?;
+        self.restart_gateway(STRAGGLER)?;
 
         let deadline = clock::now() + LOAD + Duration::from_secs(RECOVERY_SECONDS_MAX);
         let report = Self::client_report(client, &output, deadline)?;

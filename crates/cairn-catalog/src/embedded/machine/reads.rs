@@ -67,6 +67,8 @@ pub(super) fn is_point_read(query: &Query) -> bool {
         | Query::Queues(_)
         | Query::WaitingQueues(_)
         | Query::Changes(_)
+        | Query::SetAside(_)
+        | Query::HistoryStart(_)
         | Query::Meters(_)
         | Query::BlobPage(_)
         | Query::IncompleteBlobs(_)

@@ -146,7 +146,7 @@ fn log_change_builds_the_encoding_of_a_change() {
         (Event::DeleteMarker, ChangedVersion::Derived, [1, 5, 1]),
         (Event::Put, ChangedVersion::Null, [1, 0, 2]),
     ] {
-        let change = ChangeRecord { event, version, time: WallTime(300), length: 7, key: key.clone(), etag };
+        let change = ChangeRecord { event, version, time: WallTime(300), length: 7, key: key.clone(), etag, requester: None };
         assert_eq!(change.encode(), [&start[..], b"\xac\x02\x07", &encode(&key), &encode(&etag)].concat());
     }
 }

@@ -6,12 +6,13 @@ use cairn_admin_api::encode;
 use cairn_s3_wire::client::{self, ErrorResponse};
 use cairn_s3_wire::xml::{Element, leaf, node};
 use futures::{StreamExt as _, stream};
-use http::{Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 
 use super::Task;
 use crate::reply::{Outcome, Problem};
+use crate::user::InBucket;
 use crate::user::listing::Entry;
-use crate::user::{InBucket, s3};
+use crate::user::s3::{self, S3Request};
 
 const REQUESTS_AT_ONCE: usize = 16;
 /// What a copy would otherwise take from the bucket's defaults.
@@ -31,8 +32,8 @@ pub enum Change {
     Refused(StatusCode, &'static str),
     /// Deletes this version of the entry's key, or else the object.
     DeleteVersion(Option<String>),
-    /// Deletes the object if it still has the entry's ETag.
-    DeleteUnchanged,
+    /// Makes the entry's version current again, or without one adds a delete marker. The key's newest row must still be this one.
+    Rewind(u64),
     /// Aborts the upload that the entry is.
     Abort,
     /// Copies the entry to a key of the destination bucket.
@@ -44,7 +45,6 @@ pub enum Change {
 /// Which object a copy may replace.
 pub enum Existing {
     None,
-    WithEtag(String),
     Any,
 }
 
@@ -55,20 +55,12 @@ impl Change {
     }
 }
 
-/// The version and the ETag that a deletion names.
-type Deletion<'a> = (Option<&'a str>, Option<&'a str>);
-
-fn deletion(Task { entry, change, .. }: &Task) -> Option<Deletion<'_>> {
-    match change {
-        Change::DeleteVersion(version) => Some((version.as_deref(), None)),
-        Change::DeleteUnchanged => Some((None, entry.etag.as_deref())),
-        _ => None,
-    }
-}
-
-/// Returns a deletion that can be part of a `DeleteObjects` request. XML cannot hold every character.
-fn batched(task: &Task) -> Option<Deletion<'_>> {
-    deletion(task).filter(|_| !task.entry.key.contains(|c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}')))
+/// The version that a deletion names, if the task is one that can be part of a `DeleteObjects` request. XML cannot hold every
+/// character.
+#[expect(clippy::option_option, reason = "a deletion need not name a version")]
+fn batched(task: &Task) -> Option<Option<&str>> {
+    let Change::DeleteVersion(version) = &task.change else { return None };
+    (!task.entry.key.contains(|c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}'))).then_some(version.as_deref())
 }
 
 /// Returns the outcome of each task.
@@ -77,9 +69,8 @@ pub async fn apply(bucket: &InBucket<'_>, destination: &InBucket<'_>, tasks: &[T
     let errors: HashMap<_, _> = errors.children_named("Error").map(|error| (subject(error), error)).collect();
     let outcome = async |task: &Task| match batched(task) {
         None => apply_one(bucket, destination, task).await,
-        Some((version, _)) => match errors.get(&(task.entry.key.as_str(), version)) {
+        Some(version) => match errors.get(&(task.entry.key.as_str(), version)) {
             None => Ok(()),
-            Some(error) if error.child_text("Code") == Some("PreconditionFailed") => Err(written_meanwhile()),
             Some(error) => Err(ErrorResponse::of_element(StatusCode::FORBIDDEN, error).into()),
         },
     };
@@ -99,8 +90,8 @@ fn written_meanwhile() -> Problem {
 async fn delete_batch(bucket: &InBucket<'_>, tasks: &[Task]) -> Outcome<Element> {
     let mut document = node("Delete", [leaf("Quiet", true)]);
     for task in tasks {
-        let Some((version, etag)) = batched(task) else { continue };
-        let members = [("Key", Some(task.entry.key.as_str())), ("VersionId", version), ("ETag", etag)];
+        let Some(version) = batched(task) else { continue };
+        let members = [("Key", Some(task.entry.key.as_str())), ("VersionId", version)];
         document.children.push(node("Object", members.into_iter().filter_map(|(name, text)| Some(leaf(name, text?)))));
     }
     if document.child("Object").is_none() {
@@ -111,14 +102,13 @@ async fn delete_batch(bucket: &InBucket<'_>, tasks: &[Task]) -> Outcome<Element>
 
 async fn apply_one(bucket: &InBucket<'_>, destination: &InBucket<'_>, task: &Task) -> Outcome<()> {
     let entry = &task.entry;
-    if let Some(deletion) = deletion(task) {
-        return delete(bucket, &entry.key, deletion).await;
-    }
     match &task.change {
+        Change::DeleteVersion(version) => delete(bucket, &entry.key, (version.as_deref(), None)).await,
         Change::Abort => bucket.object(Method::DELETE, &entry.key)?.query("uploadId", upload_id(entry)?).bytes().await.map(drop),
         Change::Copy(key, existing) => {
             copy((bucket, &entry.key, entry.version.as_deref()), (destination, key), existing).await.map(drop)
         }
+        Change::Rewind(newest) => rewind(bucket, entry, *newest).await,
         Change::Move(key) => {
             let etag = copy((bucket, &entry.key, None), (destination, key), &Existing::None).await?;
             let deleted = delete(bucket, &entry.key, (None, Some(&etag))).await;
@@ -133,7 +123,7 @@ fn upload_id(upload: &Entry) -> Outcome<&str> {
     upload.version.as_deref().ok_or_else(|| Problem::internal("a listed upload has no ID"))
 }
 
-async fn delete(bucket: &InBucket<'_>, key: &str, (version, etag): Deletion<'_>) -> Outcome<()> {
+async fn delete(bucket: &InBucket<'_>, key: &str, (version, etag): (Option<&str>, Option<&str>)) -> Outcome<()> {
     match bucket.object(Method::DELETE, key)?.query("versionId", version).header("if-match", etag).bytes().await {
         Err(problem) if problem.status == StatusCode::PRECONDITION_FAILED => Err(written_meanwhile()),
         outcome => outcome.map(drop),
@@ -148,20 +138,35 @@ pub async fn copy(
 ) -> Outcome<String> {
     let headers = bucket.head(key, version).await?;
     let etag = client::header(&headers, "etag").ok_or_else(|| Problem::internal("an object has no ETag"))?;
+    let request = copy_request((bucket, key, version), (destination, new_key), &headers)?;
+    let request = request.header("x-amz-copy-source-if-match", Some(etag));
+    let request = match existing {
+        Existing::None => request.header("if-none-match", Some("*")),
+        Existing::Any => request,
+    };
+    request.parse("CopyObjectResult").await.map(|_| etag.to_owned())
+}
+
+/// The request that copies a version with these response headers.
+fn copy_request<'a>(
+    (bucket, key, version): (&InBucket<'_>, &str, Option<&str>),
+    (destination, new_key): (&'a InBucket<'_>, &str),
+    headers: &HeaderMap,
+) -> Outcome<S3Request<'a>> {
     let version = version.map(|id| format!("?versionId={}", encode(id))).unwrap_or_default();
     let source = format!("{}/{}{version}", bucket.name, s3::encode_key(key));
     let request = destination.object(Method::PUT, new_key)?.header("x-amz-copy-source", Some(&source));
-    let mut request = request.header("x-amz-copy-source-if-match", Some(etag));
-    for name in COPIED_HEADERS {
-        request = request.header(name, client::header(&headers, name));
-    }
-    let request = match existing {
-        Existing::None => request.header("if-none-match", Some("*")),
-        Existing::WithEtag(etag) => request.header("if-match", Some(etag)),
-        Existing::Any => request,
+    Ok(COPIED_HEADERS.into_iter().fold(request, |request, name| request.header(name, client::header(headers, name))))
+}
+
+async fn rewind(bucket: &InBucket<'_>, Entry { key, version, .. }: &Entry, newest: u64) -> Outcome<()> {
+    let request = match version.as_deref() {
+        None => bucket.object(Method::DELETE, key)?,
+        // A policy can have conditions on the headers. An object under SSE-C shows none without its key.
+        version => copy_request((bucket, key, version), (bucket, key), &bucket.head(key, version).await.unwrap_or_default())?,
     };
-    match (request.parse("CopyObjectResult").await, existing) {
-        (Err(problem), Existing::WithEtag(_)) if problem.status == StatusCode::PRECONDITION_FAILED => Err(written_meanwhile()),
-        (outcome, _) => outcome.map(|_| etag.to_owned()),
+    match request.rewinding(newest).bytes().await {
+        Err(problem) if problem.status == StatusCode::PRECONDITION_FAILED => Err(written_meanwhile()),
+        outcome => outcome.map(drop),
     }
 }

@@ -95,7 +95,12 @@ struct Progress {
     cursor: Cursor,
     /// Whether emptying a bucket has reached its second scan.
     is_second_scan: bool,
-    /// In Unix seconds.
+    /// For a rewind, the catalog's sequence number at its start, and its position.
+    #[schemars(skip)]
+    rewind: Option<(u64, Option<String>)>,
+    /// Whether the bucket's history may lack versions that a rewind needs.
+    may_be_incomplete: bool,
+    /// In Unix milliseconds.
     started: u64,
     /// Whether a step was sent again. The counts then lack what its first attempt has changed.
     was_repeated: bool,
@@ -178,17 +183,18 @@ pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome<impl Values
     }
     let progress = fields.parsed("progress", |text| serde_json::from_str(text))?;
     let only_prepares = progress.is_none() && fields.has("prepare");
-    let mut progress = progress.unwrap_or_else(|| Progress { started: bucket.user.visit.console.now(), ..Progress::default() });
+    let mut progress =
+        progress.unwrap_or_else(|| Progress { started: bucket.user.visit.console.now_ms(), ..Progress::default() });
     progress.was_repeated |= fields.has("repeat");
     let limit = if applies { CHANGES_PER_STEP } else { listing::ENTRIES_MAX };
     let mut step = Step { bucket, selection, progress, applies, limit };
 
     let destination = transfer::Destination::of(bucket, operation, &step.selection).await?;
     let tasks = match (operation, &destination) {
+        (Operation::Rewind, _) => Box::pin(undo::rewind(&mut step, only_prepares)).await?,
         _ if only_prepares => Vec::new(),
         (_, Some(destination)) => destination.plan(&mut step).await?,
         (Operation::Restore, _) => undo::restore(&mut step).await?,
-        (Operation::Rewind, _) => undo::rewind(&mut step).await?,
         (Operation::Empty, _) if applies => step.empty().await?,
         (Operation::Zip, _) => step.entries().await?.into_iter().map(|entry| archived(bucket, entry)).collect(),
         _ => step.entries().await?.into_iter().map(Task::remove).collect(),
@@ -241,7 +247,7 @@ fn report(step: Step<'_>, operation: Operation, destination: Option<&transfer::D
     let continues = !is_finished && (applies || changes < PREVIEW_MAX);
     Ok(values! {
         operation, applies, changes, finished: is_finished,
-        next: continues.then(|| json!(progress).to_string()), started: crate::iso8601(progress.started), link,
+        next: continues.then(|| json!(progress).to_string()), started: cairn_s3::text::date::iso8601_string(progress.started), link,
         name: bucket.name.to_owned(), folder: selection.base, whole: selection.is_whole, progress,
         destination: destination.map(transfer::Destination::describe),
         versioned: bucket.allowed(Action::GetBucketVersioning).is_some_and(|found| found.versioning == Versioning::Enabled),

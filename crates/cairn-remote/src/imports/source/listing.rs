@@ -24,7 +24,7 @@ const KEY_VERSIONS_MAX: usize = 100_000;
 /// What MinIO appends to the key in `NextKeyMarker`.
 const MINIO_MARKER_SUFFIX: &str = "[minio_cache:v2,return:]";
 /// What SeaweedFS appends to a key for the directory of its versions.
-pub(super) const VERSIONS_SUFFIX: &str = ".versions";
+pub const VERSIONS_SUFFIX: &str = ".versions";
 
 /// A version or delete marker in the source's listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -127,7 +127,8 @@ impl SourceBucket {
         Ok(versions)
     }
 
-    async fn listed_versions(&self, key: &str) -> RemoteResult<Vec<SourceVersion>> {
+    /// The versions that the listing has for one key, newest first.
+    pub async fn listed_versions(&self, key: &str) -> RemoteResult<Vec<SourceVersion>> {
         let (mut versions, mut limit) = (Vec::<SourceVersion>::new(), LOOKUP_PAGE);
         loop {
             let marker = versions.last().and_then(|last| last.source_id.as_deref());

@@ -1,4 +1,4 @@
-//! Reads the bucket that an import copies. It sends only GET and HEAD requests.
+//! Reads the bucket that an import copies, or that replication is compared with. It sends only GET and HEAD requests.
 
 mod evidence;
 mod listing;
@@ -12,8 +12,8 @@ use cairn_s3_wire::xml::{self, Element};
 use http::{HeaderMap, Method};
 
 pub use self::evidence::CurrentObject;
-pub use self::listing::{Entry, SourceVersion, fuzz_listing, is_unlisted, unlisted};
-pub use self::object::{Described, content_range, public_grants};
+pub use self::listing::{Entry, SourceVersion, VERSIONS_SUFFIX, fuzz_listing, is_unlisted, unlisted};
+pub use self::object::{Described, content_range, is_plain, public_grants};
 use crate::client::{Answer, S3Client};
 use crate::{RemoteError, RemoteResult, Remotes};
 
@@ -65,5 +65,5 @@ impl SourceBucket {
 
 /// Parses a document that must have this root element.
 pub fn parse(document: &[u8], root: &str) -> RemoteResult<Element> {
-    xml::parse(document, root).map_err(|_| RemoteError::Invalid(format!("the source's response is not a valid {root}")))
+    xml::parse(document, root).map_err(|_| RemoteError::Invalid(format!("the remote's response is not a valid {root}")))
 }

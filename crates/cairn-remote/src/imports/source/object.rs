@@ -196,7 +196,7 @@ impl SourceBucket {
 }
 
 /// Whether no source takes this key for another.
-pub(super) fn is_plain(key: &str) -> bool {
+pub fn is_plain(key: &str) -> bool {
     let is_special = |part: &str| matches!(part, "" | "." | ".." | ".uploads") || part.ends_with(VERSIONS_SUFFIX);
     !key.split('/').any(is_special) && !key.contains(|character: char| character == '\\' || character.is_control())
 }

@@ -1,0 +1,52 @@
+//! The time from which a bucket's versions and delete markers show its state at every moment (ADR 52).
+//!
+//! Commits to different keys hold no common lock, so each adds its own row, and the latest time wins.
+
+use bytes::Bytes;
+use cairn_types::{BucketId, StoreFormat, WallTime};
+
+use super::reader::{StateReader, queue_with_prefix};
+use super::tables::{HISTORY_STARTS, Key, META_HISTORY_START, bucket_key, read_number};
+use super::transaction::{Transaction, meta};
+use super::upgrade::format;
+use crate::CatalogResult;
+
+/// A deletion is recorded with the end of its second, so that a bucket's deletions write at most one row in each.
+const DELETION_STEP_MS: u64 = 1000;
+
+fn row_key(bucket: BucketId, time: WallTime) -> Bytes {
+    Key::number(bucket.0).then_number(!time.0).bytes()
+}
+
+fn recorded(reader: &(impl StateReader + ?Sized), bucket: BucketId) -> CatalogResult<Option<WallTime>> {
+    let Some(row) = queue_with_prefix(reader, HISTORY_STARTS, &bucket_key(bucket)).next() else { return Ok(None) };
+    Ok(Some(WallTime(!read_number(row?.0.get(8..).unwrap_or_default())?)))
+}
+
+/// Records that the history may lack something that was current before this time.
+pub(super) fn gap_until(transaction: &mut Transaction<'_>, bucket: BucketId, time: WallTime) -> CatalogResult<()> {
+    if format(transaction)? < StoreFormat::V4 {
+        return Ok(());
+    }
+    match recorded(transaction, bucket)? {
+        Some(start) if start >= time => return Ok(()),
+        Some(start) => transaction.delete(HISTORY_STARTS, row_key(bucket, start)),
+        None => {}
+    }
+    transaction.put(HISTORY_STARTS, row_key(bucket, time), Bytes::new());
+    Ok(())
+}
+
+/// Records that a version or a delete marker was deleted by its ID.
+pub(super) fn deleted(transaction: &mut Transaction<'_>, bucket: BucketId) -> CatalogResult<()> {
+    let now = transaction.now().wall.0;
+    gap_until(transaction, bucket, WallTime(now.next_multiple_of(DELETION_STEP_MS)))
+}
+
+/// See [`crate::ObjectCatalog::history_start`].
+pub(super) fn start(reader: &dyn StateReader, bucket: BucketId) -> CatalogResult<Option<WallTime>> {
+    if format(reader)? < StoreFormat::V4 {
+        return Ok(None);
+    }
+    Ok(recorded(reader, bucket)?.max(Some(WallTime(meta(reader, META_HISTORY_START)?))))
+}

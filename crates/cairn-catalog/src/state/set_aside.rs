@@ -1,0 +1,154 @@
+//! The changes that a remote has rejected, and the events that wait for them (N7). They are outside their queue, so that they
+//! hold up no other key.
+//!
+//! Each key with such changes also has a [`RejectionRecord`], so that one lookup decides whether a new event must wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use bytes::Bytes;
+use cairn_types::ObjectKey;
+use cairn_types::codec::Record;
+use cairn_types::records::{ChangeRecord, Purpose, QueueRecord, RejectionRecord};
+
+use super::changes::change_key;
+use super::reader::{StateReader, record, skip_within};
+use super::tables::{CHANGES, Key, SET_ASIDE, number_value, prefix_end, read_number};
+use super::transaction::Transaction;
+use crate::{CatalogError, CatalogResult, Change, ChangeId, ListSetAside, Page, SetAsideChange};
+
+fn rows_of(queue: u64, key: &[u8]) -> Key {
+    Key::number(queue).then_escaped(key)
+}
+
+/// The sequence number 0 gives the key of the [`RejectionRecord`].
+fn row_key(queue: u64, key: &[u8], sequence: u64) -> Bytes {
+    rows_of(queue, key).then_number(sequence).bytes()
+}
+
+fn sequence_of(row_key: &[u8]) -> CatalogResult<u64> {
+    read_number(&row_key[row_key.len().saturating_sub(8)..])
+}
+
+/// Runs every read before it returns an error. PostgreSQL then fetches all their rows in one round trip.
+fn all<T>(reads: impl Iterator<Item = CatalogResult<T>>) -> CatalogResult<Vec<T>> {
+    let results: Vec<_> = reads.collect();
+    results.into_iter().collect()
+}
+
+fn rejection(reader: &(impl StateReader + ?Sized), queue: u64, key: &ObjectKey) -> CatalogResult<Option<RejectionRecord>> {
+    record(reader, SET_ASIDE, &row_key(queue, key.as_bytes(), 0))
+}
+
+pub(super) fn contains(reader: &impl StateReader, queue: u64, key: &[u8], sequence: u64) -> CatalogResult<bool> {
+    Ok(reader.get(SET_ASIDE, &row_key(queue, key, sequence))?.is_some())
+}
+
+/// See [`crate::QueuePage::held`].
+pub(super) fn held(reader: &(impl StateReader + ?Sized), queue: u64, changes: &[Change]) -> CatalogResult<BTreeSet<u64>> {
+    let held = all(changes.iter().map(|Change { sequence, record }| {
+        Ok(rejection(reader, queue, &record.key)?.filter(|rejection| rejection.first < *sequence).map(|_| *sequence))
+    }))?;
+    Ok(held.into_iter().flatten().collect())
+}
+
+/// See [`crate::ChangeCatalog::set_aside`].
+pub(super) fn list(reader: &dyn StateReader, limit_max: u32, request: &ListSetAside) -> CatalogResult<Page<SetAsideChange>> {
+    let (queue, limit) = (number_value(request.queue), request.limit.min(limit_max) as usize);
+    let from = request.after.as_ref().map(|(key, sequence)| row_key(request.queue, key.as_bytes(), sequence.saturating_add(1)));
+    let (mut entries, mut last) = (Vec::new(), None);
+    if let Some((key, _)) = &request.after {
+        last = rejection(reader, request.queue, key)?;
+    }
+    for row in skip_within(reader, SET_ASIDE, &queue, from.as_ref().unwrap_or(&queue)) {
+        let (key, value) = row?;
+        match (sequence_of(&key)?, &last) {
+            _ if entries.len() == limit => return Ok(Page { entries, is_truncated: true }),
+            (0, _) => last = Some(RejectionRecord::decode(&value)?),
+            (sequence, Some(RejectionRecord { first, cause })) => {
+                let change = Change { sequence, record: ChangeRecord::decode(&value)? };
+                entries.push(SetAsideChange { change, cause: cause.clone(), is_first: sequence == *first });
+            }
+            (_, None) => return Err(CatalogError::Corrupt("a change is set aside without a cause".to_owned())),
+        }
+    }
+    Ok(Page { entries, is_truncated: false })
+}
+
+/// Moves a change out of its queue. An event that has already left it stays gone. A delete marker that a comparison has found was
+/// never in it.
+fn add(transaction: &mut Transaction<'_>, (id, queue): (u64, &mut QueueRecord), change: &Change) -> CatalogResult<bool> {
+    let (queued, key) = (change_key(id, change.sequence), change.record.key.as_bytes());
+    let is_new = match queue.purpose {
+        Purpose::Replication => !contains(transaction, id, key, change.sequence)?,
+        _ => transaction.get(CHANGES, &queued)?.is_some(),
+    };
+    transaction.delete(CHANGES, queued);
+    if is_new {
+        transaction.put_record(SET_ASIDE, row_key(id, key, change.sequence), &change.record);
+        queue.state.checks.set_aside += 1;
+    }
+    Ok(is_new)
+}
+
+/// See [`crate::QueueUpdate::Reject`].
+pub(super) fn reject(
+    transaction: &mut Transaction<'_>,
+    (id, queue): (u64, &mut QueueRecord),
+    change: &Change,
+    cause: String,
+) -> CatalogResult<()> {
+    let first = rejection(transaction, id, &change.record.key)?.map_or(u64::MAX, |known| known.first).min(change.sequence);
+    if add(transaction, (id, queue), change)? {
+        transaction.put_record(SET_ASIDE, row_key(id, change.record.key.as_bytes(), 0), &RejectionRecord { first, cause });
+    }
+    Ok(())
+}
+
+/// See [`crate::QueueUpdate::Hold`].
+pub(super) fn hold(
+    transaction: &mut Transaction<'_>,
+    (id, queue): (u64, &mut QueueRecord),
+    changes: &[Change],
+) -> CatalogResult<()> {
+    all(changes.iter().map(|change| transaction.get(CHANGES, &change_key(id, change.sequence))))?;
+    let held = held(transaction, id, changes)?;
+    for change in changes.iter().filter(|change| held.contains(&change.sequence)) {
+        add(transaction, (id, queue), change)?;
+    }
+    Ok(())
+}
+
+/// Removes changes that are set aside. Returns the sequence number and the encoded record of each that was there.
+pub(super) fn take(
+    transaction: &mut Transaction<'_>,
+    (id, queue): (u64, &mut QueueRecord),
+    changes: &[ChangeId],
+) -> CatalogResult<Vec<(u64, Bytes)>> {
+    let changes: BTreeMap<_, _> =
+        changes.iter().map(|(key, sequence)| (row_key(id, key.as_bytes(), *sequence), (key, *sequence))).collect();
+    let rows = all(changes.keys().map(|key| transaction.get(SET_ASIDE, key)))?;
+    let (mut taken, mut keys) = (Vec::new(), BTreeSet::new());
+    for ((row_key, (key, sequence)), row) in changes.into_iter().zip(rows) {
+        if let Some(row) = row.filter(|_| sequence != 0) {
+            transaction.delete(SET_ASIDE, row_key);
+            keys.insert(key);
+            taken.push((sequence, row));
+        }
+    }
+    let rests = all(keys.iter().map(|key| {
+        let (from, to) = (row_key(id, key.as_bytes(), 1), prefix_end(&rows_of(id, key.as_bytes()).bytes()));
+        let next = transaction.skip_to(SET_ASIDE, &from, to.as_deref().map_or(Bound::Unbounded, Bound::Excluded)).next();
+        let rejection = rejection(transaction, id, key);
+        let first = next.map(|row| sequence_of(&row?.0)).transpose()?;
+        Ok(rejection?.zip(first).map(|(rejection, first)| RejectionRecord { first, ..rejection }))
+    }))?;
+    for (key, rest) in keys.into_iter().zip(rests) {
+        match rest {
+            Some(rest) => transaction.put_record(SET_ASIDE, row_key(id, key.as_bytes(), 0), &rest),
+            None => transaction.delete(SET_ASIDE, row_key(id, key.as_bytes(), 0)),
+        }
+    }
+    queue.state.checks.set_aside = queue.state.checks.set_aside.saturating_sub(taken.len() as u64);
+    Ok(taken)
+}

@@ -1,0 +1,120 @@
+//! What the `delivery` job does for queues that have no changes: it looks for a replaced destination, runs the scheduled
+//! verifications (N8), and reports what has failed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_admin_api::VerifyReplica;
+use cairn_jobs::Children;
+use cairn_store::jobs::{Context, Counter};
+use cairn_types::BucketId;
+use cairn_types::records::Purpose;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::counters::{DIFFERENCES, REJECTED, SET_ASIDE, VERIFY_AGE, VERIFY_OVERDUE};
+use super::replication::Sender;
+use super::worker::Worker;
+use crate::RemoteResult;
+
+/// How often all queues are read. The interval grows with their number.
+const INTERVAL: Duration = Duration::from_secs(2);
+const INTERVAL_PER_QUEUE: Duration = Duration::from_millis(10);
+/// How often an idle destination is asked for the sample, and a verification that has failed is started again.
+const REMOTE_INTERVAL: Duration = Duration::from_secs(30);
+const PAGE_FAILURES_MAX: u32 = 10;
+const VERIFICATIONS_AT_ONCE: usize = 4;
+const GAUGES: [Counter; 5] = [SET_ASIDE, REJECTED, DIFFERENCES, VERIFY_AGE, VERIFY_OVERDUE];
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Task {
+    Sample,
+    Verify,
+}
+
+pub struct Checks {
+    context: Arc<Context>,
+    tasks: Children<(u64, Task)>,
+    /// When each task of a queue may start again.
+    not_before: BTreeMap<(u64, Task), Instant>,
+    verifications: Arc<Semaphore>,
+    next: Instant,
+}
+
+impl Checks {
+    pub fn new(context: Arc<Context>) -> Self {
+        let (tasks, verifications) = (Children::new(context.clone()), Arc::new(Semaphore::new(VERIFICATIONS_AT_ONCE)));
+        Self { context, tasks, not_before: BTreeMap::new(), verifications, next: Instant::now() }
+    }
+
+    /// Call this when the gateway does not run the job.
+    pub fn stop(&mut self) {
+        self.tasks.retain(|_| false);
+        for gauge in GAUGES {
+            self.context.set(gauge, 0);
+        }
+    }
+
+    /// `template` is a worker of any queue.
+    pub async fn run(&mut self, template: &Worker) -> RemoteResult<()> {
+        if Instant::now() < self.next {
+            return Ok(());
+        }
+        let (queues, now) =
+            (template.store.queues_where(|queue| queue.purpose != Purpose::Discarded).await?, template.remotes.now());
+        self.next = Instant::now() + INTERVAL + INTERVAL_PER_QUEUE * queues.len() as u32;
+        self.not_before.retain(|_, time| *time > Instant::now());
+        let [mut set_aside, mut rejected, mut differences, mut age, mut overdue] = [0; 5];
+        for (id, queue) in queues {
+            let checks = &queue.state.checks;
+            if queue.purpose != Purpose::Replication {
+                set_aside += checks.set_aside;
+                continue;
+            }
+            if template.remotes.stored_bucket(queue.bucket).await?.is_none_or(|(_, is_in_trash)| is_in_trash) {
+                continue;
+            }
+            let since_last = now.since(checks.verified.map_or(template.since, |verified| verified.time)).as_secs();
+            rejected += queue.state.failed + checks.set_aside;
+            if let Some(verified) = checks.verified {
+                (differences, age) = (differences + verified.differences, age.max(since_last));
+            }
+            let late = checks.verify_every.and_then(|every| since_last.checked_sub(checks.verified.map_or(0, |_| every)));
+            overdue = overdue.max(late.unwrap_or(0));
+            for (task, is_due) in
+                [(Task::Sample, checks.sample.is_some()), (Task::Verify, late.is_some() && !queue.state.needs_comparison())]
+            {
+                if is_due && !self.not_before.contains_key(&(id, task)) {
+                    self.not_before.insert((id, task), Instant::now() + REMOTE_INTERVAL);
+                    let (worker, permits) = (Worker { queue: id, ..template.clone() }, self.verifications.clone());
+                    self.tasks.start((id, task), move || run(worker.clone(), queue.bucket, task, permits.clone()));
+                }
+            }
+        }
+        for (gauge, value) in GAUGES.into_iter().zip([set_aside, rejected, differences, age, overdue]) {
+            self.context.set(gauge, value);
+        }
+        Ok(())
+    }
+}
+
+async fn run(worker: Worker, bucket: BucketId, task: Task, verifications: Arc<Semaphore>) {
+    if task == Task::Sample {
+        // The queue's worker reports a destination that is down, once it has a change.
+        return Sender::new(&worker).check_sample(bucket).await;
+    }
+    let (_permit, mut after, mut failures) = (verifications.acquire().await, None, 0);
+    loop {
+        match Box::pin(worker.remotes.verify(bucket, VerifyReplica { prefix: String::new(), after: after.clone() })).await {
+            Ok(page) if page.next.is_some() => (after, failures) = (page.next, 0),
+            Ok(_) => return,
+            // One timeout must not make a large bucket start again.
+            Err(_) if after.is_some() && failures < PAGE_FAILURES_MAX => {
+                failures += 1;
+                tokio::time::sleep(REMOTE_INTERVAL).await;
+            }
+            Err(error) => return tracing::warn!(queue = worker.queue, %error, "cannot verify a replica; retrying"),
+        }
+    }
+}

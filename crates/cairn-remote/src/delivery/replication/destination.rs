@@ -1,0 +1,168 @@
+//! The requests of replication to a destination bucket. None of them deletes a version (N5).
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use bytes::Bytes;
+use cairn_s3_wire::client::{ErrorResponse, Request, header};
+use cairn_s3_wire::text::date;
+use cairn_s3_wire::xml::{self, leaf, node};
+use cairn_store::api::{LegalHold, ObjectHead, RetentionMode};
+use cairn_types::WallTime;
+use http::{HeaderMap, Method, StatusCode};
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+
+use super::headers::{ENCRYPTION, LEGAL_HOLD, LOCK_MODE, LOCK_UNTIL, is_encrypted, retention_of};
+use crate::client::S3Client;
+use crate::imports::source::{Software, SourceBucket};
+use crate::remotes::Remote;
+use crate::{RemoteError, RemoteResult};
+
+/// The ID of an object that the destination stores outside its versions.
+pub const NULL: &str = "null";
+
+/// A destination bucket, with what about a second of requests has shown.
+pub struct Destination {
+    pub remote: Arc<Remote>,
+    pub bucket: SourceBucket,
+    pub software: Software,
+    /// Whether the destination knows `x-amz-replication-status` in a request.
+    pub marks_replicas: bool,
+    /// Set once the destination has confirmed that it encrypts.
+    pub encrypts: OnceCell<()>,
+    /// Set once an encrypted replica had another ETag than its version.
+    pub hides_etags: AtomicBool,
+    /// Prefixes under which an upload has succeeded, so that no object has their name.
+    pub directories: Mutex<HashSet<String>>,
+}
+
+pub fn refused(ErrorResponse { status, code, message, .. }: ErrorResponse) -> RemoteError {
+    // The response to a HEAD request has no body.
+    let details = if code.is_empty() { String::new() } else { format!(" {code} {message:?}") };
+    let answer = format!("the destination answered {}{details}", status.as_u16());
+    match code.as_str() {
+        code if code.contains("Quota") => RemoteError::Busy(answer),
+        "RequestTimeout" | "IncompleteBody" | "BadDigest" => RemoteError::Unavailable(answer),
+        _ => RemoteError::of_status(status, answer),
+    }
+}
+
+/// The ID of the version that a response describes.
+pub fn id_of(headers: &HeaderMap) -> &str {
+    header(headers, "x-amz-version-id").unwrap_or(NULL)
+}
+
+impl Destination {
+    /// Fails unless the bucket keeps versions. Otherwise a request could destroy the only replica. The inner error says why the
+    /// bucket is unsuitable, and a tenant may see it.
+    pub async fn connect(remote: Arc<Remote>, client: Arc<S3Client>, name: &str) -> RemoteResult<Result<Self, String>> {
+        let (headers, versioning) = match client.fetch(&Request::bucket(Method::GET, name).subresource("versioning")).await? {
+            Ok(response) => response,
+            Err(ErrorResponse { status, code, .. }) => {
+                return Ok(Err(format!("the destination answered {} {code} to GetBucketVersioning for {name}", status.as_u16())));
+            }
+        };
+        if xml::parse(&versioning, "VersioningConfiguration").unwrap_or_default().child_text("Status") != Some("Enabled") {
+            return Ok(Err(format!("the destination bucket {name} must have versioning enabled")));
+        }
+        Ok(Ok(Self {
+            remote,
+            bucket: SourceBucket { client, name: name.to_owned() },
+            software: Software::of(&headers),
+            marks_replicas: header(&headers, "server") != Some("AmazonS3"),
+            encrypts: OnceCell::new(),
+            hides_etags: AtomicBool::new(false),
+            directories: Mutex::default(),
+        }))
+    }
+
+    pub fn request(&self, method: Method, key: &str) -> Request {
+        Request::object(method, &self.bucket.name, key)
+    }
+
+    pub async fn send(&self, request: Request) -> RemoteResult<(HeaderMap, Bytes)> {
+        self.bucket.client.send_once(&request).await?.map_err(refused)
+    }
+
+    /// The headers of a version, or of the current object. The inner error says whether a delete marker has that place.
+    pub async fn find(&self, key: &str, version_id: Option<&str>) -> RemoteResult<Result<HeaderMap, bool>> {
+        let _permit = self.remote.requests.acquire().await;
+        match self.bucket.client.fetch(&self.request(Method::HEAD, key).query("versionId", version_id)).await? {
+            Ok((headers, _)) => Ok(Ok(headers)),
+            // With 400, the key or the ID has a form that the destination does not have.
+            Err(refusal) if matches!(refusal.status, StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST) => {
+                Ok(Err(refusal.is_delete_marker))
+            }
+            Err(refusal) if refusal.is_delete_marker => Ok(Err(true)),
+            Err(refusal) => Err(refused(refusal)),
+        }
+    }
+
+    /// The headers of a version, or of the current object. `None` if there is none.
+    pub async fn head(&self, key: &str, version_id: Option<&str>) -> RemoteResult<Option<HeaderMap>> {
+        Ok(self.find(key, version_id).await?.ok())
+    }
+
+    /// Adds a delete marker, unless the key has no current object. Returns whether it did.
+    pub async fn hide(&self, key: &str) -> RemoteResult<bool> {
+        let Some(current) = self.head(key, None).await? else { return Ok(false) };
+        if self.other_name(key).await?.is_some() {
+            // That object belongs to another key.
+            return Ok(false);
+        }
+        self.check_folder(key, &current)?;
+        self.send(self.request(Method::DELETE, key)).await.map(|_| true)
+    }
+
+    /// Gives a replica the version's tags and legal hold, and extends its retention. Returns `false` if only a new replica can
+    /// have them. `lost_tags` says that the version's tags were deleted.
+    pub async fn update(&self, (key, id): (&str, &str), head: &ObjectHead, lost_tags: bool, now: WallTime) -> RemoteResult<bool> {
+        let replica = self.head(key, Some(id)).await?;
+        let Some(replica) = replica.filter(|replica| !is_encrypted(head) || replica.contains_key(ENCRYPTION)) else {
+            return Ok(false);
+        };
+        let request =
+            |subresource, body| self.request(Method::PUT, key).subresource(subresource).query("versionId", id).document(&body);
+        let _permit = self.remote.requests.acquire().await;
+
+        let until = header(&replica, LOCK_UNTIL).and_then(date::parse_iso8601).unwrap_or(0);
+        let mode = header(&replica, LOCK_MODE).filter(|_| until > now.0);
+        let is_compliance = mode == Some(RetentionMode::Compliance.name());
+        // A shorter retention on the source must not shorten the retention of the replica.
+        if let Some(own) = retention_of(head, now)
+            && (own.until.0 / 1000 > until / 1000 || (own.mode == RetentionMode::Compliance && !is_compliance))
+        {
+            let new = if is_compliance { RetentionMode::Compliance } else { own.mode }.name();
+            let body =
+                node("Retention", [leaf("Mode", new), leaf("RetainUntilDate", date::iso8601_string(own.until.0.max(until)))]);
+            // Even a stricter mode needs the bypass, which the remote's key should not have.
+            let bypass = mode.filter(|mode| *mode != new).map(|_| "true");
+            match self.send(request("retention", body).header("x-amz-bypass-governance-retention", bypass)).await {
+                Err(RemoteError::Refused(_)) if bypass.is_some() => return Ok(false),
+                sent => drop(sent?),
+            }
+        }
+        let hold = match (head.lock.unwrap_or_default().legal_hold, header(&replica, LEGAL_HOLD) == Some("ON")) {
+            (LegalHold::On, false) => Some("ON"),
+            (LegalHold::Off, true) => Some("OFF"),
+            _ => None,
+        };
+        if let Some(status) = hold {
+            self.send(request("legal-hold", node("LegalHold", [leaf("Status", status)]))).await?;
+        }
+        let has_tags = header(&replica, "x-amz-tagging-count").is_some_and(|count| count != "0");
+        // Not every service counts the tags in a response.
+        let may_have_tags = has_tags || (lost_tags && self.software != Software::Minio);
+        if !self.remote.record.omits_tags && (may_have_tags || !head.tags.is_empty()) {
+            let tags = head.tags.iter().map(|(name, value)| node("Tag", [leaf("Key", name), leaf("Value", value)]));
+            match self.send(request("tagging", node("Tagging", [node("TagSet", tags)]))).await {
+                // A service without tags has none to remove.
+                Err(RemoteError::Refused(why)) if head.tags.is_empty() && !has_tags && why.contains("NotImplemented") => {}
+                sent => drop(sent?),
+            }
+        }
+        Ok(true)
+    }
+}

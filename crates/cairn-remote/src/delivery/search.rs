@@ -1,0 +1,43 @@
+//! Finds events behind a first page that is full of failing keys, so that a webhook can show that it accepts others (N7).
+
+use std::collections::BTreeMap;
+
+use cairn_catalog::Change;
+use cairn_types::ObjectKey;
+
+use super::worker::{PAGE, WINDOW_PAGES, Worker};
+use crate::RemoteResult;
+
+/// How many keys one search returns.
+const KEYS_MAX: usize = 16;
+
+/// The oldest event of some keys, from all over the window, and including the newest key.
+///
+/// The pages are separate snapshots, so one pass could miss an event that commits behind it. It commits before any later event of
+/// its key, so a second pass sees it (N2).
+pub async fn later_events(worker: &Worker, is_wanted: impl Fn(&ObjectKey) -> bool) -> RemoteResult<Vec<Change>> {
+    let mut found: Vec<Change> = oldest_events(worker, is_wanted).await?.into_values().flatten().collect();
+    found.sort_by_key(|change| std::cmp::Reverse(change.sequence));
+    if found.is_empty() {
+        return Ok(found);
+    }
+    let chosen: Vec<&ObjectKey> = found.iter().step_by(found.len().div_ceil(KEYS_MAX)).map(|change| &change.record.key).collect();
+    Ok(oldest_events(worker, |key| chosen.contains(&key)).await?.into_values().flatten().collect())
+}
+
+/// The first event of each wanted key. `None` if it must wait for one that is set aside.
+async fn oldest_events(
+    worker: &Worker,
+    is_wanted: impl Fn(&ObjectKey) -> bool,
+) -> RemoteResult<BTreeMap<ObjectKey, Option<Change>>> {
+    let (mut oldest, mut after) = (BTreeMap::new(), 0);
+    for _ in 0..WINDOW_PAGES {
+        let page = worker.store.changes(worker.queue, after, PAGE).await?;
+        let Some(last) = page.changes.last() else { break };
+        after = last.sequence;
+        for change in page.changes.into_iter().filter(|change| is_wanted(&change.record.key)) {
+            oldest.entry(change.record.key.clone()).or_insert_with(|| (!page.held.contains(&change.sequence)).then_some(change));
+        }
+    }
+    Ok(oldest)
+}

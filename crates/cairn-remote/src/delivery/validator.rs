@@ -1,0 +1,69 @@
+//! Checks the remotes and the destination bucket that a bucket's configuration names (N6, N9).
+
+use cairn_store::ConfigValidator;
+use cairn_store::api::{BucketConfigChange, StoreError, StoreResult};
+use cairn_types::codec::Record as _;
+use cairn_types::records::{NotificationRecord, OfBucket, Registered, RemoteRecord, ReplicationRecord};
+use cairn_types::{BucketId, TenantId};
+use futures::future::BoxFuture;
+
+use crate::{RemoteError, Remotes};
+
+fn decoded<T: Registered<OfBucket>>(change: &BucketConfigChange) -> StoreResult<Option<T>> {
+    Ok(change.value.as_ref().filter(|_| change.kind == T::KIND).map(T::decode).transpose()?)
+}
+
+/// Whether `new` replicates nothing that `old` does not.
+fn adds_nothing(old: &ReplicationRecord, new: &ReplicationRecord) -> bool {
+    (&old.remote, &old.bucket) == (&new.remote, &new.bucket) && new.enabled().all(|rule| old.rules.contains(rule))
+}
+
+impl ConfigValidator for Remotes {
+    fn validate<'a>(&'a self, bucket: BucketId, change: &'a BucketConfigChange) -> BoxFuture<'a, StoreResult<()>> {
+        Box::pin(self.check_destinations(bucket, change))
+    }
+}
+
+impl Remotes {
+    /// Fails unless the bucket may use the remotes that a change of its configuration names.
+    async fn check_destinations(&self, id: BucketId, change: &BucketConfigChange) -> StoreResult<()> {
+        let (notifications, replication) = (decoded::<NotificationRecord>(change)?, decoded::<ReplicationRecord>(change)?);
+        if notifications.is_none() && replication.is_none() {
+            return Ok(());
+        }
+        let bucket = self.objects.bucket_by_id(id).await?.ok_or(StoreError::NoSuchBucket)?;
+        for rule in notifications.iter().flat_map(|record| &record.rules) {
+            self.check_grant(&rule.remote, bucket.tenant, None).await?;
+        }
+        let Some(rules) = replication else { return Ok(()) };
+        // A rule can be disabled while its destination is down.
+        if self.objects.bucket_config(id).await?.get()?.is_some_and(|old| adds_nothing(old, &rules)) {
+            return Ok(());
+        }
+        let remote = &rules.remote;
+        self.check_grant(remote, bucket.tenant, Some(&rules.bucket)).await?;
+        match Box::pin(self.destination(&bucket, &rules)).await {
+            Ok(destination) => destination.map(drop).map_err(StoreError::Destination),
+            Err(RemoteError::Store(error)) => Err(error),
+            // The cause names the remote's address, which only administrators may see.
+            Err(error) => {
+                tracing::warn!(remote, %error, "cannot check the destination of a replication configuration");
+                Err(StoreError::Unavailable(format!("The remote {remote} cannot be reached. The gateway's log has the cause.")))
+            }
+        }
+    }
+
+    /// A tenant cannot tell a remote that it may not use from one that does not exist.
+    async fn check_grant(&self, name: &str, tenant: TenantId, bucket: Option<&str>) -> StoreResult<()> {
+        match self.stored(name).await {
+            Ok(stored) if RemoteRecord::decode(&stored)?.allows(tenant, bucket) => Ok(()),
+            Err(RemoteError::Store(error)) => Err(error),
+            _ => {
+                let purpose = bucket.map_or_else(|| "send events to".to_owned(), |bucket| format!("replicate to {bucket} on"));
+                Err(StoreError::Destination(format!(
+                    "this tenant may not {purpose} a remote named {name:?}. An administrator allows that with `cairn admin remote add`"
+                )))
+            }
+        }
+    }
+}
