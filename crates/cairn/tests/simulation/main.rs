@@ -8,6 +8,7 @@
 
 mod body;
 mod copies;
+mod delivery;
 mod healing;
 mod history;
 mod imports;

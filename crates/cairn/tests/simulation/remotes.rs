@@ -1,6 +1,6 @@
 //! Imports a bucket from an in-memory remote, and replicates it back, over a network that delays and loses requests.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use http::{Method, Response};
 use http_body_util::BodyExt as _;
 use tokio_rustls::rustls::ClientConfig;
 
-const REGION: &str = "us-east-1";
+pub const REGION: &str = "us-east-1";
 const KEYS: [&str; 5] = ["a", "a/b", "a b+%", "dir//é", "z"];
 /// The network loses one in this many requests.
 const LOSS_PERIOD: u64 = 12;
@@ -114,9 +114,8 @@ impl Endpoint {
         history
     }
 
-    /// Each key's current data and the data of all its versions. Existing objects can reach a replica after newer ones, and the
-    /// current version is then sent again, so the order and the number of versions can differ.
-    async fn contents(&self, bucket: &str) -> Vec<(String, Option<Bytes>, BTreeSet<Bytes>)> {
+    /// Each key's current data, and the data of all its versions in order. The number of delete markers can differ.
+    async fn contents(&self, bucket: &str) -> Vec<(String, Option<Bytes>, Vec<Bytes>)> {
         let history = self.history(bucket).await.into_iter().filter(|(_, versions)| versions.iter().any(Option::is_some));
         history.map(|(key, versions)| (key, versions[0].clone(), versions.into_iter().flatten().collect())).collect()
     }
@@ -140,10 +139,11 @@ pub fn definition() -> Definition {
         secret: SECRET.to_owned(),
         grants: vec![RemoteGrant { tenant: None, bucket: Some("replica".to_owned()) }],
         backlog_max: 1000,
+        omits_tags: false,
     }
 }
 
-fn replicate_to(bucket: &str) -> Request {
+pub fn replicate_to(bucket: &str) -> Request {
     let enabled = || leaf("Status", "Enabled");
     let rule = [
         enabled(),
