@@ -53,6 +53,12 @@ tests:
         values: 60+0x119 901+60x120
       - series: 'cairn_replication_failures_total{job="cairn"}'
         values: 0+0x119 1+1x120
+      - series: 'cairn_events_set_aside{job="cairn"}'
+        values: 0+0x119 1+0x120
+      - series: 'cairn_replication_differences{job="cairn"}'
+        values: 0+0x119 1+0x120
+      - series: 'cairn_replication_verify_overdue_seconds{job="cairn"}'
+        values: 3600+0x119 21601+60x120
       - series: 'cairn_import_failing_buckets{job="cairn"}'
         values: 0+0x59 1+0x9 0+0x49 1+0x120
       - series: 'cairn_scrub_period_seconds{job="cairn"}'
@@ -141,6 +147,9 @@ tests:
           - {labels: '{alertname="CairnEventsDropped"}', value: 1}
           - {labels: '{alertname="CairnReplicationLag"}', value: 1}
           - {labels: '{alertname="CairnReplicationFailed"}', value: 1}
+          - {labels: '{alertname="CairnEventsRejected"}', value: 1}
+          - {labels: '{alertname="CairnReplicaDiffers"}', value: 1}
+          - {labels: '{alertname="CairnReplicaNotVerified"}', value: 1}
           - {labels: '{alertname="CairnImportFailing"}', value: 1}
           - {labels: '{alertname="CairnUsageNotSaved"}', value: 1}
           - {labels: '{alertname="CairnTenantQuota"}', value: 1}

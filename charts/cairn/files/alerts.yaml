@@ -140,14 +140,26 @@ groups:
         expr: sum by (namespace, job) (increase(cairn_events_dropped_total{job="cairn"}[1h])) > 0
         labels: {severity: critical}
         annotations: {summary: "Event notifications were dropped at a remote's backlog limit."}
+      - alert: CairnEventsRejected
+        expr: max by (namespace, job) (cairn_events_set_aside{job="cairn"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "A webhook has rejected events, which wait for an administrator."}
       - alert: CairnReplicationLag
         expr: max by (namespace, job) (cairn_replication_lag_seconds{job="cairn"}) > 900
         labels: {severity: warning}
         annotations: {summary: "A bucket's replica lacks changes that are more than 15 minutes old."}
       - alert: CairnReplicationFailed
-        expr: sum by (namespace, job) (increase(cairn_replication_failures_total{job="cairn"}[1h])) > 0
+        expr: max by (namespace, job) (cairn_replication_failed_changes{job="cairn"}) > 0 or sum by (namespace, job) (increase(cairn_replication_failures_total{job="cairn"}[1h])) > 0
         labels: {severity: warning}
         annotations: {summary: "Object versions could not be replicated."}
+      - alert: CairnReplicaDiffers
+        expr: max by (namespace, job) (cairn_replication_differences{job="cairn"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "The last verification of a replica has found differences."}
+      - alert: CairnReplicaNotVerified
+        expr: max by (namespace, job) (cairn_replication_verify_overdue_seconds{job="cairn"}) > 6 * 3600
+        labels: {severity: warning}
+        annotations: {summary: "A scheduled verification of a replica has not finished for six hours."}
       - alert: CairnImportFailing
         expr: max by (namespace, job) (cairn_import_failing_buckets{job="cairn"}) > 0
         for: 15m
