@@ -99,6 +99,21 @@ class Faults(Changing):
         self.ports.append(self.url.rsplit(":", 1)[1])
         self.use(Gateway(self, "new", script))
 
+    def test_a_kafka_quota_repeats_no_event(self) -> None:
+        self.embedded()
+        kafka = Kafka(self)
+        quota = "--alter --add-config producer_byte_rate=20000 --entity-type users --entity-name cairn"
+        self.output(f"{kafka.java} kafka.admin.ConfigCommand --bootstrap-server {kafka.plain} {quota}")
+        self.admin(f"remote add events {kafka.options}")
+        versioned(self.s3, "data")
+        self.notify("data", "events")
+        keys, started = [f"{number:04}" for number in range(900)], time.monotonic()
+        self.s3.delete_objects(Bucket="data", Delete={"Objects": [{"Key": key} for key in keys]})
+        self.drain("events")
+        # These events have about 600 kB, of which the broker's window allows 200 kB at once.
+        self.assertGreater(time.monotonic() - started, 5, "the quota has not applied")
+        self.assertEqual(sorted(record["s3"]["object"]["key"] for record in kafka.records), keys)
+
     def test_embedded(self) -> None:
         self.embedded()
         self.survive(*[lambda: self.restart("cairn serve --data new")] * 3)

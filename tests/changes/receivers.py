@@ -5,12 +5,15 @@ import hmac
 import http.server
 import json
 import os
+import re
 import threading
 import time
+import urllib.request
+from collections.abc import Callable
 from typing import Any
 
-from servers import Machine, eventually
-from sources import Importing
+from servers import KEY, SECRET, Gateway, Machine, eventually
+from sources import Importing, Source
 
 
 class Webhook:
@@ -18,6 +21,7 @@ class Webhook:
 
     def __init__(self, machine: Machine) -> None:
         self.secret, self.status = "", 204
+        self.rejects: Callable[[str], bool] = lambda key: False
         self.records: list[dict[str, Any]] = []
         webhook = self
 
@@ -29,8 +33,11 @@ class Webhook:
                 signed = f"{self.headers['webhook-id']}.{self.headers['webhook-timestamp']}.".encode() + body
                 digest = hmac.digest(base64.b64decode(webhook.secret.removeprefix("whsec_")), signed, "sha256")
                 status = webhook.status if self.headers["webhook-signature"] == f"v1,{base64.b64encode(digest).decode()}" else 401
+                records = json.loads(body).get("Records", [])
+                if any(webhook.rejects(record["s3"]["object"]["key"]) for record in records):
+                    status = 400
                 if status == 204:
-                    webhook.records += [record | {"arrived": time.monotonic()} for record in json.loads(body).get("Records", [])]
+                    webhook.records += [record | {"arrived": time.monotonic()} for record in records]
                 self.send_response_only(status)
                 self.send_header("Content-Length", "0")
                 self.end_headers()
@@ -113,6 +120,23 @@ def contents(s3: Any, bucket: str) -> dict[str, bytes]:
     return {key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys}
 
 
+def versions(s3: Any, bucket: str) -> dict[str, list[bytes]]:
+    """The data of each key's versions, oldest first."""
+    found: dict[str, list[bytes]] = {}
+    for page in s3.get_paginator("list_object_versions").paginate(Bucket=bucket):
+        for row in page.get("Versions", []):
+            data = s3.get_object(Bucket=bucket, Key=row["Key"], VersionId=row["VersionId"])["Body"].read()
+            found.setdefault(row["Key"], []).insert(0, data)
+    return found
+
+
+def in_days(days: int) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + days * 86400))
+
+
+EXISTING = {"ExistingObjectReplication": {"Status": "Enabled"}}
+
+
 class Changing(Importing):
     """A test with a gateway whose buckets send their changes to remotes."""
 
@@ -128,6 +152,45 @@ class Changing(Importing):
 
     def replicate(self, bucket: str, remote: str, destination: str, **rule: Any) -> None:
         self.s3.put_bucket_replication(Bucket=bucket, ReplicationConfiguration=replication(remote, destination, **rule))
+
+    def pair(self, destination: Source, bucket: str = "data", **options: Any) -> None:
+        """Creates a bucket on both sides, and replicates it through the remote `far`."""
+        versioned(self.s3, bucket, **options)
+        versioned(destination.s3, bucket, **options)
+        if not self.gateway.admin("remote list")["items"]:
+            self.admin(f"remote add far --s3 {destination.url} --allow '*'")
+        self.replicate(bucket, "far", bucket, **EXISTING)
+
+    def put(self, key: str, data: bytes = b"x", bucket: str = "data", **options: Any) -> str:
+        return str(self.s3.put_object(Bucket=bucket, Key=key, Body=data, **options).get("VersionId"))
+
+    def save_key(self, name: str, key: tuple[str, str]) -> str:
+        (self.directory / name).touch(0o600)
+        (self.directory / name).write_text(f"[default]\naws_access_key_id = {key[0]}\naws_secret_access_key = {key[1]}\n")
+        return name
+
+    def restricted_key(self, destination: Source, bucket: str) -> tuple[str, str]:
+        """Creates a key at the destination with the policy that Cairn prints."""
+        kind = destination.command[0]
+        self.admin(f"replication policy {bucket} --kind {kind} > policy.json")
+        if kind == "cairn":
+            created = self.output(f"cairn admin --data other key create --bucket {bucket} --policy policy.json")
+            key_id, secret = re.findall(r"^aws_\w+ = (.*)", created, re.MULTILINE)
+            return key_id, secret
+        self.output(
+            f"mc alias set far {destination.url} {KEY} {SECRET}; mc admin user add far {bucket} replica-secret;"
+            f"mc admin policy create far {bucket} policy.json; mc admin policy attach far {bucket} --user {bucket}"
+        )
+        return bucket, "replica-secret"
+
+    def metric(self, name: str) -> float:
+        with urllib.request.urlopen(f"http://{self.metrics}/metrics") as page:
+            return float(re.findall(rf"^{name} (.*)", page.read().decode(), re.MULTILINE)[0])
+
+    def embedded_with_metrics(self, options: str = "") -> None:
+        address = f"127.0.0.1:{self.ports.pop()}"
+        self.use(Gateway(self, "new", f"cairn serve --data new --metrics-listen {address} {options}"))
+        self.metrics = address
 
     def queues(self, kind: str = "notification") -> dict[str, dict[str, Any]]:
         return {queue["remote"]: queue for queue in self.gateway.admin(f"{kind} status")["items"]}

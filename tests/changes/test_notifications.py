@@ -1,5 +1,6 @@
 """Event notifications as an application and an administrator see them."""
 
+import re
 import unittest
 from typing import Any
 
@@ -15,9 +16,14 @@ def summary(records: list[dict[str, Any]]) -> list[tuple[str, str]]:
 
 class Notifications(Changing):
     def test_embedded(self) -> None:
-        self.embedded()
+        self.embedded_with_metrics()
         self.events_and_filters()
+        self.a_rejected_event()
+        self.a_page_of_rejected_events()
+        eventually("the alert ends", lambda: self.metric("cairn_events_set_aside") == 0)
         self.mistakes()
+        self.rules_of_mc()
+        self.removal_of_a_remote()
         self.a_dead_destination()
         self.gateway.stop()
         self.environment["CAIRN_DELIVER_CHANGES"] = "false"
@@ -30,6 +36,8 @@ class Notifications(Changing):
     def test_clustered(self) -> None:
         self.clustered()
         self.events_and_filters()
+        self.a_rejected_event()
+        self.a_page_of_rejected_events()
         self.a_dead_destination()
 
     def events_and_filters(self) -> None:
@@ -75,6 +83,73 @@ class Notifications(Changing):
         first = images.records[0]["s3"]
         self.assertEqual((first["bucket"]["name"], first["object"]["size"]), ("data", 5))
         self.assertEqual(first["object"]["eTag"], written["ETag"].strip('"'))
+        # The S3 model of Powertools for AWS Lambda needs these.
+        record = images.records[0]
+        self.assertEqual(record["responseElements"]["x-amz-request-id"], written["ResponseMetadata"]["RequestId"])
+        self.assertIn("x-amz-id-2", record["responseElements"])
+        self.assertEqual(record["requestParameters"], {"sourceIPAddress": "127.0.0.1"})
+        self.assertIn(KEY, record["userIdentity"]["principalId"])
+
+    def a_rejected_event(self) -> None:
+        """N7: it holds up only the later events of its key."""
+        picky = self.webhook("picky")
+        self.s3.create_bucket(Bucket="mixed")
+        self.notify("mixed", "picky")
+
+        def sizes(key: str) -> list[int]:
+            return [record["s3"]["object"]["size"] for record in picky.records if record["s3"]["object"]["key"] == key]
+
+        # A webhook that rejects everything is unavailable.
+        picky.rejects = lambda key: key.startswith("bad")
+        self.put("bad-1", b"1", "mixed")
+        eventually("the status names the event", lambda: re.search('"bad-1".*400', self.admin("notification status")))
+        self.assertEqual(self.queues()["picky"]["setAside"], 0)
+
+        for size in [2, 3]:
+            for key in ["bad-1", "bad-2", "good"]:
+                self.put(key, b"x" * size, "mixed")
+        eventually("five events are set aside", lambda: self.put("tick", b"", "mixed") and self.queues()["picky"]["setAside"] == 5)
+        self.assertEqual(sizes("good"), [2, 3])
+        self.assertRegex(self.admin("notification failures mixed"), '"bad-2".*400')
+        if hasattr(self, "metrics"):
+            eventually("the alert fires", lambda: self.metric("cairn_events_set_aside") == 5)
+        self.refused("notification discard mixed --key good", "no such event")
+        self.refused("notification discard mixed", "--all")
+        picky.rejects = lambda key: False
+        self.admin("notification discard mixed --key bad-1")
+        self.admin("notification retry mixed")
+        self.drain("picky")
+        self.assertEqual((sizes("bad-1"), sizes("bad-2")), ([2, 3], [2, 3]))
+
+    def a_page_of_rejected_events(self) -> None:
+        """N7: the worker reads 500 events at once."""
+        picky = self.webhook("paged")
+        picky.rejects = lambda key: key == "bad"
+        versioned(self.s3, "paged")
+        self.notify("paged", "paged")
+        self.s3.delete_objects(Bucket="paged", Delete={"Objects": [{"Key": "bad"}] * 600})
+        self.put("good", bucket="paged")
+        eventually("the key is set aside", lambda: self.queues()["paged"]["setAside"] == 600)
+        self.assertEqual(summary(picky.records), [("ObjectCreated:Put", "good")])
+        self.admin("notification discard paged --all")
+
+    def rules_of_mc(self) -> None:
+        self.s3.create_bucket(Bucket="tool")
+        for command, count in [("add", 1), ("add --ignore-existing", 1), ("rm", 0)]:
+            self.output(f"mc event {command} new/tool arn:aws:sqs:::images")
+            self.assertEqual(len(self.s3.get_bucket_notification_configuration(Bucket="tool").get("QueueConfigurations", [])), count)
+
+    def removal_of_a_remote(self) -> None:
+        for name in ["deleted", "trashed"]:
+            self.webhook(name).status = 503
+            self.s3.create_bucket(Bucket=name)
+            self.notify(name, name)
+            self.put("key", bucket=name)
+        self.s3.delete_object(Bucket="deleted", Key="key")
+        self.s3.delete_bucket(Bucket="deleted")
+        self.assertIn("2 waiting events of the deleted bucket", self.admin("remote remove deleted 2>&1"))
+        self.admin("bucket delete trashed")
+        self.refused("remote remove trashed", "in the trash")
 
     def mistakes(self) -> None:
         self.s3.create_bucket(Bucket="other")

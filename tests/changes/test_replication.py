@@ -8,7 +8,7 @@ import unittest
 from typing import Any
 
 import sources
-from receivers import Changing, contents, replication, versioned
+from receivers import Changing, contents, replication, versioned, versions
 from servers import ZONES, Cluster, Gateway, Postgres, eventually
 from sources import LONG, error_of
 
@@ -119,8 +119,8 @@ class Replication(Changing):
         self.admin("replication wait data")
         before = contents(s3, "data")
         self.assertEqual((len(before), contents(other.s3, "data")), (49, before))
-        etags = {version["ETag"] for version in other.s3.list_object_versions(Bucket="data")["Versions"]}
-        self.assertEqual(len(etags), 150)
+        expected = {f"key-{key}": [str(key + 50 * turn).encode() for turn in range(3)] for key in range(50)}
+        self.assertEqual(versions(other.s3, "data"), expected)
         eventually("lifecycle rules apply", lambda: len(s3.list_object_versions(Bucket="data")["Versions"]) == 49)
 
         # A replica is not replicated again, so a rule in the other direction sends nothing back.
@@ -131,9 +131,16 @@ class Replication(Changing):
         self.admin("replication wait data")
         self.output("cairn admin --data other replication wait data")
         self.assertEqual(len(s3.list_object_versions(Bucket="data", Prefix="once")["Versions"]), 1)
+
+        # An older version must not hide one that was written at the destination.
+        self.replicate("data", "far", "data", Status="Disabled")
+        s3.put_object(Bucket="data", Key="once", Body=b"older")
+        other.s3.put_object(Bucket="data", Key="once", Body=b"once")
+        self.output("cairn admin --data other replication wait data")
+        self.replicate("data", "far", "data")
+        self.refused("replication wait data", "1 version could not be replicated")
         other.s3.delete_bucket_replication(Bucket="data")
 
-        # The steps of docs/how-to/replication.md.
         self.assertEqual(contents(other.s3, "data"), before | {"once": b"once"})
         self.gateway.stop()
         self.output("rm -r new")
