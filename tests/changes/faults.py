@@ -103,7 +103,7 @@ class Faults(Changing):
         self.embedded()
         kafka = Kafka(self)
         quota = "--alter --add-config producer_byte_rate=20000 --entity-type users --entity-name cairn"
-        self.output(f"{kafka.java} kafka.admin.ConfigCommand --bootstrap-server {kafka.plain} {quota}")
+        kafka.tool(f"ConfigCommand {quota}")
         self.admin(f"remote add events {kafka.options}")
         versioned(self.s3, "data")
         self.notify("data", "events")

@@ -391,7 +391,8 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "postgres-18",
-        what: "the core of the postgres suite on the chart's version of PostgreSQL; with --long, all of it and Patroni",
+        what: "the postgres and patroni suites on the chart's version of PostgreSQL; only their core without --long",
+        when: When::Long,
         needs: &[&provision::POSTGRESQL_18, &provision::POSTGRESQL, &provision::PGBOUNCER, &provision::ETCD, &provision::PATRONI],
         after: &[],
         run: cargo::postgres_18,
@@ -434,7 +435,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "changes",
-        what: "notifications, replication with recovery, and rewinds; --long adds clustered mode and 100,000 objects",
+        what: "notifications, replication with rejected keys, verify and recovery, and rewinds; --long adds clustered mode",
         needs: e2e::own_servers::CHANGE_TOOLS,
         load: Load::Light,
         minutes_max: 20,
@@ -547,6 +548,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-backups",
         what: "MariaDB, ClickHouse and PostgreSQL are backed up, restored and compared",
+        when: When::Long,
         needs: e2e::guides::BACKUP_TOOLS,
         run: e2e::guides::backups,
         ..SUITE
@@ -584,6 +586,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-sdk-javascript",
         what: "AWS SDK for JavaScript 3: common operations, managed uploads, checksums",
+        when: When::Long,
         needs: &[&provision::SDK_JAVASCRIPT],
         run: e2e::sdk_javascript,
         ..SUITE

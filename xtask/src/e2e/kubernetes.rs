@@ -43,7 +43,7 @@ const FAIL_OVER_SECONDS_MAX: f64 = 25.0;
 /// The limit for the median time from `kubectl apply` to `Ready`, in seconds.
 const READY_SECONDS_MAX: f64 = 3.0;
 
-/// Runs every scenario.
+/// Runs the scenarios. The groups `status`, `cozystack` and `faults` need `--long`.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     with_schemes(context, &[Scheme::Https], scenarios)
 }
@@ -312,13 +312,15 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("the steady state writes only usage updates", |suite| steady_state(&mut fixture, suite))?;
     if suite.context.long {
         suite.check("a Bucket becomes ready within seconds", |suite| time_to_ready(&fixture, suite))?;
+        status::scenarios(&fixture, suite)?;
+        cozystack::scenarios(&fixture, suite)?;
     }
-    status::scenarios(&fixture, suite)?;
-    cozystack::scenarios(&fixture, suite)?;
     cosi::scenarios(&fixture, suite)?;
     configuration::scenarios(&mut fixture, suite)?;
     identity::scenarios(&fixture, suite)?;
-    faults::scenarios(&mut fixture, suite)?;
+    if suite.context.long {
+        faults::scenarios(&mut fixture, suite)?;
+    }
     chart::scenarios(&mut fixture, suite)?;
     suite.check("the commands in the Kubernetes pages work", |suite| page(&fixture, suite))?;
     if let Some(mut operator) = fixture.operator.take() {

@@ -289,7 +289,7 @@ async fn damage_is_reported_and_an_unfinished_restore_is_not_served() {
     }
 
     std::fs::remove_file(&blob).unwrap();
-    scratch.assert_fails(&service.data, "verify backup", &["is missing", "1 blob file is damaged"]);
+    scratch.assert_fails(&service.data, "verify backup", &["is missing", "1 file is damaged"]);
     let partial = scratch.restore(" --skip-damaged");
     assert!(get(&partial.root, "kept").await == Some(vec![2; 100_000]));
     let audit = partial.run("audit --settle-seconds 1");

@@ -146,7 +146,7 @@ fn crash_recovery(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Resul
 }
 
 fn concurrent_operators(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let count = if suite.context.long { 12 } else { 4 };
+    let count = 12;
     fixture.shell(suite, "kubectl create namespace twice")?;
     let mut running = Vec::new();
     for lease in ["twin-a", "twin-b"] {
