@@ -231,8 +231,8 @@ pub enum FoundContent {
     Inline(Bytes),
     /// The extents and the blobs that they reference.
     Extents(FoundExtents),
-    /// A multipart object. [`crate::UploadCatalog::manifest_parts`] returns its parts.
-    Manifest(ManifestId),
+    /// A multipart object, and the number of its parts. [`crate::UploadCatalog::manifest_parts`] returns them.
+    Manifest(ManifestId, u32),
 }
 
 /// Extents with everything that is needed to read them.

@@ -448,42 +448,42 @@ impl Inner {
         // (T1).
         let earliest =
             if connection.server.instance.is_primary() { CatalogTime(0) } else { self.pool.monitor().extrapolated_time() };
-        // First tries a one-round-trip snapshot of the prefetched rows. If the query needs more, it runs again in an open
-        // transaction.
-        for is_prefetch_only in [true, false] {
-            let mut prefetched = prefetch::of_query(query, &self.limits);
-            let mut cache = RowCache::default();
+        let evaluate = |cache: &RowCache| run_query(cache as &dyn StateReader, &self.limits, earliest, query.clone());
+        // Each of the first attempts is a whole snapshot in one round trip, with all rows that the earlier ones have missed. Only
+        // a query that needs more opens a transaction, which costs a round trip to end.
+        let mut wanted = prefetch::of_query(query, &self.limits);
+        for attempt in 0..=SNAPSHOTS_MAX {
+            let (mut prefetched, mut cache, is_open) = (wanted.clone(), RowCache::of_snapshot(), attempt == SNAPSHOTS_MAX);
             // A lost commit cannot make a blob look deleted, so such a store still frees the space of deleted objects.
             if !matches!(query, Query::BlobsPendingDeletion(_)) {
                 self.pause_gc_if_unfenced(&mut cache, &mut prefetched);
             }
             let Prefetch { points, ranges } = prefetched;
-            if is_prefetch_only && points.is_empty() && ranges.is_empty() {
-                continue;
+            let is_sent = is_open || !points.is_empty() || !ranges.is_empty();
+            if is_sent {
+                let fetches = Fetches::of(points, ranges, Purpose::Read, &mut cache)?;
+                send(connection, BEGIN_SNAPSHOT, None, fetches, (!is_open).then_some("COMMIT"), &mut cache).await?;
             }
-            let fetches = Fetches::of(points, ranges, Purpose::Read, &mut cache)?;
-            let end = is_prefetch_only.then_some("COMMIT");
-            send(connection, BEGIN_SNAPSHOT, None, fetches, end, &mut cache).await?;
             for _ in 0..EVALUATIONS_MAX {
-                let reader: &dyn StateReader = &cache;
-                let result = run_query(reader, &self.limits, earliest, query.clone());
-                if cache.is_missing() {
-                    if is_prefetch_only {
-                        break;
+                let result = evaluate(&cache);
+                if !cache.is_missing() && is_sent {
+                    if is_open {
+                        connection.client().batch_execute("COMMIT").await?;
                     }
-                    fetch_missing(connection, &mut cache, Purpose::Read).await?;
-                    continue;
+                    return Ok(result);
+                } else if !is_open {
+                    wanted.add(query, cache.take_missing_of_query()?);
+                    break;
                 }
-                if !is_prefetch_only {
-                    connection.client().batch_execute("COMMIT").await?;
-                }
-                return Ok(result);
+                fetch_missing(connection, &mut cache, Purpose::Read).await?;
             }
         }
         Err(CatalogError::Corrupt("a query needs too many rounds of reads".to_owned()).into())
     }
 }
 
+/// The attempts of a query without an open transaction.
+const SNAPSHOTS_MAX: usize = 4;
 const BEGIN_COMMIT: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE";
 /// For commands that lock the zones exclusively. While such a command waits for a holder (a paused gateway, for example), all
 /// later commits queue behind it, so its wait is short.

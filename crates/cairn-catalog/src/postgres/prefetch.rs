@@ -8,25 +8,56 @@ use bytes::Bytes;
 use cairn_types::records::{Hour, ManifestId, Resolution};
 use cairn_types::{BlobId, BucketId, ObjectKey, SessionId, VersionId, ZoneIndex};
 
-use super::row_cache::{MissingRange, RANGE_ROWS_FIRST, Span};
+use super::row_cache::{Missing, MissingRange, RANGE_ROWS_FIRST, Span};
+use crate::state::listing::first_key;
 use crate::state::migration::ROWS_MAX;
 use crate::state::queries::index_spans;
 use crate::state::reader::Table;
 use crate::state::uploads::read_upload_id;
 use crate::state::{Command, Query, changes, derived_sequence, imports, lifecycle, metering, notes, subscribers, tables};
 use crate::{
-    ApplyLifecycle, ImportKey, ImportedContent, ImportedRow, LifecycleTarget, Limits, MeteredBucket, NewContent, SourceVersion,
-    UploadName,
+    ApplyLifecycle, GetVersion, ImportKey, ImportedContent, ImportedRow, LifecycleTarget, Limits, ListPosition, ListScope,
+    ListUploads, ListVersions, ManifestPosition, MeteredBucket, NewContent, SourceVersion, UploadName, VersionPosition,
 };
 
+/// The rows that a listing with a delimiter fetches at first. One large folder can hold all of them.
+const FOLDER_ROWS: u32 = 256;
+
 /// Rows to fetch.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(super) struct Prefetch {
     pub points: BTreeSet<(Table, Bytes)>,
     pub ranges: Vec<MissingRange>,
 }
 
 impl Prefetch {
+    /// Adds what an evaluation of a query has missed. A range is then fetched from its start, with the rows that follow.
+    pub fn add(&mut self, query: &Query, (points, ranges): Missing) {
+        for (table, key) in points {
+            // Parts are nearly always numbered from 1 without a gap.
+            if let (Query::GetVersion(GetVersion { part_number: Some(number), .. }), tables::MANIFESTS, Ok(owner)) =
+                (query, table, tables::read_number(&key))
+            {
+                self.point(tables::PARTS, tables::part_key(ManifestId(owner), *number));
+            }
+            self.point(table, key);
+        }
+        for MissingRange { span, limit, .. } in ranges {
+            match self.ranges.iter_mut().find(|known| known.span == span) {
+                Some(known) => known.limit += limit,
+                None => self.ranges.push(MissingRange { from: span.from.clone(), span, limit }),
+            }
+        }
+    }
+
+    /// Adds the first page of a listing that reads the keys with `prefix` from `from` on.
+    fn listing(&mut self, table: Table, (prefix, from): (Bytes, Bytes), scope: &ListScope, limits: &Limits) {
+        let most = if scope.delimiter.is_some() { FOLDER_ROWS } else { limits.page_length_max };
+        let span = Span { table, from: from.to_vec(), to: tables::prefix_end(&prefix) };
+        // One extra row shows whether more follow.
+        self.ranges.push(MissingRange { span, from: from.to_vec(), limit: i64::from(scope.limit.min(most)) + 1 });
+    }
+
     fn point(&mut self, table: Table, key: Bytes) {
         self.points.insert((table, key));
     }
@@ -372,6 +403,35 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
         }
         Query::ManifestParts(request) => {
             all.point(tables::MANIFESTS, tables::owner_key(request.manifest));
+            let numbers = match (request.from, request.limit.min(limits.page_length_max)) {
+                (ManifestPosition::Ordinal(ordinal), limit) => ordinal.saturating_add(1)..=ordinal.saturating_add(limit),
+                (ManifestPosition::Offset(_, guess), limit) => guess..=guess.saturating_add(limit),
+            };
+            numbers.for_each(|number| all.point(tables::PARTS, tables::part_key(request.manifest, number)));
+        }
+        Query::ListVersions(ListVersions { scope, after }) => {
+            all.point(tables::BUCKETS, tables::bucket_key(scope.bucket));
+            let from = match after {
+                None => first_key(scope, None),
+                Some(VersionPosition::Name(name)) => first_key(scope, Some(name)),
+                Some(VersionPosition::Version(key, _)) => {
+                    all.current(scope.bucket, key);
+                    first_key(scope, Some(&ListPosition::Key(key.as_str().to_owned())))
+                }
+            };
+            if let Some(from) = from {
+                let bounds =
+                    |key: fn(BucketId, &[u8]) -> Bytes| (key(scope.bucket, scope.prefix.as_bytes()), key(scope.bucket, &from));
+                all.listing(tables::CURRENT, bounds(tables::current_key), scope, limits);
+                all.listing(tables::NONCURRENT, bounds(tables::rows_from_key), scope, limits);
+            }
+        }
+        Query::ListUploads(ListUploads { scope, after }) => {
+            all.point(tables::BUCKETS, tables::bucket_key(scope.bucket));
+            if after.is_none() {
+                let prefix = tables::rows_from_key(scope.bucket, scope.prefix.as_bytes());
+                all.listing(tables::UPLOADS, (prefix.clone(), prefix), scope, limits);
+            }
         }
         Query::LifecycleBuckets(request) => {
             all.meta(tables::META_UNREVIEWED_LOSS);

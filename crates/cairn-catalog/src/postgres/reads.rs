@@ -12,8 +12,8 @@ use super::columns::{BLOB, SUMMARY, VERSION, VersionColumns, blob_record};
 use super::failure::Failure;
 use super::pool::{Access, PooledConnection};
 use crate::state::listing::{first_key, object_key, text};
-use crate::state::tables::{bucket_key, current_key, prefix_end, read_current_key};
-use crate::state::{Query, QueryResult};
+use crate::state::tables::{bucket_key, current_key, noncurrent_key, prefix_end, read_current_key};
+use crate::state::{Query, QueryResult, derived_sequence};
 use crate::{
     CatalogError, CatalogResult, FoundContent, FoundExtents, FoundVersion, GetVersion, Limits, ListEntry, ListObjects,
     ListedObject, Page,
@@ -48,8 +48,8 @@ pub(super) async fn fast_path(
     limits: &Limits,
 ) -> Result<Option<CatalogResult<QueryResult>>, Failure> {
     let result = match query {
-        Query::GetVersion(request @ GetVersion { version_id: None, part_number: None, .. }) => {
-            get_current(connection, request).await.map(|found| found.map(QueryResult::GetVersion))
+        Query::GetVersion(request @ GetVersion { part_number: None, .. }) => {
+            get_version(connection, request).await.map(|found| found.map(QueryResult::GetVersion))
         }
         Query::ListObjects(request) => {
             list_objects(connection, request, limits.page_length_max).await.map(|page| Some(QueryResult::ListObjects(page)))
@@ -63,11 +63,22 @@ pub(super) async fn fast_path(
 }
 
 /// Returns `None` to fall back to the state machine.
-async fn get_current(connection: &PooledConnection, request: &GetVersion) -> Result<Option<FoundVersion>, Failure> {
+async fn get_version(connection: &PooledConnection, request: &GetVersion) -> Result<Option<FoundVersion>, Failure> {
     let qualified =
         |prefix: &str, names: &str| names.split(", ").map(|name| format!("{prefix}.{name}")).collect::<Vec<_>>().join(", ");
+    let name = request.key.as_bytes();
+    // Most IDs hold their sequence number. Any other is found here only if its version is current.
+    let sequence = request.version_id.and_then(|id| derived_sequence(request.bucket, name, id));
+    let noncurrent = sequence.map(|sequence| noncurrent_key(request.bucket, name, sequence));
+    let versions = match noncurrent {
+        None => "current_versions v ON v.key = $2".to_owned(),
+        Some(_) => format!(
+            "(SELECT {VERSION} FROM other_versions WHERE key = $4 UNION ALL SELECT {VERSION} FROM current_versions \
+             WHERE key = $2 AND NOT EXISTS (SELECT FROM other_versions WHERE key = $4)) v ON true"
+        ),
+    };
     let text = format!(
-        "SELECT {}, b.value, i.value, {} FROM buckets b LEFT JOIN current_versions v ON v.key = $2 \
+        "SELECT {}, b.value, i.value, {} FROM buckets b LEFT JOIN {versions} \
          LEFT JOIN inline_bodies i ON $3 AND v.body = 1 AND i.key = int8send(v.owner) \
          LEFT JOIN blobs o ON $3 AND v.body = 2 AND o.key = v.blobs WHERE b.key = $1",
         qualified("v", VERSION),
@@ -75,18 +86,22 @@ async fn get_current(connection: &PooledConnection, request: &GetVersion) -> Res
     );
     let statement = connection.statement(&text).await?;
     let (bucket, key) = (bucket_key(request.bucket), current_key(request.bucket, request.key.as_bytes()));
-    let parameters: [&(dyn ToSql + Sync); 3] = [&bucket.as_ref(), &key.as_ref(), &request.with_content];
-    let Some(row) = connection.client().query_opt(&statement, &parameters).await? else {
+    let noncurrent = noncurrent.as_deref();
+    let parameters: [&(dyn ToSql + Sync); 4] = [&bucket.as_ref(), &key.as_ref(), &request.with_content, &noncurrent];
+    let Some(row) = connection.client().query_opt(&statement, &parameters[..statement.params().len()]).await? else {
         return Err(CatalogError::NoSuchBucket.into());
     };
     let settings: &[u8] = row.get(17);
     let settings = cairn_types::records::BucketRecord::decode(&Bytes::copy_from_slice(settings)).map_err(CatalogError::from)?;
     if row.get::<_, Option<&[u8]>>(0).is_none() {
         // A versioned bucket may have a delete marker for the key.
-        return if settings.versioning == Versioning::Unversioned { Err(CatalogError::NoSuchKey.into()) } else { Ok(None) };
+        let is_absent = settings.versioning == Versioning::Unversioned && request.version_id.is_none();
+        return if is_absent { Err(CatalogError::NoSuchKey.into()) } else { Ok(None) };
     }
-    let VersionRow::Version(version) = VersionColumns::read(&row).row(request.bucket, request.key.as_bytes())? else {
-        return Err(CatalogError::Corrupt("the table of current versions holds a delete marker".to_owned()).into());
+    let version = match VersionColumns::read(&row).row(request.bucket, name)? {
+        VersionRow::Version(version) if request.version_id.is_none_or(|id| id == version.summary.id) => version,
+        _ if request.version_id.is_some() => return Ok(None),
+        _ => return Err(CatalogError::Corrupt("the table of current versions holds a delete marker".to_owned()).into()),
     };
     let content = match (&version.details.body, request.with_content) {
         (_, false) => None,
@@ -96,7 +111,7 @@ async fn get_current(connection: &PooledConnection, request: &GetVersion) -> Res
             let bytes = bytes.ok_or_else(|| CatalogError::Corrupt(format!("inline body {} is referenced but missing", id.0)))?;
             Some(FoundContent::Inline(Bytes::copy_from_slice(bytes)))
         }
-        (Body::Manifest { id, .. }, true) => Some(FoundContent::Manifest(*id)),
+        (Body::Manifest { id, part_count }, true) => Some(FoundContent::Manifest(*id, *part_count)),
         (Body::Extents(extents), true) => {
             let Some(blob) = row.get::<_, Option<&[u8]>>(19) else { return Ok(None) };
             let id = crate::state::tables::read_blob_key(blob)?;

@@ -73,6 +73,8 @@ fn blobs_in(extents: &[Extent]) -> impl Iterator<Item = (Table, Bytes)> {
 
 #[derive(Default)]
 pub(super) struct RowCache {
+    /// Whether all rows are from one snapshot, so that one range can answer for another.
+    is_snapshot: bool,
     points: BTreeMap<(Table, Bytes), Option<Bytes>>,
     ranges: BTreeMap<Span, FetchedRange>,
     missing_points: RefCell<BTreeSet<(Table, Bytes)>>,
@@ -80,6 +82,20 @@ pub(super) struct RowCache {
 }
 
 impl RowCache {
+    /// The cache of a query.
+    pub(super) fn of_snapshot() -> Self {
+        Self { is_snapshot: true, ..Self::default() }
+    }
+
+    /// The fetched range that has the first rows of a span. A listing that skips a small folder continues in the same range.
+    fn covering(&self, span: &Span) -> Option<(&Span, &FetchedRange)> {
+        let covers = |(other, fetched): &(&Span, &FetchedRange)| {
+            other.to == span.to && (fetched.is_complete || fetched.rows.last().is_some_and(|(key, _)| *key >= span.from))
+        };
+        let earlier = || self.ranges.range(..span).next_back().filter(|(other, _)| self.is_snapshot && other.table == span.table);
+        self.ranges.get_key_value(span).or_else(|| earlier().filter(covers))
+    }
+
     /// Returns and clears the misses of the last evaluation.
     pub(super) fn take_missing(&mut self) -> Missing {
         (self.missing_points.take(), self.missing_ranges.take())
@@ -149,7 +165,10 @@ impl RowCache {
     /// The misses of a query. If one is a blob, all blobs that the cached rows reference are added, so that a page does not cost
     /// a round trip for each.
     pub(super) fn take_missing_of_query(&mut self) -> CatalogResult<Missing> {
-        let (mut points, ranges) = self.take_missing();
+        let (mut points, mut ranges) = self.take_missing();
+        // Two spans can continue in one range, and fetching that twice would duplicate its rows.
+        ranges.sort_by(|first, second| first.span.cmp(&second.span));
+        ranges.dedup_by(|first, second| first.span == second.span);
         if points.iter().any(|(table, _)| *table == tables::BLOBS) {
             for (span, fetched) in &self.ranges {
                 for (key, value) in &fetched.rows {
@@ -231,8 +250,10 @@ impl StateReader for RowCache {
             Bound::Unbounded => None,
         };
         let span = Span { table, from, to };
-        let fetched = self.ranges.get(&span);
-        let known = fetched.map(|fetched| fetched.rows.as_slice()).unwrap_or_default().iter().cloned().map(Ok);
+        let (covering, fetched) = self.covering(&span).unzip();
+        let rows = fetched.map(|fetched| fetched.rows.as_slice()).unwrap_or_default();
+        let skipped = if covering == Some(&span) { 0 } else { rows.partition_point(|(key, _)| *key < span.from) };
+        let (known, span) = (rows[skipped..].iter().cloned().map(Ok), covering.cloned().unwrap_or(span));
         if fetched.is_some_and(|fetched| fetched.is_complete) {
             return Box::new(known);
         }

@@ -89,7 +89,7 @@ fn content(reader: &(impl StateReader + ?Sized), version: &VersionRecord) -> Cat
     match &version.details.body {
         Body::Empty => Ok(FoundContent::Inline(bytes::Bytes::new())),
         Body::Inline(id) => inline(reader, *id).map(FoundContent::Inline),
-        Body::Manifest { id, .. } => Ok(FoundContent::Manifest(*id)),
+        Body::Manifest { id, part_count } => Ok(FoundContent::Manifest(*id, *part_count)),
         body @ Body::Extents(_) => {
             let mut found = extents(reader, extents_of(body.clone(), version.summary.length))?;
             found.blobs = referenced_blobs(reader, &found.extents)?;
@@ -121,13 +121,15 @@ fn referenced_blobs<'a>(
             Extent::Inline { .. } => None,
         })
         .collect();
-    ids.into_iter()
+    let found: Vec<_> = ids
+        .into_iter()
         .map(|id| {
             let record =
                 blob(reader, id)?.ok_or_else(|| CatalogError::Corrupt(format!("blob {id:?} is referenced but missing")))?;
             Ok((id, record))
         })
-        .collect()
+        .collect();
+    found.into_iter().collect()
 }
 
 /// See [`crate::UploadCatalog::manifest_parts`].
@@ -139,19 +141,21 @@ pub(super) fn manifest_parts(
     let manifest = manifest(reader, request.manifest)?.ok_or(CatalogError::NoSuchVersion)?;
     let limit = request.limit.clamp(1, limit_max) as usize;
     let mut spans: Box<dyn Iterator<Item = PartSpan>> = match request.from {
-        ManifestPosition::Offset(offset) => Box::new(manifest.spans_from(offset)),
+        ManifestPosition::Offset(offset, _) => Box::new(manifest.spans_from(offset)),
         ManifestPosition::Ordinal(ordinal) => Box::new(manifest.spans_from_ordinal(ordinal)),
     };
-    let mut parts = Vec::new();
-    for span in spans.by_ref().take(limit) {
+    let read = |span: PartSpan| {
         let part = match part(reader, request.manifest, span.number) {
             // The grace period is over and the parts are being released.
             Err(CatalogError::Corrupt(_)) if manifest.references == 0 => return Err(CatalogError::NoSuchVersion),
             part => part?,
         };
         let content = if request.with_content { extents(reader, part.extents)? } else { FoundExtents::default() };
-        parts.push(ManifestPart { span, etag: part.etag, checksum: part.checksum, content, salt: part.salt });
-    }
+        Ok(ManifestPart { span, etag: part.etag, checksum: part.checksum, content, salt: part.salt })
+    };
+    // Every part is read before an error is returned, so that the round trips to PostgreSQL do not grow with the page.
+    let parts: Vec<_> = spans.by_ref().take(limit).map(read).collect();
+    let parts: Vec<ManifestPart> = parts.into_iter().collect::<CatalogResult<_>>()?;
     let blobs = referenced_blobs(reader, parts.iter().flat_map(|part| &part.content.extents))?;
     Ok(ManifestPage { parts, blobs, references: manifest.references, is_truncated: spans.next().is_some() })
 }

@@ -39,8 +39,8 @@ pub async fn use_uploads(catalog: &PostgresCatalog, bucket: BucketId, session: S
         catalog.upload_for_completion(upload.clone()).await.expect("parts");
         catalog.complete_upload(completion(&upload, &parts, 2)).await.expect("a version");
         let found = current(catalog, bucket, name).await.expect("a version");
-        let Some(FoundContent::Manifest(manifest)) = found.content else { panic!("{found:?}") };
-        let request = ManifestParts { manifest, from: ManifestPosition::Offset(1), limit: 10, with_content: true };
+        let Some(FoundContent::Manifest(manifest, _)) = found.content else { panic!("{found:?}") };
+        let request = ManifestParts { manifest, from: ManifestPosition::Offset(1, 0), limit: 10, with_content: true };
         assert_eq!(catalog.manifest_parts(request).await.expect("parts").parts.len(), 3);
     }
 }

@@ -6,8 +6,9 @@ use std::time::Duration;
 use cairn_catalog::postgres::{PostgresCatalog, PostgresSettings};
 use cairn_catalog::prelude::*;
 use cairn_catalog::{
-    CatalogError, CopyPart, CopyVersion, DeleteVersion, DeleteVersions, ListBuckets, ListIncomplete, ListObjects, ListParts,
-    ListScope, NewContent, PutVersion, SourceVersion, WriteCondition, Written,
+    CatalogError, CopyPart, CopyVersion, DeleteVersion, DeleteVersions, FoundContent, GetVersion, ListBuckets, ListIncomplete,
+    ListObjects, ListParts, ListScope, ListUploads, ListVersions, ManifestParts, ManifestPosition, NewContent, PutVersion,
+    SourceVersion, WriteCondition, Written,
 };
 use cairn_testkit::catalog_conformance::uploads::completion;
 use cairn_testkit::catalog_conformance::{attributes, etag, key};
@@ -88,12 +89,14 @@ async fn operations_stay_within_their_round_trips() {
     }
     copies(&mut trips, plain).await;
     multipart(&mut trips, plain).await;
+    parts_of_an_object(&mut trips, plain).await;
+    versions(&mut trips, buckets[1].1).await;
     repair_listing(&mut trips, plain).await;
     for number in 0..20 {
         create_bucket(&catalog, &format!("listed-{number}"), Versioning::Unversioned).await;
     }
     let all = ListBuckets { tenant, prefix: String::new(), after: None, limit: 100 };
-    trips.expect("list 23 buckets", 5, async |trips, _| trips.catalog.list_buckets(all.clone()).await.expect("buckets")).await;
+    trips.expect("list 23 buckets", 3, async |trips, _| trips.catalog.list_buckets(all.clone()).await.expect("buckets")).await;
     trips.expect("settings epoch", 1, async |trips, _| trips.catalog.settings_epoch().await.expect("an epoch")).await;
     trips
         .expect("heartbeat of a session", 2, async |trips, _| trips.catalog.heartbeat_session(session).await.expect("a response"))
@@ -245,6 +248,61 @@ async fn multipart(trips: &mut Trips, bucket: BucketId) {
                     return;
                 }
                 trips.catalog.complete_upload(completion(&upload, &parts, 2)).await.expect("a version");
+            })
+            .await;
+    }
+}
+
+/// The object that [`multipart`] has left. A wrong guess costs one round trip, whatever the number of parts.
+async fn parts_of_an_object(trips: &mut Trips, bucket: BucketId) {
+    let get = |part_number| GetVersion { bucket, key: key("in parts"), version_id: None, part_number, with_content: true };
+    trips
+        .expect("the lookup of a part", 2, async |trips, _| trips.catalog.get_version(get(Some(40))).await.expect("a part"))
+        .await;
+    let found = trips.catalog.get_version(get(Some(40))).await.expect("a part");
+    let (Some(FoundContent::Manifest(manifest, _)), Some(part)) = (found.content, found.part) else { panic!("not in parts") };
+    for (what, most, from, with_content) in [
+        ("16 parts with their blobs", 2, ManifestPosition::Offset(part.span.offset, 39), true),
+        ("16 parts after a high guess", 2, ManifestPosition::Offset(part.span.offset, 40), true),
+        ("16 parts after a wrong guess", 3, ManifestPosition::Offset(part.span.offset, 0), true),
+        ("the checksums of 16 parts", 1, ManifestPosition::Ordinal(39), false),
+    ] {
+        trips
+            .expect(what, most, async |trips, _| {
+                let page = trips.catalog.manifest_parts(ManifestParts { manifest, from, limit: 16, with_content }).await;
+                assert!(page.expect("parts").parts.iter().map(|part| part.span.number).eq(40..56));
+            })
+            .await;
+    }
+}
+
+async fn versions(trips: &mut Trips, bucket: BucketId) {
+    let (noncurrent, current) = (trips.put_blob(bucket, "twice").await, trips.put_blob(bucket, "twice").await);
+    for (what, id) in [("a noncurrent version by its ID", noncurrent.version_id), ("a current one", current.version_id)] {
+        let get = GetVersion { bucket, key: key("twice"), version_id: Some(id), part_number: None, with_content: true };
+        trips
+            .expect(what, 1, async |trips, _| {
+                assert_eq!(trips.catalog.get_version(get.clone()).await.expect("a version").version.summary.id, id);
+            })
+            .await;
+    }
+    for number in 0..150 {
+        let name = format!("tree/{}/{}", number / 5, number % 5);
+        trips.put_blob(bucket, &name).await;
+        upload(&trips.catalog, bucket, trips.session, &name, 0).await;
+    }
+    for (delimiter, count) in [(None, 150), (Some("/"), 30)] {
+        let scope = || ListScope { bucket, prefix: "tree/".to_owned(), delimiter: delimiter.map(str::to_owned), limit: 1000 };
+        trips
+            .expect(&format!("versions in {count} entries"), 1, async |trips, _| {
+                let page = trips.catalog.list_versions(ListVersions { scope: scope(), after: None }).await;
+                assert_eq!(page.expect("versions").entries.len(), count);
+            })
+            .await;
+        trips
+            .expect(&format!("uploads in {count} entries"), 1, async |trips, _| {
+                let page = trips.catalog.list_uploads(ListUploads { scope: scope(), after: None }).await;
+                assert_eq!(page.expect("uploads").entries.len(), count);
             })
             .await;
     }

@@ -185,7 +185,7 @@ impl Scan<'_> {
         };
         let length = found.version.summary.length;
         // A manifest's parts are compared with their ciphertext one by one.
-        let is_ciphertext = !matches!(found.content, Some(FoundContent::Manifest(_)))
+        let is_ciphertext = !matches!(found.content, Some(FoundContent::Manifest(..)))
             && found.version.details.metadata.attributes.get::<ObjectEncryptionRecord>() != Ok(None);
         let expected = if is_ciphertext { encrypted_length(length) } else { length };
         let mut loss = None;
@@ -196,7 +196,7 @@ impl Scan<'_> {
                 loss = worst_loss(&extents, &extents.blobs, self.lost);
                 stored_bytes(&extents, &extents.blobs)
             }
-            Some(FoundContent::Manifest(manifest)) => match self.manifest(manifest, &mut loss).await {
+            Some(FoundContent::Manifest(manifest, _)) => match self.manifest(manifest, &mut loss).await {
                 Ok(stored_bytes) => stored_bytes,
                 // The manifest's last version was deleted meanwhile.
                 Err(CatalogError::NoSuchVersion) => return Ok(()),

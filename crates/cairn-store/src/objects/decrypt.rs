@@ -5,12 +5,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_catalog::{FoundContent, FoundExtents, ManifestParts, ManifestPosition, SourceVersion};
-use cairn_types::records::{Extent, ManifestId, encrypted_length};
+use cairn_catalog::{FoundContent, FoundExtents, SourceVersion};
+use cairn_types::records::{Extent, encrypted_length};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
-use super::read::{self, mismatch};
+use super::read::{self, Parts, mismatch};
 use crate::api::{EncryptedContent, ObjectContent, ObjectHead, ObjectReader, StoreResult, range_error};
 use crate::core::Core;
 use crate::encryption::frames::{self, WHOLE_OBJECT};
@@ -33,7 +33,7 @@ pub(super) fn open(
         FoundContent::Inline(bytes) => Some(bytes.len() as u64),
         FoundContent::Extents(extents) => Some(stored_length(extents)),
         // Each part is checked when it is read.
-        FoundContent::Manifest(_) => None,
+        FoundContent::Manifest(..) => None,
     };
     if stored.is_some_and(|stored| stored != if is_encrypted { encrypted_length(length) } else { length }) {
         return Err(mismatch());
@@ -68,7 +68,9 @@ impl EncryptedContent for (Version, FoundContent) {
             FoundContent::Inline(bytes) if bytes.len() <= cairn_types::frame::FRAME_DATA_LENGTH => {
                 return reader.key.frame_key(WHOLE_OBJECT)?.open(&bytes, 0, true).map(ObjectContent::Inline);
             }
-            FoundContent::Manifest(manifest) => reader.manifest = Some(manifest),
+            FoundContent::Manifest(manifest, count) => {
+                reader.manifest = Some(Parts { manifest, count, length: reader.version.length });
+            }
             content => reader.bodies.push_back(Body { range: 0..reader.version.length, name: WHOLE_OBJECT, content }),
         }
         Ok(ObjectContent::Chunks(Box::new(reader)))
@@ -89,7 +91,7 @@ struct Reader {
     key: DataKey,
     bodies: VecDeque<Body>,
     /// The manifest from which more bodies are fetched.
-    manifest: Option<ManifestId>,
+    manifest: Option<Parts>,
 }
 
 impl ObjectReader for Reader {
@@ -116,7 +118,7 @@ impl Reader {
     /// Streams what the next body holds of `range`, and removes that from the range.
     async fn next_body(&mut self, range: &mut Range<u64>) -> StoreResult<Pieces> {
         if self.bodies.is_empty() {
-            self.load_page(range.start).await?;
+            self.load_page(range).await?;
         }
         let Body { range: own, name, content } = self.bodies.pop_front().ok_or_else(mismatch)?;
         let within = range.start.checked_sub(own.start).ok_or_else(mismatch)?..range.end.min(own.end) - own.start;
@@ -131,12 +133,9 @@ impl Reader {
         Ok(frames::decrypt(self.key.frame_key(name)?, length, within, |stored| ciphertext.stream(stored)))
     }
 
-    /// Fetches the parts from the one that holds this offset.
-    async fn load_page(&mut self, offset: u64) -> StoreResult<()> {
-        let (core, manifest) = (Arc::clone(&self.version.core), self.manifest.ok_or_else(mismatch)?);
-        let limit = core.config.manifest_page.max(1);
-        let request = ManifestParts { manifest, from: ManifestPosition::Offset(offset), limit, with_content: true };
-        let page = core.query(|catalog| catalog.manifest_parts(request.clone())).await?;
+    /// Fetches the first parts of a range.
+    async fn load_page(&mut self, range: &Range<u64>) -> StoreResult<()> {
+        let page = self.manifest.ok_or_else(mismatch)?.page(&self.version.core, range).await?;
         for part in page.parts {
             let (span, mut found) = (part.span, part.content);
             let salt = part.salt.filter(|_| stored_length(&found) == encrypted_length(span.length)).ok_or_else(mismatch)?;

@@ -240,7 +240,7 @@ impl Store {
         };
         // Parts are counted from 1, and ordinals from 0.
         let from = catalog::ManifestPosition::Ordinal(after);
-        let query = catalog::ManifestParts { manifest, from, limit, with_content: false };
+        let query = catalog::ManifestParts { manifest, from, limit: limit.min(part_count), with_content: false };
         let page = self.core.query(|catalog| catalog.manifest_parts(query.clone())).await?;
         let entries = page.parts.into_iter().map(|part| ObjectPart {
             part_number: part.span.ordinal.saturating_add(1),

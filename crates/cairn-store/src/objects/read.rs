@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_catalog::{FoundContent, FoundExtents, ManifestParts, ManifestPosition, SourceVersion};
+use cairn_catalog::{FoundContent, FoundExtents, ManifestPage, ManifestParts, ManifestPosition, SourceVersion};
 use cairn_replica::catalog_port::{Blob, with_timeout};
 use cairn_replica::read::Recheck;
 use cairn_replica::{BlobReader, ReadError, ReadRequest};
@@ -22,10 +22,29 @@ use crate::api::{ObjectContent, ObjectReader, StoreError, StoreResult, range_err
 use crate::core::{Core, RetryBudget};
 use crate::error::read_error;
 
+/// The parts of a version of this length.
+#[derive(Clone, Copy)]
+pub(super) struct Parts {
+    pub manifest: ManifestId,
+    pub count: u32,
+    pub length: u64,
+}
+
+impl Parts {
+    /// Fetches the first parts of a range. Clients use parts of one size, so the offsets tell which parts these probably are.
+    pub async fn page(self, core: &Core, range: &Range<u64>) -> StoreResult<ManifestPage> {
+        let ordinal = |offset: u64| (u128::from(offset) * u128::from(self.count) / u128::from(self.length.max(1))) as u32;
+        let (first, last) = (ordinal(range.start), ordinal(range.end));
+        let (from, limit) = (ManifestPosition::Offset(range.start, first), core.config.manifest_page.clamp(1, last - first + 2));
+        let request = ManifestParts { manifest: self.manifest, from, limit, with_content: true };
+        core.query(|catalog| catalog.manifest_parts(request.clone())).await
+    }
+}
+
 /// Where an object's data is.
 enum DataLocation {
     Extents(FoundExtents),
-    Manifest(ManifestId),
+    Manifest(Parts),
 }
 
 /// See [`ObjectReader`].
@@ -48,7 +67,7 @@ pub(crate) fn open(
     let layout = match content {
         FoundContent::Inline(bytes) => return ObjectContent::Inline(bytes),
         FoundContent::Extents(extents) => DataLocation::Extents(extents),
-        FoundContent::Manifest(manifest) => DataLocation::Manifest(manifest),
+        FoundContent::Manifest(manifest, count) => DataLocation::Manifest(Parts { manifest, count, length }),
     };
     ObjectContent::Chunks(Box::new(VersionReader { core: Arc::clone(core), version, length, began, layout }))
 }
@@ -128,7 +147,7 @@ struct Reading {
     end: u64,
     segments: VecDeque<Segment>,
     /// The manifest from which more segments are fetched.
-    manifest: Option<ManifestId>,
+    manifest: Option<Parts>,
     current: Option<Current>,
 }
 
@@ -206,10 +225,7 @@ impl Reading {
         let Some(manifest) = self.manifest else {
             return Err(StoreError::Corrupt("a version's extents are shorter than the version".to_owned()));
         };
-        let limit = self.core.config.manifest_page.max(1);
-        let request = ManifestParts { manifest, from: ManifestPosition::Offset(self.position), limit, with_content: true };
-        let core = Arc::clone(&self.core);
-        let page = core.query(|catalog| catalog.manifest_parts(request.clone())).await?;
+        let page = manifest.page(&self.core, &(self.position..self.end)).await?;
         let blobs = port_blobs(page.blobs);
         for part in page.parts {
             if part.span.offset >= self.end {

@@ -389,7 +389,7 @@ impl<'a> World<'a> {
             FoundContent::Extents(found) => {
                 append(&found.extents, &found.inline, &|id| found.blobs.iter().any(|(known, _)| *known == id));
             }
-            FoundContent::Manifest(manifest) => {
+            FoundContent::Manifest(manifest, _) => {
                 let mut ordinal = 0;
                 loop {
                     // Small pages exercise paging.

@@ -109,9 +109,9 @@ pub async fn turns_parts_into_an_object(world: &World<'_>) {
     let request = GetVersion { bucket: world.bucket, key: key("a"), version_id: None, part_number: Some(4), with_content: false };
     expect_error(world.catalog.get_version(request).await, &CatalogError::NoSuchPart);
     // A reader can start at any byte.
-    let FoundContent::Manifest(manifest) = world.get("a", None).await.unwrap().content.unwrap() else { panic!("a manifest") };
+    let FoundContent::Manifest(manifest, _) = world.get("a", None).await.unwrap().content.unwrap() else { panic!("a manifest") };
     for (offset, number) in [(0, 2), (4, 2), (5, 4), (124, 4), (125, 9), (127, 9)] {
-        let from = ManifestPosition::Offset(offset);
+        let from = ManifestPosition::Offset(offset, 0);
         let page = world.catalog.manifest_parts(ManifestParts { manifest, from, limit: 1, with_content: true }).await.unwrap();
         assert_eq!(page.parts[0].span.number, number, "byte {offset}");
         assert_eq!(page.is_truncated, number != 9);
@@ -360,8 +360,10 @@ pub async fn keeps_objects_of_ten_thousand_parts(world: &World<'_>) {
         while world.catalog.reap(cairn_catalog::Reap { limit: 1000 }).await.unwrap().more {}
     };
     forget("large").await;
-    let FoundContent::Manifest(manifest) = world.get("copy", None).await.unwrap().content.unwrap() else { panic!("a manifest") };
-    let from = ManifestPosition::Offset(written.length - 1);
+    let FoundContent::Manifest(manifest, _) = world.get("copy", None).await.unwrap().content.unwrap() else {
+        panic!("a manifest")
+    };
+    let from = ManifestPosition::Offset(written.length - 1, 0);
     let page = world.catalog.manifest_parts(ManifestParts { manifest, from, limit: 10, with_content: true }).await.unwrap();
     assert_eq!(page.parts.iter().map(|part| part.span.number).collect::<Vec<_>>(), [PARTS]);
     assert_eq!(page.blobs.iter().map(|(id, _)| *id).collect::<Vec<_>>(), [last_blob]);
