@@ -100,6 +100,9 @@ class Rejections(Changing):
         self.refused("replication wait names", "could not be replicated")
         self.assertEqual(sorted(set(self.failed("names"))), second)
         self.assertEqual(contents(minio.s3, "names"), dict.fromkeys(first, b"first"))
+        for failure in self.gateway.admin("replication failures names")["items"]:
+            self.s3.delete_object(Bucket="names", Key=failure["key"], VersionId=failure["versionId"])
+        self.assertEqual(self.gateway.admin("replication wait names")["failed"], 0)
 
     def a_folder_object_among_existing_objects(self, minio: Source) -> None:
         """A comparison has pages of 1,000 versions."""

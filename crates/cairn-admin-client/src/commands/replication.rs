@@ -299,6 +299,9 @@ async fn verify_and_repair(
     if report.count(&REPAIRABLE) > 0 {
         output.remark(&format!("The replica differs: {}. Repairing it.", report.summary(|kind| REPAIRABLE.contains(&kind))));
         client.call(arguments.request(endpoints::CompareReplica)).await?;
+    } else if report.count(&[DifferenceKind::Failed]) == 0 && current(client, bucket).await?.0.failed > 0 {
+        // The failed changes were deleted or superseded. A comparison counts again.
+        client.call(arguments.request(endpoints::CompareReplica)).await?;
     } else if report.count(&[DifferenceKind::Pending]) == 0 {
         return Ok(Some(report));
     }
@@ -338,6 +341,10 @@ async fn wait(client: &Client, output: Output, arguments: &BucketArguments, veri
             format!("The remote {remote} has every change of {} that a rule covers. Verified {versions}.\n", bucket.name);
         if let extra @ 1.. = report.count(&[DifferenceKind::Extra]) {
             let _ = writeln!(text, "It also has {} that replication has not written; {next}.", count(extra, "object", "objects"));
+        }
+        if !queue.prefixes.iter().any(String::is_empty) {
+            let prefixes: Vec<String> = queue.prefixes.iter().map(|prefix| format!("{prefix:?}")).collect();
+            let _ = writeln!(text, "The rules cover only the keys that start with {}.", prefixes.join(" or "));
         }
         text + &report.limits()
     })

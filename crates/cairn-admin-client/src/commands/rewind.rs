@@ -61,7 +61,9 @@ pub(super) async fn run(client: &Client, output: Output, arguments: RewindArgume
             may_be_incomplete: before.may_be_incomplete || step.may_be_incomplete,
             ..step
         };
-        progress.show(&format!("Examined {}.", count(keys(&total), "key", "keys")), None);
+        if keys(&total) > 0 && !total.finished {
+            progress.show(&format!("Examined {} so far.", count(keys(&total), "key", "keys")), None);
+        }
     }
     drop(progress);
     if keys(&total) == 0 && !request.prefix.is_empty() {

@@ -18,6 +18,8 @@ pub const BACKOFF: Backoff = Backoff { min: Duration::from_millis(200), max: Dur
 const REFUSALS_MAX: u32 = 2;
 /// The same for timeouts and server errors, which also happen by chance. These attempts take about 45 s.
 const ERRORS_MAX: u32 = 10;
+/// Server errors for so few keys are more likely caused by their changes than by an outage.
+const FEW_KEYS: usize = 4;
 
 /// Which attempt of a key is next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,11 +129,11 @@ impl Attempts {
         self.accepted >= Some(failing.failed) || (self.probed >= Some(failing.failed) && self.trusts_probe(failing))
     }
 
-    /// A doubtful probe counts only if the remote has also accepted a real change since the failing one was first sent. For a
-    /// server error, that must be a later one: an outage can start while both are sent.
+    /// A doubtful probe counts only if the remote has also accepted a real change since the failing one was first sent. If many
+    /// keys get server errors, that must be a later one: an outage can start while both are sent.
     fn trusts_probe(&self, failing: &Failing) -> bool {
-        let is_error = matches!(failing.stalled.error, RemoteError::Unavailable(_));
-        !self.doubts_probes || self.accepted >= Some(if is_error { failing.first_failed } else { failing.first_started })
+        let may_be_outage = matches!(failing.stalled.error, RemoteError::Unavailable(_)) && self.failing.len() > FEW_KEYS;
+        !self.doubts_probes || self.accepted >= Some(if may_be_outage { failing.first_failed } else { failing.first_started })
     }
 
     /// The one key that is tried now without evidence.
@@ -261,7 +263,8 @@ mod tests {
     fn a_webhook_whose_outage_starts_during_a_page_rejects_nothing() {
         let (mut attempts, start) = (Attempts { doubts_probes: true, ..Attempts::default() }, Instant::now());
         attempts.accepted(start);
-        let key = fail(&mut attempts, "1", start, RemoteError::Unavailable("500".to_owned()));
+        let [key, ..] =
+            ["1", "2", "3", "4", "5"].map(|key| fail(&mut attempts, key, start, RemoteError::Unavailable("500".to_owned())));
         attempts.probed(start + Duration::from_secs(1));
         assert_eq!(attempts.start(&key, start + Duration::from_secs(2), None), None);
     }
