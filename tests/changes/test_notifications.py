@@ -108,7 +108,7 @@ class Notifications(Changing):
         for size in [2, 3]:
             for key in ["bad-1", "bad-2", "good"]:
                 self.put(key, b"x" * size, "mixed")
-        eventually("five events are set aside", lambda: self.put("tick", b"", "mixed") and self.queues()["picky"]["setAside"] == 5)
+        eventually("five are set aside", lambda: self.put("tick", b"", "mixed") and self.queues()["picky"]["setAside"] == 5)
         self.assertEqual(sizes("good"), [2, 3])
         self.assertRegex(self.admin("notification failures mixed"), '"bad-2".*400')
         if hasattr(self, "metrics"):
@@ -137,7 +137,8 @@ class Notifications(Changing):
         self.s3.create_bucket(Bucket="tool")
         for command, count in [("add", 1), ("add --ignore-existing", 1), ("rm", 0)]:
             self.output(f"mc event {command} new/tool arn:aws:sqs:::images")
-            self.assertEqual(len(self.s3.get_bucket_notification_configuration(Bucket="tool").get("QueueConfigurations", [])), count)
+            rules = self.s3.get_bucket_notification_configuration(Bucket="tool").get("QueueConfigurations", [])
+            self.assertEqual(len(rules), count)
 
     def removal_of_a_remote(self) -> None:
         for name in ["deleted", "trashed"]:

@@ -160,7 +160,8 @@ class Undo(BrowserTest):
         s3.put_bucket_versioning(Bucket="exact", VersioningConfiguration={"Status": "Enabled"})
         s3.put_object(Bucket="exact", Key="a", Body=b"good", ACL="public-read")
         time.sleep(0.02)
-        form, grants = {"time": datetime.now(UTC).isoformat(), "apply": "on"}, s3.get_object_acl(Bucket="exact", Key="a")["Grants"]
+        form = {"time": datetime.now(UTC).isoformat(), "apply": "on"}
+        grants = s3.get_object_acl(Bucket="exact", Key="a")["Grants"]
         time.sleep(0.02)
         s3.put_object(Bucket="exact", Key="a", Body=b"ransom")
         deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::exact/*"}

@@ -216,8 +216,8 @@ pub struct ManifestParts {
 /// A position in a manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ManifestPosition {
-    /// The part that holds this byte of the object, and a guess of its ordinal. A guess that is at most one too high saves a round
-    /// trip, and no guess changes the result.
+    /// The part that holds this byte of the object, and a guess of its ordinal. A guess that is at most one too high saves a
+    /// round trip, and no guess changes the result.
     Offset(u64, u32),
     /// The part with this zero-based ordinal.
     Ordinal(u32),

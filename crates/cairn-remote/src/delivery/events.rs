@@ -43,8 +43,8 @@ pub struct Notifier<'a> {
     queue: QueueRecord,
     /// The bucket's current name.
     bucket: String,
-    /// What all events have in common.
-    template: Value,
+    /// The start of every record, up to the members of `s3` that differ.
+    opening: String,
     /// Each rule with its ID.
     rules: Vec<(Subscription, String)>,
     /// The most events that one task sends, unless they are all of one key.
@@ -61,23 +61,17 @@ impl<'a> Notifier<'a> {
         let bucket = worker.remotes.objects.bucket_by_id(queue.bucket).await?;
         let bucket = bucket.as_ref().map_or(&queue.bucket_name, |bucket| &bucket.name).to_string();
         let tenant = worker.remotes.store(0)?.tenant(queue.tenant).await.map_err(|error| RemoteError::Busy(error.to_string()))?;
-        let template = json!({
-            "eventVersion": "2.1",
-            "eventSource": "aws:s3",
-            "awsRegion": &*worker.region,
-            "s3": {
-                "s3SchemaVersion": "1.0",
-                "bucket": {
-                    "name": bucket,
-                    "ownerIdentity": { "principalId": queue.owner.to_string() },
-                    "arn": format!("arn:aws:s3:::{bucket}"),
-                },
-            },
-            "cairn": { "tenant": tenant.map(|tenant| tenant.name.to_string()) },
+        let described = json!({
+            "name": bucket,
+            "ownerIdentity": { "principalId": queue.owner.to_string() },
+            "arn": format!("arn:aws:s3:::{bucket}"),
         });
+        let (region, cairn) = (json!(&*worker.region), json!({ "tenant": tenant.map(|tenant| tenant.name.to_string()) }));
+        let source = format!(r#""eventVersion":"2.1","eventSource":"aws:s3","awsRegion":{region},"cairn":{cairn}"#);
+        let opening = format!(r#"{{{source},"s3":{{"s3SchemaVersion":"1.0","bucket":{described}"#);
         let rules = if let Purpose::Notifications(rules) = &queue.purpose { rules.as_slice() } else { &[] };
         let rules = rules.iter().map(|rule| (rule.subscription(worker.queue), rule.id.clone())).collect();
-        Ok(Self { worker, queue: queue.clone(), bucket, template, rules, group_length })
+        Ok(Self { worker, queue: queue.clone(), bucket, opening, rules, group_length })
     }
 
     /// Divides the work among tasks. A key that has failed is sent alone, because it may have failed for another in its batch.
@@ -159,16 +153,19 @@ impl<'a> Notifier<'a> {
         let (sequencer, requester) = (format!("{:016X}", change.sequence), change.record.requester.as_ref());
         let principal = requester.map_or(SERVICE, |one| one.access_key_id.as_deref().unwrap_or("Anonymous"));
         let (request_id, host_id) = requester.map_or((&*sequencer, "cairn"), |one| (&one.request_id, &one.host_id));
-        let mut record = self.template.clone();
-        record["eventTime"] = date::iso8601_string(time.0).into();
-        record["eventName"] = event.name().into();
-        record["userIdentity"] = json!({ "principalId": principal });
-        record["requestParameters"] =
-            json!({ "sourceIPAddress": requester.and_then(|one| one.address.as_deref()).unwrap_or(SERVICE) });
-        record["responseElements"] = json!({ "x-amz-request-id": request_id, "x-amz-id-2": host_id });
-        record["s3"]["configurationId"] = rule.map_or("", |(_, id)| id).into();
-        record["s3"]["object"] = object(change, &sequencer, change.version_id(self.queue.bucket));
-        Notification { subject: format!("{}/{key}", self.bucket), time, record: record.to_string() }
+        let address = requester.and_then(|one| one.address.as_deref()).unwrap_or(SERVICE);
+        let [principal, address, request_id, host_id, rule] =
+            [principal, address, request_id, host_id, rule.map_or("", |(_, id)| id)].map(Value::from);
+        let (opening, object) = (&self.opening, object(change, &sequencer, change.version_id(self.queue.bucket)));
+        let (when, name) = (date::iso8601_string(time.0), event.name());
+        // This is text, so that the shared members are not copied and serialized for each event.
+        let record = [
+            format!(r#"{opening},"configurationId":{rule},"object":{object}}},"eventTime":"{when}","eventName":"{name}""#),
+            format!(r#""userIdentity":{{"principalId":{principal}}},"requestParameters":{{"sourceIPAddress":{address}}}"#),
+            format!(r#""responseElements":{{"x-amz-request-id":{request_id},"x-amz-id-2":{host_id}}}}}"#),
+        ]
+        .join(",");
+        Notification { subject: format!("{}/{key}", self.bucket), time, record }
     }
 }
 

@@ -38,6 +38,8 @@ pub const WINDOW_PAGES: usize = 20;
 const EVENT_SLOTS: usize = 32;
 /// How long the result of a task can wait for the results of others.
 const COMMIT_DELAY: Duration = Duration::from_millis(100);
+/// While a busy queue keeps up, it is read only this often. Each round costs the catalog a query and a commit.
+const ROUND_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub struct Worker {
@@ -216,6 +218,7 @@ impl<'a> Dispatcher<'a> {
             }
             return Ok(false);
         }
+        let next_round = (2..PAGE as usize).contains(&changes.len()).then(|| Instant::now() + ROUND_MIN);
         if !held.is_empty() {
             let held = changes.extract_if(.., |change| held.contains(&change.sequence)).collect();
             worker.update(bucket, Vec::new(), Some(QueueUpdate::Hold(held))).await;
@@ -232,6 +235,9 @@ impl<'a> Dispatcher<'a> {
         }
         if let Some(progress) = self.comparison.as_mut().and_then(Comparison::checkpoint) {
             worker.update(bucket, Vec::new(), Some(progress)).await;
+        }
+        if let Some(time) = next_round {
+            tokio::time::sleep_until(time).await;
         }
         started.map(|()| true)
     }

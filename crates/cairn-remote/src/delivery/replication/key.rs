@@ -225,7 +225,7 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    /// Finds the replicas that the catalog does not know: those of an earlier epoch, of an import, or of a request that timed out.
+    /// Finds the replicas that the catalog does not know: those of an earlier epoch, an import, or a request that timed out.
     async fn adopt(&self, rows: &mut [Row], stored: &[Stored]) -> RemoteResult<()> {
         let (by_id, is_imported) = (Stored::by_id(stored), self.replication.bucket.is_imported());
         let mut claimed: HashSet<String> = rows.iter().filter_map(Row::replica).map(str::to_owned).collect();
@@ -378,7 +378,7 @@ impl<'a> Attempt<'a> {
         Ok((opened.head, data))
     }
 
-    /// S3 can add a version only on top, so the current one of the `newer` rows must follow it again. Says why that is impossible.
+    /// S3 can add a version only on top, so the current one of the `newer` rows must follow it again. Says why it cannot.
     async fn would_hide(&self, newer: &[Row]) -> RemoteResult<Option<String>> {
         let (key, current) = (&self.work.key, expected_current(newer).map(|index| &newer[index]));
         if let Some(received) = newer.iter().find(|row| row.kind == Kind::Received).filter(|_| current.is_none()) {
