@@ -180,6 +180,9 @@ def main(action: str, file: Path) -> None:
         return
     recorded, found = json.loads(file.read_text()), json.loads(text)
     if action == "verify-rollback":
+        for item in recorded.get("/v1/imports", {}).get("items", []):
+            # Release 0.3.0 gives the verdict again that later releases withhold (I6).
+            item["sourceCanBeTurnedOff"] |= "was not checked" in str(item.get("problem"))
         recorded |= {name: common_fields(page, found.get(name)) for name, page in recorded.items() if name.startswith("/v1/")}
     if problems := list(differences(recorded, found, file.name, action == "verify-rollback")):
         sys.exit("\n".join(problems))
