@@ -28,6 +28,7 @@ pub(crate) struct Core {
     pub(crate) config: StoreConfig,
     pub(crate) stopping: AtomicBool,
     pub(crate) classes: crate::storage_classes::Shared,
+    pub(crate) parts: crate::objects::parts::PartCache,
 }
 
 /// The deadline and backoff of one request's retries.

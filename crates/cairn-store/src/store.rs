@@ -115,6 +115,7 @@ impl Store {
             config,
             stopping: AtomicBool::new(false),
             classes: crate::storage_classes::Shared::default(),
+            parts: crate::objects::parts::PartCache::default(),
         });
         let store = Arc::new(Self {
             jobs: Jobs::new(&core, &sessions),

@@ -160,7 +160,7 @@ impl BucketName {
             && bytes.iter().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'.'))
             && alphanumeric(bytes.first())
             && alphanumeric(bytes.last())
-            && !["..", ".-", "-."].iter().any(|pair| text.contains(pair))
+            && !bytes.windows(2).any(|pair| matches!(pair, b".." | b".-" | b"-."))
             && text.parse::<std::net::Ipv4Addr>().is_err()
     }
 }

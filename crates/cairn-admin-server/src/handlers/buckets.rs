@@ -68,7 +68,7 @@ pub fn parse_new_name(name: &str) -> ApiResult<BucketName> {
 pub async fn list(database: &Database, tenant: Option<&str>, after: Option<&str>, limit: u32) -> ApiResult<List<Bucket>> {
     let tenant = find_tenant(&database.store, tenant).await?;
     let after = after.map(str::to_owned);
-    let request = ListBuckets { tenant: tenant.id, prefix: String::new(), after, limit: limit.min(PAGE_MAX) };
+    let request = ListBuckets { tenant: tenant.id, prefix: String::new(), after, limit: limit.min(PAGE_MAX), with_owners: true };
     let page = database.objects.list_buckets(request).await?;
     let next = if page.is_truncated { page.entries.last().map(|last| last.name.to_string()) } else { None };
     let mut items = Vec::new();

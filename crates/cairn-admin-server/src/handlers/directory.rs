@@ -218,7 +218,7 @@ async fn first_possession(
     tenant: TenantId,
     accounts: &[administered::Account],
 ) -> ApiResult<Option<String>> {
-    let request = ListBuckets { tenant, prefix: String::new(), after: None, limit: 1 };
+    let request = ListBuckets { tenant, prefix: String::new(), after: None, limit: 1, with_owners: false };
     if let Some(bucket) = database.objects.list_buckets(request).await?.entries.first() {
         return Ok(Some(format!("the bucket {}; delete its buckets first", bucket.name)));
     }

@@ -153,7 +153,7 @@ async fn check_bucket_quota(database: &Database, tenant: &Tenant) -> ApiResult<(
     let Some(buckets_max) = tenant.buckets_max else { return Ok(()) };
     let (mut after, mut count) = (None, 0);
     while count < buckets_max {
-        let request = ListBuckets { tenant: tenant.id, prefix: String::new(), after, limit: LIST_LIMIT_MAX };
+        let request = ListBuckets { tenant: tenant.id, prefix: String::new(), after, limit: LIST_LIMIT_MAX, with_owners: true };
         let page = database.objects.list_buckets(request).await?;
         count += page.entries.len() as u64;
         if !page.is_truncated && count < buckets_max {

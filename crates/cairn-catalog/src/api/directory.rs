@@ -352,6 +352,8 @@ pub struct ListBuckets {
     pub after: Option<String>,
     /// The maximum number of buckets.
     pub limit: u32,
+    /// Whether to read the owners' names, which costs a round trip. Otherwise they are empty.
+    pub with_owners: bool,
 }
 
 /// See [`crate::DirectoryCatalog::confirm_settings`].

@@ -3,8 +3,10 @@
 //! Each is one prepared statement that commits itself and does what the state machine would do. It declines whatever is not on
 //! the [`allow_list`]. A declined command has changed nothing, and the state machine runs it.
 
+use std::collections::BTreeSet;
+
 use cairn_types::codec::Record;
-use cairn_types::records::{AbandonedRecord, Event, Extent, ManifestId, Requester, Versioning, encrypted_length};
+use cairn_types::records::{AbandonedRecord, BucketRecord, Event, Extent, ManifestId, Requester, Versioning, encrypted_length};
 use cairn_types::{BucketId, ETag, ObjectKey, SessionId, StoreFormat, VersionId, WallTime};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -15,13 +17,16 @@ use super::columns::{attributes, blob_columns, encode, enum_number, part_content
 use super::failure::{Failure, WARNED};
 use super::locks::Locks;
 use super::pool::{Caller, Pool, PooledConnection, Resolution};
+use super::row_cache::RowCache;
 use super::rows::{Parameters, parameters, usage_stripe};
 use super::sessions::Sessions;
 use crate::state::blobs::{RELEASE_AT_ONCE_EXTENTS_MAX, is_encrypted, new_record};
-use crate::state::tables::{blob_key, bucket_key, current_key, noncurrent_key, part_key, rows_of_key, session_key, upload_key};
+use crate::state::tables::{
+    BUCKETS, blob_key, bucket_key, current_key, noncurrent_key, part_key, rows_of_key, session_key, upload_key,
+};
 use crate::state::upgrade::newest_kind;
 use crate::state::uploads::read_upload_id;
-use crate::state::{Command, Outcome, version_id};
+use crate::state::{Command, Outcome, StateReader as _, version_id};
 use crate::{
     CatalogError, CatalogResult, CopyVersion, DeleteTarget, DeleteVersion, Deleted, FoundUploadPart, Limits, NewBlob, NewContent,
     PutPart, PutVersion, SourceVersion, UploadName, VersionAttributes, WriteCondition, Written,
@@ -43,6 +48,41 @@ pub(super) struct FastPath<'a> {
     pub limits: &'a Limits,
     pub sessions: &'a Mutex<Sessions>,
     pub lock_seed: u64,
+}
+
+/// The buckets that the fast path would decline, as the state machine last found them. Their writes skip that round trip.
+#[derive(Default)]
+pub(super) struct JudgedBuckets(Mutex<BTreeSet<BucketId>>);
+
+impl JudgedBuckets {
+    /// A full set starts again.
+    const COUNT_MAX: usize = 10_000;
+
+    fn bucket_of(command: &Command) -> Option<BucketId> {
+        match command {
+            Command::PutVersion(PutVersion { bucket, .. })
+            | Command::CopyVersion(CopyVersion { bucket, .. })
+            | Command::DeleteVersion(DeleteVersion { bucket, .. })
+            | Command::PutPart(PutPart { upload: UploadName { bucket, .. }, .. }) => Some(*bucket),
+            _ => None,
+        }
+    }
+
+    pub(super) fn has(&self, command: &Command) -> bool {
+        Self::bucket_of(command).is_some_and(|bucket| self.0.lock().contains(&bucket))
+    }
+
+    /// Records what the prefetched rows of a command show.
+    pub(super) fn update(&self, command: &Command, rows: &RowCache) {
+        let Some(bucket) = Self::bucket_of(command) else { return };
+        let record = rows.get(BUCKETS, &bucket_key(bucket)).ok().flatten().and_then(|row| BucketRecord::decode(&row).ok());
+        let mut judged = self.0.lock();
+        if record.is_none_or(|record| allow_list::allows_bucket(&record)) {
+            judged.remove(&bucket);
+        } else if judged.insert(bucket) && judged.len() > Self::COUNT_MAX {
+            judged.clear();
+        }
+    }
 }
 
 /// A call of an SQL function, and what `check_fast_path` checks before it. A key that does not apply is empty.

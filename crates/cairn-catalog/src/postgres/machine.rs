@@ -7,26 +7,25 @@ use bytes::Bytes;
 use cairn_disk::Clock;
 use cairn_types::records::SessionRecord;
 use cairn_types::{CatalogTime, Now, SessionId, StoreFormat, WallTime};
-use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use tokio_postgres::{Row, Statement};
 
 use super::columns::unsigned;
 use super::failure::Failure;
-use super::fast_path::FastPath;
+use super::fast_path::{FastPath, JudgedBuckets};
 use super::locks::Locks;
 use super::pool::{Access, Caller, Pool, PooledConnection, Resolution};
-use super::prefetch::{self, Prefetch};
+use super::prefetch::{self, Prefetch, pause_gc_if_unfenced};
+use super::queries::Queries;
 use super::row_cache::RowCache;
-use super::rows::{Fetches, Parameters, Prepared, Purpose, fetch_missing, in_order, parameters};
+use super::rows::{BEGIN_SNAPSHOT, EVALUATIONS_MAX, Fetches, Purpose, fetch_missing, parameters, send};
 use super::sessions::Sessions;
 use super::settings::{PostgresSettings, Replication};
 use super::writes::{commit, statements};
 use crate::state::quota::growing_bucket;
 use crate::state::reader::{Overlay, Table, Write};
-use crate::state::{Command, Outcome, Query, QueryResult, StateReader, run_query, sequence, tables};
+use crate::state::{Command, Outcome, Query, QueryResult, sequence, tables};
 use crate::{
     Backend, CatalogError, CatalogFuture, CatalogResult, CloseSilentSessions, ConfirmedSettings, Fence, Generations, Limits,
     SessionView,
@@ -34,8 +33,6 @@ use crate::{
 
 /// The maximum number of attempts of a command under contention.
 const ATTEMPTS_MAX: u32 = 16;
-/// The maximum number of evaluations of one command. Each fetches more rows, so reaching it is a bug.
-const EVALUATIONS_MAX: u32 = 4096;
 /// The delay before an exclusive lock on the zones is requested again (see [`BEGIN_EXCLUSIVE`]).
 const EXCLUSIVE_RETRY_DELAY: Duration = Duration::from_millis(300);
 
@@ -45,7 +42,9 @@ pub struct PostgresMachine {
 }
 
 struct Inner {
-    pool: Pool,
+    pool: Arc<Pool>,
+    queries: Arc<Queries>,
+    judged: JudgedBuckets,
     limits: Limits,
     lock_seed: u64,
     /// The sessions that this gateway has opened.
@@ -58,8 +57,10 @@ impl PostgresMachine {
     /// The schema must exist (see [`super::migrate`]). Starts its jobs on the current runtime.
     pub fn new(settings: PostgresSettings, limits: Limits, clock: Arc<dyn Clock>) -> Self {
         let lock_seed = super::locks::seed(&settings);
-        let pool = Pool::new(settings, clock);
-        Self { inner: Arc::new(Inner { pool, limits, lock_seed, sessions: Mutex::default(), running: Arc::default() }) }
+        let pool = Arc::new(Pool::new(settings, clock));
+        let (queries, judged) = (Queries::new(pool.clone(), limits.clone()), JudgedBuckets::default());
+        let (sessions, running) = (Mutex::default(), Arc::default());
+        Self { inner: Arc::new(Inner { pool, queries, judged, limits, lock_seed, sessions, running }) }
     }
 
     /// The jobs that verify the primary and watch the standbys. They stop when this backend is dropped.
@@ -216,8 +217,7 @@ impl Backend for PostgresMachine {
     }
 
     fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
-        let task = cairn_jobs::spawn_bounded(self.inner.clone().run_query(query));
-        Box::pin(async move { task.await.unwrap_or_else(|_| Err(CatalogError::Unavailable("the query was aborted".to_owned()))) })
+        Box::pin(self.inner.queries.run(query))
     }
 }
 
@@ -252,7 +252,9 @@ impl Inner {
 
     async fn run_with_retries(self: &Arc<Self>, command: Command, until: Instant, caller: &Caller) -> CatalogResult<Outcome> {
         let fast_path = FastPath { pool: &self.pool, limits: &self.limits, sessions: &self.sessions, lock_seed: self.lock_seed };
-        if let Some(outcome) = fast_path.run(&command, until, caller).await? {
+        if !self.judged.has(&command)
+            && let Some(outcome) = fast_path.run(&command, until, caller).await?
+        {
             return Ok(outcome);
         }
         let mut last = String::new();
@@ -346,10 +348,11 @@ impl Inner {
     ) -> Result<Attempt, Failure> {
         let mut cache = RowCache::default();
         let mut prefetched = prefetch::of_command(command);
-        self.pause_gc_if_unfenced(&mut cache, &mut prefetched);
+        pause_gc_if_unfenced(self.pool.settings(), &mut cache, &mut prefetched);
         let session = super::sessions::of(command)
             .and_then(|session| Some((tables::session_key(session).to_vec(), self.sessions.lock().lane(session)?)));
         let (now, steady) = begin(connection, locks, number, session, prefetched, &mut cache).await?;
+        self.judged.update(command, &cache);
         let now = self.pool.limit_wall_time(now);
         let mut command = command.clone();
         if let Command::CloseSilentSessions(CloseSilentSessions { silent_for }) = &mut command
@@ -392,103 +395,20 @@ impl Inner {
     }
 
     async fn silent_sessions(self: &Arc<Self>, request: CloseSilentSessions) -> CatalogResult<Vec<SessionId>> {
-        let view = Box::pin(self.clone().run_query(Query::Sessions(()))).await?;
-        let now = Box::pin(self.clone().run_query(Query::Time(()))).await?;
+        let view = Box::pin(self.queries.run(Query::Sessions(()))).await?;
+        let now = Box::pin(self.queries.run(Query::Time(()))).await?;
         let (QueryResult::Sessions(SessionView { open: view, .. }), QueryResult::Time(now)) = (view, now) else {
             return Err(CatalogError::Corrupt("a query returned the wrong type".to_owned()));
         };
         let is_silent = |record: &SessionRecord| now.since(record.heartbeat) >= request.silent_for;
         Ok(view.into_iter().filter(|(_, record)| is_silent(record)).map(|(session, _)| session).collect())
     }
-
-    /// Pauses garbage collection if nothing stops a replaced primary from acknowledging commits. The chunks of commits lost that
-    /// way would look like garbage.
-    fn pause_gc_if_unfenced(&self, cache: &mut RowCache, prefetched: &mut Prefetch) {
-        if !self.pool.settings().is_old_primary_fenced() {
-            let name = Bytes::from_static(tables::META_UNREVIEWED_LOSS);
-            prefetched.points.remove(&(tables::META, name.clone()));
-            cache.store(tables::META, name, Some(tables::number_value(1)));
-        }
-    }
-
-    async fn run_query(self: Arc<Self>, query: Query) -> CatalogResult<QueryResult> {
-        let until = Instant::now() + self.pool.settings().wait_max;
-        let mut attempts = 0;
-        loop {
-            let connection = self.pool.take(super::reads::access_for(&query), until).await?;
-            let read = async {
-                match super::reads::fast_path(&connection, &query, &self.limits).await? {
-                    None => self.query_state_machine(&connection, &query).await,
-                    Some(result) => Ok(result),
-                }
-            };
-            let result = self.pool.under_lease(&connection, Box::pin(read)).await;
-            match result.unwrap_or_else(|reason| Err(Failure::Unreachable(reason.to_owned()))) {
-                Ok(result) => {
-                    self.pool.release(connection);
-                    return result;
-                }
-                Err(failure) => {
-                    self.pool.release_after_failure(connection, &failure).await;
-                    attempts += 1;
-                    if attempts == ATTEMPTS_MAX || Instant::now() >= until || matches!(failure, Failure::Rejected(_)) {
-                        return Err(failure.into_error());
-                    }
-                }
-            }
-        }
-    }
-
-    async fn query_state_machine(
-        &self,
-        connection: &PooledConnection,
-        query: &Query,
-    ) -> Result<CatalogResult<QueryResult>, Failure> {
-        // `run_query` reads the time of the last heartbeat itself. On a standby that time does not advance, but keys must expire
-        // (T1).
-        let earliest =
-            if connection.server.instance.is_primary() { CatalogTime(0) } else { self.pool.monitor().extrapolated_time() };
-        let evaluate = |cache: &RowCache| run_query(cache as &dyn StateReader, &self.limits, earliest, query.clone());
-        // Each of the first attempts is a whole snapshot in one round trip, with all rows that the earlier ones have missed. Only
-        // a query that needs more opens a transaction, which costs a round trip to end.
-        let mut wanted = prefetch::of_query(query, &self.limits);
-        for attempt in 0..=SNAPSHOTS_MAX {
-            let (mut prefetched, mut cache, is_open) = (wanted.clone(), RowCache::of_snapshot(), attempt == SNAPSHOTS_MAX);
-            // A lost commit cannot make a blob look deleted, so such a store still frees the space of deleted objects.
-            if !matches!(query, Query::BlobsPendingDeletion(_)) {
-                self.pause_gc_if_unfenced(&mut cache, &mut prefetched);
-            }
-            let Prefetch { points, ranges } = prefetched;
-            let is_sent = is_open || !points.is_empty() || !ranges.is_empty();
-            if is_sent {
-                let fetches = Fetches::of(points, ranges, Purpose::Read, &mut cache)?;
-                send(connection, BEGIN_SNAPSHOT, None, fetches, (!is_open).then_some("COMMIT"), &mut cache).await?;
-            }
-            for _ in 0..EVALUATIONS_MAX {
-                let result = evaluate(&cache);
-                if !cache.is_missing() && is_sent {
-                    if is_open {
-                        connection.client().batch_execute("COMMIT").await?;
-                    }
-                    return Ok(result);
-                } else if !is_open {
-                    wanted.add(query, cache.take_missing_of_query()?);
-                    break;
-                }
-                fetch_missing(connection, &mut cache, Purpose::Read).await?;
-            }
-        }
-        Err(CatalogError::Corrupt("a query needs too many rounds of reads".to_owned()).into())
-    }
 }
 
-/// The attempts of a query without an open transaction.
-const SNAPSHOTS_MAX: usize = 4;
 const BEGIN_COMMIT: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE";
 /// For commands that lock the zones exclusively. While such a command waits for a holder (a paused gateway, for example), all
 /// later commits queue behind it, so its wait is short.
 const BEGIN_EXCLUSIVE: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL lock_timeout = '200ms'";
-const BEGIN_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
 
 /// Begins a commit in one round trip: records its number, takes its locks, reads the time (T1) and then prefetches its rows. Also
 /// returns how long catalog time has advanced without a jump. `session` is the session's key and the lane that opened it.
@@ -512,32 +432,6 @@ async fn begin(
     let row = rows.first().ok_or_else(|| CatalogError::Corrupt("begin_commit returned no row".to_owned()))?;
     let now = Now { catalog: CatalogTime(unsigned(row.get(0))), wall: WallTime(unsigned(row.get(1))) };
     Ok((now, Duration::from_millis(unsigned(row.get::<_, i64>(2).max(0)))))
-}
-
-/// Pipelines `begin`, `first`, the fetches and `end`, in that order. Returns the rows of `first`.
-async fn send(
-    connection: &PooledConnection,
-    begin: &'static str,
-    first: Option<(Statement, Parameters)>,
-    mut fetches: Fetches,
-    end: Option<&'static str>,
-    cache: &mut RowCache,
-) -> Result<Vec<Row>, Failure> {
-    let first = Prepared::new(first.into_iter().collect());
-    let prepared = fetches.prepare(connection).await?;
-    let run = |text: &'static str| -> BoxFuture<'_, _> {
-        Box::pin(async move { connection.client().batch_execute(text).await.map(|()| Vec::new()) })
-    };
-    let mut sent = vec![run(begin)];
-    sent.extend(first.sending(connection));
-    let before = sent.len();
-    sent.extend(prepared.sending(connection));
-    sent.extend(end.map(run));
-    // The first error is the cause; later statements fail only because of it.
-    let mut responses = in_order(sent).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let fetched = responses.split_off(before);
-    fetches.store(fetched, cache)?;
-    Ok(if before > 1 { responses.pop().unwrap_or_default() } else { Vec::new() })
 }
 
 async fn roll_back(connection: &PooledConnection) -> Result<(), Failure> {

@@ -7,20 +7,23 @@
 //! - **An acknowledged commit is durable**, because every connection sets and checks the settings for that (`connection`, P3).
 //! - **A commit whose response is lost is resolved** from the row of its connection's lane (P2).
 //! - **A query is one snapshot**, taken after the call, on a server that has recently committed a heartbeat (R1, P4).
-//!   While there is none, the standbys serve it (P6).
+//!   While there is none, the standbys serve it (P6, P10).
 
 mod acked_commits;
 mod allow_list;
 mod cloudnativepg;
 mod columns;
 mod connection;
+mod early_reads;
 mod failure;
 mod fast_path;
 mod fence;
+mod folders;
 pub mod fuzz;
 mod heartbeat;
 mod inspect;
 mod locks;
+mod lookups;
 mod machine;
 mod outage;
 mod patroni;
@@ -29,6 +32,7 @@ mod pooler;
 mod prefetch;
 mod primary_monitor;
 mod probes;
+mod queries;
 mod reads;
 mod row_cache;
 mod rows;

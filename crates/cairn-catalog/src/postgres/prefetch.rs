@@ -8,7 +8,8 @@ use bytes::Bytes;
 use cairn_types::records::{Hour, ManifestId, Resolution};
 use cairn_types::{BlobId, BucketId, ObjectKey, SessionId, VersionId, ZoneIndex};
 
-use super::row_cache::{Missing, MissingRange, RANGE_ROWS_FIRST, Span};
+use super::row_cache::{Missing, MissingRange, RANGE_ROWS_FIRST, RowCache, Span};
+use super::settings::PostgresSettings;
 use crate::state::listing::first_key;
 use crate::state::migration::ROWS_MAX;
 use crate::state::queries::index_spans;
@@ -20,8 +21,28 @@ use crate::{
     ListUploads, ListVersions, ManifestPosition, MeteredBucket, NewContent, SourceVersion, UploadName, VersionPosition,
 };
 
-/// The rows that a listing with a delimiter fetches at first. One large folder can hold all of them.
-const FOLDER_ROWS: u32 = 256;
+/// The scope of a listing of versions or uploads.
+pub(super) fn scope_of(query: &Query) -> Option<&ListScope> {
+    match query {
+        Query::ListVersions(ListVersions { scope, .. }) | Query::ListUploads(ListUploads { scope, .. }) => Some(scope),
+        _ => None,
+    }
+}
+
+/// The rows that a page needs of each table. One extra row shows whether more follow.
+fn page_rows(scope: &ListScope, limits: &Limits) -> i64 {
+    i64::from(scope.limit.min(limits.page_length_max)) + 1
+}
+
+/// Pauses garbage collection if nothing stops a replaced primary from acknowledging commits. The chunks of commits lost that way
+/// would look like garbage.
+pub(super) fn pause_gc_if_unfenced(settings: &PostgresSettings, cache: &mut RowCache, prefetched: &mut Prefetch) {
+    if !settings.is_old_primary_fenced() {
+        let name = Bytes::from_static(tables::META_UNREVIEWED_LOSS);
+        prefetched.points.remove(&(tables::META, name.clone()));
+        cache.store(tables::META, name, Some(tables::number_value(1)));
+    }
+}
 
 /// Rows to fetch.
 #[derive(Debug, Default, Clone)]
@@ -31,8 +52,12 @@ pub(super) struct Prefetch {
 }
 
 impl Prefetch {
+    pub fn is_empty(&self) -> bool {
+        self.points.is_empty() && self.ranges.is_empty()
+    }
+
     /// Adds what an evaluation of a query has missed. A range is then fetched from its start, with the rows that follow.
-    pub fn add(&mut self, query: &Query, (points, ranges): Missing) {
+    pub fn add(&mut self, query: &Query, limits: &Limits, (points, ranges): Missing) {
         for (table, key) in points {
             // Parts are nearly always numbered from 1 without a gap.
             if let (Query::GetVersion(GetVersion { part_number: Some(number), .. }), tables::MANIFESTS, Ok(owner)) =
@@ -40,9 +65,16 @@ impl Prefetch {
             {
                 self.point(tables::PARTS, tables::part_key(ManifestId(owner), *number));
             }
+            if matches!(query, Query::ListBuckets(_) | Query::BucketByName(_)) && table == tables::BUCKETS {
+                self.bucket_config(&key);
+            }
             self.point(table, key);
         }
         for MissingRange { span, limit, .. } in ranges {
+            let limit = match query {
+                Query::ListBuckets(request) if span.table == tables::BUCKET_NAMES => i64::from(request.limit) + 1,
+                _ => scope_of(query).map_or(limit, |scope| page_rows(scope, limits)),
+            };
             match self.ranges.iter_mut().find(|known| known.span == span) {
                 Some(known) => known.limit += limit,
                 None => self.ranges.push(MissingRange { from: span.from.clone(), span, limit }),
@@ -52,10 +84,8 @@ impl Prefetch {
 
     /// Adds the first page of a listing that reads the keys with `prefix` from `from` on.
     fn listing(&mut self, table: Table, (prefix, from): (Bytes, Bytes), scope: &ListScope, limits: &Limits) {
-        let most = if scope.delimiter.is_some() { FOLDER_ROWS } else { limits.page_length_max };
         let span = Span { table, from: from.to_vec(), to: tables::prefix_end(&prefix) };
-        // One extra row shows whether more follow.
-        self.ranges.push(MissingRange { span, from: from.to_vec(), limit: i64::from(scope.limit.min(most)) + 1 });
+        self.ranges.push(MissingRange { span, from: from.to_vec(), limit: page_rows(scope, limits) });
     }
 
     fn point(&mut self, table: Table, key: Bytes) {
@@ -81,6 +111,18 @@ impl Prefetch {
         self.point(tables::USAGE, tables::bucket_key(bucket));
         self.point(tables::SUBSCRIBERS, tables::bucket_key(bucket));
         self.meta(tables::META_FORMAT);
+    }
+
+    /// Adds the configuration of the bucket with this row key.
+    fn bucket_config(&mut self, bucket: &Bytes) {
+        self.point(tables::BUCKET_TAGS, bucket.clone());
+        self.point(tables::BUCKET_CORS, bucket.clone());
+        self.with_prefix(tables::BUCKET_CONFIG, bucket, RANGE_ROWS_FIRST);
+    }
+
+    /// Adds what a new or changed lock of a version reads.
+    fn retention(&mut self, bucket: BucketId) {
+        self.with_prefix(tables::RETAINED, &tables::bucket_key(bucket), 2);
     }
 
     fn meters(&mut self, bucket: &MeteredBucket, hour: Hour) {
@@ -170,6 +212,7 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
     match command {
         Command::PutVersion(request) => {
             all.bucket(request.bucket);
+            all.retention(request.bucket);
             all.session(request.session);
             all.current(request.bucket, &request.key);
             all.null(request.bucket, &request.key);
@@ -178,6 +221,7 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
         }
         Command::CopyVersion(request) => {
             all.bucket(request.bucket);
+            all.retention(request.bucket);
             all.session(request.session);
             all.source(&request.source);
             all.current(request.bucket, &request.key);
@@ -187,6 +231,7 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
         }
         Command::ChangeVersion(request) => {
             all.bucket(request.bucket);
+            all.retention(request.bucket);
             all.current(request.bucket, &request.key);
             if let Some(id) = request.version_id {
                 all.version(request.bucket, &request.key, id);
@@ -219,6 +264,7 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
             let name = &request.upload;
             let owner = all.upload(name);
             all.bucket(name.bucket);
+            all.retention(name.bucket);
             all.current(name.bucket, &name.key);
             all.null(name.bucket, &name.key);
             all.meta(tables::META_SEQUENCE);
@@ -499,7 +545,10 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
         Query::StoreSetting(name) => all.point(tables::STORE_SETTINGS, tables::store_setting_key(name.kind, &name.name)),
         Query::Tenant(tenant) => all.point(tables::TENANTS, tables::tenant_key(*tenant)),
         Query::Account(account) => all.point(tables::ACCOUNTS, tables::account_key(*account)),
-        Query::Bucket(bucket) => all.point(tables::BUCKETS, tables::bucket_key(*bucket)),
+        Query::Bucket(bucket) => {
+            all.point(tables::BUCKETS, tables::bucket_key(*bucket));
+            all.bucket_config(&tables::bucket_key(*bucket));
+        }
         Query::Format(()) => all.meta(tables::META_FORMAT),
         Query::Usage(bucket) => {
             all.point(tables::BUCKETS, tables::bucket_key(*bucket));

@@ -26,7 +26,7 @@ use super::columns::unsigned;
 use super::connection::{Connection, Link};
 use super::failure::{Failure, WARNED};
 use super::settings::{Endpoint, LEASE_DURATION, PostgresSettings, Primary, Replication, ServerInstance, Witness};
-use super::standbys::{Membership, Servers, Standbys};
+use super::standbys::{Mark, Membership, Servers, Standbys};
 use super::timekeeper::Timekeeper;
 use crate::{CatalogError, CatalogResult, ConfirmedSettings};
 
@@ -41,6 +41,13 @@ const ESTABLISHED_TIMELINE_AGE: Duration = Duration::from_secs(10);
 const DEMOTION_CONFIRMED_AFTER: Duration = Duration::from_mins(1);
 /// How often a waiting task checks the results of the probes.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The age at which the last heartbeat makes the primary silent (P10): the next one has had no response for 250 ms.
+const SILENT_AFTER: Duration = HEARTBEAT_INTERVAL.saturating_add(Duration::from_millis(250));
+
+/// The snapshot precedes the commit, whose acknowledgement therefore covers everything that the snapshot shows (P10).
+const HEARTBEAT: &str = "SELECT *, pg_snapshot_xmin(pg_current_snapshot())::text::bigint AS oldest_running \
+    FROM beat($1, $2, $3, $4, $5, $6, $7, $8)";
 
 /// Whether a standby has the heartbeat (P3), the fence (U2), and the fields of a [`Membership`]. An asynchronous client counts
 /// only if it is a physical standby, which a cluster manager may make synchronous next.
@@ -68,6 +75,7 @@ struct Beat {
     time: CatalogTime,
     /// `None` if some gateway's lease may not follow P6 and P7: replication is waived, or 0.1.0 is not locked out.
     membership: Option<Membership>,
+    mark: Mark,
     /// A probe has found the server's successor. That ends the lease, but P6 still needs the membership.
     is_revoked: bool,
 }
@@ -103,6 +111,8 @@ pub(super) struct PrimaryMonitor {
     has_no_standby: AtomicBool,
     probes: Mutex<BTreeMap<Endpoint, Observation>>,
     pub(super) servers: Mutex<Servers<Link>>,
+    /// The idle connections of early reads (P10), which the next heartbeat closes.
+    pub(super) standby_connections: Mutex<Vec<Connection>>,
     standbys_readable_at: Mutex<Option<Instant>>,
     witness: Option<Arc<dyn Witness>>,
     time: Mutex<Timekeeper>,
@@ -149,6 +159,7 @@ impl PrimaryMonitor {
             has_no_standby: AtomicBool::new(false),
             probes: Mutex::default(),
             servers: Mutex::default(),
+            standby_connections: Mutex::default(),
             standbys_readable_at: Mutex::default(),
             witness: settings.witness.clone(),
             time: Mutex::default(),
@@ -182,7 +193,7 @@ impl PrimaryMonitor {
         clock: &dyn Clock,
         connection: &mut Connection,
     ) -> Result<(), Failure> {
-        let statement = connection.statement("SELECT * FROM beat($1, $2, $3, $4, $5, $6, $7, $8)").await?;
+        let statement = connection.statement(HEARTBEAT).await?;
         let is_required = settings.replication == Replication::Required;
         let awaited = if is_required { Some(connection.statement(REPLICATION).await?) } else { None };
         let number = connection.next_number();
@@ -234,8 +245,9 @@ impl PrimaryMonitor {
         let (epoch, time) = (unsigned(row.get(5)), CatalogTime(time_ms));
         self.observe(&primary.endpoint, Some(primary.instance));
         let writes_from = self.writes_from(primary, age, sent);
+        let mark = Mark { oldest_running: row.get("oldest_running"), commit: (connection.lane, number), sent };
         let mut beat =
-            Beat { sent, primary: primary.clone(), writes_from, incarnations, epoch, time, membership, is_revoked: false };
+            Beat { sent, primary: primary.clone(), writes_from, incarnations, epoch, time, membership, mark, is_revoked: false };
         if !self.grant(&beat, is_required)? {
             // While this gateway had no lease, others may have read from the standbys (P6) or fenced this server (P7, P9).
             let ((), (), are_earlier_leases_over) = futures::try_join!(
@@ -249,6 +261,7 @@ impl PrimaryMonitor {
             }
             self.grant(&beat, false)?;
         }
+        self.standby_connections.lock().clear();
         // From now on, a server that lacks this heartbeat or anything before it has lost commits.
         self.acked.lock().beat(&acked, (connection.lane, number), primary.instance, time_ms, sent);
         Ok(())
@@ -280,10 +293,20 @@ impl PrimaryMonitor {
     /// The last primary and all its standbys, if the last heartbeat is at least `overdue` old.
     pub(super) fn standbys(&self, overdue: Duration) -> Option<(Primary, Standbys<Link>)> {
         let beat = self.last.borrow().as_ref().filter(|beat| beat.sent.elapsed() >= overdue).cloned()?;
+        Some(((*beat.primary).clone(), self.standbys_at(&beat)?))
+    }
+
+    /// All standbys and the last heartbeat's mark, while the primary has been silent for a short time (P10).
+    pub(super) fn early_standbys(&self) -> Option<(Standbys<Link>, Mark)> {
+        let beat = self.last.borrow().as_ref().filter(|beat| beat.sent.elapsed() >= SILENT_AFTER && !beat.is_revoked).cloned()?;
+        Some((self.standbys_at(&beat).filter(|_| beat.mark.is_recent())?, beat.mark))
+    }
+
+    fn standbys_at(&self, beat: &Beat) -> Option<Standbys<Link>> {
         let membership = beat.membership.filter(|_| !self.has_no_standby.load(Ordering::Acquire))?;
         let standbys = self.servers.lock().standbys(&beat.primary, membership, beat.sent).ok()?;
         // A successor that is none of these standbys may be committing.
-        (!beat.is_revoked || standbys.promoted().next().is_some()).then(|| ((*beat.primary).clone(), standbys))
+        (!beat.is_revoked || standbys.promoted().next().is_some()).then_some(standbys)
     }
 
     /// Why [`Self::standbys`] would fail if the primary were lost now. `None` before the first heartbeat.

@@ -100,7 +100,7 @@ fn standby_status(row: &Row) -> Option<StandbyStatus> {
 
 /// Queries a server's status. Returns `None` if an upgrade has locked this gateway out (U2), or if the server was promoted and
 /// shows a heartbeat. The first heartbeat records the timeline, and is visible before any gateway has a lease.
-async fn readable_status(link: &Link) -> Option<StandbyStatus> {
+pub(super) async fn readable_status(link: &Link) -> Option<StandbyStatus> {
     let query = format!(
         "SELECT s.* FROM fence, (SELECT {INSTANCE}, {POSITIONS}) s (system, timeline) WHERE format <= {} \
          AND NOT EXISTS (SELECT FROM timelines t WHERE t.system = s.system AND t.timeline = s.timeline)",

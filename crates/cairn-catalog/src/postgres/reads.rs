@@ -3,14 +3,18 @@
 //! Each is one prepared statement that does what the state machine would do. In unusual cases it falls back to the state machine.
 //! The conformance suite checks that both paths agree.
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use cairn_types::codec::Record;
 use cairn_types::records::{Body, VersionRow, Versioning};
+use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
 use super::columns::{BLOB, SUMMARY, VERSION, VersionColumns, blob_record};
+use super::connection::Connection;
 use super::failure::Failure;
-use super::pool::{Access, PooledConnection};
+use super::pool::Access;
 use crate::state::listing::{first_key, object_key, text};
 use crate::state::tables::{bucket_key, current_key, noncurrent_key, prefix_end, read_current_key};
 use crate::state::{Query, QueryResult, derived_sequence};
@@ -43,13 +47,14 @@ pub(super) fn access_for(query: &Query) -> Access {
 
 /// Runs a query on the fast path. Returns `None` if the state machine must run it.
 pub(super) async fn fast_path(
-    connection: &PooledConnection,
+    connection: &Connection,
     query: &Query,
     limits: &Limits,
 ) -> Result<Option<CatalogResult<QueryResult>>, Failure> {
     let result = match query {
         Query::GetVersion(request @ GetVersion { part_number: None, .. }) => {
-            get_version(connection, request).await.map(|found| found.map(QueryResult::GetVersion))
+            let found = get_versions(connection, std::slice::from_ref(request)).await?.pop();
+            return Ok(found.and_then(Result::transpose).map(|found| found.map(QueryResult::GetVersion)));
         }
         Query::ListObjects(request) => {
             list_objects(connection, request, limits.page_length_max).await.map(|page| Some(QueryResult::ListObjects(page)))
@@ -62,46 +67,52 @@ pub(super) async fn fast_path(
     }
 }
 
-/// Returns `None` to fall back to the state machine.
-async fn get_version(connection: &PooledConnection, request: &GetVersion) -> Result<Option<FoundVersion>, Failure> {
-    let qualified =
-        |prefix: &str, names: &str| names.split(", ").map(|name| format!("{prefix}.{name}")).collect::<Vec<_>>().join(", ");
+/// The result of a lookup. `None` if the state machine must run it.
+pub(super) type Found = CatalogResult<Option<FoundVersion>>;
+
+/// Each `LIMIT` makes its subquery one index seek for each request, whatever the planner knows of the tables.
+static GET_VERSIONS: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT v.*, b.value, i.value, o.* FROM unnest($1::bytea[], $2::bytea[], $3::bytea[], $4::boolean[]) \
+             WITH ORDINALITY r (bucket, current, other, with_content, place) \
+         LEFT JOIN LATERAL (SELECT value FROM buckets WHERE key = r.bucket LIMIT 1) b ON true \
+         LEFT JOIN LATERAL (SELECT {VERSION} FROM other_versions WHERE r.other IS NOT NULL AND key = r.other \
+             UNION ALL SELECT {VERSION} FROM current_versions WHERE key = r.current LIMIT 1) v ON true \
+         LEFT JOIN LATERAL (SELECT value FROM inline_bodies \
+             WHERE r.with_content AND v.body = 1 AND key = int8send(v.owner) LIMIT 1) i ON true \
+         LEFT JOIN LATERAL (SELECT {BLOB} FROM blobs WHERE r.with_content AND v.body = 2 AND key = v.blobs LIMIT 1) o ON true \
+         ORDER BY r.place"
+    )
+});
+
+/// Looks up versions in one statement, and returns a result for each request.
+pub(super) async fn get_versions(connection: &Connection, requests: &[GetVersion]) -> Result<Vec<Found>, Failure> {
+    let mut columns: (Vec<_>, Vec<_>, Vec<_>, Vec<_>) = Default::default();
+    for GetVersion { bucket, key, version_id, with_content, .. } in requests {
+        let (bucket, name) = (*bucket, key.as_bytes());
+        // Most IDs hold their sequence number. Any other is found here only if its version is current.
+        let sequence = version_id.and_then(|id| derived_sequence(bucket, name, id));
+        let other = sequence.map(|sequence| noncurrent_key(bucket, name, sequence).to_vec());
+        columns.extend([(bucket_key(bucket).to_vec(), current_key(bucket, name).to_vec(), other, *with_content)]);
+    }
+    let statement = connection.statement(&GET_VERSIONS).await?;
+    let rows = connection.client().query(&statement, &[&columns.0, &columns.1, &columns.2, &columns.3]).await?;
+    Ok(requests.iter().zip(&rows).map(|(request, row)| found_version(request, row)).collect())
+}
+
+fn found_version(request: &GetVersion, row: &Row) -> Found {
     let name = request.key.as_bytes();
-    // Most IDs hold their sequence number. Any other is found here only if its version is current.
-    let sequence = request.version_id.and_then(|id| derived_sequence(request.bucket, name, id));
-    let noncurrent = sequence.map(|sequence| noncurrent_key(request.bucket, name, sequence));
-    let versions = match noncurrent {
-        None => "current_versions v ON v.key = $2".to_owned(),
-        Some(_) => format!(
-            "(SELECT {VERSION} FROM other_versions WHERE key = $4 UNION ALL SELECT {VERSION} FROM current_versions \
-             WHERE key = $2 AND NOT EXISTS (SELECT FROM other_versions WHERE key = $4)) v ON true"
-        ),
-    };
-    let text = format!(
-        "SELECT {}, b.value, i.value, {} FROM buckets b LEFT JOIN {versions} \
-         LEFT JOIN inline_bodies i ON $3 AND v.body = 1 AND i.key = int8send(v.owner) \
-         LEFT JOIN blobs o ON $3 AND v.body = 2 AND o.key = v.blobs WHERE b.key = $1",
-        qualified("v", VERSION),
-        qualified("o", BLOB),
-    );
-    let statement = connection.statement(&text).await?;
-    let (bucket, key) = (bucket_key(request.bucket), current_key(request.bucket, request.key.as_bytes()));
-    let noncurrent = noncurrent.as_deref();
-    let parameters: [&(dyn ToSql + Sync); 4] = [&bucket.as_ref(), &key.as_ref(), &request.with_content, &noncurrent];
-    let Some(row) = connection.client().query_opt(&statement, &parameters[..statement.params().len()]).await? else {
-        return Err(CatalogError::NoSuchBucket.into());
-    };
-    let settings: &[u8] = row.get(17);
-    let settings = cairn_types::records::BucketRecord::decode(&Bytes::copy_from_slice(settings)).map_err(CatalogError::from)?;
+    let settings = row.get::<_, Option<&[u8]>>(17).ok_or(CatalogError::NoSuchBucket)?;
+    let settings = cairn_types::records::BucketRecord::decode(&Bytes::copy_from_slice(settings))?;
     if row.get::<_, Option<&[u8]>>(0).is_none() {
         // A versioned bucket may have a delete marker for the key.
         let is_absent = settings.versioning == Versioning::Unversioned && request.version_id.is_none();
-        return if is_absent { Err(CatalogError::NoSuchKey.into()) } else { Ok(None) };
+        return if is_absent { Err(CatalogError::NoSuchKey) } else { Ok(None) };
     }
-    let version = match VersionColumns::read(&row).row(request.bucket, name)? {
+    let version = match VersionColumns::read(row).row(request.bucket, name)? {
         VersionRow::Version(version) if request.version_id.is_none_or(|id| id == version.summary.id) => version,
         _ if request.version_id.is_some() => return Ok(None),
-        _ => return Err(CatalogError::Corrupt("the table of current versions holds a delete marker".to_owned()).into()),
+        _ => return Err(CatalogError::Corrupt("the table of current versions holds a delete marker".to_owned())),
     };
     let content = match (&version.details.body, request.with_content) {
         (_, false) => None,
@@ -115,7 +126,7 @@ async fn get_version(connection: &PooledConnection, request: &GetVersion) -> Res
         (Body::Extents(extents), true) => {
             let Some(blob) = row.get::<_, Option<&[u8]>>(19) else { return Ok(None) };
             let id = crate::state::tables::read_blob_key(blob)?;
-            let blobs = vec![(id, blob_record(&row, 19)?)];
+            let blobs = vec![(id, blob_record(row, 19)?)];
             Some(FoundContent::Extents(FoundExtents { extents: extents.clone(), blobs, inline: Vec::new() }))
         }
     };
@@ -123,7 +134,7 @@ async fn get_version(connection: &PooledConnection, request: &GetVersion) -> Res
 }
 
 async fn list_objects(
-    connection: &PooledConnection,
+    connection: &Connection,
     request: &ListObjects,
     page_max: u32,
 ) -> Result<Page<ListEntry<ListedObject>>, Failure> {

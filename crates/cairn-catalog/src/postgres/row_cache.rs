@@ -87,7 +87,7 @@ impl RowCache {
         Self { is_snapshot: true, ..Self::default() }
     }
 
-    /// The fetched range that has the first rows of a span. A listing that skips a small folder continues in the same range.
+    /// The fetched range that has the first rows of a span. A listing that skips a folder continues in the same range.
     fn covering(&self, span: &Span) -> Option<(&Span, &FetchedRange)> {
         let covers = |(other, fetched): &(&Span, &FetchedRange)| {
             other.to == span.to && (fetched.is_complete || fetched.rows.last().is_some_and(|(key, _)| *key >= span.from))

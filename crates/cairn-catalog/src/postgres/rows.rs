@@ -21,7 +21,7 @@ use crate::state::quota::USAGE_BASE;
 use crate::state::reader::Table;
 use crate::state::tables::{Key, SqlShape};
 use crate::state::{StateReader, tables};
-use crate::{CatalogError, CatalogResult};
+use crate::{CatalogError, CatalogResult, ListScope};
 
 /// What a transaction is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +31,10 @@ pub(super) enum Purpose {
     /// Rows with reference counts are locked as they are read.
     Write,
 }
+
+/// The maximum number of evaluations of one command or query. Each fetches more rows, so reaching it is a bug.
+pub(super) const EVALUATIONS_MAX: u32 = 4096;
+pub(super) const BEGIN_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
 
 /// The number of usage rows for each bucket. Only connections whose lane ids are congruent modulo this wait for each other.
 const USAGE_STRIPES: i64 = 256;
@@ -193,6 +197,18 @@ impl Fetches {
         Ok(Self(fetches))
     }
 
+    /// Fetches only one row of each folder of a listing.
+    pub(super) fn skipping_folders(mut self, scope: &ListScope) -> Self {
+        for fetch in &mut self.0 {
+            if let FetchTarget::Range(range) = &fetch.wanted
+                && let Some(statement) = super::folders::statement(scope, range, source(fetch.layout))
+            {
+                (fetch.text, fetch.parameters) = statement;
+            }
+        }
+        self
+    }
+
     pub(super) async fn prepare(&mut self, connection: &Connection) -> Result<Prepared, tokio_postgres::Error> {
         let mut prepared = Vec::with_capacity(self.0.len());
         for fetch in &mut self.0 {
@@ -248,6 +264,32 @@ impl Prepared {
         };
         self.0.iter().map(send).collect()
     }
+}
+
+/// Pipelines `begin`, `first`, the fetches and `end`, in that order. Returns the rows of `first`.
+pub(super) async fn send(
+    connection: &Connection,
+    begin: &'static str,
+    first: Option<(Statement, Parameters)>,
+    mut fetches: Fetches,
+    end: Option<&'static str>,
+    cache: &mut RowCache,
+) -> Result<Vec<Row>, Failure> {
+    let first = Prepared::new(first.into_iter().collect());
+    let prepared = fetches.prepare(connection).await?;
+    let run = |text: &'static str| -> BoxFuture<'_, _> {
+        Box::pin(async move { connection.client().batch_execute(text).await.map(|()| Vec::new()) })
+    };
+    let mut sent = vec![run(begin)];
+    sent.extend(first.sending(connection));
+    let before = sent.len();
+    sent.extend(prepared.sending(connection));
+    sent.extend(end.map(run));
+    // The first error is the cause; later statements fail only because of it.
+    let mut responses = in_order(sent).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let fetched = responses.split_off(before);
+    fetches.store(fetched, cache)?;
+    Ok(if before > 1 { responses.pop().unwrap_or_default() } else { Vec::new() })
 }
 
 /// Fetches all misses in one round trip.

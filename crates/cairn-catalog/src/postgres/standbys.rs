@@ -45,6 +45,32 @@ pub(super) struct Membership {
     pub format: StoreFormat,
 }
 
+/// How long after a heartbeat its membership and its mark serve reads (P10). P6 applies before that time ends.
+const MARK_USED_FOR: Duration = LEASE_DURATION.saturating_mul(2);
+
+/// What the primary had shown at a heartbeat (P10).
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Mark {
+    /// Every earlier transaction had ended. It has 64 bits.
+    pub oldest_running: i64,
+    /// The lane and the number of the heartbeat's commit. A standby that lacks it may follow another timeline.
+    pub commit: (i64, i64),
+    /// When the heartbeat was sent.
+    pub sent: Instant,
+}
+
+impl Mark {
+    pub(super) fn is_recent(self) -> bool {
+        self.sent.elapsed() < MARK_USED_FOR
+    }
+
+    /// Whether the primary had shown a row with this `xmin`, which has 32 bits and wraps. A standby shows only the transactions
+    /// before `next`, so a newer row has one of the IDs in between. A very old row can have one too, and then only waits.
+    pub(super) fn covers(self, xmin: i64, next: i64) -> bool {
+        next > self.oldest_running && (xmin - self.oldest_running).rem_euclid(1 << 32) >= next - self.oldest_running
+    }
+}
+
 /// Why the probed standbys may not include every server that can acknowledge a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Obstacle {

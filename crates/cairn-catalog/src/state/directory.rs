@@ -328,10 +328,15 @@ pub(super) fn bucket_record(reader: &(impl StateReader + ?Sized), id: BucketId) 
 }
 
 pub(super) fn bucket(reader: &(impl StateReader + ?Sized), id: BucketId) -> CatalogResult<Option<FoundBucket>> {
+    read_bucket(reader, id, true)
+}
+
+fn read_bucket(reader: &(impl StateReader + ?Sized), id: BucketId, with_owner: bool) -> CatalogResult<Option<FoundBucket>> {
     let Some(record) = record::<BucketRecord>(reader, BUCKETS, &bucket_key(id))? else {
         return Ok(None);
     };
-    let (owner_name, config) = (account_name(reader, record.owner), bucket_config::read(reader, id));
+    let owner_name = if with_owner { account_name(reader, record.owner) } else { Ok(String::new()) };
+    let config = bucket_config::read(reader, id);
     Ok(Some(FoundBucket { id, record, config: config?, owner_name: owner_name? }))
 }
 
@@ -350,8 +355,10 @@ pub(super) fn list_buckets(reader: &(impl StateReader + ?Sized), request: &ListB
     let prefix = bucket_name_key(request.tenant, request.prefix.as_bytes());
     let after = request.after.as_ref().map(|after| bucket_name_key(request.tenant, after.as_bytes()));
     let ids = page(reader, BUCKET_NAMES, &prefix, after.as_deref(), request.limit, |_, value| read_number(&value).map(Some))?;
-    let read =
-        |id| bucket(reader, BucketId(id))?.ok_or_else(|| CatalogError::Corrupt(format!("bucket {id} has a name and no record")));
+    let read = |id| {
+        read_bucket(reader, BucketId(id), request.with_owners)?
+            .ok_or_else(|| CatalogError::Corrupt(format!("bucket {id} has a name and no record")))
+    };
     // Every bucket is read before an error is returned, so that the round trips to PostgreSQL do not grow with the page.
     let entries: Vec<_> = ids.entries.into_iter().map(read).collect();
     Ok(Page { entries: entries.into_iter().collect::<CatalogResult<_>>()?, is_truncated: ids.is_truncated })

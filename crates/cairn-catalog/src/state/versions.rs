@@ -542,7 +542,9 @@ pub(super) fn set_lock(
     let held = (legal_hold == LegalHold::On).then_some(CatalogTime(u64::MAX));
     for until in held.into_iter().chain(retention.map(|retention| retention.deadline(version.written(), now))) {
         let key = retained_key(bucket, until);
-        if transaction.get(RETAINED, &key)?.is_none() {
+        // Only the latest day counts. Its row sorts first, and PostgreSQL can fetch that before it knows the time.
+        let latest = rows_with_prefix(transaction, RETAINED, &bucket_key(bucket)).next().transpose()?;
+        if latest.is_none_or(|(latest, _)| key < latest) {
             transaction.put(RETAINED, key, Bytes::new());
         }
     }

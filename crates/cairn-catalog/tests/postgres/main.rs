@@ -6,6 +6,7 @@ mod background;
 mod cloudnativepg;
 mod common;
 mod downtime;
+mod early_reads;
 mod failover;
 mod fast_path;
 mod fence;

@@ -217,7 +217,7 @@ impl User {
         catalog.list_access_keys(request).await.expect("keys");
         let bucket = "suspended".parse().expect("a name");
         catalog.bucket_by_name(self.tenant, bucket).await.expect("a response").expect("a bucket");
-        let request = ListBuckets { tenant: self.tenant, prefix: String::new(), after: None, limit: 10 };
+        let request = ListBuckets { tenant: self.tenant, prefix: String::new(), after: None, limit: 10, with_owners: true };
         catalog.list_buckets(request).await.expect("buckets");
         catalog.settings_epoch().await.expect("an epoch");
         catalog.time().await.expect("a time");

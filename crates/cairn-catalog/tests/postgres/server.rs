@@ -136,6 +136,21 @@ impl Server {
         self.wait(&home, "5432");
     }
 
+    /// Lets a standby run a statement on its own history, while nothing can connect to it. It then returns as a standby.
+    pub fn diverge(&mut self, statement: &str) {
+        let home = self.directory.path().join("home");
+        let (signal, aside, input) = (home.join("data/standby.signal"), home.join("signal"), home.join("statement"));
+        self.crash();
+        let _ = self.process.wait();
+        std::fs::rename(&signal, &aside).expect("a standby");
+        std::fs::write(&input, format!("{statement}\n")).expect("a file");
+        let mut alone = program(&home, "postgres");
+        alone.args(["--single", "-F", "-D", "data", "-c", "max_connections=200", "-c", "synchronous_commit=local", "postgres"]);
+        assert!(alone.stdin(std::fs::File::open(input).expect("a file")).status().expect("postgres").success());
+        std::fs::rename(&aside, &signal).expect("a standby");
+        self.restart();
+    }
+
     fn spawn(home: &Path, more: &[String], log: std::fs::File) -> Child {
         let mut serve = program(home, "postgres");
         // These tests do not crash the machine, so fsync is off for speed.

@@ -9,7 +9,7 @@ use cairn_catalog::postgres::{
     ConnectionString, EarlyFailover, PostgresCatalog, PostgresSettings, Primary, Replication, Witness,
 };
 use cairn_catalog::prelude::*;
-use cairn_catalog::{CatalogResult, WriteCondition};
+use cairn_catalog::{CatalogError, CatalogResult, ListObjects, ListScope, WriteCondition};
 use cairn_types::records::Versioning;
 use cairn_types::{BucketId, SessionId};
 use futures::future::BoxFuture;
@@ -61,10 +61,10 @@ impl EarlyFailover for Manager {
 }
 
 /// Server processes that are suspended until this is dropped.
-struct Suspended(Vec<String>);
+pub struct Suspended(Vec<String>);
 
 impl Suspended {
-    async fn on(server: &Server, condition: &str) -> Self {
+    pub async fn on(server: &Server, condition: &str) -> Self {
         let (client, query) = (server.connect().await, format!("SELECT pid::text FROM pg_stat_activity WHERE {condition}"));
         let mut processes = Vec::new();
         until(condition, async || {
@@ -76,7 +76,7 @@ impl Suspended {
         Self(processes)
     }
 
-    async fn receiver_of(standby: &Server) -> Self {
+    pub async fn receiver_of(standby: &Server) -> Self {
         Self::on(standby, "backend_type = 'walreceiver'").await
     }
 }
@@ -87,18 +87,18 @@ impl Drop for Suspended {
     }
 }
 
-struct Cluster {
-    catalog: Arc<PostgresCatalog>,
+pub struct Cluster {
+    pub catalog: Arc<PostgresCatalog>,
     manager: Arc<Manager>,
-    settings: PostgresSettings,
-    bucket: BucketId,
-    session: SessionId,
-    primary: Server,
-    standbys: [Server; 2],
+    pub settings: PostgresSettings,
+    pub bucket: BucketId,
+    pub session: SessionId,
+    pub primary: Server,
+    pub standbys: [Server; 2],
 }
 
 impl Cluster {
-    async fn start(format: u32) -> Self {
+    pub async fn start(format: u32) -> Self {
         let primary = Server::start_strict();
         primary.migrated("catalog").await;
         let observer = primary.connect().await;
@@ -129,14 +129,19 @@ impl Cluster {
         until("heartbeats", async || self.manager.confirmations.load(Ordering::SeqCst) >= enough).await;
     }
 
-    fn write(&self, name: &str) -> JoinHandle<()> {
+    pub fn write(&self, name: &str) -> JoinHandle<()> {
         let (catalog, request) = (self.catalog.clone(), put(self.bucket, self.session, name, 1, WriteCondition::None));
         tokio::spawn(async move { catalog.put_version(request).await.map(|_| ()).expect("a write") })
     }
 
+    /// Finds a key by a listing, which P10 does not serve.
     fn read(&self, name: &'static str) -> JoinHandle<CatalogResult<()>> {
-        let (catalog, bucket) = (self.catalog.clone(), self.bucket);
-        tokio::spawn(async move { current(&catalog, bucket, name).await.map(drop) })
+        let (catalog, scope) =
+            (self.catalog.clone(), ListScope { bucket: self.bucket, prefix: name.to_owned(), delimiter: None, limit: 1 });
+        tokio::spawn(async move {
+            let page = catalog.list_objects(ListObjects { scope, after: None }).await?;
+            page.entries.first().map(drop).ok_or(CatalogError::NoSuchKey)
+        })
     }
 
     async fn lease_lapses(&self) {
@@ -166,6 +171,7 @@ async fn the_most_advanced_standby_serves_reads_after_a_crash() {
     assert_waits(&mut read, "the other standby may have won the election").await;
     cluster.manager.is_electing.store(false, Ordering::SeqCst);
     assert_found(read).await;
+    current(&cluster.catalog, cluster.bucket, "second").await.expect("a lookup");
     assert_eq!(Vec::from_iter(names(&cluster.catalog, cluster.bucket).await), ["first", "second"]);
     let before = cluster.catalog.confirm_settings(Instant::now()).await.expect("settings");
     sleep(Duration::from_millis(20)).await;

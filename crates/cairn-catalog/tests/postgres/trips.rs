@@ -95,8 +95,8 @@ async fn operations_stay_within_their_round_trips() {
     for number in 0..20 {
         create_bucket(&catalog, &format!("listed-{number}"), Versioning::Unversioned).await;
     }
-    let all = ListBuckets { tenant, prefix: String::new(), after: None, limit: 100 };
-    trips.expect("list 23 buckets", 3, async |trips, _| trips.catalog.list_buckets(all.clone()).await.expect("buckets")).await;
+    let all = ListBuckets { tenant, prefix: String::new(), after: None, limit: 100, with_owners: false };
+    trips.expect("list 23 buckets", 2, async |trips, _| trips.catalog.list_buckets(all.clone()).await.expect("buckets")).await;
     trips.expect("settings epoch", 1, async |trips, _| trips.catalog.settings_epoch().await.expect("an epoch")).await;
     trips
         .expect("heartbeat of a session", 2, async |trips, _| trips.catalog.heartbeat_session(session).await.expect("a response"))
@@ -291,8 +291,9 @@ async fn versions(trips: &mut Trips, bucket: BucketId) {
         trips.put_blob(bucket, &name).await;
         upload(&trips.catalog, bucket, trips.session, &name, 0).await;
     }
-    for (delimiter, count) in [(None, 150), (Some("/"), 30)] {
-        let scope = || ListScope { bucket, prefix: "tree/".to_owned(), delimiter: delimiter.map(str::to_owned), limit: 1000 };
+    // The last page is shorter than each of its folders.
+    for (delimiter, limit, count) in [(None, 1000, 150), (Some("/"), 1000, 30), (Some("/"), 4, 4)] {
+        let scope = || ListScope { bucket, prefix: "tree/".to_owned(), delimiter: delimiter.map(str::to_owned), limit };
         trips
             .expect(&format!("versions in {count} entries"), 1, async |trips, _| {
                 let page = trips.catalog.list_versions(ListVersions { scope: scope(), after: None }).await;
@@ -306,6 +307,31 @@ async fn versions(trips: &mut Trips, bucket: BucketId) {
             })
             .await;
     }
+}
+
+/// R1: concurrent lookups share statements, and each gets its own result.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
+async fn concurrent_lookups_share_round_trips() {
+    const LOOKUPS: u64 = 320;
+    let server = server();
+    let proxy = Proxy::far(server.socket(), Duration::from_millis(4));
+    let settings = server.migrated("batches").await;
+    let (near, far) =
+        (gateway(settings.clone()), gateway(PostgresSettings { connection: proxy.connection(), connections_max: 1, ..settings }));
+    let (bucket, session) = prepare(&near, Versioning::Unversioned).await;
+    for number in 1..7 {
+        near.put_version(put(bucket, session, &number.to_string(), number, WriteCondition::None)).await.expect("a write");
+    }
+    current(&far, bucket, "1").await.expect("a version");
+    let before = proxy.round_trips();
+    let lookup = async |number: u64| {
+        let found = current(&far, bucket, &number.to_string()).await.map(|found| found.version.summary.etag);
+        assert_eq!(found, if number == 0 { Err(CatalogError::NoSuchKey) } else { Ok(etag(number)) });
+    };
+    futures::future::join_all((0..LOOKUPS).map(|number| lookup(number % 7))).await;
+    let trips = proxy.round_trips() - before;
+    assert!(trips <= LOOKUPS / 8, "{trips} round trips");
 }
 
 /// B5: copies by reference race the deletion of their source, through two gateways. Every successful copy is intact, and every

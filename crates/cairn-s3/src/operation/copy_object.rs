@@ -86,6 +86,7 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
         let outcome = Box::pin(async {
             let request = CopyObject {
                 source: source.version(&head),
+                etag: head.etag,
                 bucket: bucket.id,
                 key: key.clone(),
                 metadata,

@@ -36,7 +36,8 @@ pub(super) async fn run(call: &S3Call<'_>, info: &mut RequestInfo) -> S3Result<S
     let mut shown: Vec<Arc<Bucket>> = Vec::new();
     let mut is_truncated = false;
     while is_wanted_region && !is_truncated {
-        let request = ListBuckets { tenant: key.tenant, prefix: prefix.to_owned(), after: after.take(), limit: PAGE };
+        let request =
+            ListBuckets { tenant: key.tenant, prefix: prefix.to_owned(), after: after.take(), limit: PAGE, with_owners: false };
         let page = call.store().list_buckets(request).await?;
         after = page.entries.last().map(|bucket| bucket.name.to_string());
         for bucket in page.entries {

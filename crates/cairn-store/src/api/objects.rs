@@ -130,6 +130,8 @@ pub struct ObjectPart {
 pub struct CopyObject {
     /// The source, which may have the same key as the destination.
     pub source: SourceVersion,
+    /// The ETag of that version.
+    pub etag: ETag,
     /// The destination bucket.
     pub bucket: BucketId,
     /// The destination key.

@@ -4,6 +4,7 @@ mod changes;
 mod decrypt;
 pub(crate) mod import;
 pub(crate) mod lifecycle;
+pub(crate) mod parts;
 mod read;
 pub(crate) mod reaper;
 pub(crate) mod rewind;
@@ -75,19 +76,20 @@ impl Store {
     fn open_version(&self, bucket: BucketId, key: ObjectKey, mut found: FoundVersion, began: Instant) -> StoreResult<OpenObject> {
         let content = found.content.take().ok_or_else(|| StoreError::Internal("the catalog returned no content".to_owned()))?;
         let head = ObjectHead::from(found);
-        let version = SourceVersion { bucket, key, version_id: head.version_id, sequence: head.sequence };
-        let content = decrypt::open(&self.core, version, &head, content, began)?;
+        let name = SourceVersion { bucket, key, version_id: head.version_id, sequence: head.sequence };
+        let version = read::Version { core: self.core.clone(), name, last_modified: head.last_modified, etag: head.etag, began };
+        let content = decrypt::open(version, &head, content)?;
         Ok(OpenObject { head, content })
     }
 
     /// Returns the source of a copy if it is unchanged since the caller read it.
-    async fn source(&self, source: &SourceVersion, with_content: bool) -> StoreResult<FoundVersion> {
+    async fn source(&self, source: &SourceVersion) -> StoreResult<FoundVersion> {
         let query = catalog::GetVersion {
             bucket: source.bucket,
             key: source.key.clone(),
             version_id: Some(source.version_id),
             part_number: None,
-            with_content,
+            with_content: true,
         };
         match self.core.query(|catalog| catalog.get_version(query.clone())).await {
             Ok(found) if found.version.summary.sequence == source.sequence => Ok(found),
@@ -102,9 +104,8 @@ impl Store {
 
     /// Copies a version from `from`. Within one database the data is shared; across databases it is copied.
     pub(crate) async fn copy(&self, from: &Self, request: CopyObject) -> StoreResult<Written> {
-        let CopyObject { source, bucket, key, metadata, tags, checksum, condition, lock, storage_class } = request;
-        let summary = from.source(&source, false).await?.version;
-        let attributes = VersionAttributes { etag: summary.summary.etag, checksum, metadata, tags, storage_class, lock };
+        let CopyObject { source, etag, bucket, key, metadata, tags, checksum, condition, lock, storage_class } = request;
+        let attributes = VersionAttributes { etag, checksum, metadata, tags, storage_class, lock };
         let by_reference = || {
             self.core.commit(|catalog, session| {
                 catalog.copy_version(catalog::CopyVersion {
@@ -120,7 +121,7 @@ impl Store {
         let copied = if std::ptr::eq(self, from) { by_reference().await } else { Err(CatalogError::SourceTooScattered) };
         let written = match copied {
             Err(CatalogError::SourceTooScattered) => {
-                let stored = self.copy_bytes(from, &source, 0..summary.summary.length).await?;
+                let stored = self.copy_bytes(from, &source, None).await?;
                 let written = self.core.commit_body(stored, |catalog, session, content| {
                     catalog.put_version(catalog::PutVersion {
                         event: Event::Copy,
@@ -139,10 +140,16 @@ impl Store {
         written.map_err(store_error)
     }
 
-    /// Copies a range of a version's data, if it has too many extents to be shared or is in another database.
-    async fn copy_bytes(&self, from: &Self, source: &SourceVersion, range: std::ops::Range<u64>) -> StoreResult<StoredBody> {
+    /// Copies a version's data, or a range of it, if it has too many extents to be shared or is in another database.
+    async fn copy_bytes(
+        &self,
+        from: &Self,
+        source: &SourceVersion,
+        range: Option<std::ops::Range<u64>>,
+    ) -> StoreResult<StoredBody> {
         let began = Instant::now();
-        let opened = from.open_version(source.bucket, source.key.clone(), from.source(source, true).await?, began)?;
+        let opened = from.open_version(source.bucket, source.key.clone(), from.source(source).await?, began)?;
+        let range = range.unwrap_or(0..opened.head.length);
         let length = range.end.saturating_sub(range.start);
         self.core.take_stream(opened.content.stream(range), length).await.map_err(|error| match error {
             StoreError::NoSuchVersion => StoreError::SourceChanged,
@@ -186,7 +193,7 @@ impl Store {
         let copied = if std::ptr::eq(self, from) { by_reference().await } else { Err(CatalogError::SourceTooScattered) };
         let part = match copied {
             Err(CatalogError::SourceTooScattered) => {
-                let stored = self.copy_bytes(from, &source, range).await?;
+                let stored = self.copy_bytes(from, &source, Some(range)).await?;
                 let part = self.core.commit_body(stored, |catalog, session, content| {
                     catalog.put_part(catalog::PutPart {
                         session,

@@ -1,102 +1,66 @@
 //! Streams a version's data.
 //!
-//! A version consists of blob ranges and inline data, or of parts. Parts are fetched a page at a time, so memory does not grow
-//! with the object. The replica layer verifies the data (B1). After a brief outage of a zone or the catalog, the read resumes
-//! after the last byte that it returned. A long read fails if its version is deleted meanwhile (S4).
+//! A version consists of blob ranges and inline data, or of [parts](super::parts) that do. The replica layer verifies the data
+//! (B1). After a brief outage of a zone or the catalog, the read resumes after the last byte that it returned. A long read fails
+//! if its version is deleted meanwhile (S4).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_catalog::{FoundContent, FoundExtents, ManifestPage, ManifestParts, ManifestPosition, SourceVersion};
+use cairn_catalog::{FoundContent, FoundExtents, SourceVersion};
 use cairn_replica::catalog_port::{Blob, with_timeout};
 use cairn_replica::read::Recheck;
 use cairn_replica::{BlobReader, ReadError, ReadRequest};
-use cairn_types::BlobId;
 use cairn_types::records::{BlobRecord, Extent, ManifestId};
+use cairn_types::{BlobId, ETag, WallTime};
 use futures::stream::{self, BoxStream, StreamExt};
 use tokio::time::Instant;
 
+use super::parts::Parts;
 use crate::api::{ObjectContent, ObjectReader, StoreError, StoreResult, range_error};
 use crate::core::{Core, RetryBudget};
 use crate::error::read_error;
 
-/// The parts of a version of this length.
-#[derive(Clone, Copy)]
-pub(super) struct Parts {
-    pub manifest: ManifestId,
-    pub count: u32,
-    pub length: u64,
-}
+pub(super) type Pieces = BoxStream<'static, StoreResult<Bytes>>;
 
-impl Parts {
-    /// Fetches the first parts of a range. Clients use parts of one size, so the offsets tell which parts these probably are.
-    pub async fn page(self, core: &Core, range: &Range<u64>) -> StoreResult<ManifestPage> {
-        let ordinal = |offset: u64| (u128::from(offset) * u128::from(self.count) / u128::from(self.length.max(1))) as u32;
-        let (first, last) = (ordinal(range.start), ordinal(range.end));
-        let (from, limit) = (ManifestPosition::Offset(range.start, first), core.config.manifest_page.clamp(1, last - first + 2));
-        let request = ManifestParts { manifest: self.manifest, from, limit, with_content: true };
-        core.query(|catalog| catalog.manifest_parts(request.clone())).await
-    }
-}
-
-/// Where an object's data is.
-enum DataLocation {
-    Extents(FoundExtents),
-    Manifest(Parts),
+/// A version that was read from the catalog at `began`.
+#[derive(Clone)]
+pub(super) struct Version {
+    pub core: Arc<Core>,
+    pub name: SourceVersion,
+    pub last_modified: WallTime,
+    pub etag: ETag,
+    pub began: Instant,
 }
 
 /// See [`ObjectReader`].
 struct VersionReader {
-    core: Arc<Core>,
-    version: SourceVersion,
-    length: u64,
-    began: Instant,
-    layout: DataLocation,
-}
-
-/// Opens a version that was read from the catalog at `began`.
-pub(crate) fn open(
-    core: &Arc<Core>,
-    version: SourceVersion,
+    version: Version,
     length: u64,
     content: FoundContent,
-    began: Instant,
-) -> ObjectContent {
-    let layout = match content {
-        FoundContent::Inline(bytes) => return ObjectContent::Inline(bytes),
-        FoundContent::Extents(extents) => DataLocation::Extents(extents),
-        FoundContent::Manifest(manifest, count) => DataLocation::Manifest(Parts { manifest, count, length }),
-    };
-    ObjectContent::Chunks(Box::new(VersionReader { core: Arc::clone(core), version, length, began, layout }))
 }
 
-impl ObjectReader for VersionReader {
-    fn read(self: Box<Self>, range: Range<u64>) -> BoxStream<'static, StoreResult<Bytes>> {
-        let Self { core, version, length, began, layout } = *self;
-        if range.start > range.end || range.end > length {
-            return stream::iter([Err(range_error(&range, length))]).boxed();
+impl Version {
+    /// Opens stored bytes of this version, which have this length.
+    pub(super) fn open(self, length: u64, content: FoundContent) -> ObjectContent {
+        match content {
+            FoundContent::Inline(bytes) => ObjectContent::Inline(bytes),
+            content => ObjectContent::Chunks(Box::new(VersionReader { version: self, length, content })),
         }
-        let recheck = recheck(&core, version);
-        let mut reading = Reading {
-            core,
-            recheck,
-            began,
-            position: range.start,
-            end: range.end,
-            segments: VecDeque::new(),
-            manifest: None,
-            current: None,
-        };
-        match layout {
-            DataLocation::Manifest(manifest) => reading.manifest = Some(manifest),
-            DataLocation::Extents(FoundExtents { extents, blobs, inline }) => {
-                let blobs = port_blobs(blobs);
-                if let Err(error) = reading.queue(&extents, &blobs, inline, 0) {
-                    return stream::iter([Err(error)]).boxed();
-                }
-            }
+    }
+
+    pub(super) fn parts(&self, manifest: ManifestId, count: u32, length: u64) -> Parts {
+        Parts { name: (manifest, self.last_modified, self.etag), count, length }
+    }
+
+    fn read_extents(self, FoundExtents { extents, blobs, inline }: FoundExtents, range: Range<u64>) -> Pieces {
+        let Self { core, name, began, .. } = self;
+        let (recheck, Range { start: position, end }) = (recheck(&core, name), range);
+        let mut reading = Reading { core, recheck, began, position, end, segments: VecDeque::new(), current: None };
+        if let Err(error) = reading.queue(&extents, &port_blobs(blobs), inline) {
+            return stream::iter([Err(error)]).boxed();
         }
         stream::unfold(Some(reading), |reading| async move {
             let mut reading = reading?;
@@ -107,6 +71,25 @@ impl ObjectReader for VersionReader {
             }
         })
         .boxed()
+    }
+}
+
+impl ObjectReader for VersionReader {
+    fn read(self: Box<Self>, range: Range<u64>) -> Pieces {
+        let Self { version, length, content } = *self;
+        if range.start > range.end || range.end > length {
+            return stream::iter([Err(range_error(&range, length))]).boxed();
+        }
+        match content {
+            FoundContent::Inline(bytes) => ObjectContent::Inline(bytes).stream(range),
+            FoundContent::Extents(extents) => version.read_extents(extents, range),
+            FoundContent::Manifest(id, count) => {
+                version.parts(id, count, length).stream(version.core.clone(), range, move |part, within| {
+                    let pieces = part.salt.is_none().then(|| version.clone().read_extents(part.content.clone(), within));
+                    Box::pin(std::future::ready(pieces.ok_or_else(mismatch)))
+                })
+            }
+        }
     }
 }
 
@@ -142,12 +125,10 @@ struct Reading {
     core: Arc<Core>,
     recheck: Recheck,
     began: Instant,
-    /// The object offset of the next byte, and the end of the range.
+    /// The offset of the next byte, and the end of the range.
     position: u64,
     end: u64,
     segments: VecDeque<Segment>,
-    /// The manifest from which more segments are fetched.
-    manifest: Option<Parts>,
     current: Option<Current>,
 }
 
@@ -159,7 +140,7 @@ impl Reading {
                 None => match self.segments.pop_front() {
                     Some(Segment::Inline(bytes)) => Ok(Some(bytes)),
                     Some(Segment::Blob(blob, range)) => self.begin(blob, range).map(|()| None),
-                    None => self.load_page().await.map(|()| None),
+                    None => Err(corrupt("a version's extents are shorter than the version")),
                 },
             };
             match step {
@@ -220,37 +201,9 @@ impl Reading {
         }
     }
 
-    /// Fetches the next page of parts, from the current position.
-    async fn load_page(&mut self) -> StoreResult<()> {
-        let Some(manifest) = self.manifest else {
-            return Err(StoreError::Corrupt("a version's extents are shorter than the version".to_owned()));
-        };
-        let page = manifest.page(&self.core, &(self.position..self.end)).await?;
-        let blobs = port_blobs(page.blobs);
-        for part in page.parts {
-            if part.span.offset >= self.end {
-                break;
-            }
-            if part.salt.is_some() {
-                return Err(mismatch());
-            }
-            self.queue(&part.content.extents, &blobs, part.content.inline, part.span.offset)?;
-        }
-        if self.segments.is_empty() {
-            return Err(StoreError::Corrupt("a version's parts are shorter than the version".to_owned()));
-        }
-        Ok(())
-    }
-
-    /// Queues the pieces of these extents that are in the range. The first extent is at object offset `start`.
-    fn queue(
-        &mut self,
-        extents: &[Extent],
-        blobs: &BTreeMap<BlobId, Arc<Blob>>,
-        inline: Vec<Bytes>,
-        mut start: u64,
-    ) -> StoreResult<()> {
-        let mut inline = inline.into_iter();
+    /// Queues the pieces of these extents that are in the range.
+    fn queue(&mut self, extents: &[Extent], blobs: &BTreeMap<BlobId, Arc<Blob>>, inline: Vec<Bytes>) -> StoreResult<()> {
+        let (mut inline, mut start) = (inline.into_iter(), 0_u64);
         for extent in extents {
             let end = start.saturating_add(extent.length());
             let from = self.position.max(start);

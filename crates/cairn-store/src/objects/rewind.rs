@@ -112,9 +112,20 @@ fn is_same(first: &VersionRecord, second: &VersionRecord) -> bool {
 /// The copy that makes a version current again, with its encryption, tags and ACL.
 #[must_use]
 pub fn restoring_copy(bucket: BucketId, key: ObjectKey, version: ObjectHead, condition: WriteCondition) -> CopyObject {
-    let ObjectHead { version_id, sequence, metadata, tags, checksum, storage_class, .. } = version;
+    let ObjectHead { version_id, sequence, etag, metadata, tags, checksum, storage_class, .. } = version;
     let source = SourceVersion { bucket, key: key.clone(), version_id, sequence };
-    CopyObject { source, bucket, key, metadata: metadata_of(&metadata), tags, checksum, condition, lock: None, storage_class }
+    CopyObject {
+        source,
+        etag,
+        bucket,
+        key,
+        metadata: metadata_of(&metadata),
+        tags,
+        checksum,
+        condition,
+        lock: None,
+        storage_class,
+    }
 }
 
 fn plan_key((key, history): (ObjectKey, History), started: u64) -> Option<RewindStep> {

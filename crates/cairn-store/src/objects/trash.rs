@@ -77,7 +77,8 @@ impl Trash {
         let now = with_timeout(self.deadline, self.catalog.time()).await?;
         let (mut after, mut outcome) = (None, Ok(()));
         loop {
-            let request = ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit: BUCKETS_AT_ONCE };
+            let request =
+                ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit: BUCKETS_AT_ONCE, with_owners: false };
             let page = with_timeout(self.deadline, self.catalog.list_buckets(request)).await?;
             for bucket in &page.entries {
                 if self.context.should_stop() {

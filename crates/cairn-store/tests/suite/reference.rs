@@ -195,7 +195,7 @@ impl Run {
             Step::Copy { from, to } => {
                 let (source, (version, object)) = both(self.world.source(NAMES[from]).await, self.find(NAMES[from], None))?;
                 let details = Details { tags: tags(from % 2), ..self.details[&version.order].clone() };
-                let request = CopyObject { tags: details.tags.clone(), ..self.world.copy_request(source, NAMES[to]) };
+                let request = CopyObject { tags: details.tags.clone(), ..self.world.copy_request(source, NAMES[to]).await };
                 let written = store.copy_object(request).await.unwrap();
                 self.record_version(NAMES[to], &written, Object { content_type: None, ..object }, details);
             }

@@ -62,7 +62,8 @@ impl Two {
     }
 
     async fn listed(&self) -> Vec<String> {
-        let request = ListBuckets { tenant: TenantId::DEFAULT, prefix: String::new(), after: None, limit: 100 };
+        let request =
+            ListBuckets { tenant: TenantId::DEFAULT, prefix: String::new(), after: None, limit: 100, with_owners: false };
         let page = self.router.list_buckets(request).await.unwrap();
         page.entries.iter().map(|bucket| bucket.name.to_string()).collect()
     }
@@ -126,7 +127,11 @@ async fn copies_between_databases_copy_the_bytes() {
     let bytes = sample(2 * MIB + 7, 2);
     for (from, to) in [(&near, &far), (&far, &near)] {
         two.put(from, "source", &bytes).await.unwrap();
-        let request = CopyObject { bucket: to.id, ..two.first.copy_request(two.source(from, "source").await, "copy") };
+        let request = CopyObject {
+            bucket: to.id,
+            etag: md5(&bytes),
+            ..two.first.copy_request(two.source(from, "source").await, "copy").await
+        };
         assert_eq!(two.router.copy_object(request).await.unwrap().etag, md5(&bytes));
         assert_eq!(two.get(to, "copy").await.unwrap(), bytes);
 

@@ -257,7 +257,13 @@ pub async fn lists_buckets_and_keys(world: &World<'_>) {
         world.make_bucket(name, Versioning::Unversioned).await;
     }
     let list = async |prefix: &str, after: Option<&str>, limit| {
-        let request = ListBuckets { tenant: world.tenant, prefix: prefix.to_owned(), after: after.map(str::to_owned), limit };
+        let request = ListBuckets {
+            tenant: world.tenant,
+            prefix: prefix.to_owned(),
+            after: after.map(str::to_owned),
+            limit,
+            with_owners: true,
+        };
         let page = world.catalog.list_buckets(request).await.unwrap();
         (page.entries.iter().map(|bucket| bucket.record.name.to_string()).collect::<Vec<_>>().join(" "), page.is_truncated)
     };

@@ -516,6 +516,7 @@ impl Client {
         let number = self.handle.history.lock().number();
         let request = CopyObject {
             source: self.source(&from, &head),
+            etag: head.etag,
             bucket: self.handle.bucket(object_name),
             key: key(object_name),
             metadata: metadata(number),

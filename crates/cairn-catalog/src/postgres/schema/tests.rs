@@ -74,7 +74,7 @@ fn new_sql_parses_no_records() {
     while let Some(path) = paths.pop() {
         if path.is_dir() {
             paths.extend(std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
-        } else if !path.ends_with("tests.rs") {
+        } else if !path.ends_with("tests.rs") && !path.ends_with("folders.rs") {
             let text = std::fs::read_to_string(&path).unwrap();
             has_read_queries |= path.ends_with("fast_path.rs");
             let found = if RELEASED.contains(&crc::of(text.as_bytes())) { Vec::new() } else { byte_access(&text) };

@@ -141,3 +141,17 @@ fn reads_outlast_a_promotion_only_if_the_new_primary_has_everything() {
         assert_eq!(cluster.reader().as_deref(), reader);
     }
 }
+
+/// P10.
+#[test]
+fn a_mark_covers_only_earlier_transactions_when_their_ids_wrap() {
+    const WRAP: i64 = 1 << 32;
+    for oldest_running in [1000, WRAP - 5, WRAP + 4, 7 * WRAP - 1] {
+        let (mark, next) = (Mark { oldest_running, commit: (1, 1), sent: Instant::now() }, oldest_running + 20);
+        assert!(!mark.covers(3, oldest_running), "a standby that lacks the heartbeat");
+        for distance in [-(3 << 30), -500, -1, 0, 1, 19] {
+            let xmin = (oldest_running + distance).rem_euclid(WRAP);
+            assert_eq!(mark.covers(xmin, next), distance < 0, "{distance} from {oldest_running}");
+        }
+    }
+}

@@ -145,9 +145,13 @@ impl World {
         Ok(SourceVersion { bucket: self.bucket.id, key: key(name), version_id: head.version_id, sequence: head.sequence })
     }
 
-    pub fn copy_request(&self, source: SourceVersion, to: &str) -> CopyObject {
+    /// The store must refuse a source that is gone, whatever the ETag.
+    pub async fn copy_request(&self, source: SourceVersion, to: &str) -> CopyObject {
+        let lookup =
+            GetObject { bucket: source.bucket, key: source.key.clone(), version_id: Some(source.version_id), part_number: None };
         CopyObject {
             source,
+            etag: self.store.head_object(lookup).await.map_or(md5(b""), |head| head.etag),
             bucket: self.bucket.id,
             key: key(to),
             metadata: ObjectMetadata::default(),
@@ -160,7 +164,7 @@ impl World {
     }
 
     pub async fn copy(&self, source: SourceVersion, to: &str) -> StoreResult<Written> {
-        self.store.copy_object(self.copy_request(source, to)).await
+        self.store.copy_object(self.copy_request(source, to).await).await
     }
 
     /// All chunks in this zone.

@@ -1,0 +1,158 @@
+//! Reads rows that have not just changed from the standbys, while the primary is silent (P10, ADR 53).
+//!
+//! The standbys together have every commit that anyone has seen, so a row that they still show was current when the request
+//! began. If the primary had shown that row before, no later read can go back behind it.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+use super::connection::{Connection, Link, target_for};
+use super::primary_monitor::{HEARTBEAT_INTERVAL, POLL_INTERVAL, poll_until};
+use super::probes::readable_status;
+use super::queries::Queries;
+use super::settings::LEASE_DURATION;
+use super::standbys::{Mark, Standby, Standbys};
+use crate::state::{Query, QueryResult, tables};
+
+/// How long a query waits for the primary first. A primary whose commits are slow still serves its reads.
+const PATIENCE: Duration = Duration::from_millis(100);
+/// Reads that hang on the primary hold the pool, so these reads have their own connections.
+const CONNECTIONS_MAX: usize = 8;
+const REPLAY_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The writers of the settings epoch and of a version's row, and the first transaction that the standby has not seen end. The
+/// version is the current one of key `$1`, or `$3` among the others. There is no row for a gateway that is locked out (U2),
+/// or on a standby that lacks the commit `$6` of lane `$5`.
+const WRITERS: &str = "SELECT (SELECT xmin::text::bigint FROM meta WHERE key = 'epoch'), \
+    coalesce((SELECT xmin::text::bigint FROM current_versions WHERE key = $1 AND sequence = $2), \
+        (SELECT xmin::text::bigint FROM other_versions WHERE key = $3)), \
+    pg_snapshot_xmax(pg_current_snapshot())::text::bigint FROM fence \
+    WHERE format <= $4 AND EXISTS (SELECT FROM lanes WHERE id = $5 AND committed >= $6)";
+
+/// The queries of a GET or HEAD: its version, the parts of that version, and the settings that authorize it.
+pub(super) fn applies_to(query: &Query) -> bool {
+    matches!(
+        query,
+        Query::GetVersion(_)
+            | Query::ManifestParts(_)
+            | Query::SettingsEpoch(())
+            | Query::Time(())
+            | Query::AccessKey(_)
+            | Query::Account(_)
+            | Query::Tenant(_)
+            | Query::Bucket(_)
+            | Query::BucketByName(_)
+            | Query::StoreSetting(_)
+    )
+}
+
+pub(super) struct EarlyReads {
+    free: Semaphore,
+}
+
+impl Default for EarlyReads {
+    fn default() -> Self {
+        Self { free: Semaphore::new(CONNECTIONS_MAX) }
+    }
+}
+
+#[allow(clippy::large_enum_variant, reason = "created once per attempt and never stored")]
+enum Attempt {
+    Served(QueryResult),
+    /// A row is missing or has just changed, which another attempt would find too.
+    NeedsPrimary,
+}
+
+impl EarlyReads {
+    /// Returns only if the standbys can serve the query. The caller waits for the primary meanwhile.
+    pub(super) async fn run(&self, queries: &Queries, query: &Query) -> QueryResult {
+        sleep(PATIENCE).await;
+        loop {
+            poll_until(|| queries.pool.monitor().early_standbys().is_some()).await;
+            match timeout(LEASE_DURATION, Box::pin(self.attempt(queries, query))).await {
+                Ok(Some(Attempt::Served(result))) => return result,
+                Ok(Some(Attempt::NeedsPrimary)) => return std::future::pending().await,
+                Ok(None) | Err(_) => sleep(HEARTBEAT_INTERVAL / 2).await,
+            }
+        }
+    }
+
+    /// Returns `None` if a standby fails or has changed.
+    async fn attempt(&self, queries: &Queries, query: &Query) -> Option<Attempt> {
+        let monitor = queries.pool.monitor();
+        // The permit also limits the statements on the connections of the probes.
+        let _permit = self.free.acquire().await.ok()?;
+        let (standbys, mark) = monitor.early_standbys()?;
+        let reader = caught_up(&standbys).await?;
+        // The membership must still have been recent when the standbys responded.
+        if !mark.is_recent() {
+            return None;
+        }
+        let connection = connection_to(queries, reader).await?;
+        let attempt = match queries.evaluate(&connection, query).await.ok()? {
+            Ok(result) if is_settled(&connection, query, &result, mark).await? => Attempt::Served(result),
+            _ => Attempt::NeedsPrimary,
+        };
+        monitor.standby_connections.lock().push(connection);
+        Some(attempt)
+    }
+}
+
+async fn connection_to(queries: &Queries, standby: &Standby<Link>) -> Option<Connection> {
+    let instance = standby.status.instance;
+    let reused = {
+        let mut idle = queries.pool.monitor().standby_connections.lock();
+        idle.retain(Connection::is_open);
+        let at = idle.iter().position(|connection| connection.server.instance == instance);
+        at.map(|at| idle.swap_remove(at))
+    };
+    if reused.is_some() {
+        return reused;
+    }
+    let settings = queries.pool.settings();
+    let connection = Connection::open_on_standby(settings, target_for(settings, &standby.endpoint).ok()?, instance).await.ok()?;
+    // After a backend crash, the same process accepts connections before it has replayed its WAL again. That closes this link.
+    readable_status(&standby.link).await.map(|_| connection)
+}
+
+/// The standby that shows every commit which any standby had when this function was called.
+async fn caught_up(standbys: &Standbys<Link>) -> Option<&Standby<Link>> {
+    let status_of = async |standby: &Standby<Link>| {
+        let status = readable_status(&standby.link).await;
+        status.filter(|now| now.instance == standby.status.instance && !now.is_promoted).ok_or(())
+    };
+    let statuses = try_join_all(standbys.all.iter().map(status_of)).await.ok()?;
+    let (reader, mut status) = standbys.all.iter().zip(statuses).max_by_key(|(_, status)| (status.received, status.replayed))?;
+    let (needed, mut pause) = (status.received, REPLAY_POLL_INTERVAL);
+    while status.replayed < needed {
+        sleep(pause).await;
+        pause = POLL_INTERVAL.min(pause * 2);
+        status = status_of(reader).await.ok()?;
+    }
+    Some(reader)
+}
+
+/// Whether the primary had shown the rows that decide a result. Rows that are that old after the query were the same during it.
+///
+/// Every change of access rewrites the epoch, and every change of a version that a client can see rewrites its row. The parts
+/// of a manifest never change, and locators are hints that a reader reloads.
+async fn is_settled(connection: &Connection, query: &Query, result: &QueryResult, mark: Mark) -> Option<bool> {
+    let (mut current, mut sequence, mut other) = (None, None, None);
+    if let (Query::GetVersion(request), QueryResult::GetVersion(found)) = (query, result) {
+        let (key, number) = (request.key.as_bytes(), found.version.summary.sequence);
+        current = Some(tables::current_key(request.bucket, key).to_vec());
+        sequence = Some(super::columns::signed(number));
+        other = request.version_id.map(|_| tables::noncurrent_key(request.bucket, key, number).to_vec());
+    }
+    let (statement, format) = (connection.statement(WRITERS).await.ok()?, cairn_types::StoreFormat::CURRENT.0.cast_signed());
+    let row = connection
+        .client()
+        .query_one(&statement, &[&current, &sequence, &other, &format, &mark.commit.0, &mark.commit.1])
+        .await
+        .ok()?;
+    let is_old = |column: usize| row.get::<_, Option<i64>>(column).is_some_and(|writer| mark.covers(writer, row.get(2)));
+    Some(is_old(0) && (current.is_none() || is_old(1)))
+}

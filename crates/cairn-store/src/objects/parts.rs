@@ -1,0 +1,182 @@
+//! Streams a version that was uploaded in parts, whether or not it is encrypted.
+//!
+//! Parts are fetched a page at a time, so memory does not grow with the object. While one part is read, the next one starts.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_catalog::{FoundExtents, ManifestPage, ManifestParts, ManifestPosition};
+use cairn_jobs::OwnedTask;
+use cairn_types::records::{Extent, ManifestId, PartSpan};
+use cairn_types::{ETag, WallTime};
+use futures::future::BoxFuture;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::read::{Pieces, mismatch};
+use crate::api::{StoreError, StoreResult};
+use crate::core::Core;
+use crate::encryption::Salt;
+
+/// The cache is emptied at this age, so that reads find moved and repaired copies.
+const CACHED_FOR: Duration = Duration::from_secs(30);
+/// The cache is also emptied at this many records of chunks, which take about 16 MiB.
+const CACHED_CHUNKS_MAX: usize = 1 << 15;
+/// The inline bytes that count as one record of a chunk.
+const CHUNK_RECORD_BYTES: usize = 512;
+
+/// Names a manifest. A restored catalog can issue its ID again (P5), but not for an object of the same time and ETag.
+pub(super) type ManifestName = (ManifestId, WallTime, ETag);
+
+/// The parts of a version of this length.
+#[derive(Clone, Copy)]
+pub(super) struct Parts {
+    pub name: ManifestName,
+    pub count: u32,
+    pub length: u64,
+}
+
+pub(super) struct Part {
+    pub span: PartSpan,
+    /// `None` for plaintext.
+    pub salt: Option<Salt>,
+    pub content: FoundExtents,
+}
+
+/// The parts that were read recently from one database. Every request still looks up its version (R1). A manifest's parts never
+/// change, and a reader reloads a locator that has become stale.
+#[derive(Default)]
+pub(crate) struct PartCache(Mutex<Option<Cached>>);
+
+struct Cached {
+    since: Instant,
+    chunks: usize,
+    /// By the offset at which they start.
+    parts: BTreeMap<(ManifestName, u64), Arc<Part>>,
+}
+
+impl Part {
+    fn end(&self) -> u64 {
+        self.span.offset.saturating_add(self.span.length)
+    }
+
+    fn weight(&self) -> usize {
+        let chunks = self.content.blobs.iter().map(|(_, record)| record.content.chunks.len() + record.content.shards.len());
+        1 + chunks.chain(self.content.inline.iter().map(|bytes| bytes.len() / CHUNK_RECORD_BYTES)).sum::<usize>()
+    }
+}
+
+impl PartCache {
+    /// The part that holds this byte.
+    fn get(&self, name: ManifestName, offset: u64) -> Option<Arc<Part>> {
+        let cached = self.0.lock();
+        let cached = cached.as_ref().filter(|cached| cached.since.elapsed() < CACHED_FOR)?;
+        let (_, part) = cached.parts.range((name, 0)..=(name, offset)).next_back()?;
+        (offset < part.end()).then(|| part.clone())
+    }
+
+    fn insert(&self, name: ManifestName, part: &Arc<Part>) {
+        let mut cached = self.0.lock();
+        cached.take_if(|cached| cached.since.elapsed() >= CACHED_FOR || cached.chunks >= CACHED_CHUNKS_MAX);
+        let cached = cached.get_or_insert_with(|| Cached { since: Instant::now(), chunks: 0, parts: BTreeMap::new() });
+        if cached.parts.insert((name, part.span.offset), part.clone()).is_none() {
+            cached.chunks += part.weight();
+        }
+    }
+}
+
+impl Parts {
+    /// The first parts of a range, without empty ones.
+    async fn page(self, core: &Core, range: &Range<u64>) -> StoreResult<VecDeque<Arc<Part>>> {
+        if let Some(part) = core.parts.get(self.name, range.start) {
+            return Ok([part].into());
+        }
+        // Clients use parts of one size, so the offsets tell which parts these probably are.
+        let ordinal = |offset: u64| (u128::from(offset) * u128::from(self.count) / u128::from(self.length.max(1))) as u32;
+        let (first, last) = (ordinal(range.start), ordinal(range.end));
+        let (from, limit) = (ManifestPosition::Offset(range.start, first), core.config.manifest_page.clamp(1, last - first + 2));
+        let request = ManifestParts { manifest: self.name.0, from, limit, with_content: true };
+        let ManifestPage { parts, blobs, .. } = core.query(|catalog| catalog.manifest_parts(request.clone())).await?;
+        let parts = parts.into_iter().filter(|part| part.span.length > 0).map(|part| {
+            let mut content = part.content;
+            let is_own = |blob| content.extents.iter().any(|extent| matches!(extent, Extent::Blob { id, .. } if *id == blob));
+            content.blobs = blobs.iter().filter(|(id, _)| is_own(*id)).cloned().collect();
+            Arc::new(Part { span: part.span, salt: part.salt, content })
+        });
+        let parts: VecDeque<_> = parts.collect();
+        if core.catalog.is_shared() {
+            for part in &parts {
+                core.parts.insert(self.name, part);
+            }
+        }
+        Ok(parts)
+    }
+
+    /// Streams a range. `open` streams a range of one part.
+    pub(super) fn stream(
+        self,
+        core: Arc<Core>,
+        range: Range<u64>,
+        open: impl Fn(Arc<Part>, Range<u64>) -> BoxFuture<'static, StoreResult<Pieces>> + Send + 'static,
+    ) -> Pieces {
+        let reader = Reader { core, parts: self, range, page: VecDeque::new(), open, ahead: None };
+        let parts = stream::try_unfold(reader, |mut reader| async move {
+            StoreResult::Ok(reader.next().await?.map(|pieces| (pieces, reader)))
+        });
+        // Nothing follows an error, because the caller would take the next part for the rest of this one.
+        stream::try_unfold(parts.try_flatten().boxed(), |mut pieces| async move {
+            StoreResult::Ok(pieces.try_next().await?.map(|piece| (piece, pieces)))
+        })
+        .boxed()
+    }
+}
+
+struct Reader<Open> {
+    core: Arc<Core>,
+    parts: Parts,
+    /// What has not been opened yet.
+    range: Range<u64>,
+    page: VecDeque<Arc<Part>>,
+    open: Open,
+    /// The next part, whose first piece is being read.
+    ahead: Option<OwnedTask<StoreResult<Pieces>>>,
+}
+
+impl<Open: Fn(Arc<Part>, Range<u64>) -> BoxFuture<'static, StoreResult<Pieces>>> Reader<Open> {
+    async fn next(&mut self) -> StoreResult<Option<Pieces>> {
+        let pieces = if let Some(mut ahead) = self.ahead.take() {
+            (&mut ahead.0).await.map_err(|_| StoreError::Unavailable("the read of a part was aborted".to_owned()))??
+        } else if self.range.is_empty() {
+            return Ok(None);
+        } else {
+            if self.page.is_empty() {
+                self.page = self.parts.page(&self.core, &self.range).await?;
+            }
+            let part = self.page.pop_front().ok_or_else(mismatch)?;
+            self.open(part)?.await?
+        };
+        let following = self.page.pop_front().or_else(|| self.core.parts.get(self.parts.name, self.range.start));
+        if let Some(part) = following.filter(|_| !self.range.is_empty()) {
+            let opening = self.open(part)?;
+            self.ahead = Some(OwnedTask(cairn_jobs::spawn_bounded(async {
+                let (first, rest) = opening.await?.into_future().await;
+                Ok(stream::iter(first).chain(rest).boxed())
+            })));
+        }
+        Ok(Some(pieces))
+    }
+
+    /// Opens what a part holds of the range, and removes that from the range.
+    fn open(&mut self, part: Arc<Part>) -> StoreResult<BoxFuture<'static, StoreResult<Pieces>>> {
+        let (offset, end) = (part.span.offset, self.range.end.min(part.end()));
+        if !(offset..end).contains(&self.range.start) {
+            return Err(mismatch());
+        }
+        let within = self.range.start - offset..end - offset;
+        self.range.start = end;
+        Ok((self.open)(part, within))
+    }
+}
