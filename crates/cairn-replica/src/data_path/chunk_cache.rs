@@ -3,8 +3,9 @@
 //! A chunk is immutable, so no entry is ever stale. The catalog still decides whether a version exists and who may read it before
 //! any chunk is read (R3, S4). The cache only saves reads from the zones.
 //!
-//! A frame is admitted on its second miss, so data that is read once is never copied. Each entry has its own allocation. It
-//! therefore keeps no larger buffer alive, and the memory limit holds.
+//! A frame is admitted on its second miss, so data that is read once is never copied. A long read admits it only on the fourth,
+//! because filling the cache nearly doubles such a read's CPU time. Each entry has its own allocation. It therefore keeps no
+//! larger buffer alive, and the memory limit holds.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
@@ -19,6 +20,10 @@ use quick_cache::{OptionsBuilder, Weighter};
 const FRAME: u64 = FRAME_DATA_LENGTH as u64;
 /// The number of misses that are remembered, at four bytes each. This covers the last 4 GiB of reads.
 const MISSED: usize = 1 << 16;
+/// A longer read of a blob is a long read.
+const SHORT_READ_BYTES_MAX: u64 = 1 << 20;
+/// The bits of a fingerprint that count the earlier misses.
+const COUNT_BITS: u32 = 0b11;
 /// Independent of the number of cores, so that simulations are reproducible.
 const SHARDS: usize = 8;
 /// An upper bound on the overhead of an entry.
@@ -41,7 +46,7 @@ impl Weighter<FrameKey, Bytes> for Length {
 /// A size-limited cache of verified frames.
 pub(crate) struct ChunkCache {
     frames: Cache<FrameKey, Bytes, Length, Hashes>,
-    /// Fingerprints of recently missed frames.
+    /// Fingerprints of recently missed frames, with their counts.
     missed: Box<[AtomicU32]>,
 }
 
@@ -77,8 +82,10 @@ impl ChunkCache {
         found
     }
 
-    /// Caches the complete frames of a range that were missed before. `chunk_length` is the data length of the whole chunk.
-    pub fn offer(&self, id: ChunkId, chunk_length: u64, data: &Range<u64>, slices: &[Bytes]) {
+    /// Caches the complete frames of a range that were missed often enough. `chunk_length` is the data length of the whole
+    /// chunk, and `read_length` that of the read to which the range belongs.
+    pub fn offer(&self, id: ChunkId, chunk_length: u64, read_length: u64, data: &Range<u64>, slices: &[Bytes]) {
+        let misses_needed = if read_length > SHORT_READ_BYTES_MAX { 4 } else { 2 };
         let mut start = data.start.next_multiple_of(FRAME);
         while start < data.end {
             let end = (start + FRAME).min(chunk_length);
@@ -86,7 +93,7 @@ impl ChunkCache {
             if end > data.end {
                 return;
             }
-            if self.was_missed((id, index)) {
+            if self.count_miss((id, index)) >= misses_needed {
                 let from = (start - data.start) as usize;
                 self.frames.insert((id, index), copied(slices, from..from + (end - start) as usize));
             }
@@ -94,12 +101,15 @@ impl ChunkCache {
         }
     }
 
-    /// Records a miss, and returns whether the frame was also missed recently.
-    fn was_missed(&self, name: FrameKey) -> bool {
+    /// Records a miss, and returns how often the frame was missed recently, up to four.
+    fn count_miss(&self, name: FrameKey) -> u32 {
         let hash = Hashes::default().hash_one(name);
         // 0 marks an empty slot.
-        let (slot, mark) = (hash as usize % MISSED, (hash >> 32) as u32 | 1);
-        self.missed.get(slot).is_some_and(|slot| slot.swap(mark, Ordering::Relaxed) == mark)
+        let (slot, mark) = (&self.missed[hash as usize % MISSED], ((hash >> 32) as u32 | 1 << 31) & !COUNT_BITS);
+        let before = slot.load(Ordering::Relaxed);
+        let earlier = if before & !COUNT_BITS == mark { ((before & COUNT_BITS) + 1).min(COUNT_BITS) } else { 0 };
+        slot.store(mark | earlier, Ordering::Relaxed);
+        earlier + 1
     }
 }
 
@@ -142,20 +152,29 @@ mod tests {
         let data = bytes(length);
         let whole = 0..length;
         assert!(cache.leading(chunk(1), &whole).is_empty());
-        cache.offer(chunk(1), length, &whole, &cut(&data, &whole));
+        cache.offer(chunk(1), length, length, &whole, &cut(&data, &whole));
         assert!(cache.leading(chunk(1), &whole).is_empty(), "data that is read once is not cached");
         // This range starts inside the first frame and ends inside the last, so it contains two complete frames.
         let middle = 10..length - 1;
-        cache.offer(chunk(1), length, &middle, &cut(&data, &middle));
+        cache.offer(chunk(1), length, length, &middle, &cut(&data, &middle));
         assert!(cache.leading(chunk(1), &whole).is_empty(), "the first frame is not there");
         for range in [FRAME..3 * FRAME, FRAME + 7..3 * FRAME - 7, FRAME..length] {
             let found = cache.leading(chunk(1), &range).concat();
             let end = range.end.min(3 * FRAME);
             assert!(found == data[range.start as usize..end as usize], "{range:?}: {} bytes", found.len());
         }
-        cache.offer(chunk(1), length, &whole, &cut(&data, &whole));
+        cache.offer(chunk(1), length, length, &whole, &cut(&data, &whole));
         assert_eq!(cache.leading(chunk(1), &whole).concat(), data, "with the short last one");
         assert!(cache.leading(chunk(2), &whole).is_empty());
+    }
+
+    #[test]
+    fn a_long_read_is_cached_on_the_fourth() {
+        let (cache, data) = (ChunkCache::new(10 << 20).unwrap(), bytes(FRAME));
+        for reads in 1..=4 {
+            cache.offer(chunk(1), FRAME, 10 << 20, &(0..FRAME), std::slice::from_ref(&data));
+            assert_eq!(cache.leading(chunk(1), &(0..FRAME)).is_empty(), reads < 4);
+        }
     }
 
     #[test]
@@ -165,7 +184,7 @@ mod tests {
         let data = bytes(FRAME);
         for number in 0..400 {
             for _ in 0..2 {
-                cache.offer(chunk(number), FRAME, &(0..FRAME), std::slice::from_ref(&data));
+                cache.offer(chunk(number), FRAME, FRAME, &(0..FRAME), std::slice::from_ref(&data));
             }
             assert!(cache.frames.weight() <= memory as u64);
         }

@@ -269,7 +269,8 @@ async fn fetch(
     };
     Counters::add(&replicator.counters.bytes_from_zones, fetched.slices.iter().map(Bytes::len).sum());
     if let (Some(cache), Some(chunk)) = (&replicator.chunk_cache, request.blob.content.chunks.get(piece.ordinal as usize)) {
-        cache.offer(request.blob.chunk_id(piece.ordinal), chunk.data_length.into(), &piece.data, &fetched.slices);
+        let read_length = request.range.end - request.range.start;
+        cache.offer(request.blob.chunk_id(piece.ordinal), chunk.data_length.into(), read_length, &piece.data, &fetched.slices);
     }
     slices.extend(fetched.slices);
     Ok(Fetched { slices, ..fetched })
