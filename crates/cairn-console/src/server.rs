@@ -8,6 +8,7 @@ use cairn_admin_api::encode;
 use cairn_admin_server::connections::{self, HttpResponse};
 use cairn_jobs::{Registration, Runner};
 use cairn_s3::{Client, Connection, ConnectionCounts, TlsVersion};
+use futures::future::BoxFuture;
 use http::{HeaderValue, Method, Request, StatusCode};
 use hyper::body::Incoming;
 use tokio::net::{TcpListener, TcpStream};
@@ -44,25 +45,27 @@ const HEADERS: [(&str, &str); 6] = [
 
 impl Console {
     /// Serves until `stop` is true, then waits a limited time for running requests.
-    pub async fn run(self: Arc<Self>, listener: TcpListener, mut stop: watch::Receiver<bool>) {
-        let (jobs, console) = (Runner::default(), self.clone());
-        jobs.start(Registration::watcher("console-traffic", move |_| admin::traffic::record(console.clone())));
-        if let Ok(database) = self.settings.admin.database() {
-            database.store.jobs().attach(&jobs);
-        }
-        let (slots, sources) = (connections::slots(CONNECTIONS_MAX), ConnectionCounts::new(CONNECTIONS_PER_SOURCE_MAX));
-        while let Some((slot, (stream, peer))) = connections::next(&slots, || listener.accept(), &mut stop).await {
-            let (held, proxies) = (sources.hold(peer.ip()), &self.settings.s3.shared().config.trusted_proxies);
-            if held.is_some() || proxies.iter().any(|network| network.contains(&peer.ip().to_canonical())) {
-                let serving = self.clone().connection(stream, peer, stop.clone());
-                cairn_jobs::spawn_bounded(async move {
-                    serving.await;
-                    drop((slot, held));
-                });
+    pub fn run(self: Arc<Self>, listener: TcpListener, mut stop: watch::Receiver<bool>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (jobs, console) = (Runner::default(), self.clone());
+            jobs.start(Registration::watcher("console-traffic", move |_| admin::traffic::record(console.clone())));
+            if let Ok(database) = self.settings.admin.database() {
+                database.store.jobs().attach(&jobs);
             }
-        }
-        drop((listener, jobs));
-        connections::all_closed(&slots, CONNECTIONS_MAX).await;
+            let (slots, sources) = (connections::slots(CONNECTIONS_MAX), ConnectionCounts::new(CONNECTIONS_PER_SOURCE_MAX));
+            while let Some((slot, (stream, peer))) = connections::next(&slots, || listener.accept(), &mut stop).await {
+                let (held, proxies) = (sources.hold(peer.ip()), &self.settings.s3.shared().config.trusted_proxies);
+                if held.is_some() || proxies.iter().any(|network| network.contains(&peer.ip().to_canonical())) {
+                    let serving = self.clone().connection(stream, peer, stop.clone());
+                    cairn_jobs::spawn_bounded(async move {
+                        serving.await;
+                        drop((slot, held));
+                    });
+                }
+            }
+            drop((listener, jobs));
+            connections::all_closed(&slots, CONNECTIONS_MAX).await;
+        })
     }
 
     async fn connection(self: Arc<Self>, stream: TcpStream, peer: SocketAddr, stop: watch::Receiver<bool>) {

@@ -84,7 +84,7 @@ impl<'a> S3Request<'a> {
         loop {
             let from_memory = |body: Bytes| Inbound::from_memory((!body.is_empty()).then_some(body));
             let attempt = request.clone().map(|body| stream.take().unwrap_or_else(|| from_memory(body)));
-            let response = Box::pin(visit.console.settings.s3.call(Some(visit.peer), attempt)).await;
+            let response = visit.console.settings.s3.call(Some(visit.peer), attempt).await;
             if response.status().is_success() {
                 return Ok(response);
             }

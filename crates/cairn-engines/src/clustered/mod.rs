@@ -29,6 +29,7 @@ use cairn_store::secrets::KeyRing;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
 use cairn_zone::{Zone, seaweedfs};
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -65,14 +66,20 @@ pub struct Engines {
 impl Engines {
     /// Opens the store in these databases, or creates it. Waits, with warnings, while a database is unavailable, and fails on
     /// errors that waiting cannot fix.
-    pub async fn open(environment: &Environment, settings: ClusteredSettings, keys: &KeyRing) -> Result<Self, ServeError> {
-        let (database, additional) = (settings.database.clone(), settings.additional.clone());
-        let mut first = Self::open_one(environment, &settings, keys, database, None, &[]).await?;
-        if let Err(error) = first.open_additional(environment, &settings, keys, additional).await {
-            first.close().await;
-            return Err(error);
-        }
-        Ok(first)
+    pub fn open<'a>(
+        environment: &'a Environment,
+        settings: ClusteredSettings,
+        keys: &'a KeyRing,
+    ) -> BoxFuture<'a, Result<Self, ServeError>> {
+        Box::pin(async move {
+            let (database, additional) = (settings.database.clone(), settings.additional.clone());
+            let mut first = Self::open_one(environment, &settings, keys, database, None, &[]).await?;
+            if let Err(error) = first.open_additional(environment, &settings, keys, additional).await {
+                first.close().await;
+                return Err(error);
+            }
+            Ok(first)
+        })
     }
 
     async fn open_additional(

@@ -23,6 +23,7 @@ use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::ZoneSet;
 use cairn_zone::Zone;
 use cairn_zone::embedded::Retired;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
@@ -94,71 +95,73 @@ pub struct Engines {
 
 impl Engines {
     /// Opens the store in these directories, or creates it if all of them are empty.
-    pub async fn open(
-        environment: &Environment,
-        locations: &[ZoneLocation; ZONE_COUNT],
+    pub fn open<'a>(
+        environment: &'a Environment,
+        locations: &'a [ZoneLocation; ZONE_COUNT],
         settings: EngineSettings,
-    ) -> Result<Self, StartError> {
-        let EngineSettings { key_value, log, limits, wait_max, reads, segments, supervision, free_bytes_min } = settings;
-        let machine = CatalogMachine::new(limits.clone());
-        // The future is large. Unboxed, every future that opens a store would contain it.
-        let log = Box::pin(Replicated::open(environment.clone(), locations.clone(), log, key_value, machine)).await;
-        let log = Arc::new(log?);
-        let machine = LogMachine::new(log.clone(), limits, wait_max, reads, environment.executor.clone()).await;
-        let catalog = match machine {
-            Ok(catalog) => catalog,
-            Err(error) => {
-                log.stop().await;
-                return Err(StartError::Failed(format!("cannot open the catalog: {error}")));
-            }
-        };
-        let old_chunks = ZoneIndex::ALL.map(|zone| Arc::new(Retired::new(environment.clone(), log.store(), zone)));
-        let slots = old_chunks.clone().map(|old| Arc::new(ZoneSlot::new(segments.chunk_bytes_max, None).with_retired(old)));
-        let replicator = Arc::<Mutex<Weak<Replicator>>>::default();
-        let (jobs, full_zones) = (Runner::default(), watch::Sender::new(ZoneSet::EMPTY));
-        let check = space::SpaceCheck {
-            environment: environment.clone(),
-            locations: locations.clone(),
-            zones: log.zones().clone(),
-            free_bytes_min,
-            accepts_writes: catalog.has_free_space().clone(),
-            full_zones: full_zones.clone(),
-        };
-        jobs.start(Registration::new("free-space", space::CHECK_INTERVAL, move |_| check.clone()).cancellable());
-        let catalog = Arc::new(LogCatalog::new(catalog));
-        let retired = ZoneIndex::ALL.map(|zone| retired::RetiredContents {
-            environment: environment.clone(),
-            zone,
-            name: locations[zone.get()].name.clone(),
-            path: locations[zone.get()].path.clone(),
-            store: log.store(),
-            statuses: log.zones().clone(),
-            slot: slots[zone.get()].clone(),
-            chunks: old_chunks[zone.get()].clone(),
-            replicator: replicator.clone(),
-            free_bytes_min: segments.keep_free_bytes.saturating_add(segments.segment_bytes),
-        });
-        let supervisor = {
-            let (environment, locations, log, slots) = (environment.clone(), locations.clone(), log.clone(), slots.clone());
-            let (open, retired) = (ZoneIndex::ALL.map(|_| Arc::default()), retired.clone());
-            move |context, zone: ZoneIndex| supervisor::Supervisor {
+    ) -> BoxFuture<'a, Result<Self, StartError>> {
+        Box::pin(async move {
+            let EngineSettings { key_value, log, limits, wait_max, reads, segments, supervision, free_bytes_min } = settings;
+            let machine = CatalogMachine::new(limits.clone());
+            // The future is large. Unboxed, every future that opens a store would contain it.
+            let log = Box::pin(Replicated::open(environment.clone(), locations.clone(), log, key_value, machine)).await;
+            let log = Arc::new(log?);
+            let machine = LogMachine::new(log.clone(), limits, wait_max, reads, environment.executor.clone()).await;
+            let catalog = match machine {
+                Ok(catalog) => catalog,
+                Err(error) => {
+                    log.stop().await;
+                    return Err(StartError::Failed(format!("cannot open the catalog: {error}")));
+                }
+            };
+            let old_chunks = ZoneIndex::ALL.map(|zone| Arc::new(Retired::new(environment.clone(), log.store(), zone)));
+            let slots = old_chunks.clone().map(|old| Arc::new(ZoneSlot::new(segments.chunk_bytes_max, None).with_retired(old)));
+            let replicator = Arc::<Mutex<Weak<Replicator>>>::default();
+            let (jobs, full_zones) = (Runner::default(), watch::Sender::new(ZoneSet::EMPTY));
+            let check = space::SpaceCheck {
+                environment: environment.clone(),
+                locations: locations.clone(),
+                zones: log.zones().clone(),
+                free_bytes_min,
+                accepts_writes: catalog.has_free_space().clone(),
+                full_zones: full_zones.clone(),
+            };
+            jobs.start(Registration::new("free-space", space::CHECK_INTERVAL, move |_| check.clone()).cancellable());
+            let catalog = Arc::new(LogCatalog::new(catalog));
+            let retired = ZoneIndex::ALL.map(|zone| retired::RetiredContents {
                 environment: environment.clone(),
                 zone,
                 name: locations[zone.get()].name.clone(),
-                log: log.clone(),
+                path: locations[zone.get()].path.clone(),
+                store: log.store(),
+                statuses: log.zones().clone(),
                 slot: slots[zone.get()].clone(),
-                segments: segments.clone(),
-                supervision,
-                chunks: Arc::clone(&open[zone.get()]),
-                retired: retired[zone.get()].clone(),
-                context,
-            }
-        };
-        jobs.start(Registration::per_zone("chunk-store", supervision.retry_after, supervisor));
-        let retired = move |_, zone: ZoneIndex| retired[zone.get()].clone();
-        jobs.start(Registration::per_zone("retired-contents", retired::CHECK_INTERVAL, retired).cancellable());
-        let key_shares = ShareSupervisor::new(environment.clone(), log.clone());
-        Ok(Self { log, catalog, slots, key_shares, full_zones: full_zones.subscribe(), jobs, replicator })
+                chunks: old_chunks[zone.get()].clone(),
+                replicator: replicator.clone(),
+                free_bytes_min: segments.keep_free_bytes.saturating_add(segments.segment_bytes),
+            });
+            let supervisor = {
+                let (environment, locations, log, slots) = (environment.clone(), locations.clone(), log.clone(), slots.clone());
+                let (open, retired) = (ZoneIndex::ALL.map(|_| Arc::default()), retired.clone());
+                move |context, zone: ZoneIndex| supervisor::Supervisor {
+                    environment: environment.clone(),
+                    zone,
+                    name: locations[zone.get()].name.clone(),
+                    log: log.clone(),
+                    slot: slots[zone.get()].clone(),
+                    segments: segments.clone(),
+                    supervision,
+                    chunks: Arc::clone(&open[zone.get()]),
+                    retired: retired[zone.get()].clone(),
+                    context,
+                }
+            };
+            jobs.start(Registration::per_zone("chunk-store", supervision.retry_after, supervisor));
+            let retired = move |_, zone: ZoneIndex| retired[zone.get()].clone();
+            jobs.start(Registration::per_zone("retired-contents", retired::CHECK_INTERVAL, retired).cancellable());
+            let key_shares = ShareSupervisor::new(environment.clone(), log.clone());
+            Ok(Self { log, catalog, slots, key_shares, full_zones: full_zones.subscribe(), jobs, replicator })
+        })
     }
 
     /// Adds the engines' jobs to the store's list, and lets them consult its verdict. Call it after

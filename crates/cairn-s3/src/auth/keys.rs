@@ -9,6 +9,7 @@ use cairn_types::WallTime;
 use http::HeaderMap;
 
 use crate::error::{S3Error, S3Result, code};
+use crate::http::headers::FindHeader as _;
 use crate::http::query::Query;
 
 /// More than the longest token that Cairn issues, which has a session policy of 2,048 characters.
@@ -28,7 +29,7 @@ pub fn encode_session_token(token: &[u8]) -> String {
 /// Returns the session token of a header or a presigned URL. An empty token counts as absent: clients send one if the environment
 /// variable is set but empty.
 pub(super) fn session_token<'a>(headers: &'a HeaderMap, query: &'a Query<'_>) -> Option<&'a [u8]> {
-    let header = headers.get("x-amz-security-token").map(http::HeaderValue::as_bytes).filter(|token| !token.is_empty());
+    let header = headers.find("x-amz-security-token").map(http::HeaderValue::as_bytes).filter(|token| !token.is_empty());
     // Signature Version 2 uses the lower-case name.
     header.or_else(|| {
         query.get_non_empty("X-Amz-Security-Token").or(query.get_non_empty("x-amz-security-token")).map(str::as_bytes)

@@ -40,6 +40,7 @@ pub(crate) use version_2::{has_header_v2, request_timestamp_v2};
 
 use self::request::check_clock_skew;
 use crate::error::{S3Error, S3Result, code};
+use crate::http::headers::FindHeader as _;
 use crate::http::query::Query;
 use crate::text::{date, hexadecimal, latin1};
 
@@ -95,7 +96,7 @@ impl Authenticator {
                 ),
             ));
         }
-        let payload_text = request.headers.get("x-amz-content-sha256").map(http::HeaderValue::as_bytes);
+        let payload_text = request.headers.find("x-amz-content-sha256").map(http::HeaderValue::as_bytes);
         let Some(payload_text) = payload_text else {
             return Err(S3Error::invalid_request("Missing required header for this request: x-amz-content-sha256"));
         };

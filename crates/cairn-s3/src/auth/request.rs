@@ -10,6 +10,7 @@ use http::header::DATE;
 use super::keys;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
+use crate::http::headers::FindHeader as _;
 use crate::http::query::Query;
 use crate::text::{date, hexadecimal};
 
@@ -94,7 +95,7 @@ impl<'a> Request<'a> {
 
     /// Returns the value of an optional header. An empty header counts as absent.
     pub(super) fn non_empty_header(&self, name: &str) -> Option<&'a [u8]> {
-        self.headers.get(name).map(http::HeaderValue::as_bytes).filter(|value| !value.is_empty())
+        self.headers.find(name).map(http::HeaderValue::as_bytes).filter(|value| !value.is_empty())
     }
 
     /// Returns the claimed key, or the temporary credentials in the request's session token.
@@ -110,7 +111,7 @@ impl<'a> Request<'a> {
 
 /// Returns the signing time in Unix seconds, from `x-amz-date` or else from `Date`.
 pub(crate) fn request_timestamp(headers: &HeaderMap) -> S3Result<u64> {
-    if let Some(value) = headers.get("x-amz-date") {
+    if let Some(value) = headers.find("x-amz-date") {
         return date::parse_compact(value.as_bytes()).ok_or_else(missing_date);
     }
     let value = headers.get(DATE).ok_or_else(missing_date)?;

@@ -4,6 +4,7 @@ use cairn_types::{Checksum, ChecksumAlgorithm, ChecksumType};
 use http::HeaderMap;
 
 use crate::error::{S3Error, S3Result, code};
+use crate::http::headers::FindHeader as _;
 use crate::text::base64;
 
 /// Returns the name of an algorithm's header or trailing header.
@@ -66,7 +67,7 @@ pub struct DeclaredDigests {
 impl DeclaredDigests {
     /// Parses the headers. Rejects malformed digests, unknown algorithms and multiple checksums.
     pub fn parse(headers: &HeaderMap) -> S3Result<Self> {
-        let md5 = match headers.get("content-md5") {
+        let md5 = match headers.find("content-md5") {
             None => None,
             Some(value) => {
                 let digest = base64::decode(value.as_bytes().trim_ascii()).and_then(|bytes| bytes.try_into().ok());
@@ -96,7 +97,7 @@ impl DeclaredDigests {
 
     /// Checks that a checksum announced by `x-amz-sdk-checksum-algorithm` is present and uses that algorithm.
     fn check_sdk_algorithm(&self, headers: &HeaderMap) -> S3Result<()> {
-        let Some(value) = headers.get("x-amz-sdk-checksum-algorithm") else { return Ok(()) };
+        let Some(value) = headers.find("x-amz-sdk-checksum-algorithm") else { return Ok(()) };
         let announced = value.to_str().ok().and_then(parse_algorithm);
         match (announced, self.algorithm()) {
             (Some(announced), Some(actual)) if announced == actual => Ok(()),
@@ -153,11 +154,11 @@ fn parse_trailer(headers: &HeaderMap) -> S3Result<Option<ChecksumAlgorithm>> {
 
 /// Returns the checksum that an upload or copy selects with `x-amz-checksum-algorithm` and `x-amz-checksum-type`.
 pub fn requested(headers: &HeaderMap) -> S3Result<Option<(ChecksumAlgorithm, Option<ChecksumType>)>> {
-    let kind = match headers.get("x-amz-checksum-type") {
+    let kind = match headers.find("x-amz-checksum-type") {
         None => None,
         Some(value) => Some(parse_kind(value.as_bytes()).ok_or_else(|| invalid_value("x-amz-checksum-type"))?),
     };
-    let Some(value) = headers.get("x-amz-checksum-algorithm") else {
+    let Some(value) = headers.find("x-amz-checksum-algorithm") else {
         return match kind {
             None => Ok(None),
             Some(_) => Err(S3Error::invalid_request(

@@ -9,6 +9,7 @@ use http::HeaderMap;
 use ipnet::IpNet;
 
 use crate::config::Config;
+use crate::http::headers::FindHeader as _;
 
 /// The TLS version of a connection. Each of its requests carries it as an extension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,7 +67,7 @@ impl Client {
         }
         let scheme = from_the_right(headers, "x-forwarded-proto").next();
         let is_secure = scheme.map_or(config.is_tls, |scheme| scheme.eq_ignore_ascii_case(b"https"));
-        let is_forwarded = scheme.is_some() || headers.contains_key("x-forwarded-for");
+        let is_forwarded = scheme.is_some() || headers.has("x-forwarded-for");
         Self { address, is_secure, tls_version: tls_version.filter(|_| !is_forwarded) }
     }
 }

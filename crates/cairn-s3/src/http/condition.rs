@@ -8,6 +8,7 @@ use http::header::{
 
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
+use crate::http::headers::FindHeader as _;
 use crate::text::date;
 
 /// The size that an object must have to be deleted.
@@ -67,15 +68,15 @@ pub fn evaluate_read(
     last_modified: u64,
     now: u64,
 ) -> PreconditionResult {
-    let timestamp = |name: &str| headers.get(name).and_then(|value| date::parse_http(value.to_str().ok()?.trim()));
-    if headers.contains_key(names.if_match) {
+    let timestamp = |name: &str| headers.find(name).and_then(|value| date::parse_http(value.to_str().ok()?.trim()));
+    if headers.has(names.if_match) {
         if !any_tag_matches(headers, names.if_match, etag) {
             return PreconditionResult::PreconditionFailed(names.if_match);
         }
     } else if timestamp(names.if_unmodified_since).is_some_and(|timestamp| last_modified > timestamp) {
         return PreconditionResult::PreconditionFailed(names.if_unmodified_since);
     }
-    if headers.contains_key(names.if_none_match) {
+    if headers.has(names.if_none_match) {
         if any_tag_matches(headers, names.if_none_match, etag) {
             return PreconditionResult::NotModified;
         }
@@ -184,7 +185,7 @@ pub fn time_condition(name: &'static str, text: &str) -> S3Result<WriteCondition
 #[must_use]
 pub fn write_condition_names(headers: &HeaderMap) -> String {
     let names = ["If-Match", "If-None-Match", IF_MATCH_SIZE, IF_MATCH_TIME];
-    names.into_iter().filter(|name| headers.contains_key(*name)).collect::<Vec<_>>().join(",")
+    names.into_iter().filter(|name| headers.has(name)).collect::<Vec<_>>().join(",")
 }
 
 /// Returns a precondition header, which must not be repeated.

@@ -13,6 +13,7 @@ use super::shared::Shared;
 use super::target::{Target, custom_domain_name, parse_target, subdomain};
 use crate::config::Config;
 use crate::error::S3Result;
+use crate::http::headers::FindHeader as _;
 
 /// What a request's host addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -62,7 +63,7 @@ impl Endpoint {
 
 /// Whether a request is for S3 Control. The path alone does not tell, because `v20180820` is a valid bucket name.
 pub(super) fn is_control_request(parts: &Parts, endpoint: &Endpoint) -> bool {
-    let Some(account) = parts.headers.get(control::ACCOUNT_HEADER) else { return false };
+    let Some(account) = parts.headers.find(control::ACCOUNT_HEADER) else { return false };
     parts.uri.path().starts_with(control::PATH_PREFIX)
         && match endpoint {
             Endpoint::PathStyle | Endpoint::Control => true,

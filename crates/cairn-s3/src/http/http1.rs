@@ -48,7 +48,7 @@ pub async fn serve(
             running.turn().await;
             let request = request.map(|incoming| Inbound::from_connection(incoming).with_running(running.clone()));
             let request = TlsVersion::attach(tls_version, request);
-            let response = service.call(peer, request).await;
+            let response = service.respond(peer, request).await;
             Ok::<_, Infallible>(response.map(|body| RunningBody::new(body, running)))
         }
     });

@@ -296,7 +296,7 @@ async fn serve_stream(
         parts.extensions.insert(WidenWindows(large_body.clone()));
     }
     let response = {
-        let mut calling = std::pin::pin!(service.call(peer, Request::from_parts(parts, inbound)));
+        let mut calling = std::pin::pin!(service.respond(peer, Request::from_parts(parts, inbound)));
         let (mut is_continued, mut is_notified) = (!wants_continue, !is_large || may_be_form);
         poll_fn(|context| {
             if let Poll::Ready(response) = calling.as_mut().poll(context) {

@@ -7,6 +7,7 @@ pub(crate) mod control;
 pub mod cors;
 pub(crate) mod endpoint;
 mod error_page;
+pub(crate) mod headers;
 pub(crate) mod health;
 mod http1;
 pub(crate) mod http2;

@@ -147,11 +147,15 @@ impl Body for ResponseBody {
     }
 }
 
+/// The headers of a response to a GET. A map that grows would hash them again.
+const USUAL_HEADERS: usize = 12;
+
 /// Returns a response without a body.
 #[must_use]
 pub fn empty(status: StatusCode) -> S3Response {
     let mut response = Response::new(ResponseBody::empty());
     *response.status_mut() = status;
+    *response.headers_mut() = HeaderMap::with_capacity(USUAL_HEADERS);
     response
 }
 

@@ -67,45 +67,48 @@ impl Server {
 
     /// Accepts connections until `stop` is set or its sender is dropped. Then waits for running requests, up to the shutdown
     /// timeout.
-    pub async fn run(self, listener: TcpListener, mut stop: watch::Receiver<bool>) {
-        let limits = self.service.shared().config.limits.clone();
-        let slots = Arc::new(Semaphore::new(limits.connections_max));
-        let sources = limits.connections_per_source_max.map(ConnectionCounts::new);
-        // Every connection holds a sender, so the channel closes when the last connection does.
-        let (alive, mut all_closed) = mpsc::channel::<Infallible>(1);
-        loop {
-            let accepted = tokio::select! {
-                biased;
-                () = stopped(&mut stop) => break,
-                accepted = accept(&listener, &slots) => accepted,
-            };
-            let (stream, peer, slot) = match accepted {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    // The process is out of file descriptors, or the connection died in the queue. Back off so that others can
-                    // close.
-                    tracing::warn!(%error, "could not accept a connection");
-                    tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    pub fn run(self, listener: TcpListener, mut stop: watch::Receiver<bool>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let limits = self.service.shared().config.limits.clone();
+            let slots = Arc::new(Semaphore::new(limits.connections_max));
+            let sources = limits.connections_per_source_max.map(ConnectionCounts::new);
+            // Every connection holds a sender, so the channel closes when the last connection does.
+            let (alive, mut all_closed) = mpsc::channel::<Infallible>(1);
+            loop {
+                let accepted = tokio::select! {
+                    biased;
+                    () = stopped(&mut stop) => break,
+                    accepted = accept(&listener, &slots) => accepted,
+                };
+                let (stream, peer, slot) = match accepted {
+                    Ok(accepted) => accepted,
+                    Err(error) => {
+                        // The process is out of file descriptors, or the connection died in the queue. Back off so that others can
+                        // close.
+                        tracing::warn!(%error, "could not accept a connection");
+                        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+                        continue;
+                    }
+                };
+                let held = sources.as_ref().map(|sources| sources.hold(peer.ip()));
+                if let Some(None) = held {
+                    self.service.metrics().connections_refused.add(1);
                     continue;
                 }
-            };
-            let held = sources.as_ref().map(|sources| sources.hold(peer.ip()));
-            if let Some(None) = held {
-                self.service.metrics().connections_refused.add(1);
-                continue;
+                let _ = stream.set_nodelay(true);
+                let open =
+                    Open { _counted: Counted::new(&self.service), _slot: slot, _held: held.flatten(), _alive: alive.clone() };
+                let (service, handshake, stop) = (self.service.clone(), self.handshake.clone(), stop.clone());
+                cairn_jobs::spawn_bounded(async move {
+                    serve_accepted(stream, peer, service, handshake, stop).await;
+                    drop(open);
+                });
             }
-            let _ = stream.set_nodelay(true);
-            let open = Open { _counted: Counted::new(&self.service), _slot: slot, _held: held.flatten(), _alive: alive.clone() };
-            let (service, handshake, stop) = (self.service.clone(), self.handshake.clone(), stop.clone());
-            cairn_jobs::spawn_bounded(async move {
-                serve_accepted(stream, peer, service, handshake, stop).await;
-                drop(open);
-            });
-        }
-        drop((listener, alive));
-        if tokio::time::timeout(limits.shutdown_timeout, all_closed.recv()).await.is_err() {
-            tracing::warn!(requests = self.service.running(), "shutdown timed out with requests still running");
-        }
+            drop((listener, alive));
+            if tokio::time::timeout(limits.shutdown_timeout, all_closed.recv()).await.is_err() {
+                tracing::warn!(requests = self.service.running(), "shutdown timed out with requests still running");
+            }
+        })
     }
 }
 

@@ -11,6 +11,7 @@ use cairn_disk::{Clock, Random};
 use cairn_store::api::{Bucket, ObjectStore};
 use cairn_store::metering::Metering;
 use cairn_types::TenantId;
+use futures::future::BoxFuture;
 use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HOST, ORIGIN, SERVER};
 use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Version, request::Parts};
 use parking_lot::Mutex;
@@ -134,7 +135,11 @@ impl S3Service {
     }
 
     /// Handles a request from `peer`. Every error becomes an error response.
-    pub async fn call(&self, peer: Option<SocketAddr>, request: Request<Inbound>) -> S3Response {
+    pub fn call(&self, peer: Option<SocketAddr>, request: Request<Inbound>) -> BoxFuture<'_, S3Response> {
+        Box::pin(self.respond(peer, request))
+    }
+
+    pub(super) async fn respond(&self, peer: Option<SocketAddr>, request: Request<Inbound>) -> S3Response {
         let shared = &*self.0;
         let request_id = shared.request_ids.next();
         let (mut parts, mut inbound) = request.into_parts();
@@ -234,8 +239,8 @@ impl S3Service {
             // 1.43 misreads the next response on a connection where it got a final status instead of `100 Continue`.
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        response::set(headers, HeaderName::from_static("x-amz-request-id"), request_id.as_str().to_owned());
-        headers.insert("x-amz-id-2", shared.request_ids.host_id().clone());
+        response::set(headers, const { HeaderName::from_static("x-amz-request-id") }, request_id.as_str().to_owned());
+        headers.insert(const { HeaderName::from_static("x-amz-id-2") }, shared.request_ids.host_id().clone());
         headers.insert(SERVER, HeaderValue::from_static("Cairn"));
         response
     }

@@ -14,6 +14,7 @@ use super::context::Values;
 use super::{S3Call, delete_marker_error, metadata, object_headers};
 use crate::auth::authorizer::{self, Action};
 use crate::error::{S3Error, S3Result, code};
+use crate::http::headers::FindHeader as _;
 use crate::http::response::{self, S3Response};
 use crate::text::{hexadecimal, latin1};
 use crate::xml::reader::{self, Element};
@@ -297,7 +298,7 @@ pub(super) fn parse_canned(value: &[u8]) -> S3Result<CannedAcl> {
 
 /// Parses `x-amz-acl` or the `x-amz-grant-*` headers, whose values look like `id="…", uri="…"`.
 pub fn parse_acl_headers(headers: &HeaderMap) -> S3Result<Option<RequestedAcl>> {
-    if let Some(value) = headers.get("x-amz-acl") {
+    if let Some(value) = headers.find("x-amz-acl") {
         return parse_canned(value.as_bytes()).map(|canned| Some(RequestedAcl::Canned(canned)));
     }
     let mut grants = Vec::new();

@@ -22,6 +22,7 @@ use zeroize::Zeroizing;
 use super::S3Call;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
+use crate::http::headers::FindHeader as _;
 use crate::http::response;
 use crate::text::base64;
 
@@ -180,7 +181,7 @@ fn check_key_access(call: &S3Call<'_>, mode: Option<&EncryptionMode>) -> S3Resul
 
 /// Whether a copy onto itself changes the encryption, which makes it legal. As on AWS, naming any counts as a change.
 pub(super) fn is_named(call: &S3Call<'_>, bucket: &Bucket) -> bool {
-    [ALGORITHM, CUSTOMER[0], SOURCE_CUSTOMER[0]].iter().any(|name| call.headers.contains_key(*name))
+    [ALGORITHM, CUSTOMER[0], SOURCE_CUSTOMER[0]].iter().any(|name| call.headers.has(name))
         || matches!(bucket.config.get(), Ok(Some(EncryptionRecord { default: Some(_), .. })))
 }
 
@@ -271,7 +272,7 @@ impl Encryption {
 
     /// The encryption of a version that the request reads.
     pub(super) fn of_version(call: &S3Call<'_>, head: &ObjectHead) -> S3Result<Self> {
-        if call.headers.contains_key(ALGORITHM) {
+        if call.headers.has(ALGORITHM) {
             return Err(invalid("x-amz-server-side-encryption header is not supported for this operation."));
         }
         Self::of_stored(call, &head.metadata, CUSTOMER, true)

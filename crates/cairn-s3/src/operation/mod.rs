@@ -105,6 +105,7 @@ use crate::error::{DeleteMarker, S3Error, S3Result, code};
 use crate::http::admission::RequestPermit;
 use crate::http::client::Client;
 use crate::http::endpoint::Endpoint;
+use crate::http::headers::FindHeader as _;
 use crate::http::origin;
 use crate::http::query::Query;
 use crate::http::response::S3Response;
@@ -224,7 +225,7 @@ impl S3Call<'_> {
     }
 
     fn header(&self, name: &str) -> Option<&[u8]> {
-        self.headers.get(name).map(http::HeaderValue::as_bytes)
+        self.headers.find(name).map(http::HeaderValue::as_bytes)
     }
 
     fn key(&self) -> S3Result<&ObjectKey> {

@@ -7,6 +7,7 @@ use http::{HeaderMap, Method};
 use super::table::{Operation, ROUTES, STUBS};
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
+use crate::http::headers::FindHeader as _;
 use crate::http::query::Query;
 
 /// The kind of resource that a request addresses.
@@ -51,7 +52,7 @@ impl Route {
         self.conditions.iter().all(|condition| match *condition {
             Condition::Subresource(name) | Condition::Parameter(name) => query.has(name),
             Condition::ParameterIs(name, value) => query.get(name) == Some(value),
-            Condition::Header(name) => headers.contains_key(name),
+            Condition::Header(name) => headers.has(name),
         })
     }
 }

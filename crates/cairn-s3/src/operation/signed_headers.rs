@@ -28,7 +28,8 @@ const SIGNATURE: &[&str] = &[
 /// Returns the request's headers plus those in a presigned URL's query. It copies the map only to change it.
 pub(super) fn effective<'a>(sent: &'a HeaderMap, query: &Query<'_>) -> S3Result<Cow<'a, HeaderMap>> {
     let mut headers = Cow::Borrowed(sent);
-    for name in sent.keys() {
+    let is_plain = sent.len() == sent.keys_len() && sent.values().all(|value| value.as_bytes().trim_ascii().len() == value.len());
+    for name in sent.keys().filter(|_| !is_plain) {
         if let Some(value) = joined(sent, name) {
             headers.to_mut().insert(name, value);
         }

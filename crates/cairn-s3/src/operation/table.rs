@@ -73,13 +73,14 @@ macro_rules! operations {
                 $cors_bucket: &OnceLock<Arc<Bucket>>,
             ) -> S3Result<S3Response> {
                 let bucket = match self {
-                    $(Self::$own => return $own_handler,)*
+                    $(Self::$own => return Box::pin(async { $own_handler }).await,)*
                     _ => $call.authorize($info, $cors_bucket).await?,
                 };
                 $call.charge($info, &bucket).await?;
                 let ($bucket_call, $bucket) = ($call, &*bucket);
+                // Unboxed, the future of every request would have the size of the largest handler, and it is moved twice.
                 let result = match self {
-                    $(Self::$name => $handler,)*
+                    $(Self::$name => Box::pin(async { $handler }).await,)*
                     Self::Unconfigured(what) => unconfigured::run($bucket_call, what).await,
                     Self::NotImplemented(name, feature) => Err(S3Error::not_implemented(name, feature)),
                     $(Self::$own)|* => Err(S3Error::new(&code::INTERNAL_ERROR)),

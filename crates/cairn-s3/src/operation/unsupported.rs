@@ -8,6 +8,7 @@ use super::bucket_access::ownership_named;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature::{self, Feature};
 use crate::http::condition::{IF_MATCH_SIZE, IF_MATCH_TIME};
+use crate::http::headers::FindHeader as _;
 use crate::text::latin1;
 
 /// Name prefixes of the headers that are rejected on every operation.
@@ -49,7 +50,7 @@ fn check_value(name: &str, value: &[u8]) -> S3Result<()> {
 
 /// Returns the storage class of a write that has passed [`reject`].
 pub(super) fn storage_class(headers: &HeaderMap) -> StorageClass {
-    let requested = headers.get("x-amz-storage-class").and_then(|value| value.to_str().ok());
+    let requested = headers.find("x-amz-storage-class").and_then(|value| value.to_str().ok());
     StorageClass::ALL.into_iter().find(|class| Some(class.name()) == requested).unwrap_or_default()
 }
 
@@ -60,7 +61,7 @@ pub(super) fn reject(headers: &HeaderMap, operation: Operation) -> S3Result<()> 
         if !name.starts_with("x-amz-") || super::encryption::is_known_header(name) {
             continue;
         }
-        if name.starts_with("x-amz-grant-") && headers.contains_key("x-amz-acl") {
+        if name.starts_with("x-amz-grant-") && headers.has("x-amz-acl") {
             return Err(S3Error::invalid_request("Specifying both Canned ACLs and Header Grants is not allowed"));
         }
         if operation == Operation::DeleteObject && matches!(name, IF_MATCH_SIZE | IF_MATCH_TIME) {
@@ -73,7 +74,7 @@ pub(super) fn reject(headers: &HeaderMap, operation: Operation) -> S3Result<()> 
     }
     let copies = matches!(operation, Operation::CopyObject | Operation::UploadPartCopy);
     for name in ["x-amz-copy-source", "x-amz-copy-source-range"] {
-        if !copies && let Some(value) = headers.get(name) {
+        if !copies && let Some(value) = headers.find(name) {
             let message = "You can only specify a copy source header for copy requests.";
             return Err(S3Error::invalid_argument(name, String::from_utf8_lossy(value.as_bytes()), message));
         }

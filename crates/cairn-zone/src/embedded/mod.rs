@@ -116,16 +116,18 @@ struct Senders {
 
 impl EmbeddedZone {
     /// Opens a zone's segments. Blocking I/O runs only on the executor's threads.
-    pub async fn open(opening: Opening) -> Result<Opened, OpenError> {
-        let recorded = opening.recorded_position;
-        let environment = opening.environment.clone();
-        let work = Box::pin(open::open(opening));
-        Ok(match shared::run_blocking(&environment, work).await?? {
-            Ok(start) => {
-                let corruption = start.corruption.clone();
-                Opened::Ready { zone: Self::start(start), corruption }
-            }
-            Err(behind) => Opened::Behind { position: behind.position, recorded },
+    pub fn open(opening: Opening) -> BoxFuture<'static, Result<Opened, OpenError>> {
+        Box::pin(async move {
+            let recorded = opening.recorded_position;
+            let environment = opening.environment.clone();
+            let work = Box::pin(open::open(opening));
+            Ok(match shared::run_blocking(&environment, work).await?? {
+                Ok(start) => {
+                    let corruption = start.corruption.clone();
+                    Opened::Ready { zone: Self::start(start), corruption }
+                }
+                Err(behind) => Opened::Behind { position: behind.position, recorded },
+            })
         })
     }
 

@@ -110,9 +110,11 @@ async fn read_verified(
     }
     shared.headers.lock().insert(key, (epoch, record));
     let start = RECORD_HEADER_BYTES as u64 + offset;
-    // A chunk that was written past the page cache is not in it before its first read.
+    // A chunk that was written past the page cache is not in it before its first read. One that was just written is
+    // likely to be read again.
     let is_direct = length > ONE_READ_BYTES_MAX
         && record.payload_length >= DIRECT_CHUNK_BYTES_MIN
+        && !shared.is_recent(address.generation)
         && shared.recent_reads.is_first(address, offset + length as u64);
     let bytes = match both {
         Some(both) => both.slice(both.len().min(start as usize)..),

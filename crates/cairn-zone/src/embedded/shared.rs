@@ -307,6 +307,13 @@ impl Shared {
         address.incarnation == self.owner.incarnation && address.tag == segment.tag()
     }
 
+    /// Whether a segment is among the last that were written.
+    pub(super) fn is_recent(&self, generation: u64) -> bool {
+        const RECENT_BYTES: u64 = 1 << 30;
+        let newest = self.table.read().segments.last_key_value().map_or(generation, |(newest, _)| *newest);
+        newest.saturating_sub(generation) < RECENT_BYTES / self.settings.segment_bytes
+    }
+
     /// The error for a generation that is not loaded. It never existed, was retired, or is in an unreadable file.
     pub(super) fn missing(&self, generation: u64) -> ZoneError {
         let table = self.table.read();

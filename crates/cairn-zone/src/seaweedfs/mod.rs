@@ -120,24 +120,26 @@ impl SeaweedZone {
     /// # Errors
     /// [`ZoneError::Offline`] if no master responds, a volume has a TTL, or the cluster record is unavailable.
     /// [`ZoneError::Refused`] for invalid settings or a record that this version cannot read.
-    pub async fn open(opening: Opening) -> Result<Self, ZoneError> {
-        let Opening { environment, cluster, store, zone, incarnation, memory, settings } = opening;
-        if cluster.masters.is_empty() {
-            return Err(ZoneError::Refused("a SeaweedFS zone needs the address of a master".to_owned()));
-        }
-        if u32::try_from(settings.chunk_bytes_max).is_err() {
-            return Err(ZoneError::Refused(format!(
-                "a chunk size of {} bytes exceeds the limit of 4 GiB",
-                settings.chunk_bytes_max
-            )));
-        }
-        let core = Core::new(environment, &cluster, settings, memory, (store, zone, incarnation));
-        core.record_cache.load().await?;
-        let listing = core.volumes.list_cluster().await?;
-        if let Some((volume, _)) = listing.volumes.iter().find(|(_, volume)| volume.expires) {
-            return Err(ZoneError::Offline(format!("volume {volume} has a TTL, so SeaweedFS would expire the chunks in it")));
-        }
-        Ok(Self { core: Arc::new(core) })
+    pub fn open(opening: Opening) -> BoxFuture<'static, Result<Self, ZoneError>> {
+        Box::pin(async move {
+            let Opening { environment, cluster, store, zone, incarnation, memory, settings } = opening;
+            if cluster.masters.is_empty() {
+                return Err(ZoneError::Refused("a SeaweedFS zone needs the address of a master".to_owned()));
+            }
+            if u32::try_from(settings.chunk_bytes_max).is_err() {
+                return Err(ZoneError::Refused(format!(
+                    "a chunk size of {} bytes exceeds the limit of 4 GiB",
+                    settings.chunk_bytes_max
+                )));
+            }
+            let core = Core::new(environment, &cluster, settings, memory, (store, zone, incarnation));
+            core.record_cache.load().await?;
+            let listing = core.volumes.list_cluster().await?;
+            if let Some((volume, _)) = listing.volumes.iter().find(|(_, volume)| volume.expires) {
+                return Err(ZoneError::Offline(format!("volume {volume} has a TTL, so SeaweedFS would expire the chunks in it")));
+            }
+            Ok(Self { core: Arc::new(core) })
+        })
     }
 
     /// Changes the access. A zone opens with [`Access::Full`].
