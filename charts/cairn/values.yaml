@@ -73,6 +73,9 @@ clusters:
   # `required` keeps the zones' SeaweedFS pods, and the PostgreSQL instances, on different nodes. `preferred` lets them
   # share a node and is only for trials.
   antiAffinity: required
+  # Sets the sysctl `net.ipv4.tcp_slow_start_after_idle=0` in the pods of the gateways and of SeaweedFS. `auto` does so
+  # from Kubernetes 1.37. Before that, `true` needs the kubelets' `allowedUnsafeSysctls`.
+  keepTcpWindows: auto
   # The SeaweedFS clusters that the chart runs.
   seaweedfs:
     # SeaweedFS image. The start script and the probes need the BusyBox tools of the official image.

@@ -89,7 +89,7 @@ spec:
   {{- with .gateway.priorityClassName }}
   priorityClassName: {{ . }}
   {{- end }}
-  securityContext: {{- include "cairn.podSecurity" $root | nindent 4 }}
+  securityContext: {{- include "cairn.chunkPodSecurity" $root | nindent 4 }}
   {{- $selector := .gateway.nodeSelector }}
   {{- if $.zone }}{{ with $.zone.topologyZone }}
   {{- $selector = merge (dict "topology.kubernetes.io/zone" .) $selector }}

@@ -29,6 +29,16 @@ fsGroupChangePolicy: OnRootMismatch
 seccompProfile: {type: RuntimeDefault}
 {{- end }}
 
+{{/* For the pods that send chunks to other zones. The value is missing after an upgrade with --reuse-values. */}}
+{{- define "cairn.chunkPodSecurity" -}}
+{{ include "cairn.podSecurity" . }}
+{{- $keep := toString (dig "keepTcpWindows" "auto" .Values.clusters) }}
+{{- $isSafe := semverCompare ">=1.37.0-0" .Capabilities.KubeVersion.Version }}
+{{- if and (eq .Values.mode "clusters") (or (eq $keep "true") (and (eq $keep "auto") $isSafe)) }}
+sysctls: [{name: net.ipv4.tcp_slow_start_after_idle, value: "0"}]
+{{- end }}
+{{- end }}
+
 {{- define "cairn.containerSecurity" -}}
 allowPrivilegeEscalation: false
 readOnlyRootFilesystem: true

@@ -62,7 +62,7 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 60
-      securityContext: {{- include "cairn.podSecurity" $root | nindent 8 }}
+      securityContext: {{- include "cairn.chunkPodSecurity" $root | nindent 8 }}
       {{- $nodes := $weed.nodeSelector }}
       {{- with $zone.topologyZone }}{{ $nodes = merge (dict "topology.kubernetes.io/zone" .) $nodes }}{{ end }}
       {{- with $nodes }}

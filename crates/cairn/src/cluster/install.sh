@@ -218,6 +218,10 @@ if [ -e /etc/cairn/cairn.toml ] && ! cmp -s etc/cairn.toml /etc/cairn/cairn.toml
     cp -p /etc/cairn/cairn.toml /etc/cairn/cairn.toml.previous
 fi
 put etc/cairn.toml /etc/cairn/cairn.toml root 644
+install -d -m 755 /etc/sysctl.d
+put sysctl.conf /etc/sysctl.d/60-cairn.conf root 644
+sysctl --quiet --load /etc/sysctl.d/60-cairn.conf ||
+    echo "warning: cannot apply /etc/sysctl.d/60-cairn.conf. In a container, set it on the host. Until then, writes are slower." >&2
 for file in "$systemd"/cairn-volume-*.service; do
     if [ -e "$file" ] && ! echo "$services" | grep -q "^$(basename "$file" .service) "; then
         systemctl disable --quiet --now "${file##*/}"

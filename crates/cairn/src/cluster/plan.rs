@@ -19,6 +19,7 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
         let mut below = files.range(prefix.to_owned()..).take_while(|(path, _)| path.starts_with(prefix));
         below.any(|(path, text)| !output.has(path, text))
     };
+    let balancers = format!("use {directory}/haproxy-ZONE.cfg in a datacentre, and {directory}/haproxy.cfg elsewhere.");
     let mut steps = Vec::new();
     let mut reminder = String::new();
     let heading = if let Some(previous) = previous {
@@ -53,8 +54,8 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
                 steps.push(format!("On {}, wait until `{WAIT}` and `{DOCTOR}` succeed.", host.name));
             }
         }
-        if has_changed("haproxy.cfg") {
-            steps.push(format!("Install {directory}/haproxy.cfg on the load balancers, and reload them."));
+        if has_changed("haproxy") {
+            steps.push(format!("Update the load balancers, and reload them: {balancers}"));
         }
         if steps.is_empty() {
             return format!("{directory} is up to date. Finish any steps that an earlier run printed.\n{reminder}");
@@ -65,7 +66,7 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
         steps.extend(layout.hosts.iter().map(install));
         steps.push(format!("On any host, wait for the store: {WAIT} --timeout 5m"));
         steps.push(format!("Point the AWS tools at it: . {directory}/client/env"));
-        steps.push(format!("Put a load balancer in front of the gateways, with {directory}/haproxy.cfg."));
+        steps.push(format!("Put a load balancer in front of the gateways: {balancers}"));
         format!("Wrote {directory} for {} hosts. Next:", layout.hosts.len())
     };
     let lines = (1..).zip(steps).map(|(number, step)| format!("{number:3}. {step}\n"));

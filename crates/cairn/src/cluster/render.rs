@@ -15,6 +15,7 @@ use crate::config::values::{ParseError, error_at};
 /// The gateway's configuration file, in `/etc/cairn`.
 pub const GATEWAY_FILE: &str = "cairn.toml";
 const GATEWAY_TEMPLATE: &str = include_str!("templates/cairn.toml");
+const BALANCER_TEMPLATE: &str = include_str!("templates/haproxy.cfg");
 const VOLUME_SLOTS: &str = include_str!("../../../../charts/cairn/files/volume-slots.sh");
 const GATEWAY_UNIT: &str = include_str!("../../../../packaging/cairn.service");
 /// The gateways for which a new cluster has PostgreSQL connections, unless it starts with more.
@@ -109,13 +110,16 @@ pub fn all(layout: &ClusterFile, secrets: &Secrets, output: &Path) -> Result<Fil
     environment.add_global("secrets", Value::from(Serde(trimmed)));
     let render = |template, values: &Value| environment.render_str(template, values.clone());
     let client = output.join("client").display().to_string().replace('\'', r"'\''");
-    let shared = context! { client };
+    let shared = context! { client, site => () };
     let mut files = Files::from([
         (".gitignore".to_owned(), "*\n".to_owned()),
-        ("haproxy.cfg".to_owned(), render(include_str!("templates/haproxy.cfg"), &shared)?),
+        ("haproxy.cfg".to_owned(), render(BALANCER_TEMPLATE, &shared)?),
         ("client/env".to_owned(), render(include_str!("templates/env"), &shared)?),
         ("client/credentials".to_owned(), crate::root_key::text(&secrets.root_key)),
     ]);
+    for Host { zone, .. } in layout.first_hosts() {
+        files.insert(format!("haproxy-{zone}.cfg"), render(BALANCER_TEMPLATE, &context! { site => zone })?);
+    }
     if layout.tls {
         files.insert("client/ca.crt".to_owned(), secrets.get("ca.crt").to_owned());
     }
@@ -123,6 +127,7 @@ pub fn all(layout: &ClusterFile, secrets: &Secrets, output: &Path) -> Result<Fil
         let values = of_host(layout, host);
         let mut add = |path: &str, text: String| files.insert(format!("{HOSTS}/{}/{path}", host.name), text);
         add("install.sh", include_str!("install.sh").to_owned());
+        add("sysctl.conf", render(include_str!("templates/sysctl.conf"), &values)?);
         add("host.env", render(include_str!("templates/host.env"), &values)?);
         add(&format!("etc/{GATEWAY_FILE}"), render(GATEWAY_TEMPLATE, &values)?);
         for service in services(host) {

@@ -123,6 +123,13 @@ fn a_later_run_keeps_the_secrets_and_the_disks_and_says_what_to_restart() {
     assert!(!report.contains("restart") && !report.contains("gland-1"), "{report}");
     assert!(workstation.read("hosts/geneva-1/units/cairn-volume-3.service").contains("-port=8082 \\\n    -dir=/mnt/new/"));
     assert!(!workstation.path("hosts/h1/units/cairn-etcd.service").exists());
+    let preferred = |file: &str| -> Vec<String> {
+        let text = workstation.read(file);
+        let servers = text.lines().filter(|line| !line.contains(" backup")).filter_map(|line| line.strip_prefix("    server "));
+        servers.map(|server| server.split(' ').next().unwrap().to_owned()).collect()
+    };
+    assert_eq!(preferred("haproxy-gland.cfg"), ["gland-1"]);
+    assert_eq!(preferred("haproxy.cfg").len(), 4);
 
     let changed = format!("gateway_settings = 'log.access = \"all\"'\n{grown}");
     let report = workstation.run(&changed, false).unwrap();

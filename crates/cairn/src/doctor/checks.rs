@@ -45,6 +45,7 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
     match Foundation::of(&data, options) {
         Ok(Foundation::Clusters(settings)) => {
             findings.extend(clusters::all(&environment, &settings).await);
+            findings.extend(super::tcp::windows());
             findings.push(clock(&environment, &[]));
         }
         Ok(Foundation::Directories(locations, _)) => {

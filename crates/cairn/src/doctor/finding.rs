@@ -24,10 +24,10 @@ pub struct Finding {
     pub level: Level,
     /// The observation.
     pub found: String,
-    /// The consequence. Empty if the check passed.
+    /// The consequence. Empty if there is nothing to do.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub means: &'static str,
-    /// The next step. Empty if the check passed.
+    /// The next step. Empty if there is nothing to do.
     #[serde(rename = "do", skip_serializing_if = "str::is_empty")]
     pub remedy: &'static str,
 }
@@ -35,6 +35,11 @@ pub struct Finding {
 impl Finding {
     pub fn good(check: &'static str, found: impl Into<String>) -> Self {
         Self { check, level: Level::Good, found: found.into(), means: "", remedy: "" }
+    }
+
+    /// Advice on speed alone. It passes, so that it stops no script that waits for the doctor.
+    pub fn note(check: &'static str, found: impl Into<String>, means: &'static str, remedy: &'static str) -> Self {
+        Self { check, level: Level::Good, found: found.into(), means, remedy }
     }
 
     pub fn warning(check: &'static str, found: impl Into<String>, means: &'static str, remedy: &'static str) -> Self {

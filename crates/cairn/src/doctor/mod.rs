@@ -13,6 +13,7 @@ mod finding;
 mod headroom;
 mod master_key;
 pub mod redundancy;
+mod tcp;
 
 use std::fmt::Write as _;
 use std::io::Write as _;
