@@ -125,6 +125,14 @@ async fn an_overwritten_version_is_not_served() {
         partition.assert_serves_old_rows().await;
         assert_waits(read, "one standby has a newer version").await;
     }
+    for (number, behind) in (4..).zip([0, 1]) {
+        partition.heal().await;
+        partition.cut().await;
+        let _behind = Suspended::receiver_of(&standbys[behind]).await;
+        let _unseen = Suspended::on(&standbys[1 - behind], "application_name = 'tested'").await;
+        partition.overwrite(catalog, number).await.expect("a write");
+        assert_waits(partition.read("overwritten"), "the standby with the newer version does not respond").await;
+    }
 
     partition.heal().await;
     partition.cut().await;
