@@ -60,7 +60,8 @@ fn text(findings: &[Finding]) -> String {
     let mut text = String::new();
     for finding in findings {
         let level = match finding.level {
-            Level::Good => "good   ",
+            Level::Good if finding.remedy.is_empty() => "good   ",
+            Level::Good => "note   ",
             Level::Warning => "WARNING",
             Level::Problem => "PROBLEM",
         };

@@ -10,17 +10,17 @@ pub fn windows() -> Option<Finding> {
     Some(of_settings(setting("tcp_slow_start_after_idle")?.trim(), setting("tcp_congestion_control")?.trim()))
 }
 
-/// BBR ignores the setting.
 fn of_settings(slow_start: &str, algorithm: &str) -> Finding {
     let found = format!("net.ipv4.tcp_slow_start_after_idle is {slow_start}, and the congestion control is {algorithm}.");
     if slow_start == "0" || algorithm.starts_with("bbr") {
-        return Finding::good(CHECK, format!("Idle connections keep their TCP windows: {found}"));
+        let why = if slow_start == "0" { "" } else { " BBR ignores the setting." };
+        return Finding::good(CHECK, format!("Idle connections keep their TCP windows: {found}{why}"));
     }
     Finding::note(
         CHECK,
         format!("Idle connections lose their TCP windows: {found}"),
         "After a short pause, 1 MiB needs several more round trips to another datacentre.",
-        "Set net.ipv4.tcp_slow_start_after_idle = 0 on all hosts, in /etc/sysctl.d. On Kubernetes, set clusters.keepTcpWindows.",
+        "Set it to 0 on all hosts, in /etc/sysctl.d/60-cairn.conf. On Kubernetes, allow it and set clusters.keepTcpWindows=true.",
     )
 }
 
