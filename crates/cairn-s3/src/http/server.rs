@@ -83,8 +83,8 @@ impl Server {
                 let (stream, peer, slot) = match accepted {
                     Ok(accepted) => accepted,
                     Err(error) => {
-                        // The process is out of file descriptors, or the connection died in the queue. Back off so that others can
-                        // close.
+                        // The process is out of file descriptors, or the connection died in the queue. Back off so that others
+                        // can close.
                         tracing::warn!(%error, "could not accept a connection");
                         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
                         continue;
