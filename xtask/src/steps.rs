@@ -304,6 +304,14 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "round-trips",
+        what: "every S3 operation stays within its budget of round trips to the catalog",
+        needs: e2e::own_servers::TOOLS,
+        minutes_max: 15,
+        run: e2e::own_servers::round_trips,
+        ..SUITE
+    },
+    Step {
         name: "second-faults",
         what: "bad sectors, lost zones, full and unmounted disks: no last copy is given up, and no loss is reported as healthy",
         needs: e2e::own_servers::TOOLS,

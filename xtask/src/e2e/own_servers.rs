@@ -34,6 +34,11 @@ pub fn catalog_copies(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, "tests/catalog_copies", "test*.py", &[])
 }
 
+/// Counts the round trips of every S3 operation.
+pub fn round_trips(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    run(context, "tests/round_trips", "test*.py", &[])
+}
+
 /// Gives embedded stores a second fault, and checks what they keep and what they report.
 pub fn second_faults(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, "tests/faults", "suite.py", &[])
@@ -147,7 +152,9 @@ fn run(context: &mut Context<'_>, tests: &str, pattern: &str, on_path: &[&Tool])
         .env("PATH", std::env::join_paths(programs.chain(["/usr/bin".into(), "/bin".into()]))?)
         .env(
             "PYTHONPATH",
-            std::env::join_paths(["tests/catalog_copies", "tests/imports"].map(|path| workspace.root().join(path)))?,
+            std::env::join_paths(
+                [tests, "tests/catalog_copies", "tests/imports", "tests/changes"].map(|path| workspace.root().join(path)),
+            )?,
         )
         .env("HOME", &directory)
         .env("AWS_EC2_METADATA_DISABLED", "true")
