@@ -25,6 +25,8 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 BUCKET = f"continuity-{os.urandom(4).hex()}"
 KEYS = ["shared/a", "shared/b", "shared/c"]
+# These change so rarely that the standbys can serve some of their reads (P10).
+CALM_KEYS = ["calm/a", "calm/b", "calm/c"]
 IMAGE = os.urandom(100_000)
 INTERVAL_SECONDS = 0.2
 DEADLINE = time.monotonic() + 1200
@@ -33,7 +35,7 @@ NO_RETRIES = Config(retries={"total_max_attempts": 1}, connect_timeout=2, read_t
 MARKER = Path(sys.argv[1])
 
 ticks = itertools.count(1)
-history: dict[str, list[dict[str, Any]]] = {key: [] for key in KEYS}
+history: dict[str, list[dict[str, Any]]] = {key: [] for key in KEYS + CALM_KEYS}
 values_by_etag: dict[str, int] = {}
 written: dict[str, bytes] = {}
 failures: list[str] = []
@@ -82,6 +84,22 @@ def slowest(s3: Any, request: Callable[[Any], None]) -> float:
     return longest
 
 
+def longest_wait(s3: Any) -> float:
+    """Reads two old objects from one gateway, and returns the longest time until it had both."""
+    longest, began = 0.0, time.monotonic()
+    while is_running():
+        try:
+            get_image(s3)
+            assert s3.get_object(Bucket=BUCKET, Key="parts", Range="bytes=1000-1999")["Body"].read() == IMAGE[1000:2000]
+        except (BotoCoreError, ClientError):
+            time.sleep(INTERVAL_SECONDS)
+            continue
+        longest = max(longest, time.monotonic() - began)
+        time.sleep(INTERVAL_SECONDS / 2)
+        began = time.monotonic()
+    return round(max(longest, time.monotonic() - began), 2)
+
+
 def flood(s3: Any, number: int) -> None:
     while is_running():
         try:
@@ -90,14 +108,19 @@ def flood(s3: Any, number: int) -> None:
             time.sleep(INTERVAL_SECONDS)
 
 
-def read(s3: Any, key: str) -> int:
-    begun, kind = next(ticks), random.choice(["get", "head", "list"])
-    if kind == "get":
-        value = int(s3.get_object(Bucket=BUCKET, Key=key)["Body"].read())
-    elif kind == "head":
-        value = values_by_etag[s3.head_object(Bucket=BUCKET, Key=key)["ETag"]]
-    else:
-        value = values_by_etag[s3.list_objects_v2(Bucket=BUCKET, Prefix=key)["Contents"][0]["ETag"]]
+def read(s3: Any, key: str) -> int | None:
+    begun, kind = next(ticks), random.choice(["get", "head", "list"] if key in KEYS else ["get", "head"])
+    value: int | None = None
+    try:
+        if kind == "get":
+            value = int(s3.get_object(Bucket=BUCKET, Key=key)["Body"].read())
+        elif kind == "head":
+            value = values_by_etag[s3.head_object(Bucket=BUCKET, Key=key)["ETag"]]
+        else:
+            value = values_by_etag[s3.list_objects_v2(Bucket=BUCKET, Prefix=key)["Contents"][0]["ETag"]]
+    except ClientError as error:
+        if error.response["Error"]["Code"] not in ("NoSuchKey", "404"):
+            raise
     history[key].append({"kind": "read", "begun": begun, "ended": next(ticks), "value": value})
     return value
 
@@ -117,14 +140,25 @@ def write(s3: Any, key: str, expected: int | None) -> None:
     entry["ended"] = next(ticks)
 
 
-def record(s3: Any, writes: bool) -> None:
+def delete(s3: Any, key: str) -> None:
+    entry = {"kind": "write", "begun": next(ticks), "value": None}
+    history[key].append(entry)
+    s3.delete_object(Bucket=BUCKET, Key=key)
+    entry["ended"] = next(ticks)
+
+
+def record(s3: Any, keys: list[str], share_of_writes: float) -> None:
     while is_running():
-        key = random.choice(KEYS)
+        key = random.choice(keys)
         try:
             # The read comes first, so that a dead gateway adds only one write with an unknown outcome.
-            seen = read(s3, key)
-            if writes:
+            seen, writes = read(s3, key), random.random() < share_of_writes
+            if writes and key in KEYS:
                 write(s3, key, random.choice([seen, None]))
+            elif writes and seen is not None and random.random() < 0.3:
+                delete(s3, key)
+            elif writes:
+                write(s3, key, None)
         except ClientError as error:
             assert error.response["ResponseMetadata"]["HTTPStatusCode"] >= 500, error
         except BotoCoreError:
@@ -136,7 +170,10 @@ def main(flood_threads: int, gateways: list[str]) -> None:
     s3 = boto3.client("s3")
     s3.create_bucket(Bucket=BUCKET)
     s3.put_object(Bucket=BUCKET, Key="image", Body=IMAGE)
-    for key in KEYS:
+    upload = {"Bucket": BUCKET, "Key": "parts", "UploadId": s3.create_multipart_upload(Bucket=BUCKET, Key="parts")["UploadId"]}
+    part = {"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=IMAGE)["ETag"]}
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+    for key in history:
         write(s3, key, None)
     requests = {"get": get_image, "list": list_image, "put": put_new}
     stock = [(name, boto3.client("s3")) for name in requests for _ in gateways]
@@ -148,9 +185,11 @@ def main(flood_threads: int, gateways: list[str]) -> None:
     for client in [flooding, *direct, *(client for _, client in stock)]:
         client.meta.events.register("response-received.s3", note_slow_down)
     MARKER.touch()
-    with ThreadPoolExecutor(len(stock) + 2 * len(direct) + flood_threads) as pool:
+    with ThreadPoolExecutor(len(stock) + (3 + len(CALM_KEYS)) * len(direct) + flood_threads) as pool:
         timed = [(name, pool.submit(slowest, client, requests[name])) for name, client in stock]
-        others = [pool.submit(record, client, writes) for client in direct for writes in (True, False)]
+        waits = [pool.submit(longest_wait, client) for client in direct]
+        others = [pool.submit(record, client, KEYS, share) for client in direct for share in (1, 0)]
+        others += [pool.submit(record, client, [key], 0.03) for client in direct for key in CALM_KEYS]
         others += [pool.submit(flood, flooding, number) for number in range(flood_threads)]
         for task in others:
             task.result()
@@ -158,9 +197,9 @@ def main(flood_threads: int, gateways: list[str]) -> None:
     with ThreadPoolExecutor(8) as pool:
         bodies = pool.map(lambda key: s3.get_object(Bucket=BUCKET, Key=key)["Body"].read(), written)
         assert all(body == expected for body, expected in zip(bodies, written.values(), strict=True))
-    keys = [{"last": read(s3, key), "requests": history[key]} for key in KEYS]
+    keys = [{"last": read(s3, key), "requests": history[key]} for key in history]
     report = {"pauses": pauses, "failures": failures, "slowed": Counter(slowed), "verified": len(written), "keys": keys}
-    print(json.dumps(report))
+    print(json.dumps(report | {"waits": [task.result() for task in waits]}))
 
 
 if __name__ == "__main__":

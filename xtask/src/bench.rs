@@ -10,6 +10,7 @@ mod catalog;
 mod clusters;
 mod compaction;
 mod console;
+mod idle;
 mod lifecycle;
 mod machine;
 mod page_cache;
@@ -19,7 +20,9 @@ mod round_trips;
 mod size;
 mod subject;
 mod targets;
+mod traffic;
 mod variants;
+mod workloads;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -102,8 +105,17 @@ pub struct Arguments {
     clusters: bool,
     /// Send the requests with minio-go through the load balancer, and compare with SeaweedFS 4.18 and 4.48. It measures put and
     /// get at 4k, 256k, 1m and 10m. The client reads at random what it has just written.
-    #[arg(long, requires = "clusters", conflicts_with_all = ["recent_seaweedfs", "unsigned"])]
+    #[arg(long, requires = "clusters", group = "lab", conflicts_with_all = ["recent_seaweedfs", "unsigned"])]
     balancer: bool,
+    /// Run DuckDB, the AWS CLI, restic and reads of ranges through the load balancer.
+    #[arg(long, requires = "clusters", group = "lab", conflicts_with_all = ["only", "json"])]
+    workloads: bool,
+    /// Measure the round trips of a PUT after a pause, on a link that delays packets. No peer is measured.
+    #[arg(long, requires = "clusters", group = "lab", conflicts_with_all = ["only", "json"])]
+    idle: bool,
+    /// Measure the bytes between datacentres for each byte that is written, read, converted or rebuilt. No peer is measured.
+    #[arg(long, requires = "clusters", group = "lab", conflicts_with_all = ["only", "json"])]
+    traffic: bool,
     /// Run both labs on a SeaweedFS that syncs its index with each write, and set `skip_index_sync`. It is built first.
     #[arg(long, requires = "clusters", conflicts_with = "write")]
     recent_seaweedfs: bool,
@@ -112,7 +124,8 @@ pub struct Arguments {
     #[arg(long, value_name = "VERSIONS", value_delimiter = ',', value_parser = clap::value_parser!(u64).range(200_000..))]
     #[arg(conflicts_with_all = ["size", "compaction", "clusters", "lifecycle", "long", "previous"])]
     catalog: Vec<u64>,
-    /// Write the table and the machine description between the markers in docs/reference/performance.md.
+    /// Write the table and the machine description between the markers in docs/reference/performance.md, or in
+    /// docs/operations/sizing.md for --traffic.
     #[arg(long)]
     write: bool,
 }
@@ -151,6 +164,15 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     }
     if arguments.balancer {
         return balancer::run(context, arguments);
+    }
+    if arguments.workloads {
+        return workloads::run(context, arguments);
+    }
+    if arguments.idle {
+        return idle::run(context, arguments);
+    }
+    if arguments.traffic {
+        return traffic::run(context, arguments);
     }
     if arguments.clusters {
         return clusters::run(context, arguments);
@@ -199,11 +221,16 @@ fn conclude(
     if arguments.write {
         let section = match arguments {
             Arguments { balancer: true, .. } => "balancer",
+            Arguments { workloads: true, .. } => "workloads",
+            Arguments { idle: true, .. } => "idle",
+            Arguments { traffic: true, .. } => "traffic",
+            Arguments { previous: Some(_), .. } => "release",
             Arguments { clusters: true, .. } => "clusters",
             Arguments { catalog, .. } if !catalog.is_empty() => "catalog",
             _ => "bench",
         };
-        report::write_between_markers(&workspace.root().join("docs/reference/performance.md"), section, markdown)?;
+        let page = if arguments.traffic { "docs/operations/sizing.md" } else { "docs/reference/performance.md" };
+        report::write_between_markers(&workspace.root().join(page), section, markdown)?;
     }
     for target in missed {
         println!("missed: {target}");

@@ -19,6 +19,9 @@ const CHECKER_STACK_BYTES: usize = 256 << 20;
 pub struct Report {
     /// The slowest request of each kind, in seconds.
     pub pauses: BTreeMap<String, f64>,
+    /// The longest wait for an old object at each gateway, in seconds.
+    #[serde(default)]
+    pub waits: Vec<f64>,
     pub failures: Vec<String>,
     /// The attempts that got `SlowDown`, by operation.
     #[serde(default)]
@@ -29,7 +32,8 @@ pub struct Report {
 
 #[derive(Deserialize)]
 struct History {
-    last: u64,
+    /// `None` for a deleted key.
+    last: Option<u64>,
     requests: Vec<Request>,
 }
 
@@ -38,7 +42,8 @@ struct Request {
     kind: Kind,
     begun: u64,
     ended: Option<u64>,
-    value: u64,
+    /// `None` for a deletion, and for a read that found no object.
+    value: Option<u64>,
     expected: Option<u64>,
 }
 
@@ -68,8 +73,8 @@ impl History {
         let operation = |request: &Request| {
             let condition = request.expected.map_or(Condition::Always, Condition::IfIs);
             let action = match request.kind {
-                Kind::Read => Action::Saw(Some(request.value)),
-                Kind::Write => Action::Put(condition, request.value),
+                Kind::Read => Action::Saw(request.value),
+                Kind::Write => request.value.map_or(Action::Delete, |value| Action::Put(condition, value)),
                 Kind::Refused => Action::PutRefused(condition),
             };
             Operation { begun: request.begun, ended: request.ended, action, version: None }
@@ -77,7 +82,7 @@ impl History {
         let mut operations: Vec<_> = self.requests.iter().map(operation).collect();
         // The search is fastest if it tries writes with an unknown outcome last.
         operations.sort_by_key(|operation| operation.ended.unwrap_or(u64::MAX));
-        let last = vec![Version { id: None, content: Content::Value(self.last) }];
+        let last = Vec::from_iter(self.last.map(|value| Version { id: None, content: Content::Value(value) }));
         let checker = std::thread::Builder::new().stack_size(CHECKER_STACK_BYTES);
         let result = checker.spawn(move || model::explain(&Vec::new(), &operations, &last, false))?.join();
         result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map_err(|history| anyhow!(history))

@@ -12,6 +12,7 @@ pub mod guard;
 mod http;
 pub mod life;
 pub mod namespaces;
+mod packets;
 pub mod plan;
 pub mod stack;
 mod status;
@@ -30,7 +31,7 @@ use crate::steps::Context;
 use crate::workspace::Workspace;
 use life::Lab;
 pub use namespaces::are_possible;
-use plan::{Name, Place, Zone, ports};
+use plan::{Link, Name, Place, Zone, ports};
 use stack::{Programs, Shape};
 pub use suite::{NEEDS as TRIAL_NEEDS, hosts, run as trial};
 
@@ -125,6 +126,8 @@ enum Task {
     Wire {
         #[arg(long)]
         round_trip_ms: u64,
+        #[arg(long, value_enum)]
+        link: Link,
     },
     /// Remove labs when standard input closes.
     #[command(hide = true)]
@@ -192,7 +195,7 @@ pub fn run(workspace: anyhow::Result<Workspace>, arguments: Arguments) -> anyhow
                 );
             }
         }
-        Task::Wire { round_trip_ms } => wire::run(&name, round_trip_ms)?,
+        Task::Wire { round_trip_ms, link } => wire::run(&name, round_trip_ms, link)?,
         Task::Guard { labs } => guard::run(&labs)?,
     }
     Ok(ExitCode::SUCCESS)
@@ -240,6 +243,7 @@ fn up(workspace: &Workspace, name: &Name, shape: Shape) -> anyhow::Result<()> {
 
 /// Makes the proxy drop responses that contain this text, in which `\0` is a zero byte.
 fn lose(lab: &Lab, port: u16, text: &str, times: u64) -> anyhow::Result<()> {
+    anyhow::ensure!(lab.shape().link == Link::Proxy, "only the proxy can drop responses: start the lab without --link packets");
     let bytes = text.replace("\\0", "\0").into_bytes();
     let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     wire::ask(lab.name(), &format!("lose {port} {} {times}", hex.concat())).map(drop)

@@ -1,9 +1,10 @@
-// The client of `cargo xtask bench --clusters --balancer`: minio-go with its default settings. It takes the options of
+// The stock client of `cargo xtask bench --clusters`: minio-go with its default settings. It takes the options of
 // cairn-load, prints the same line of JSON and verifies every byte that it reads.
 package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -40,6 +41,9 @@ var (
 	first       = flag.Int("first", 0, "the number of the first object to write")
 	objects     = flag.Int("objects", 1, "the number of existing objects, or the maximum to write")
 	size        = flag.Int("bytes", 4096, "the size of each object")
+	partSize    = flag.Uint64("part-bytes", 0, "the size of each part of an upload, instead of the default")
+	rangeSize   = flag.Int("range-bytes", 0, "read a random range of this size, instead of the whole object")
+	class       = flag.String("storage-class", "", "the storage class of new objects")
 	connections = flag.Int("connections", 1, "the number of requests in flight")
 	seconds     = flag.Float64("seconds", 3600, "stop starting requests after this many seconds")
 )
@@ -73,13 +77,22 @@ func (l *load) put(ctx context.Context, _ []byte) error {
 		return errDone
 	}
 	key, body := l.object(*first + index)
-	_, err := l.client.PutObject(ctx, *bucket, key, bytes.NewReader(body), int64(len(body)), minio.PutObjectOptions{})
+	options := minio.PutObjectOptions{PartSize: *partSize, StorageClass: *class}
+	_, err := l.client.PutObject(ctx, *bucket, key, bytes.NewReader(body), int64(len(body)), options)
 	return err
 }
 
 func (l *load) get(ctx context.Context, buffer []byte) error {
 	key, expected := l.object(rand.IntN(*objects))
-	object, err := l.client.GetObject(ctx, *bucket, key, minio.GetObjectOptions{})
+	var options minio.GetObjectOptions
+	if *rangeSize > 0 {
+		start := rand.IntN(*size - *rangeSize)
+		expected = expected[start:][:*rangeSize]
+		if err := options.SetRange(int64(start), int64(start+*rangeSize-1)); err != nil {
+			return err
+		}
+	}
+	object, err := l.client.GetObject(ctx, *bucket, key, options)
 	if err != nil {
 		return err
 	}
@@ -144,7 +157,7 @@ func run(send request) map[string]any {
 		"requests":        len(latencies),
 		"failed":          failed,
 		"first_failure":   firstFailure,
-		"bytes":           len(latencies) * *size,
+		"bytes":           len(latencies) * cmp.Or(*rangeSize, *size),
 		"seconds":         elapsed.Seconds(),
 		"p50_us":          percentile(latencies, 50).Microseconds(),
 		"p99_us":          percentile(latencies, 99).Microseconds(),

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
+use super::machine::Machine;
 use super::peers::Peer;
 use super::report::Results;
 use super::round_trips::RoundTrips;
@@ -20,7 +21,7 @@ use crate::lab::component::{self, Home};
 use crate::lab::guard::Guard;
 use crate::lab::life::{self, Lab};
 use crate::lab::plan::{Name, Place, Zone, ports};
-use crate::lab::stack::{self, Programs, Shape, Stack, patroni, seaweedfs};
+use crate::lab::stack::{self, Programs, Shape, Stack, gateway, patroni, seaweedfs};
 use crate::lab::{database, namespaces};
 use crate::provision::{SEAWEEDFS_LARGE_DISK, SEAWEEDFS_RECENT, Tool};
 use crate::steps::Context;
@@ -29,6 +30,7 @@ use crate::steps::Context;
 const ROUND_TRIP_MS: u64 = 5;
 /// The time that a service gets to finish background work. A lab is never idle.
 const SETTLE: Duration = Duration::from_millis(300);
+const CONVERSION_SECONDS_MAX: u64 = 600;
 
 /// One S3 gateway of a lab. The client uses no load balancer.
 pub struct Gateway {
@@ -39,67 +41,102 @@ pub struct Gateway {
     pub client: Zone,
 }
 
+/// The labs of one benchmark. They are removed however this process ends.
+pub struct Labs {
+    names: Vec<Name>,
+    started: usize,
+    weed: &'static Tool,
+    machine: Machine,
+    _guard: Guard,
+}
+
+impl Labs {
+    /// Installs the tools, and removes the leftovers of these labs.
+    pub fn new(context: &mut Context<'_>, names: &[&str], arguments: &Arguments) -> anyhow::Result<Self> {
+        let weed = if arguments.recent_seaweedfs { &SEAWEEDFS_RECENT } else { &SEAWEEDFS_LARGE_DISK };
+        for tool in Programs::TOOLS.iter().copied().chain([weed]) {
+            tool.provide(context).with_context(|| format!("cannot install {}", tool.name))?;
+        }
+        let names: Vec<Name> = names.iter().map(|name| name.parse()).collect::<anyhow::Result<_>>()?;
+        names.iter().try_for_each(|name| life::remove(name).map(drop))?;
+        let scratch = context.workspace.target().join("bench");
+        crate::e2e::fresh_directory(&scratch)?;
+        let machine = machine::describe(&scratch)?;
+        println!("{machine}");
+        Ok(Self { _guard: Guard::of(&names)?, names, started: 0, weed, machine })
+    }
+
+    /// Starts the next lab.
+    pub fn bring_up(&mut self, context: &Context<'_>, shape: Shape) -> anyhow::Result<Lab> {
+        let name = self.names.get(self.started).context("the benchmark has named too few labs")?;
+        self.started += 1;
+        let programs = Programs { weed: self.weed.program(&context.workspace.tools()), ..Programs::of(context) };
+        let (mut say, logs) = (|line: &str| println!("{line}"), context.workspace.logs().join("bench-lab"));
+        let lab = Lab::up(name, Shape { gateways_later: true, ..shape }, &programs, &logs, &mut say)?;
+        if lab.shape().stack == Stack::SeaweedFs {
+            // The filer connects to one PostgreSQL server and does not follow a failover.
+            let primary = database::primary(name)?;
+            for zone in Zone::ALL {
+                let directory = component::directory(name, Home::Zone(zone), seaweedfs::FILER);
+                std::fs::write(directory.join("filer.toml"), filer_configuration(primary))
+                    .context("the filer's configuration")?;
+            }
+        }
+        lab.start_gateways(&mut say)?;
+        Ok(lab)
+    }
+
+    /// Removes the labs, and returns a table with the description of its run.
+    pub fn finish(self, arguments: &Arguments, table: &str) -> anyhow::Result<String> {
+        self.names.iter().try_for_each(|name| life::remove(name).map(drop))?;
+        let rounds = if arguments.traffic { String::new() } else { format!("Medians of {} rounds. ", arguments.rounds) };
+        Ok(format!("{rounds}{}.\n\n{table}", self.machine))
+    }
+}
+
 /// Runs the benchmark.
 pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let cases = cases::select(&arguments.only, &arguments.connections)?;
-    let weed = if arguments.recent_seaweedfs { &SEAWEEDFS_RECENT } else { &SEAWEEDFS_LARGE_DISK };
-    for tool in Programs::TOOLS.iter().copied().chain([weed]) {
-        tool.provide(&mut context).with_context(|| format!("cannot install {}", tool.name))?;
-    }
-    let names: Vec<Name> = ["benchcairn", "benchstock"].into_iter().map(str::parse).collect::<anyhow::Result<_>>()?;
-    for name in &names {
-        life::remove(name)?;
-    }
-    let guard = Guard::of(&names)?;
-    let scratch = context.workspace.target().join("bench");
-    crate::e2e::fresh_directory(&scratch)?;
-    let machine = machine::describe(&scratch)?;
-    println!("{machine}");
-    let mut results = Results::new(machine, vec![Peer::Cairn, Peer::SeaweedFs]);
+    let mut labs = Labs::new(&mut context, &["benchcairn", "benchstock"], arguments)?;
+    let mut results = Results::new(labs.machine.clone(), vec![Peer::Cairn, Peer::SeaweedFs]);
     let mut subjects = Vec::new();
-    for (peer, name) in [Peer::Cairn, Peer::SeaweedFs].into_iter().zip(&names) {
-        let lab = bring_up(&context, peer, name, weed, arguments.recent_seaweedfs)?;
+    for peer in [Peer::Cairn, Peer::SeaweedFs] {
+        let lab = labs.bring_up(&context, shape(peer, arguments))?;
         // Two of three datacentres have no primary, and they are the slower ones.
-        let zone = database::primary(name)?.others().next().context("the lab has one datacentre")?;
+        let zone = database::primary(lab.name())?.others().next().context("the lab has one datacentre")?;
         subjects.push(Subject::new(&mut context, Gateway { peer, lab, zone, client: zone }, arguments)?);
     }
     for round in 0..arguments.rounds {
         subject::run_round(&mut context, &mut subjects, &cases, round, &mut results)?;
     }
     subjects.retain(|subject| subject.endpoint.peer == Peer::Cairn);
-    life::remove(&names[1])?;
+    life::remove(&labs.names[1])?;
     let round_trips = RoundTrips::measure(&mut context, &mut subjects[0], &cases, arguments.rounds)?;
-    life::remove(&names[0])?;
-    drop(guard);
+    life::remove(&labs.names[0])?;
     let (mut json, mut missed) = (results.json(), targets::missed(&results, targets::in_the_lab));
     json["round_trips"] = round_trips.json();
     missed.extend(round_trips.missed());
     conclude(context.workspace, arguments, &format!("{}\n{}", results.markdown(), round_trips.markdown()), &json, &missed)
 }
 
-fn bring_up(context: &Context<'_>, peer: Peer, name: &Name, weed: &Tool, skip_index_sync: bool) -> anyhow::Result<Lab> {
+/// The lab of either system.
+pub fn shape(peer: Peer, arguments: &Arguments) -> Shape {
     let stack = if peer == Peer::Cairn { Stack::Cairn } else { Stack::SeaweedFs };
-    let shape = Shape {
-        stack,
-        round_trip_ms: ROUND_TRIP_MS,
-        gateways_later: true,
-        filer_on_postgresql: true,
-        skip_index_sync,
-        ..Shape::default()
-    };
-    let programs = Programs { weed: weed.program(&context.workspace.tools()), ..Programs::of(context) };
-    let mut say = |line: &str| println!("{line}");
-    let lab = Lab::up(name, shape, &programs, &context.workspace.logs().join("bench-lab"), &mut say)?;
-    if peer == Peer::SeaweedFs {
-        // The filer connects to one PostgreSQL server and does not follow a failover.
-        let primary = database::primary(name)?;
-        for zone in Zone::ALL {
-            let directory = component::directory(name, Home::Zone(zone), seaweedfs::FILER);
-            std::fs::write(directory.join("filer.toml"), filer_configuration(primary)).context("the filer's configuration")?;
-        }
-    }
-    lab.start_gateways(&mut say)?;
-    Ok(lab)
+    let skip_index_sync = arguments.recent_seaweedfs;
+    Shape { stack, round_trip_ms: ROUND_TRIP_MS, filer_on_postgresql: true, skip_index_sync, ..Shape::default() }
+}
+
+/// Converts the objects of a storage class, which have this size in all.
+pub fn erasure_code(context: &Context<'_>, lab: &Lab, class: &str, bytes: u64) -> anyhow::Result<()> {
+    let admin = |words: &[&str]| gateway::administer(&context.cairn(), &gateway::data(lab.name(), Zone::Geneva), words);
+    admin(&["storage-class", "set", class, "--layout", "erasure-coded", "--accept-shared-disks"])?;
+    life::wait_until("the objects are erasure-coded", CONVERSION_SECONDS_MAX, || {
+        let classes = admin(&["storage-class", "list"])?;
+        let found = classes["items"].as_array().into_iter().flatten().find(|item| item["name"] == class);
+        ensure!(found.is_some_and(|item| item["usage"]["erasureCodedBytes"] == bytes), "{found:?}");
+        Ok(())
+    })
+    .map(drop)
 }
 
 /// The settings from `weed scaffold -config=filer`.
@@ -164,12 +201,20 @@ impl Endpoint for Gateway {
 
 /// A load generator that runs in one of a lab's networks.
 pub fn load_command(lab: &Name, place: Place, program: &Path, endpoint: SocketAddrV4) -> Command {
+    let mut command = client_command(lab, place, program);
+    command.args(["--endpoint", &endpoint.to_string()]);
+    command
+}
+
+/// A program that runs in one of a lab's networks, with the root key.
+pub fn client_command(lab: &Name, place: Place, program: &Path) -> Command {
     let mut command = Command::new("nsenter");
+    // The lab has no route to a proxy.
+    command.env("no_proxy", "*").env("NO_PROXY", "*");
     command
         .arg(format!("--net={}", namespaces::path(&lab.namespace(place)).display()))
         .arg("--")
         .arg(program)
-        .args(["--endpoint", &endpoint.to_string()])
         .env("AWS_ACCESS_KEY_ID", stack::ACCESS_KEY_ID)
         .env("AWS_SECRET_ACCESS_KEY", stack::SECRET_ACCESS_KEY);
     command

@@ -15,7 +15,7 @@ const SYNCS: usize = 300;
 const BLOCK_BYTES: usize = 4096;
 
 /// The machine that a benchmark ran on.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Machine {
     cores: usize,
     disk: String,

@@ -93,8 +93,8 @@ impl<'run, E: Endpoint> Subject<'run, E> {
             self.fill(context, &prefix, bytes, objects)?;
         }
         if matches!(kind, Kind::Get | Kind::Mixed) {
-            // A cache may admit data only at its second read.
-            for _ in 0..2 {
+            // A cache may admit data only at its fourth read.
+            for _ in 0..4 {
                 self.prepare(context, &words(&format!("get-each {data} --connections 16")))?;
             }
         }

@@ -19,7 +19,7 @@ pub fn on_one_machine(peer: Peer, operation: Operation) -> Vec<Target> {
     let is_smallest_or_largest = [4 * KIB, 10 * MIB].contains(&operation.bytes);
     match (peer, operation.kind) {
         (Peer::MinIo, _) if operation == LARGE_PUT => vec![Target::CpuAtMost(1.25)],
-        (Peer::Previous, _) => vec![Target::RateAtLeast(if operation == LARGE_PUT { 1.0 } else { 0.9 })],
+        (Peer::Previous, _) => vec![Target::RateAtLeast(0.95)],
         (Peer::Variant(Variant::SseS3), Kind::Put | Kind::Get) if is_smallest_or_largest => vec![Target::RateAtLeast(0.85)],
         _ => Vec::new(),
     }

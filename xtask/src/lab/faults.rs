@@ -7,10 +7,11 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::Signal;
 
-use super::component::{Component, Home, State};
+use super::component::{self, Component, Home, State};
 use super::life::{Lab, signal};
 use super::namespaces;
 use super::plan::{Place, Zone};
+use super::stack::seaweedfs;
 use crate::clock;
 
 /// Timeout for all processes of a datacentre to exit or stop.
@@ -51,7 +52,7 @@ impl Lab {
     pub fn heal(&self, zone: Zone) -> anyhow::Result<()> {
         namespaces::refuse_clients(self.name(), Place::Zone(zone), false)?;
         if namespaces::is_cut(self.name(), Place::Zone(zone))? {
-            namespaces::reconnect(self.name(), Place::Zone(zone))?;
+            namespaces::reconnect(self.name(), Place::Zone(zone), self.shape().link)?;
         }
         for process in namespaces::processes(&self.name().namespace(Place::Zone(zone)))? {
             signal(process, Signal::CONT);
@@ -65,6 +66,19 @@ impl Lab {
             }
         }
         Ok(())
+    }
+
+    /// Restarts a datacentre's SeaweedFS with empty disks.
+    pub fn erase_seaweedfs(&self, zone: Zone) -> anyhow::Result<()> {
+        let names: Vec<_> =
+            seaweedfs::volume_servers(self.shape()).map(|(name, _)| name).chain([seaweedfs::MASTER.to_owned()]).collect();
+        for name in &names {
+            self.kill(zone, Some(name))?;
+        }
+        for name in &names {
+            crate::e2e::fresh_directory(&component::directory(self.name(), Home::Zone(zone), name).join("data"))?;
+        }
+        self.heal(zone)
     }
 
     /// Repeats a signal until it has taken effect on all processes.

@@ -89,7 +89,7 @@ impl Lab {
     }
 
     fn start(name: &Name, shape: Shape, programs: &Programs, say: &mut dyn FnMut(&str)) -> anyhow::Result<Self> {
-        namespaces::make(name)?;
+        namespaces::make(name, shape.link)?;
         let components = stack::components(name, &shape, programs)?;
         let lab = Self { name: name.clone(), record: Record { version: RECORD_VERSION, shape, components } };
         let text = serde_json::to_string_pretty(&lab.record).context("cannot serialize the lab's description")?;

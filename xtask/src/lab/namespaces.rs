@@ -3,7 +3,8 @@
 //!
 //! The link leads to a *border*: a namespace in which the addresses of the other networks are local. Traffic for another network
 //! arrives there, and the [`super::wire`] proxy forwards it from the destination's border. Each network therefore has one address
-//! for all peers, services are unaware of the proxy, and latency can be added on a kernel without `netem`.
+//! for all peers, services are unaware of the proxy, and latency can be added on a kernel without `netem`. With
+//! [`Link::Packets`], a border instead routes those addresses to [`super::packets`].
 //!
 //! A partition happens in the kernel: the link goes down at the border, and the network's address is removed from the other
 //! borders. Packets then vanish in both directions, as on a broken fibre. When the link returns, connections that have not timed
@@ -19,7 +20,7 @@ use std::process::Command;
 use anyhow::{Context as _, bail, ensure};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use super::plan::{Name, Place};
+use super::plan::{Link, Name, Place};
 use crate::process::capture;
 
 /// The directory in which iproute2 names namespaces.
@@ -52,7 +53,7 @@ pub fn are_possible() -> anyhow::Result<()> {
 ///
 /// # Errors
 /// If one cannot be created. Those created so far remain.
-pub fn make(lab: &Name) -> anyhow::Result<()> {
+pub fn make(lab: &Name, link: Link) -> anyhow::Result<()> {
     for place in Place::ALL {
         let (inside, border) = (lab.namespace(place), lab.border_namespace(place));
         ip(&["netns", "add", &inside])?;
@@ -69,9 +70,13 @@ pub fn make(lab: &Name) -> anyhow::Result<()> {
             ip(&["-n", namespace, "link", "set", device, "address", own_hardware, "up"])?;
             ip(&["-n", namespace, "address", "add", &format!("{own}/24"), "dev", device])?;
             ip(&["-n", namespace, "neighbour", "replace", peer, "lladdr", peer_hardware, "nud", "permanent", "dev", device])?;
-            // A border must drop packets for other addresses, whatever the machine's default is.
-            within(namespace, || std::fs::write("/proc/sys/net/ipv4/ip_forward", "0"))?
-                .with_context(|| format!("forwarding cannot be switched off in {namespace}"))?;
+            // For the proxy, a border must drop packets for other addresses, whatever the machine's default is.
+            set_sysctl(namespace, "net.ipv4.ip_forward", if link == Link::Packets && device == BORDER { "1" } else { "0" })?;
+        }
+        if link == Link::Packets {
+            // The default of Linux, which this machine may have replaced.
+            ip(&["-n", &inside, "route", "add", "default", "via", &gateway, "congctl", "cubic"])?;
+            continue;
         }
         ip(&["-n", &inside, "route", "add", "default", "via", &gateway])?;
         for other in place.others() {
@@ -80,6 +85,20 @@ pub fn make(lab: &Name) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Sets a kernel parameter of one namespace.
+pub fn set_sysctl(namespace: &str, name: &str, value: &str) -> anyhow::Result<()> {
+    ensure!(name.starts_with("net."), "{name} would change the whole machine");
+    within(namespace, || std::fs::write(Path::new("/proc/sys").join(name.replace('.', "/")), value))?
+        .with_context(|| format!("cannot set {name} in {namespace}"))
+}
+
+/// The bytes that a network has sent to the others.
+pub fn bytes_sent(lab: &Name, place: Place) -> anyhow::Result<u64> {
+    let link: serde_json::Value =
+        serde_json::from_str(&ip(&["-n", &lab.namespace(place), "-json", "-stats", "link", "show", INSIDE])?)?;
+    link[0]["stats64"]["tx"]["bytes"].as_u64().context("the link has no counters")
 }
 
 /// Removes a lab's remaining networks.
@@ -128,13 +147,13 @@ pub fn cut(lab: &Name, place: Place) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// If the lab does not exist.
-pub fn reconnect(lab: &Name, place: Place) -> anyhow::Result<()> {
+pub fn reconnect(lab: &Name, place: Place, link: Link) -> anyhow::Result<()> {
     let border = lab.border_namespace(place);
     ip(&["-n", &border, "link", "set", BORDER, "up"])?;
     // Taking the interface down dropped its neighbour entry.
     let (address, hardware) = (place.address().to_string(), place.hardware_address(false));
     ip(&["-n", &border, "neighbour", "replace", &address, "lladdr", &hardware, "nud", "permanent", "dev", BORDER])?;
-    for other in place.others() {
+    for other in place.others().filter(|_| link == Link::Proxy) {
         let address = format!("{}/32", place.address());
         ip(&["-n", &lab.border_namespace(other), "address", "replace", &address, "dev", "lo"])?;
     }
@@ -216,7 +235,7 @@ fn addresses(namespace: &str) -> anyhow::Result<String> {
     ip(&["-n", namespace, "-oneline", "address", "show", "dev", "lo"])
 }
 
-fn ip(arguments: &[&str]) -> anyhow::Result<String> {
+pub(super) fn ip(arguments: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new("ip");
     match capture(command.args(arguments)) {
         Ok(response) => Ok(response),

@@ -115,6 +115,17 @@ impl Place {
     }
 }
 
+/// What carries the traffic between a lab's networks.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Link {
+    /// A TCP proxy, which is fast and can drop responses.
+    #[default]
+    Proxy,
+    /// A link that delays packets, so that TCP behaves as between real datacentres.
+    Packets,
+}
+
 /// The ports of a datacentre's services.
 pub mod ports {
     /// etcd's client port.

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use self::generated::Generated;
 use super::component::{self, Component, Home};
-use super::plan::{Name, Zone, ports};
+use super::plan::{Link, Name, Zone, ports};
 use super::wire;
 use crate::e2e::Keys;
 use crate::provision;
@@ -59,6 +59,10 @@ pub struct Shape {
     /// Round-trip time between datacentres.
     #[arg(long, value_name = "MS", default_value_t = 2)]
     pub round_trip_ms: u64,
+    /// What carries the traffic between datacentres.
+    #[arg(long, value_enum, default_value_t)]
+    #[serde(default)]
+    pub link: Link,
     /// SeaweedFS volume servers per datacentre.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(ports::VOLUME_SERVERS_MAX)))]
     pub volume_servers: u16,
@@ -113,6 +117,7 @@ impl Default for Shape {
         Self {
             stack: Stack::Cairn,
             round_trip_ms: 2,
+            link: Link::Proxy,
             volume_servers: 1,
             volume_mib: seaweedfs::VOLUME_MIB,
             volume_slots: seaweedfs::VOLUME_SLOTS,
@@ -195,9 +200,10 @@ pub fn components(lab: &Name, shape: &Shape, programs: &Programs) -> anyhow::Res
         shape.stack == Stack::Cairn || [gateway::CAIRN, gateway::NONE].contains(&shape.gateway.as_str()),
         "stock SeaweedFS has its own gateways: --gateway applies only to --stack cairn"
     );
-    let mut components = vec![wire::component(lab, shape.round_trip_ms)?];
+    let mut components = vec![wire::component(lab, shape.round_trip_ms, shape.link)?];
     let generated = Generated::new(lab, shape, programs)?;
     for zone in Zone::ALL {
+        generated.apply_sysctls(zone)?;
         components.extend(match shape.stack {
             Stack::Cairn => seaweedfs::components(&generated, shape, zone)?,
             Stack::SeaweedFs => seaweedfs::stock_components(lab, shape, zone, &programs.weed)?,

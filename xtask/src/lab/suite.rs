@@ -103,7 +103,7 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
         for round in 1..=FAILOVER_ROUNDS {
             for fault in [gateways::Fault::Kill, gateways::Fault::Cut, gateways::Fault::Hang] {
                 let title = format!("continuity {round}: the primary's datacentre is {}, and no request fails", fault.word());
-                suite.check(&title, |suite| suite.primary_is_lost(fault)?.no_request_failed())?;
+                suite.check(&title, |suite| suite.service_continues(fault))?;
             }
         }
         suite.check("a switchover fails no request", Suite::switchover)?;

@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::component::{self, Component, Home};
 use super::namespaces;
-use super::plan::{Name, Place, ports};
+use super::plan::{Link, Name, Place, ports};
 
 /// Size of one read.
 const READ_BYTES_MAX: usize = 64 * 1024;
@@ -48,12 +48,13 @@ const SLOWED_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
 /// The proxy's component.
-pub fn component(lab: &Name, round_trip_ms: u64) -> anyhow::Result<Component> {
+pub fn component(lab: &Name, round_trip_ms: u64, link: Link) -> anyhow::Result<Component> {
     // Run a copy, because this binary may be rebuilt while the lab is running.
     let own = lab.directory().join("xtask");
     std::fs::copy("/proc/self/exe", &own).with_context(|| format!("this program cannot be copied to {}", own.display()))?;
+    let link = if link == Link::Packets { "--link=packets" } else { "--link=proxy" };
     let command =
-        [&*own.to_string_lossy(), "lab", "--name", &lab.to_string(), "wire", "--round-trip-ms", &round_trip_ms.to_string()]
+        [&*own.to_string_lossy(), "lab", "--name", &lab.to_string(), "wire", link, "--round-trip-ms", &round_trip_ms.to_string()]
             .map(str::to_owned);
     Ok(Component {
         home: Home::Between,
@@ -180,18 +181,36 @@ fn from_hex(text: &str) -> anyhow::Result<Vec<u8>> {
 /// Creates sockets in one namespace.
 type Maker = std::sync::mpsc::Sender<oneshot::Sender<std::io::Result<TcpSocket>>>;
 
-/// Runs a lab's proxy. Never returns on success.
+/// Runs a lab's link. Never returns on success.
 ///
 /// # Errors
 /// If a border cannot be entered or a port cannot be bound.
-pub fn run(lab: &Name, round_trip_ms: u64) -> anyhow::Result<()> {
+pub fn run(lab: &Name, round_trip_ms: u64, link: Link) -> anyhow::Result<()> {
     let settings = Arc::new(Settings::default());
     settings.set_round_trip(round_trip_ms)?;
+    let control = control(&socket(lab))?;
+    let _runtime = if link == Link::Packets {
+        let settings = settings.clone();
+        super::packets::start(lab, move || settings.one_way())?;
+        None
+    } else {
+        Some(start_proxy(lab, &settings)?)
+    };
+    println!("the link is ready");
+    for stream in control.incoming() {
+        let Ok(stream) = stream else { continue };
+        // A client that leaves without reading the response is not an error.
+        let _ = response(&stream, &settings);
+    }
+    Ok(())
+}
+
+/// The proxy runs until the returned runtime is dropped.
+fn start_proxy(lab: &Name, settings: &Arc<Settings>) -> anyhow::Result<tokio::runtime::Runtime> {
     // Each connection takes two sockets, so raise the limit to its maximum.
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, maximum: files.maximum })
         .context("cannot raise the limit on open files")?;
-    let control = control(&socket(lab))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let mut makers = BTreeMap::new();
     let mut listeners = Vec::new();
@@ -209,13 +228,7 @@ pub fn run(lab: &Name, round_trip_ms: u64) -> anyhow::Result<()> {
         };
         runtime.spawn(accept(listener, makers, settings));
     }
-    println!("the proxy is ready");
-    for stream in control.incoming() {
-        let Ok(stream) = stream else { continue };
-        // A client that leaves without reading the response is not an error.
-        let _ = response(&stream, &settings);
-    }
-    Ok(())
+    Ok(runtime)
 }
 
 fn control(path: &Path) -> anyhow::Result<UnixListener> {

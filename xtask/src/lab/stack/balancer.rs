@@ -3,6 +3,7 @@
 //! dead gateway, so that their clients retry elsewhere.
 
 use std::io::{Read as _, Write as _};
+use std::net::SocketAddrV4;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
@@ -22,25 +23,33 @@ pub const NAME: &str = "haproxy";
 /// # Errors
 /// If its configuration cannot be written.
 pub fn component(lab: &Name, generated: &Generated<'_>, shape: &Shape, program: &Path) -> anyhow::Result<Component> {
-    let path = configure(lab, Home::Client, NAME, "haproxy.cfg", &configuration(generated, shape.stack)?)?;
-    Ok(Component {
-        home: Home::Client,
-        name: NAME.to_owned(),
-        command: words(program, ["-db".to_owned(), "-f".to_owned(), path]),
-        environment: Vec::new(),
-        as_postgres: false,
-        phase: 7,
-    })
-}
-
-fn configuration(generated: &Generated<'_>, stack: Stack) -> anyhow::Result<String> {
-    let mut text = adapt(&generated.read("haproxy.cfg")?, "/run/haproxy/admin.sock", "unix@./stats")?;
-    text = adapt(&text, "    user haproxy\n    group haproxy\n", "")?;
-    if stack == Stack::SeaweedFs {
+    let mut text = generated.read("haproxy.cfg")?;
+    if shape.stack == Stack::SeaweedFs {
         text = adapt(&text, "/minio/health/ready", "/status")?;
         text = adapt(&text, &format!(":{}", ports::S3), &format!(":{}", ports::SEAWEEDFS_S3))?;
     }
-    adapt(&text, "bind :80", &format!("bind {}:{}", Place::Client.address(), ports::S3))
+    with_configuration(lab, (Home::Client, NAME), &text, SocketAddrV4::new(Place::Client.address(), ports::S3), program)
+}
+
+/// Starts another load balancer inside a datacentre, with this generated file. Returns its address.
+pub fn start_in(lab: &Name, zone: Zone, file: &str, port: u16, program: &Path) -> anyhow::Result<SocketAddrV4> {
+    let text = std::fs::read_to_string(lab.directory().join("cluster").join(file))?;
+    with_configuration(lab, (Home::Zone(zone), file), &text, zone.at(port), program)?.start(lab)?;
+    Ok(zone.at(port))
+}
+
+fn with_configuration(
+    lab: &Name,
+    (home, name): (Home, &str),
+    text: &str,
+    address: SocketAddrV4,
+    program: &Path,
+) -> anyhow::Result<Component> {
+    let text = adapt(text, "/run/haproxy/admin.sock", "unix@./stats")?;
+    let text = adapt(&text, "    user haproxy\n    group haproxy\n", "")?;
+    let path = configure(lab, home, name, "haproxy.cfg", &adapt(&text, "bind :80", &format!("bind {address}"))?)?;
+    let command = words(program, ["-db".to_owned(), "-f".to_owned(), path]);
+    Ok(Component { home, name: name.to_owned(), command, environment: Vec::new(), as_postgres: false, phase: 7 })
 }
 
 /// Each gateway's state in the load balancer: `UP`, `DOWN` or a transition.

@@ -1,13 +1,14 @@
 //! The gateway of each datacentre. A custom command and a configuration template can replace the generated ones. The lab assumes
 //! only that it serves S3 and its health checks on the usual ports.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
 use super::generated::{Generated, Unit, adapt};
 use super::{Shape, configure, patroni};
-use crate::lab::component::{Component, Home};
+use crate::lab::component::{self, Component, Home};
 use crate::lab::plan::{Name, Zone, ports};
 
 /// The command that means no gateways.
@@ -43,6 +44,20 @@ pub fn component(lab: &Name, generated: &Generated<'_>, shape: &Shape, zone: Zon
     }
     component.environment.extend(shape.requests_max.map(|count| ("CAIRN_MAX_REQUESTS".to_owned(), count.to_string())));
     Ok(component)
+}
+
+/// The data directory of a datacentre's gateway.
+pub fn data(lab: &Name, zone: Zone) -> PathBuf {
+    component::directory(lab, Home::Zone(zone), NAME).join("data")
+}
+
+/// Runs `cairn admin` against the gateway on this data directory.
+pub fn administer(cairn: &Path, data: &Path, arguments: &[&str]) -> anyhow::Result<serde_json::Value> {
+    let mut command = Command::new(cairn);
+    let output = command.args(["admin", "--json", "--data"]).arg(data).args(arguments).output()?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let errors = String::from_utf8_lossy(&output.stderr).into_owned();
+    serde_json::from_str(&text).with_context(|| format!("{arguments:?} said {text:?}, {errors:?}"))
 }
 
 /// The placeholders of commands and configurations, with their values.

@@ -12,7 +12,8 @@ use anyhow::{Context as _, ensure};
 
 use super::{ACCESS_KEY_ID, Programs, SECRET_ACCESS_KEY, Shape, configure, patroni};
 use crate::lab::component::{self, Component, Home};
-use crate::lab::plan::{Name, Zone, ports};
+use crate::lab::namespaces;
+use crate::lab::plan::{Name, Place, Zone, ports};
 use crate::process::capture;
 
 /// The master key of a lab's gateways. It protects only stores inside a lab.
@@ -58,6 +59,13 @@ impl<'a> Generated<'a> {
     pub fn read(&self, path: impl AsRef<Path>) -> anyhow::Result<String> {
         let path = self.directory.join(path);
         std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
+    }
+
+    /// Sets a host's kernel parameters in its network. Releases up to 0.3.0 generate none.
+    pub fn apply_sysctls(&self, zone: Zone) -> anyhow::Result<()> {
+        let text = self.read(format!("hosts/{}/sysctl.conf", zone.name())).unwrap_or_default();
+        let mut settings = text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(" = "));
+        settings.try_for_each(|(name, value)| namespaces::set_sysctl(&self.lab.namespace(Place::Zone(zone)), name, value))
     }
 
     /// Copies a service's configuration into its component's directory, and returns the component.

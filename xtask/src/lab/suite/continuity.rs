@@ -1,5 +1,5 @@
-//! Service continuity when PostgreSQL's primary fails or is moved (P6, P7). Stock clients measure their pauses through the load
-//! balancer, while other clients record a history through every gateway for the linearizability checker.
+//! Service continuity when PostgreSQL's primary fails or is moved (P6, P7, P10). Stock clients measure their pauses through the
+//! load balancer, while other clients record a history through every gateway for the linearizability checker.
 
 use std::fs::File;
 use std::thread::sleep;
@@ -25,6 +25,9 @@ const CALM: Duration = Duration::from_secs(3);
 const FOREVER_MS: u64 = 3_600_000;
 const OVERLOAD: Duration = Duration::from_mins(10);
 const OVERLOAD_THREADS: u32 = 256;
+/// The name of the longest wait for an old object, among the clients in the datacentres that did not have the primary.
+const OLD_OBJECT: &str = "old object";
+const OLD_OBJECT_SECONDS_MAX: f64 = 1.5;
 /// `--max-requests` of gateways that the writers fill.
 const FEW_REQUESTS: u32 = 32;
 
@@ -51,7 +54,9 @@ impl Suite<'_, '_> {
         disturbed?;
         // The client reads everything back while a failed datacentre is still offline.
         let report = Self::client_report(client, &output, clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
-        let report: Report = serde_json::from_value(report)?;
+        let mut report: Report = serde_json::from_value(report)?;
+        let elsewhere = Zone::ALL.iter().zip(&report.waits).filter(|(zone, _)| **zone != primary);
+        report.pauses.insert(OLD_OBJECT.to_owned(), elsewhere.map(|(_, wait)| *wait).fold(0.0, f64::max));
         let requests = report.check()?;
         let (Report { pauses, failures, verified, .. }, zone) = (&report, primary.name());
         self.context.say(&format!(
@@ -115,6 +120,14 @@ impl Suite<'_, '_> {
             fault.inject(suite.lab()?, primary)?;
             suite.wait_for_successor_of(primary)
         })
+    }
+
+    /// The same on a machine that runs nothing else, where no request fails and reads hardly pause.
+    pub fn service_continues(&mut self, fault: Fault) -> anyhow::Result<()> {
+        let report = self.primary_is_lost(fault)?;
+        let waited = report.pauses[OLD_OBJECT];
+        ensure!(waited <= OLD_OBJECT_SECONDS_MAX, "a client waited {waited} s for an old object");
+        report.no_request_failed()
     }
 
     /// Runs in a separate lab, whose gateways run fewer requests than there are writers.

@@ -12,7 +12,6 @@ use serde_json::Value;
 use super::{RECOVERY_SECONDS_MAX, Suite, seconds};
 use crate::clock;
 use crate::e2e::{Size, tree};
-use crate::lab::component::{self, Home};
 use crate::lab::life::{self, Lab};
 use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::{self, gateway};
@@ -278,17 +277,12 @@ impl Suite<'_, '_> {
 
     /// Runs `cairn admin` against a datacentre's gateway.
     pub(super) fn administer(&self, zone: Zone, arguments: &[&str]) -> anyhow::Result<Value> {
-        let data = component::directory(self.name()?, Home::Zone(zone), gateway::NAME).join("data");
-        self.administer_at(&data, arguments)
+        self.administer_at(&gateway::data(self.name()?, zone), arguments)
     }
 
     /// Runs `cairn admin` against the gateway on this data directory.
     pub(super) fn administer_at(&self, data: &Path, arguments: &[&str]) -> anyhow::Result<Value> {
-        let mut command = Command::new(self.context.cairn());
-        let output = command.args(["admin", "--json", "--data"]).arg(data).args(arguments).output()?;
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-        serde_json::from_str(&text).with_context(|| format!("{arguments:?} said {text:?}, {errors:?}"))
+        gateway::administer(&self.context.cairn(), data, arguments)
     }
 
     /// Waits until PostgreSQL is healthy, every gateway is ready and no chunk is under-replicated.

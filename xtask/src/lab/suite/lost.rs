@@ -15,19 +15,6 @@ use crate::lab::plan::Zone;
 use crate::lab::stack::seaweedfs;
 
 impl Suite<'_, '_> {
-    /// The data directories of a datacentre's SeaweedFS, by component.
-    fn disks(&self, zone: Zone) -> anyhow::Result<Vec<(String, PathBuf)>> {
-        let lab = self.lab()?;
-        let servers = seaweedfs::volume_servers(lab.shape()).map(|(name, _)| name);
-        let all = servers.chain([seaweedfs::MASTER.to_owned()]);
-        Ok(all
-            .map(|name| {
-                let directory = component::directory(lab.name(), Home::Zone(zone), &name).join("data");
-                (name, directory)
-            })
-            .collect())
-    }
-
     /// A zone's status, as reported by the gateway in `reporter`.
     fn zone_status(&self, zone: Zone, reporter: Zone) -> anyhow::Result<Value> {
         let status = self.administer(reporter, &["zone", "status"])?;
@@ -40,7 +27,8 @@ impl Suite<'_, '_> {
         self.wait_until_healthy()?;
         let zone = self.target(Which::Other)?;
         let reporter = zone.others().next().context("no other datacentre")?;
-        let (server, data) = self.disks(zone)?.into_iter().next().context("a volume server")?;
+        let (server, _) = seaweedfs::volume_servers(self.lab()?.shape()).next().context("a volume server")?;
+        let data = component::directory(self.name()?, Home::Zone(zone), &server).join("data");
         self.lab()?.kill(zone, Some(&server))?;
         let volume = remove_largest_volume(&data)?;
         self.lab()?.heal(zone)?;
@@ -67,14 +55,7 @@ impl Suite<'_, '_> {
         self.wait_until_healthy()?;
         let zone = self.target(Which::Other)?;
         let reporter = zone.others().next().context("no other datacentre")?;
-        let disks = self.disks(zone)?;
-        for (name, _) in &disks {
-            self.lab()?.kill(zone, Some(name))?;
-        }
-        for (_, data) in &disks {
-            crate::e2e::fresh_directory(data)?;
-        }
-        self.lab()?.heal(zone)?;
+        self.lab()?.erase_seaweedfs(zone)?;
         let ask = ["zone", "replace", zone.name()];
         ensure!(self.administer(reporter, &ask).is_err(), "a cluster that has only just gone missing can be replaced");
         life::wait_until("the cluster can be replaced", RECOVERY_SECONDS_MAX, || {
