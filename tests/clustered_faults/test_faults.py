@@ -1,9 +1,11 @@
 """Pairs and triples of faults in clustered mode, and the commands that can abandon data (ADR 50)."""
 
+import contextlib
 import os
 import shutil
 import time
 import unittest
+from pathlib import Path
 from typing import Any
 
 from servers import BUCKET, eventually
@@ -157,12 +159,23 @@ class Volumes(Store):
         while all(restored.checksums()[path] == checksum for path, checksum in before.items()):
             self.fill(replicated=7)
 
-        def is_sealed() -> bool:
-            """Whether each volume ends with a seal, which is a needle of less than 200 bytes."""
-            indexes = [path.with_suffix(".idx").read_bytes() for server in self.gland.servers for path in server.files()]
-            return all(0 < int.from_bytes(index[-4:]) < 200 for index in indexes)
+        def unsealed() -> set[tuple[Path, int]]:
+            """The sizes of the volumes that do not end with a seal, which is a needle of less than 200 bytes."""
+            files = [path for server in self.gland.servers for path in server.files()]
+            last = {path: int.from_bytes(path.with_suffix(".idx").read_bytes()[-4:]) for path in files}
+            return {(path, path.stat().st_size) for path in files if not 0 < last[path] < 200}
 
-        eventually("the volumes are sealed", is_sealed)
+        def is_sealed() -> bool:
+            with contextlib.suppress(AssertionError):
+                eventually("a probe has sealed the volumes", lambda: not unsealed(), 35)
+            # The recorded length covers a chunk that arrived during a seal, so only another write gets that volume a new seal.
+            stale = unsealed()
+            deadline = time.monotonic() + 60
+            while stale & unsealed() and time.monotonic() < deadline:
+                self.fill(replicated=7)
+            return not stale
+
+        eventually("the volumes are sealed", is_sealed, 200)
         # The catalog records the seals before the next probe ends, which any dry run waits for.
         self.fails("zone give-up-volume gland 9999 --dry-run", "is not missing")
         self.lucerne.erase()
