@@ -73,7 +73,9 @@ for zone in "${zones[@]}"; do
             echo '#!/usr/bin/env -S LD_LIBRARY_PATH=/opt/python/lib PYTHONPATH=/opt/patroni /opt/python/bin/python3' >/usr/local/bin/\$program
             cat $(dirname "$PATRONI")/\$program >>/usr/local/bin/\$program && chmod 755 /usr/local/bin/\$program
         done"
-    on "$zone" 'bash -e /opt/test/install'
+    on "$zone" 'mount -t tmpfs tmpfs /opt/patroni/etcd'
+    refused 'cannot use etcd' on "$zone" 'bash -e /opt/test/install'
+    on "$zone" 'umount /opt/patroni/etcd; bash -e /opt/test/install'
     [ -z "$(on "$zone" 'systemd-analyze verify /etc/systemd/system/cairn*.service 2>&1')" ]
 done
 on geneva 'bash -e /opt/test/wait'

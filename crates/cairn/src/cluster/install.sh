@@ -29,13 +29,17 @@ is_at_least() {
     [ "$(printf '%s\n' "$1" "$2" | sort --version-sort | head -n 1)" = "$2" ]
 }
 
+unprivileged() {
+    setpriv --reuid=65534 --regid=65534 --clear-groups "$@"
+}
+
 # require NAME PATH ADVICE MINIMUM ARGUMENT: checks a program, and the version that it prints for the argument.
 require() {
     version=
     if [ ! -x "$2" ]; then
         problem "$1 is not installed. $3"
     elif case $(readlink -f "$2" | cut -d / -f 2) in home | root | tmp) true ;; *) false ;; esac ||
-        ! version=$(cd / && setpriv --reuid=65534 --regid=65534 --clear-groups "$2" "$5" 2>/dev/null); then
+        ! version=$(cd / && unprivileged "$2" "$5" 2>/dev/null); then
         problem "a service cannot run $2. Install it for all users, for example in /usr/local/bin."
     else
         version=$(echo "$version" | grep -oE '[0-9]+(\.[0-9]+)+' | head -n 1 || true)
@@ -50,12 +54,21 @@ program() {
     links="$links $1=$path"
 }
 
+# check_etcd_support PATRONI: Debian's package accepts the client of any one store, and apt may choose that of Consul.
+check_etcd_support() {
+    python=$(head -n 1 "$1" | sed -n 's/^#! *\(.*python.*\)/\1/p')
+    # shellcheck disable=SC2086 # The interpreter's line can have arguments.
+    [ -z "$python" ] || (cd / && unprivileged $python -c 'import patroni.dcs.etcd3' 2>/dev/null) ||
+        problem "$1 cannot use etcd. Install the package python3-etcd, or patroni[etcd3] from PyPI."
+}
+
 check_programs() {
     program cairn "Install the package cairn, or its tarball (docs/getting-started/install.md)." 0.3.0 --version
     [ -d etc/seaweedfs ] || return 0
     program weed "Put it in /usr/local/bin, from a SeaweedFS release or the conda-forge package seaweedfs." 4.18 version
     [ -d etc/patroni ] || return 0
     program patroni "Install the package patroni from Debian 13 or PostgreSQL's repository, or patroni[etcd3] from PyPI." 4.0 --version
+    [ -z "$version" ] || check_etcd_support "$path"
     program etcd "Install the package etcd-server (Debian, Ubuntu) or etcd." 3.4 --version
     case $version in 3.4.*) fixed=3.4.31 ;; *) fixed=3.5.13 ;; esac
     is_at_least "${version:-$fixed}" $fixed || echo "warning: upgrade etcd $version to $fixed or later, which fix errors in its leases." >&2
