@@ -1,10 +1,11 @@
-//! One parser for each kind of option value. All of them ignore surrounding white space and work as a clap `value_parser`.
+//! One parser for each kind of option value. All but [`path`] ignore surrounding white space and work as a clap `value_parser`.
 
 use std::ffi::OsStr;
 use std::fmt::Display;
 use std::marker::PhantomData;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::{Range, RangeInclusive};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -186,6 +187,30 @@ pub fn listen_address(text: &str) -> Result<SocketAddr, InvalidValue> {
     };
     let address = text.parse().ok().or_else(resolved);
     address.ok_or_else(|| expected("IP:PORT, such as 127.0.0.1:9000 or [::1]:9000, localhost:PORT, or :PORT for all addresses"))
+}
+
+/// Parses a region. A signature names it in a header, where commas, slashes and spaces separate the fields.
+pub fn region(text: &str) -> Result<String, InvalidValue> {
+    match text.trim().chars().find(|c| !c.is_ascii_graphic() || matches!(c, ',' | '/')) {
+        Some(c) => Err(expected(format!("a region such as eu-central-1; clients cannot sign for one with {}", character(c)))),
+        None => Ok(text.trim().to_owned()),
+    }
+}
+
+/// Names a character that may be invisible, or may look like another.
+pub fn character(c: char) -> String {
+    if c.is_ascii() { format!("{c:?}") } else { format!("the character U+{:04X}", u32::from(c)) }
+}
+
+/// Resolves a path against `directory`.
+///
+/// Only a shell expands `~`, and a service and its administrator have different home directories. A leading `~` is therefore
+/// rejected, unless a directory of that name exists: earlier releases created it, and it may hold a store.
+pub fn path(path: &Path, directory: &Path) -> Result<PathBuf, InvalidValue> {
+    match path.iter().next().filter(|first| first.as_encoded_bytes().starts_with(b"~")) {
+        Some(first) if !directory.join(first).exists() => Err(expected("the full path, because only a shell expands ~")),
+        _ => Ok(directory.join(path)),
+    }
 }
 
 /// Returns a parser for whole numbers in `range`.

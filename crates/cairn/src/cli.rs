@@ -11,7 +11,7 @@ use std::time::Duration;
 use cairn_catalog::embedded::keyvalue::lsm_tree::LsmTreeOptions;
 use cairn_config::manual::{CompletionOptions, ManOptions};
 use cairn_config::value::{boolean, choice, count_in, duration, duration_in, format_duration, format_size};
-use cairn_config::value::{listen_address, rate_in, size, size_in};
+use cairn_config::value::{listen_address, rate_in, region, size, size_in};
 use cairn_replica::compact::CompactionConfig;
 use cairn_replica::jobs::deletion::DeletionConfig;
 use cairn_replica::repair::RepairConfig;
@@ -154,7 +154,7 @@ pub struct ServeOptions {
     pub listen: SocketAddr,
     /// Region that clients sign their requests for
     #[arg(id = "s3.region", long = "region", env = "CAIRN_REGION", value_name = "NAME", help_heading = S3)]
-    #[arg(default_value = "us-east-1")]
+    #[arg(default_value = "us-east-1", value_parser = region)]
     pub region: String,
     /// Base domains for virtual-hosted-style requests (BUCKET.DOMAIN)
     ///
@@ -381,6 +381,11 @@ impl ServeOptions {
         self.sources.require(&crate::sso::REQUIREMENTS)?;
         self.sources.require(&crate::cloudnativepg::REQUIREMENTS)?;
         self.sources.require(&crate::master_key::options::REQUIREMENTS)?;
+        let is_api_domain = |domain: &&String| self.domains.iter().any(|api| !api.is_empty() && api.eq_ignore_ascii_case(domain));
+        if let Some(domain) = self.website_domains.iter().find(is_api_domain) {
+            let (api, website) = (self.sources.name("s3.domains"), self.sources.name("s3.website_domains"));
+            return Err(format!("{domain} is in both {api} and {website}; give websites a domain of their own"));
+        }
         let (database, key) = (self.sources.name("postgresql.connection"), self.sources.name("master_key_file"));
         let has_clusters = self.file_zones.iter().any(|zone| zone.cluster.is_some());
         // A store is either embedded or clustered, never a mix.

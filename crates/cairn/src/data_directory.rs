@@ -114,5 +114,6 @@ pub fn preference(zones: [&ZoneName; ZONE_COUNT], own: Option<&ZoneName>) -> Res
 /// Parses the value of `--zone`.
 pub fn parse_zone(text: &str) -> Result<(ZoneName, PathBuf), String> {
     let (name, directory) = text.split_once('=').filter(|(_, directory)| !directory.is_empty()).ok_or("expected NAME=DIR")?;
-    Ok((name.parse().map_err(|error: cairn_types::ids::InvalidZoneName| error.to_string())?, PathBuf::from(directory)))
+    let directory = cairn_config::value::path(Path::new(directory), Path::new("")).map_err(|error| error.to_string())?;
+    Ok((name.parse().map_err(|error: cairn_types::ids::InvalidZoneName| error.to_string())?, directory))
 }

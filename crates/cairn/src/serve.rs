@@ -53,11 +53,6 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let hangups = crate::tls::hangups();
     let open_files_max = open_files::raise();
     let oidc_issuers = options.oidc.issuers().map_err(ServeError)?;
-    let is_api_domain = |domain: &&String| options.domains.iter().any(|api| !api.is_empty() && api.eq_ignore_ascii_case(domain));
-    if let Some(domain) = options.website_domains.iter().find(is_api_domain) {
-        let (api, website) = (options.sources.name("s3.domains"), options.sources.name("s3.website_domains"));
-        return Err(ServeError(format!("{domain} is in both {api} and {website}; give websites a domain of their own")));
-    }
     let key_file = master_key::configured(&options)?;
     let data = DataDirectory::open(&options.data, options.sources.name("data")).await?;
     let foundation = Foundation::of(&data.path, &options)?;

@@ -120,7 +120,8 @@ impl S3Client {
             network,
             hosts: Mutex::default(),
             buckets: tokio::sync::Mutex::default(),
-            region: region.to_owned(),
+            region: cairn_config::value::region(region)
+                .map_err(|error| RemoteError::Invalid(format!("invalid region: {error}")))?,
             access_key_id: key.0.to_owned(),
             secret: key.1.to_owned(),
             environment: environment.clone(),

@@ -12,7 +12,7 @@ use cairn_types::records::StorageClass;
 use serde::Serialize;
 use toml::de::DeTable;
 
-use crate::config::values::{ParseError, Value, entries, error_at, scalar, string, strings, tables, unknown_key};
+use crate::config::values::{ParseError, Value, any_strings, document, entries, error_at, scalar, string, tables, unknown_key};
 
 const KEYS: [&str; 7] = ["hosts", "endpoints", "tls", "volume_size", "erasure_coded", "accept_shared_disks", "gateway_settings"];
 const HOST_KEYS: [&str; 5] = ["name", "zone", "address", "disks", "database"];
@@ -67,8 +67,7 @@ pub struct Disk {
 
 impl ClusterFile {
     pub fn parse(text: &str) -> Result<Self, ParseError> {
-        let table = DeTable::parse(text)
-            .or_else(|error| error_at(error.span().map_or(0, |span| span.start), format!("invalid TOML: {}", error.message())))?;
+        let table = document(text)?;
         let mut layout = Self {
             hosts: Vec::new(),
             endpoints: Vec::new(),
@@ -97,7 +96,7 @@ impl ClusterFile {
                     layout.volume_mib = size_in(64 * MIB..=VOLUME_MIB_MAX * MIB)(&single).map_err(|error| invalid(&error))? / MIB;
                 }
                 "erasure_coded" => {
-                    for class in strings(name, value)? {
+                    for class in any_strings(name, value)? {
                         layout.erasure_coded.push(StorageClass::parse_typed(&class).map_err(|error| invalid(&error))?.name());
                     }
                 }
@@ -207,19 +206,23 @@ fn is_dns_name(name: &str) -> bool {
 fn endpoints(value: &Value<'_>) -> Result<Vec<String>, ParseError> {
     let check = |text: String| {
         let name = text.trim().trim_end_matches('.').to_ascii_lowercase();
-        let advice = "write a name or an IPv4 address without a scheme, a port or a wildcard";
-        if is_dns_name(&name) { Ok(name) } else { error_at(value.span().start, format!("invalid endpoint {text:?}: {advice}")) }
+        let ends_in_number = name.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()));
+        let advice = if !is_dns_name(&name) {
+            "write a name or an IPv4 address without a scheme, a port or a wildcard"
+        } else if ends_in_number && name.parse::<Ipv4Addr>().is_err() {
+            "an IPv4 address has four numbers from 0 to 255, without leading zeros"
+        } else {
+            return Ok(name);
+        };
+        error_at(value.span().start, format!("invalid endpoint {text:?}: {advice}"))
     };
-    strings("endpoints", value)?.into_iter().map(check).collect()
+    any_strings("endpoints", value)?.into_iter().map(check).collect()
 }
 
 fn disks(value: &Value<'_>) -> Result<Vec<Disk>, ParseError> {
     let items = value.get_ref().as_array();
-    if items.is_some_and(|items| items.is_empty()) {
-        return Ok(Vec::new());
-    }
     let mut disks = Vec::<Disk>::new();
-    for (index, text) in strings("disks", value)?.iter().enumerate() {
+    for (index, text) in any_strings("disks", value)?.iter().enumerate() {
         let item = items.and_then(|items| items.get(index)).unwrap_or(value);
         let path = directory(text, item)?;
         if disks.iter().any(|disk| disk.path == path) {

@@ -87,12 +87,15 @@ fn of_host(layout: &ClusterFile, host: &Host) -> Value {
     context! { host => Serde(host), first => Serde(first), services => Serde(services(host)) }
 }
 
-/// Parses a gateway's file, and reports an error in the administrator's settings at its line in the cluster file.
+/// Checks a gateway's file as the gateway does. An error in the administrator's settings gets its line in the cluster file.
 pub fn check_gateway_settings(layout: &ClusterFile) -> Result<(), ParseError> {
     let (Some(host), Some(start)) = (layout.hosts.first(), layout.gateway_settings_lines.first()) else { return Ok(()) };
     let text = environment(layout).and_then(|environment| environment.render_str(GATEWAY_TEMPLATE, of_host(layout, host)));
     let text = text.or_else(|error| error_at(*start, error.to_string()))?;
-    let Err(error) = crate::config::read::settings(&text, Path::new("/etc/cairn")) else { return Ok(()) };
+    let error = match crate::config::read::settings(&text, Path::new("/etc/cairn")).map(crate::config::check) {
+        Ok(checked) => return checked.or_else(|message| error_at(*start, format!("gateway_settings: {message}"))),
+        Err(error) => error,
+    };
     let own = text.rfind(&layout.gateway_settings).and_then(|at| text.get(at..error.offset));
     let offset = own.and_then(|before| layout.gateway_settings_lines.get(before.matches('\n').count())).unwrap_or(start);
     let advice = if error.message.contains("duplicate") {

@@ -71,7 +71,15 @@ fn a_mistake_is_reported_with_its_line_and_writes_nothing() {
     for (change, marker, message) in [
         (("address = \"10.0.2", "adress = \"10.0.2"), "adress", "Did you mean address?"),
         (("endpoints", "endpoint"), "endpoint", "Did you mean endpoints?"),
-        (("\"10.0.2.10\"", "10.0.2.10"), "10.0.2.10", "invalid TOML"),
+        (("\"10.0.2.10\"", "10.0.2.10"), "10.0.2.10", "in quotes"),
+        (("\"gland-1\"", "\u{201c}gland-1\u{201d}"), "gland-1", "U+201C is a curly quote"),
+        (("\"gland-1\"", "\u{a0}\"gland-1\""), "gland-1", "no-break space"),
+        (("[[hosts]]\nname = \"gland", "[hosts]\nname = \"gland"), "[hosts]\nname = \"gland", "two brackets"),
+        (("10.0.9.10", "10.0.9.300"), "endpoints", "four numbers"),
+        (("10.0.9.10", "10.0.9.010"), "endpoints", "four numbers"),
+        (("10.0.9.10", "10.0.9"), "endpoints", "four numbers"),
+        (("endpoints", "gateway_settings = 's3.website_domains = [\"s3.example.org\"]'\nendpoints"), "gateway_", "of their own"),
+        (("endpoints", "gateway_settings = 'admin_api.tls_cert = \"a.crt\"'\nendpoints"), "gateway_", "is set without"),
         (("10.0.2.10", "10.0.2.10/24"), "/24", "not an IPv4 address"),
         (("10.0.3.10", " 10.0.1.10"), "\" 10.0", "geneva-1 has the address"),
         (("gland-1", "Geneva-1"), "Geneva-1", "two hosts have the name"),
@@ -128,7 +136,7 @@ fn a_later_run_keeps_the_secrets_and_the_disks_and_says_what_to_restart() {
         let servers = text.lines().filter(|line| !line.contains(" backup")).filter_map(|line| line.strip_prefix("    server "));
         servers.map(|server| server.split(' ').next().unwrap().to_owned()).collect()
     };
-    assert_eq!(preferred("haproxy-gland.cfg"), ["gland-1"]);
+    assert_eq!(preferred("haproxy-gland.cfg"), ["gland-1", "h1"]);
     assert_eq!(preferred("haproxy.cfg").len(), 4);
 
     let changed = format!("gateway_settings = 'log.access = \"all\"'\n{grown}");
@@ -156,6 +164,7 @@ fn erasure_coding_needs_three_disks_in_each_zone_unless_that_is_waived() {
     let with = |lines: &str| workstation.run(format!("{lines}\n{}", example()), false);
     assert!(with("erasure_coded = ['GLAZIER']").unwrap_err().contains("line 1: erasure_coded: there is no storage class"));
     assert!(with("erasure_coded = ['glacier']").unwrap_err().contains("needs 3 disks in zone"));
+    with("erasure_coded = []").unwrap();
     with("erasure_coded = ['glacier', 'deep-archive']\naccept_shared_disks = true").unwrap();
     let options = crate::config::of_file(&workstation.path("hosts/gland-1/etc/cairn.toml")).unwrap();
     assert!(options.accept_shared_disks && options.erasure_coded_classes.iter().filter(|class| class.is_archive()).count() == 2);

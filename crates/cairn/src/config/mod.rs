@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
+use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, ValueEnum};
@@ -54,8 +55,8 @@ impl Invocation {
     }
 
     fn new(arguments: &[OsString], variables: &Variables) -> Self {
-        let mut resolver = Resolver { arguments, variables, file_log_format: None, sources: Sources::default() };
-        let cli = resolver.parse();
+        let mut resolver = Resolver::new(arguments, variables);
+        let cli = resolver.parse(None);
         Self { cli, log_format: resolver.log_format(), warnings: variables.warnings(&Cli::command()) }
     }
 }
@@ -69,6 +70,12 @@ pub fn of_file(file: &Path) -> Result<ServeOptions, String> {
         Command::Serve(options) if options.sources.is_set("data") || options.postgresql.connection.is_some() => Ok(options),
         _ => Err(format!("{} does not say where the store is: add data = \"/a/directory\"", file.display())),
     }
+}
+
+/// Checks a file's settings against each other, as a gateway does before it opens any other file.
+pub(crate) fn check(file: FileSettings) -> Result<(), String> {
+    let (arguments, variables) = (["cairn".into(), "serve".into()], Variables::default());
+    Resolver::new(&arguments, &variables).parse(Some(file)).map(drop).map_err(|error| message(&error))
 }
 
 /// The text of a usage error without clap's prefix.
@@ -85,13 +92,19 @@ fn map_commands(command: clap::Command, change: &impl Fn(clap::Command) -> clap:
     change(command).mut_subcommands(|subcommand| map_commands(subcommand, change))
 }
 
-/// The declared commands, with a hidden flag for each old name.
+/// The declared commands, with a hidden flag for each old name, and one parser for all paths.
 fn declared() -> clap::Command {
     map_commands(Cli::command(), &|command| {
         let renamed: Vec<_> = command.get_arguments().filter_map(|arg| Renamed::of(arg.get_id().as_str())).collect();
         let hidden = |old: &Renamed| Arg::new(old.flag).long(old.flag).value_name("VALUE").hide(true).conflicts_with(old.id);
-        command.args(renamed.into_iter().map(hidden))
+        let path = PathBufValueParser::new().try_map(|path| cairn_config::value::path(&path, Path::new("")));
+        let checked = |arg: Arg| if is_path(&arg) { arg.value_parser(path.clone()) } else { arg };
+        command.mut_args(checked).args(renamed.into_iter().map(hidden))
     })
+}
+
+fn is_path(arg: &Arg) -> bool {
+    arg.get_value_parser().type_id() == std::any::TypeId::of::<PathBuf>()
 }
 
 struct Resolver<'a> {
@@ -102,15 +115,20 @@ struct Resolver<'a> {
     sources: Sources,
 }
 
-impl Resolver<'_> {
-    fn parse(&mut self) -> Result<Cli, clap::Error> {
+impl<'a> Resolver<'a> {
+    fn new(arguments: &'a [OsString], variables: &'a Variables) -> Self {
+        Self { arguments, variables, file_log_format: None, sources: Sources::default() }
+    }
+
+    /// Without `file`, reads the one that the arguments or the variables name.
+    fn parse(&mut self, file: Option<FileSettings>) -> Result<Cli, clap::Error> {
         let declared = declared();
         // clap must not read variables itself: it takes an empty one for a value, and its errors name the flag.
         let flags_only = map_commands(declared.clone(), &|command| command.mut_args(|arg| arg.env(None)));
         let Ok(first) = flags_only.clone().ignore_errors(true).try_get_matches_from(self.arguments) else {
             return self.help(declared);
         };
-        let file = self.file(&first).map_err(usage_error)?;
+        let file = file.map_or_else(|| self.file(&first), Ok).map_err(usage_error)?;
         let command = self.resolve(&declared, flags_only, &first, &file.options).map_err(usage_error)?;
         let mut cli = Cli::from_arg_matches(&command.try_get_matches_from(self.arguments)?)?;
         match &mut cli.command {

@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use cairn_config::suggest::{did_you_mean, nearest};
 use clap::{Arg, Args};
@@ -15,7 +15,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::renamed::RENAMED;
 use super::setting::Setting;
-use super::values::{ParseError, Value, entries, error_at, path, scalar};
+use super::values::{ParseError, Value, document, entries, error_at, path, scalar};
 use super::{DatabaseSettings, ZoneSettings, databases, issuers, zones};
 use crate::cli::ServeOptions;
 
@@ -51,8 +51,7 @@ pub fn log_format(text: &str) -> Option<String> {
 
 /// Parses the text of a file in `directory`.
 pub fn settings(text: &str, directory: &Path) -> Result<FileSettings, ParseError> {
-    let table = DeTable::parse(text)
-        .or_else(|error| error_at(error.span().map_or(0, |span| span.start), format!("invalid TOML: {}", error.message())))?;
+    let table = document(text)?;
     let options = keyed_options();
     let tables: Vec<_> = options.iter().map(|arg| split(arg.get_id().as_str()).0).filter(|table| !table.is_empty()).collect();
     let mut reader = Reader { options: &options, directory, settings: FileSettings::default() };
@@ -112,12 +111,11 @@ impl Reader<'_> {
 
     /// Converts a TOML value to the text that the option's flag would take.
     fn flag_value(&self, arg: &Arg, key: &str, value: &DeValue<'_>) -> Result<String, String> {
-        let parsed_type = arg.get_value_parser().type_id();
-        let is_path = parsed_type == std::any::TypeId::of::<PathBuf>();
-        let is_text = is_path || parsed_type == std::any::TypeId::of::<String>();
+        let is_path = super::is_path(arg);
+        let is_text = is_path || arg.get_value_parser().type_id() == std::any::TypeId::of::<String>();
         let is_list = arg.get_value_delimiter().is_some();
         let text = match value {
-            DeValue::String(text) if is_path => Some(path(text, self.directory)),
+            DeValue::String(text) if is_path => Some(path(key, text, self.directory)?),
             DeValue::String(text) => Some(text.to_string()),
             DeValue::Array(values) if is_list => {
                 let texts: Option<Vec<&str>> = values.iter().map(|value| value.get_ref().as_str()).collect();

@@ -211,6 +211,42 @@ fn admin_commands_find_the_data_directory_in_the_file() {
 }
 
 #[test]
+fn a_tilde_is_rejected_unless_an_earlier_release_made_it_a_directory() {
+    let zones = "[[zones]]\nname = 'a'\ndirectory = '~/a'";
+    for (flags, variables, content) in [
+        ("--data=~/cairn", &[][..], ""),
+        ("--zone=a=~/a", &[], ""),
+        ("", &[("CAIRN_DATA", "~")], ""),
+        ("", &[], "data = '~anna/cairn'"),
+        ("", &[], zones),
+    ] {
+        assert_error(serve(flags, variables, content), &["only a shell expands ~"]);
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("cairn.toml");
+    std::fs::write(&file, "data = '~/cairn'").unwrap();
+    std::fs::create_dir(directory.path().join("~")).unwrap();
+    assert_eq!(of_file(&file).unwrap().data, directory.path().join("~/cairn"));
+}
+
+#[test]
+fn a_region_that_no_client_can_sign_for_is_rejected() {
+    assert_rejects("s3.region = 'eu\u{2013}central'", &["s3.region", "U+2013"]);
+    assert_error(serve("", &[("CAIRN_REGION", "Geneva, CH")], ""), &["CAIRN_REGION", "','"]);
+    assert_error(command(&format!("{OPERATOR} --region a/b"), &[], ""), &["--region", "'/'"]);
+    assert_eq!(serve("", &[], "s3.region = ' my_Site.1 '").unwrap().region, "my_Site.1");
+}
+
+#[test]
+fn a_syntax_error_names_its_cause() {
+    assert_rejects("data = \u{2018}a\u{2019}", &["line 1", "curly quote"]);
+    assert_rejects("\n\u{200b}data = 'é'", &["line 2", "U+200B"]);
+    assert_rejects("[s3]\ndomains = ['é', s3.example.org] # \u{201c}", &["line 2", "in quotes"]);
+    assert_rejects("[zones]\nname = 'a'\n[zones]\nname = 'b'", &["line 3", "[[zones]]"]);
+    assert_rejects("[[zones]]\nname = 'a'\nmasters = []", &["line 3", "masters is empty"]);
+}
+
+#[test]
 fn relative_paths_start_at_the_file() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("cairn.toml");

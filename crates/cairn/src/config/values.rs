@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
 use cairn_config::suggest::{did_you_mean, nearest};
+use cairn_config::value::{self, character};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -24,6 +25,36 @@ impl ParseError {
 
 pub fn error_at<T>(offset: usize, message: impl Into<String>) -> Result<T, ParseError> {
     Err(ParseError { offset, message: message.into() })
+}
+
+/// Parses a file. A syntax error names its likely cause, and does not quote the line, which may hold a password.
+pub fn document(text: &str) -> Result<Spanned<DeTable<'_>>, ParseError> {
+    DeTable::parse(text).or_else(|error| {
+        let offset = error.span().map_or(0, |span| span.start);
+        let start = text.get(..offset).and_then(|before| before.rfind('\n')).map_or(0, |at| at + 1);
+        let line = cairn_config::file::before_comment(text[start..].lines().next().unwrap_or_default());
+        error_at(offset, format!("invalid TOML: {}", likely_cause(line, error.message()).as_deref().unwrap_or(error.message())))
+    })
+}
+
+fn likely_cause(line: &str, message: &str) -> Option<String> {
+    // Any character is valid between straight quotes.
+    let unquoted: String = line.split(['"', '\'']).step_by(2).collect();
+    if let Some(found) = unquoted.chars().find(|c| !c.is_ascii()) {
+        let advice = match found {
+            '\u{2018}'..='\u{201f}' | '«' | '»' => "a curly quote. Replace it with a straight one (\")",
+            '\u{a0}' | '\u{202f}' => "a no-break space. Replace it with a plain one",
+            _ => "valid only between quotes, and may be invisible. Type the line again",
+        };
+        return Some(format!("{} is {advice}", character(found)));
+    }
+    if let Some(name) = line.trim().strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        let is_list = ["hosts", "zones", "additional_databases", "oidc_issuers"].contains(&name.trim());
+        return is_list.then(|| format!("write [[{name}]], with two brackets, above each entry"));
+    }
+    let is_bare = |word: &str| !word.is_empty() && DeValue::parse(word).is_err();
+    let has_bare_word = unquoted.split_once('=')?.1.split([',', '[', ']']).map(str::trim).any(is_bare);
+    (has_bare_word && !message.contains("duplicate")).then(|| format!("{message}. Put text and addresses in quotes"))
 }
 
 /// A TOML value with its position.
@@ -48,8 +79,9 @@ pub fn scalar(value: &DeValue<'_>) -> Option<String> {
 }
 
 /// Resolves a path against the file's directory. If that directory's name is not UTF-8, the path stays as written.
-pub fn path(text: &str, directory: &Path) -> String {
-    directory.join(text).to_str().map_or_else(|| text.to_owned(), str::to_owned)
+pub fn path(key: &str, text: &str, directory: &Path) -> Result<String, String> {
+    let path = value::path(Path::new(text), directory).map_err(|error| format!("invalid value '{text}' for {key}: {error}"))?;
+    Ok(path.to_str().unwrap_or(text).to_owned())
 }
 
 /// Reads a string that must not be empty.
@@ -64,15 +96,27 @@ pub fn strings(key: &str, value: &Value<'_>) -> Result<Vec<String>, ParseError> 
         DeValue::String(text) => text.split(',').map(str::trim).filter(|text| !text.is_empty()).collect(),
         other => other.as_array().into_iter().flatten().map(|value| string(key, value)).collect::<Result<_, _>>()?,
     };
+    if is_empty_list(value) {
+        return error_at(value.span().start, format!("{key} is empty: list at least one value, or remove the key"));
+    }
     if texts.is_empty() {
         return error_at(value.span().start, format!("{key} must be a list of strings, such as [\"a\", \"b\"]"));
     }
     Ok(texts.into_iter().map(str::to_owned).collect())
 }
 
+/// Like [`strings`], for a list that may be empty.
+pub fn any_strings(key: &str, value: &Value<'_>) -> Result<Vec<String>, ParseError> {
+    if is_empty_list(value) { Ok(Vec::new()) } else { strings(key, value) }
+}
+
+fn is_empty_list(value: &Value<'_>) -> bool {
+    value.get_ref().as_array().is_some_and(|items| items.is_empty())
+}
+
 /// Reads a path, relative to the file's directory.
 pub fn file(key: &str, value: &Value<'_>, directory: &Path) -> Result<PathBuf, ParseError> {
-    Ok(path(string(key, value)?, directory).into())
+    path(key, string(key, value)?, directory).map(PathBuf::from).or_else(|message| error_at(value.span().start, message))
 }
 
 /// Yields each table of the array `list` with its offset. `item` and `advice` complete the error messages.

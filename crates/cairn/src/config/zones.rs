@@ -130,7 +130,8 @@ fn zone(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<ZoneSett
                     return unknown_key("zones", key, &KEYS);
                 };
                 let given = string(known, value)?;
-                texts.insert(known, if PATHS.contains(&known) { path(given, directory) } else { given.to_owned() });
+                let text = if PATHS.contains(&known) { path(known, given, directory) } else { Ok(given.to_owned()) };
+                texts.insert(known, text.or_else(|message| error_at(value.span().start, message))?);
             }
         }
     }

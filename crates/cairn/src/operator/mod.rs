@@ -43,7 +43,7 @@ pub struct StoreOptions {
     #[arg(long, env = "CAIRN_S3_ENDPOINT", value_name = "URL")]
     pub s3_endpoint: String,
     /// Region that clients sign requests for
-    #[arg(long, env = "CAIRN_REGION", value_name = "REGION", default_value = "us-east-1")]
+    #[arg(long, env = "CAIRN_REGION", value_name = "REGION", default_value = "us-east-1", value_parser = cairn_config::value::region)]
     pub region: String,
     /// CA certificate (PEM) of the S3 endpoint, if it uses a private CA; the operator copies it into bucket Secrets
     #[arg(long, env = "CAIRN_S3_CA_CERT", value_name = "FILE")]
