@@ -84,18 +84,22 @@ def slowest(s3: Any, request: Callable[[Any], None]) -> float:
     return longest
 
 
+def get_range(s3: Any) -> None:
+    assert s3.get_object(Bucket=BUCKET, Key="parts", Range="bytes=1000-1999")["Body"].read() == IMAGE[1000:2000]
+
+
 def longest_wait(s3: Any) -> float:
-    """Reads two old objects from one gateway, and returns the longest time until it had both."""
-    longest, began = 0.0, time.monotonic()
+    """Reads two old objects in turn from one gateway. Returns the longest wait for one of them, with all its attempts."""
+    longest, began, requests = 0.0, time.monotonic(), [get_image, get_range]
     while is_running():
         try:
-            get_image(s3)
-            assert s3.get_object(Bucket=BUCKET, Key="parts", Range="bytes=1000-1999")["Body"].read() == IMAGE[1000:2000]
+            requests[0](s3)
         except (BotoCoreError, ClientError):
             time.sleep(INTERVAL_SECONDS)
             continue
         longest = max(longest, time.monotonic() - began)
-        time.sleep(INTERVAL_SECONDS / 2)
+        requests.reverse()
+        time.sleep(INTERVAL_SECONDS / 4)
         began = time.monotonic()
     return round(max(longest, time.monotonic() - began), 2)
 
