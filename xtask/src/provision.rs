@@ -234,8 +234,13 @@ const fn cloudnativepg_files(files: &'static [&'static str]) -> Recipe {
 }
 
 /// CloudNativePG's custom resource definitions, which the chart's manifests are validated against.
-pub const CLOUDNATIVEPG: Tool =
-    Tool { name: "cloudnative-pg", recipe: cloudnativepg_files(&["config/crd/bases/postgresql.cnpg.io_clusters.yaml"]) };
+pub const CLOUDNATIVEPG: Tool = Tool {
+    name: "cloudnative-pg",
+    recipe: cloudnativepg_files(&[
+        "config/crd/bases/postgresql.cnpg.io_clusters.yaml",
+        "config/crd/bases/postgresql.cnpg.io_scheduledbackups.yaml",
+    ]),
+};
 
 /// The manifest that installs CloudNativePG.
 pub const CLOUDNATIVEPG_MANIFEST: Tool =
