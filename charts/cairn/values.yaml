@@ -143,7 +143,33 @@ clusters:
     earlyFailover: true
     # Whether the installation warns about a control plane that would not survive a zone. It lists the Nodes for that.
     checkControlPlane: true
-    # Merged over the Cluster's spec. Configure backups here. `bootstrap.recovery` replaces the chart's `initdb`.
+    # Continuous backup of the catalog to an S3 bucket outside this store (docs/how-to/restore-on-kubernetes.md).
+    backup:
+      # Bucket and path, such as `s3://backups/cairn`. The bucket must exist. If empty, the chart configures no backup.
+      destination: ""
+      # URL of the S3 server. Defaults to Amazon S3.
+      endpoint: ""
+      # Region of the bucket, if the server needs one other than `us-east-1`.
+      region: ""
+      # Secret with `accessKeyID` and `secretAccessKey`. Required with `destination`.
+      credentialsSecret: ""
+      # Secret with `ca.crt`, if a private CA signed the server's certificate.
+      caSecret: ""
+      # When base backups start, as a cron schedule of five fields in UTC.
+      schedule: "0 2 * * *"
+      # How far back a restore can go, in days (`14d`) or weeks (`4w`).
+      retention: 14d
+      # Server-side encryption: `AES256` or `aws:kms`. Defaults to the bucket's setting.
+      encryption: ""
+      # Stops backups and discards unarchived WAL, so that an unreachable bucket cannot fill the primary's volume.
+      suspend: false
+    # Creates the Cluster from the backups in `backup.destination`. It needs a new `name`.
+    restore:
+      # Name of the Cluster whose backups the new Cluster restores. Keep it after the restore.
+      from: ""
+      # Time to restore to, such as `2026-05-04T13:30:00Z`. Defaults to the latest state.
+      time: ""
+    # Merged over the Cluster's spec. `bootstrap.recovery` replaces the chart's `initdb`.
     # Without `imageName` or `imageCatalogRef`, a new Cluster gets PostgreSQL 18 and an existing one keeps its image.
     spec: {}
 

@@ -23,6 +23,13 @@ clusters:
     priorityClassName: system-cluster-critical
   cloudNativePG:
     storageClass: local
+    backup:
+      destination: s3://backups/cairn
+      endpoint: https://backups.example
+      region: europe-2
+      credentialsSecret: cairn-backup
+      caSecret: backup-ca
+      encryption: AES256
     spec:
       backup: {volumeSnapshot: {className: snapshots}}
 gateway:

@@ -56,7 +56,14 @@ control plane has none.
 
 {{- /* The chart's defaults, with clusters.cloudNativePG.spec merged over them. */ -}}
 {{- define "cairn.databaseSpec" -}}
-{{- $spec := mergeOverwrite (include "cairn.databaseDefaults" . | fromYaml) (deepCopy .Values.clusters.cloudNativePG.spec) -}}
+{{- $spec := mergeOverwrite (include "cairn.databaseDefaults" . | fromYaml) (include "cairn.backupSpec" . | fromYaml) -}}
+{{- $spec = mergeOverwrite $spec (deepCopy .Values.clusters.cloudNativePG.spec) -}}
+{{- if and (include "cairn.backup" . | fromYaml).destination $spec.backup (not (include "cairn.archivesWal" .)) -}}
+  {{- $_ := unset $spec.backup "barmanObjectStore" -}}
+{{- end -}}
+{{- if include "cairn.restoreSource" . -}}
+  {{- $_ := set $spec "externalClusters" (append ($spec.externalClusters | default list) (include "cairn.restoreCluster" . | fromYaml)) -}}
+{{- end -}}
 {{- $_ := set $spec "bootstrap" (include "cairn.bootstrap" . | fromYaml) -}}
 {{- if not (or $spec.imageName $spec.imageCatalogRef) -}}
   {{- $spec = mergeOverwrite $spec (include "cairn.databaseImage" . | fromYaml) -}}
@@ -72,12 +79,16 @@ control plane has none.
   CloudNativePG keeps the replication slot of an offline standby, and heartbeats alone add about 4.5 GiB of WAL a day.
   Slots may hold a quarter of the data volume, or half of a dedicated WAL volume.
   */ -}}
-  {{- $volume := $spec.walStorage | default $spec.storage -}}
-  {{- $size := $volume.size | default (dig "pvcTemplate" "resources" "requests" "storage" $spec.storage.size $volume) -}}
-  {{- $limit := div (include "cairn.mebibytes" $size) (ternary 4 2 (empty $spec.walStorage)) -}}
+  {{- $limit := div (include "cairn.walMebibytes" $spec) (ternary 4 2 (empty $spec.walStorage)) -}}
   {{- $_ := set $parameters "max_slot_wal_keep_size" (printf "%dMB" (max 1 $limit)) -}}
 {{- end -}}
 {{- toYaml $spec -}}
+{{- end }}
+
+{{- /* The size of the volume that holds the WAL, from a Cluster's spec. */ -}}
+{{- define "cairn.walMebibytes" -}}
+{{- $volume := .walStorage | default .storage -}}
+{{ include "cairn.mebibytes" ($volume.size | default (dig "pvcTemplate" "resources" "requests" "storage" .storage.size $volume)) }}
 {{- end }}
 
 {{- define "cairn.databaseDefaults" -}}
@@ -144,9 +155,21 @@ then, so the chart leaves the image to CloudNativePG, which chooses it once.
   {{- if not (and $isDefaulted (eq $existing.metadata.name (include "cairn.databaseName" .))) -}}
     {{- toYaml (pick $existing.spec "imageName" "imageCatalogRef") -}}
   {{- end -}}
+{{- else if include "cairn.restoreSource" . -}}
+  {{- /* The backup reporter has the image of the lost Cluster. */ -}}
+  {{- $reporter := lookup "apps/v1" "Deployment" .Release.Namespace (printf "%s-backup-reporter" (include "cairn.name" .)) -}}
+  {{- if $reporter -}}
+imageName: {{ (first $reporter.spec.template.spec.containers).image }}
+  {{- else if $isNew -}}
+imageName: {{ include "cairn.pinnedDatabaseImage" . }}
+  {{- end -}}
 {{- else if and $isNew (hasKey (include "cairn.bootstrap" . | fromYaml) "initdb") -}}
-imageName: ghcr.io/cloudnative-pg/postgresql:18.7-system-trixie
+imageName: {{ include "cairn.pinnedDatabaseImage" . }}
 {{- end -}}
+{{- end }}
+
+{{- define "cairn.pinnedDatabaseImage" -}}
+ghcr.io/cloudnative-pg/postgresql:18.7-system-trixie
 {{- end }}
 
 {{- /*
@@ -179,6 +202,15 @@ yes
 {{- $methods := dict -}}
 {{- range $method, $settings := .Values.clusters.cloudNativePG.spec.bootstrap -}}
   {{- if $settings }}{{ $_ := set $methods $method (deepCopy $settings) }}{{ end -}}
+{{- end -}}
+{{- with include "cairn.restoreSource" . -}}
+  {{- /* The settings of initdb describe how the lost Cluster began. Only its password Secret still applies. */ -}}
+  {{- $recovery := merge ($methods.recovery | default dict) (pick ($methods.initdb | default dict) "secret") -}}
+  {{- if or $recovery.source $recovery.backup $recovery.volumeSnapshots -}}
+    {{- fail (printf "clusters.cloudNativePG.restore.from conflicts with the source in %s.recovery. Remove one of them" $key) -}}
+  {{- end -}}
+  {{- with $.Values.clusters.cloudNativePG.restore.time }}{{ $_ := set $recovery "recoveryTarget" (dict "targetTime" .) }}{{ end -}}
+  {{- $methods = set (omit $methods "initdb") "recovery" (set $recovery "source" .) -}}
 {{- end -}}
 {{- if gt (len $methods) 1 -}}
   {{- fail (printf "%s: CloudNativePG accepts one method, but %s are set" $key (keys $methods | sortAlpha | join " and ")) -}}
@@ -241,13 +273,26 @@ with only namespaced resources gets none.
   {{- $name := include "cairn.databaseName" . -}}
   {{- $existing := lookup "postgresql.cnpg.io/v1" "Cluster" .Release.Namespace $name -}}
   {{- $isEmpty := hasKey (include "cairn.bootstrap" . | fromYaml) "initdb" -}}
-  {{- if and (not $isEmpty) (dig "spec" "bootstrap" "initdb" dict $existing) -}}
+  {{- $isIgnored := and (not $isEmpty) (dig "spec" "bootstrap" "initdb" dict $existing) -}}
+  {{- if and $existing (include "cairn.restoreSource" .) -}}
+    {{- $done := pick (dig "spec" "bootstrap" "recovery" dict $existing) "source" "recoveryTarget" -}}
+    {{- $isIgnored = not (deepEqual $done (pick (include "cairn.bootstrap" . | fromYaml).recovery "source" "recoveryTarget")) -}}
+  {{- end -}}
+  {{- if $isIgnored -}}
     {{- fail (printf "the Cluster %s already exists, so CloudNativePG would ignore the restore. Set clusters.cloudNativePG.name to a new name. %s" $name $guide) -}}
   {{- end -}}
   {{- $inUse := include "cairn.databaseInUse" . -}}
+  {{- /* A completed Backup distinguishes a lost Cluster from one that a failed installation never created. */ -}}
+  {{- if and (eq $inUse $name) (not $existing) (or $isEmpty (include "cairn.restoreSource" .)) (.Capabilities.APIVersions.Has "postgresql.cnpg.io/v1/Backup") -}}
+    {{- range (lookup "postgresql.cnpg.io/v1" "Backup" .Release.Namespace "").items -}}
+      {{- if and (eq .spec.cluster.name $name) (eq (dig "status" "phase" "" .) "completed") -}}
+        {{- fail (printf "the Cluster %s is gone, and this upgrade would create it without its data. Restore its backup. %s" $name $guide) -}}
+      {{- end -}}
+    {{- end -}}
+  {{- end -}}
   {{- if and $inUse (ne $inUse $name) -}}
     {{- if and $isEmpty (not $existing) -}}
-      {{- fail (printf "clusters.cloudNativePG.name: %s would be an empty catalog in place of %s. Set clusters.cloudNativePG.spec.bootstrap.recovery. %s" $name $inUse $guide) -}}
+      {{- fail (printf "clusters.cloudNativePG.name: %s would be an empty catalog in place of %s. Set clusters.cloudNativePG.restore.from. %s" $name $inUse $guide) -}}
     {{- end -}}
     {{- if int .Values.gateway.replicas -}}
       {{- fail (printf "set gateway.replicas=0 to switch the catalog from %s to %s: gateways on two catalogs would delete each other's data. %s" $inUse $name $guide) -}}

@@ -10,7 +10,8 @@ use crate::pages::Kind;
 
 const NAMESPACE: &str = "upgraded";
 /// The variables of `docs/how-to/restore-on-kubernetes.md`.
-const VARIABLES: &str = "RELEASE=clusters NAMESPACE=upgraded CHART=chart";
+const VARIABLES: &str =
+    "RELEASE=clusters NAMESPACE=upgraded CHART=chart OLD=clusters-cairn-catalog NEW=catalog-2 TIME=2026-05-04T13:30:00Z";
 
 /// Runs every scenario.
 pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
@@ -115,13 +116,24 @@ fn restore(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         suite.fails_with(&mut fixture.command(suite, &upgrade), cause)?;
     }
     let get = |suite: &Suite<'_, '_>, what: &str| fixture.get(suite, NAMESPACE, what);
+    let upgrade = format!("helm upgrade clusters chart --namespace {NAMESPACE} --reuse-values --set clusters.cloudNativePG");
+    fixture.shell(
+        suite,
+        &format!("{upgrade}.backup.destination=s3://backups,clusters.cloudNativePG.backup.credentialsSecret=key"),
+    )?;
     let old = get(suite, "clusters.postgresql.cnpg.io clusters-cairn-catalog")?;
-    fixture.shell(suite, &step("stop the gateways")?)?;
-    expect(&get(suite, "deployment clusters-cairn-geneva")?, "/spec/replicas", 0)?;
     fixture.shell(suite, &step("restore")?)?;
+    expect(&get(suite, "deployment clusters-cairn-geneva")?, "/spec/replicas", 0)?;
+    let schedules = get(suite, "scheduledbackups")?;
+    expect(&schedules, "/items/0/spec/cluster/name", "catalog-2")?;
+    expect(&schedules, "/items/1", Value::Null)?;
+    let later = format!("{upgrade}.restore.time=2026-05-04T14:00:00Z");
+    suite.fails_with(&mut fixture.command(suite, &later), "would ignore the restore")?;
     let restored = get(suite, "clusters.postgresql.cnpg.io catalog-2")?;
-    let bootstrap = json!({ "recovery": { "backup": { "name": "nightly" }, "database": "cairn", "owner": "cairn" } });
-    expect(&restored, "/spec/bootstrap", bootstrap)?;
+    let target = json!({ "targetTime": "2026-05-04T13:30:00Z" });
+    let recovery = json!({ "source": "clusters-cairn-catalog", "recoveryTarget": target, "database": "cairn", "owner": "cairn" });
+    expect(&restored, "/spec/bootstrap", json!({ "recovery": recovery }))?;
+    expect(&restored, "/spec/externalClusters/0/barmanObjectStore/destinationPath", "s3://backups")?;
     expect(&restored, "/spec/imageName", old["spec"]["imageName"].clone())?;
     expect(&restored, "/spec/postgresql", old["spec"]["postgresql"].clone())?;
     fixture.shell(suite, &step("start the gateways")?)?;

@@ -1,0 +1,144 @@
+{{- /*
+Backups of the catalog, with the Barman Cloud support that is built into CloudNativePG. Its successor, the Barman Cloud plugin, runs
+as one pod, and CloudNativePG does not fail over while a Cluster's plugin is unreachable.
+*/ -}}
+
+{{- /* clusters.cloudNativePG.backup, with the defaults that an upgrade with --reuse-values lacks. */ -}}
+{{- define "cairn.backup" -}}
+{{- $backup := merge (deepCopy (.Values.clusters.cloudNativePG.backup | default dict)) (dict "schedule" "0 2 * * *" "retention" "14d") -}}
+{{- toYaml (set $backup "destination" (regexReplaceAll "/+$" ($backup.destination | default "") "")) -}}
+{{- end }}
+
+{{- /* Whether the chart's values make the Cluster archive its WAL. */ -}}
+{{- define "cairn.archivesWal" -}}
+{{- with include "cairn.backup" . | fromYaml }}{{ if and .destination (not .suspend) }}yes{{ end }}{{ end -}}
+{{- end }}
+
+{{- /* The Cluster whose backups a new Cluster restores, if any. */ -}}
+{{- define "cairn.restoreSource" -}}
+{{ (.Values.clusters.cloudNativePG.restore).from | default "" }}
+{{- end }}
+
+{{- /* The location of the backups. CloudNativePG gives each Cluster a directory in it. */ -}}
+{{- define "cairn.objectStore" -}}
+{{- with include "cairn.backup" . | fromYaml -}}
+destinationPath: {{ quote .destination }}
+{{- with .endpoint }}
+endpointURL: {{ quote . }}
+{{- end }}
+{{- with .caSecret }}
+endpointCA: {name: {{ quote . }}, key: ca.crt}
+{{- end }}
+s3Credentials:
+  accessKeyId: {name: {{ quote .credentialsSecret }}, key: accessKeyID}
+  secretAccessKey: {name: {{ quote .credentialsSecret }}, key: secretAccessKey}
+  {{- if .region }}
+  region: {name: {{ include "cairn.name" $ }}-backup-region, key: region}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* The fields of the Cluster's spec that archive its WAL. */ -}}
+{{- define "cairn.backupSpec" -}}
+{{- if include "cairn.archivesWal" . -}}
+{{- with include "cairn.backup" . | fromYaml -}}
+postgresql:
+  parameters: {archive_timeout: 30s}
+backup:
+  retentionPolicy: {{ quote .retention }}
+  # A standby's backup starts at its last restartpoint, whose WAL may be older than the archive.
+  target: primary
+  barmanObjectStore:
+    {{- include "cairn.objectStore" $ | nindent 4 }}
+    {{- $encoding := merge (dict "compression" "gzip") (ternary (dict "encryption" .encryption) dict (not (empty .encryption))) }}
+    wal: {{ toJson $encoding }}
+    data: {{ toJson (merge (dict "immediateCheckpoint" true) $encoding) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* The entry of the Cluster's externalClusters that a restore reads. */ -}}
+{{- define "cairn.restoreCluster" -}}
+name: {{ include "cairn.restoreSource" . | quote }}
+barmanObjectStore:
+  {{- include "cairn.objectStore" . | nindent 2 }}
+  # A day has at least 2,880 segments.
+  wal: {maxParallel: 8}
+{{- end }}
+
+{{- /* An image with Python, boto3 and psycopg2. The Cluster's has them for barman-cloud, and is on the nodes already. */ -}}
+{{- define "cairn.reporterImage" -}}
+{{- $image := (include "cairn.databaseSpec" . | fromYaml).imageName -}}
+{{- if and (not $image) (.Capabilities.APIVersions.Has "postgresql.cnpg.io/v1") -}}
+  {{- $image = dig "status" "image" "" (lookup "postgresql.cnpg.io/v1" "Cluster" .Release.Namespace (include "cairn.databaseName" .)) -}}
+{{- end -}}
+{{ $image | default (include "cairn.pinnedDatabaseImage" .) }}
+{{- end }}
+
+{{- define "cairn.checkBackup" -}}
+{{- $key := "clusters.cloudNativePG.backup" -}}
+{{- $spec := .Values.clusters.cloudNativePG.spec | default dict -}}
+{{- with include "cairn.backup" . | fromYaml -}}
+{{- if .destination -}}
+  {{- if not (include "cairn.hasDatabase" $) -}}
+    {{- fail (printf "%s applies only to the catalog that the chart creates, with mode clusters and no clusters.postgresql.connection" $key) -}}
+  {{- end -}}
+  {{- if not (regexMatch `^s3://[a-z0-9][a-z0-9.-]{1,61}[a-z0-9](/[A-Za-z0-9._=-]+)*$` .destination) -}}
+    {{- fail (printf "%s.destination: %q is not of the form s3://BUCKET/PATH. A server's URL belongs in %s.endpoint" $key $.Values.clusters.cloudNativePG.backup.destination $key) -}}
+  {{- end -}}
+  {{- if not .credentialsSecret -}}
+    {{- fail (printf "%s.credentialsSecret is required: name a Secret with accessKeyID and secretAccessKey" $key) -}}
+  {{- end -}}
+  {{- with .endpoint -}}
+    {{- if not (regexMatch `^https?://([A-Za-z0-9._-]+|\[[0-9A-Fa-f:]+\])(:[0-9]+)?/?$` .) -}}
+      {{- fail (printf "%s.endpoint: %q is not a URL such as https://s3.example, without a path" $key .) -}}
+    {{- end -}}
+    {{- $name := include "cairn.name" $ -}}
+    {{- $service := printf "%s.%s" $name $.Release.Namespace -}}
+    {{- $own := list $name $service (print $service ".svc") (print $service ".svc.cluster.local") -}}
+    {{- $own = concat $own (ternary ($.Values.ingress.hosts | default list) list $.Values.ingress.enabled) -}}
+    {{- if or (has (lower (urlParse .).hostname) $own) (eq (trimSuffix "/" .) (trimSuffix "/" $.Values.s3.endpoint)) -}}
+      {{- fail (printf "%s.endpoint: %s is this store, which cannot serve the backups once its catalog is lost. Use another one" $key .) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- if not (regexMatch `^[0-9*,/-]+( +[0-9*,/-]+){2}( +[0-9A-Za-z*,/-]+){2}$` .schedule) -}}
+    {{- fail (printf "%s.schedule: %q is not a cron schedule of five fields, such as \"0 2 * * *\"" $key .schedule) -}}
+  {{- end -}}
+  {{- if not (regexMatch "^[1-9][0-9]*[dw]$" (toString .retention)) -}}
+    {{- fail (printf "%s.retention: %q is not a number of days or weeks, such as 14d or 4w" $key (toString .retention)) -}}
+  {{- end -}}
+  {{- $store := dig "backup" "barmanObjectStore" dict $spec | default dict -}}
+  {{- range keys (omit $store "wal" "data" "tags" "historyTags") | sortAlpha -}}
+    {{- fail (printf "%s.destination conflicts with clusters.cloudNativePG.spec.backup.barmanObjectStore.%s. Remove one of them" $key .) -}}
+  {{- end -}}
+  {{- if not (has (dig "wal" "compression" "gzip" $store) (list "gzip" "bzip2")) -}}
+    {{- fail "clusters.cloudNativePG.spec.backup.barmanObjectStore.wal.compression must be gzip or bzip2: the backup reporter reads no other" -}}
+  {{- end -}}
+  {{- range $spec.plugins -}}
+    {{- if .isWALArchiver }}{{ fail (printf "%s.destination conflicts with the WAL archiver %s. Remove one of them" $key .name) }}{{ end -}}
+  {{- end -}}
+  {{- $image := include "cairn.reporterImage" $ -}}
+  {{- if regexMatch "/cloudnative-pg/postgresql:.*-(minimal|standard)-" $image -}}
+    {{- fail (printf "%s needs barman-cloud, which %s lacks. Set clusters.cloudNativePG.spec.imageName to the `system` image of that version" $key $image) -}}
+  {{- end -}}
+  {{- with include "cairn.clusterFields" $ | fromJson -}}
+    {{- if not (dig "backup" "properties" "barmanObjectStore" dict .) -}}
+      {{- fail (printf "%s needs the built-in Barman Cloud support, which the installed CloudNativePG lacks. Configure its plugin under clusters.cloudNativePG.spec instead" $key) -}}
+    {{- end -}}
+  {{- end -}}
+{{- else if or .endpoint .credentialsSecret .caSecret .region .encryption -}}
+  {{- fail (printf "%s.destination is empty, so nothing would be backed up. Set it to s3://BUCKET/PATH. To stop the backups, set %s.suspend" $key $key) -}}
+{{- else if include "cairn.restoreSource" $ -}}
+  {{- fail (printf "clusters.cloudNativePG.restore.from needs %s.destination, which holds the backups" $key) -}}
+{{- end -}}
+{{- end -}}
+{{- with .Values.clusters.cloudNativePG.restore -}}
+  {{- if and .time (not .from) }}{{ fail "clusters.cloudNativePG.restore.time needs clusters.cloudNativePG.restore.from" }}{{ end -}}
+  {{- if and .time (not (regexMatch `^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$` .time)) -}}
+    {{- fail (printf "clusters.cloudNativePG.restore.time: %q is not an RFC 3339 time with an offset, such as 2026-05-04T13:30:00Z" .time) -}}
+  {{- end -}}
+  {{- if eq (.from | default "") (include "cairn.databaseName" $) -}}
+    {{- fail (printf "clusters.cloudNativePG.restore.from: %s cannot be restored under its own name, because its directory in the bucket is in use. Set clusters.cloudNativePG.name to a new name" .from) -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}

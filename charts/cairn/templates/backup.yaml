@@ -1,0 +1,120 @@
+{{- include "cairn.checkBackup" . -}}
+{{- $backup := include "cairn.backup" . | fromYaml -}}
+{{- if $backup.destination }}
+{{- $cluster := include "cairn.databaseName" . -}}
+{{- $spec := include "cairn.databaseSpec" . | fromYaml -}}
+{{- $component := dict "root" . "component" "backup" -}}
+{{- $labels := include "cairn.labels" $component -}}
+{{- $name := printf "%s-backup-reporter" (include "cairn.name" .) -}}
+{{- $script := .Files.Get "files/report_backup.py" -}}
+# Checks the repository, and reports the last restorable point to the catalog.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}
+  labels: {{- $labels | nindent 4 }}
+spec:
+  replicas: 1
+  selector:
+    matchLabels: {{- include "cairn.selector" $component | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- $labels | nindent 8 }}
+      annotations:
+        checksum/script: {{ sha256sum $script }}
+    spec:
+      automountServiceAccountToken: false
+      securityContext: {{- include "cairn.podSecurity" . | nindent 8 }}
+      {{- with merge (pick $spec "imagePullSecrets") (pick $spec.affinity "nodeSelector" "tolerations") }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
+      containers:
+        - name: reporter
+          image: {{ include "cairn.reporterImage" . }}
+          command:
+            - python3
+            - /etc/cairn/script/report_backup.py
+            - {{ printf "%s/%s" $backup.destination $cluster | quote }}
+            {{- with $backup.endpoint }}
+            - {{ printf "--endpoint=%s" . | quote }}
+            {{- end }}
+            - --credentials=/etc/cairn/credentials
+            - --password-file=/etc/cairn/postgresql/password
+            {{- with (include "cairn.environment" . | fromYaml).CAIRN_POSTGRESQL_SCHEMA }}
+            - {{ printf "--schema=%s" . | quote }}
+            {{- end }}
+          env:
+            - {name: PGHOST, value: {{ $cluster }}-rw}
+            - {name: PGUSER, value: cairn}
+            - {name: PGDATABASE, value: cairn}
+            - {name: PGAPPNAME, value: backup-reporter}
+            - {name: PGSSLMODE, value: verify-full}
+            - {name: PGSSLROOTCERT, value: /etc/cairn/postgresql-ca/ca.crt}
+            {{- with $backup.region }}
+            - {name: AWS_DEFAULT_REGION, value: {{ quote . }}}
+            {{- end }}
+            {{- if $backup.caSecret }}
+            - {name: AWS_CA_BUNDLE, value: /etc/cairn/s3-ca/ca.crt}
+            {{- end }}
+            {{- /* Such as the proxy through which the instances reach the bucket. */}}
+            {{- with $spec.env }}{{ toYaml . | nindent 12 }}{{ end }}
+          resources:
+            requests: {cpu: 10m, memory: 96Mi}
+            limits: {memory: 512Mi}
+          securityContext: {{- include "cairn.containerSecurity" . | nindent 12 }}
+          volumeMounts:
+            {{- range list "script" "credentials" "postgresql" "postgresql-ca" (ternary "" "s3-ca" (empty $backup.caSecret)) | compact }}
+            - {name: {{ . }}, mountPath: /etc/cairn/{{ . }}, readOnly: true}
+            {{- end }}
+      volumes:
+        - {name: script, configMap: {name: {{ $name }}}}
+        - name: credentials
+          secret:
+            secretName: {{ quote $backup.credentialsSecret }}
+            defaultMode: 0400
+            items: [{key: accessKeyID, path: accessKeyID}, {key: secretAccessKey, path: secretAccessKey}]
+        - {name: postgresql, secret: {secretName: {{ include "cairn.databasePasswordSecret" . }}, defaultMode: 0400}}
+        - {name: postgresql-ca, secret: {secretName: {{ include "cairn.databaseCaSecret" . }}, items: [{key: ca.crt, path: ca.crt}]}}
+        {{- with $backup.caSecret }}
+        - {name: s3-ca, secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}}
+        {{- end }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels: {{- $labels | nindent 4 }}
+data:
+  report_backup.py: {{ quote $script }}
+{{- with $backup.region }}
+---
+# CloudNativePG reads the region only from a Secret.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "cairn.name" $ }}-backup-region
+  labels: {{- $labels | nindent 4 }}
+  annotations:
+    # The Cluster outlives the release, and cannot archive without it.
+    helm.sh/resource-policy: keep
+data:
+  region: {{ b64enc . }}
+{{- end }}
+{{- if include "cairn.archivesWal" . }}
+---
+apiVersion: postgresql.cnpg.io/v1
+kind: ScheduledBackup
+metadata:
+  # Another Cluster or destination gives another name, and so an immediate backup.
+  name: {{ $cluster }}-{{ print $backup.endpoint $backup.destination | sha256sum | trunc 6 }}
+  labels: {{- $labels | nindent 4 }}
+spec:
+  cluster: {name: {{ $cluster }}}
+  method: barmanObjectStore
+  # CloudNativePG's first field is the second.
+  schedule: {{ print "0 " $backup.schedule | quote }}
+  immediate: true
+  # Deleting a Backup resource leaves its files in the bucket.
+  backupOwnerReference: self
+{{- end }}
+{{- end }}
