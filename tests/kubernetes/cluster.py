@@ -26,6 +26,7 @@ def build_images(arguments: argparse.Namespace) -> None:
     if arguments.nodes > 1:
         images.seaweedfs()
         images.cloudnativepg()
+        images.cosi()
         images.postgresql()
 
 
@@ -43,7 +44,8 @@ def bring_up(arguments: argparse.Namespace) -> None:
         apply(storage, *node.volumes())
     report("installing the chart")
     if arguments.previous:
-        release.install(arguments.nodes > 1, REPOSITORY / "crates/cairn-operator/fixtures/chart-0.1.0.tgz", "previous")
+        chart = REPOSITORY / f"crates/cairn-operator/fixtures/chart-{arguments.previous_version}.tgz"
+        release.install(arguments.nodes > 1, chart, "previous")
     else:
         release.install(arguments.nodes > 1, release.CHART, "current")
     report("the release `cairn` is ready")
@@ -69,7 +71,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--nodes", type=int, choices=[1, 3], default=1)
     parser.add_argument("--logs", type=Path, required=True, help="a directory, which is emptied first")
-    parser.add_argument("--previous", type=Path, help="install the released chart with this binary")
+    parser.add_argument("--previous", type=Path, help="install a released chart with this binary")
+    parser.add_argument("--previous-version", help="the version of that chart")
     parser.add_argument("--state", type=Path, help=argparse.SUPPRESS)
     parser.add_argument("command", nargs="*")
     arguments = parser.parse_args()

@@ -11,7 +11,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from commands import REPOSITORY, STATE, program, run
+from commands import REPOSITORY, STATE, program, run, setting
 
 ARCHIVES = STATE / "images"
 ARCHITECTURE = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
@@ -20,6 +20,7 @@ CAIRN = "localhost/cairn"
 TOOLBOX = "localhost/toolbox:test"
 SEAWEEDFS = "localhost/seaweedfs:test"
 CLOUDNATIVEPG = "localhost/cloudnative-pg:test"
+COSI = "localhost/cosi-sidecar:test"
 # CloudNativePG reads the major version from the tag.
 POSTGRESQL = "localhost/postgresql:15"
 # Large parts of PostgreSQL and Python that no test uses.
@@ -122,6 +123,15 @@ def cloudnativepg() -> None:
     image.save(CLOUDNATIVEPG, User="65532:65532")
 
 
+def cosi() -> None:
+    """Takes the place of COSI's sidecar. It waits until a test runs grpcurl in it."""
+    image = Image()
+    image.add_busybox()
+    image.add(program("grpcurl"), "/grpcurl")
+    image.add(setting("COSI_PROTO") / "cosi.proto", "/cosi.proto")
+    image.save(COSI, Entrypoint=["/bin/sh", "-c", "trap exit TERM; sleep 2147483647 & wait"])
+
+
 def postgresql() -> None:
     """PostgreSQL with barman-cloud, like CloudNativePG's `system` images."""
     image = Image()
@@ -134,6 +144,7 @@ def postgresql() -> None:
         image.add_tree(Path(directory), without="site-packages")
     for script in barman.glob("barman-cloud-*"):
         image.files[f"/usr/bin/{script.name}"] = f"#!{barman}/python\n{script.read_text()}".encode()
+    image.files["/usr/bin/python3"] = f'#!/bin/sh\nexec {barman}/python "$@"\n'.encode()
     for file in (barman / "python", barman.parent / "pyvenv.cfg", Path("/etc/os-release")):
         image.add(file)
     image.files["/etc/passwd"] = b"postgres:x:26:26::/var/lib/postgresql:/bin/sh\n"

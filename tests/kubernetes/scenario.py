@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import subprocess
 import sys
 import time
@@ -27,6 +28,7 @@ from commands import (
     report,
     resource,
     run,
+    shell,
     start,
     wait_for,
     write,
@@ -57,6 +59,13 @@ listen s3
 
 def admin(command: str) -> str:
     return kubectl(f"exec deployment/cairn-geneva -- cairn admin {command}")
+
+
+def documented(page: str, block: str, variables: str = "") -> None:
+    """Runs a marked block of a page in docs."""
+    found = re.search(f"<!-- run: {block} -->\n```sh\n(.*?)```", (REPOSITORY / "docs" / page).read_text(), re.DOTALL)
+    assert found, f"{page} has no block {block!r}"
+    shell(f"cd {STATE}; RELEASE=cairn NAMESPACE={NAMESPACE} CHART={release.CHART} {variables}\n{found[1]}")
 
 
 def primary() -> Any:

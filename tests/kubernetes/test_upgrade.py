@@ -1,5 +1,6 @@
-"""`helm upgrade` from the released chart and binary, on three nodes."""
+"""`helm upgrade` from a released chart and binary, on three nodes."""
 
+import backups
 import release
 from commands import get, run, wait_for
 from scenario import Scenario, admin
@@ -10,10 +11,15 @@ class Upgrade(Scenario):
         def instances() -> set[str]:
             return {pod["metadata"]["uid"] for pod in get("pods --selector=cnpg.io/podRole=instance")["items"]}
 
-        old = instances()
+        old, probes = instances(), get("clusters/cairn-catalog")["spec"]["probes"]
         with self.under_load("helm upgrade"):
-            run("helm", "upgrade", "cairn", release.CHART, "--reuse-values", "--set=image.tag=current")
-            wait_for("CloudNativePG to apply the new probes", lambda: not old & instances())
+            notes = run("helm", "upgrade", "cairn", release.CHART, "--reuse-values", "--set=image.tag=current")
+            self.assertIn("NO BACKUP", notes)
+            if get("clusters/cairn-catalog")["spec"]["probes"] != probes:
+                wait_for("CloudNativePG to apply the new probes", lambda: not old & instances())
+                old = instances()
             release.wait_until_ready()
             admin("upgrade finalize")
             self.write()
+            backups.enable()
+        self.assertEqual(instances(), old, "PostgreSQL was restarted without need")

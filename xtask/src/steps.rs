@@ -157,11 +157,20 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "three-hosts",
-        what: "the output of `cairn cluster init` installs under systemd as documented, and survives the loss of each host",
+        what: "three Debian 13 hosts install as documented, and survive maintenance, outages and the loss of the catalog",
         when: When::Long,
-        needs: lab::hosts::NEEDS,
+        needs: e2e::hosts::TOOLS,
         load: Load::Exclusive,
-        run: lab::hosts::run,
+        minutes_max: 45,
+        run: e2e::hosts::run,
+        ..SUITE
+    },
+    Step {
+        name: "cairn-host",
+        what: "the hosts' program finds gaps in the WAL, chooses the timeline to restore, and keeps a standby that may be needed",
+        after: &[],
+        minutes_max: 2,
+        run: e2e::hosts::unit,
         ..SUITE
     },
     Step {
@@ -252,6 +261,15 @@ pub const STEPS: &[Step] = &[
         needs: e2e::pods::THREE_NODES,
         load: Load::Exclusive,
         run: e2e::pods::upgrade,
+        ..SUITE
+    },
+    Step {
+        name: "pods-upgrade-latest",
+        what: "helm upgrade from the latest release on three Kubernetes nodes fails no request and restarts no database",
+        when: When::Long,
+        needs: e2e::pods::THREE_NODES,
+        load: Load::Exclusive,
+        run: e2e::pods::upgrade_latest,
         ..SUITE
     },
     // The remaining suites run concurrently. The longest come first, so that short ones fill the gaps at the end.

@@ -9,7 +9,7 @@ use anyhow::{Context as _, anyhow};
 use clap::{Args, ValueEnum};
 
 use super::boto3::unittest_result;
-use super::release::upgrade::FIRST;
+use super::release::upgrade::{FIRST, PREVIOUS, Release};
 use crate::provision::{self, Tool, Unavailable};
 use crate::steps::{Context, Counts};
 use crate::workspace::Workspace;
@@ -37,6 +37,9 @@ pub const THREE_NODES: &[&Tool] = &[
     &provision::HAPROXY,
     &provision::CLOUDNATIVEPG_MANIFEST,
     &provision::CLOUDNATIVEPG_MANAGER,
+    &provision::COSI_CRDS,
+    &provision::COSI_PROTO,
+    &provision::GRPCURL,
 ];
 /// The tools of a cluster with one node.
 pub const ONE_NODE: &[&Tool] = THREE_NODES.split_at(12).0;
@@ -87,23 +90,32 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     Err(command.arg("--").args(&arguments.command).exec()).context("cannot start the cluster")
 }
 
-/// Uses a Bucket from a pod on one node.
+/// Uses a Bucket from a pod on one node, and runs the unit tests of the chart's backup reporter.
 pub fn one_node(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let command = cluster(context, Nodes::One)?;
-    scenarios(context, command, "test_pods")
+    scenarios(context, command, &["test_pods", "test_report_backup"])
 }
 
 /// Injects faults into three nodes under load.
 pub fn three_nodes(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let command = cluster(context, Nodes::Three)?;
-    scenarios(context, command, "test_zones")
+    scenarios(context, command, &["test_zones"])
 }
 
 /// Upgrades the first release on three nodes under load. That upgrade also restarts PostgreSQL.
 pub fn upgrade(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    upgrade_from(context, &FIRST)
+}
+
+/// Upgrades the latest release on three nodes under load.
+pub fn upgrade_latest(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    upgrade_from(context, &PREVIOUS)
+}
+
+fn upgrade_from(context: &mut Context<'_>, release: &Release) -> anyhow::Result<Counts> {
     let mut command = cluster(context, Nodes::Three)?;
-    command.arg("--previous").arg(FIRST.binary(context)?);
-    scenarios(context, command, "test_upgrade")
+    command.arg("--previous").arg(release.binary(context)?).args(["--previous-version", release.version]);
+    scenarios(context, command, &["test_upgrade"])
 }
 
 fn tools(nodes: Nodes) -> &'static [&'static Tool] {
@@ -135,13 +147,15 @@ fn cluster(context: &Context<'_>, nodes: Nodes) -> anyhow::Result<Command> {
         .env("PYTHONPATH", scripts)
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .env("CAIRN_TEST_BINARY", context.cairn())
+        .env("CAIRN_TEST_COSI_CRDS", provision::COSI_CRDS.program(&installed))
+        .env("CAIRN_TEST_COSI_PROTO", provision::COSI_PROTO.program(&installed))
         .env("CAIRN_TEST_CLOUDNATIVEPG", provision::CLOUDNATIVEPG_MANIFEST.program(&installed));
     Ok(command)
 }
 
-fn scenarios(context: &mut Context<'_>, mut cluster: Command, module: &str) -> anyhow::Result<Counts> {
+fn scenarios(context: &mut Context<'_>, mut cluster: Command, modules: &[&str]) -> anyhow::Result<Counts> {
     // Daemons outlive the scenario that starts them.
-    cluster.args(["--", "python", "-Wignore::ResourceWarning", "-m", "unittest", "--verbose", module]);
+    cluster.args(["--", "python", "-Wignore::ResourceWarning", "-m", "unittest", "--verbose"]).args(modules);
     let only = std::env::var(ONLY).unwrap_or_default().to_lowercase().replace('-', "_");
     cluster.args(only.split(',').map(str::trim).filter(|name| !name.is_empty()).flat_map(|name| ["-k", name]));
     let ended = context.run(&mut cluster);
@@ -155,6 +169,6 @@ fn scenarios(context: &mut Context<'_>, mut cluster: Command, module: &str) -> a
             context.say(&format!("measured: {requests} requests are linearizable"))?;
         }
     }
-    anyhow::ensure!(counts != Counts::default(), "{ONLY} matches no scenario in tests/kubernetes/{module}.py");
+    anyhow::ensure!(counts != Counts::default(), "{ONLY} matches no scenario of {modules:?} in tests/kubernetes");
     Ok(counts)
 }

@@ -1,0 +1,118 @@
+"""The last restorable point that the chart's reporter finds in a repository. These tests need no cluster."""
+
+import gzip
+import io
+import runpy
+import unittest
+from datetime import UTC, datetime
+from types import SimpleNamespace
+from typing import Any
+
+from release import CHART
+
+reporter = SimpleNamespace(**runpy.run_path(str(CHART / "files/report_backup.py")))
+SYSTEM = "7000"
+SIZE = 16 << 20
+
+
+def at(minute: int) -> datetime:
+    return datetime(2026, 5, 4, 13, minute, tzinfo=UTC)
+
+
+def position(segment: int) -> str:
+    """A position in the middle of a segment."""
+    return f"{segment >> 8:X}/{(segment & 0xFF) * SIZE + 4096:X}"
+
+
+class Bucket:
+    """The part of an S3 client that the reporter uses, on files in Barman Cloud's layout."""
+
+    exceptions = SimpleNamespace(NoSuchBucket=LookupError)
+
+    def __init__(self) -> None:
+        self.files: dict[str, bytes] = {}
+
+    def get_paginator(self, _: str) -> "Bucket":
+        return self
+
+    def paginate(self, Bucket: str, Prefix: str, StartAfter: str) -> list[Any]:
+        return [{"Contents": [{"Key": key}]} for key in sorted(self.files) if key.startswith(Prefix) and key > StartAfter]
+
+    def get_object(self, Bucket: str, Key: str) -> Any:
+        return {"Body": io.BytesIO(self.files[Key])}
+
+    def add_backup(self, minute: int, begin: int, end: int, **changes: Any) -> None:
+        fields = {"status": "DONE", "systemid": SYSTEM, "timeline": 1, "xlog_segment_size": SIZE, "end_time": at(minute)}
+        fields |= {"begin_xlog": position(begin), "end_xlog": position(end)} | changes
+        self.files[f"c/base/{minute:02}/backup.info"] = "".join(f"{name}={value}\n" for name, value in fields.items()).encode()
+        self.files[f"c/base/{minute:02}/data.tar.gz"] = b""
+
+    def add_wal(self, timeline: int, *segments: int, suffix: str = ".gz") -> None:
+        for segment in segments:
+            directory = f"{timeline:08X}{segment >> 8:08X}"
+            self.files[f"c/wals/{directory}/{directory}{segment & 0xFF:08X}{suffix}"] = b""
+
+    def add_history(self, *ends: int) -> None:
+        """Adds the timeline whose ancestors end in these segments."""
+        text = "\n".join(f"{parent}\t{position(end)}\tno recovery target specified\n" for parent, end in enumerate(ends, 1))
+        self.files[f"c/wals/{len(ends) + 1:08X}.history.gz"] = gzip.compress(text.encode())
+
+
+class LastPoint(unittest.TestCase):
+    def setUp(self) -> None:
+        self.bucket = Bucket()
+        self.bucket.add_backup(1, begin=2, end=3)
+
+    def expect(self, minute: int | None, *marks: tuple[int, int, int]) -> None:
+        """A mark is a minute, a timeline and a segment."""
+        known = [reporter.Mark(at(minute), SYSTEM, timeline, segment * SIZE + 100) for minute, timeline, segment in marks]
+        point = reporter.Repository(self.bucket, "s3://backups/c").last_point(SYSTEM, known)
+        self.assertEqual(point.time, minute and at(minute))
+
+    def test_the_point_is_the_last_archived_mark(self) -> None:
+        self.bucket.add_wal(1, *range(2, 300))
+        self.expect(6, (5, 1, 4), (6, 1, 299), (7, 1, 300))
+
+    def test_without_a_mark_the_point_is_the_end_of_the_backup(self) -> None:
+        self.bucket.add_wal(1, 2, 3, 4)
+        self.expect(1)
+
+    def test_a_backup_needs_its_own_wal(self) -> None:
+        self.bucket.add_wal(1, 2, 4)
+        self.bucket.add_wal(1, 3, suffix=".00000028.backup.gz")
+        self.expect(None, (5, 1, 4))
+
+    def test_wal_is_useless_without_a_completed_backup_of_this_database(self) -> None:
+        self.bucket.add_wal(1, 2, 3, 4)
+        del self.bucket.files["c/base/01/data.tar.gz"]
+        self.bucket.add_backup(2, begin=2, end=3, status="FAILED")
+        self.bucket.add_backup(3, begin=2, end=3, systemid="8000")
+        self.expect(None, (5, 1, 4))
+
+    def test_a_gap_holds_the_point_until_the_next_backup(self) -> None:
+        marks = (5, 1, 4), (9, 1, 7)
+        self.bucket.add_wal(1, 2, 3, 4, 6, 7)
+        self.bucket.add_backup(7, begin=7, end=8)
+        self.expect(5, *marks)
+        self.bucket.add_backup(8, begin=6, end=6)
+        self.expect(9, *marks)
+
+    def test_a_failover_needs_the_history_and_every_segment(self) -> None:
+        marks = (5, 1, 3), (6, 1, 4), (9, 3, 7)
+        self.bucket.add_wal(1, 2, 3)
+        self.bucket.add_wal(1, 4, suffix=".partial.gz")
+        self.bucket.add_wal(2, 5)
+        self.bucket.add_wal(3, 6, 7)
+        self.bucket.add_history(5)
+        self.expect(5, *marks)
+        self.bucket.add_wal(1, 4)
+        self.expect(6, *marks)
+        self.bucket.add_history(5, 6)
+        self.expect(9, *marks)
+
+    def test_the_old_timeline_does_not_stand_for_the_new_one(self) -> None:
+        self.bucket.add_wal(1, *range(2, 9))
+        self.expect(5, (5, 1, 3), (9, 2, 6))
+        self.bucket.add_history(4)
+        self.bucket.add_backup(8, begin=6, end=7)
+        self.expect(5, (5, 1, 3), (9, 2, 6))
