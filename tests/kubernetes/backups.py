@@ -49,7 +49,7 @@ def enable() -> Any:
 
 
 def status() -> Any:
-    return json.loads(admin("--json catalog status"))["backup"]
+    return json.loads(admin("--json catalog status")).get("backup")
 
 
 def restorable_to() -> datetime | None:

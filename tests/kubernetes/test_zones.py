@@ -174,7 +174,7 @@ class Zones(Scenario):
     def restore(self, old: str, new: str, point: str = "") -> None:
         started = time.monotonic()
         for block in ("restore", "wait for the recovery", "start the gateways"):
-            documented(RESTORE, block, f"OLD={old} NEW={new} TIME={point}")
+            documented(RESTORE, block, f"OLD={old} NEW={new} TIME={point} REPLICAS=1")
         wait_for("the takeover", lambda: admin("catalog restored"))
         release.wait_until_ready()
         report(f"measured: restore {old} to {point or 'the latest state'}: {time.monotonic() - started:.0f} s")
@@ -250,7 +250,7 @@ class Zones(Scenario):
         # The new Cluster has backups of its own, and the reported point is a valid target.
         with self.under_load("serve from the restored catalog"):
             before = self.write_objects("before", 2)
-            point = backups.wait_until_restorable("a restore")
+        point = backups.wait_until_restorable("a restore")
         self.write_objects("after", 2)
         backups.wait_until_restorable("later writes")
         self.restore("catalog-2", "catalog-3", point.isoformat().replace("+00:00", "Z"))

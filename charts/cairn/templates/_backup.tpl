@@ -51,7 +51,8 @@ backup:
   barmanObjectStore:
     {{- include "cairn.objectStore" $ | nindent 4 }}
     {{- $encoding := merge (dict "compression" "gzip") (ternary (dict "encryption" .encryption) dict (not (empty .encryption))) }}
-    wal: {{ toJson $encoding }}
+    # Each upload starts a Python process, so one at a time would not keep up with heavy writes.
+    wal: {{ toJson (merge (dict "maxParallel" 4) $encoding) }}
     data: {{ toJson (merge (dict "immediateCheckpoint" true) $encoding) }}
 {{- end }}
 {{- end }}
