@@ -174,7 +174,7 @@ class Zones(Scenario):
     def restore(self, old: str, new: str, point: str = "") -> None:
         started = time.monotonic()
         for block in ("restore", "wait for the recovery", "start the gateways"):
-            documented(RESTORE, block, f"OLD={old} NEW={new} TIME={point} REPLICAS=1")
+            documented(RESTORE, block, f"OLD={old} NEW={new} TIME={point}")
         wait_for("the takeover", lambda: admin("catalog restored"))
         release.wait_until_ready()
         report(f"measured: restore {old} to {point or 'the latest state'}: {time.monotonic() - started:.0f} s")
