@@ -69,9 +69,13 @@ enum Attempt {
 impl EarlyReads {
     /// Returns only if the standbys can serve the query. The caller waits for the primary meanwhile.
     pub(super) async fn run(&self, queries: &Queries, query: &Query) -> QueryResult {
-        sleep(PATIENCE).await;
+        let monitor = queries.pool.monitor();
+        // A request has several queries. An idle connection shows that an earlier one has waited in vain since the last heartbeat.
+        if monitor.standby_connections.lock().is_empty() {
+            sleep(PATIENCE).await;
+        }
         loop {
-            poll_until(|| queries.pool.monitor().early_standbys().is_some()).await;
+            poll_until(|| monitor.early_standbys().is_some()).await;
             match timeout(LEASE_DURATION, Box::pin(self.attempt(queries, query))).await {
                 Ok(Some(Attempt::Served(result))) => return result,
                 Ok(Some(Attempt::NeedsPrimary)) => return std::future::pending().await,

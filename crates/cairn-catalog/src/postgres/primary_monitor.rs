@@ -42,8 +42,8 @@ const DEMOTION_CONFIRMED_AFTER: Duration = Duration::from_mins(1);
 /// How often a waiting task checks the results of the probes.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The age at which the last heartbeat makes the primary silent (P10): the next one has had no response for 250 ms.
-const SILENT_AFTER: Duration = HEARTBEAT_INTERVAL.saturating_add(Duration::from_millis(250));
+/// The age at which the last heartbeat makes the primary silent (P10): the next one has had no response for 100 ms.
+const SILENT_AFTER: Duration = HEARTBEAT_INTERVAL.saturating_add(Duration::from_millis(100));
 
 /// The snapshot precedes the commit, whose acknowledgement therefore covers everything that the snapshot shows (P10).
 const HEARTBEAT: &str = "SELECT *, pg_snapshot_xmin(pg_current_snapshot())::text::bigint AS oldest_running \
