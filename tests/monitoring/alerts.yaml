@@ -43,6 +43,8 @@ tests:
         values: 0+0x119 1+0x120
       - series: 'cairn_catalog_needs_review{job="cairn"}'
         values: 0+0x119 1+0x120
+      - series: 'cairn_catalog_restorable_timestamp_seconds{job="cairn"}'
+        values: 0+60x119 7140+0x120
       - series: 'cairn_catalog_standby_reads_disabled{job="cairn"}'
         values: 0+0x59 1+0x9 0+0x49 1+0x120
       - series: 'cairn_changes_backlog_percent{job="cairn"}'
@@ -137,6 +139,7 @@ tests:
           - {labels: '{alertname="CairnZoneTakesNoWrites"}', value: 1}
           - {labels: '{alertname="CairnUnsupportedVolumeServer"}', value: 1}
           - {labels: '{alertname="CairnCatalogNeedsReview"}', value: 1}
+          - {labels: '{alertname="CairnCatalogBackup"}', value: 1}
           - {labels: '{alertname="CairnStandbyReadsDisabled"}', value: 1}
           - {labels: '{alertname="CairnLifecycleLag"}', value: 1}
           - {labels: '{alertname="CairnScrubTooSlow"}', value: 1}
@@ -177,6 +180,17 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="CairnBackupFailing", alertstate="firing"})
         eval_time: 50h
         exp_samples: [{labels: '{instance="old"}', value: 1}]
+  - name: a certificate that lasts long raises its alert early, and a short one does not
+    interval: 1m
+    input_series:
+      - {series: 'cairn_tls_not_after_seconds{job="cairn", listener="long"}', values: 6000000+0x30}
+      - {series: 'cairn_tls_not_before_seconds{job="cairn", listener="long"}', values: -64000000+0x30}
+      - {series: 'cairn_tls_not_after_seconds{job="cairn", listener="short"}', values: 2500000+0x30}
+      - {series: 'cairn_tls_not_before_seconds{job="cairn", listener="short"}', values: -5000000+0x30}
+    promql_expr_test:
+      - expr: count by (listener) (ALERTS{alertname="CairnCertificate", alertstate="firing"})
+        eval_time: 25m
+        exp_samples: [{labels: '{listener="long"}', value: 1}]
   - name: the COSI driver fails when it is down or cannot reach a server, and not when it refuses a call
     interval: 1m
     input_series:

@@ -79,6 +79,11 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "The catalog may have lost writes, and garbage collection is paused."}
+      - alert: CairnCatalogBackup
+        expr: time() - max by (namespace, job) (cairn_catalog_restorable_timestamp_seconds{job="cairn"}) > 15 * 60
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "The catalog has no backup, or its latest restorable point is over 15 minutes old."}
       - alert: CairnStandbyReadsDisabled
         expr: cairn_catalog_standby_reads_disabled{job="cairn"} == 1
         for: 30m
@@ -211,7 +216,12 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "The latest backup failed, or the last complete one is over two days old."}
       - alert: CairnCertificate
-        expr: cairn_tls_stale{job="cairn"} == 1 or cairn_tls_not_after_seconds{job="cairn"} - time() < 7 * 86400
+        # The last part gives more time for a certificate that lasts long, which a person usually renews.
+        expr: >-
+          cairn_tls_stale{job="cairn"} == 1
+          or cairn_tls_not_after_seconds{job="cairn"} - time() < 7 * 86400
+          or cairn_tls_not_after_seconds{job="cairn"} - time()
+          < (cairn_tls_not_after_seconds{job="cairn"} - cairn_tls_not_before_seconds{job="cairn"}) / 10
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "The {{ $labels.listener }} certificate expires soon or cannot be reloaded."}

@@ -9,6 +9,9 @@ crate::endpoint::endpoints! {
     /// Get the status of the store and its three zones.
     GetZones -> StoreStatus = get("/v1/zones");
 
+    /// Check whether the other two zones can carry the store now. Whatever is unknown counts as no.
+    CanStopZone path(name: ZONE) -> StopVerdict = get("/v1/zones/{name}/can-stop").fails(&[NotFound]);
+
     /// Rebuild a zone whose SeaweedFS cluster is permanently lost. It refuses to leave a chunk unreadable.
     ReplaceZone path(name: ZONE) body(ReplaceZone) -> ZoneReplacement
         = post("/v1/zones/{name}/replace", "replace a zone").fails(&[NotFound, InUse]);
@@ -151,6 +154,16 @@ pub struct Zone {
     /// The SeaweedFS volumes that have lost data and are being verified.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub quarantined_volumes: Vec<u32>,
+}
+
+/// Whether a zone can be stopped for maintenance.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StopVerdict {
+    /// Whether the other two zones would serve all reads and writes.
+    pub can_stop: bool,
+    /// Why they might not, one sentence each.
+    pub reasons: Vec<String>,
 }
 
 /// The progress of a zone's rebuild, estimated from the sizes of the zones.
@@ -354,12 +367,29 @@ pub struct CatalogStatus {
     /// Why reads could not use the standbys, and no early failover could start, if the PostgreSQL primary were lost now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby_reads_disabled: Option<String>,
+    /// What the backup tool of a PostgreSQL catalog last reported. Absent if none has, and in embedded mode.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<CatalogBackup>,
     /// Set if the status is unknown because the database is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     /// The status of the additional catalog databases, starting with number 1.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub further: Vec<Self>,
+}
+
+/// The report of a PostgreSQL catalog's backup tool.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CatalogBackup {
+    /// The latest point in time that can be restored, in ISO 8601. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restorable_to: Option<String>,
+    /// The age of that point in seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub age_seconds: Option<u64>,
+    /// When the tool reported, in ISO 8601.
+    pub reported: String,
 }
 
 /// A request to record that a catalog database was restored from a backup.

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use cairn_catalog::Catalog;
 use cairn_catalog::embedded::log::replicated::Replicated;
 use cairn_catalog::embedded::log::supervisor;
 use cairn_catalog::embedded::machine::CatalogMachine;
-use cairn_catalog::postgres::PostgresCatalog;
+use cairn_catalog::postgres::{BackupReport, PostgresCatalog};
+use cairn_catalog::{Catalog, CatalogResult};
 use cairn_engines::clustered::{self, ClusterState, Phase};
 use cairn_engines::embedded::{self, ZoneSlot};
 use cairn_engines::master_key::{FileKeys, ShareSupervisor};
@@ -175,6 +175,14 @@ impl Backend {
         match &self.form {
             Mode::Directories(_) => None,
             Mode::Clusters { catalog, .. } => catalog.machine().standby_reads_disabled(),
+        }
+    }
+
+    /// What the backup tool of a PostgreSQL catalog last reported. `None` if none has, and in embedded mode.
+    pub async fn backup_report(&self) -> CatalogResult<Option<BackupReport>> {
+        match &self.form {
+            Mode::Directories(_) => Ok(None),
+            Mode::Clusters { catalog, .. } => catalog.machine().backup_report().await,
         }
     }
 

@@ -103,6 +103,8 @@ pub struct CertificateStatus {
     pub is_stale: bool,
     /// When the certificate in use expires, in Unix seconds.
     pub not_after_seconds: Option<u64>,
+    /// When it became valid.
+    pub not_before_seconds: Option<u64>,
 }
 
 impl Certificates {
@@ -127,6 +129,7 @@ impl Certificates {
             failed: self.failed.get(),
             is_stale: state.is_unreadable || state.is_unusable,
             not_after_seconds: state.validity.map(|(_, not_after)| not_after),
+            not_before_seconds: state.validity.map(|(not_before, _)| not_before),
         }
     }
 

@@ -5,13 +5,13 @@ use std::fmt::Write;
 use clap::Subcommand;
 
 use crate::output::Output;
-use crate::{Client, ClientResult};
-use cairn_admin_api::{CatalogStatus, Failure, RestoredCatalog, ReviewedCatalog, endpoints};
+use crate::{Client, ClientResult, render};
+use cairn_admin_api::{CatalogBackup, CatalogStatus, Failure, RestoredCatalog, ReviewedCatalog, endpoints};
 
 /// The subcommands of `cairn admin catalog`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum CatalogCommand {
-    /// Show the PostgreSQL primary, and whether the catalog may have lost acknowledged writes
+    /// Show the PostgreSQL primary, the latest point that can be restored, and whether the catalog may have lost acknowledged writes
     Status,
     /// Record that the database was restored from a backup; run this right after the restore
     ///
@@ -70,6 +70,17 @@ fn text(status: &CatalogStatus) -> String {
     text
 }
 
+/// The latest point that can be restored, or that there is none.
+pub fn backup_sentence(backup: Option<&CatalogBackup>) -> String {
+    match backup {
+        None => "No backup of the catalog is known.".to_owned(),
+        Some(CatalogBackup { restorable_to: Some(point), age_seconds, .. }) => {
+            format!("The catalog can be restored up to {point}, which is {} ago.", render::span(age_seconds.unwrap_or(0)))
+        }
+        Some(CatalogBackup { reported, .. }) => format!("The catalog has no backup that can be restored, as of {reported}."),
+    }
+}
+
 fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
     let mut text = String::new();
     if let Some(problem) = &status.problem {
@@ -77,6 +88,7 @@ fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
     }
     if let Some(primary) = &status.primary {
         let _ = writeln!(text, "PostgreSQL primary: {}:{}, timeline {}", primary.host, primary.port, primary.timeline);
+        let _ = writeln!(text, "{}", backup_sentence(status.backup.as_ref()));
     }
     if let Some(reason) = &status.standby_reads_disabled {
         let _ = writeln!(text, "Standby reads and early failover are disabled: {reason}.");

@@ -4,7 +4,9 @@ mod wait;
 
 use std::time::Duration;
 
-use cairn_admin_api::{Amount, DrainServer, Figures, GiveUpVolumes, ReplaceZone, ZoneReplacement, endpoints};
+use cairn_admin_api::{
+    Amount, DrainServer, Failure, FailureCode, Figures, GiveUpVolumes, ReplaceZone, ZoneReplacement, endpoints,
+};
 use clap::Subcommand;
 
 use crate::output::Output;
@@ -20,6 +22,14 @@ pub enum ZoneCommand {
         /// Exit with 1 after this time, such as 90s or 2h. By default there is no limit
         #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
         timeout: Option<Duration>,
+    },
+    /// Check whether the other two zones can carry the store now; exit with 1 if not, or if that is unknown
+    ///
+    /// It checks the health of the zones and of the data, the PostgreSQL standbys and etcd. It reserves nothing, so stop one zone
+    /// at a time.
+    CanStop {
+        /// The zone's name
+        name: String,
     },
     /// Rebuild a zone whose SeaweedFS cluster is permanently lost
     ///
@@ -89,6 +99,7 @@ pub async fn run(client: &Client, output: Output, command: ZoneCommand) -> Clien
             output.result(&status, || render::store_status(&status))
         }
         ZoneCommand::Wait { timeout } => wait::run(client, output, timeout).await,
+        ZoneCommand::CanStop { name } => can_stop(client, output, name).await,
         ZoneCommand::Replace { name, confirm, accept_data_loss, .. } => {
             replace(client, output, &name, ReplaceZone { life: None, confirm, accept_data_loss }).await
         }
@@ -100,6 +111,15 @@ pub async fn run(client: &Client, output: Output, command: ZoneCommand) -> Clien
                 .await
         }
     }
+}
+
+async fn can_stop(client: &Client, output: Output, name: String) -> ClientResult<()> {
+    let verdict = client.call(endpoints::CanStopZone(name.clone())).await?;
+    if verdict.can_stop {
+        return output.result(&verdict, || format!("Zone {name} can be stopped. The other two carry the store.\n"));
+    }
+    output.result(&verdict, || verdict.reasons.join("\n") + "\n")?;
+    Err(Failure::new(FailureCode::InUse, format!("Do not stop zone {name} now. See `cairn admin zone status`.")))
 }
 
 fn amount(amount: Amount) -> String {

@@ -53,6 +53,14 @@ async fn catalog_of(database: &Database) -> ApiResult<CatalogStatus> {
         }),
     };
     let Generations { now, reviewed, unattested } = seen;
+    let time = |seconds: u64| cairn_s3::text::date::iso8601_string(seconds.saturating_mul(1000));
+    let backup = database.backend.backup_report().await.map_err(failed)?.map(|report| api::CatalogBackup {
+        restorable_to: report.restorable_to.map(time),
+        age_seconds: report
+            .restorable_to
+            .map(|point| cairn_disk::Environment::real().clock.wall().as_secs().saturating_sub(point)),
+        reported: time(report.reported),
+    });
     Ok(CatalogStatus {
         primary,
         may_lack: seen.has_unreviewed_loss(),
@@ -61,6 +69,7 @@ async fn catalog_of(database: &Database) -> ApiResult<CatalogStatus> {
         unattested,
         zones_differ: database.backend.differs_from_catalog(),
         standby_reads_disabled: database.backend.standby_reads_disabled(),
+        backup,
         problem: None,
         further: Vec::new(),
     })

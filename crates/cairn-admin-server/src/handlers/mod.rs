@@ -19,6 +19,7 @@ pub mod keys;
 pub mod lifecycle;
 pub mod limits;
 pub mod losses;
+pub mod maintenance;
 pub mod metering;
 pub mod migration;
 pub mod people;
@@ -56,6 +57,7 @@ pub fn routes() -> Routes {
         lifecycle::routes,
         limits::routes,
         losses::routes,
+        maintenance::routes,
         metering::routes,
         migration::routes,
         private::routes,

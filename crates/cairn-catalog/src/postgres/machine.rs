@@ -41,6 +41,15 @@ pub struct PostgresMachine {
     inner: Arc<Inner>,
 }
 
+/// What a backup tool last reported with the SQL function `report_backup`, in seconds since the Unix epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BackupReport {
+    /// The latest point in time that can be restored, if there is one.
+    pub restorable_to: Option<u64>,
+    /// When the tool reported that.
+    pub reported: u64,
+}
+
 struct Inner {
     pool: Arc<Pool>,
     queries: Arc<Queries>,
@@ -108,6 +117,20 @@ impl PostgresMachine {
         let query = "SELECT generation, reviewed, (SELECT max(timeline) FROM timelines WHERE NOT attested) FROM identity";
         let row = self.inner.pool.read_row(query, &[]).await?;
         Ok(Generations { now: row.get(0), reviewed: row.get(1), unattested: row.get(2) })
+    }
+
+    /// `None` if no backup tool has reported.
+    pub async fn backup_report(&self) -> CatalogResult<Option<BackupReport>> {
+        let query = "SELECT floor(extract(epoch FROM max(restorable_to)))::bigint, \
+            floor(extract(epoch FROM max(reported)))::bigint FROM backup_report";
+        let row = self.inner.pool.read_row(query, &[]).await?;
+        let seconds = |column: usize| row.get::<_, Option<i64>>(column).map(unsigned);
+        Ok(seconds(1).map(|reported| BackupReport { restorable_to: seconds(0), reported }))
+    }
+
+    /// The groups of servers that writes and a failover need. It takes a few seconds if a server does not respond.
+    pub async fn quorums(&self) -> CatalogResult<Vec<super::Quorum>> {
+        super::members::quorums(&self.inner.pool).await
     }
 
     /// Resumes garbage collection after an administrator has reviewed `seen`. A later loss or promotion needs another review.

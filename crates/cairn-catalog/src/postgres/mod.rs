@@ -25,6 +25,7 @@ mod inspect;
 mod locks;
 mod lookups;
 mod machine;
+mod members;
 mod outage;
 mod patroni;
 mod pool;
@@ -44,7 +45,8 @@ mod timekeeper;
 mod tls;
 mod writes;
 
-pub use machine::PostgresMachine;
+pub use machine::{BackupReport, PostgresMachine};
+pub use members::Quorum;
 
 pub use crate::Generations;
 pub use cloudnativepg::{CloudNativePg, CloudNativePgSettings};

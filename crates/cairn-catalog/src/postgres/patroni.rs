@@ -190,6 +190,10 @@ impl Witness for Patroni {
     fn is_strict(&self) -> BoxFuture<'_, Option<bool>> {
         Box::pin(async { self.state().await.ok().map(|state| state.is_strict) })
     }
+
+    fn quorum(&self) -> BoxFuture<'_, Result<Option<super::Quorum>, String>> {
+        Box::pin(async { self.etcd.quorum(&self.key("leader")).await.map(Some) })
+    }
 }
 
 impl std::fmt::Debug for Patroni {

@@ -104,6 +104,11 @@ pub trait Witness: Send + Sync {
     fn is_strict(&self) -> BoxFuture<'_, Option<bool>> {
         Box::pin(std::future::ready(None))
     }
+
+    /// The servers of the lock service. `None` if it is not part of the store, as Kubernetes' API server is not.
+    fn quorum(&self) -> BoxFuture<'_, Result<Option<super::Quorum>, String>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
 }
 
 /// Replaces a lost primary before its cluster manager would (P7, P9).

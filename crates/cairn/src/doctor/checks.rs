@@ -30,7 +30,7 @@ const FREE_BYTES_LOW: u64 = 1 << 30;
 const SYNC_SLOW: Duration = Duration::from_millis(20);
 /// File descriptors that a busy gateway may need for its connections and files.
 const FILES_MIN: u64 = 16_384;
-/// Warn this long before a certificate expires.
+/// Warn this long before a certificate expires, or in the last tenth of its life if that is longer.
 const RENEW_BEFORE_SECONDS: u64 = 14 * 86_400;
 /// 2026-01-01. A clock that shows an earlier time is wrong.
 const NOW_MIN_SECONDS: u64 = 1_767_225_600;
@@ -360,8 +360,8 @@ fn certificate_file(check: &'static str, chain: &Path, key: &Path, now: u64) -> 
     let renew = "Renew it. A running gateway reloads the files automatically.";
     if now < from || now > to {
         Finding::problem(check, found, "It is not valid now, so clients refuse to connect.", renew)
-    } else if to - now < RENEW_BEFORE_SECONDS {
-        Finding::warning(check, found, "It expires within two weeks. After that, clients refuse to connect.", renew)
+    } else if to - now < RENEW_BEFORE_SECONDS.max((to - from) / 10) {
+        Finding::warning(check, found, "It expires soon. After that, clients refuse to connect.", renew)
     } else {
         Finding::good(check, found)
     }
@@ -426,6 +426,9 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
         && let Ok(encryption) = Client::of_data(data).call(endpoints::GetEncryption()).await
     {
         findings.extend(super::master_key::findings(&encryption));
+        if let Ok(catalog) = Client::of_data(data).call(endpoints::GetCatalog()).await {
+            findings.extend(super::redundancy::catalog_backups(&catalog));
+        }
     }
     findings
 }

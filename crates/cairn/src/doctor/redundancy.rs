@@ -1,6 +1,6 @@
 //! The checks that the console repeats: what would keep the store from surviving the loss of a zone, although all are healthy.
 
-use cairn_admin_api::{DataState, StoreStatus};
+use cairn_admin_api::{CatalogStatus, DataState, StoreStatus};
 use cairn_catalog::postgres::{PostgresSettings, Replication, inspect};
 use cairn_console::WeakPoints;
 use cairn_disk::Environment;
@@ -8,6 +8,9 @@ use cairn_disk::Environment;
 use super::checks;
 use super::finding::{Finding, Level};
 use crate::foundation::Foundation;
+
+/// The alert `CairnCatalogBackup` has the same limit.
+const BACKUP_AGE_SECONDS_MAX: u64 = 15 * 60;
 
 pub fn weak_points(environment: &Environment, foundation: &Foundation) -> WeakPoints {
     match foundation {
@@ -56,6 +59,30 @@ pub(super) fn data(status: &StoreStatus) -> Finding {
             wait,
         ),
     }
+}
+
+/// Whether a recent state of each PostgreSQL database can be restored.
+pub(super) fn catalog_backups(first: &CatalogStatus) -> impl Iterator<Item = Finding> {
+    let databases = std::iter::once(first).chain(&first.further).enumerate();
+    databases.filter(|(_, database)| database.primary.is_some()).map(|(number, database)| {
+        let prefix = if number == 0 { String::new() } else { format!("Catalog database {number}: ") };
+        let found = prefix + &cairn_admin_client::commands::catalog::backup_sentence(database.backup.as_ref());
+        match database.backup.as_ref().and_then(|backup| backup.age_seconds) {
+            Some(..=BACKUP_AGE_SECONDS_MAX) => Finding::good("catalogBackup", found),
+            Some(_) => Finding::warning(
+                "catalogBackup",
+                found,
+                "If all copies of the catalog are lost, everything that was written since then is lost.",
+                "Check the repository and the backup tool's log, such as `journalctl -u cairn-backup` on the primary's host.",
+            ),
+            None => Finding::warning(
+                "catalogBackup",
+                found,
+                "If all copies of the catalog are lost, every object is lost.",
+                "Set up a backup, or let your own tool report its backups (docs/operations/clustered-backup.md).",
+            ),
+        }
+    })
 }
 
 /// The problems with a zone's SeaweedFS volumes, if it has any.

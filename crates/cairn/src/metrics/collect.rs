@@ -141,6 +141,12 @@ fn tls(text: &mut Exposition, certificates: &[Arc<Certificates>]) {
     for status in &all {
         samples.sample(&[status.purpose.name()], u8::from(status.is_stale));
     }
+    let mut samples = text.family(&TLS_NOT_BEFORE);
+    for status in &all {
+        if let Some(not_before) = status.not_before_seconds {
+            samples.sample(&[status.purpose.name()], not_before);
+        }
+    }
     let mut samples = text.family(&TLS_NOT_AFTER);
     for status in &all {
         if let Some(not_after) = status.not_after_seconds {
@@ -335,6 +341,13 @@ async fn review(text: &mut Exposition, first: &Database) {
 
 async fn backups(text: &mut Exposition, admin: &Admin, database: &Database) {
     if database.backend.log().is_none() {
+        let queries: Vec<_> = database.databases().map(|database| database.backend.backup_report()).collect();
+        if database.has_primaries()
+            && let Ok(Ok(all)) = tokio::time::timeout(USAGE_TIMEOUT, futures::future::try_join_all(queries)).await
+        {
+            let points = all.iter().map(|report| report.and_then(|report| report.restorable_to));
+            text.single(&CATALOG_RESTORABLE, points.min().flatten().unwrap_or(0));
+        }
         return;
     }
     if let Ok(Ok(taken_ms)) = tokio::time::timeout(USAGE_TIMEOUT, cairn_store::backup::last_backup_ms(&*database.catalog)).await {

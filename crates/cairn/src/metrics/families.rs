@@ -49,6 +49,8 @@ families! {
         "1 if the TLS files are unreadable or invalid and the previous certificates are still in use.";
     TLS_NOT_AFTER = "cairn_tls_not_after_seconds" Gauge ["listener"]
         "Expiry of the certificate in use, in seconds since the Unix epoch.";
+    TLS_NOT_BEFORE = "cairn_tls_not_before_seconds" Gauge ["listener"]
+        "Start of the validity of the certificate in use, in seconds since the Unix epoch.";
     LOG_DROPPED = "cairn_access_log_lines_dropped_total" Counter []
         "Access log lines dropped because the log's reader was too slow.";
     SIGN_ONS = "cairn_console_sign_ons_total" Counter ["result"]
@@ -111,6 +113,8 @@ families! {
         "1 if standby reads and early failover would not work if a PostgreSQL primary were lost now. Always 0 in embedded mode.";
     CATALOG_NEEDS_REVIEW = "cairn_catalog_needs_review" Gauge []
         "1 while garbage collection is paused because the catalog may have lost writes or differs from a zone. Absent if unknown.";
+    CATALOG_RESTORABLE = "cairn_catalog_restorable_timestamp_seconds" Gauge []
+        "The latest time to which all PostgreSQL catalog databases can be restored, in Unix seconds; 0 if no backup is known.";
     CATALOG_TIME_LAG = "cairn_catalog_time_lag_seconds" Gauge []
         "How far catalog time is behind the gateway's clock, for example after downtime; negative if it is ahead.";
     BACKUP_TIME = "cairn_backup_last_success_timestamp_seconds" Gauge []

@@ -12,6 +12,7 @@ use http::{Request, StatusCode};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
+use crate::postgres::Quorum;
 use crate::postgres::tls::TlsSettings;
 
 /// etcd's client port.
@@ -95,6 +96,26 @@ impl Etcd {
             }
         }
         Err(refusal.unwrap_or(last_error))
+    }
+
+    /// The voting members that serve a linearizable read of this key. Only the configured endpoints are asked.
+    pub(super) async fn quorum(&self, key: &str) -> Result<Quorum, String> {
+        let list = self.post("/v3/cluster/member/list", json!({})).await?;
+        let members = list["members"].as_array().ok_or_else(|| parse_error("the members"))?;
+        let mut voters: Vec<_> =
+            members.iter().filter(|member| member["isLearner"] != true).map(|member| &member["ID"]).collect();
+        let (needed, query, mut working) = (voters.len() / 2 + 1, json!({ "key": key }), Vec::new());
+        let reads = self.endpoints.iter().map(|endpoint| endpoint.post_as(self.user.as_ref(), "/v3/kv/range", &query));
+        for (endpoint, response) in self.endpoints.iter().zip(futures::future::join_all(reads).await) {
+            // Two endpoints can reach one member.
+            if let Some(at) =
+                response.ok().and_then(|response| voters.iter().position(|id| **id == response["header"]["member_id"]))
+            {
+                voters.swap_remove(at);
+                working.push(endpoint.origin.host.clone());
+            }
+        }
+        Ok(Quorum { kind: "etcd members", needed, working })
     }
 }
 

@@ -1,0 +1,109 @@
+//! Decides whether a zone can be stopped: the other two must have the data, the catalog's servers and a majority of etcd.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_admin_api::{DataState, StopVerdict, StoreStatus, Zone, ZonePhase, endpoints};
+use cairn_catalog::postgres::Quorum;
+
+use crate::error::{ApiError, ApiResult};
+use crate::router::Routes;
+use crate::{Admin, Mode};
+
+/// The deadline for the servers of one catalog database.
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(8);
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(async |context, endpoints::CanStopZone(name)| can_stop(&context.admin, &name).await)
+}
+
+async fn can_stop(admin: &Arc<Admin>, name: &str) -> ApiResult<StopVerdict> {
+    let status = super::zones::status(admin).await?;
+    let Some(zone) = status.zones.iter().find(|zone| zone.name.eq_ignore_ascii_case(name)) else {
+        let names: Vec<_> = status.zones.iter().map(|zone| zone.name.as_str()).collect();
+        return Err(ApiError::not_found(format!("there is no zone {name:?}; the zones are {}", names.join(", "))));
+    };
+    let mut reasons = of_data(&status, zone);
+    let masters: Vec<_> = status.zones.iter().map(|other| (other.name == zone.name, other.path.as_str())).collect();
+    for (number, database) in admin.database()?.databases().enumerate() {
+        let Mode::Clusters { catalog, .. } = &database.backend.form else { continue };
+        let catalog_name = if number == 0 { "the catalog".to_owned() } else { format!("catalog database {number}") };
+        match tokio::time::timeout(CATALOG_TIMEOUT, catalog.machine().quorums()).await {
+            Ok(Ok(quorums)) => reasons.extend(quorums.iter().filter_map(|quorum| {
+                let (Quorum { kind, needed, .. }, left) = (quorum, left_without(&masters, &quorum.working));
+                (left < *needed)
+                    .then(|| format!("Only {left} of the {kind} of {catalog_name} would be left, and it needs {needed}."))
+            })),
+            Ok(Err(error)) => reasons.push(format!("The servers of {catalog_name} are unknown: {error}.")),
+            Err(_) => reasons.push(format!("The servers of {catalog_name} did not respond in time.")),
+        }
+    }
+    Ok(StopVerdict { can_stop: reasons.is_empty(), reasons })
+}
+
+/// Why the other zones might not serve every object, or take every write.
+fn of_data(status: &StoreStatus, stopped: &Zone) -> Vec<String> {
+    let mut reasons: Vec<_> = status.reason.iter().map(|reason| format!("The gateway refuses writes: {reason}.")).collect();
+    reasons.extend(status.notices.iter().map(|notice| format!("There is a problem with {notice}.")));
+    for zone in status.zones.iter().filter(|zone| zone.name != stopped.name) {
+        if !zone.is_healthy() || zone.is_full {
+            reasons.push(format!("Zone {} is {}.", zone.name, if zone.is_full { "full" } else { "not healthy" }));
+        }
+    }
+    // The verdict counts no copy in such a zone, so whatever it calls readable is readable without it.
+    let is_offline = matches!(stopped.phase, ZonePhase::Away { .. } | ZonePhase::Refused { .. } | ZonePhase::Unreachable { .. });
+    reasons.extend(
+        match status.data_state() {
+            DataState::Healthy => None,
+            // Repair may be waiting for the maintenance.
+            DataState::Degraded if !stopped.is_healthy() => None,
+            DataState::AtRisk if is_offline => None,
+            DataState::Degraded => Some("Repair has not finished."),
+            DataState::AtRisk => Some("The loss of a zone would make some data unreadable."),
+            DataState::Unknown => Some("The state of the data is not known yet."),
+            DataState::Unreadable => Some("Some data is unreadable."),
+        }
+        .map(str::to_owned),
+    );
+    reasons
+}
+
+/// How many of these hosts would surely be left. `zones` has the text that lists each zone's masters, and whether it is the one that stops.
+///
+/// A host is in the zone whose master it also runs, if that is true of one zone only. Other hosts are taken to be in different
+/// zones, and one of them in the zone that stops unless a host is known to be there.
+fn left_without(zones: &[(bool, &str)], hosts: &[String]) -> usize {
+    let runs_master = |masters: &str, host: &str| {
+        let mut names = masters.split([',', ' ']).filter_map(|master| master.rsplit_once(':'));
+        names.any(|(name, _)| name.trim_matches(['[', ']']) == host.trim_matches(['[', ']']))
+    };
+    let (mut elsewhere, mut unknown, mut is_found) = (0, 0_usize, false);
+    for host in hosts {
+        match zones.iter().filter(|(_, masters)| runs_master(masters, host)).collect::<Vec<_>>()[..] {
+            [(true, _)] => is_found = true,
+            [(false, _)] => elsewhere += 1,
+            _ => unknown += 1,
+        }
+    }
+    elsewhere + unknown.saturating_sub(usize::from(!is_found))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_of_an_unknown_zone_may_be_the_one_that_stops() {
+        let zones = [(true, "SeaweedFS at 10.0.1.1:9333"), (false, "10.0.2.1:9333, 10.0.2.2:9333"), (false, "[fd00::3]:9333")];
+        let left =
+            |zones: &[(bool, &str)], hosts: &str| left_without(zones, &hosts.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        assert_eq!(left(&zones, "10.0.1.1 10.0.2.2 fd00::3"), 2);
+        assert_eq!(left(&zones, "10.0.2.1 fd00::3"), 2);
+        assert_eq!(left(&zones, "10.0.1.1 10.0.2.1"), 1);
+        assert_eq!(left(&zones, "10.0.1.11 10.0.2.1"), 1);
+        assert_eq!(left(&zones, "a b c"), 2);
+        assert_eq!(left(&zones, "10.0.1.1 b c"), 2);
+        assert_eq!(left(&zones, "a b"), 1);
+        assert_eq!(left(&[(true, "a:1"), (false, "b:2"), (false, "b:3")], "b b"), 1);
+    }
+}
