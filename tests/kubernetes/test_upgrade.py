@@ -21,5 +21,5 @@ class Upgrade(Scenario):
             release.wait_until_ready()
             admin("upgrade finalize")
             self.write()
-            backups.enable()
+        backups.enable()
         self.assertEqual(instances(), old, "PostgreSQL was restarted without need")

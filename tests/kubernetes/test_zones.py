@@ -248,12 +248,12 @@ class Zones(Scenario):
         self.assertGreater(first_lost, reported)
 
         # The new Cluster has backups of its own, and the reported point is a valid target.
-        with self.under_load("serve from the restored catalog"):
-            before = self.write_objects("before", 2)
+        before = self.write_objects("before", 2)
         point = backups.wait_until_restorable("a restore")
         self.write_objects("after", 2)
         backups.wait_until_restorable("later writes")
         self.restore("catalog-2", "catalog-3", point.isoformat().replace("+00:00", "Z"))
         self.assertEqual((self.readable("before"), self.readable("after")), (set(before), set()))
         kubectl("delete clusters.postgresql.cnpg.io catalog-2")
-        self.write()
+        with self.under_load("serve from the restored catalog"):
+            self.write()
