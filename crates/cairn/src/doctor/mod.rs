@@ -17,7 +17,10 @@ mod tcp;
 
 use std::fmt::Write as _;
 use std::io::Write as _;
-use std::process::ExitCode;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Command, ExitCode};
 
 use serde::Serialize;
 
@@ -31,8 +34,29 @@ struct Report<'a> {
     findings: &'a [Finding],
 }
 
+/// Replaces a process of root with one of the data directory's owner. What a gateway may read depends on its user.
+fn become_gateway_user(data: &Path) {
+    let Some(owner) = data.metadata().ok().filter(|owner| owner.uid() != 0 && rustix::process::geteuid().is_root()) else {
+        return;
+    };
+    let (user, Ok(program)) = (owner.uid().to_string(), std::env::current_exe()) else { return };
+    let as_owner = |groups: &str| {
+        let mut command = Command::new("setpriv");
+        command.args(["--reuid", &user, "--regid", &owner.gid().to_string(), groups]).arg(&program);
+        command
+    };
+    // The user may have no name, and the program may be in root's home directory.
+    let works = |groups: &&str| as_owner(groups).arg("--version").output().is_ok_and(|output| output.status.success());
+    let error = match ["--init-groups", "--clear-groups"].into_iter().find(works) {
+        Some(groups) => as_owner(groups).args(std::env::args_os().skip(1)).exec().to_string(),
+        None => "setpriv cannot run this program for that user".to_owned(),
+    };
+    eprintln!("warning: the checks run as root, and not as user {user}, who owns {}: {error}", data.display());
+}
+
 /// Runs the checks and prints the findings.
 pub fn run(options: &DoctorOptions) -> ExitCode {
+    become_gateway_user(&options.serve.data);
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
