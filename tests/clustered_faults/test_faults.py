@@ -316,3 +316,26 @@ class Drains(Store):
         self.succeeds(f"{command} --accept-shared-disks")
         eventually("the drain continues", lambda: self.bytes_drained() > 0)
         self.assert_readable()
+
+
+class Reports(Store):
+    def test_what_is_unknown_of_backups_and_standbys_is_no_success(self) -> None:
+        self.start(servers=1, is_sharded=True)
+        sample = "cairn_catalog_restorable_timestamp_seconds"
+
+        def report(database: str | None, point: str) -> None:
+            self.output(f"psql '{database}' -c \"SELECT cairn.report_backup({point})\"")
+
+        self.assertIn("No backup of the catalog is known", self.succeeds("catalog status"))
+        report(self.database, "now() + interval '1 year'")
+        self.assertIn("good     The catalog can be restored up to", self.doctor().stdout)
+        self.assertEqual(self.metric(sample), 0, "the second database has no backup")
+        report(self.additional, "'2026-01-01 00:00 UTC'")
+        self.assertEqual(self.metric(sample), 1767225600)
+        self.assertIn("WARNING  Catalog database 1: The catalog can be restored up to 2026-01-01", self.doctor().stdout)
+        report(self.additional, "now() + interval '1 year'")
+        self.assertLessEqual(self.metric(sample) or float("inf"), time.time())
+        report(self.database, "NULL")
+        self.assertIn("no backup that can be restored", self.succeeds("catalog status"))
+        self.assertEqual(self.metric(sample), 0)
+        self.fails("zone can-stop geneva", "no witness", "Do not stop zone geneva")

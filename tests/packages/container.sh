@@ -4,8 +4,7 @@
 # Usage: container.sh FILES TOOLS COMMAND...
 #
 # The container's root is an in-memory overlay on this machine's, so nothing that it installs remains. The command starts in
-# /opt/test, which is the directory FILES. TOOLS keeps its path. Both are read-only. With NETWORK set to the file of a network
-# namespace, the container uses that network.
+# /opt/test, which is the directory FILES. TOOLS keeps its path. Both are read-only.
 set -euo pipefail
 files=$1 tools=$2
 shift 2
@@ -63,9 +62,7 @@ layers=$(mktemp --directory)
 (
     echo "$BASHPID" >"$cgroup/cgroup.procs"
     export files tools layers
-    network=(unshare --net)
-    [ -z "${NETWORK:-}" ] || network=(nsenter "--net=$NETWORK")
-    exec "${network[@]}" unshare --mount --pid --uts --ipc --cgroup --kill-child bash -euc "$(declare -f boot); boot"
+    exec unshare --net --mount --pid --uts --ipc --cgroup --kill-child bash -euc "$(declare -f boot); boot"
 ) &
 supervisor=$!
 trap stop EXIT

@@ -10,6 +10,7 @@ mod browser;
 mod certificate;
 pub mod console;
 pub mod guides;
+pub mod hosts;
 mod kubernetes;
 mod mc;
 pub mod monitoring;

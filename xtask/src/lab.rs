@@ -33,7 +33,7 @@ use life::Lab;
 pub use namespaces::are_possible;
 use plan::{Link, Name, Place, Zone, ports};
 use stack::{Programs, Shape};
-pub use suite::{NEEDS as TRIAL_NEEDS, hosts, run as trial};
+pub use suite::{NEEDS as TRIAL_NEEDS, run as trial};
 
 /// The tools that a lab needs.
 const NEEDS: &[&crate::provision::Tool] = Programs::TOOLS;

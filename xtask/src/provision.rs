@@ -323,6 +323,15 @@ pub const SYSTEMD: Tool = Tool {
     recipe: Recipe::Debian { packages: &["systemd", "adduser", "procps", "man-db"], program: "/usr/bin/systemd-analyze" },
 };
 
+/// What builds Debian 13 hosts, and what an administrator's machine needs to reach them.
+pub const DEBIAN_HOSTS: Tool = Tool {
+    name: "debian-hosts",
+    recipe: Recipe::Debian {
+        packages: &["mmdebstrap", "debian-archive-keyring", "e2fsprogs", "openssh-client", "openssl", "procps"],
+        program: "/usr/bin/mmdebstrap",
+    },
+};
+
 /// Velero and its plugin for S3.
 pub const VELERO: Tool = Tool {
     name: "velero",

@@ -62,11 +62,14 @@ pub fn make(data: &Path, random: &dyn Random) -> Result<RootKey, ServeError> {
 }
 
 pub(crate) fn parse(text: &str) -> Option<Credentials> {
-    let value = |name: &str| {
-        let mut lines = text.lines().filter_map(|line| line.split_once('='));
-        lines.find_map(|(own, value)| own.trim().eq_ignore_ascii_case(name).then(|| value.trim()))
-    };
+    let value = |name| values_of(text, name).next();
     Credentials::existing(value("aws_access_key_id")?, value("aws_secret_access_key")?).ok()
+}
+
+/// The values of a key in all profiles of an AWS credentials file.
+pub(crate) fn values_of<'a>(text: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
+    let lines = text.lines().filter_map(|line| line.split_once('='));
+    lines.filter(move |(own, _)| own.trim().eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
 }
 
 /// Formats the file that [`parse`] reads.

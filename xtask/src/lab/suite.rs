@@ -10,7 +10,6 @@ mod continuity;
 mod databases;
 mod encryption;
 mod gateways;
-pub mod hosts;
 mod lost;
 mod migration;
 mod remains;

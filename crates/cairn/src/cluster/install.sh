@@ -1,16 +1,19 @@
 #!/bin/sh
 # Installs Cairn's services on the host that host.env describes, and starts those that are not running.
-# It checks everything before it changes anything. It restarts no service and deletes no data, so you can run it again.
+# It checks everything before it changes anything. It restarts nothing that serves requests and deletes no data, so you can run it
+# again. It succeeds only if the host works, or waits for other hosts.
 # With --without-gateway it does not start the gateway, which would create a store in the target of a migration.
+# With --rejoin it brings a zone's first host back into the cluster after its system was reinstalled.
 set -eu
 cd "$(dirname "$0")"
 PATH=$PATH:/usr/local/bin:/usr/local/sbin:/usr/sbin:/sbin
-host='' address='' identity='' volume_mib='' services=''
+host='' address='' identity='' volume_mib='' backup_path='' services=''
 # shellcheck source=/dev/null
 . ./host.env
 programs=/usr/local/lib/cairn
 systemd=/etc/systemd/system
-problems=0 links='' devices='' started='' outdated='' processes='' is_waiting=''
+tool=/usr/local/sbin/cairn-host
+problems=0 links='' devices='' started='' outdated='' processes=''
 
 problem() {
     echo "error: $*" >&2
@@ -63,12 +66,15 @@ check_etcd_support() {
 }
 
 check_programs() {
-    program cairn "Install the package cairn, or its tarball (docs/getting-started/install.md)." 0.3.0 --version
+    program cairn "Install the package cairn, or its tarball (docs/getting-started/install.md)." 0.4.0 --version
+    require python3 /usr/bin/python3 "Install the package python3." 3.9 --version
     [ -d etc/seaweedfs ] || return 0
     program weed "Put it in /usr/local/bin, from a SeaweedFS release or the conda-forge package seaweedfs." 4.18 version
     [ -d etc/patroni ] || return 0
     program patroni "Install the package patroni from Debian 13 or PostgreSQL's repository, or patroni[etcd3] from PyPI." 4.0 --version
     [ -z "$version" ] || check_etcd_support "$path"
+    links="$links patronictl=$(dirname "$(readlink -f "$path")")/patronictl"
+    [ ! -d etc/backup ] || program pgbackrest "Install the package pgbackrest." 2.45 version
     program etcd "Install the package etcd-server (Debian, Ubuntu) or etcd." 3.4 --version
     case $version in 3.4.*) fixed=3.4.31 ;; *) fixed=3.5.13 ;; esac
     is_at_least "${version:-$fixed}" $fixed || echo "warning: upgrade etcd $version to $fixed or later, which fix errors in its leases." >&2
@@ -94,6 +100,28 @@ check_directory() {
         devices="$devices $device"
         [ "$device" != "$(stat -c %d /)" ] || echo "warning: $parent is on the root file system, which it can fill." >&2
     fi
+}
+
+# The repository has its own directory, so that pgBackRest fails instead of filling the mount point while nothing is mounted.
+check_backup_path() {
+    mount=${backup_path%/*}
+    if ! device=$(timeout --signal=KILL 10 stat -c %d "$mount/." 2>/dev/null); then
+        problem "the backup destination $mount is missing or does not respond. Mount it on each zone's first host."
+    elif [ "$device" = "$(stat -c %d /)" ]; then
+        problem "the backup destination $mount is on the root file system. Mount storage there that all first hosts share."
+    elif [ -d "$backup_path" ] && id postgres >/dev/null 2>&1 && ! as_postgres test -w "$backup_path"; then
+        problem "postgres cannot write to $backup_path. Give that user the same ID on each zone's first host."
+    fi
+}
+
+as_postgres() {
+    setpriv --reuid=postgres --regid=postgres --init-groups "$@"
+}
+
+install_backup_path() {
+    [ -d "$backup_path" ] || as_postgres mkdir -m 750 "$backup_path" 2>/dev/null ||
+        install -d -o postgres -g postgres -m 750 "$backup_path" || true
+    as_postgres test -w "$backup_path" || problem "postgres cannot write to $backup_path. Let that user enter and write ${backup_path%/*}."
 }
 
 # keys_in FILE: prints the master keys without comments.
@@ -122,6 +150,8 @@ check_host() {
     check_secret gateway/ca.crt . "CA certificate"
     check_secret gateway/postgresql-password . "database password"
     check_secret patroni/patroni.yml '^ *password:' "database password"
+    [ ! -d etc/backup ] || check_secret backup/pgbackrest.conf '^repo1-cipher-pass' "backup passphrase"
+    [ -z "$rejoins" ] || [ -d etc/etcd ] || problem "--rejoin is for a zone's first host. Install $host without it."
 }
 
 # put SOURCE TARGET GROUP MODE: installs a file if it differs.
@@ -156,13 +186,22 @@ install_service() {
         limit=$(df -Pm "$data" | awk 'END { printf "%dMB", $2 / 4 }')
         echo "bootstrap: {dcs: {postgresql: {parameters: {max_slot_wal_keep_size: $limit}}}}" >/etc/cairn/patroni/wal-limit.yml
     fi
+    # So may the WAL that waits for a dead repository. pgBackRest then drops it, and cairn-backup takes a new backup.
+    if [ "$unit" = cairn-backup ] && [ ! -e /etc/cairn/backup/conf.d/wal-limit.conf ]; then
+        mkdir -p /etc/cairn/backup/conf.d
+        df -Pm "$data" | awk 'END { printf "[global]\narchive-push-queue-max=%dMiB\n", $2 / 4 }' >/etc/cairn/backup/conf.d/wal-limit.conf
+    fi
 }
 
 process_of() {
     systemctl show --value --property MainPID "$1"
 }
 
-# A service needs a restart if one of its files is newer than its process.
+# is_outdated PATH...: a service needs a restart if one of its files is newer than its process. The gateway reloads s3.pem.
+is_outdated() {
+    [ -n "$(find "$@" -type f ! -name s3.pem -newermt "$(($(ps -o etimes= -p "$pid") - 1)) seconds ago" -print -quit)" ]
+}
+
 start_service() {
     [ "$unit" != "$skipped" ] || return 0
     pid=$(process_of "$unit")
@@ -170,42 +209,45 @@ start_service() {
     [ "$unit" != cairn ] || set -- "$@" /etc/cairn/cairn.toml
     systemctl enable --quiet "$unit"
     if [ "$pid" = 0 ]; then
-        systemctl restart "$unit" || true
-        pid=$(process_of "$unit")
+        systemctl restart "$unit" 2>/dev/null || true
         started="$started $unit"
-    elif [ -n "$(find "$@" -type f -newermt "$(($(ps -o etimes= -p "$pid") - 1)) seconds ago" -print -quit)" ]; then
+    elif [ "$unit" = cairn-upkeep ] || [ "$unit" = cairn-backup ]; then
+        ! is_outdated "$@" /etc/cairn/host.json "$programs/host" || systemctl restart "$unit"
+    elif is_outdated "$@"; then
         outdated="$outdated $unit"
     fi
-    processes="$processes $unit=$pid"
+    processes="$processes $unit=$(process_of "$unit")"
 }
 
-# systemd reports success once it has executed a program. Of the services that wait for other hosts, only Patroni exits.
+# systemd reports success once it has executed a program. Patroni does not start without etcd, so `cairn-host` checks it.
 check_processes() {
     sleep 4
     for process in $processes; do
         unit=${process%=*} pid=${process#*=}
-        if [ "$pid" != 0 ] && [ "$pid" = "$(process_of "$unit")" ]; then
+        if [ "$unit" = cairn-patroni ] || { [ "$pid" != 0 ] && [ "$pid" = "$(process_of "$unit")" ]; }; then
             continue
-        elif [ "$unit" = cairn-patroni ]; then
-            echo "warning: $unit restarts until etcd runs in two zones. If it already does, see: journalctl -u $unit" >&2
-            is_waiting=yes
+        elif [ "$unit" = cairn-etcd ]; then
+            problem "$unit does not stay running. If this system was reinstalled, add --rejoin. See: journalctl -u $unit"
         else
             problem "$unit does not stay running. See: journalctl -u $unit"
         fi
     done
 }
 
-case $* in
-'') skipped= ;;
---without-gateway) skipped=cairn ;;
-*) problem "usage: sudo sh $0 [--without-gateway]" ;;
-esac
+skipped='' rejoins=''
+for option in "$@"; do
+    case $option in
+    --without-gateway) skipped=cairn ;;
+    --rejoin) rejoins=yes ;;
+    *) problem "usage: sudo sh $0 [--without-gateway] [--rejoin]" ;;
+    esac
+done
 [ "$(id -u)" = 0 ] || {
     echo "error: run this as root: sudo sh $0" >&2
     exit 1
 }
-for tool in ip:iproute2 ps:procps setpriv:util-linux findmnt:util-linux systemctl:systemd useradd:passwd; do
-    command -v "${tool%:*}" >/dev/null || problem "${tool%:*} is not installed. Install the package ${tool#*:}."
+for needed in ip:iproute2 ps:procps setpriv:util-linux findmnt:util-linux systemctl:systemd useradd:passwd; do
+    command -v "${needed%:*}" >/dev/null || problem "${needed%:*} is not installed. Install the package ${needed#*:}."
 done
 [ $problems = 0 ] || exit 1
 umask 077
@@ -215,18 +257,25 @@ keys_in etc/gateway/master-key >"$keys"
 check_host
 check_programs
 each check_directory
+[ -z "$backup_path" ] || check_backup_path
 if [ $problems != 0 ]; then
     echo "Nothing was changed." >&2
     exit 1
 fi
 
 umask 022
-install -d -m 755 /etc/cairn "$programs"
+install -d -m 755 /etc/cairn "$programs" "$programs/host" "${tool%/*}"
 mark /etc/cairn/identity
 for link in $links; do
     ln -sfn "${link#*=}" "$programs/${link%%=*}"
 done
+for file in cairn-host/*; do
+    put "$file" "$programs/host/${file##*/}" root 755
+done
+ln -sfn "$programs/host/main.py" "$tool"
+put etc/host.json /etc/cairn/host.json root 644
 each install_service
+[ -z "$backup_path" ] || install_backup_path
 if [ -e /etc/cairn/cairn.toml ] && ! cmp -s etc/cairn.toml /etc/cairn/cairn.toml; then
     cp -p /etc/cairn/cairn.toml /etc/cairn/cairn.toml.previous
 fi
@@ -235,21 +284,24 @@ install -d -m 755 /etc/sysctl.d
 put sysctl.conf /etc/sysctl.d/60-cairn.conf root 644
 sysctl --quiet --load /etc/sysctl.d/60-cairn.conf ||
     echo "warning: cannot apply /etc/sysctl.d/60-cairn.conf. In a container, set it on the host. Until then, writes are slower." >&2
-for file in "$systemd"/cairn-volume-*.service; do
+for file in "$systemd"/cairn-volume-*.service "$systemd/cairn-backup.service"; do
     if [ -e "$file" ] && ! echo "$services" | grep -q "^$(basename "$file" .service) "; then
         systemctl disable --quiet --now "${file##*/}"
         rm "$file"
         echo "Removed ${file##*/}. Its data is still on its disk."
     fi
 done
+[ -z "$rejoins" ] || "$tool" rejoin-etcd
 systemctl daemon-reload
 each start_service
 check_processes
 [ $problems = 0 ] || exit 1
+"$tool" check-started ${skipped:+--without-gateway}
+[ -z "$rejoins" ] || "$tool" resume-volume-growth
 [ -z "$started" ] || echo "Started on $host:$started"
 if [ -n "$outdated" ]; then
-    echo "These services still use their old files. While all other hosts are healthy, run: sudo systemctl restart$outdated"
-elif [ -z "$started$is_waiting" ]; then
+    echo "These services still use their old files:$outdated. Run: sudo cairn-host restart"
+elif [ -z "$started" ]; then
     echo "$host is up to date."
 fi
 echo "$PWD holds secrets, so delete it now."

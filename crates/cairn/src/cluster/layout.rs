@@ -1,5 +1,6 @@
 //! Parses the cluster file. Names, addresses and paths are limited to characters that need no quoting in any generated file.
 
+use std::borrow::Cow;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
@@ -10,11 +11,14 @@ use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::StorageClass;
 use serde::Serialize;
+use toml::Spanned;
 use toml::de::DeTable;
 
+use super::backup::Backup;
 use crate::config::values::{ParseError, Value, any_strings, document, entries, error_at, scalar, string, tables, unknown_key};
 
-const KEYS: [&str; 7] = ["hosts", "endpoints", "tls", "volume_size", "erasure_coded", "accept_shared_disks", "gateway_settings"];
+const KEYS: [&str; 8] =
+    ["hosts", "endpoints", "tls", "volume_size", "erasure_coded", "accept_shared_disks", "gateway_settings", "backup"];
 const HOST_KEYS: [&str; 5] = ["name", "zone", "address", "disks", "database"];
 const HOSTS_MAX: usize = 300;
 /// The volume servers' ports start at 8080, and must stay below the S3 port.
@@ -39,6 +43,7 @@ pub struct ClusterFile {
     pub accept_shared_disks: bool,
     /// Lines for each gateway's configuration file.
     pub gateway_settings: String,
+    pub backup: Option<Backup>,
     #[serde(skip)]
     pub tls_offset: usize,
     /// The offset of each line of `gateway_settings`.
@@ -66,7 +71,8 @@ pub struct Disk {
 }
 
 impl ClusterFile {
-    pub fn parse(text: &str) -> Result<Self, ParseError> {
+    /// The files that it names are relative to `base`. Without it, none is read.
+    pub fn parse(text: &str, base: Option<&Path>) -> Result<Self, ParseError> {
         let table = document(text)?;
         let mut layout = Self {
             hosts: Vec::new(),
@@ -76,6 +82,7 @@ impl ClusterFile {
             erasure_coded: Vec::new(),
             accept_shared_disks: false,
             gateway_settings: String::new(),
+            backup: None,
             tls_offset: 0,
             gateway_settings_lines: Vec::new(),
         };
@@ -105,9 +112,12 @@ impl ClusterFile {
                     string(name, value)?.clone_into(&mut layout.gateway_settings);
                     layout.gateway_settings_lines = line_offsets(text, value);
                 }
+                // It is checked against the hosts.
+                "backup" => {}
                 _ => return error_at(offset, format!("unknown key {name}.{}", did_you_mean(nearest(name, KEYS)))),
             }
         }
+        layout.backup = table.get_ref().get("backup").map(|backup| Backup::parse(backup, &layout, base)).transpose()?;
         let zones: Vec<_> = layout.first_hosts().map(|host| host.zone.as_str()).collect();
         if zones.len() < ZONE_COUNT {
             let found = if zones.is_empty() { "no [[hosts]]".to_owned() } else { format!("only {}", zones.join(" and ")) };
@@ -144,9 +154,7 @@ impl ClusterFile {
 
     fn add_host(&mut self, keys: &DeTable<'_>, offset: usize) -> Result<(), ParseError> {
         for (key, _) in entries(keys).into_iter().filter(|(key, _)| !HOST_KEYS.contains(&&**key.get_ref())) {
-            if KEYS.contains(&&**key.get_ref()) {
-                return error_at(key.span().start, format!("move {} above the first [[hosts]]", key.get_ref()));
-            }
+            misplaced_key(key, "the first [[hosts]]")?;
             unknown_key::<()>("hosts", key, &HOST_KEYS)?;
         }
         if self.hosts.len() == HOSTS_MAX {
@@ -193,7 +201,20 @@ impl ClusterFile {
     }
 }
 
-fn is_dns_name(name: &str) -> bool {
+/// Fails for a key of the file's top level, which TOML has put into the table above it.
+pub fn misplaced_key(key: &Spanned<Cow<'_, str>>, table: &str) -> Result<(), ParseError> {
+    if KEYS.contains(&&**key.get_ref()) {
+        return error_at(key.span().start, format!("move {} above {table}", key.get_ref()));
+    }
+    Ok(())
+}
+
+/// Whether a part of a path needs no quoting.
+pub fn is_plain_name(part: &str) -> bool {
+    !matches!(part, "." | "..") && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+}
+
+pub fn is_dns_name(name: &str) -> bool {
     let is_label = |label: &str| {
         let has_valid_ends = !label.starts_with('-') && !label.ends_with('-');
         (1..=63).contains(&label.len())
@@ -237,13 +258,10 @@ fn disks(value: &Value<'_>) -> Result<Vec<Disk>, ParseError> {
 }
 
 /// Returns an absolute path without repeated or trailing slashes.
-fn directory(text: &str, value: &Value<'_>) -> Result<String, ParseError> {
+pub fn directory(text: &str, value: &Value<'_>) -> Result<String, ParseError> {
     let parts: Vec<_> = text.trim().split('/').filter(|part| !part.is_empty()).collect();
-    let is_plain = |part: &&str| {
-        !matches!(*part, "." | "..") && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
-    };
     let path = format!("/{}", parts.join("/"));
-    let problem = if !text.trim().starts_with('/') || parts.is_empty() || !parts.iter().all(is_plain) {
+    let problem = if !text.trim().starts_with('/') || parts.is_empty() || !parts.iter().all(|part| is_plain_name(part)) {
         "is not an absolute path of letters, digits, '-', '_' and '.', such as /mnt/disk1"
     } else if path.starts_with("/dev/") {
         "is a device: create a file system on it, mount it, and write the mount point"

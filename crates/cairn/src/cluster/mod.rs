@@ -2,6 +2,7 @@
 //!
 //! It only writes files. Each host's `install.sh` installs them, and systemd runs the services.
 
+mod backup;
 mod layout;
 mod output;
 mod plan;
@@ -64,12 +65,12 @@ pub fn run(ClusterCommand::Init(options): &ClusterCommand) -> Result<(), ServeEr
 fn init(options: &InitOptions, environment: &Environment) -> Result<String, String> {
     let text = cairn_config::file::read_text(&options.file, FILE_BYTES_MAX).map_err(|error| format!("{error}\n\n{EXAMPLE}"))?;
     let located = |error: ParseError| error.located(&options.file, &text);
-    let mut layout = ClusterFile::parse(&text).map_err(located)?;
+    let mut layout = ClusterFile::parse(&text, options.file.parent()).map_err(located)?;
     let output = Output::open(options.output.clone().unwrap_or_else(|| default_output(&options.file)))?;
     let previous = output.state()?;
     let state = State::after(previous.as_ref(), &mut layout, options.allow_removal).map_err(located)?;
     render::check_gateway_settings(&layout).map_err(located)?;
-    let secrets = Secrets::load(&output, &layout, previous.is_some(), environment)?;
+    let secrets = Secrets::load(&output, &layout, previous.as_ref(), environment)?;
     let files = render::all(&layout, &secrets, &output.absolute()).map_err(|error| format!("cannot render a file: {error:#}"))?;
     let report = plan::describe(&output, &layout, previous.as_ref(), &files);
     output.write(&secrets, &state, &files)?;
@@ -82,7 +83,7 @@ fn default_output(file: &Path) -> PathBuf {
 
 /// A fuzz target: every error has a valid position.
 pub fn fuzz(text: &str) {
-    let checked = ClusterFile::parse(text).and_then(|layout| render::check_gateway_settings(&layout));
+    let checked = ClusterFile::parse(text, None).and_then(|layout| render::check_gateway_settings(&layout));
     if let Err(error) = checked {
         assert!(!error.message.is_empty() && text.is_char_boundary(error.offset), "{error:?}");
     }

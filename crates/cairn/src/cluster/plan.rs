@@ -2,11 +2,12 @@
 
 use super::layout::{ClusterFile, Host};
 use super::output::{Files, HOSTS, Output};
-use super::render::{GATEWAY_FILE, Service, connections, services};
+use super::render::{GATEWAY_FILE, S3_CERTIFICATE, Service, connections, services};
 use super::state::State;
 
 const WAIT: &str = "sudo cairn admin --config /etc/cairn/cairn.toml zone wait";
-const DOCTOR: &str = "sudo -u cairn cairn doctor --config /etc/cairn/cairn.toml";
+const NO_BACKUP: &str = "\nwarning: the catalog has no backup, and the objects cannot be read without it. Set backup.destination \
+    (docs/operations/clustered-backup.md).\n";
 const PATRONICTL: &str = "sudo patronictl -c /etc/cairn/patroni";
 
 /// Compares the new files with those in the output directory, so it must run before they are written.
@@ -15,10 +16,12 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
     let install = |host: &Host| {
         format!("Copy {directory}/{HOSTS}/{0} to {1}, and run there: sudo sh {0}/install.sh", host.name, host.address)
     };
-    let has_changed = |prefix: &str| {
-        let mut below = files.range(prefix.to_owned()..).take_while(|(path, _)| path.starts_with(prefix));
-        below.any(|(path, text)| !output.has(path, text))
+    let changed_below = |prefix: &str| -> Vec<&String> {
+        let below = files.range(prefix.to_owned()..).take_while(|(path, _)| path.starts_with(prefix));
+        below.filter(|(path, text)| !output.has(path, text)).map(|(path, _)| path).collect()
     };
+    let has_changed = |prefix: &str| !changed_below(prefix).is_empty();
+    let has_changed_settings = |prefix: &str| changed_below(prefix).iter().any(|path| !path.ends_with(S3_CERTIFICATE));
     let balancers = format!("use {directory}/haproxy-ZONE.cfg in a datacentre, and {directory}/haproxy.cfg elsewhere.");
     let mut steps = Vec::new();
     let mut reminder = String::new();
@@ -26,7 +29,7 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
         let (hosts, needed) = (layout.hosts.len(), connections(layout.hosts.len()));
         if needed > connections(previous.hosts.len()) {
             steps.push(format!("On one zone's first host: {PATRONICTL} edit-config -p max_connections={needed}"));
-            steps.push(format!("Restart PostgreSQL, the standbys first and one at a time: {PATRONICTL} restart cairn HOST"));
+            steps.push("On each zone's first host: sudo cairn-host restart".to_owned());
         } else if needed > connections(0) {
             // The administrator may not have followed the steps of the run that added the hosts.
             reminder =
@@ -43,15 +46,15 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
                 let unit = format!("{root}/units/{}.service", service.unit);
                 let is_installed = output.directory.join(&unit).exists();
                 let is_gateway_changed = service.unit == "cairn" && has_changed(&format!("{root}/etc/{GATEWAY_FILE}"));
+                // install.sh restarts the services of `cairn-host` itself.
                 is_installed
+                    && !matches!(service.configuration, "backup" | "upkeep")
                     && (has_changed(&unit)
-                        || has_changed(&format!("{root}/etc/{}/", service.configuration))
+                        || has_changed_settings(&format!("{root}/etc/{}/", service.configuration))
                         || is_gateway_changed)
             };
-            let units: Vec<_> = services(host).into_iter().filter(needs_restart).map(|service| service.unit).collect();
-            if !units.is_empty() {
-                steps.push(format!("On {}: sudo systemctl restart {}", host.name, units.join(" ")));
-                steps.push(format!("On {}, wait until `{WAIT}` and `{DOCTOR}` succeed.", host.name));
+            if services(layout, host).iter().any(needs_restart) {
+                steps.push(format!("On {}: sudo cairn-host restart", host.name));
             }
         }
         if has_changed("haproxy") {
@@ -69,6 +72,9 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
         steps.push(format!("Put a load balancer in front of the gateways: {balancers}"));
         format!("Wrote {directory} for {} hosts. Next:", layout.hosts.len())
     };
+    if layout.backup.is_none() {
+        reminder.push_str(NO_BACKUP);
+    }
     let lines = (1..).zip(steps).map(|(number, step)| format!("{number:3}. {step}\n"));
     std::iter::once(heading + "\n\n").chain(lines).chain([reminder]).collect()
 }

@@ -18,6 +18,21 @@ const GATEWAY_TEMPLATE: &str = include_str!("templates/cairn.toml");
 const BALANCER_TEMPLATE: &str = include_str!("templates/haproxy.cfg");
 const VOLUME_SLOTS: &str = include_str!("../../../../charts/cairn/files/volume-slots.sh");
 const GATEWAY_UNIT: &str = include_str!("../../../../packaging/cairn.service");
+/// The certificate and key of S3, which the gateway reloads by itself. One file changes atomically.
+pub const S3_CERTIFICATE: &str = "s3.pem";
+/// The modules of the command `cairn-host`.
+const HOST_PROGRAM: [(&str, &str); 10] = [
+    ("archive.py", include_str!("host/archive.py")),
+    ("backup.py", include_str!("host/backup.py")),
+    ("etcd.py", include_str!("host/etcd.py")),
+    ("installation.py", include_str!("host/installation.py")),
+    ("machine.py", include_str!("host/machine.py")),
+    ("main.py", include_str!("host/main.py")),
+    ("maintenance.py", include_str!("host/maintenance.py")),
+    ("recovery.py", include_str!("host/recovery.py")),
+    ("restore.py", include_str!("host/restore.py")),
+    ("standby.py", include_str!("host/standby.py")),
+];
 /// The gateways for which a new cluster has PostgreSQL connections, unless it starts with more.
 const GATEWAYS_MIN: usize = 10;
 
@@ -38,7 +53,7 @@ pub struct Service {
 }
 
 /// A host's services, in the order in which they start.
-pub fn services(host: &Host) -> Vec<Service> {
+pub fn services(layout: &ClusterFile, host: &Host) -> Vec<Service> {
     let service = |unit: &str, kind, user, configuration, parent: &str, data: &str| Service {
         unit: unit.to_owned(),
         kind,
@@ -60,6 +75,10 @@ pub fn services(host: &Host) -> Vec<Service> {
         services.push(Service { port: Some(8079 + disk.number), ..server });
     }
     services.push(service("cairn", "gateway", "cairn", "gateway", "/var/lib", "cairn"));
+    if let Some(database) = host.database.as_ref().filter(|_| layout.backup.is_some()) {
+        services.push(service("cairn-backup", "backup", "postgres", "backup", database, "cairn-backup"));
+    }
+    services.push(service("cairn-upkeep", "upkeep", "root", "upkeep", "/var/lib", "cairn-upkeep"));
     services
 }
 
@@ -84,7 +103,7 @@ fn environment(layout: &ClusterFile) -> Result<Environment<'static>, Error> {
 
 fn of_host(layout: &ClusterFile, host: &Host) -> Value {
     let first = layout.first_hosts().find(|first| first.zone == host.zone);
-    context! { host => Serde(host), first => Serde(first), services => Serde(services(host)) }
+    context! { host => Serde(host), first => Serde(first), services => Serde(services(layout, host)) }
 }
 
 /// Checks a gateway's file as the gateway does. An error in the administrator's settings gets its line in the cluster file.
@@ -132,15 +151,25 @@ pub fn all(layout: &ClusterFile, secrets: &Secrets, output: &Path) -> Result<Fil
         add("install.sh", include_str!("install.sh").to_owned());
         add("sysctl.conf", render(include_str!("templates/sysctl.conf"), &values)?);
         add("host.env", render(include_str!("templates/host.env"), &values)?);
+        add("etc/host.json", render(include_str!("templates/host.json"), &values)?);
+        for (name, text) in HOST_PROGRAM {
+            add(&format!("cairn-host/{name}"), text.to_owned());
+        }
         add(&format!("etc/{GATEWAY_FILE}"), render(GATEWAY_TEMPLATE, &values)?);
-        for service in services(host) {
+        for service in services(layout, host) {
             let unit = match service.kind {
                 "gateway" => gateway_unit(),
                 _ => render(include_str!("templates/unit.service"), &context! { service => Serde(&service), ..values.clone() })?,
             };
             add(&format!("units/{}.service", service.unit), unit);
             let mut own = match service.configuration {
-                "gateway" => gateway_secrets(secrets),
+                "gateway" => gateway_secrets(secrets, host),
+                "backup" => {
+                    let ca = layout.backup.iter().find_map(|backup| backup.bucket.as_ref()?.ca.clone());
+                    let file = ("pgbackrest.conf", render(include_str!("templates/pgbackrest.conf"), &values)?);
+                    let script = ("pgbackrest-push.sh", render(include_str!("templates/archive.sh.j2"), &values)?);
+                    [file, script].into_iter().chain(ca.map(|ca| ("repository-ca.crt", ca))).collect()
+                }
                 "patroni" => vec![
                     ("patroni.yml", render(include_str!("templates/patroni.yml"), &values)?),
                     ("create-database.sql", render(include_str!("templates/create-database.sql"), &values)?),
@@ -151,7 +180,7 @@ pub fn all(layout: &ClusterFile, secrets: &Secrets, output: &Path) -> Result<Fil
                 ],
                 _ => Vec::new(),
             };
-            own.extend(tls_files(secrets, host).into_iter().flatten());
+            own.extend(tls_files(secrets, host).filter(|_| service.kind != "backup").into_iter().flatten());
             for (name, text) in own {
                 add(&format!("etc/{}/{name}", service.configuration), text);
             }
@@ -170,13 +199,15 @@ ExecStart=/usr/local/lib/cairn/cairn"#;
     GATEWAY_UNIT.replace("ExecStart=/usr/bin/cairn", start).replace("Documentation=man:cairn-serve(1)\n", "")
 }
 
-fn gateway_secrets(secrets: &Secrets) -> Vec<(&'static str, String)> {
+fn gateway_secrets(secrets: &Secrets, host: &Host) -> Vec<(&'static str, String)> {
     let (id, secret) = (&secrets.root_key.access_key_id, String::from_utf8_lossy(secrets.root_key.secret.expose()));
-    vec![
+    let mut files = vec![
         ("master-key", secrets.get("master-key").to_owned()),
         ("postgresql-password", secrets.get("cairn-password").to_owned()),
         ("root-key.env", format!("CAIRN_ROOT_ACCESS_KEY_ID={id}\nCAIRN_ROOT_SECRET_ACCESS_KEY={secret}\n")),
-    ]
+    ];
+    files.extend(secrets.files.get(&format!("s3-{}.pem", host.name)).map(|pem| (S3_CERTIFICATE, pem.clone())));
+    files
 }
 
 /// `None` without TLS.

@@ -12,14 +12,16 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
 use super::layout::{ClusterFile, Host};
 use super::output::Output;
+use super::state::State;
 use crate::doctor::certificate::validity;
 use crate::root_key;
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
+/// Also of the certificates between the hosts. Their expiry would stop every zone on one day, and not all programs reload them.
 const CA_LIFETIME: Duration = YEAR.saturating_mul(50);
-/// Nothing renews a certificate by itself, and an expired one stops its host.
-const HOST_LIFETIME: Duration = YEAR.saturating_mul(10);
-const RENEW_BEFORE: Duration = YEAR.saturating_mul(2);
+/// Apple's TLS rejects a server certificate that lasts more than 825 days.
+const S3_LIFETIME: Duration = Duration::from_hours(820 * 24);
+const RENEW_BEFORE: Duration = YEAR;
 /// Allows for hosts whose clock is behind.
 const BACKDATE: Duration = Duration::from_secs(86_400);
 const PASSWORDS: [&str; 5] = ["cairn", "postgres", "replicator", "rewinder", "patroni"];
@@ -28,6 +30,14 @@ const PASSWORDS: [&str; 5] = ["cairn", "postgres", "replicator", "rewinder", "pa
 pub struct Secrets {
     pub files: BTreeMap<String, String>,
     pub root_key: Credentials,
+}
+
+/// What a certificate is for.
+#[derive(Clone, Copy)]
+enum Purpose {
+    /// The connections between hosts, in both directions.
+    Host,
+    S3,
 }
 
 struct Loader<'a> {
@@ -40,7 +50,13 @@ struct Loader<'a> {
 
 impl Secrets {
     /// Reads the secrets and generates the missing ones. An administrator may supply keys and passwords before the first run.
-    pub fn load(output: &Output, layout: &ClusterFile, is_in_use: bool, environment: &Environment) -> Result<Self, String> {
+    pub fn load(
+        output: &Output,
+        layout: &ClusterFile,
+        previous: Option<&State>,
+        environment: &Environment,
+    ) -> Result<Self, String> {
+        let is_in_use = previous.is_some();
         if !is_in_use && output.secret("cluster-id")?.is_some() {
             let directory = output.directory.display();
             return Err(format!(
@@ -63,6 +79,11 @@ impl Secrets {
         for name in PASSWORDS.map(|role| format!("{role}-password")) {
             loader.keep(&name, || random(20))?;
         }
+        if layout.backup.is_some() {
+            loader.is_in_use = previous.is_some_and(|previous| previous.has_backup_passphrase);
+            loader.keep("backup-passphrase", || random(32))?;
+            loader.is_in_use = is_in_use;
+        }
         let is_plain =
             |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_+/=.".contains(&byte));
         if let Some((name, _)) = loader.files.iter().find(|(name, text)| *name != "master-key" && !is_plain(text.trim())) {
@@ -76,7 +97,13 @@ impl Secrets {
             root_key.ok_or_else(|| invalid("root-credentials", "an aws_access_key_id and an aws_secret_access_key"))?;
         if layout.tls {
             let issuer = loader.authority()?;
-            layout.hosts.iter().try_for_each(|host| loader.certify(host, layout, &issuer))?;
+            for host in &layout.hosts {
+                let own = vec![host.address.to_string(), host.name.clone()];
+                let wildcards = layout.domains().map(|domain| format!("*.{domain}"));
+                let public = own.iter().chain(&layout.endpoints).cloned().chain(wildcards).collect();
+                loader.certify(Purpose::Host, host, own, &issuer)?;
+                loader.certify(Purpose::S3, host, public, &issuer)?;
+            }
         }
         Ok(Self { files: loader.files, root_key })
     }
@@ -98,7 +125,7 @@ impl Loader<'_> {
             None if self.is_in_use => {
                 let path = self.output.secret_path(name);
                 return Err(format!(
-                    "{} is missing. Restore it from your backup: the hosts would refuse a new one",
+                    "{} is missing. Restore it from your backup: a new one would not fit the hosts or their data",
                     path.display()
                 ));
             }
@@ -134,12 +161,15 @@ impl Loader<'_> {
         Ok(Issuer::new(parameters, key))
     }
 
-    /// Keeps a host's certificate unless its names have changed or it expires soon. It serves as a client certificate too.
-    fn certify(&mut self, host: &Host, layout: &ClusterFile, issuer: &Issuer<'_, KeyPair>) -> Result<(), String> {
-        let wildcards = layout.domains().map(|domain| format!("*.{domain}"));
-        let own = [host.address.to_string(), host.name.clone()];
-        let names: Vec<_> = own.into_iter().chain(layout.endpoints.iter().cloned()).chain(wildcards).collect();
-        let (header, file) = (format!("# {}\n", names.join(" ")), format!("host-{}.pem", host.name));
+    /// Keeps a certificate unless its names have changed or it expires soon.
+    fn certify(&mut self, purpose: Purpose, host: &Host, names: Vec<String>, issuer: &Issuer<'_, KeyPair>) -> Result<(), String> {
+        use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+        // The note keeps a certificate of release 0.3.0, which lasts ten years, from counting as current.
+        let (prefix, note, lifetime, usages) = match purpose {
+            Purpose::Host => ("host", " (between hosts)", CA_LIFETIME, vec![ServerAuth, ClientAuth]),
+            Purpose::S3 => ("s3", "", S3_LIFETIME, vec![ServerAuth]),
+        };
+        let (header, file) = (format!("# {}{note}\n", names.join(" ")), format!("{prefix}-{}.pem", host.name));
         let is_current = |text: &String| {
             let period = CertificateDer::from_pem_slice(text.as_bytes()).ok().and_then(|certificate| validity(&certificate));
             text.starts_with(&header) && period.is_some_and(|(_, end)| end > (self.now + RENEW_BEFORE).as_secs())
@@ -147,10 +177,9 @@ impl Loader<'_> {
         let text = if let Some(text) = self.output.secret(&file)?.filter(|text| self.is_in_use && is_current(text)) {
             text
         } else {
-            let (key, mut parameters) =
-                (KeyPair::generate().map_err(failed)?, self.parameters(&host.zone, names, HOST_LIFETIME)?);
+            let (key, mut parameters) = (KeyPair::generate().map_err(failed)?, self.parameters(&host.zone, names, lifetime)?);
             parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-            parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+            parameters.extended_key_usages = usages;
             parameters.use_authority_key_identifier_extension = true;
             format!("{header}{}{}", parameters.signed_by(&key, issuer).map_err(failed)?.pem(), key.serialize_pem())
         };

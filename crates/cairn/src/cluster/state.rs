@@ -15,6 +15,9 @@ const REMOVAL: &str = "Move its volumes away (docs/operations/move-a-zone.md), a
 pub struct State {
     tls: bool,
     pub hosts: Vec<KnownHost>,
+    /// Whether a run has generated the passphrase of the backups.
+    #[serde(default)]
+    pub has_backup_passphrase: bool,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +50,8 @@ impl State {
             database: host.database.clone(),
             disks: host.disks.iter().map(|disk| (disk.path.clone(), disk.number)).collect(),
         };
-        Ok(Self { tls: layout.tls, hosts: layout.hosts.iter().map(known).collect() })
+        let has_backup_passphrase = layout.backup.is_some() || previous.is_some_and(|previous| previous.has_backup_passphrase);
+        Ok(Self { tls: layout.tls, hosts: layout.hosts.iter().map(known).collect(), has_backup_passphrase })
     }
 
     /// etcd stores its members' names and URLs, and the store its zones' names and order.

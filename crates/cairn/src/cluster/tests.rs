@@ -110,7 +110,8 @@ fn a_later_run_keeps_the_secrets_and_the_disks_and_says_what_to_restart() {
     let workstation = Workstation::new();
     workstation.run(example(), false).unwrap();
     let secrets = || {
-        ["master-key", "ca.crt", "cairn-password", "host-gland-1.pem"].map(|name| workstation.read(&format!("secrets/{name}")))
+        ["master-key", "ca.crt", "cairn-password", "host-gland-1.pem", "s3-gland-1.pem"]
+            .map(|name| workstation.read(&format!("secrets/{name}")))
     };
     let before = secrets();
     for (change, marker, message) in [
@@ -141,7 +142,7 @@ fn a_later_run_keeps_the_secrets_and_the_disks_and_says_what_to_restart() {
 
     let changed = format!("gateway_settings = 'log.access = \"all\"'\n{grown}");
     let report = workstation.run(&changed, false).unwrap();
-    assert!(report.contains("On gland-1: sudo systemctl restart cairn\n") && !report.contains("max_connections"), "{report}");
+    assert!(report.contains("On gland-1: sudo cairn-host restart\n") && !report.contains("max_connections"), "{report}");
     let large = changed + &(2..9).map(host).collect::<String>();
     assert!(workstation.run(&large, false).unwrap().contains("edit-config -p max_connections=540"));
     assert!(workstation.run(&large, false).unwrap().contains("11 hosts need max_connections=540"));
@@ -168,4 +169,68 @@ fn erasure_coding_needs_three_disks_in_each_zone_unless_that_is_waived() {
     with("erasure_coded = ['glacier', 'deep-archive']\naccept_shared_disks = true").unwrap();
     let options = crate::config::of_file(&workstation.path("hosts/gland-1/etc/cairn.toml")).unwrap();
     assert!(options.accept_shared_disks && options.erasure_coded_classes.iter().filter(|class| class.is_archive()).count() == 2);
+}
+
+#[test]
+fn the_s3_certificate_suits_apple_and_is_renewed_without_a_restart() {
+    use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
+    let workstation = Workstation::new();
+    workstation.run(example(), false).unwrap();
+    let pem = || workstation.read("hosts/gland-1/etc/gateway/s3.pem");
+    let before = pem();
+    let (from, to) = crate::doctor::certificate::validity(&CertificateDer::from_pem_slice(before.as_bytes()).unwrap()).unwrap();
+    assert!((800 * 86_400..=825 * 86_400).contains(&(to - from)));
+    let report = workstation.run(example().replace("10.0.9.10", "10.0.9.11"), false).unwrap();
+    assert!(report.contains("gland-1/install.sh") && !report.contains("restart") && pem() != before, "{report}");
+}
+
+#[test]
+fn a_backup_is_encrypted_with_a_passphrase_that_is_never_replaced() {
+    let workstation = Workstation::new();
+    assert!(workstation.run(example(), false).unwrap().contains("the catalog has no backup"));
+    assert!(!workstation.read("hosts/gland-1/etc/patroni/patroni.yml").contains("archive_"));
+    let with = |lines: &str| workstation.run(format!("{}\n[backup]\n{lines}\n", example()), false);
+    let report = with("destination = '/mnt//backup/'\nretention = '36h'").unwrap();
+    assert!(report.contains("On gland-1: sudo cairn-host restart") && !report.contains("has no backup"), "{report}");
+    let (passphrase, file) = (workstation.read("secrets/backup-passphrase"), "hosts/gland-1/etc/backup/pgbackrest.conf");
+    let has = |lines: &[&str]| assert!(lines.iter().all(|line| workstation.read(file).contains(line)), "{lines:?}");
+    has(&["repo1-path=/mnt/backup/cairn-", "retention-full=2\n", &passphrase]);
+
+    let credentials = "\u{feff}[default]\r\nAWS_ACCESS_KEY_ID=key\r\naws_secret_access_key = a/b+c=\r\n";
+    fs::write(workstation.0.path().join("key"), credentials).unwrap();
+    with("destination = 'S3://backups/a/'\ncredentials_file = 'key'\nregion = 'eu-west-1'").unwrap();
+    has(&["path=/a/cairn-", "endpoint=s3.eu-west-1.amazonaws.com\n", "key=key\n", "secret=a/b+c=\n", &passphrase]);
+    assert!(!workstation.read("hosts/gland-1/etc/host.json").contains("a/b+c"));
+
+    workstation.run(example(), false).unwrap();
+    fs::remove_file(workstation.path("secrets/backup-passphrase")).unwrap();
+    assert!(with("destination = '/mnt/backup'").unwrap_err().contains("backup-passphrase is missing"));
+}
+
+#[test]
+fn a_mistake_in_the_backup_is_named() {
+    let workstation = Workstation::new();
+    fs::write(workstation.0.path().join("two"), "aws_access_key_id = a\naws_access_key_id = b\n").unwrap();
+    let bucket = "destination = 's3://backups'\ncredentials_file";
+    for (lines, message) in [
+        (String::new(), "has no destination"),
+        ("destinaton = '/mnt/backup'".to_owned(), "Did you mean destination?"),
+        ("destination = '/mnt/backup'\ntls = false".to_owned(), "move tls above [backup]"),
+        ("destination = '/mnt/disk1/backup'".to_owned(), "holds the store"),
+        ("destination = '/mnt/a\u{a0}b'".to_owned(), "not an absolute path"),
+        ("destination = '/mnt/backup'\nregion = 'eu-1'".to_owned(), "applies only to"),
+        ("destination = '/mnt/backup'\nretention = 14".to_owned(), "retention: "),
+        ("destination = '/mnt/backup'\ninterval = '5m'".to_owned(), "interval: "),
+        ("destination = 'https://s3.example.net/backups'".to_owned(), "as endpoint"),
+        ("destination = \"s3://backups/a\\nrepo1-cipher-type=none\"".to_owned(), "invalid destination"),
+        ("destination = 's3://backups'".to_owned(), "needs credentials_file"),
+        (format!("{bucket} = 'absent'"), "credentials_file: "),
+        (format!("{bucket} = 'two'"), "must have one line"),
+        (format!("{bucket} = 'two'\nendpoint = 'http://s3.example.net'"), "needs https"),
+        (format!("{bucket} = 'two'\nendpoint = 'https://S3.example.org'"), "is this store"),
+    ] {
+        let error = workstation.run(format!("{}\n[backup]\n{lines}\n", example()), false).unwrap_err();
+        assert!(error.contains(message) && error.contains("cluster.toml, line "), "{lines}: {error}");
+    }
+    assert!(!workstation.path("").exists());
 }

@@ -10,6 +10,8 @@ async fn a_zone_is_shown_as_rebuilding_until_it_has_its_chunks() {
     let service = Service::with_bucket("films").await;
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("films", "a")).body(vec![7; 1 << 20])).await, 200);
     service.text("zone wait");
+    assert!(service.text("zone can-stop Geneva").contains("can be stopped"));
+    assert_eq!(service.run("zone can-stop genva").code, 1);
     // Without an intact source, the rebuild cannot finish before the test has seen it.
     let flip = |data: &std::path::Path| {
         for zone in ["geneva", "lucerne"] {
@@ -31,6 +33,8 @@ async fn a_zone_is_shown_as_rebuilding_until_it_has_its_chunks() {
     assert_eq!(found["zones"][1]["rebuild"], json!({ "copiedBytes": 0, "totalBytes": total, "percent": 0 }), "{found:#}");
     let text = service.text("zone status");
     assert!(text.contains("gland    rebuilding  incarnation 2  0 chunks, 0 B of 1.0 MiB copied (0%)"), "{text}");
+    let refusal = service.run("zone can-stop geneva");
+    assert!(refusal.code == 1 && refusal.output.contains("Zone gland is not healthy."), "{refusal:?}");
     let metrics = service.metrics().await.1;
     assert_eq!(["geneva", "gland"].map(|zone| metrics.value("cairn_zone_rebuilding", &[("zone", zone)]) > 0.5), [false, true]);
 

@@ -40,8 +40,8 @@ pub fn components(generated: &Generated<'_>, shape: &Shape, zone: Zone) -> anyho
         let mut server =
             generated.component(zone, &Unit { name: &name, data: (&data, "data"), component: &component, phase: 2, ..master })?;
         // All volume servers share one disk, so the script that derives the slots from its size is left out.
-        let start = server.command.iter().position(|word| word == "volume").context("the unit does not run `weed volume`")?;
-        server.command.drain(..start - 1);
+        let start = server.command.iter().position(|word| Path::new(word).ends_with("weed")).context("the unit runs no weed")?;
+        server.command.drain(..start);
         server.command.push(format!("-max={}", shape.volume_slots));
         components.push(server);
     }

@@ -33,6 +33,7 @@ etcd3:
 {% endif %}
 
 # This section applies when the cluster is created. Afterwards, use `patronictl edit-config`.
+# cairn-upkeep adds member_slots_ttl, to older clusters too.
 bootstrap:
   dcs:
     # The lowest ttl that Patroni accepts. One loop and two retry timeouts must fit in it.
@@ -76,11 +77,21 @@ postgresql:
   # No rule names an address, so a new host needs no change here.
   pg_hba:
     - local all postgres peer
+    - local cairn cairn peer map=catalog
     - {{ kind }} cairn cairn all scram-sha-256
     - {{ kind }} replication replicator all {{ method }}
     - {{ kind }} all all all {{ method }}
+  pg_ident:
+    - catalog postgres cairn
   parameters:
     unix_socket_directories: {{ data }}
+    # A WAL sender that is blocked on a lost standby also blocks the checkpoint that invalidates its slot.
+    tcp_user_timeout: 60s
+{% if cluster.backup %}
+    archive_mode: "on"
+    archive_timeout: 30s
+    archive_command: /bin/sh /etc/cairn/backup/pgbackrest-push.sh %p
+{% endif %}
 {% if cluster.tls %}
     ssl: "on"
     ssl_ca_file: /etc/cairn/patroni/ca.crt

@@ -1,0 +1,170 @@
+//! Parses the `[backup]` table of the cluster file. Its values need no quoting in pgBackRest's configuration.
+
+use std::path::Path;
+use std::time::Duration;
+
+use cairn_config::file::{read_pem, read_text};
+use cairn_config::suggest::{did_you_mean, nearest};
+use cairn_config::value::{duration_in, region};
+use cairn_http::Origin;
+use cairn_types::BucketName;
+use serde::Serialize;
+use toml::de::DeTable;
+
+use super::layout::{ClusterFile, directory, is_dns_name, is_plain_name, misplaced_key};
+use crate::config::values::{ParseError, Value, entries, error_at, file, scalar, string};
+
+const KEYS: [&str; 7] = ["destination", "interval", "retention", "endpoint", "region", "credentials_file", "ca_file"];
+const DAY: Duration = Duration::from_hours(24);
+const CREDENTIALS_BYTES_MAX: u64 = 64 << 10;
+
+/// Where and how the catalog is backed up.
+#[derive(Debug, Serialize)]
+pub struct Backup {
+    /// A directory on each zone's first host, or a prefix in the bucket.
+    pub path: String,
+    pub bucket: Option<Bucket>,
+    interval_seconds: u64,
+    retention_days: u64,
+}
+
+#[derive(Serialize)]
+pub struct Bucket {
+    name: String,
+    host: String,
+    port: u16,
+    region: String,
+    access_key_id: String,
+    secret: String,
+    /// The CA certificates in PEM.
+    pub ca: Option<String>,
+}
+
+impl std::fmt::Debug for Bucket {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Bucket").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// Parses a value with one of the gateway's parsers.
+fn parsed<T, E: std::fmt::Display>(
+    keys: &DeTable<'_>,
+    key: &str,
+    parse: impl Fn(&str) -> Result<T, E>,
+) -> Result<Option<T>, ParseError> {
+    let of = |value: &Value<'_>| {
+        let text = scalar(value.get_ref()).unwrap_or_default();
+        parse(text.trim()).or_else(|error| error_at(value.span().start, format!("{key}: {error}")))
+    };
+    keys.get(key).map(of).transpose()
+}
+
+impl Backup {
+    /// Files are relative to `base`. Without it, none is read.
+    pub fn parse(table: &Value<'_>, layout: &ClusterFile, base: Option<&Path>) -> Result<Self, ParseError> {
+        let offset = table.span().start;
+        let Some(keys) = table.get_ref().as_table() else {
+            return error_at(offset, "backup must be one table: write backup.destination = \"/mnt/backup\"");
+        };
+        for (key, _) in entries(keys).into_iter().filter(|(key, _)| !KEYS.contains(&&**key.get_ref())) {
+            misplaced_key(key, "[backup]")?;
+            let suggestion = did_you_mean(nearest(key.get_ref(), KEYS));
+            error_at::<()>(key.span().start, format!("unknown key {} in [backup].{suggestion}", key.get_ref()))?;
+        }
+        let Some(destination) = keys.get("destination") else {
+            return error_at(offset, "backup has no destination, such as \"/mnt/backup\" or \"s3://bucket/prefix\"");
+        };
+        let interval = parsed(keys, "interval", duration_in(Duration::from_hours(1)..=7 * DAY))?.unwrap_or(DAY);
+        let retention = parsed(keys, "retention", duration_in(DAY..=3650 * DAY))?.unwrap_or(14 * DAY);
+        let text = string("destination", destination)?.trim();
+        let (path, bucket) = match text.split_once("://") {
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("s3") => {
+                let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+                let parts = prefix.split('/').filter(|part| !part.is_empty());
+                if name.parse::<BucketName>().is_err() || !parts.clone().all(is_plain_name) {
+                    let rule = "write s3://BUCKET or s3://BUCKET/PREFIX, with letters, digits, '-', '_' and '.'";
+                    return error_at(destination.span().start, format!("invalid destination {text:?}: {rule}"));
+                }
+                (parts.flat_map(|part| ["/", part]).collect(), Some(Bucket::parse(name, keys, offset, layout, base)?))
+            }
+            Some(_) => {
+                let advice = "write a mounted directory, or s3://BUCKET with the server's URL as endpoint";
+                return error_at(destination.span().start, format!("invalid destination {text:?}: {advice}"));
+            }
+            None => (mounted_path(text, destination, keys, layout)?, None),
+        };
+        Ok(Self {
+            path,
+            bucket,
+            interval_seconds: interval.as_secs(),
+            retention_days: retention.as_secs().div_ceil(DAY.as_secs()),
+        })
+    }
+}
+
+fn mounted_path(text: &str, destination: &Value<'_>, keys: &DeTable<'_>, layout: &ClusterFile) -> Result<String, ParseError> {
+    if let Some((key, value)) = KEYS.iter().skip(3).find_map(|key| Some((key, keys.get(*key)?))) {
+        return error_at(value.span().start, format!("{key} applies only to a destination that starts with s3://"));
+    }
+    let path = directory(text, destination)?;
+    let mut own = layout.first_hosts().flat_map(|host| host.disks.iter().map(|disk| &disk.path).chain(&host.database));
+    match own.find(|own| Path::new(&path).starts_with(own)) {
+        Some(own) => error_at(destination.span().start, format!("{path} is in {own}, which holds the store. Use other storage")),
+        None => Ok(path),
+    }
+}
+
+impl Bucket {
+    fn parse(
+        name: &str,
+        keys: &DeTable<'_>,
+        offset: usize,
+        layout: &ClusterFile,
+        base: Option<&Path>,
+    ) -> Result<Self, ParseError> {
+        let region = parsed(keys, "region", region)?.unwrap_or_else(|| "us-east-1".to_owned());
+        let (host, port) = parsed(keys, "endpoint", |text| endpoint(text, layout))?
+            .unwrap_or_else(|| (format!("s3.{region}.amazonaws.com"), 443));
+        let Some(credentials) = keys.get("credentials_file") else {
+            return error_at(offset, "a bucket needs credentials_file, with an aws_access_key_id and an aws_secret_access_key");
+        };
+        let read = |key: &str, value: &Value<'_>, read: &dyn Fn(&Path) -> Result<String, String>| {
+            let Some(base) = base else { return Ok(String::new()) };
+            read(&file(key, value, base)?).or_else(|error| error_at(value.span().start, format!("{key}: {error}")))
+        };
+        let text = read("credentials_file", credentials, &|path| {
+            read_text(path, CREDENTIALS_BYTES_MAX).map(|text| text.to_string()).map_err(|error| error.to_string())
+        })?;
+        let only = |name: &str| match crate::root_key::values_of(&text, name).collect::<Vec<_>>()[..] {
+            [value] if !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"'".contains(&byte)) => {
+                Ok(value.to_owned())
+            }
+            _ => {
+                error_at(credentials.span().start, format!("credentials_file must have one line `{name} = ...`, without quotes"))
+            }
+        };
+        let ca = keys.get("ca_file").map(|value| {
+            read("ca_file", value, &|path| {
+                cairn_config::tls::client_config(Some(path), None).map_err(|error| error.to_string())?;
+                read_pem(path).map(|text| text.to_string()).map_err(|error| error.to_string())
+            })
+        });
+        let (access_key_id, secret) = (only("aws_access_key_id")?, only("aws_secret_access_key")?);
+        Ok(Self { name: name.to_owned(), host, port, region, access_key_id, secret, ca: ca.transpose()? })
+    }
+}
+
+fn endpoint(text: &str, layout: &ClusterFile) -> Result<(String, u16), String> {
+    let url = if text.contains("://") { text.to_ascii_lowercase() } else { format!("https://{}", text.to_ascii_lowercase()) };
+    let uri = url.parse::<http::Uri>().ok().filter(|uri| uri.path() == "/" && uri.query().is_none());
+    let origin = Origin::of(&uri.ok_or("write a URL without a path, such as https://s3.example.net")?);
+    let Origin { is_https, host, port, .. } = origin.map_err(|error| error.to_string())?;
+    if !is_https || !is_dns_name(&host) {
+        return Err("pgBackRest needs https and a host name, such as https://s3.example.net".to_owned());
+    }
+    let own = layout.hosts.iter().flat_map(|own| [own.name.clone(), own.address.to_string()]);
+    if own.chain(layout.endpoints.iter().cloned()).any(|own| own == host) {
+        return Err(format!("{host} is this store, which cannot serve its backup once the catalog is lost. Use another store"));
+    }
+    Ok((host, port))
+}

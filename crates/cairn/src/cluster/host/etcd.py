@@ -1,0 +1,103 @@
+"""The cluster's etcd, through its JSON API."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import time
+from pathlib import Path
+from typing import Any
+
+from machine import Failure, Machine, Peer, run, say, wait
+
+CLIENT_PORT = 2379
+PATRONI_KEYS = "/service/cairn/"
+DATA = Path("/var/lib/cairn-etcd")
+JOIN_SETTING = Path("/etc/systemd/system/cairn-etcd.service.d/join.conf")
+
+
+def encode(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
+
+
+def put(key: str, value: str) -> dict[str, Any]:
+    return {"requestPut": {"key": encode(key), "value": encode(value)}}
+
+
+def delete(key: str, end: str = "") -> dict[str, Any]:
+    """Deletes a key, or the range from it up to `end`."""
+    return {"requestDeleteRange": {"key": encode(key), "range_end": encode(end)}}
+
+
+def holds(key: str, value: str | None) -> dict[str, Any]:
+    """The condition that a key has this value, or is missing."""
+    if value is None:
+        return {"key": encode(key), "target": "CREATE", "createRevision": 0}
+    return {"key": encode(key), "target": "VALUE", "value": encode(value)}
+
+
+def post(machine: Machine, path: str, body: object, members: list[Peer] | None = None) -> Any:
+    """Tries the members in turn, the nearest first. The request may therefore run more than once."""
+    errors = []
+    for member in members or sorted(machine.first_hosts, key=lambda host: host.zone != machine.own.zone):
+        try:
+            return machine.request(member, CLIENT_PORT, f"/v3/{path}", body)
+        except Failure as failure:
+            errors.append(str(failure))
+    raise Failure(f"etcd is not available ({'; '.join(errors)})")
+
+
+def get(machine: Machine, key: str, members: list[Peer] | None = None) -> str | None:
+    """A linearizable read, which needs a majority of the members."""
+    rows = post(machine, "kv/range", {"key": encode(key)}, members).get("kvs")
+    return base64.b64decode(rows[0].get("value", "")).decode() if rows else None
+
+
+def is_formed(machine: Machine, member: Peer) -> bool:
+    """A new cluster reports version 3.0 until all its members have started."""
+    return machine.request(member, CLIENT_PORT, "/version")["etcdcluster"] not in ("not_decided", "3.0.0")
+
+
+def check_own_member(machine: Machine) -> None:
+    """A Patroni that sees version 3.0 keeps using an API that etcd does not have."""
+    if not is_formed(machine, machine.own):
+        raise Failure("etcd waits for the first start of its other members")
+    get(machine, PATRONI_KEYS + "initialize", [machine.own])
+
+
+def transaction(machine: Machine, conditions: list[dict[str, Any]], changes: list[dict[str, Any]]) -> bool:
+    return bool(post(machine, "kv/txn", {"compare": conditions, "success": changes}).get("succeeded"))
+
+
+def rejoin(machine: Machine) -> None:
+    """Replaces this host's member with an empty one. A member that has forgotten its votes must not keep its ID."""
+    with contextlib.suppress(Failure):
+        check_own_member(machine)
+        say("etcd works on this host, so its member stays.")
+        return
+    others = machine.other_first_hosts
+    url = f"{'https' if machine.tls else 'http'}://{machine.own.address}:2380"
+
+    def replace() -> None:
+        for other in others:
+            get(machine, PATRONI_KEYS + "initialize", [other])
+        run(["systemctl", "stop", "cairn-etcd*"], timeout=None)
+        # A start without --rejoin may have created the member with its old ID.
+        if (DATA / "member").exists():
+            (DATA / "member").rename(DATA / f"member.old-{time.time():.0f}")
+        members = post(machine, "cluster/member/list", {"linearizable": True}, others)["members"]
+        own = next((member for member in members if url in member["peerURLs"]), None)
+        # A member has no name until it has started, so one without a name is from an earlier attempt.
+        if own and not own.get("name"):
+            return
+        if own:
+            post(machine, "cluster/member/remove", {"ID": own["ID"]}, others)
+        post(machine, "cluster/member/add", {"peerURLs": [url]}, others)
+
+    try:
+        wait(replace, 30)
+    except Failure as failure:
+        raise Failure(f"--rejoin needs etcd on both other first hosts: {failure}") from None
+    JOIN_SETTING.parent.mkdir(exist_ok=True)
+    JOIN_SETTING.write_text("[Service]\nEnvironment=ETCD_INITIAL_CLUSTER_STATE=existing\n")
+    say(f"Replaced the etcd member {machine.own.name}.")

@@ -1,0 +1,99 @@
+"""The steps of install.sh that talk to other hosts."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import subprocess
+
+import archive
+import etcd
+from machine import (
+    ETC,
+    GATEWAY,
+    PATRONI,
+    PROGRAMS,
+    Failure,
+    Machine,
+    Tools,
+    Unreachable,
+    admin,
+    is_primary,
+    patroni_processes,
+    say,
+    state_of,
+    wait,
+)
+
+START_SECONDS = 120
+
+
+def check_majority(machine: Machine) -> None:
+    """A member without a majority does not respond. One that rejects this host's certificate is an error of its own."""
+    running = 0
+    for host in machine.first_hosts:
+        with contextlib.suppress(Unreachable):
+            running += etcd.is_formed(machine, host)
+    if running < 2:
+        raise Unreachable("etcd needs its other members")
+
+
+def check_started(machine: Machine, has_gateway: bool) -> None:
+    """Fails unless this host works, or only waits for other hosts."""
+    if machine.own.database and machine.backup_interval_seconds:
+        archive.backups()
+    try:
+        wait(lambda: check_majority(machine), 8)
+    except Unreachable:
+        say("This host waits for the first hosts of the other zones. If they are installed, open the ports between them.")
+        return
+    tools = Tools()
+    wait(lambda: check_database(machine, tools), START_SECONDS)
+    if has_gateway and any(machine.member(host).get("replication") for host in machine.first_hosts):
+        try:
+            wait(lambda: admin("catalog", "status"), START_SECONDS)
+        except Failure as failure:
+            raise Failure(f"the gateway cannot use the catalog: {failure}. See: journalctl -u {GATEWAY}") from None
+
+
+def check_database(machine: Machine, tools: Tools) -> None:
+    name = etcd.get(machine, etcd.PATRONI_KEYS + "leader")
+    leader = next((host for host in machine.first_hosts if host.name == name), None)
+    if leader and not is_primary(machine.member(leader)):
+        raise Failure(f"{name} is the leader, but its Patroni does not report a primary on port 8008")
+    if not machine.own.database or leader == machine.own:
+        return
+    is_running = state_of(PATRONI) == "active" and bool(machine.member(machine.own))
+    if leader:
+        works = machine.is_following() or tools.are_working(patroni_processes())
+    else:
+        # A cluster that has been created and has no leader waits for another host, or for a restore.
+        works = bool(etcd.get(machine, etcd.PATRONI_KEYS + "initialize"))
+    if not (is_running and works):
+        raise Failure(f"PostgreSQL does not run as a member of the cluster. See: journalctl -u {PATRONI}")
+
+
+def weed_shell(machine: Machine, command: str) -> str:
+    shell = [str(PROGRAMS / "weed"), "-logtostderr=true", "shell", f"-master={machine.own.address}:9333"]
+    try:
+        done = subprocess.run(shell, input=command, capture_output=True, text=True, cwd=ETC / "seaweedfs", timeout=30)
+    except subprocess.TimeoutExpired:
+        raise Failure("the SeaweedFS master does not respond. See: journalctl -u cairn-master") from None
+    if done.returncode != 0:
+        raise Failure(f"weed shell failed: {done.stderr.strip()[-1000:]}")
+    return done.stdout
+
+
+def resume_volume_growth(machine: Machine) -> None:
+    """A recent master that has lost its state creates no volumes, because it could reuse the number of an offline one."""
+    expected = sum(host.disks for host in machine.hosts if host.zone == machine.own.zone)
+
+    def check() -> None:
+        found = len(set(re.findall(r"DataNode (\S+:\d+)", weed_shell(machine, "volume.list\n"))))
+        if found < expected:
+            raise Failure(f"the SeaweedFS master has {found} of the {expected} volume servers of {machine.own.zone}")
+
+    wait(check, START_SECONDS)
+    if "volume.growth.resume" in weed_shell(machine, "help\n"):
+        weed_shell(machine, "lock\nvolume.growth.resume\nunlock\n")
+    say(f"The SeaweedFS master has all {expected} volume servers of {machine.own.zone}.")

@@ -1,0 +1,184 @@
+"""Debian 13 hosts with systemd, sshd and disks of their own, on a network that reaches nothing else."""
+
+import fcntl
+import os
+import shutil
+import signal
+import struct
+import subprocess
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+# The addresses of the getting-started page. The workstation also runs the load balancer and the outside store.
+WORKSTATION = "10.0.9.10"
+BASE_PACKAGES = "systemd,systemd-sysv,dbus,sudo,openssh-server,ca-certificates"
+# EXT4_IOC_SHUTDOWN, and its flag that flushes neither data nor the journal.
+SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
+
+
+def sh(command: str, fails: bool = False, text: str = "", timeout: float = 900, **variables: str) -> str:
+    """Runs a command on the workstation, and returns its output and errors."""
+    done = subprocess.run(
+        ["bash", "-eo", "pipefail", "-c", command],
+        input=text,
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        timeout=timeout,
+        env=os.environ | variables,
+    )
+    assert (done.returncode != 0) == fails, f"{variables.get('COMMAND', command)}\nexit {done.returncode}:\n{done.stdout[-4000:]}"
+    return done.stdout
+
+
+def eventually(check: Callable[[], Any], seconds: float = 240) -> Any:
+    end = time.monotonic() + seconds
+    while True:
+        try:
+            result = check()
+            assert result is not False and result is not None, "the condition does not hold"
+            return result
+        except AssertionError:
+            if time.monotonic() > end:
+                raise
+        time.sleep(1)
+
+
+def build_root(packages: list[str]) -> None:
+    """Creates Debian 13 in `root`. The hosts reach no mirror, so apt's cache gets what the page installs."""
+    sh(
+        f"""ssh-keygen -q -t ed25519 -N '' -f key
+        mmdebstrap --variant=important --include={BASE_PACKAGES} --skip=cleanup/apt \
+            --customize-hook='chroot "$1" apt-get install -y -d --install-recommends {" ".join(packages)}' trixie root
+        rm -f root/etc/resolv.conf root/etc/machine-id
+        touch root/etc/machine-id
+        printf '127.0.0.1 localhost\\n{WORKSTATION} backup.example.net\\n' >root/etc/hosts
+        chroot root useradd --create-home --shell /bin/bash --password '*' admin
+        echo 'admin ALL=(ALL:ALL) NOPASSWD: ALL' >root/etc/sudoers.d/admin
+        install -D -m 644 key.pub root/home/admin/.ssh/authorized_keys"""
+    )
+
+
+def build_package(repository: Path, binary: str, version: str) -> None:
+    """Packs a binary with the project's maintainer scripts. `cargo xtask dist` takes only a static one."""
+    sh(
+        f"""rm -rf package cairn_*.deb
+        install -D "$BINARY" package/usr/bin/cairn
+        install -D -m 644 "$FILES/cairn.toml" package/etc/cairn/cairn.toml
+        install -D -m 644 "$FILES/cairn.service" package/usr/lib/systemd/system/cairn.service
+        cp -r "$FILES/debian" package/DEBIAN
+        chmod 755 package/DEBIAN package/DEBIAN/p*
+        printf 'Version: {version}\\nArchitecture: %s\\n' "$(dpkg --print-architecture)" >>package/DEBIAN/control
+        dpkg-deb -Znone --build package cairn_{version}.deb
+        rm -rf package""",
+        BINARY=binary,
+        FILES=str(repository / "packaging"),
+    )
+
+
+def new_disk(image: Path, gibibytes: int) -> None:
+    image.unlink(missing_ok=True)
+    sparse = "-J size=32 -T largefile4 -N 200000 -E lazy_itable_init=1,nodiscard"
+    sh(f"truncate -s {gibibytes}G {image} && mkfs.ext4 -q {sparse} {image}")
+
+
+def create_network(hosts: list["Host"]) -> None:
+    """Runs in the test's own network and mount namespaces."""
+    sh(
+        f"""mount -t tmpfs tmpfs /run && mkdir /run/netns /run/haproxy
+        ip link set lo up
+        ip link add site up type bridge
+        ip address add {WORKSTATION}/16 dev site
+        mkdir -p hosts/share bin && mount -t tmpfs -o mode=755 tmpfs hosts/share"""
+    )
+    options = f"-F none -i {Path.cwd()}/key -o User=admin -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null"
+    for program in ("ssh", "scp"):
+        wrapper = Path("bin", program)
+        wrapper.write_text(f'#!/bin/sh\nexec /usr/bin/{program} {options} -o ConnectTimeout=3 -o LogLevel=error "$@"\n')
+        wrapper.chmod(0o755)
+    for host in hosts:
+        sh(
+            f"""ip netns add {host.name}
+            ip link add {host.zone} up master site type veth peer eth0 netns {host.name}
+            ip -n {host.name} address add {host.address}/16 dev eth0
+            ip -n {host.name} link set eth0 up
+            ip -n {host.name} link set lo up"""
+        )
+
+
+@dataclass(frozen=True)
+class Host:
+    zone: str
+    address: str
+
+    @property
+    def name(self) -> str:
+        return f"{self.zone}-1"
+
+    @property
+    def directory(self) -> Path:
+        return Path.cwd() / "hosts" / self.name
+
+    def ssh(self, command: str, terminal: bool = False) -> list[str]:
+        script = f"HOST={self.name}; export PATH=$PATH:/usr/sbin; set -e\n{command}"
+        return ["ssh", *(["-tt"] if terminal else []), self.address, script]
+
+    def run(self, command: str, fails: bool = False) -> str:
+        """Runs a command as the administrator, in that user's home directory."""
+        return sh(f'ssh {self.address} "$COMMAND"', fails, COMMAND=self.ssh(command)[-1])
+
+    def erase(self, with_disks: bool) -> None:
+        self.directory.mkdir(exist_ok=True)
+        new_disk(self.directory / "system.img", 20)
+        for number in (1, 2, 3) if with_disks else ():
+            new_disk(self.directory / f"disk{number}.img", 400)
+
+    def power_on(self) -> None:
+        (self.directory / "off").unlink(missing_ok=True)
+        boot = [Path(__file__).with_name("boot.sh"), self.name, Path.cwd() / "root", self.directory]
+        with open(self.directory / "console", "a") as console:
+            subprocess.Popen(boot, stdin=subprocess.DEVNULL, stdout=console, stderr=console, start_new_session=True)
+        self.connect(True)
+
+    def init(self) -> int | None:
+        for pid in sh(f"ip netns pids {self.name}").split():
+            try:
+                status = Path(f"/proc/{pid}/status").read_text().splitlines()
+            except OSError:
+                continue
+            if any(line.startswith("NSpid:") and line.endswith("\t1") for line in status):
+                return int(pid)
+        return None
+
+    def connect(self, is_connected: bool) -> None:
+        """A disconnected host drops all packets, and closes no connection."""
+        sh(f"bridge link set dev {self.zone} state {3 if is_connected else 0}")
+
+    def is_off(self) -> bool:
+        return subprocess.run(["pgrep", "-f", f"boot.sh {self.name} "], stdout=subprocess.DEVNULL).returncode != 0
+
+
+def cut_power(hosts: list[Host]) -> None:
+    """The disks lose every write that was not synced."""
+    inits = {host: host.init() for host in hosts}
+    for host in hosts:
+        (host.directory / "off").touch()
+        host.connect(False)
+    for init in filter(None, inits.values()):
+        for mount in [Path(f"/proc/{init}/root/run/system-disk"), *Path(f"/proc/{init}/root/mnt").glob("disk*")]:
+            # The ioctl must reach no file system but the host's own.
+            assert os.major(mount.stat().st_dev) == 7, f"{mount} is not on a loop device"
+            descriptor = os.open(mount, os.O_RDONLY)
+            fcntl.ioctl(descriptor, SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
+            os.close(descriptor)
+        os.kill(init, signal.SIGKILL)
+    eventually(lambda: all(host.is_off() for host in hosts))
+
+
+def remove(hosts: list[Host]) -> None:
+    cut_power([host for host in hosts if host.directory.exists()])
+    for host in hosts:
+        shutil.rmtree(host.directory, ignore_errors=True)

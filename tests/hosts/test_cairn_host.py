@@ -1,0 +1,152 @@
+"""The decisions of `cairn-host` that can lose data. three_hosts.py tests it with the real programs."""
+
+import dataclasses
+import tempfile
+import unittest
+from collections import deque
+from typing import Any
+from unittest import mock
+
+import maintenance
+import restore
+import standby
+from archive import SEGMENT_BYTES, Backup, History, Segment
+from backup import kind_due, restorable_to
+from machine import Failure, Machine, Peer
+from recovery import Target, backup_for, timeline_for
+
+DAY = 86400
+# Timeline 2 begins in segment 0x101, and timeline 4 in segment 0x103. Timeline 3 was abandoned.
+HISTORY = History.parse(4, "1\t1/10000A0\tno recovery target specified\n\n2\t1/3000000\tbefore 2027-01-31 14:05:00+00\n")
+
+
+def backup(timeline: int, first: int, ended: int = 100, is_full: bool = True) -> Backup:
+    end = first * SEGMENT_BYTES + 0x100
+    return Backup(f"{timeline}-{first}", is_full, ended - 1, ended, Segment(timeline, first), end, 1, "17-1", "7")
+
+
+class Archive(unittest.TestCase):
+    def test_recovery_ends_at_the_first_missing_file_of_the_right_timeline(self) -> None:
+        needed = ["0000000100000000000000FF", "000000010000000100000000", "000000020000000100000001"]
+        needed += ["000000020000000100000002", "000000040000000100000003", "000000040000000100000004"]
+        decoys = {"000000010000000100000001", "000000020000000100000003", "000000030000000100000002"}
+        for index, absent in enumerate([*needed, None]):
+            files = set(needed) - {absent} | decoys
+            found = HISTORY.first_missing(0xFF, lambda prefix, files=files: {name for name in files if name.startswith(prefix)})
+            self.assertEqual(found, 0xFF + index)
+
+    def test_a_backup_after_the_branch_or_on_another_timeline_is_not_used(self) -> None:
+        usable = [HISTORY.includes(one) for one in (backup(1, 0x100), backup(1, 0x101), backup(3, 0x102), backup(4, 0x200))]
+        self.assertEqual(usable, [True, False, False, True])
+
+    def test_the_report_covers_no_commit_in_or_after_a_missing_segment(self) -> None:
+        samples = deque([(90, 4), (110, 5), (120, 6), (130, 7)])
+        self.assertEqual([restorable_to(backup(1, 5), missing, samples) for missing in (5, 6, 7)], [None, 110, 120])
+        self.assertEqual(restorable_to(backup(1, 5), 6, deque()), 100)
+
+    def test_a_gap_or_the_interval_starts_a_backup(self) -> None:
+        full, diff = backup(1, 1, ended=1), backup(1, 9, ended=7 * DAY, is_full=False)
+        self.assertEqual(kind_due([], False, DAY, 5), "full")
+        self.assertIsNone(kind_due([full], False, DAY, DAY - 1))
+        self.assertEqual(kind_due([full], True, DAY, 5), "diff")
+        self.assertEqual(kind_due([full], False, DAY, DAY), "diff")
+        self.assertEqual(kind_due([full, diff], False, DAY, 8 * DAY), "full")
+
+    def test_a_time_is_restored_on_the_timeline_that_the_store_had_then(self) -> None:
+        backups, archived = [backup(1, 1, ended=100), backup(2, 0x102, ended=300)], {1: 0, 2: 200, 4: 900}
+        self.assertEqual([timeline_for(Target(at), backups, archived) for at in (150, 250, 899, 900, None)], [1, 2, 2, 4, 4])
+        copied = dict.fromkeys((2, 4), 5000) | {1: 0}
+        self.assertEqual(timeline_for(Target(800), backups, copied), 2)
+        self.assertEqual(backup_for(Target(250), backups, HISTORY), backups[0])
+        self.assertRaisesRegex(Failure, "old enough", backup_for, Target(50), backups, HISTORY)
+        self.assertRaisesRegex(Failure, "no timeline 3", timeline_for, Target(timeline=3), backups, archived)
+
+
+class DataDirectory(unittest.TestCase):
+    def setUp(self) -> None:
+        parent = self.enterContext(tempfile.TemporaryDirectory())
+        hosts = [Peer(name, name, "192.0.2.1", parent, 1) for name in "abc"]
+        self.machine = Machine(hosts[0], hosts, [], False, None)
+        self.data = self.machine.database / "data"
+        (self.data / "base").mkdir(parents=True)
+        (self.data / "base/1").write_text("rows")
+        (self.data / "global").mkdir()
+        (self.data / "global/pg_control").touch()
+        self.enterContext(mock.patch("etcd.get", return_value=None))
+        self.enterContext(mock.patch("etcd.is_formed", return_value=True))
+        self.catalog = {"mayLack": False, "zonesDiffer": False, "primary": {}}
+        follower = {"application_name": "c", "state": "streaming", "sync_state": "quorum"}
+        self.members: dict[str, Any] = {"b": {"role": "primary", "state": "running", "replication": [follower]}}
+        self.enterContext(mock.patch.object(Machine, "member", lambda _, host: self.members.get(host.name, {})))
+        self.enterContext(mock.patch("standby.admin", lambda *_: self.catalog))
+        self.systemctl = self.enterContext(mock.patch("standby.systemctl"))
+
+    def refuses(self, reason: str) -> None:
+        self.assertRaisesRegex(Failure, reason, standby.Standby(self.machine).copy_again)
+        self.assertTrue((self.data / "base/1").exists())
+
+    def test_a_standby_is_copied_once_and_keeps_its_old_files(self) -> None:
+        standby.Standby(self.machine).copy_again()
+        self.assertEqual([file.read_text() for file in self.machine.database.glob("data*/base/1")], ["rows"])
+        self.assertFalse(self.data.exists())
+        (self.data / "base").mkdir(parents=True)
+        (self.data / "base/1").touch()
+        self.refuses("less than six hours ago")
+
+    def test_no_copy_while_the_directory_may_be_needed(self) -> None:
+        for field in ("mayLack", "zonesDiffer"):
+            with mock.patch.dict(self.catalog, {field: True}):
+                self.refuses("needs a review")
+        with mock.patch.dict(self.members["b"], replication=[]):
+            self.refuses("a synchronous standby")
+        with mock.patch("standby.size_of", return_value=1 << 60):
+            self.refuses("free space")
+        self.systemctl.assert_not_called()
+
+    def test_a_fault_while_patroni_stops_cancels_the_copy(self) -> None:
+        self.systemctl.side_effect = lambda *_: self.members.clear()
+        self.refuses("a synchronous standby")
+        self.assertIn("start", self.systemctl.call_args.args)
+
+    def test_only_a_database_from_before_the_restore_is_moved_aside(self) -> None:
+        for restored, own, is_kept in ((None, None, True), ("b", "b", True), ("b", "a", False)):
+            if own:
+                (self.data / restore.RESTORE_FILE).write_text(own)
+            with mock.patch("etcd.get", return_value=restored):
+                restore.check_data(self.machine)
+            self.assertEqual(self.data.exists(), is_kept)
+
+    def test_half_a_copy_is_moved_aside(self) -> None:
+        (self.data / "global/pg_control").unlink()
+        restore.check_data(self.machine)
+        self.assertFalse(self.data.exists())
+
+    def test_a_host_with_the_lock_still_checks_before_it_stops_what_runs(self) -> None:
+        machine = dataclasses.replace(self.machine, units=["cairn-etcd", "cairn"])
+        states = {"cairn-etcd": "active", "cairn": "failed"}
+        self.enterContext(mock.patch("etcd.get", return_value="a"))
+        self.enterContext(mock.patch.multiple(maintenance, lock=mock.Mock(), state_of=states.get))
+        self.enterContext(mock.patch("maintenance.run", side_effect=Failure("no gateway")))
+        self.assertRaisesRegex(Failure, "Nothing was stopped", maintenance.begin, machine, 0, False)
+        states["cairn-etcd"] = "inactive"
+        maintenance.begin(machine, 0, False)
+
+    def test_a_host_that_does_not_respond_blocks_a_restore(self) -> None:
+        machine = dataclasses.replace(self.machine, hosts=self.machine.hosts[:2])
+        with mock.patch("socket.create_connection", side_effect=TimeoutError):
+            self.assertRaisesRegex(Failure, "--powered-off b", restore.check_others_are_stopped, machine, [])
+            restore.check_others_are_stopped(machine, ["b"])
+        with mock.patch("socket.create_connection"):
+            self.assertRaisesRegex(Failure, "On b, run", restore.check_others_are_stopped, machine, ["b"])
+
+
+class Progress(unittest.TestCase):
+    def test_a_standby_that_replays_slowly_is_left_alone(self) -> None:
+        progress = standby.Progress()
+        self.assertEqual({progress.observe(900, second, second) for second in range(0, 900, 50)}, {None})
+
+    def test_a_crash_loop_is_restarted_before_it_is_copied(self) -> None:
+        progress = standby.Progress()
+        self.assertEqual([progress.observe(0, at, now) for at, now in ((9, 0), (0, 30), (9, 60))], [None, None, "restart"])
+        progress.restarted()
+        self.assertEqual([progress.observe(0, 9, now) for now in (70, 129, 130)], [None, None, "copy"])
