@@ -62,6 +62,12 @@ struct State {
     quarantined_volumes: BTreeMap<(ZoneIndex, u32, VolumeTask), Instant>,
 }
 
+/// When a quarantine that was first seen at `met` rotates a session. The release may record the newest session much later, after
+/// a review (P5) or when its lease has moved. Rotation therefore repeats, at intervals that double.
+fn rotation_time(met: Instant, opened: Instant, delay: Duration) -> Instant {
+    if opened < met + delay { met + delay } else { opened + (opened - met) }
+}
+
 /// Opens, renews and rotates the session of one gateway.
 pub struct SessionSupervisor {
     replicator: Arc<Replicator>,
@@ -185,7 +191,7 @@ impl SessionSupervisor {
             quarantined.map(|volume| (volume, quarantined_volumes.get(&volume).copied().unwrap_or_else(Instant::now))).collect();
         let Some(kept) = current else { return true };
         let after = self.config.replace_after_quarantine;
-        let may_have_written = quarantined_volumes.values().any(|met| met.elapsed() >= after && kept.opened < *met + after);
+        let may_have_written = quarantined_volumes.values().any(|met| Instant::now() >= rotation_time(*met, kept.opened, after));
         may_have_written || kept.opened.elapsed() >= self.config.replace_after
     }
 
@@ -223,5 +229,17 @@ impl SessionSupervisor {
             self.catalog.close_session(session.id()).await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lasting_quarantine_rotates_sessions_again_and_again() {
+        let (met, delay) = (Instant::now(), Duration::from_mins(2));
+        let times = std::iter::successors(Some(met), |opened| Some(rotation_time(met, *opened, delay)));
+        assert_eq!(times.take(5).map(|time| (time - met).as_secs() / 60).collect::<Vec<_>>(), [0, 2, 4, 8, 16]);
     }
 }
