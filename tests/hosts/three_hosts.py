@@ -299,7 +299,11 @@ def power_cut() -> None:
     load.put(load.client())
     print(f"measured: the first write succeeded {time.monotonic() - began:.0f} s after the power returned", flush=True)
     healthy()
-    assert not catalog(GENEVA)["mayLack"]
+    # No gateway has outlived the cut, so none can confirm that a new primary has every commit (P5).
+    status = catalog(GENEVA)
+    assert status["generation"] == status["reviewed"] and status["mayLack"] == ("unattested" in status), status
+    if status["mayLack"]:
+        review(GENEVA)
 
 
 def dead_repository() -> None:
@@ -349,6 +353,8 @@ def restore(host: Host, options: str, starts: list[Host]) -> None:
 def review(host: Host) -> None:
     host.run(f"{ADMIN} audit")
     host.run(ADMIN + re.search(r"cairn admin( catalog reviewed .*)", host.run(block("backup-status")))[1])
+    # A volume with a seal that the backup lacks is quarantined until the gateways' sessions have rotated.
+    host.run(f"{ADMIN} zone wait --timeout 14m")
 
 
 def restore_to_a_time() -> None:

@@ -161,7 +161,7 @@ pub const STEPS: &[Step] = &[
         when: When::Long,
         needs: e2e::hosts::TOOLS,
         load: Load::Exclusive,
-        minutes_max: 45,
+        minutes_max: 60,
         run: e2e::hosts::run,
         ..SUITE
     },

@@ -11,7 +11,7 @@ use cairn_admin_api::{CatalogBackup, CatalogStatus, Failure, RestoredCatalog, Re
 /// The subcommands of `cairn admin catalog`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum CatalogCommand {
-    /// Show the PostgreSQL primary, the latest point that can be restored, and whether the catalog may have lost acknowledged writes
+    /// Show the PostgreSQL primary, the latest restorable point, and whether the catalog may have lost acknowledged writes
     Status,
     /// Record that the database was restored from a backup; run this right after the restore
     ///

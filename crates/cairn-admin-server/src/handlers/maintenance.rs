@@ -68,7 +68,7 @@ fn of_data(status: &StoreStatus, stopped: &Zone) -> Vec<String> {
     reasons
 }
 
-/// How many of these hosts would surely be left. `zones` has the text that lists each zone's masters, and whether it is the one that stops.
+/// How many of these hosts would surely be left. `zones` says of each zone whether it stops, and lists its masters.
 ///
 /// A host is in the zone whose master it also runs, if that is true of one zone only. Other hosts are taken to be in different
 /// zones, and one of them in the zone that stops unless a host is known to be there.

@@ -70,7 +70,7 @@ impl EarlyReads {
     /// Returns only if the standbys can serve the query. The caller waits for the primary meanwhile.
     pub(super) async fn run(&self, queries: &Queries, query: &Query) -> QueryResult {
         let monitor = queries.pool.monitor();
-        // A request has several queries. An idle connection shows that an earlier one has waited in vain since the last heartbeat.
+        // An idle connection shows that an earlier query has waited in vain since the last heartbeat.
         if monitor.standby_connections.lock().is_empty() {
             sleep(PATIENCE).await;
         }

@@ -16,6 +16,7 @@ use crate::config::values::{ParseError, Value, entries, error_at, file, scalar, 
 
 const KEYS: [&str; 7] = ["destination", "interval", "retention", "endpoint", "region", "credentials_file", "ca_file"];
 const DAY: Duration = Duration::from_hours(24);
+const CREDENTIALS_RULE: &str = "use the format of ~/.aws/credentials, with one profile, no quotes and no comment after a value";
 const CREDENTIALS_BYTES_MAX: u64 = 64 << 10;
 
 /// Where and how the catalog is backed up.
@@ -139,10 +140,17 @@ impl Bucket {
             [value] if !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"'".contains(&byte)) => {
                 Ok(value.to_owned())
             }
-            _ => {
-                error_at(credentials.span().start, format!("credentials_file must have one line `{name} = ...`, without quotes"))
-            }
+            _ => error_at(
+                credentials.span().start,
+                format!("credentials_file must have one line `{name} = ...`: {CREDENTIALS_RULE}"),
+            ),
         };
+        if crate::root_key::values_of(&text, "aws_session_token").next().is_some() {
+            return error_at(
+                credentials.span().start,
+                "credentials_file has temporary credentials, which expire. Use a permanent key",
+            );
+        }
         let ca = keys.get("ca_file").map(|value| {
             read("ca_file", value, &|path| {
                 cairn_config::tls::client_config(Some(path), None).map_err(|error| error.to_string())?;

@@ -7,7 +7,7 @@ use super::state::State;
 
 const WAIT: &str = "sudo cairn admin --config /etc/cairn/cairn.toml zone wait";
 const NO_BACKUP: &str = "\nwarning: the catalog has no backup, and the objects cannot be read without it. Set backup.destination \
-    (docs/operations/clustered-backup.md).\n";
+    (docs/operations/hosts-backup.md).\n";
 const PATRONICTL: &str = "sudo patronictl -c /etc/cairn/patroni";
 
 /// Compares the new files with those in the output directory, so it must run before they are written.
@@ -26,6 +26,9 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
     let mut steps = Vec::new();
     let mut reminder = String::new();
     let heading = if let Some(previous) = previous {
+        if layout.backup.is_some() && !previous.has_backup_passphrase {
+            steps.push(format!("Back up {directory} again. It has a new passphrase, without which no backup can be restored."));
+        }
         let (hosts, needed) = (layout.hosts.len(), connections(layout.hosts.len()));
         if needed > connections(previous.hosts.len()) {
             steps.push(format!("On one zone's first host: {PATRONICTL} edit-config -p max_connections={needed}"));

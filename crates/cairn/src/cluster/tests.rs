@@ -192,6 +192,7 @@ fn a_backup_is_encrypted_with_a_passphrase_that_is_never_replaced() {
     let with = |lines: &str| workstation.run(format!("{}\n[backup]\n{lines}\n", example()), false);
     let report = with("destination = '/mnt//backup/'\nretention = '36h'").unwrap();
     assert!(report.contains("On gland-1: sudo cairn-host restart") && !report.contains("has no backup"), "{report}");
+    assert!(report.contains("It has a new passphrase"), "{report}");
     let (passphrase, file) = (workstation.read("secrets/backup-passphrase"), "hosts/gland-1/etc/backup/pgbackrest.conf");
     let has = |lines: &[&str]| assert!(lines.iter().all(|line| workstation.read(file).contains(line)), "{lines:?}");
     has(&["repo1-path=/mnt/backup/cairn-", "retention-full=2\n", &passphrase]);
@@ -211,6 +212,7 @@ fn a_backup_is_encrypted_with_a_passphrase_that_is_never_replaced() {
 fn a_mistake_in_the_backup_is_named() {
     let workstation = Workstation::new();
     fs::write(workstation.0.path().join("two"), "aws_access_key_id = a\naws_access_key_id = b\n").unwrap();
+    fs::write(workstation.0.path().join("temporary"), "aws_session_token = a\n").unwrap();
     let bucket = "destination = 's3://backups'\ncredentials_file";
     for (lines, message) in [
         (String::new(), "has no destination"),
@@ -224,6 +226,7 @@ fn a_mistake_in_the_backup_is_named() {
         ("destination = 'https://s3.example.net/backups'".to_owned(), "as endpoint"),
         ("destination = \"s3://backups/a\\nrepo1-cipher-type=none\"".to_owned(), "invalid destination"),
         ("destination = 's3://backups'".to_owned(), "needs credentials_file"),
+        (format!("{bucket} = 'temporary'"), "which expire"),
         (format!("{bucket} = 'absent'"), "credentials_file: "),
         (format!("{bucket} = 'two'"), "must have one line"),
         (format!("{bucket} = 'two'\nendpoint = 'http://s3.example.net'"), "needs https"),

@@ -60,7 +60,7 @@ def parser() -> argparse.ArgumentParser:
     replace = add("restore-catalog", "Replace the catalog with its backup")
     test = add("test-backup", "Restore the backup beside the store, and audit it")
     for command in (replace, test):
-        command.add_argument("--time", type=past_time, help="the time to restore to (default: the latest state)")
+        command.add_argument("--time", type=past_time, help="such as '2027-01-31 14:05 UTC' (default: the latest state)")
         command.add_argument("--timeline", type=int, help="the PostgreSQL timeline (default: the one in use at that time)")
     replace.add_argument("--powered-off", action="append", default=[], metavar="HOST", help="a host that is surely not running")
     replace.add_argument("--yes", action="store_true", help="do not ask for confirmation")
