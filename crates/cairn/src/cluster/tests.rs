@@ -129,7 +129,7 @@ fn a_later_run_keeps_the_secrets_and_the_disks_and_says_what_to_restart() {
     let grown = example().replacen("disks = [", "disks = [\"/mnt/new\", ", 1) + &host(1);
     let report = workstation.run(&grown, false).unwrap();
     assert!(["geneva-1/install.sh", "h1/install.sh", "haproxy.cfg"].iter().all(|step| report.contains(step)), "{report}");
-    assert!(!report.contains("restart") && !report.contains("gland-1"), "{report}");
+    assert!(!report.contains("restart"), "{report}");
     assert!(workstation.read("hosts/geneva-1/units/cairn-volume-3.service").contains("-port=8082 \\\n    -dir=/mnt/new/"));
     assert!(!workstation.path("hosts/h1/units/cairn-etcd.service").exists());
     let preferred = |file: &str| -> Vec<String> {

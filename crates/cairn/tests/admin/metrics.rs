@@ -65,6 +65,7 @@ async fn metrics_match_the_requests_and_the_documentation() {
         .filter_map(|line| line.strip_prefix("| `")?.split('`').next())
         .collect();
     assert!(documented.remove("cairn_repair_remaining_seconds"), "it is absent while nothing is repaired");
+    assert!(documented.remove("cairn_catalog_restorable_timestamp_seconds"), "it is only for a catalog on PostgreSQL");
     assert_eq!(exposed_names, documented);
 
     for secret in [service.root.secret_access_key.as_str(), &service.root.access_key_id, "hidden-name", "no-such-bucket-name"] {
