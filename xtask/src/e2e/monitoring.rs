@@ -115,8 +115,9 @@ fn test_rules(suite: &mut Suite<'_, '_>, rules: &str, cases: &str) -> anyhow::Re
 /// The selectors of the gateway's metrics in `text`. Fails for one that is not limited to the release.
 fn selectors(text: &str) -> anyhow::Result<Vec<String>> {
     let starts = text.match_indices("cairn_").chain(text.match_indices("process_"));
-    let starts =
-        starts.filter(|(start, _)| !["cairn_operator_", "cairn_cosi_"].iter().any(|other| text[*start..].starts_with(other)));
+    // The scraped gateway is embedded, so it lacks these.
+    let others = ["cairn_operator_", "cairn_cosi_", "cairn_catalog_restorable_"];
+    let starts = starts.filter(|(start, _)| !others.iter().any(|other| text[*start..].starts_with(other)));
     let found = starts.map(|(start, _)| {
         let selector = text[start..].split_inclusive('}').next().unwrap_or_default();
         let matchers = selector.trim_start_matches(|character: char| character.is_ascii_alphanumeric() || character == '_');
