@@ -325,6 +325,8 @@ class Reports(Store):
 
         def report(database: str | None, point: str) -> None:
             self.output(f"psql '{database}' -c \"SELECT cairn.report_backup({point})\"")
+            # The gateway caches its metrics for half a second.
+            time.sleep(0.6)
 
         self.assertIn("No backup of the catalog is known", self.succeeds("catalog status"))
         report(self.database, "now() + interval '1 year'")

@@ -281,7 +281,7 @@ async fn a_zone_without_quarantine_causes_no_requests() {
     assert!(!store.fixture.catalog.has_leases());
 }
 
-/// The release of a volume waits for sessions that are older than its quarantine, so the supervisor rotates them once.
+/// The release of a volume waits for sessions that are older than its quarantine, so the supervisor rotates them.
 #[tokio::test(start_paused = true)]
 async fn the_session_is_rotated_soon_after_a_quarantine() {
     let store = QuarantineFixture::new(3).await;
@@ -301,5 +301,5 @@ async fn the_session_is_rotated_soon_after_a_quarantine() {
     store.fixture.zones[ZONE.get()].roll_back(0, 0);
     assert_eq!(keep(110).await, 1, "other gateways may not know of the quarantine yet");
     assert_eq!(keep(20).await, 2);
-    assert_eq!(keep(600).await, 2);
+    assert_eq!(keep(600).await, 4, "again after four and eight minutes");
 }
