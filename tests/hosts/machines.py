@@ -168,7 +168,8 @@ def cut_power(hosts: list[Host]) -> None:
         (host.directory / "off").touch()
         host.connect(False)
     for init in filter(None, inits.values()):
-        for mount in [Path(f"/proc/{init}/root/run/system-disk"), *Path(f"/proc/{init}/root/mnt").glob("disk*")]:
+        files = Path("/proc", str(init), "root")
+        for mount in [files / "run/system-disk", *files.glob("mnt/disk*")]:
             # The ioctl must reach no file system but the host's own.
             assert os.major(mount.stat().st_dev) == 7, f"{mount} is not on a loop device"
             descriptor = os.open(mount, os.O_RDONLY)

@@ -20,7 +20,6 @@ PROGRAMS = Path("/usr/local/lib/cairn")
 ETC = Path("/etc/cairn")
 PATRONI = "cairn-patroni"
 GATEWAY = "cairn"
-UPKEEP = "cairn-upkeep"
 ASIDE = "data.old-"
 POLL_SECONDS = 2
 S3_PORT = 9000
@@ -138,15 +137,14 @@ class Machine:
         sql = f"SET lock_timeout = '5s'; SELECT {call} FROM pg_proc WHERE proname = '{function}' \\gexec"
         self.query(sql, "cairn", directory)
 
-    def set_data_aside(self, cause: str) -> Path | None:
+    def set_data_aside(self, cause: str) -> None:
         """Renames the data directory of the stopped server, unless it is missing or empty."""
         data = self.database / "data"
         if not data.is_dir() or not any(data.iterdir()):
-            return None
+            return
         aside = data.rename(self.database / time.strftime(f"{ASIDE}%Y%m%dT%H%M%SZ-{cause}", time.gmtime()))
         sync(self.database)
         say(f"Moved the old database to {aside}. Delete it once the store is healthy.")
-        return aside
 
 
 def is_primary(member: dict[str, Any]) -> bool:
