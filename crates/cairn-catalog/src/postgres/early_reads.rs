@@ -6,14 +6,16 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::{Connection, Link, target_for};
-use super::primary_monitor::{HEARTBEAT_INTERVAL, POLL_INTERVAL, poll_until};
+use super::primary_monitor::{HEARTBEAT_INTERVAL, POLL_INTERVAL, PrimaryMonitor, poll_until};
 use super::probes::readable_status;
 use super::queries::Queries;
-use super::settings::LEASE_DURATION;
+use super::reads::GET_VERSIONS;
+use super::settings::{LEASE_DURATION, PostgresSettings};
 use super::standbys::{Mark, Standby, Standbys};
 use crate::state::{Query, QueryResult, tables};
 
@@ -51,11 +53,13 @@ pub(super) fn applies_to(query: &Query) -> bool {
 
 pub(super) struct EarlyReads {
     free: Semaphore,
+    /// When the last heartbeat was sent after which a query waited for the primary in vain.
+    silent_since: Mutex<Option<Instant>>,
 }
 
 impl Default for EarlyReads {
     fn default() -> Self {
-        Self { free: Semaphore::new(CONNECTIONS_MAX) }
+        Self { free: Semaphore::new(CONNECTIONS_MAX), silent_since: Mutex::default() }
     }
 }
 
@@ -70,8 +74,7 @@ impl EarlyReads {
     /// Returns only if the standbys can serve the query. The caller waits for the primary meanwhile.
     pub(super) async fn run(&self, queries: &Queries, query: &Query) -> QueryResult {
         let monitor = queries.pool.monitor();
-        // An idle connection shows that an earlier query has waited in vain since the last heartbeat.
-        if monitor.standby_connections.lock().is_empty() {
+        if monitor.early_standbys().is_none_or(|(_, mark)| *self.silent_since.lock() != Some(mark.sent)) {
             sleep(PATIENCE).await;
         }
         loop {
@@ -90,12 +93,13 @@ impl EarlyReads {
         // The permit also limits the statements on the connections of the probes.
         let _permit = self.free.acquire().await.ok()?;
         let (standbys, mark) = monitor.early_standbys()?;
+        *self.silent_since.lock() = Some(mark.sent);
         let reader = caught_up(&standbys).await?;
         // The membership must still have been recent when the standbys responded.
         if !mark.is_recent() {
             return None;
         }
-        let connection = connection_to(queries, reader).await?;
+        let connection = connection_to(monitor, queries.pool.settings(), reader).await?;
         let attempt = match queries.evaluate(&connection, query).await.ok()? {
             Ok(result) if is_settled(&connection, query, &result, mark).await? => Attempt::Served(result),
             _ => Attempt::NeedsPrimary,
@@ -105,10 +109,32 @@ impl EarlyReads {
     }
 }
 
-async fn connection_to(queries: &Queries, standby: &Standby<Link>) -> Option<Connection> {
+/// Keeps one connection to each standby ready while the primary responds. Opening one after a fault would take most of the pause.
+pub(super) async fn keep_connections_ready(monitor: &PrimaryMonitor, settings: &PostgresSettings) {
+    loop {
+        sleep(HEARTBEAT_INTERVAL).await;
+        let Some((_, standbys)) = monitor.standbys(Duration::ZERO).filter(|_| monitor.has_recent_heartbeat()) else { continue };
+        let mut missing: Vec<_> = standbys.all.iter().collect();
+        monitor.standby_connections.lock().retain(|connection| {
+            let at = missing.iter().position(|standby| standby.status.instance == connection.server.instance);
+            connection.is_open() && at.map(|at| missing.swap_remove(at)).is_some()
+        });
+        for standby in missing {
+            let prepare = async {
+                let connection = connection_to(monitor, settings, standby).await?;
+                futures::try_join!(connection.statement(WRITERS), connection.statement(&GET_VERSIONS)).ok()?;
+                Some(connection)
+            };
+            let prepared = timeout(LEASE_DURATION, prepare).await.ok().flatten();
+            monitor.standby_connections.lock().extend(prepared);
+        }
+    }
+}
+
+async fn connection_to(monitor: &PrimaryMonitor, settings: &PostgresSettings, standby: &Standby<Link>) -> Option<Connection> {
     let instance = standby.status.instance;
     let reused = {
-        let mut idle = queries.pool.monitor().standby_connections.lock();
+        let mut idle = monitor.standby_connections.lock();
         idle.retain(Connection::is_open);
         let at = idle.iter().position(|connection| connection.server.instance == instance);
         at.map(|at| idle.swap_remove(at))
@@ -116,7 +142,6 @@ async fn connection_to(queries: &Queries, standby: &Standby<Link>) -> Option<Con
     if reused.is_some() {
         return reused;
     }
-    let settings = queries.pool.settings();
     let connection = Connection::open_on_standby(settings, target_for(settings, &standby.endpoint).ok()?, instance).await.ok()?;
     // After a backend crash, the same process accepts connections before it has replayed its WAL again. That closes this link.
     readable_status(&standby.link).await.map(|_| connection)

@@ -111,7 +111,7 @@ pub(super) struct PrimaryMonitor {
     has_no_standby: AtomicBool,
     probes: Mutex<BTreeMap<Endpoint, Observation>>,
     pub(super) servers: Mutex<Servers<Link>>,
-    /// The idle connections of early reads (P10), which the next heartbeat closes.
+    /// The idle connections of early reads (P10).
     pub(super) standby_connections: Mutex<Vec<Connection>>,
     standbys_readable_at: Mutex<Option<Instant>>,
     witness: Option<Arc<dyn Witness>>,
@@ -261,7 +261,6 @@ impl PrimaryMonitor {
             }
             self.grant(&beat, false)?;
         }
-        self.standby_connections.lock().clear();
         // From now on, a server that lacks this heartbeat or anything before it has lost commits.
         self.acked.lock().beat(&acked, (connection.lane, number), primary.instance, time_ms, sent);
         Ok(())
@@ -300,6 +299,10 @@ impl PrimaryMonitor {
     pub(super) fn early_standbys(&self) -> Option<(Standbys<Link>, Mark)> {
         let beat = self.last.borrow().as_ref().filter(|beat| beat.sent.elapsed() >= SILENT_AFTER && !beat.is_revoked).cloned()?;
         Some((self.standbys_at(&beat).filter(|_| beat.mark.is_recent())?, beat.mark))
+    }
+
+    pub(super) fn has_recent_heartbeat(&self) -> bool {
+        self.last.borrow().as_ref().is_some_and(|beat| beat.sent.elapsed() < SILENT_AFTER)
     }
 
     fn standbys_at(&self, beat: &Beat) -> Option<Standbys<Link>> {

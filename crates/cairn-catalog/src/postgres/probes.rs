@@ -6,12 +6,13 @@ use std::time::Duration;
 use cairn_jobs::{Children, Registration};
 use cairn_types::StoreFormat;
 use futures::FutureExt as _;
-use futures::future::{join_all, try_join_all};
+use futures::future::{join, join_all, try_join_all};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_postgres::{Config, Row};
 
 use super::connection::{INSTANCE, Link, RawConnection, Target, endpoint_of, resolve_targets};
+use super::early_reads::keep_connections_ready;
 use super::primary_monitor::{HEARTBEAT_INTERVAL, PrimaryMonitor};
 use super::settings::{Endpoint, LEASE_DURATION, PostgresSettings, ServerInstance};
 use super::standbys::{Lsn, StandbyStatus, Standbys};
@@ -20,7 +21,7 @@ use super::standbys::{Lsn, StandbyStatus, Standbys};
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
 const POSITIONS: &str = "(pg_last_wal_receive_lsn() - '0/0')::bigint, (pg_last_wal_replay_lsn() - '0/0')::bigint";
 
-/// Probes all addresses of these hosts.
+/// Probes all addresses of these hosts, and keeps a connection to each standby ready (P10).
 pub(super) fn job(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, hosts: Vec<Config>) -> Registration {
     // Until it resolves, a name stands for a server that does not respond.
     for host in &hosts {
@@ -29,7 +30,8 @@ pub(super) fn job(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, host
     let hosts: Vec<_> = hosts.into_iter().map(|host| Arc::new((Mutex::new(vec![endpoint_of(&host)]), host))).collect();
     Registration::watcher("catalog-probes", move |context| {
         let probe = |host| probe_host(Children::new(context.clone()), monitor.clone(), settings.clone(), host);
-        join_all(hosts.iter().cloned().map(probe)).map(drop)
+        let (probes, monitor, settings) = (join_all(hosts.iter().cloned().map(probe)), monitor.clone(), settings.clone());
+        join(probes, async move { keep_connections_ready(&monitor, &settings).await }).map(drop)
     })
 }
 

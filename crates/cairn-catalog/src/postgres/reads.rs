@@ -71,7 +71,7 @@ pub(super) async fn fast_path(
 pub(super) type Found = CatalogResult<Option<FoundVersion>>;
 
 /// Each `LIMIT` makes its subquery one index seek for each request, whatever the planner knows of the tables.
-static GET_VERSIONS: LazyLock<String> = LazyLock::new(|| {
+pub(super) static GET_VERSIONS: LazyLock<String> = LazyLock::new(|| {
     format!(
         "SELECT v.*, b.value, i.value, o.* FROM unnest($1::bytea[], $2::bytea[], $3::bytea[], $4::boolean[]) \
              WITH ORDINALITY r (bucket, current, other, with_content, place) \
