@@ -294,6 +294,8 @@ done
 [ -z "$rejoins" ] || "$tool" rejoin-etcd
 systemctl daemon-reload
 each start_service
+# A power cut would otherwise truncate the programs and files that were just installed.
+sync --file-system /etc/cairn "$programs"/*
 check_processes
 [ $problems = 0 ] || exit 1
 "$tool" check-started ${skipped:+--without-gateway}

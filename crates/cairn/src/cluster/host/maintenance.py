@@ -11,6 +11,7 @@ from collections.abc import Iterator
 import etcd
 from machine import (
     GATEWAY,
+    PROGRAMS,
     Failure,
     Machine,
     admin,
@@ -145,6 +146,8 @@ def maintain(machine: Machine, command: list[str], seconds: float, is_forced: bo
                 is_rebooting = True
                 return
             status = subprocess.call(command) if command else 0
+            # A power cut would otherwise truncate a program that the command has installed.
+            run(["sync", "--file-system", *PROGRAMS.iterdir()])
         finally:
             if not is_rebooting:
                 # The command may have installed other services.
